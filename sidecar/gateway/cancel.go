@@ -144,7 +144,7 @@ func (g *Gateway) cancelHere(ctx context.Context, key cancelKey) {
 	}
 	s.mu.Lock()
 	b, held := s.backend, s.kept || s.clearing || s.holding && s.traffic.idle()
-	s.traffic.cancelled = true
+	s.traffic.cancelled, s.traffic.when = true, time.Now()
 	if s.giveUp != nil {
 		s.endLocked(cancelledCommit())
 	}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -15,6 +16,17 @@ func testCancelledCommit(t *testing.T, all *regions) {
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
 	postgrestest.Exec(t, admin, "CREATE TABLE awaited (id int)", "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
 	defer postgrestest.Exec(t, admin, "ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
+	all.set(func() {
+		all.confirmed = func(ctx context.Context) error {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(2 * cancelledWait):
+				return nil
+			}
+		}
+	})
+	defer all.set(func() { all.confirmed = nil })
 	const announce = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + announcement + "'; END$$"
 	for _, from := range all.names {
 		for _, tc := range []struct {
@@ -24,6 +36,8 @@ func testCancelledCommit(t *testing.T, all *regions) {
 			want      string
 		}{
 			{"simple query", "BEGIN; " + announce + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
+			// The server sends no warning then.
+			{"without warnings", "SET client_min_messages = error; BEGIN; " + announce + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
 			{"extended query", "INSERT INTO awaited VALUES (1)", pgx.QueryExecModeExec, false, codeConnectionFailure}, // this server tells no id
 			{"by another session", "INSERT INTO awaited VALUES (1)", pgx.QueryExecModeExec, true, ""},
 		} {

@@ -17,6 +17,8 @@ const (
 	farewellWithin = 2 * time.Second
 	// resultWithin is how long it may take otherwise: it may have much of a result to read first.
 	resultWithin = 30 * time.Second
+	// cancelledWait is how long a commit may take to be confirmed that the client has cancelled.
+	cancelledWait = time.Second
 )
 
 // session is one client's, and the server session that belongs to it. Two goroutines
@@ -336,6 +338,9 @@ func (s *session) settle() bool {
 	defer cancel()
 	s.mu.Lock()
 	b, applied := s.backend, s.traffic.wait == "remote_apply"
+	if s.traffic.mayBeCancelled() { // the client waits no longer
+		defer time.AfterFunc(cancelledWait, cancel).Stop()
+	}
 	if s.giveUp = cancel; s.ended {
 		cancel()
 	}

@@ -24,15 +24,16 @@ type traffic struct {
 	simple   bool   // the last request was a simple query
 	state    byte   // of the transaction, as the server said last
 
-	cancelled bool  // the server was asked to cancel something for the client, and may do so late
-	gone      bool  // the client has ended the session
-	failed    bool  // the last message of the server was an error
-	away      bool  // the client will go on with another server, and hears of this one only what it was notified of
-	discarded bool  // the server has discarded the session's state since the client left
-	struck    bool  // the server has said that it ends the session in the middle of a COMMIT
-	typed     bool  // the client was told of types that are not PostgreSQL's own
-	keeps     bool  // the client has prepared or described statements, and may keep what it was told
-	names     names // settings that the client may have made
+	cancelled bool      // the server was asked to cancel something for the client, and may do so late
+	when      time.Time // the last time that it was
+	gone      bool      // the client has ended the session
+	failed    bool      // the last message of the server was an error
+	away      bool      // the client will go on with another server, and hears of this one only what it was notified of
+	discarded bool      // the server has discarded the session's state since the client left
+	struck    bool      // the server has said that it ends the session in the middle of a COMMIT
+	typed     bool      // the client was told of types that are not PostgreSQL's own
+	keeps     bool      // the client has prepared or described statements, and may keep what it was told
+	names     names     // settings that the client may have made
 	lookUps   lookUps
 	refused   bool // the client's messages cannot be followed any more
 	advice    advice
@@ -132,8 +133,14 @@ func (t *traffic) received(b []byte) (pass, rest []byte, err error) {
 			t.drop = size
 			continue
 		}
-		if t.wait != "" && !t.awaited && t.tells(kind, body) {
-			return b[:at], message, errToAwait
+		if !t.awaited && (t.wait != "" || t.id != "" && t.mayBeCancelled()) {
+			if t.simple && t.state == 'I' && kind == completed && len(message) == size {
+				t.begun = true // what follows says whether it is the last
+				return b[:at], message, nil
+			}
+			if t.tells(kind, body) || t.simple && t.state == 'I' && kind == completed && message[size] == readyForQuery {
+				return b[:at], message, errToAwait
+			}
 		}
 		t.failed = kind == errorResponse
 		if t.failed && len(message) >= size {
@@ -189,8 +196,12 @@ func (t *traffic) received(b []byte) (pass, rest []byte, err error) {
 // over notes that the running transaction has ended, and the client hears of it.
 func (t *traffic) over() { t.id, t.wait, t.awaited = "", "", false }
 
-// tells reports whether a message tells the client that a transaction is committed. Where that
-// is not the statement COMMIT, clients wait for ReadyForQuery.
+// mayBeCancelled reports whether a wait in COMMIT may have been cancelled for the client of late.
+// The server's warning does not come with client_min_messages = error.
+func (t *traffic) mayBeCancelled() bool { return t.cancelled && time.Since(t.when) < 2*cancelWithin }
+
+// tells reports whether a message tells the client that a transaction is committed. If that is not
+// the statement COMMIT, it is ReadyForQuery, and before it the end of the last simple query.
 func (t *traffic) tells(kind byte, body []byte) bool {
 	return kind == completed && bytes.HasPrefix(body, []byte("COMMIT")) || kind == readyForQuery && len(body) > 0 && body[0] == 'I'
 }
