@@ -18,14 +18,20 @@ const (
 // deadlocked ends the waits of sessions that wait in COMMIT for the sidecar while they hold
 // a lock that its walsender needs. It reads no catalog that they could have locked.
 //
+// Without a walsender nobody confirms anything, and new connections, with which the sidecar
+// would start one, need the system catalogs.
+//
 // It terminates the session, so that nobody takes the commit for acknowledged. Commands that
 // cannot run in a transaction with others have written nothing that is replicated: for them
 // it cancels only the wait, and they go on with the next table.
 //
 // These functions are not in the WHERE clause, because they would run there before the
 // join, and also hit lock holders that are still at work.
-const deadlocked = `WITH blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM pg_stat_get_activity(NULL)
-		WHERE backend_type = 'walsender' AND application_name = $1 AND wait_event_type = 'Lock'),
+const deadlocked = `WITH stream AS MATERIALIZED (SELECT pid, wait_event_type FROM pg_stat_get_activity(NULL)
+		WHERE backend_type = 'walsender' AND application_name = $1),
+	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
+		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock')
+		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
 	waiting AS MATERIALIZED (SELECT pid, query ~* '^\s*(VACUUM|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep
 		FROM blocking JOIN pg_stat_get_activity(NULL) a USING (pid) WHERE a.wait_event = 'SyncRep')
 	SELECT pid, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) ELSE pg_terminate_backend(pid) END FROM waiting`
@@ -45,7 +51,7 @@ func (db *Server) DeadlocksBroken() uint64 {
 // it, and then neither can continue. PostgreSQL does not detect this, because COMMIT does
 // not wait for a lock. New connections to that database block as well, so the check uses a
 // standing connection to another one.
-func (db *Server) BreakDeadlocks(ctx context.Context) error {
+func (db *Server) BreakDeadlocks(ctx context.Context) {
 	var conn *pgx.Conn
 	defer func() {
 		if conn != nil {
@@ -95,7 +101,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context) error {
 	for {
 		err := look()
 		if ctx.Err() != nil {
-			return nil
+			return
 		}
 		// A server that is down is reported by the session.
 		if err != nil && fmt.Sprint(err) != told {
@@ -104,7 +110,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-time.After(again):
 		}
 	}

@@ -60,8 +60,11 @@ func TestDeadlocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- db.BreakDeadlocks(ctx) }()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		db.BreakDeadlocks(ctx)
+	}()
 	if err := <-committed; err == nil {
 		t.Error("a COMMIT that no standby confirmed returned success")
 	}
@@ -69,10 +72,39 @@ func TestDeadlocks(t *testing.T) {
 		t.Errorf("VACUUM FULL: %v", err)
 	}
 	stop()
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
+	<-ended
 	if _, err := atWork.Exec(t.Context(), "ROLLBACK"); err != nil {
 		t.Error(fmt.Errorf("a session that was at work was ended: %w", err))
+	}
+}
+
+// A sidecar that was restarted while VACUUM FULL waits in COMMIT cannot connect before that ends.
+func TestDeadlockWithoutAStream(t *testing.T) {
+	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "nobody"})
+	admin := postgrestest.Connect(t, server, "postgres")
+	postgrestest.Exec(t, admin, "SET synchronous_commit = local", "CREATE DATABASE app")
+	vacuum := postgrestest.Connect(t, server, "app")
+	vacuumed := make(chan error, 1)
+	go func() {
+		_, err := vacuum.Exec(context.Background(), "VACUUM FULL pg_attribute")
+		vacuumed <- err
+	}()
+	for waits := false; !waits; time.Sleep(5 * time.Millisecond) {
+		if err := admin.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')").Scan(&waits); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg := &config.Config{}
+	cfg.Postgres.DSN, cfg.Postgres.ApplicationName = server.DSN("app"), "quorate"
+	db, err := New(Config{Postgres: cfg.Postgres, Shard: "main", Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	go db.BreakDeadlocks(ctx)
+	postgrestest.Connect(t, server, "app")
+	if err := <-vacuumed; err != nil {
+		t.Errorf("VACUUM FULL: %v", err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,6 +18,9 @@ import (
 
 // live runs this region's database, one incarnation after the other.
 func (s *Shard) live(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
+	var breaking sync.WaitGroup // also while the sidecar cannot connect because of one
+	defer breaking.Wait()
+	breaking.Go(func() { db.BreakDeadlocks(ctx) })
 	for ctx.Err() == nil {
 		inc, err := s.begin(ctx, db, member)
 		if err == nil {
@@ -371,7 +375,6 @@ func (s *Shard) incarnate(ctx context.Context, db *pgserver.Server, member *clus
 		return s.learn(ctx, next)
 	})
 	g.Go(func() error { return s.watchBehind(ctx) })
-	g.Go(func() error { return db.BreakDeadlocks(ctx) })
 	var ready *replacement
 	g.Go(func() error {
 		if ready = s.heal(ctx, db); ready != nil {
