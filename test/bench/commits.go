@@ -4,28 +4,22 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/deploy/sandbox/relay"
 )
-
-// contender takes the writes of a turn.
-type contender interface {
-	name() string
-	is() string // what it is, for the table
-	dsn() string
-	settle(context.Context) error // all replicas have applied everything
-	processes(context.Context) processes
-}
 
 // replicas is how many regions, and servers of the peer, there are.
 const replicas = 5
 
+// places name the delays in figures.
+var places = map[string]string{sandbox.WANNone: "local", sandbox.WANGlobal: "wan"}
+
 // commits measures the cost of a commit with one of the delays. Both contenders run
 // side by side and work in turns.
 func (b *bench) commits(ctx context.Context, wan string) error {
-	place := map[string]string{sandbox.WANNone: "local", sandbox.WANGlobal: "wan"}[wan]
+	place := places[wan]
 	dir := filepath.Join(b.dir, place)
 	limit, err := b.physicalLimit(ctx, wan)
 	if err != nil {
@@ -37,11 +31,6 @@ func (b *bench) commits(ctx context.Context, wan string) error {
 	}
 	defer peer.stop()
 	defer ours.stop()
-	for _, workload := range []string{insert, tpcb} {
-		if _, err := b.turns(ctx, both, workload, 1, 1, 1); err != nil { // caches, plans
-			return err
-		}
-	}
 	if err := b.idle(ctx, place, both); err != nil {
 		return err
 	}
@@ -52,10 +41,8 @@ func (b *bench) commits(ctx context.Context, wan string) error {
 			}
 		}
 	}
-	for _, clients := range b.scalingClients {
-		if err := b.throughput(ctx, place, both, insert, clients); err != nil {
-			return err
-		}
+	if err := b.scaling(ctx, place, both); err != nil {
+		return err
 	}
 	if wan == sandbox.WANGlobal {
 		if err := b.traffic(ctx, both); err != nil {
@@ -142,69 +129,16 @@ func (b *bench) distant(ctx context.Context) error {
 	return b.scaling(ctx, "distant", both)
 }
 
-// turns lets the contenders work in turns and returns each one's runs.
-func (b *bench) turns(ctx context.Context, both []contender, workload string, clients, seconds, rounds int) ([][]pgbenchRun, error) {
-	runs := make([][]pgbenchRun, len(both))
-	for range rounds {
-		for i, c := range both {
-			for _, each := range both {
-				if err := each.settle(ctx); err != nil {
-					return nil, err
-				}
-			}
-			bytes := relay.Carried()
-			watch := watchCPU(ctx, c)
-			warmUp := 0
-			if clients > 1 {
-				warmUp = b.loadWarmUp
-			}
-			r, err := b.pgbenchAfter(ctx, c.dsn(), workload, clients, warmUp, seconds)
-			samples := watch()
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", c.name(), err)
-			}
-			// The work is not over before the replicas have it.
-			if err := c.settle(ctx); err != nil {
-				return nil, err
-			}
-			r.cpu = perCommit(samples, r)
-			r.bytes = float64(relay.Carried()-bytes) / float64(max(r.done, 1))
-			b.progress("  %s, %d clients, %s: %.0f/s, p50 %.2f ms, p99 %.2f ms, CPU a commit %s", workload, clients, c.name(), r.perSecond,
-				millis(percentile(r.latencies, 0.5)), millis(percentile(r.latencies, 0.99)), r.cpu)
-			runs[i] = append(runs[i], r)
-		}
-	}
-	return runs, nil
-}
-
-// latencies of several turns together.
-func latencies(runs []pgbenchRun) []time.Duration {
-	var all []time.Duration
-	for _, r := range runs {
-		all = append(all, r.latencies...)
-	}
-	return all
-}
-
-func rates(runs []pgbenchRun) []float64 {
-	var all []float64
-	for _, r := range runs {
-		all = append(all, r.perSecond)
-	}
-	return all
-}
-
 const quorumCommitIs = "PostgreSQL, ANY 2 of 4 physical standbys"
 
 // latency measures the commits of one client.
 func (b *bench) latency(ctx context.Context, place string, both []contender, workload string, limit time.Duration) error {
-	runs, err := b.turns(ctx, both, workload, 1, b.latencySeconds, b.latencyRounds)
+	results, err := b.turns(ctx, both, workload, 1, b.latencyTurns)
 	if err != nil {
 		return err
 	}
-	ours, peer := latencies(runs[0]), latencies(runs[1])
-	p50, peer50 := millis(percentile(ours, 0.5)), millis(percentile(peer, 0.5))
-	p99, peer99 := millis(percentile(ours, 0.99)), millis(percentile(peer, 0.99))
+	p50, peer50 := results[0].p(0.5), results[1].p(0.5)
+	p99, peer99 := results[0].p(0.99), results[1].p(0.99)
 	name := fmt.Sprintf("commit_%s_%s", workload, place)
 	b.report.add(figure{name: name + "_p50", quorate: p50, peer: peer50, target: "<=1.05", unit: "ms", peerIs: quorumCommitIs})
 	b.report.add(figure{name: name + "_p50_less_1ms", quorate: p50 - 1, peer: peer50, target: "<=1", unit: "ms", peerIs: quorumCommitIs + "; p50 less the 1 ms allowed"})
@@ -218,11 +152,12 @@ func (b *bench) latency(ctx context.Context, place string, both []contender, wor
 // traffic measures the bytes that a commit sends between regions, in all together.
 func (b *bench) traffic(ctx context.Context, both []contender) error {
 	for _, workload := range []string{insert, tpcb} {
-		runs, err := b.turns(ctx, both, workload, 8, b.loadSeconds, 1)
+		results, err := b.turns(ctx, both, workload, 8, b.trafficTurns)
 		if err != nil {
 			return err
 		}
-		b.report.add(figure{name: "traffic_" + workload, quorate: runs[0][0].bytes, peer: runs[1][0].bytes, target: "<=1", unit: "bytes",
+		each := func(r result) float64 { return float64(r.bytes) / float64(r.commits) }
+		b.report.add(figure{name: "traffic_" + workload, quorate: each(results[0]), peer: each(results[1]), target: "<=1", unit: "bytes",
 			peerIs: quorumCommitIs + "; bytes between regions a commit, with 8 clients"})
 	}
 	return nil
@@ -230,9 +165,6 @@ func (b *bench) traffic(ctx context.Context, both []contender) error {
 
 // scaling measures throughput with each number of clients.
 func (b *bench) scaling(ctx context.Context, place string, both []contender) error {
-	if _, err := b.turns(ctx, both, insert, 1, 1, 1); err != nil { // caches, plans
-		return err
-	}
 	for _, clients := range b.scalingClients {
 		if err := b.throughput(ctx, place, both, insert, clients); err != nil {
 			return err
@@ -241,18 +173,30 @@ func (b *bench) scaling(ctx context.Context, place string, both []contender) err
 	return nil
 }
 
-// throughput measures what several clients commit.
-func (b *bench) throughput(ctx context.Context, place string, both []contender, workload string, clients int) error {
-	runs, err := b.turns(ctx, both, workload, clients, b.loadSeconds, b.loadRounds)
+// throughputTargets are by place.
+var throughputTargets = map[string]string{"wan": ">=0.95", "distant": ">=0.95", "local": ">=0.7", "cores": ">=0.7", "logical": ">=1"}
+
+// throughput measures what several clients commit. The last contender is the peer, and the first
+// has the place's target.
+func (b *bench) throughput(ctx context.Context, place string, all []contender, workload string, clients int) error {
+	results, err := b.turns(ctx, all, workload, clients, b.loadTurns)
 	if err != nil {
 		return err
 	}
-	target := map[string]string{"wan": ">=0.95", "distant": ">=0.95", "local": ">=0.7", "cores": ">=0.7", "logical": ">=1", "least_wan": ">=0.95", "least_local": ">=0.7"}[place]
-	for i, c := range both {
-		all := latencies(runs[i])
-		b.report.note("%s, %s, %d clients, %s: p50 %.2f ms, p99 %.2f ms; CPU a commit in the last turn %s", place, workload, clients, c.name(),
-			millis(percentile(all, 0.5)), millis(percentile(all, 0.99)), runs[i][len(runs[i])-1].cpu)
+	last := len(all) - 1
+	for i, r := range results {
+		told := fmt.Sprintf("%s, %s, %d clients, %s: %s", place, workload, clients, all[i].name(), r)
+		if i == last {
+			b.report.note("%s", told)
+			break
+		}
+		ratios := slices.Sorted(slices.Values(r.ratios(results[last])))
+		b.report.note("%s; ratio in half of the rounds %.2f to %.2f", told, ratios[len(ratios)/4], ratios[len(ratios)-1-len(ratios)/4])
+		name, target := fmt.Sprintf("throughput_%s_%s_%d", workload, place, clients), throughputTargets[place]
+		if i > 0 {
+			name, target = name+"_"+all[i].name(), ""
+		}
+		b.report.add(r.beside(results[last], name, target, all[last].is()))
 	}
-	b.report.add(figure{name: fmt.Sprintf("throughput_%s_%s_%d", workload, place, clients), quorate: median(rates(runs[0])), peer: median(rates(runs[1])), target: target, unit: "tps", peerIs: both[1].is()})
 	return nil
 }

@@ -4,11 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"quorate/deploy/sandbox/postgres"
 )
@@ -18,6 +19,7 @@ type cpu map[string]time.Duration
 
 // The parts.
 const (
+	pgbenchClients  = "clients"
 	leaderServer    = "leader's server"
 	leaderSidecar   = "leader's sidecar"
 	followerServer  = "followers' servers"
@@ -25,64 +27,26 @@ const (
 	relays          = "relays"
 )
 
-var cpuParts = []string{leaderServer, leaderSidecar, followerServer, followerSidecar, relays}
+var cpuParts = []string{pgbenchClients, leaderServer, leaderSidecar, followerServer, followerSidecar, relays}
 
-// cpuSample is what a contender had used at a time.
-type cpuSample struct {
-	at   time.Time
-	used cpu
-}
-
-// watchCPU samples a contender's processor time until the function that it returns is
-// called, which returns the samples. It leaves the contender alone meanwhile.
-func watchCPU(ctx context.Context, c contender) (stop func() []cpuSample) {
-	var samples []cpuSample
-	pids := c.processes(ctx)
-	ending, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		tick := time.NewTicker(500 * time.Millisecond)
-		defer tick.Stop()
-		for {
-			samples = append(samples, cpuSample{time.Now(), pids.cpu()})
-			select {
-			case <-tick.C:
-			case <-ending:
-				return
-			}
-		}
-	}()
-	return func() []cpuSample {
-		close(ending)
-		<-ended
-		return samples
-	}
-}
-
-// perCommit returns how much CPU each part has used per commit, from when every session
-// had begun.
-func perCommit(samples []cpuSample, r pgbenchRun) string {
-	steady := slices.DeleteFunc(samples, func(s cpuSample) bool { return s.at.Before(r.from) || s.at.After(r.to) })
-	if len(steady) < 2 {
-		return "unknown"
-	}
-	first, last := steady[0], steady[len(steady)-1]
-	return last.used.perCommit(first.used, max(1, int(r.perSecond*last.at.Sub(first.at).Seconds())))
-}
-
-// perCommit returns how much CPU each part has used per commit since before.
-func (c cpu) perCommit(before cpu, commits int) string {
+// perCommit says how much each part has used for a commit.
+func (c cpu) perCommit(commits int) string {
 	var told []string
-	var sum time.Duration
 	for _, part := range cpuParts {
-		used := c[part] - before[part]
-		if used <= 0 {
-			continue
+		if used := c.micros(commits, part); used > 0 {
+			told = append(told, fmt.Sprintf("%s %.0f", part, used))
 		}
-		sum += used
-		told = append(told, fmt.Sprintf("%s %d", part, (used/time.Duration(commits)).Microseconds()))
 	}
-	return fmt.Sprintf("%d µs (%s)", (sum / time.Duration(commits)).Microseconds(), strings.Join(told, ", "))
+	return fmt.Sprintf("%.0f µs (%s)", c.micros(commits, cpuParts...), strings.Join(told, ", "))
+}
+
+// micros returns the microseconds that some parts together have used for a commit.
+func (c cpu) micros(commits int, parts ...string) float64 {
+	var sum time.Duration
+	for _, part := range parts {
+		sum += c[part]
+	}
+	return float64(sum.Microseconds()) / float64(max(commits, 1))
 }
 
 // processes are those of a contender's parts; of servers the first, which starts the others.
@@ -155,29 +119,34 @@ func (b *bench) idle(ctx context.Context, place string, both []contender) error 
 
 // cpuTime sums the processor time of a process and of its running and ended children.
 func cpuTime(pid int) time.Duration {
-	ticks := statTicks(pid, 11, 12, 13, 14)
+	used := runningTime(pid) + endedTime(pid)
 	for _, child := range postgres.Children(pid) {
-		ticks += statTicks(child, 11, 12)
+		used += runningTime(child)
 	}
-	return time.Duration(ticks) * 10 * time.Millisecond // the kernel's USER_HZ is 100 on every platform of Go
+	return used
 }
 
-// statTicks sums fields of /proc/PID/stat, counted from 0 after the name: user
-// and system time are 11 and 12, those of children waited for 13 and 14.
-func statTicks(pid int, which ...int) int64 {
+// runningTime returns the processor time of a process; 0 if it has ended. /proc counts in
+// hundredths of a second, too coarse for a short turn of many processes.
+func runningTime(pid int) time.Duration {
+	var t unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // clock_getcpuclockid(3)
+		return 0
+	}
+	return time.Duration(t.Nano())
+}
+
+// endedTime returns the processor time of the children that a process has waited for.
+func endedTime(pid int) time.Duration {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return 0 // ended meanwhile
 	}
 	stat := string(b)
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:]) // the name may hold spaces
-	var ticks int64
-	for i, f := range fields {
-		if n, err := strconv.ParseInt(f, 10, 64); err == nil && slices.Contains(which, i) {
-			ticks += n
-		}
-	}
-	return ticks
+	user, _ := strconv.Atoi(fields[13])
+	system, _ := strconv.Atoi(fields[14])
+	return time.Duration(user+system) * 10 * time.Millisecond // the kernel's USER_HZ is 100 on every platform of Go
 }
 
 // ownTime returns the processor time of this process without its children, which is

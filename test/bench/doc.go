@@ -12,13 +12,13 @@
 //
 // For every figure:
 //
-//   - Contenders take turns (A B A B …) on servers with the same settings, under the
+//   - Contenders take short turns (A B A B …) on servers with the same settings, under the
 //     load of the same pgbench with prepared statements. If there is a delay, they use
 //     the same relays, and the delay is measured too.
 //   - A turn begins when every replica of both contenders has applied everything that
 //     earlier turns wrote.
 //   - A figure uses everything that its turns measured: the latencies of all turns
-//     together, and the median of the turns for throughput. Only the first turn of each
-//     contender is left out, as a warm-up.
+//     together, and for throughput the median of the rounds' ratios. Left out are each
+//     contender's first turn, as a warm-up, and the first fifth of the others.
 //   - If a part fails, the command fails after it has printed the other figures.
 package main

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"time"
 
@@ -16,8 +15,8 @@ import (
 )
 
 // fence measures how much the triggers that keep writers out of followers cost on a
-// leader. It runs TPC-B in two databases of one server without any replication, with
-// the triggers in one of them, in pairs of turns.
+// leader. It runs TPC-B in databases of one server without any replication, with
+// the triggers in one of them.
 func (b *bench) fence(ctx context.Context) error {
 	s, postmaster, stop, err := b.bareServer(ctx, "fence")
 	if err != nil {
@@ -42,49 +41,37 @@ func (b *bench) fence(ctx context.Context) error {
 	if err := exec1(ctx, s.DSN(plain), "CHECKPOINT"); err != nil {
 		return err
 	}
-	var with, without, ratios, least []float64
-	used, done := map[string]time.Duration{}, map[string]int{}
-	for pair := range b.fencePairs + 1 {
-		// Which goes first changes, so that a drift hits all.
-		order := []string{fenced, idle, plain}
-		if pair%2 == 1 {
-			slices.Reverse(order)
-		}
-		rate := map[string]float64{}
-		for _, db := range order {
-			for _, table := range []string{"pgbench_branches", "pgbench_tellers"} { // small, hot, and bloated by the turn before
-				if err := exec1(ctx, s.DSN(db), "VACUUM "+table); err != nil {
-					return err
-				}
-			}
-			before := cpuTime(postmaster)
-			r, err := b.pgbench(ctx, s.DSN(db), tpcb, 4, b.fenceSeconds)
-			if err != nil {
-				return fmt.Errorf("%s: %w", db, err)
-			}
-			rate[db] = r.perSecond
-			if pair > 0 { // the first is for the caches
-				used[db] += cpuTime(postmaster) - before
-				done[db] += len(r.latencies)
-			}
-		}
-		if pair == 0 {
-			continue
-		}
-		b.progress("  TPC-B with the fence %.0f/s, without %.0f/s: %.3f; with triggers that do nothing %.3f", rate[fenced], rate[plain], rate[fenced]/rate[plain], rate[idle]/rate[plain])
-		with, without = append(with, rate[fenced]), append(without, rate[plain])
-		ratios, least = append(ratios, rate[fenced]/rate[plain]), append(least, rate[idle]/rate[plain])
+	var all []contender
+	for _, db := range []string{fenced, idle, plain} {
+		all = append(all, database{s, postmaster, db})
 	}
-	// The ratio of pairs, not that of the medians: a pair met the same machine.
-	peer := median(without)
-	b.report.add(figure{name: "fence_tpcb", quorate: peer * median(ratios), peer: peer, target: ">=0.97", unit: "tps", peerIs: fmt.Sprintf("the same server, no fence; median of %d pairs", b.fencePairs)})
-	b.report.add(figure{name: "fence_tpcb_idle", quorate: peer * median(least), peer: peer, unit: "tps", peerIs: "the same server, no fence; here with triggers that do nothing"})
-	// Other work on the machine hardly touches this one.
-	micros := func(db string) float64 { return float64(used[db].Microseconds()) / float64(done[db]) }
-	b.report.add(figure{name: "fence_tpcb_cpu", quorate: micros(fenced), peer: micros(plain), unit: "us", peerIs: "processor time of a transaction in the server, no fence"})
-	b.report.add(figure{name: "fence_tpcb_idle_cpu", quorate: micros(idle), peer: micros(plain), unit: "us", peerIs: "the same with triggers that do nothing"})
-	b.report.note("TPC-B with the fence: median %.0f/s, without %.0f/s; ratios of pairs %.3f", median(with), peer, ratios)
+	results, err := b.turns(ctx, all, tpcb, 4, b.fenceTurns)
+	if err != nil {
+		return err
+	}
+	with, least, without := results[0], results[1], results[2]
+	b.report.add(with.beside(without, "fence_tpcb", ">=0.97", "the same server, no fence"))
+	b.report.add(least.beside(without, "fence_tpcb_idle", "", "the same server, no fence; here with triggers that do nothing"))
+	micros := func(r result) float64 { return r.cpu.micros(r.commits, leaderServer) }
+	b.report.add(figure{name: "fence_tpcb_cpu", quorate: micros(with), peer: micros(without), unit: "us", peerIs: "processor time of a transaction in the server, no fence"})
+	b.report.add(figure{name: "fence_tpcb_idle_cpu", quorate: micros(least), peer: micros(without), unit: "us", peerIs: "the same with triggers that do nothing"})
 	return nil
+}
+
+// database is a contender without replicas.
+type database struct {
+	server     *postgres.Server
+	postmaster int
+	called     string
+}
+
+func (d database) name() string                 { return d.called }
+func (d database) is() string                   { return "database " + d.called }
+func (d database) dsn() string                  { return d.server.DSN(d.called) }
+func (d database) settle(context.Context) error { return nil }
+
+func (d database) processes(context.Context) processes {
+	return processes{leaderServer: {d.postmaster}}
 }
 
 // idleTriggers are called as often as the fence, and do nothing.

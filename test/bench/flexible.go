@@ -31,20 +31,16 @@ func (b *bench) flexible(ctx context.Context) error {
 	if err := exec1(ctx, c.dsn(), insertTable); err != nil {
 		return err
 	}
-	if _, err := b.turns(ctx, []contender{c}, insert, 1, 1, 1); err != nil { // caches, plans
-		return err
-	}
-	runs, err := b.turns(ctx, []contender{c}, insert, 1, b.latencySeconds, b.latencyRounds)
+	results, err := b.turns(ctx, []contender{c}, insert, 1, b.latencyTurns)
 	if err != nil {
 		return err
 	}
 	const bound = "measured round trip to the nearest region; phase 1 = 4, phase 2 = 2 of 5, durability_regions 1"
-	all := latencies(runs[0])
 	for _, p := range []struct {
 		name string
 		at   float64
 	}{{"commit_wan_flexible", 0.5}, {"commit_wan_flexible_p99", 0.99}} {
-		b.report.add(figure{name: p.name, quorate: millis(percentile(all, p.at)), peer: millis(percentile(trips, p.at)), unit: "ms", peerIs: bound})
+		b.report.add(figure{name: p.name, quorate: results[0].p(p.at), peer: millis(percentile(trips, p.at)), unit: "ms", peerIs: bound})
 	}
 	b.report.note("flexible: the relays' round trip to the nearest region: p50 %.2f ms; a majority would be at %v", millis(percentile(trips, 0.5)),
 		sandbox.RoundTrip(wan, 0, 2).Round(time.Millisecond))

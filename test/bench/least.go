@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,20 +21,29 @@ import (
 // leastLog does the least that a log of SQL changes has to do: it reads them from the
 // leader's server, has them on three of five disks before COMMIT returns, and applies them in
 // the four other servers. It elects nobody, checks and encrypts nothing, survives no
-// failure, and knows only the table of insert.sql. What it cannot reach, Quorate cannot.
+// failure, and knows only the table of insert.sql.
 type leastLog struct {
 	*quorumCommit
 	leader    *os.Process
 	followers []*os.Process
+	// watched: each follower also reads what its own server writes. Without that, nobody would
+	// notice writes past the fence, and the region could not take over at once.
+	watched bool
 }
 
-func (*leastLog) name() string { return "least" }
-func (*leastLog) is() string   { return "the least that a log of SQL changes does" }
+func (l *leastLog) name() string {
+	if l.watched {
+		return "watched"
+	}
+	return "least"
+}
+
+func (*leastLog) is() string { return "the least that a log of SQL changes does" }
 
 // startLeastLog creates and starts the servers and, beside each, a process for the log. The
-// leader's process reaches the others through relays.
-func startLeastLog(ctx context.Context, dir, pgBin, wan string, replicas int) (_ *leastLog, err error) {
-	l := &leastLog{quorumCommit: &quorumCommit{spawn: newChildren()}}
+// leader's process reaches the others through relays. follower is what those do.
+func startLeastLog(ctx context.Context, dir, pgBin, wan string, replicas int, follower string) (_ *leastLog, err error) {
+	l := &leastLog{quorumCommit: &quorumCommit{spawn: newChildren()}, watched: follower == leastWatcher}
 	defer func() {
 		if err != nil {
 			l.stop()
@@ -56,7 +66,12 @@ func startLeastLog(ctx context.Context, dir, pgBin, wan string, replicas int) (_
 			return nil, err
 		}
 		address := "127.0.0.1:" + strconv.Itoa(port)
-		p, err := l.process(leastFollower, filepath.Join(dir, name, "log"), s.DSN(benchDatabase), address)
+		if l.watched {
+			if err := publishLeast(ctx, s.DSN(benchDatabase)); err != nil {
+				return nil, err
+			}
+		}
+		p, err := l.process(follower, filepath.Join(dir, name, "log"), s.DSN(benchDatabase), address)
 		if err != nil {
 			return nil, err
 		}
@@ -68,15 +83,21 @@ func startLeastLog(ctx context.Context, dir, pgBin, wan string, replicas int) (_
 		l.relays = append(l.relays, r)
 		followers = append(followers, r.Addr())
 	}
-	for _, sql := range []string{"CREATE PUBLICATION " + leastName + " FOR TABLE bench_insert", "SELECT pg_create_logical_replication_slot('" + leastName + "', 'pgoutput')"} {
-		if err := exec1(ctx, l.dsn(), sql); err != nil {
-			return nil, err
-		}
+	if err := publishLeast(ctx, l.dsn()); err != nil {
+		return nil, err
 	}
 	if l.leader, err = l.process(leastLeader, filepath.Join(dir, "m1", "log"), l.dsn(), strings.Join(followers, ",")); err != nil {
 		return nil, err
 	}
 	return l, l.requireQuorum(ctx, []string{leastName})
+}
+
+// publishLeast has a server send what is written there.
+func publishLeast(ctx context.Context, dsn string) error {
+	if err := exec1(ctx, dsn, "CREATE PUBLICATION "+leastName+" FOR TABLE bench_insert"); err != nil {
+		return err
+	}
+	return exec1(ctx, dsn, "SELECT pg_create_logical_replication_slot('"+leastName+"', 'pgoutput')")
 }
 
 // process starts this program as a part of the log: see runLeast.
@@ -102,7 +123,7 @@ func (l *leastLog) settle(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if n != want {
+			if n < want { // it may have more: the leader hides rows whose COMMIT still waits
 				return fmt.Errorf("one has %d of %d rows", n, want)
 			}
 		}
@@ -139,32 +160,33 @@ func (l *leastLog) stop() {
 	l.quorumCommit.stop()
 }
 
-// least measures how near to physical standbys any log of SQL changes can come on this
-// machine.
+// least measures how near to physical standbys a log of SQL changes comes on this machine if it
+// does nothing else, with the most clients, in turns with Quorate.
 func (b *bench) least(ctx context.Context) error {
-	for _, place := range []struct{ name, wan string }{{"least_wan", sandbox.WANGlobal}, {"least_local", sandbox.WANNone}} {
-		if err := b.leastAt(ctx, place.name, place.wan); err != nil {
-			return fmt.Errorf("%s: %w", place.name, err)
+	for _, wan := range []string{sandbox.WANGlobal, sandbox.WANNone} {
+		if err := b.leastAt(ctx, places[wan], wan); err != nil {
+			return fmt.Errorf("%s: %w", places[wan], err)
 		}
 	}
 	return nil
 }
 
 func (b *bench) leastAt(ctx context.Context, place, wan string) error {
-	dir := filepath.Join(b.dir, place)
-	peer, err := startQuorumCommit(ctx, filepath.Join(dir, "peer"), b.pgBin, wan, 0, replicas)
+	dir := filepath.Join(b.dir, "least_"+place)
+	_, ours, peer, err := b.startBoth(ctx, dir, place, wan, 0)
 	if err != nil {
-		return fmt.Errorf("start the peer: %w", err)
-	}
-	defer peer.stop()
-	if err := exec1(ctx, peer.dsn(), insertTable); err != nil {
 		return err
 	}
-	log, err := startLeastLog(ctx, filepath.Join(dir, "least"), b.pgBin, wan, replicas)
-	if err != nil {
-		return fmt.Errorf("start the log: %w", err)
+	defer peer.stop()
+	defer ours.stop()
+	all := []contender{ours}
+	for _, follower := range []string{leastWatcher, leastFollower} {
+		log, err := startLeastLog(ctx, filepath.Join(dir, follower), b.pgBin, wan, replicas, follower)
+		if err != nil {
+			return fmt.Errorf("start the log: %w", err)
+		}
+		defer log.stop()
+		all = append(all, log)
 	}
-	defer log.stop()
-	both := []contender{log, peer}
-	return b.scaling(ctx, place, both)
+	return b.throughput(ctx, place, append(all, peer), insert, slices.Max(b.scalingClients))
 }

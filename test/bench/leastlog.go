@@ -25,9 +25,11 @@ const (
 	// The first argument of the processes of a leastLog.
 	leastLeader   = "least-leader"
 	leastFollower = "least-follower"
+	leastWatcher  = "least-watcher" // a follower that also reads what its server writes
 
 	leastName  = "least"               // of publication, slot and standby
 	leastApply = 40 * time.Millisecond // from one transaction of a follower to the next
+	leastRest  = 5 * time.Millisecond
 )
 
 // runLeast is what a process of a leastLog does until it is killed. Its log is in file; the
@@ -38,8 +40,14 @@ func runLeast(ctx context.Context, role, file, dsn, addresses string) error {
 		return err
 	}
 	defer log.Close()
-	if role == leastFollower {
+	switch role {
+	case leastFollower:
 		return leastFollow(ctx, log, dsn, addresses)
+	case leastWatcher:
+		tasks, ctx := errgroup.WithContext(ctx)
+		tasks.Go(func() error { return leastFollow(ctx, log, dsn, addresses) })
+		tasks.Go(func() error { return leastWatch(ctx, dsn) })
+		return tasks.Wait()
 	}
 	return leastLead(ctx, log, dsn, strings.Split(addresses, ","))
 }
@@ -76,15 +84,11 @@ func wake(c chan struct{}) {
 }
 
 func leastLead(ctx context.Context, log *os.File, dsn string, followers []string) error {
-	conn, err := pgconn.Connect(ctx, dsn+"?replication=database&application_name="+leastName)
+	conn, err := leastStream(ctx, dsn)
 	if err != nil {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	if err := pglogrepl.StartReplication(ctx, conn, leastName, 0, pglogrepl.StartReplicationOptions{
-		PluginArgs: []string{"proto_version '1'", "publication_names '" + leastName + "'"}}); err != nil {
-		return err
-	}
 	disks := &leastDisks{has: make([]pglogrepl.LSN, len(followers)+1), moved: make(chan struct{}, 1)}
 	tasks, ctx := errgroup.WithContext(ctx)
 	var links []net.Conn
@@ -161,6 +165,39 @@ func leastLead(ctx context.Context, log *os.File, dsn string, followers []string
 		}
 	})
 	return tasks.Wait()
+}
+
+// leastStream has the server send what is written there.
+func leastStream(ctx context.Context, dsn string) (*pgconn.PgConn, error) {
+	conn, err := pgconn.Connect(ctx, dsn+"?replication=database&application_name="+leastName)
+	if err != nil {
+		return nil, err
+	}
+	return conn, pglogrepl.StartReplication(ctx, conn, leastName, 0, pglogrepl.StartReplicationOptions{
+		PluginArgs: []string{"proto_version '1'", "publication_names '" + leastName + "'"}})
+}
+
+// leastWatch reads what the server writes, and confirms it now and then. The server sends each
+// row by itself, so it rests before it reads more.
+func leastWatch(ctx context.Context, dsn string) error {
+	conn, err := leastStream(ctx, dsn)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	for told := time.Now(); ; {
+		batch, idleAt, err := leastRead(ctx, conn)
+		if err != nil {
+			return err
+		}
+		if at := max(batch.end, idleAt); at > 0 && time.Since(told) > leastApply {
+			told = time.Now()
+			if err := pglogrepl.SendStandbyStatusUpdate(ctx, conn, pglogrepl.StandbyStatusUpdate{WALWritePosition: at, WALFlushPosition: at, WALApplyPosition: at}); err != nil {
+				return err
+			}
+		}
+		time.Sleep(leastRest)
+	}
 }
 
 // leastBatch holds changes, each after its length, and where the last commit among them ends.

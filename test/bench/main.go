@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -27,7 +28,6 @@ type plan struct {
 	latencySeconds    int
 	loadRounds        int
 	loadSeconds       int
-	loadWarmUp        int // seconds before that, if there are several clients
 	scaleTPCB         int
 	clientsTPCB       []int // with several clients; none: not measured
 	kills             int
@@ -37,25 +37,29 @@ type plan struct {
 	repairRounds      int
 	seedScale         int // of pgbench: 1 is about 16 MB
 	seedRounds        int
-	fencePairs        int
-	fenceSeconds      int
 	fenceScale        int
 	probeFlushes      int
 	probeRoundTrips   int
 	scalingClients    []int
 
 	backlogTransactions, backlogRows, backlogRounds int
+
+	latencyTurns, loadTurns, trafficTurns, fenceTurns schedule
 }
 
 func planOf(short bool) plan {
 	if short {
-		return plan{short: true, latencyRounds: 2, latencySeconds: 2, loadRounds: 1, loadSeconds: 5, loadWarmUp: 2, scaleTPCB: 1,
-			kills: 3, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fencePairs: 5, fenceSeconds: 2, fenceScale: 5,
-			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1}
+		return plan{short: true, latencyRounds: 2, latencySeconds: 2, loadRounds: 1, loadSeconds: 5, scaleTPCB: 1,
+			kills: 3, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5,
+			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1,
+			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
+			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
 	}
-	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, loadWarmUp: 5, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
-		kills: 10, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fencePairs: 16, fenceSeconds: 5, fenceScale: 20,
-		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3}
+	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
+		kills: 10, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20,
+		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3,
+		latencyTurns: schedule{time.Second, 3 * time.Second, 16}, loadTurns: schedule{3 * time.Second, 2 * time.Second, 14},
+		trafficTurns: schedule{time.Second, 10 * time.Second, 1}, fenceTurns: schedule{2 * time.Second, 50 * time.Millisecond, 600}}
 }
 
 // bench is one run.
@@ -75,7 +79,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	begin := run
-	if len(os.Args) == 5 && (os.Args[1] == leastLeader || os.Args[1] == leastFollower) {
+	if len(os.Args) == 5 && slices.Contains([]string{leastLeader, leastFollower, leastWatcher}, os.Args[1]) {
 		begin = func(ctx context.Context) error { return runLeast(ctx, os.Args[1], os.Args[2], os.Args[3], os.Args[4]) }
 	}
 	if len(os.Args) == 4 && os.Args[1] == copyBytes {

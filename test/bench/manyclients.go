@@ -3,15 +3,16 @@ package main
 import (
 	"context"
 	"path/filepath"
+	"time"
 
 	"quorate/deploy/sandbox"
 )
 
 const (
 	manyClients = 1000
-	// manyBegin is how many seconds so many sessions need for their first transactions:
+	// manyBegin is how long so many sessions need for their first transactions:
 	// each server process loads the catalogs and the code of the triggers.
-	manyBegin = 90
+	manyBegin = 90 * time.Second
 )
 
 // manyClients measures what a thousand clients commit.
@@ -23,6 +24,6 @@ func (b *bench) manyClients(ctx context.Context) error {
 	defer peer.stop()
 	defer ours.stop()
 	defer func(p plan) { b.plan = p }(b.plan)
-	b.loadRounds, b.loadSeconds = 1, b.loadSeconds+manyBegin
+	b.loadTurns = schedule{warmUp: manyBegin, turn: 10 * time.Second, rounds: 2}
 	return b.throughput(ctx, "manyclients", both, insert, manyClients)
 }

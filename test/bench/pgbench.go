@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	_ "embed"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -29,14 +31,10 @@ const (
 	connects = "connect" // the same, each in a session of its own
 )
 
-// pgbenchRun is the result of one turn.
+// pgbenchRun is the result of one pgbench.
 type pgbenchRun struct {
 	perSecond float64 // transactions, from when every client had ended its first
 	latencies []time.Duration
-	from, to  time.Time
-	done      int     // transactions in all
-	cpu       string  // by commit, of the contender's processes
-	bytes     float64 // by commit, between its regions
 }
 
 var failedLine = regexp.MustCompile(`(?m)^number of failed transactions: ([0-9]+)`)
@@ -49,19 +47,44 @@ func (b *bench) pgbench(ctx context.Context, dsn, workload string, clients, seco
 // pgbenchAfter is pgbench that leaves out the first seconds, in which sessions warm up. It
 // takes further options of the program.
 func (b *bench) pgbenchAfter(ctx context.Context, dsn, workload string, clients, warmUp, seconds int, options ...string) (pgbenchRun, error) {
-	seconds += warmUp
-	dir, err := os.MkdirTemp(b.dir, "pgbench-")
+	l, err := b.startLoad(ctx, dsn, workload, clients, time.Duration(warmUp+seconds)*time.Second, options...)
 	if err != nil {
 		return pgbenchRun{}, err
 	}
-	defer os.RemoveAll(dir)
-	args := []string{"-n", "-M", "prepared", "-c", strconv.Itoa(clients), "-j", strconv.Itoa(min(clients, 2)), "-T", strconv.Itoa(seconds), "-l", "--log-prefix", filepath.Join(dir, "log")}
+	all, err := l.wait()
+	if err != nil {
+		return pgbenchRun{}, err
+	}
+	r, err := steady(all, clients, time.Duration(warmUp)*time.Second)
+	if err != nil {
+		return r, fmt.Errorf("%s, for %d s: %w", l.name, warmUp+seconds, err)
+	}
+	return r, nil
+}
+
+// load is a pgbench that runs.
+type load struct {
+	name string
+	dir  string // of its script and logs
+	cmd  *exec.Cmd
+	out  bytes.Buffer
+	kill context.CancelFunc
+}
+
+// startLoad starts a workload that ends by itself after some time. The caller must call wait.
+func (b *bench) startLoad(ctx context.Context, dsn, workload string, clients int, lasts time.Duration, options ...string) (*load, error) {
+	dir, err := os.MkdirTemp(b.dir, "pgbench-")
+	if err != nil {
+		return nil, err
+	}
+	args := []string{"-n", "-M", "prepared", "-c", strconv.Itoa(clients), "-j", strconv.Itoa(min(clients, 2)),
+		"-T", strconv.Itoa(int(lasts.Seconds())), "-l", "--log-prefix", filepath.Join(dir, "log")}
 	args = append(args, options...)
 	switch workload {
 	case insert:
 		script := filepath.Join(dir, "insert.sql")
 		if err := os.WriteFile(script, []byte(insertScript), 0o644); err != nil {
-			return pgbenchRun{}, err
+			return nil, err
 		}
 		args = append(args, "-f", script)
 	case tpcb:
@@ -71,34 +94,44 @@ func (b *bench) pgbenchAfter(ctx context.Context, dsn, workload string, clients,
 	case connects:
 		args = append(args, "-S", "-C")
 	}
+	l := &load{name: fmt.Sprintf("pgbench %s, %d clients", workload, clients), dir: dir}
 	// A commit that is never acknowledged must not block the run forever.
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(b.pgBin, "pgbench"), append(args, dsn)...)
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		return pgbenchRun{}, fmt.Errorf("pgbench %s, %d clients: %w\n%s", workload, clients, err, out)
+	ctx, l.kill = context.WithTimeout(ctx, lasts+time.Minute)
+	l.cmd = exec.CommandContext(ctx, filepath.Join(b.pgBin, "pgbench"), append(args, dsn)...)
+	l.cmd.Stdout, l.cmd.Stderr = &l.out, &l.out
+	if err := l.cmd.Start(); err != nil {
+		l.kill()
+		return nil, fmt.Errorf("%s: %w", l.name, err)
 	}
-	if f := failedLine.FindSubmatch(out); f != nil && string(f[1]) != "0" {
-		return pgbenchRun{}, fmt.Errorf("pgbench %s, %d clients: %s transactions failed\n%s", workload, clients, f[1], out)
+	return l, nil
+}
+
+// signal sends a signal. If pgbench has ended, wait says why.
+func (l *load) signal(s syscall.Signal) { _ = l.cmd.Process.Signal(s) }
+
+// wait returns the transactions of a load when it has ended.
+func (l *load) wait() ([]transaction, error) {
+	defer os.RemoveAll(l.dir)
+	defer l.kill()
+	if err := l.cmd.Wait(); err != nil {
+		return nil, fmt.Errorf("%s: %w\n%s", l.name, err, &l.out)
 	}
-	logs, err := filepath.Glob(filepath.Join(dir, "log.*"))
+	if f := failedLine.FindSubmatch(l.out.Bytes()); f != nil && string(f[1]) != "0" {
+		return nil, fmt.Errorf("%s: %s transactions failed\n%s", l.name, f[1], &l.out)
+	}
+	logs, err := filepath.Glob(filepath.Join(l.dir, "log.*"))
 	if err != nil {
-		return pgbenchRun{}, err
+		return nil, err
 	}
 	var all []transaction
 	for _, name := range logs {
 		more, err := readLog(name)
 		if err != nil {
-			return pgbenchRun{}, err
+			return nil, err
 		}
 		all = append(all, more...)
 	}
-	r, err := steady(all, clients, time.Duration(warmUp)*time.Second)
-	if err != nil {
-		return r, fmt.Errorf("pgbench %s, %d clients, for %d s: %w", workload, clients, seconds, err)
-	}
-	return r, nil
+	return all, nil
 }
 
 // transaction is a line of pgbench's log.
@@ -129,7 +162,7 @@ func steady(all []transaction, clients int, warmUp time.Duration) (pgbenchRun, e
 		}
 	}
 	from = from.Add(warmUp)
-	r := pgbenchRun{done: len(all), from: from, to: last}
+	var r pgbenchRun
 	for _, t := range all {
 		if t.ended.After(from) {
 			r.latencies = append(r.latencies, t.took)

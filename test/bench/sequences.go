@@ -35,16 +35,13 @@ func (b *bench) sequences(ctx context.Context) error {
 		}
 		both = append(both, c)
 	}
-	if _, err := b.turns(ctx, both, insert, 1, 1, 1); err != nil { // caches, and the marks of all sequences
-		return err
-	}
-	runs, err := b.turns(ctx, both, insert, 1, b.latencySeconds, b.latencyRounds)
+	results, err := b.turns(ctx, both, insert, 1, b.latencyTurns)
 	if err != nil {
 		return err
 	}
 	for name, p := range map[string]float64{"p50": 0.5, "p99": 0.99} {
 		f := figure{name: "commit_sequences_" + name, unit: "ms", peerIs: "Quorate with 10 sequences, not 10 000",
-			quorate: millis(percentile(latencies(runs[0]), p)), peer: millis(percentile(latencies(runs[1]), p))}
+			quorate: results[0].p(p), peer: results[1].p(p)}
 		if name == "p50" {
 			f.target = "<=1.05"
 		}

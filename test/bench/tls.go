@@ -26,18 +26,14 @@ func (b *bench) tls(ctx context.Context) error {
 		both = append(both, c)
 	}
 	const peerIs = "Quorate without TLS"
-	if _, err := b.turns(ctx, both, insert, 1, 1, 1); err != nil { // caches
-		return err
-	}
-	runs, err := b.turns(ctx, both, insert, 1, b.latencySeconds, b.latencyRounds)
+	results, err := b.turns(ctx, both, insert, 1, b.latencyTurns)
 	if err != nil {
 		return err
 	}
-	b.report.add(figure{name: "commit_tls_p50", quorate: millis(percentile(latencies(runs[0]), 0.5)), peer: millis(percentile(latencies(runs[1]), 0.5)),
-		target: "<=1.02", unit: "ms", peerIs: peerIs})
-	if runs, err = b.turns(ctx, both, insert, 32, b.loadSeconds, b.loadRounds); err != nil {
+	b.report.add(figure{name: "commit_tls_p50", quorate: results[0].p(0.5), peer: results[1].p(0.5), target: "<=1.02", unit: "ms", peerIs: peerIs})
+	if results, err = b.turns(ctx, both, insert, 32, b.loadTurns); err != nil {
 		return err
 	}
-	b.report.add(figure{name: "throughput_tls_32", quorate: median(rates(runs[0])), peer: median(rates(runs[1])), target: ">=0.98", unit: "tps", peerIs: peerIs})
+	b.report.add(results[0].beside(results[1], "throughput_tls_32", ">=0.98", peerIs))
 	return nil
 }
