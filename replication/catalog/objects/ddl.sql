@@ -19,8 +19,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.is_open() RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_setting('transaction_isolation') = 'read committed'
-       AND to_timestamp(pg_sequence_last_value('quorate.opened'::regclass) / 1e6::float8) = pg_postmaster_start_time() THEN
+    IF current_setting('transaction_isolation') = 'read committed' AND pg_sequence_last_value('quorate.opened'::regclass) = quorate.started() THEN
         RETURN true; -- see make_fence
     END IF;
     RETURN EXISTS (SELECT FROM quorate.open o JOIN quorate.identity i ON o.shard = i.shard WHERE o.postmaster_start = pg_postmaster_start_time());

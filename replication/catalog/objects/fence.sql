@@ -25,6 +25,18 @@ $$ BEGIN RETURN (SELECT i.shard FROM quorate.identity i); END $$;
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.opened OWNED BY quorate.open.counter;
 GRANT SELECT ON quorate.opened TO PUBLIC;
 
+-- started returns when the server started, as quorate.opened holds it, and announces whether this
+-- is a session of a gateway. Neither changes while a session lasts. They are declared immutable, so
+-- that the fence's plans hold their results.
+CREATE OR REPLACE FUNCTION quorate.started() RETURNS bigint
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS
+$$ SELECT (1e6 * extract(epoch FROM pg_postmaster_start_time()))::bigint $$;
+
+CREATE OR REPLACE FUNCTION quorate.announces() RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS
+$$ SELECT current_setting('quorate.announced', true) IS NOT NULL $$;
+GRANT EXECUTE ON FUNCTION quorate.started(), quorate.announces() TO PUBLIC;
+
 -- make_fence creates what a transaction has to pass before it writes: a cached plan over one
 -- row. The shard is a literal, because a parameter makes the query half as expensive again.
 -- The plan's ACCESS SHARE lock on quorate.open lasts until the end of the transaction, and
@@ -55,9 +67,8 @@ DECLARE
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();$look$, quorate.shard());
     short  CONSTANT text := CASE WHEN NOT beside THEN format($short$
     IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
-      AND pg_catalog.to_timestamp(pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog./) 1e6::float8)
-          OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time() THEN
-        IF pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
+      AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
+        IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
             RAISE INFO USING ERRCODE = 'QU001', MESSAGE = %s;
         END IF;
         RETURN NEW;
@@ -113,7 +124,7 @@ END $make$;
 -- note_opened sets quorate.opened if the fence is open.
 CREATE OR REPLACE FUNCTION quorate.note_opened() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT setval('quorate.opened', (1e6 * extract(epoch FROM o.postmaster_start))::bigint)
+    SELECT setval('quorate.opened', quorate.started())
       FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()
 $$;
 REVOKE ALL ON FUNCTION quorate.note_opened() FROM PUBLIC;
