@@ -56,7 +56,7 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 		r.end(t.receive(stream, r, idle, welcome))
 	}()
 
-	alive := time.NewTicker(pingInterval)
+	alive := time.NewTimer(untilPing())
 	defer alive.Stop()
 	reply := &paxospb.Reply{}
 	for {
@@ -72,6 +72,7 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 			}
 			reply.Hello = nil
 		case <-alive.C:
+			alive.Reset(untilPing())
 			if err := stream.Send(reply); err != nil {
 				return err
 			}

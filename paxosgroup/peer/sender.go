@@ -335,7 +335,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 	defer func() { <-received }()
 	defer cancel(nil)
 
-	ping := time.NewTicker(pingInterval)
+	ping := time.NewTimer(untilPing())
 	defer ping.Stop()
 	for {
 		var err error
@@ -346,6 +346,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 			err = s.sendQueued()
 		case <-ping.C:
 			err = s.ping()
+			ping.Reset(untilPing())
 		}
 		if err != nil {
 			<-ctx.Done()
