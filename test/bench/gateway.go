@@ -238,11 +238,12 @@ func (b *bench) idleSessions(ctx context.Context, w *ways) error {
 			return nil
 		}
 		err := open(5) // what the first ones need, later ones share
-		before := residentKiB(way.pid)
+		before, errBefore := memoryOf(way.pid, residentField)
 		if err == nil {
 			err = open(idleSessions)
 		}
-		each[i] = max(residentKiB(way.pid)-before, 0) / idleSessions
+		after, errAfter := memoryOf(way.pid, residentField)
+		each[i], err = max(after-before, 0)*1024/idleSessions, errors.Join(err, errBefore, errAfter)
 		for _, conn := range all {
 			conn.Close(context.WithoutCancel(ctx))
 		}
@@ -252,17 +253,6 @@ func (b *bench) idleSessions(ctx context.Context, w *ways) error {
 	}
 	b.report.add(figure{name: "gateway_idle_session", quorate: each[0], peer: each[1], unit: "KiB", peerIs: "PgBouncer; memory of the process for each of " + strconv.Itoa(idleSessions) + " sessions"})
 	return nil
-}
-
-// residentKiB returns the resident memory of a process.
-func residentKiB(pid int) float64 {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
-	if err != nil {
-		return 0 // it has ended, which others notice
-	}
-	var size, resident float64
-	_, _ = fmt.Sscan(string(b), &size, &resident)
-	return resident * float64(os.Getpagesize()) / 1024
 }
 
 // bouncer is a PgBouncer.

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -161,7 +160,7 @@ func (l *leastLog) stop() {
 }
 
 // least measures how near to physical standbys a log of SQL changes comes on this machine if it
-// does nothing else, with the most clients, in turns with Quorate.
+// does nothing else, in turns with Quorate.
 func (b *bench) least(ctx context.Context) error {
 	for _, wan := range []string{sandbox.WANGlobal, sandbox.WANNone} {
 		if err := b.leastAt(ctx, places[wan], wan); err != nil {
@@ -188,5 +187,5 @@ func (b *bench) leastAt(ctx context.Context, place, wan string) error {
 		defer log.stop()
 		all = append(all, log)
 	}
-	return b.throughput(ctx, place, append(all, peer), insert, slices.Max(b.scalingClients))
+	return b.scaling(ctx, place, append(all, peer))
 }

@@ -30,6 +30,7 @@ const (
 	leastName  = "least"               // of publication, slot and standby
 	leastApply = 40 * time.Millisecond // from one transaction of a follower to the next
 	leastRest  = 5 * time.Millisecond
+	leastTrail = 20 * time.Millisecond // from one message to the next, to followers that no commit waits for
 )
 
 // runLeast is what a process of a leastLog does until it is killed. Its log is in file; the
@@ -123,6 +124,20 @@ func leastLead(ctx context.Context, log *os.File, dsn string, followers []string
 	})
 	var mu sync.Mutex
 	var unwritten leastBatch
+	var unsent []byte
+	near, far := links[:len(links)/2], links[len(links)/2:]
+	tasks.Go(func() error {
+		for range time.Tick(leastTrail) {
+			mu.Lock()
+			now := unsent
+			unsent = nil
+			mu.Unlock()
+			if err := leastSend(far, now); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 	written := make(chan struct{}, 1)
 	tasks.Go(func() error {
 		for range written {
@@ -153,18 +168,30 @@ func leastLead(ctx context.Context, log *os.File, dsn string, followers []string
 				continue
 			}
 			last = max(last, batch.end)
-			for _, link := range links {
-				if _, err := link.Write(batch.changes); err != nil {
-					return err
-				}
+			if err := leastSend(near, batch.changes); err != nil {
+				return err
 			}
 			mu.Lock()
+			unsent = append(unsent, batch.changes...)
 			unwritten.changes, unwritten.end = append(unwritten.changes, batch.changes...), batch.end
 			mu.Unlock()
 			wake(written)
 		}
 	})
 	return tasks.Wait()
+}
+
+// leastSend sends changes, if there are any: first to the last follower, which is the farthest.
+func leastSend(links []net.Conn, changes []byte) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	for _, link := range slices.Backward(links) {
+		if _, err := link.Write(changes); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // leastStream has the server send what is written there.

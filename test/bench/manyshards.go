@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -114,27 +113,13 @@ func (c *quorateCluster) atRest(ctx context.Context) (rest, error) {
 	}
 	r := rest{sidecar: percent(leaderSidecar, followerSidecar), server: percent(leaderServer, followerServer)}
 	for _, region := range regions {
-		megabytes, err := resident(region.SidecarPID)
+		megabytes, err := memoryOf(region.SidecarPID, residentField)
 		if err != nil {
 			return r, err
 		}
 		r.megabytes += megabytes / float64(len(regions))
 	}
 	return r, ctx.Err()
-}
-
-// resident returns the memory of a process, in megabytes.
-func resident(pid int) (float64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, line, _ := strings.Cut(string(b), "VmRSS:")
-	var kilobytes float64
-	if _, err := fmt.Sscan(line, &kilobytes); err != nil {
-		return 0, fmt.Errorf("read the memory of process %d: %w", pid, err)
-	}
-	return kilobytes / 1024, nil
 }
 
 // writeAll writes in every shard, in the first region.
