@@ -32,6 +32,7 @@ type flow struct {
 	again   []span // proved lost, to be sent again
 	slots   int    // of flights
 	bytes   int    // of flights
+	held    held   // of what is from next on
 
 	stamp    Instant // of the last Accept sent; no two have the same
 	answered Instant // the newest stamp that an answer told of
@@ -147,7 +148,7 @@ func (f *flow) waits(now Instant) time.Duration {
 // kept.
 func (f *flow) begin(next Slot) {
 	f.next, f.flights, f.again, f.slots, f.bytes = next, nil, nil, 0, 0
-	f.probes, f.behind = 0, false
+	f.probes, f.behind, f.held = 0, false, held{}
 }
 
 // late is by when an answer shows that something was queued on the way.
@@ -262,50 +263,12 @@ func (f *flow) measure(now Instant, last sentAccept) {
 	}
 }
 
-// Entries are held for followers outside the nearest quorum: for trailDelay while
-// that keeps choosing; if it does not, for twice as long as its answers usually take,
-// but for hedgeDelay at least.
-const (
-	hedgeDelay = time.Millisecond
-	trailDelay = noticeDelay
-)
-
-// heldUntil returns when to send what is held back; 0 if nothing is.
-func (r *Replica) heldUntil() Instant {
-	l := &r.lead
-	if l.heldAt == 0 {
-		return 0
-	}
-	due := l.heldAt.Add(trailDelay)
-	if l.next > r.chosen+1 {
-		due = min(due, max(l.heldAt, l.movedAt).Add(max(hedgeDelay, 2*l.nearestTakes)))
-	}
-	return due
-}
-
-// holds reports whether p will soon be sent an Accept, which also carries the chosen
-// slot.
-func (r *Replica) holds(p *peer) bool {
-	slots, _ := r.room(p)
-	return r.lead.heldAt != 0 && p.flow.next < r.lead.next && slots > 0
-}
-
-// sendAccepts sends each follower what it has not been sent, as far as its
-// window is open. What is chosen and no longer at hand it fetches. Followers that
-// are sent the same share the entries.
-//
-// The nearest quorum is sent to at once, beginning with the follower whose answer
-// completes it, because a message takes time to leave; the others a little later, so that they
-// get what gathers meanwhile in one message, with the news that it is chosen. If
-// one of the nearest does not answer, that is what it costs. (Moraru,
-// Andersen and Kaminsky, "There is more consensus in egalitarian parliaments",
-// SOSP 2013, call it thrifty; Dean and Barroso, "The tail at scale", CACM 56(2),
-// 2013, hedge requests.)
+// sendAccepts sends each follower what it has not been sent and is due, as far as its window is
+// open, beginning with the follower whose answer completes the nearest quorum, because a message
+// takes time to leave. What is chosen and no longer at hand it fetches. Followers that are sent
+// the same share the entries.
 func (r *Replica) sendAccepts() {
 	l := &r.lead
-	at := l.heldAt
-	due := at != 0 && (r.now >= r.heldUntil() || l.tail.chosenBytes >= acceptBytesMax)
-	l.heldAt = 0
 	nearest := r.nearestQuorum()
 	for i := range r.peers {
 		p := r.peers[(l.completes+i)%len(r.peers)]
@@ -313,13 +276,7 @@ func (r *Replica) sendAccepts() {
 		if f.next <= r.chosen && (len(l.tail.entries) == 0 || f.next < l.tail.entries[0].Slot) {
 			f.next = r.chosen + 1
 		}
-		if nearest&(1<<p.index) == 0 && !due && len(f.again) == 0 && f.next < l.next && l.next-f.next < acceptSlotsMax {
-			if slots, _ := r.room(p); slots > 0 { // otherwise its next answer triggers another attempt
-				if at == 0 {
-					at = r.now
-				}
-				l.heldAt = at
-			}
+		if r.hold(p, nearest) {
 			continue
 		}
 		for len(f.again) > 0 || f.next < l.next {
@@ -343,55 +300,6 @@ func (r *Replica) sendAccepts() {
 	}
 	r.trimTail()
 }
-
-// nearestQuorum returns the members that are sent entries at once: the fewest
-// that make a phase-2 quorum with this replica, by how long they take to answer at
-// present, among those that can be sent anything. Without such a quorum it is
-// everybody.
-func (r *Replica) nearestQuorum() uint64 {
-	const everybody = ^uint64(0)
-	l := &r.lead
-	if l.change != nil || l.transfer != nil || r.self < 0 {
-		return everybody
-	}
-	type near struct {
-		peer         int // in r.peers
-		bit          uint64
-		usual, takes time.Duration
-	}
-	var order [membersMax]near
-	n := 0
-	for at, p := range r.peers {
-		usual := p.flow.response.usual
-		x := near{at, 1 << p.index, usual, max(usual, p.flow.waits(r.now))}
-		if slots, bytes := r.room(p); x.takes == 0 || slots <= 0 || bytes <= 0 || r.voters&x.bit == 0 {
-			continue
-		}
-		if l.nearest&x.bit == 0 {
-			x.takes += x.takes/4 + nearerBy // whoever was nearest stays so, unless it is clear
-		}
-		i := n
-		for ; i > 0 && order[i-1].takes > x.takes; i-- {
-			order[i] = order[i-1]
-		}
-		order[i] = x
-		n++
-	}
-	l.nearest, l.nearestTakes = 1<<r.self, 0
-	for _, x := range order[:n] {
-		l.nearest |= x.bit
-		l.nearestTakes = max(l.nearestTakes, x.usual)
-		if r.quorums.phase2(l.nearest) {
-			l.completes = x.peer
-			return l.nearest
-		}
-	}
-	return everybody
-}
-
-// nearerBy is the minimum by which another follower must answer sooner to replace one
-// of the nearest quorum.
-const nearerBy = 500 * time.Microsecond
 
 // tail is what was proposed last in this leadership, in slots without a gap: all
 // that is undecided, and of what is chosen as much as some follower is to be sent

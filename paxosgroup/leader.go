@@ -27,10 +27,9 @@ type leadership struct {
 	noticedAt    Instant
 	noticed      Slot // the slot to announce at noticeAt
 	tail         tail
-	nearest      uint64        // members that are sent entries at once, as of the last choice
+	nearest      uint64        // members of the nearest quorum, as of the last choice
 	nearestTakes time.Duration // how long they usually take to answer
 	completes    int           // the one of them that answers last, in Replica.peers
-	heldAt       Instant       // since when entries are held for followers; 0 if none are
 	movedAt      Instant       // the chosen prefix, or that something is to be chosen
 
 	change   *change // in progress and not chosen yet
@@ -82,7 +81,7 @@ func (r *Replica) peer(id ReplicaID) *peer {
 // beginLeading starts phase 2: first the inherited entries, then the opening.
 func (r *Replica) beginLeading() {
 	l := &r.lead
-	l.since, l.next, l.tail, l.heldAt = r.now, r.chosen+1, tail{}, 0
+	l.since, l.next, l.tail = r.now, r.chosen+1, tail{}
 	for _, a := range r.log.slots() { // the own promise
 		if st := r.log.at(a); st.ballot.Less(r.ballot) {
 			r.recover(AcceptedEntry{Slot: a, Ballot: st.ballot, Entry: st.entry})
@@ -260,7 +259,10 @@ func (r *Replica) afterLearning(before Slot) {
 		// Another leadership has removed this replica. (If it removes itself, it leaves
 		// when the change is complete.) The others should know what is chosen before it
 		// falls silent.
-		r.lead.noticeAt, r.lead.noticed, r.lead.heldAt = r.now, r.chosen, 0
+		r.lead.noticeAt, r.lead.noticed = r.now, r.chosen
+		for _, p := range r.peers {
+			p.flow.held = held{}
+		}
 		r.sendChosen()
 		r.stepDown(leftOut)
 		return

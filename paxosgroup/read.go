@@ -97,6 +97,11 @@ func (r *Replica) answerRead(q read, s Slot, ok bool) {
 		r.pending.Reads = append(r.pending.Reads, ReadResult{ID: q.id, Slot: s, OK: ok})
 		return
 	}
+	if p := r.peer(q.from); ok && p != nil && p.chosenSent < s && r.holds(p) {
+		// Before the answer, or it would ask for these entries.
+		p.flow.held.awaited = true
+		r.sendAccepts()
+	}
 	r.send(Message{Kind: MsgReadIndexReply, To: q.from, ID: q.id, SentAt: q.echo, Slot: s, Granted: ok, Chosen: r.chosen})
 }
 
