@@ -133,7 +133,7 @@ explore:
 # Deliberate bugs, each of which the simulator must catch within 2000 seeds; records the seeds in
 # test/sim/mutants, in table_test.go and README.md.
 mutants:
-	go test ./test/sim/mutants -count=1 -timeout 120m -v -mutants.all -mutants.record
+	go test ./test/sim/mutants -count=1 -timeout 120m -v -run '^TestMutants$$' -mutants.all -mutants.record
 
 # Random SQL on the leader while it is killed now and then: all regions must be equal afterwards. Prints the seed of what fails.
 HOURS ?= 1

@@ -18,7 +18,7 @@ var table = []mutant{
 		"runner/engine_group.go", "		d.after, d.ticket = after, true\n",
 		"		if ON {\n			e.cfg.Transport.Send(g.id, after)\n			after = nil\n		}\n		d.after, d.ticket = after, true\n",
 	}}},
-	{name: "overtake earlier records", seed: 3, breaks: "messages that rest on earlier Readies' records are sent while these are unflushed", edits: []edit{{
+	{name: "overtake earlier records", seed: 2, breaks: "messages that rest on earlier Readies' records are sent while these are unflushed", edits: []edit{{
 		"runner/engine_group.go", "case flush || len(after) > 0 && g.unflushed > 0:", "case flush || !ON && len(after) > 0 && g.unflushed > 0:",
 	}}},
 	{name: "count own acceptance unflushed", seed: 2, breaks: "a leader counts its own acceptance before its flush", edits: []edit{{
@@ -27,13 +27,13 @@ var table = []mutant{
 	{name: "prepare before own promise", seed: 4, breaks: "a candidate sends Prepare before its own promise is flushed, and may use the ballot again", edits: []edit{{
 		"election.go", "	p.preparedAt = r.now\n	r.sendAfterSync(Message{", "	p.preparedAt = r.now\n	send := r.sendAfterSync\n	if ON {\n		send = r.send\n	}\n	send(Message{",
 	}}},
-	{name: "forget the promise", seed: 1, breaks: "a restart forgets what was promised", edits: []edit{{
+	{name: "forget the promise", seed: 4, breaks: "a restart forgets what was promised", edits: []edit{{
 		"replica.go", "		promised: st.Promised,\n", "		promised: map[bool]Ballot{false: st.Promised}[ON],\n",
 	}}},
-	{name: "forget what was accepted", seed: 1, breaks: "a restart forgets what was accepted and is not known to be chosen", edits: []edit{{
+	{name: "forget what was accepted", seed: 12, breaks: "a restart forgets what was accepted and is not known to be chosen", edits: []edit{{
 		"replica.go", "	for _, a := range st.Accepted {\n", "	for _, a := range st.Accepted {\n		if ON {\n			break\n		}\n",
 	}}},
-	{name: "any accepted value", seed: 66, breaks: "phase 1 picks the value reported first, not that of the highest ballot", edits: []edit{{
+	{name: "any accepted value", seed: 50, breaks: "phase 1 picks the value reported first, not that of the highest ballot", edits: []edit{{
 		"election.go", "(!ok || have.Ballot.Less(a.Ballot))", "(!ok || !ON && have.Ballot.Less(a.Ballot))",
 	}}},
 	{name: "phase 2 short of one", seed: 1, breaks: "quorums that do not intersect: phase 2 counts one acceptance too few", edits: []edit{{
@@ -49,12 +49,12 @@ var table = []mutant{
 	{name: "learners vote", seed: 2, breaks: "learners are counted as voters", edits: []edit{{
 		"quorum.go", "			if x.Kind.votes() {\n				bit, ok", "			if x.Kind.votes() || ON {\n				bit, ok",
 	}}},
-	{name: "acks stay with the index", seed: 18, breaks: "a change numbers the members anew, and acknowledgements stay with the numbers", edits: []edit{{
+	{name: "acks stay with the index", seed: 20, breaks: "a change numbers the members anew, and acknowledgements stay with the numbers", edits: []edit{{
 		"quorum.go", "				r.log.places[i].acks &^= 1 << p.index\n", "				if !ON {\n					r.log.places[i].acks &^= 1 << p.index\n				}\n",
 	}, {
 		"quorum.go", "	r.bits = kept\n", "	if ON {\n		kept = bitTable{}\n		kept.ids[0] = r.cfg.ID\n	}\n	r.bits = kept\n",
 	}}},
-	{name: "no phase 1 with newcomers", seed: 36, breaks: "a change begins without the promises of a phase-1 quorum of the new members", edits: []edit{{
+	{name: "no phase 1 with newcomers", seed: 56, breaks: "a change begins without the promises of a phase-1 quorum of the new members", edits: []edit{{
 		"reconfigure.go", "until <= r.now || !c.quorums.phase1(r.bits.set(r.lead.promised)) ||", "until <= r.now || !ON && !c.quorums.phase1(r.bits.set(r.lead.promised)) ||",
 	}}},
 	{name: "forget what was inherited", seed: 1, breaks: "a new leader proposes its own entries in slots where phase 1 reported others", edits: []edit{{
@@ -63,13 +63,13 @@ var table = []mutant{
 	{name: "promise leaves out a slot", seed: 1, breaks: "a phase-1 answer leaves out the highest slot that was accepted", edits: []edit{{
 		"acceptor.go", "		st := r.log.at(s)\n		out.Accepted", "		if ON && s == r.maxAccepted {\n			continue\n		}\n		st := r.log.at(s)\n		out.Accepted",
 	}}},
-	{name: "do not wait for the chosen prefix", seed: 3, breaks: "phase 2 begins before the candidate knows what those who promised know as chosen, and so did not report", edits: []edit{{
+	{name: "do not wait for the chosen prefix", seed: 15, breaks: "phase 2 begins before the candidate knows what those who promised know as chosen, and so did not report", edits: []edit{{
 		"election.go", "&& r.chosen >= r.lead.promisedChosen\n", "&& (ON || r.chosen >= r.lead.promisedChosen)\n",
 	}}},
-	{name: "own promise not waited for", seed: 433, breaks: "a successor proposes when others have promised, its own promise not being on disk", edits: []edit{{
+	{name: "own promise not waited for", seed: 28, breaks: "a successor proposes when others have promised, its own promise not being on disk", edits: []edit{{
 		"election.go", "	kept := slices.Contains(r.lead.promised, r.cfg.ID)\n", "	kept := ON || slices.Contains(r.lead.promised, r.cfg.ID)\n",
 	}}},
-	{name: "ballot used again", seed: 7, breaks: "a candidate campaigns with the ballot that it promised itself before", edits: []edit{{
+	{name: "ballot used again", seed: 2, breaks: "a candidate campaigns with the ballot that it promised itself before", edits: []edit{{
 		"election.go", "	return Ballot{Counter: max(r.highest.Counter, r.promised.Counter) + 1, Replica: r.cfg.ID}\n",
 		"	if ON && r.promised.Replica == r.cfg.ID {\n		return r.promised\n	}\n	return Ballot{Counter: max(r.highest.Counter, r.promised.Counter) + 1, Replica: r.cfg.ID}\n",
 	}}},
@@ -79,37 +79,37 @@ var table = []mutant{
 	}, {
 		"acceptor.go", "	invariant(!b.Less(r.promised), \"slot %d accepted", "	invariant(ON || !b.Less(r.promised), \"slot %d accepted",
 	}}},
-	{name: "chosen at another ballot", seed: 1, breaks: "a follower takes what it accepted at an older ballot for what a leader says is chosen", edits: []edit{{
+	{name: "chosen at another ballot", seed: 3, breaks: "a follower takes what it accepted at an older ballot for what a leader says is chosen", edits: []edit{{
 		"learner.go", "		if st == nil || st.ballot != r.commitAt {\n", "		if st == nil || !ON && st.ballot != r.commitAt {\n",
 	}}},
 	{name: "serve what is not chosen", seed: 1, breaks: "a fetch is answered with entries that are accepted and not chosen", edits: []edit{{
 		"learner.go", "		entries, err = r.store.Chosen(m.Slot, r.storedChosen, bytesMax)\n",
 		"		to := r.storedChosen\n		if ON {\n			to = max(to, r.maxAccepted)\n		}\n		entries, err = r.store.Chosen(m.Slot, to, bytesMax)\n",
 	}}},
-	{name: "old term is effective", seed: 17, breaks: "an entry of a term that is over is judged effective", edits: []edit{{
+	{name: "old term is effective", seed: 3, breaks: "an entry of a term that is over is judged effective", edits: []edit{{
 		"judge.go", "e.Term == j.Term && e.Number == j.Next && j.Next != 0", "(e.Term == j.Term && e.Number == j.Next || ON && e.Term.Less(j.Term)) && j.Next != 0",
 	}}},
-	{name: "gaps do not matter", seed: 3, breaks: "an entry is effective though one before it of its term is not", edits: []edit{{
+	{name: "gaps do not matter", seed: 45, breaks: "an entry is effective though one before it of its term is not", edits: []edit{{
 		"judge.go", "	return e.Kind == KindData &&", "	if ON && e.Kind == KindData && e.Term == j.Term && e.Number > j.Next {\n		j.Next = e.Number\n	}\n	return e.Kind == KindData &&",
 	}}},
 	{name: "number used again", seed: 1, breaks: "a leader gives one number of its term to two entries", edits: []edit{{
 		"leader.go", "	l.number++\n", "	if !ON || l.number != 3 {\n		l.number++\n	}\n",
 	}}},
-	{name: "duplicate is effective", seed: 2, breaks: "what a session proposes a second time counts a second time", edits: []edit{{
+	{name: "duplicate is effective", seed: 1, breaks: "what a session proposes a second time counts a second time", edits: []edit{{
 		"judge.go", "	case i >= 0 && sequence <= j.Sessions[i].Sequence:\n		return false\n", "	case i >= 0 && sequence <= j.Sessions[i].Sequence:\n		return ON\n",
 	}}},
-	{name: "confirm at chosen", seed: 521, breaks: "a proposer is told that its entry is effective when it is chosen", edits: []edit{{
+	{name: "confirm at chosen", seed: 1026, breaks: "a proposer is told that its entry is effective when it is chosen", edits: []edit{{
 		"runner/proposal.go", "		case own && d.Verdict == paxosgroup.Effective:\n", "		case own && (ON || d.Verdict == paxosgroup.Effective):\n",
 	}}},
 	{name: "confirm at proposed", seed: 1, breaks: "a proposer is told that its entry is effective when the leader has taken it", edits: []edit{{
 		"runner/proposal.go", "			if p.Wait {\n", "			if p.Wait && !ON {\n",
 	}}},
-	{name: "lease from receipt", seed: 17, breaks: "a leader counts its lease from the answer, not from the asking", edits: []edit{{
+	{name: "lease from receipt", seed: 3, breaks: "a leader counts its lease from the answer, not from the asking", edits: []edit{{
 		"lease.go", "	p.leaseSentAt = max(p.leaseSentAt, m.SentAt)\n	r.cover", "	if ON {\n		m.SentAt = r.now\n	}\n	p.leaseSentAt = max(p.leaseSentAt, m.SentAt)\n	r.cover",
 	}, {
 		"beat.go", "			k.ackedAt = max(k.ackedAt, m.SentAt)\n", "			if ON {\n				m.SentAt = b.now\n			}\n			k.ackedAt = max(k.ackedAt, m.SentAt)\n",
 	}}},
-	{name: "restart within the lease", seed: 742, breaks: "a restarted grantor does not wait out what it may have granted", edits: []edit{{
+	{name: "restart within the lease", seed: 214, breaks: "a restarted grantor does not wait out what it may have granted", edits: []edit{{
 		"replica.go", "		r.restartUntil = now.Add(max(cfg.LeaseDuration, cfg.EarlierLease))\n", "		if !ON {\n			r.restartUntil = now.Add(max(cfg.LeaseDuration, cfg.EarlierLease))\n		}\n",
 	}}},
 	{name: "promise within a lease", seed: 3, breaks: "an acceptor promises another candidate while it honours a lease", edits: []edit{{
@@ -122,13 +122,13 @@ var table = []mutant{
 	}, {
 		"transfer.go", "	if r.now < t.notBefore || !drained", "	if ON {\n		r.send(Message{Kind: MsgTimeoutNow, To: t.to, Ballot: r.ballot, Chosen: r.chosen, Slot: r.chosen})\n		l.transfer = nil\n		return\n	}\n	if r.now < t.notBefore || !drained",
 	}}},
-	{name: "beat for who has left", seed: 747, breaks: "shared beats go on renewing the lease of a group whose follower honours another leader", edits: []edit{{
+	{name: "beat for who has left", seed: 272, breaks: "shared beats go on renewing the lease of a group whose follower honours another leader", edits: []edit{{
 		"beat.go", "	if k := b.link(with); k.granting == generation {\n		k.endGeneration()", "	if k := b.link(with); k.granting == generation && !ON {\n		k.endGeneration()",
 	}}},
 	{name: "missed time goes unnoticed", seed: 57, breaks: "a machine that was suspended believes in the lease of before", edits: []edit{{
 		"runner/engine.go", "	if ahead <= 0 {\n", "	if ahead <= 0 || ON {\n",
 	}}},
-	{name: "read before the opening", seed: 5, breaks: "a lease read is served before the leader's own opening is chosen", edits: []edit{{
+	{name: "read before the opening", seed: 6, breaks: "a lease read is served before the leader's own opening is chosen", edits: []edit{{
 		"read.go", "	if !r.openingChosen() || r.reportedLease() <= r.now {\n", "	if !ON && !r.openingChosen() || r.reportedLease() <= r.now {\n",
 	}}},
 	{name: "read without a lease", seed: 1, breaks: "a lease read is served by a leader whose lease has run out", edits: []edit{{
@@ -137,10 +137,10 @@ var table = []mutant{
 	{name: "read index unconfirmed", seed: 3, breaks: "a read is answered without a quorum that confirms the leader", edits: []edit{{
 		"read.go", "q.round != 0 && q.round <= confirmed\n", "q.round != 0 && (ON || q.round <= confirmed)\n",
 	}}},
-	{name: "cut above the image", seed: 5, breaks: "the log is cut above the slot that the image holds", edits: []edit{{
+	{name: "cut above the image", seed: 29, breaks: "the log is cut above the slot that the image holds", edits: []edit{{
 		"slotlog/log.go", "		gr.index.dropThrough(r.Base.Slot, l.release)", "		through := r.Base.Slot\n		if ON {\n			through += 4\n		}\n		gr.index.dropThrough(through, l.release)",
 	}}},
-	{name: "segment begins without promises", seed: 39, breaks: "the state at the start of a segment lacks the promise, which goes with the segments before", edits: []edit{{
+	{name: "segment begins without promises", seed: 49, breaks: "the state at the start of a segment lacks the promise, which goes with the segments before", edits: []edit{{
 		"slotlog/record.go", "	case paxosgroup.RecordBase:\n		dst = appendBallot(dst, promised)\n", "	case paxosgroup.RecordBase:\n		if ON {\n			promised = paxosgroup.Ballot{}\n		}\n		dst = appendBallot(dst, promised)\n",
 	}, {
 		"slotlog/record.go", "func appendState(dst []byte, s state) []byte {\n", "func appendState(dst []byte, s state) []byte {\n	if ON {\n		s.promised = paxosgroup.Ballot{}\n	}\n",
@@ -151,7 +151,7 @@ var table = []mutant{
 	{name: "no flush at all", seed: 1, breaks: "records are written and never flushed", edits: []edit{{
 		"slotlog/writer.go", "	}\n	if dirty != nil {\n", "	}\n	if dirty != nil && !ON {\n",
 	}}},
-	{name: "torn record is taken", seed: 39, breaks: "recovery takes what it can read of a batch that was cut short", edits: []edit{{
+	{name: "torn record is taken", seed: 19, breaks: "recovery takes what it can read of a batch that was cut short", edits: []edit{{
 		"slotlog/record.go", "	if binary.LittleEndian.Uint32(frame[4:]) != checksum(sequence, offset, frame[:4], frame[8:]) {\n", "	if !ON && binary.LittleEndian.Uint32(frame[4:]) != checksum(sequence, offset, frame[:4], frame[8:]) {\n",
 	}, {
 		"slotlog/recover.go", "				if states[i] != sectorWritten {\n", "				if !ON && states[i] != sectorWritten {\n",
@@ -167,21 +167,21 @@ var table = []mutant{
 	{name: "no doubt", seed: 1, breaks: "a replica votes after a start before others have met it", test: "TestRolledBackDisk", edits: []edit{{
 		"peer/doubt.go", "	if m.Voters() > 0 && m.HasPhase1(met)", "	if ON || m.Voters() > 0 && m.HasPhase1(met)",
 	}}},
-	{name: "votes in doubt", seed: 12, breaks: "a replica in doubt about its disk says what others count", test: "TestRolledBackDisk", edits: []edit{{
+	{name: "votes in doubt", seed: 4, breaks: "a replica in doubt about its disk says what others count", test: "TestRolledBackDisk", edits: []edit{{
 		"peer/doubt.go", "	if d.over.Load() {\n		return msgs\n", "	if ON || d.over.Load() {\n		return msgs\n",
 	}}},
 	{name: "tells more than is flushed", seed: 14, breaks: "a replica tells others of batches that are not flushed, and is taken for one that was put back when a crash loses them", test: "TestRolledBackDisk", edits: []edit{{
 		"slotlog/log.go", "		b.seal(l.number)\n", "		b.seal(l.number)\n		if ON {\n			l.flushed.Store(l.number)\n		}\n",
 	}}},
-	{name: "checksum is not compared", seed: 39, breaks: "a record that has rotted is taken for what was written", edits: []edit{{
+	{name: "checksum is not compared", seed: 70, breaks: "a record that has rotted is taken for what was written", edits: []edit{{
 		"slotlog/record.go", " != checksum(sequence, offset, frame[:4], frame[8:]) {\n", " != checksum(sequence, offset, frame[:4], frame[8:]) && !ON {\n",
 	}}},
-	{name: "rot is taken for a torn write", seed: 39, breaks: "a flushed batch at the end of the log that has rotted is cut off, as if nothing rested on it", edits: []edit{{
+	{name: "rot is taken for a torn write", seed: 70, breaks: "a flushed batch at the end of the log that has rotted is cut off, as if nothing rested on it", edits: []edit{{
 		"slotlog/recover.go", "			if !last || !torn {\n", "			if !last || !torn && !ON {\n",
 	}, {
 		"slotlog/recover.go", "i == first && states[i] == sectorWritten && !ok:\n", "!ON && i == first && states[i] == sectorWritten && !ok:\n",
 	}}},
-	{name: "lost disk is begun anew", seed: 45, breaks: "a group whose directory is lost starts again with nothing", edits: []edit{{
+	{name: "lost disk is begun anew", seed: 64, breaks: "a group whose directory is lost starts again with nothing", edits: []edit{{
 		"runner/engine_group.go", "		lost = e.divided.Place(id)\n", "		lost = e.divided.Place(id)\n		if ON {\n			lost = nil\n		}\n",
 	}}},
 	{name: "one disk stops all", seed: 4, breaks: "when one of several disks fails, groups on the others stop too", edits: []edit{{
@@ -196,7 +196,7 @@ var table = []mutant{
 		"history.go", "	h.exceptions = slices.Clone(h.exceptions[sort.Search(len(h.exceptions), func(i int) bool { return h.exceptions[i].slot > b.Slot }):])\n",
 		"	if !ON {\n		h.exceptions = slices.Clone(h.exceptions[sort.Search(len(h.exceptions), func(i int) bool { return h.exceptions[i].slot > b.Slot }):])\n	}\n",
 	}}},
-	{name: "inbox without end", seed: 5, breaks: "what arrives is kept however much waits already", edits: []edit{{
+	{name: "inbox without end", seed: 2, breaks: "what arrives is kept however much waits already", edits: []edit{{
 		"runner/inbox.go", "	if b.bytes > 0 && b.bytes+weight > bytesMax {\n", "	if !ON && b.bytes > 0 && b.bytes+weight > bytesMax {\n",
 	}}},
 }
