@@ -400,6 +400,14 @@ func (s *Supervisor) SetRate(_ context.Context, name string, bytesPerSecond int6
 	return s.network.setRate(name, bytesPerSecond)
 }
 
+// Carried returns how many bytes the regions have sent each other.
+func (s *Supervisor) Carried() (bytes uint64) {
+	for _, r := range s.network.relays {
+		bytes += r.Carried()
+	}
+	return bytes
+}
+
 // ResetConnections breaks off every connection between a region and the others,
 // with what is on its way.
 func (s *Supervisor) ResetConnections(_ context.Context, name string) error {

@@ -68,6 +68,7 @@ type database struct {
 func (d database) name() string                 { return d.called }
 func (d database) is() string                   { return "database " + d.called }
 func (d database) dsn() string                  { return d.server.DSN(d.called) }
+func (d database) Carried() uint64              { return 0 }
 func (d database) settle(context.Context) error { return nil }
 
 func (d database) processes(context.Context) processes {

@@ -159,6 +159,14 @@ func (q *quorumCommit) settle(ctx context.Context) error {
 	})
 }
 
+// Carried returns how many bytes the servers have sent each other.
+func (q *quorumCommit) Carried() (bytes uint64) {
+	for _, r := range q.relays {
+		bytes += r.Carried()
+	}
+	return bytes
+}
+
 // servers are all of them, the primary first.
 func (q *quorumCommit) servers() []*postgres.Server {
 	if q.primary == nil {

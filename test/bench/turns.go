@@ -8,8 +8,6 @@ import (
 	"sort"
 	"syscall"
 	"time"
-
-	"quorate/deploy/sandbox/relay"
 )
 
 // contender takes the writes of a turn.
@@ -19,6 +17,7 @@ type contender interface {
 	dsn() string
 	settle(context.Context) error // all replicas have applied everything
 	processes(context.Context) processes
+	Carried() uint64 // bytes between its regions, so far
 }
 
 // schedule says how contenders take turns. A virtual machine changes its speed from second to
@@ -130,9 +129,9 @@ func (p *player) work(ctx context.Context, lasts time.Duration) (s span, err err
 
 // take takes a turn.
 func (p *player) take(ctx context.Context, lasts time.Duration) error {
-	before, bytes := p.pids.cpu(), relay.Carried()
+	before, bytes := p.pids.cpu(), p.Carried()
 	s, err := p.work(ctx, lasts)
-	p.spans, p.bytes = append(p.spans, s), p.bytes+relay.Carried()-bytes
+	p.spans, p.bytes = append(p.spans, s), p.bytes+p.Carried()-bytes
 	for part, used := range p.pids.cpu() {
 		p.cpu[part] += used - before[part]
 	}

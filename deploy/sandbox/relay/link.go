@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -23,12 +22,6 @@ type link struct {
 	lines       []*line
 	alarms      []*alarm
 }
-
-// carried counts the bytes that the relays of this process have passed on.
-var carried atomic.Uint64
-
-// Carried returns how many bytes the relays of this process have passed on.
-func Carried() uint64 { return carried.Load() }
 
 // longPast, as a deadline, ends whatever waits on a connection.
 var longPast = time.Unix(1, 0)
@@ -213,7 +206,7 @@ func (l *link) write(to *net.TCPConn, bytes []byte) bool {
 			continue
 		}
 		n, err := to.Write(bytes[:allowed])
-		carried.Add(uint64(n))
+		l.relay.carried.Add(uint64(n))
 		wire.writing.RUnlock()
 		bytes = bytes[n:]
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {

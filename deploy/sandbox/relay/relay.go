@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -19,6 +20,7 @@ type Relay struct {
 	wire     *Wire
 	done     chan struct{} // closed by Close
 	running  sync.WaitGroup
+	carried  atomic.Uint64
 
 	gates [2]gate // of what comes from the callers, and from the target
 
@@ -93,6 +95,9 @@ func Listen(address, target string, w *Wire) (*Relay, error) {
 
 // Addr returns the address the relay listens on.
 func (r *Relay) Addr() string { return r.listener.Addr().String() }
+
+// Carried returns how many bytes the relay has passed on, in both directions.
+func (r *Relay) Carried() uint64 { return r.carried.Load() }
 
 // Close ends the relay with all its connections, and returns when nothing of
 // them is left.
