@@ -29,7 +29,8 @@
 // Every goroutine belongs to an errgroup: the first that fails ends the others, and
 // their owner waits for all. From the outermost in:
 //
-//	Run           the admin port; reloading certificates; the gateway, its sessions; entering the cluster; then takePart
+//	Run           the admin port; reloading certificates; the gateway, its sessions; giving back memory;
+//	              entering the cluster; then takePart
 //	takePart      the consensus engine and its transport; the port for other regions;
 //	              whether this replica was superseded; the rates of other regions' clocks;
 //	              Shard.Run

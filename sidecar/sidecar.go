@@ -134,6 +134,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	g.Go(func() error { return adminServer.Run(ctx) })
 	g.Go(func() error { return p.access.Run(ctx) })
 	g.Go(func() error { return p.gateway.Run(ctx) })
+	g.Go(func() error { return giveBackMemory(ctx) })
 	g.Go(func() error {
 		id, err := cluster.Enter(ctx, &cfg, p.access, p.member, first, p.back.say)
 		if err == nil && id.Life == sidecarpb.Life_LIFE_JOINING {
