@@ -145,12 +145,16 @@ func (g *Gateway) cancelHere(ctx context.Context, key cancelKey) {
 	s.mu.Lock()
 	b, held := s.backend, s.kept || s.clearing || s.holding && s.traffic.idle()
 	s.traffic.cancelled, s.traffic.when = true, time.Now()
+	s.traffic.cancels++
+	defer s.cancelArrived()
 	if s.giveUp != nil {
 		s.endLocked(cancelledCommit())
 	}
 	if s.kept && !s.cancelling && !s.ended {
 		s.cancelling = true
+		s.traffic.cancels++
 		s.movers.Go(func() {
+			defer s.cancelArrived()
 			b, answers := s.awaitSent()
 			ctx, stop := context.WithTimeout(s.ctx, cancelWithin)
 			defer stop()
@@ -168,6 +172,13 @@ func (g *Gateway) cancelHere(ctx context.Context, key cancelKey) {
 	if !held {
 		g.cancelBackend(ctx, b)
 	}
+}
+
+// cancelArrived notes that a request to cancel is no longer on its way.
+func (s *session) cancelArrived() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.traffic.cancels--
 }
 
 // cancelAgain is how long the server may take to cancel, at first, before it is asked again.

@@ -2,13 +2,18 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
+
+// announceID tells the gateway a transaction's id, as the fence does.
+const announceID = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + announcement + "'; END$$"
 
 // A client that cancels a COMMIT while it waits for other regions is not told that it has succeeded.
 // If someone else cancels the wait, the gateway waits.
@@ -27,7 +32,6 @@ func testCancelledCommit(t *testing.T, all *regions) {
 		}
 	})
 	defer all.set(func() { all.confirmed = nil })
-	const announce = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + announcement + "'; END$$"
 	for _, from := range all.names {
 		for _, tc := range []struct {
 			name, sql string
@@ -35,9 +39,9 @@ func testCancelledCommit(t *testing.T, all *regions) {
 			byAdmin   bool
 			want      string
 		}{
-			{"simple query", "BEGIN; " + announce + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
+			{"simple query", "BEGIN; " + announceID + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
 			// The server sends no warning then.
-			{"without warnings", "SET client_min_messages = error; BEGIN; " + announce + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
+			{"without warnings", "SET client_min_messages = error; BEGIN; " + announceID + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
 			{"extended query", "INSERT INTO awaited VALUES (1)", pgx.QueryExecModeExec, false, codeConnectionFailure}, // this server tells no id
 			{"by another session", "INSERT INTO awaited VALUES (1)", pgx.QueryExecModeExec, true, ""},
 		} {
@@ -61,5 +65,61 @@ func testCancelledCommit(t *testing.T, all *regions) {
 				t.Errorf("%s from %s: %v %s, want %s", tc.name, from, err, detail(err), tc.want)
 			}
 		}
+	}
+}
+
+// A cancel that has ended a statement costs no session: nothing was committed, and later commits are
+// the server's to await.
+func testCancelledStatement(t *testing.T, all *regions) {
+	admin := postgrestest.Connect(t, all.servers["r1"], "app")
+	all.set(func() { all.confirmed = func(context.Context) error { return errors.New("nobody should ask") } })
+	defer all.set(func() { all.confirmed = nil })
+	for _, from := range all.names {
+		conn := connect(t, all.dsn(from, "postgres:secret", ""))
+		cancelled := make(chan error, 1)
+		go func() {
+			for sleeps := false; !sleeps; time.Sleep(10 * time.Millisecond) {
+				if err := admin.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')").Scan(&sleeps); err != nil {
+					cancelled <- err
+					return
+				}
+			}
+			cancelled <- conn.PgConn().CancelRequest(t.Context())
+		}()
+		_, err := conn.Exec(t.Context(), announceID+"; SELECT pg_sleep(20)", pgx.QueryExecModeSimpleProtocol)
+		if err := <-cancelled; err != nil {
+			t.Fatal(err)
+		}
+		if code(err) != "57014" {
+			t.Errorf("from %s: %v, want it cancelled", from, err)
+		}
+		if _, err := conn.Exec(t.Context(), announceID, pgx.QueryExecModeSimpleProtocol); err != nil {
+			t.Errorf("from %s, the next transaction: %v", from, err)
+		}
+	}
+}
+
+// A client that flushes instead of syncing waits for the end of its statement, and nothing follows that.
+func TestFlushedStatementIsNotHeldBack(t *testing.T) {
+	encode := func(messages ...interface{ Encode([]byte) ([]byte, error) }) (b []byte) {
+		for _, m := range messages {
+			b, _ = m.Encode(b)
+		}
+		return b
+	}
+	done := encode(&pgproto3.CommandComplete{CommandTag: []byte("CREATE TABLE")})
+	var tr traffic
+	tr.sent(encode(&pgproto3.Query{String: "SELECT"}))
+	if _, _, err := tr.received(encode(&pgproto3.ReadyForQuery{TxStatus: 'I'})); err != nil {
+		t.Fatal(err)
+	}
+	tr.wait = "on"
+	tr.sent(encode(&pgproto3.Execute{}, &pgproto3.Flush{}))
+	if pass, _, err := tr.received(done); len(pass) != len(done) || err != nil {
+		t.Errorf("%d of %d bytes are passed on: %v", len(pass), len(done), err)
+	}
+	tr.sent(encode(&pgproto3.Sync{}))
+	if pass, _, err := tr.received(encode(&pgproto3.ReadyForQuery{TxStatus: 'I'})); len(pass) > 0 || !errors.Is(err, errToAwait) {
+		t.Errorf("after Sync %d bytes are passed on: %v", len(pass), err)
 	}
 }

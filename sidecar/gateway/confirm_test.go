@@ -12,10 +12,7 @@ import (
 // The server leaves it to the gateway to await a COMMIT. The client hears of it afterwards, with all
 // that came with it, or that the outcome is unknown.
 func testAwaitedCommit(t *testing.T, all *regions) {
-	const (
-		announce = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + announcement + "'; END$$"
-		leave    = "DO $$BEGIN RAISE INFO 'on' USING ERRCODE = '" + leftWaiting + "'; END$$"
-	)
+	const leave = "DO $$BEGIN RAISE INFO 'on' USING ERRCODE = '" + leftWaiting + "'; END$$"
 	waits := make(chan chan error)
 	all.set(func() {
 		all.confirmed = func(ctx context.Context) error {
@@ -42,7 +39,7 @@ func testAwaitedCommit(t *testing.T, all *regions) {
 	}
 	pipelined := func(conn *pgx.Conn) error {
 		b := &pgx.Batch{}
-		for _, sql := range []string{"BEGIN", announce, leave, "SAVEPOINT s", "ROLLBACK TO s", "COMMIT", "SELECT 1"} {
+		for _, sql := range []string{"BEGIN", announceID, leave, "SAVEPOINT s", "ROLLBACK TO s", "COMMIT", "SELECT 1"} {
 			b.Queue(sql)
 		}
 		return conn.SendBatch(t.Context(), b).Close()
@@ -52,8 +49,8 @@ func testAwaitedCommit(t *testing.T, all *regions) {
 			name   string
 			commit func(*pgx.Conn) error
 		}{
-			{"COMMIT", alone("BEGIN; " + announce + "; " + leave + "; COMMIT; SELECT 1")},
-			{"one string without COMMIT", alone(announce + "; " + leave)},
+			{"COMMIT", alone("BEGIN; " + announceID + "; " + leave + "; COMMIT; SELECT 1")},
+			{"one string without COMMIT", alone(announceID + "; " + leave)},
 			{"pipeline", pipelined},
 		} {
 			for _, end := range []struct {

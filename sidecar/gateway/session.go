@@ -339,6 +339,7 @@ func (s *session) settle() bool {
 	s.mu.Lock()
 	b, applied := s.backend, s.traffic.wait == "remote_apply"
 	if s.traffic.mayBeCancelled() { // the client waits no longer
+		applied = applied || s.traffic.wait == "" // it is not known for what the server waited
 		defer time.AfterFunc(cancelledWait, cancel).Stop()
 	}
 	if s.giveUp = cancel; s.ended {

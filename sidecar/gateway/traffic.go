@@ -25,7 +25,9 @@ type traffic struct {
 	state    byte   // of the transaction, as the server said last
 
 	cancelled bool      // the server was asked to cancel something for the client, and may do so late
-	when      time.Time // the last time that it was
+	when      time.Time // the last time that it was; zero: that cannot hit what the client has sent since
+	cancels   int       // of these requests, those on their way
+	erred     bool      // the server has sent an error since the last ReadyForQuery
 	gone      bool      // the client has ended the session
 	failed    bool      // the last message of the server was an error
 	away      bool      // the client will go on with another server, and hears of this one only what it was notified of
@@ -51,6 +53,9 @@ type traffic struct {
 
 // sent notes what the client sends.
 func (t *traffic) sent(b []byte) {
+	if t.cancelled && t.cancels == 0 && !t.due() {
+		t.when = time.Time{}
+	}
 	for rest := b; len(rest) > 0 && !t.refused; {
 		if t.up.left > 0 {
 			t.names.more(rest[:min(t.up.left, len(rest))])
@@ -133,15 +138,17 @@ func (t *traffic) received(b []byte) (pass, rest []byte, err error) {
 			t.drop = size
 			continue
 		}
-		if !t.awaited && (t.wait != "" || t.id != "" && t.mayBeCancelled()) {
-			if t.simple && t.state == 'I' && kind == completed && len(message) == size {
+		if !t.awaited && !t.erred && (t.wait != "" || t.id != "" && t.mayBeCancelled()) {
+			ends := kind == completed && t.simple && t.pending > 0 && t.state == 'I' // a statement of a simple query
+			if ends && len(message) == size {
 				t.begun = true // what follows says whether it is the last
 				return b[:at], message, nil
 			}
-			if t.tells(kind, body) || t.simple && t.state == 'I' && kind == completed && message[size] == readyForQuery {
+			if t.tells(kind, body) || ends && message[size] == readyForQuery {
 				return b[:at], message, errToAwait
 			}
 		}
+		t.erred = kind == errorResponse || t.erred && kind != readyForQuery
 		t.failed = kind == errorResponse
 		if t.failed && len(message) >= size {
 			if advised := t.advice.to(message[:size]); advised != nil {
@@ -196,7 +203,7 @@ func (t *traffic) received(b []byte) (pass, rest []byte, err error) {
 // over notes that the running transaction has ended, and the client hears of it.
 func (t *traffic) over() { t.id, t.wait, t.awaited = "", "", false }
 
-// mayBeCancelled reports whether a wait in COMMIT may have been cancelled for the client of late.
+// mayBeCancelled reports whether a wait in COMMIT may just have been cancelled for the client.
 // The server's warning does not come with client_min_messages = error.
 func (t *traffic) mayBeCancelled() bool { return t.cancelled && time.Since(t.when) < 2*cancelWithin }
 
