@@ -23,17 +23,21 @@ const (
 //
 // It terminates the session, so that nobody takes the commit for acknowledged. Commands that
 // cannot run in a transaction with others have written nothing that is replicated: for them
-// it cancels only the wait, and they go on with the next table.
+// it cancels only the wait, and they go on with the next table. It also does that where they
+// hold up another session of the sidecar, which may be one that it needs to start.
 //
 // These functions are not in the WHERE clause, because they would run there before the
 // join, and also hit lock holders that are still at work.
-const deadlocked = `WITH stream AS MATERIALIZED (SELECT pid, wait_event_type FROM pg_stat_get_activity(NULL)
-		WHERE backend_type = 'walsender' AND application_name = $1),
+const deadlocked = `WITH session AS MATERIALIZED (SELECT pid, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL)),
+	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name = $1),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
 		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock')
 		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
-	waiting AS MATERIALIZED (SELECT pid, query ~* '^\s*(VACUUM|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep
-		FROM blocking JOIN pg_stat_get_activity(NULL) a USING (pid) WHERE a.wait_event = 'SyncRep')
+	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1)),
+	waiting AS MATERIALIZED (SELECT pid, upkeep
+		FROM (SELECT pid, query ~* '^\s*(VACUUM|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep FROM session
+			WHERE wait_event = 'SyncRep' AND pid IN (SELECT pid FROM blocking UNION SELECT pid FROM hindering)) w
+		WHERE upkeep OR pid IN (SELECT pid FROM blocking))
 	SELECT pid, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) ELSE pg_terminate_backend(pid) END FROM waiting`
 
 // DeadlocksBroken returns how many sessions BreakDeadlocks has ended.
@@ -88,7 +92,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 		})
 		if len(freed) > 0 {
 			again = deadlocksAgain
-			db.log.Info("VACUUM or REINDEX went on before other regions had confirmed it: it had locked a system catalog that replication needs", "pids", freed)
+			db.log.Info("VACUUM or REINDEX went on before other regions had confirmed it: it had locked a table that replication needs", "pids", freed)
 		}
 		if len(ended) > 0 {
 			db.broken.Add(uint64(len(ended)))

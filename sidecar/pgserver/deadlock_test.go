@@ -78,15 +78,23 @@ func TestDeadlocks(t *testing.T) {
 	}
 }
 
-// A sidecar that was restarted while VACUUM FULL waits in COMMIT cannot connect before that ends.
+// A sidecar that was restarted while VACUUM FULL waits in COMMIT cannot connect before that ends,
+// or not read its own tables.
 func TestDeadlockWithoutAStream(t *testing.T) {
+	for _, table := range []string{"pg_attribute", "opening"} {
+		t.Run(table, func(t *testing.T) { testDeadlockWithoutAStream(t, table) })
+	}
+}
+
+func testDeadlockWithoutAStream(t *testing.T, table string) {
 	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "nobody"})
 	admin := postgrestest.Connect(t, server, "postgres")
 	postgrestest.Exec(t, admin, "SET synchronous_commit = local", "CREATE DATABASE app")
 	vacuum := postgrestest.Connect(t, server, "app")
+	postgrestest.Exec(t, vacuum, "SET LOCAL synchronous_commit = local; CREATE TABLE opening (id int)")
 	vacuumed := make(chan error, 1)
 	go func() {
-		_, err := vacuum.Exec(context.Background(), "VACUUM FULL pg_attribute")
+		_, err := vacuum.Exec(context.Background(), "VACUUM FULL "+table)
 		vacuumed <- err
 	}()
 	for waits := false; !waits; time.Sleep(5 * time.Millisecond) {
@@ -103,7 +111,7 @@ func TestDeadlockWithoutAStream(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	go db.BreakDeadlocks(ctx)
-	postgrestest.Connect(t, server, "app")
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "app"), "SET application_name = 'quorate control'", "SET lock_timeout = '20s'", "SELECT FROM opening")
 	if err := <-vacuumed; err != nil {
 		t.Errorf("VACUUM FULL: %v", err)
 	}
