@@ -52,11 +52,16 @@ BEGIN
     IF wait IN ('off', 'local') THEN
         RETURN;
     END IF;
-    SELECT array_agg(e.typrelid) INTO stored
-      FROM pg_event_trigger_ddl_commands() d
-      JOIN pg_attribute a ON d.classid = 'pg_class'::regclass AND a.attrelid = d.objid AND a.attnum > 0
-      JOIN pg_type t ON t.oid = a.atttypid
-      JOIN pg_type e ON e.oid IN (t.oid, t.typelem, t.typbasetype) AND e.typrelid <> 0;
+    WITH RECURSIVE within(type) AS (
+        SELECT a.atttypid FROM pg_event_trigger_ddl_commands() d
+          JOIN pg_attribute a ON d.classid = 'pg_class'::regclass AND a.attrelid = d.objid AND a.attnum > 0
+         WHERE a.atttypid >= 16384 -- PostgreSQL's own types contain no others
+        UNION
+        SELECT part FROM within w JOIN pg_type t ON t.oid = w.type,
+               unnest(ARRAY[t.typelem, t.typbasetype] || ARRAY(SELECT r.rngsubtype FROM pg_range r WHERE t.oid IN (r.rngtypid, r.rngmultitypid))
+                      || ARRAY(SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid)) part
+         WHERE part >= 16384)
+    SELECT array_agg(t.typrelid) INTO stored FROM within w JOIN pg_type t ON t.oid = w.type AND t.typrelid <> 0;
     IF tag LIKE 'ALTER %' AND EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c
           LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
           JOIN pg_type t ON t.oid = coalesce(r.reltype, c.objid) AND t.typrelid <> 0
