@@ -82,7 +82,7 @@ func TestShardCommands(t *testing.T) {
 	t.Run("what is wrong is said", func(t *testing.T) {
 		c.Exec(c.Leader(), `CREATE SCHEMA "Far ""East"""`, `CREATE TABLE "Far ""East"""."a table" (id int PRIMARY KEY)`, "CREATE SCHEMA asia", "CREATE TABLE asia.orders (id int PRIMARY KEY REFERENCES \"Far \"\"East\"\"\".\"a table\")")
 		for _, tc := range []struct{ args, says string }{
-			{"create far|--schema|Far \"East\"|--leader|r3", "foreign key orders_id_fkey joins asia.orders (shard main) and \"Far \"\"East\"\"\".\"a table\" (shard far). Drop that, or keep both in one shard\nOnce that is solved, run: paxosctl shard unfold far"},
+			{"create far|--schema|Far \"East\"|--leader|r3", "foreign key orders_id_fkey joins asia.orders (shard main) and \"Far \"\"East\"\"\".\"a table\" (shard far). Drop that, or keep both in one shard\nOnce that is solved, run: paxosctl shard unfold --dir=" + c.Dir + " far"},
 			{"create far|--schema|asia|--leader|r3", "there is a shard far already"},
 			{"create Far|--schema|asia|--leader|r3", "a letter first"},
 			{"create main|--schema|asia|--leader|r3", "choose another name"},
@@ -90,7 +90,7 @@ func TestShardCommands(t *testing.T) {
 			{"create asia|--schema|eu|--leader|r3", "belongs to shard eu already"},
 			{"create asia|--schema|none|--leader|r3", "create it first"},
 			{"create asia|--schema|asia", "--schema and --leader are needed"},
-			{"fold asia", "paxosctl shard list names them"}, {"unfold main", "main always has a log of its own"}, {"fold far", "is folded already"}, {"unfold eu", "has a log of its own already"},
+			{"fold asia", "paxosctl shard list --dir=" + c.Dir + " names them"}, {"unfold main", "main always has a log of its own"}, {"fold far", "is folded already"}, {"unfold eu", "has a log of its own already"},
 		} {
 			step, rest, _ := strings.Cut(tc.args, " ")
 			if out, err := c.paxosctl(append([]string{"shard", step}, strings.Split(rest, "|")...)...); err == nil || !strings.Contains(out, tc.says) {
