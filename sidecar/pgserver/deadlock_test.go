@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
 	"testing"
 	"time"
 
@@ -53,18 +54,7 @@ func TestDeadlocks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	cfg := &config.Config{}
-	cfg.Postgres.DSN, cfg.Postgres.ApplicationName = server.DSN("postgres"), "quorate"
-	db, err := New(Config{Postgres: cfg.Postgres, Shard: "main", Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		db.BreakDeadlocks(ctx)
-	}()
+	stop := breakDeadlocks(t, server.DSN("postgres"))
 	if err := <-committed; err == nil {
 		t.Error("a COMMIT that no standby confirmed returned success")
 	}
@@ -72,7 +62,6 @@ func TestDeadlocks(t *testing.T) {
 		t.Errorf("VACUUM FULL: %v", err)
 	}
 	stop()
-	<-ended
 	if _, err := atWork.Exec(t.Context(), "ROLLBACK"); err != nil {
 		t.Error(fmt.Errorf("a session that was at work was ended: %w", err))
 	}
@@ -102,17 +91,28 @@ func testDeadlockWithoutAStream(t *testing.T, table string) {
 			t.Fatal(err)
 		}
 	}
-	cfg := &config.Config{}
-	cfg.Postgres.DSN, cfg.Postgres.ApplicationName = server.DSN("app"), "quorate"
-	db, err := New(Config{Postgres: cfg.Postgres, Shard: "main", Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	go db.BreakDeadlocks(ctx)
+	breakDeadlocks(t, server.DSN("app"))
 	postgrestest.Exec(t, postgrestest.Connect(t, server, "app"), "SET application_name = 'quorate control'", "SET lock_timeout = '20s'", "SELECT FROM opening")
 	if err := <-vacuumed; err != nil {
 		t.Errorf("VACUUM FULL: %v", err)
 	}
+}
+
+// breakDeadlocks runs a sidecar's check until stop is called or the test ends.
+func breakDeadlocks(t *testing.T, dsn string) (stop func()) {
+	cfg := &config.Config{}
+	cfg.Postgres.DSN, cfg.Postgres.ApplicationName = dsn, "quorate"
+	db, err := New(Config{Postgres: cfg.Postgres, Shard: "main", Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { db.BreakDeadlocks(ctx) })
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
 }
