@@ -124,20 +124,9 @@ func leastLead(ctx context.Context, log *os.File, dsn string, followers []string
 	})
 	var mu sync.Mutex
 	var unwritten leastBatch
-	var unsent []byte
+	var unsent leastBuffer
 	near, far := links[:len(links)/2], links[len(links)/2:]
-	tasks.Go(func() error {
-		for range time.Tick(leastTrail) {
-			mu.Lock()
-			now := unsent
-			unsent = nil
-			mu.Unlock()
-			if err := leastSend(far, now); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	tasks.Go(func() error { return unsent.passOn(leastTrail, func(b []byte) error { return leastSend(far, b) }) })
 	written := make(chan struct{}, 1)
 	tasks.Go(func() error {
 		for range written {
@@ -171,8 +160,10 @@ func leastLead(ctx context.Context, log *os.File, dsn string, followers []string
 			if err := leastSend(near, batch.changes); err != nil {
 				return err
 			}
+			unsent.mu.Lock()
+			unsent.bytes = append(unsent.bytes, batch.changes...)
+			unsent.mu.Unlock()
 			mu.Lock()
-			unsent = append(unsent, batch.changes...)
 			unwritten.changes, unwritten.end = append(unwritten.changes, batch.changes...), batch.end
 			mu.Unlock()
 			wake(written)
@@ -181,11 +172,31 @@ func leastLead(ctx context.Context, log *os.File, dsn string, followers []string
 	return tasks.Wait()
 }
 
-// leastSend sends changes, if there are any: first to the last follower, which is the farthest.
-func leastSend(links []net.Conn, changes []byte) error {
-	if len(changes) == 0 {
-		return nil
+// leastBuffer gathers what is passed on only now and then.
+type leastBuffer struct {
+	mu    sync.Mutex
+	bytes []byte
+}
+
+// passOn gives what has gathered to a function at each interval, until that fails.
+func (b *leastBuffer) passOn(interval time.Duration, to func([]byte) error) error {
+	for range time.Tick(interval) {
+		b.mu.Lock()
+		now := b.bytes
+		b.bytes = nil
+		b.mu.Unlock()
+		if len(now) == 0 {
+			continue
+		}
+		if err := to(now); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// leastSend sends changes, first to the last follower, which is the farthest.
+func leastSend(links []net.Conn, changes []byte) error {
 	for _, link := range slices.Backward(links) {
 		if _, err := link.Write(changes); err != nil {
 			return err
@@ -284,23 +295,13 @@ func leastFollow(ctx context.Context, log *os.File, dsn, address string) error {
 		return err
 	}
 	defer link.Close()
-	var mu sync.Mutex
-	var rows []byte
+	var rows leastBuffer
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error {
-		for range time.Tick(leastApply) {
-			mu.Lock()
-			now := rows
-			rows = nil
-			mu.Unlock()
-			if len(now) == 0 {
-				continue
-			}
-			if _, err := conn.CopyFrom(ctx, bytes.NewReader(now), "COPY bench_insert FROM STDIN"); err != nil {
-				return err
-			}
-		}
-		return nil
+		return rows.passOn(leastApply, func(b []byte) error {
+			_, err := conn.CopyFrom(ctx, bytes.NewReader(b), "COPY bench_insert FROM STDIN")
+			return err
+		})
 	})
 	tasks.Go(func() error {
 		in := bufio.NewReaderSize(link, 64<<10)
@@ -317,9 +318,9 @@ func leastFollow(ctx context.Context, log *os.File, dsn, address string) error {
 				}
 				batch.add(change)
 				if change[0] == 'I' {
-					mu.Lock()
-					rows = appendLeastRow(rows, change)
-					mu.Unlock()
+					rows.mu.Lock()
+					rows.bytes = appendLeastRow(rows.bytes, change)
+					rows.mu.Unlock()
 				}
 			}
 			if err := batch.store(log); err != nil {

@@ -77,7 +77,7 @@ func (b *bench) memory(ctx context.Context) error {
 	return nil
 }
 
-// largest returns the memory of the largest sidecar, and has the peaks counted anew.
+// largest returns the memory of the largest sidecar, and resets the peaks.
 func (c *quorateCluster) largest(ctx context.Context, field string) (most float64, err error) {
 	for _, r := range c.Status(ctx).Regions {
 		mebibytes, err := memoryOf(r.SidecarPID, field)
