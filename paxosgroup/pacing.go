@@ -10,8 +10,9 @@ import "time"
 //   - One outside that quorum is sent to after trailDelay, if possible with the news that the
 //     entries are chosen; and at most twice in the time that choosing takes anyway, so that it
 //     still has them before it could apply them. Where answers wait for processors or disks, it
-//     is sent to less often. If nothing is chosen for twice the usual time, it is sent to then:
-//     that is what it costs if one of the nearest does not answer.
+//     is sent to less often. If nothing is chosen for twice the usual time, or longer where
+//     answers vary much, it is sent to then: that is what it costs if one of the nearest does not
+//     answer.
 //
 // Moraru, Andersen and Kaminsky, "There is more consensus in egalitarian parliaments", SOSP 2013,
 // call it thrifty; Dean and Barroso, "The tail at scale", CACM 56(2), 2013, hedge requests.
@@ -121,7 +122,7 @@ func (r *Replica) nearestQuorum() uint64 {
 			continue
 		}
 		if l.nearest&x.bit == 0 {
-			x.takes += x.takes/4 + nearerBy // whoever was nearest stays so, unless it is clear
+			x.takes += x.takes/4 + nearerBy // the nearest stay so, unless another is clearly nearer
 		}
 		i := n
 		for ; i > 0 && order[i-1].takes > x.takes; i-- {
