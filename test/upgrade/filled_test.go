@@ -1,0 +1,71 @@
+package upgrade
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/test/cluster"
+)
+
+// releasedWithShards is the commit of the first release that has shards.
+const releasedWithShards = "33c92d7e6dfa7246997622457fb9715c6ddaaffb"
+
+// A cluster that the release with shards has filled with a shard, roles and sequences is
+// upgraded region by region. In every mix of old and new, all of them can be changed, and
+// the regions are equal afterwards.
+func TestUpgradeOfAFilledCluster(t *testing.T) {
+	old := programsOf(t.Context(), t, releasedWithShards)
+	cluster.Binaries(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute) // for the cluster alone, builds may be slow
+	defer cancel()
+	r := found(ctx, t, old)
+	r.exec("CREATE ROLE readers", "CREATE TABLE drawn (id serial PRIMARY KEY, body text)", "GRANT SELECT ON drawn TO readers",
+		"CREATE SCHEMA eu", "CREATE TABLE eu.orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, item text)")
+	if out, err := r.createShard(ctx); err != nil {
+		t.Fatalf("make a shard: %v\n%s", err, out)
+	}
+	cluster.AppenderSchema(r.Cluster, r.Leader())
+	r.writers = cluster.StartAppender(r.Cluster, 1)
+	defer r.writers.Stop()
+	change := func(stage string) {
+		t.Helper()
+		r.steps++
+		role := fmt.Sprint("clerk", r.steps)
+		r.exec("CREATE ROLE "+role+" LOGIN PASSWORD 'secret' IN ROLE readers", "INSERT INTO drawn (body) SELECT 'drawn' FROM generate_series(1, 50)")
+		r.Eventually(time.Minute, stage+": r3 takes the writes of eu", func(ctx context.Context) error {
+			conn, err := pgx.Connect(ctx, r.DSN("r3"))
+			if err != nil {
+				return err
+			}
+			defer conn.Close(ctx)
+			_, err = conn.Exec(ctx, "INSERT INTO eu.orders (item) SELECT 'item' FROM generate_series(1, 50)")
+			if pg, ok := err.(interface{ SQLState() string }); ok && pg.SQLState() == "23505" {
+				t.Errorf("%s: a sequence repeats a value: %v", stage, err)
+			}
+			return err
+		})
+		r.writers.Quietly(func() { r.AwaitEqual() })
+		for _, region := range r.Names {
+			conn := r.Connect(region)
+			r.Eventually(30*time.Second, stage+": the roles in "+region, func(ctx context.Context) error {
+				var n int
+				err := conn.QueryRow(ctx, "SELECT count(*) FROM pg_authid WHERE rolname LIKE 'clerk%' AND rolpassword IS NOT NULL AND pg_has_role(oid, 'readers', 'MEMBER')").Scan(&n)
+				if err == nil && n != r.steps {
+					err = fmt.Errorf("%d of %d", n, r.steps)
+				}
+				return err
+			})
+		}
+	}
+	change("released programs everywhere")
+	for _, region := range []string{"r3", "r1", "r2"} {
+		r.upgrade(ctx, region)
+		change(region + " upgraded")
+	}
+	r.writers.Stop()
+	r.writers.Check(t)
+}
