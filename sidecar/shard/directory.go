@@ -111,6 +111,10 @@ func (r *Region) learnPlacement(slot paxosgroup.Slot, p *entry.Placement) {
 	if s.placed.Decided != was && s.placed.Decided > s.recorded {
 		s.opened = opening{} // what this region committed in an earlier placement does not go on
 	}
+	if s.placed.Decided != was {
+		s.releasedIn = paxosgroup.Ballot{}
+	}
+	r.forgetMarks(s)
 	r.placings++
 	r.turn()
 }

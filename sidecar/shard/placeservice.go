@@ -186,6 +186,9 @@ func (s *Shard) place(ctx context.Context, r *sidecarpb.PlaceRequest) (*sidecarp
 
 // unfold gives a shard a log of its own. It returns for how long no region took its writes.
 func (s *Shard) unfold(ctx context.Context, x *Shard) (time.Duration, error) {
+	if err := s.prepareMove(ctx, x, true); err != nil {
+		return 0, err
+	}
 	since, release, err := x.holdForOwnLog(ctx)
 	if err != nil {
 		return 0, err
@@ -201,6 +204,9 @@ func (s *Shard) unfold(ctx context.Context, x *Shard) (time.Duration, error) {
 
 // foldShard is the opposite.
 func (s *Shard) foldShard(ctx context.Context, x *Shard) (time.Duration, error) {
+	if err := s.prepareMove(ctx, x, false); err != nil {
+		return 0, err
+	}
 	var since time.Time
 	if x.leaderRegion() == s.cfg.Region { // otherwise that region has them wait
 		var release func(stays bool)
@@ -213,6 +219,25 @@ func (s *Shard) foldShard(ctx context.Context, x *Shard) (time.Duration, error) 
 	}
 	err = s.Fold(ctx, x.name)
 	return time.Since(paused(closed, since)), err
+}
+
+// prepareMove returns when a shard can get a log of its own, or lose it, with a short pause.
+func (s *Shard) prepareMove(ctx context.Context, x *Shard, apart bool) (err error) {
+	s.mu.Lock()
+	folded, open := !x.placed.Apart, x.placed.MayOpen()
+	s.mu.Unlock()
+	switch {
+	case apart && folded:
+		if err = x.awaitLeader(ctx); err == nil {
+			err = awaitNextWriter(ctx, s, x)
+		}
+	case !apart && open:
+		err = awaitNextWriter(ctx, x, s)
+	}
+	if err != nil {
+		return fmt.Errorf("shard %s was not moved: %w", x.name, err)
+	}
+	return nil
 }
 
 // awaitOpen returns since when a region has taken the shard's writes.

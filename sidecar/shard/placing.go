@@ -177,14 +177,7 @@ func (s *Shard) SetApart(ctx context.Context, name string) (closed time.Time, er
 		if apart {
 			return fmt.Errorf("shard %s has a log of its own already", name)
 		}
-		found, err := catalog.Crossing(ctx, se.ctl, name)
-		if err != nil {
-			return err
-		}
-		if found != "" {
-			return fmt.Errorf("shard %s cannot have a log of its own: %s. Drop that, or keep both in one shard", name, found)
-		}
-		if err := catalog.PlaceFences(ctx, se.ctl, name); err != nil {
+		if err := se.separate(ctx, name); err != nil {
 			return err
 		}
 		closed = time.Now()
@@ -192,9 +185,15 @@ func (s *Shard) SetApart(ctx context.Context, name string) (closed time.Time, er
 		counter, replica := int64(ballot.Counter), int64(ballot.Replica)
 		ctx, cancel := context.WithTimeout(ctx, drainWithin)
 		defer cancel()
-		err = gate.Close(ctx, se.ctl, counter, replica, handOverWait)
+		err := gate.Close(ctx, se.ctl, counter, replica, handOverWait)
+		if err == nil { // transactions that the gate waited for may have changed the schema
+			err = se.separate(ctx, name)
+		}
 		if err == nil {
 			err = se.drain(ctx)
+		}
+		if err == nil {
+			err = se.releaseSequences(ctx, x, ballot)
 		}
 		if err != nil {
 			if se.group.Status().Ballot != ballot {
@@ -210,6 +209,19 @@ func (s *Shard) SetApart(ctx context.Context, name string) (closed time.Time, er
 		}
 		return se.record(ctx, x)
 	})
+}
+
+// separate checks that nothing joins a folded shard with another, and gives its new tables the
+// shard's fence. That is final only behind a closed gate; before, it spares writers a pause.
+func (se *session) separate(ctx context.Context, name string) error {
+	found, err := catalog.Crossing(ctx, se.ctl, name)
+	if err != nil {
+		return err
+	}
+	if found != "" {
+		return fmt.Errorf("shard %s cannot have a log of its own: %s. Drop that, or keep both in one shard", name, found)
+	}
+	return catalog.PlaceFences(ctx, se.ctl, name)
 }
 
 // inDoubt gives up leadership after a step was proposed whose outcome is not known. It may
@@ -275,6 +287,12 @@ func (se *session) fold(ctx context.Context, x *Shard, ballot paxosgroup.Ballot)
 	if !due {
 		return nil // another step has folded it
 	}
+	// As in a promotion. Replay has applied the shard's last mark.
+	leftOut, err := sequence.AdvancePastColumns(ctx, se.ctl, sequence.Schemas{Only: x.placed.Schemas})
+	if err != nil {
+		return err
+	}
+	x.warnUnchecked(leftOut)
 	p := entry.Placement{Shard: x.name, Number: uint32(x.groupID), Step: entry.Folded, After: uint64(after)}
 	if err := se.placeIn(ctx, ballot, &p, func() bool { return !x.placed.Apart }); err != nil {
 		return err
@@ -394,7 +412,9 @@ func (s *Shard) CloseLog(ctx context.Context) (closed time.Time, err error) {
 			se.set(func() { se.open = false })
 			draining, cancel := context.WithTimeout(ctx, drainWithin)
 			defer cancel()
-			err = se.drain(draining)
+			if err = se.drain(draining); err == nil {
+				err = se.releaseSequences(draining, se.Shard, ballot)
+			}
 		}
 		if err != nil {
 			if st := se.group.Status(); st.Role == paxosgroup.Leader && st.Ballot == ballot {

@@ -19,23 +19,23 @@ import (
 // no local commit is left that is not effective.
 func (se *session) promote(ctx context.Context, ballot paxosgroup.Ballot) error {
 	begun := time.Now()
-	se.replay.SetPromoting(true)
-	defer se.replay.SetPromoting(false)
-	se.set(func() { se.state = admin.StatePromoting })
+	se.set(func() { se.state = admin.StatePromoting }) // see expedite
 	se.log.Info("elected: opening the database for writes", "ballot", ballot.String(), "reason", se.movedBecause(se.group.Status()))
 	done, err := se.whileLeading(ctx, ballot, func(ctx context.Context) error { return se.openForWrites(ctx, ballot) })
 	switch {
 	case errors.Is(err, errLogClosed): // main's leader goes on from here
-		err = nil
-		se.set(func() { se.state = admin.StateFollowing })
 	case err != nil:
+		return err
 	case done:
 		se.ledIn = ballot
 		se.log.Info("leading: database open for writes", "ballot", ballot.String(), "took", time.Since(begun))
-	default:
-		se.set(func() { se.state = admin.StateFollowing })
 	}
-	return err
+	se.set(func() {
+		if se.state == admin.StatePromoting {
+			se.state = admin.StateFollowing
+		}
+	})
+	return nil
 }
 
 func (se *session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) error {
@@ -118,10 +118,14 @@ func (se *session) moveSequences(ctx context.Context) (last uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if len(leftOut) > 0 {
-		se.log.Warn("columns not checked for values that their sequences may hand out again: the tables are too large to scan; create an index on each column", "columns", leftOut)
-	}
+	se.warnUnchecked(leftOut)
 	return last, nil
+}
+
+func (s *Shard) warnUnchecked(columns []string) {
+	if len(columns) > 0 {
+		s.log.Warn("columns not checked for values that their sequences may hand out again: the tables are too large to scan; create an index on each column", "columns", columns)
+	}
 }
 
 // openTerm opens the fence in a term for which the database is ready.

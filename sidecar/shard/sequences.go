@@ -25,18 +25,18 @@ const (
 // only when a chosen mark covers a sample taken after the position arrived. One
 // sample serves all positions that wait for one.
 func (s *Shard) sampler(ctx context.Context, sampler *sequence.Sampler, draws *pgx.Conn) error {
-	var told *sequence.Tracker // of all sequences that this sampler has seen
+	var told scope // of the last sample
 	refusing := look{what: "check for sessions that call nextval here", within: lookWithin, log: s.log}
 	sampling := look{what: "sample sequences", within: lookWithin, log: s.log}
 	for {
 		var upTo uint64
-		var led []tenure
+		var sc scope
 		idle, cancel := context.WithTimeout(ctx, sampleInterval)
 		err := s.await(idle, func() bool {
 			upTo = s.arrivals
 			due := s.sequences && (len(s.pending) > 0 || s.wanted > s.covered) && s.covered < upTo && s.decided()
 			if due {
-				led = s.tenures()
+				sc = s.scope()
 			}
 			return due
 		})
@@ -48,20 +48,18 @@ func (s *Shard) sampler(ctx context.Context, sampler *sequence.Sampler, draws *p
 			// No position waits. Values may still have been handed out under the WAL
 			// record of another session's nextval; the marks are kept ahead of them.
 			s.mu.Lock()
-			led = s.tenures()
-			wanted := s.sequences && len(led) > 0
+			sc = s.scope()
+			wanted := s.sequences && len(sc.led) > 0
 			s.mu.Unlock()
 			if !wanted {
 				continue
 			}
 		}
-		s.mu.Lock()
-		elsewhere, some := s.ledElsewhere(led)
-		s.mu.Unlock()
-		if some {
+		led, tracker := sc.led, sc.tracker
+		if sc.follows {
 			// This region follows: its clients must not see values that the leader
 			// hands out as well.
-			ended, err := catalog.EndDraws(ctx, draws, elsewhere)
+			ended, err := catalog.EndDraws(ctx, draws, sc.elsewhere)
 			if ended > 0 {
 				s.endedDraws.Add(uint64(ended))
 				s.log.Warn("terminated sessions that called nextval: this region does not lead, and the leader hands out the same values. "+
@@ -84,13 +82,13 @@ func (s *Shard) sampler(ctx context.Context, sampler *sequence.Sampler, draws *p
 		}
 		s.mu.Lock()
 		s.sampling = upTo
-		tracker, ddl := s.tracker, slices.Clone(s.ddl)
+		ddl := slices.Clone(s.ddl)
 		s.mu.Unlock()
 		if tracker == nil { // deposed a moment ago
 			continue
 		}
-		// A new tracker knows no sequence yet.
-		sample, visible, err := sampleBehind(ctx, sampler, ddl, tracker != told)
+		// Earlier samples left out what was not in their scope.
+		sample, visible, err := sampleBehind(ctx, sampler, ddl, !sc.same(told))
 		if ended := sampling.outcome(sampler, err); ended != nil {
 			return endOf(ctx, ended)
 		}
@@ -103,13 +101,14 @@ func (s *Shard) sampler(ctx context.Context, sampler *sequence.Sampler, draws *p
 			}
 		}
 		s.mu.Lock()
-		if s.tracker != tracker {
+		if !s.within(sc) {
 			s.mu.Unlock()
+			told = scope{} // the moves in this sample are lost
 			continue
 		}
-		told = tracker
+		told = sc
 		sample = s.sampleOf(sample, led)
-		marks := tracker.Need(sample)
+		marks := s.marksByLog(tracker.Need(sample))
 		s.ddl = slices.DeleteFunc(s.ddl, func(xid uint64) bool { return slices.Contains(visible, xid) })
 		if len(s.ddl) == 0 {
 			// Nothing needs to be covered until a commit with DDL is captured, except
@@ -118,7 +117,7 @@ func (s *Shard) sampler(ctx context.Context, sampler *sequence.Sampler, draws *p
 		}
 		s.mu.Unlock()
 		if len(marks) > 0 {
-			if err := s.proposeMarks(ctx, led, marks); err != nil {
+			if err := proposeMarks(ctx, led, marks); err != nil {
 				if !errors.Is(err, paxosgroup.ErrNotLeader) {
 					return endOf(ctx, fmt.Errorf("propose sequence marks: %w", err))
 				}
@@ -130,7 +129,7 @@ func (s *Shard) sampler(ctx context.Context, sampler *sequence.Sampler, draws *p
 			var covered bool
 			err := s.await(ctx, func() bool {
 				covered = s.tracker == tracker && tracker.Covered(sample)
-				return covered || !held(led) || s.tracker != tracker
+				return covered || !s.within(sc)
 			})
 			if err != nil {
 				return nil
@@ -142,11 +141,39 @@ func (s *Shard) sampler(ctx context.Context, sampler *sequence.Sampler, draws *p
 		s.mu.Lock()
 		same := s.tracker == tracker
 		s.mu.Unlock()
-		if same {
+		if same && !sc.partial {
 			s.cover(upTo)
 		}
 	}
 }
+
+// scope says what a sample does about each sequence: mark it, or end the sessions that draw
+// from it. All of it is from one moment. The tracker is replaced whenever a sequence changes
+// logs, so a sample whose tracker is still the region's has put each mark in the right log.
+type scope struct {
+	tracker   *sequence.Tracker
+	led       []tenure
+	elsewhere catalog.Schemas
+	follows   bool // elsewhere selects something
+	partial   bool // a shard that this region has led is in neither, so the sample covers no position
+}
+
+// scope returns the present one. The caller holds mu.
+func (r *Region) scope() scope {
+	sc := scope{tracker: r.tracker, led: r.tenures()}
+	sc.elsewhere, sc.follows = r.ledElsewhere(sc.led)
+	sc.partial = slices.ContainsFunc(r.shards, func(s *Shard) bool {
+		return s.apart() && !s.settled && s.proposing.IsZero() && !s.opened.term.IsZero()
+	})
+	return sc
+}
+
+func (sc scope) same(other scope) bool {
+	return sc.tracker == other.tracker && slices.Equal(sc.led, other.led)
+}
+
+// within reports whether a scope is still the present one. The caller holds mu.
+func (r *Region) within(sc scope) bool { return sc.same(scope{tracker: r.tracker, led: r.tenures()}) }
 
 // tenure is a shard that this region leads, and in which term.
 type tenure struct {
@@ -191,6 +218,10 @@ func (r *Region) ledElsewhere(led []tenure) (elsewhere catalog.Schemas, some boo
 	main := leads(r.known[0])
 	for _, s := range r.known[1:] {
 		switch {
+		case s.isReleased():
+			if main {
+				elsewhere.Only = append(elsewhere.Only, s.placed.Schemas...)
+			}
 		case !s.placed.Apart:
 		case main && !leads(s):
 			elsewhere.Only = append(elsewhere.Only, s.placed.Schemas...)
@@ -205,23 +236,37 @@ func (r *Region) ledElsewhere(led []tenure) (elsewhere catalog.Schemas, some boo
 // holds mu.
 func (r *Region) sampleOf(sample sequence.Sample, led []tenure) sequence.Sample {
 	if len(r.known) > 1 {
+		var released []string
+		for _, s := range r.known[1:] {
+			if s.isReleased() {
+				released = append(released, s.placed.Schemas...)
+			}
+		}
 		sample.States = slices.DeleteFunc(slices.Clone(sample.States), func(st sequence.State) bool {
 			log := r.logOf(st.Schema)
-			return !slices.ContainsFunc(led, func(t tenure) bool { return t.Shard == log })
+			return slices.Contains(released, st.Schema) || !slices.ContainsFunc(led, func(t tenure) bool { return t.Shard == log })
 		})
 	}
 	return sample
 }
 
-// proposeMarks proposes each mark in the log of its sequence.
-func (r *Region) proposeMarks(ctx context.Context, led []tenure, marks []entry.Mark) error {
+// marksByLog groups marks by the log of their sequence. The caller holds mu.
+func (r *Region) marksByLog(marks []entry.Mark) map[*Shard][]entry.Mark {
+	if len(marks) == 0 {
+		return nil
+	}
+	byLog := make(map[*Shard][]entry.Mark)
+	for _, m := range marks {
+		log := r.logOf(m.Schema)
+		byLog[log] = append(byLog[log], m)
+	}
+	return byLog
+}
+
+// proposeMarks proposes marks in the logs that this region leads.
+func proposeMarks(ctx context.Context, led []tenure, marks map[*Shard][]entry.Mark) error {
 	for _, t := range led {
-		own := marks
-		if len(r.all()) > 1 {
-			r.mu.Lock()
-			own = slices.DeleteFunc(slices.Clone(marks), func(m entry.Mark) bool { return r.logOf(m.Schema) != t.Shard })
-			r.mu.Unlock()
-		}
+		own := marks[t.Shard]
 		if len(own) == 0 {
 			continue
 		}
@@ -253,7 +298,8 @@ func sampleBehind(ctx context.Context, sampler *sequence.Sampler, ddl []uint64, 
 // followMarks sets the sequences that moved while this region led to their marks, as
 // the other regions have them. Otherwise sessions could draw up to 32 values of each
 // that PostgreSQL hands out without a WAL record, and so without a COMMIT that could be
-// refused. Replay waits meanwhile.
+// refused. Replay waits meanwhile. The tracker has only marks of the tenure that has just
+// ended, see forgetMarks: an older one would set its sequence back.
 func (se *session) followMarks(ctx context.Context) error {
 	se.mu.Lock()
 	tracker := se.tracker
@@ -269,15 +315,56 @@ func (se *session) followMarks(ctx context.Context) error {
 		}
 	}
 	se.mu.Lock()
-	if se.tracker == tracker {
-		se.tracker = nil                                 // only once: later marks come from other regions
-		if len(se.tenures()) > 0 || se.mustStartOver() { // a shard leads, or is about to lead again
-			se.tracker = sequence.NewTracker() // which knows no sequence of this shard
+	if se.tracker != nil {
+		// Only once: later marks come from other regions. Other shards have yet to follow theirs.
+		se.tracker = se.tracker.Without(func(schema string) bool { return se.logOf(schema) == se.Shard })
+		if len(se.tenures()) == 0 && !se.mustStartOver() && len(se.tracker.Marks()) == 0 {
+			se.tracker = nil // no shard leads, or is about to lead again
 		}
 	}
 	se.sequences = true
 	se.mu.Unlock()
 	return nil
+}
+
+// forgetMarks drops what the tracker knows of a shard's sequences, because they change logs.
+// If this region marks them again, it begins with their present values. The caller holds mu.
+func (r *Region) forgetMarks(x *Shard) {
+	if r.tracker != nil {
+		r.tracker = r.tracker.Without(func(schema string) bool { return slices.Contains(x.placed.Schemas, schema) })
+	}
+}
+
+// releaseSequences stops handing out values of a shard's sequences in a term, before the entry
+// with which the shard leaves this log. The gate does not stop nextval, and a mark behind that
+// entry would reach the next writer too late, and set its sequence back. When it returns nil,
+// the last mark has been proposed, and sessions that draw values are ended as on a follower.
+func (se *session) releaseSequences(ctx context.Context, x *Shard, term paxosgroup.Ballot) error {
+	var until uint64
+	se.set(func() {
+		x.releasedIn = term
+		se.forgetMarks(x)
+		se.arrivals++
+		se.wanted, until = se.arrivals, se.arrivals
+	})
+	if err := se.await(ctx, func() bool { return se.covered >= until || !se.sequences }); err != nil {
+		se.set(func() {
+			x.releasedIn = paxosgroup.Ballot{}
+			se.forgetMarks(x)
+		})
+		return fmt.Errorf("wait for the last sequence marks of shard %s: %w", x.name, err)
+	}
+	return nil
+}
+
+// isReleased reports whether releaseSequences holds for the shard. That ends with the term,
+// because the next one knows whether the shard has left. The caller holds mu.
+func (s *Shard) isReleased() bool {
+	log := s
+	if !s.apart() {
+		log = s.known[0]
+	}
+	return !s.releasedIn.IsZero() && s.releasedIn == log.proposing
 }
 
 func (s *Shard) cover(upTo uint64) {

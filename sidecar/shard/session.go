@@ -145,6 +145,7 @@ func (s *Shard) runSession(ctx context.Context, db *pgserver.Server, member *clu
 	g.Go(func() error { return se.carryGlobals(together, globalsEvery) })
 	g.Go(func() error { return se.trim(together) })
 	g.Go(func() error { return se.readBackEarly(together) })
+	g.Go(func() error { return se.expedite(together) })
 	g.Go(func() error { return se.recogniseShards(together, names, applied) })
 	s.forEach(together, g, func(ctx context.Context, s *Shard) error {
 		s.mu.Lock()

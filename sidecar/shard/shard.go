@@ -95,6 +95,8 @@ type role struct {
 	halt      halt              // where replay has stopped
 	portion   portion           // of the large transaction that replay applied last
 	readsBack time.Time         // since when a promotion has waited for the server to send what replay wrote; zero: it does not
+
+	releasedIn paxosgroup.Ballot // term in which its sequences give no more values, because it is about to change logs
 }
 
 // termInfo is the current term.
