@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,6 +21,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fdstore"
 	"quorate/sidecar/gateway"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
@@ -36,12 +38,20 @@ const (
 // errSuperseded ends a run whose replica must never vote again.
 var errSuperseded = errors.New("data_dir was restored to an earlier state")
 
+// unattendedMax is how long clients may wait at the gateway's ports while the sidecar starts,
+// and while it stops. Then they are refused, so that they try their next host.
+const unattendedMax = 5 * time.Second
+
 // Run runs a sidecar. It returns nil when ctx ends, and otherwise why the sidecar
 // cannot continue.
 func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	log = log.With("region", cfg.Region)
+	fdstore.Inherit(unattendedMax)
 	for {
 		err := damagedLog(run(ctx, cfg, log))
+		if ctx.Err() == nil {
+			gateway.ForgetPorts()
+		}
 		if errors.Is(err, errDamaged) && ctx.Err() == nil {
 			return standStill(ctx, cfg, err, log)
 		}
@@ -131,6 +141,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	defer refuseIfSlowToStop(ctx)()
 	g.Go(func() error { return adminServer.Run(ctx) })
 	g.Go(func() error { return p.access.Run(ctx) })
 	g.Go(func() error { return p.gateway.Run(ctx) })
@@ -149,6 +160,26 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 		return err
 	})
 	return g.Wait()
+}
+
+// refuseIfSlowToStop closes the gateway's ports for good unless stopped is called within
+// unattendedMax of the end of ctx, with which the gateway stops accepting.
+func refuseIfSlowToStop(ctx context.Context) (stopped func()) {
+	done := make(chan struct{})
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		select {
+		case <-ctx.Done():
+		case <-done:
+			return
+		}
+		select {
+		case <-time.After(unattendedMax):
+			gateway.ForgetPorts()
+		case <-done:
+		}
+	})
+	return func() { close(done); watching.Wait() }
 }
 
 // join gives a sidecar that is new or lost its disk an image of the database, and a log

@@ -2,15 +2,20 @@
 // listening socket and gives it to the next process (FileDescriptorStoreMax= in the unit; see
 // sd_notify(3) and sd_listen_fds(3)). Clients that connect meanwhile wait in the socket's queue
 // instead of being refused. Without systemd the ports are ordinary ones.
+//
+// A port that is open while no process accepts on it is worse than a closed one: clients wait
+// there instead of trying their next host. So systemd holds a port only from Listen to the start
+// of the next process, and Forget closes a port in every process that has a copy.
 package fdstore
 
 import (
 	"net"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,46 +23,115 @@ import (
 // firstPassed is the first file descriptor that systemd passes.
 const firstPassed = 3
 
+// ports are this process's copies of the sockets that it shares with systemd, by name.
+var ports = struct {
+	sync.Mutex
+	inherited map[string]int // passed by systemd, and not yet taken by Listen
+	stored    map[string]int // given to systemd
+}{inherited: map[string]int{}, stored: map[string]int{}}
+
+// inherit takes over the ports that systemd has passed, once, and has systemd drop its copies:
+// if this process dies before it listens, they close. The caller holds ports.
+var inherit = sync.OnceFunc(func() {
+	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {
+		return // meant for a process that has started this one
+	}
+	for i, name := range strings.Split(os.Getenv("LISTEN_FDNAMES"), ":") {
+		fd := firstPassed + i
+		if listens, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ACCEPTCONN); err != nil || listens == 0 {
+			continue
+		}
+		unix.CloseOnExec(fd)
+		drop(ports.inherited, name)
+		ports.inherited[name] = fd
+		remove(name)
+	}
+	for _, variable := range []string{"LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"} {
+		_ = os.Unsetenv(variable) // fails only for an invalid name
+	}
+})
+
+// Inherit takes over the ports of the process before, and closes those that Listen has not
+// asked for after the given time.
+func Inherit(within time.Duration) {
+	ports.Lock()
+	defer ports.Unlock()
+	inherit()
+	time.AfterFunc(within, func() {
+		ports.Lock()
+		defer ports.Unlock()
+		for name := range ports.inherited {
+			drop(ports.inherited, name)
+		}
+	})
+}
+
 // Listen opens a TCP port, or goes on with the one that the process before had under this name
 // and at this address.
 func Listen(name, address string) (net.Listener, error) {
-	if l := passed(name); l != nil {
-		if isAt(l.Addr(), address) {
-			return l, nil
+	ports.Lock()
+	defer ports.Unlock()
+	inherit()
+	l := takeInherited(name, address)
+	if l == nil {
+		forget(name)
+		var err error
+		if l, err = net.Listen("tcp", address); err != nil {
+			return nil, err
 		}
-		l.Close()
-		Forget(name)
-	}
-	l, err := net.Listen("tcp", address)
-	if err != nil {
-		return nil, err
 	}
 	keep(name, l)
 	return l, nil
 }
 
 // Close closes a port that this process does not need and the one before may have had.
-func Close(name string) {
-	if l := passed(name); l != nil {
-		l.Close()
-	}
-	Forget(name)
+func Close(name string) { Forget(name) }
+
+// Forget makes a port that is shared with systemd refuse clients, also those in its queue.
+func Forget(name string) {
+	ports.Lock()
+	defer ports.Unlock()
+	inherit()
+	forget(name)
 }
 
-// Forget has systemd close its copy of a port.
-func Forget(name string) { notify("FDSTOREREMOVE=1\nFDNAME="+name, nil) }
+func forget(name string) {
+	if _, ok := ports.stored[name]; ok {
+		remove(name)
+	}
+	drop(ports.stored, name)
+	drop(ports.inherited, name)
+}
+
+// drop closes a port. Shutting a listening socket down affects all its copies, so the address is
+// free at once, however late systemd reads its messages.
+func drop(from map[string]int, name string) {
+	if fd, ok := from[name]; ok {
+		_ = unix.Shutdown(fd, unix.SHUT_RDWR)
+		_ = unix.Close(fd)
+		delete(from, name)
+	}
+}
+
+// remove has systemd close its copy of a port.
+func remove(name string) { notify("FDSTOREREMOVE=1\nFDNAME="+name, nil) }
 
 // keep gives systemd a copy of a port.
 func keep(name string, l net.Listener) {
 	has, ok := l.(syscall.Conn)
-	if !ok {
+	if !ok || os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
 	raw, err := has.SyscallConn()
 	if err != nil {
 		return
 	}
-	_ = raw.Control(func(fd uintptr) { notify("FDSTORE=1\nFDNAME="+name, unix.UnixRights(int(fd))) })
+	_ = raw.Control(func(fd uintptr) {
+		if own, err := unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
+			ports.stored[name] = own
+			notify("FDSTORE=1\nFDNAME="+name, unix.UnixRights(own))
+		}
+	})
 }
 
 // notify sends systemd a message. If that fails, the port is an ordinary one.
@@ -74,21 +148,29 @@ func notify(message string, rights []byte) {
 	_ = unix.Sendmsg(conn, []byte(message), rights, &unix.SockaddrUnix{Name: at}, 0)
 }
 
-// passed returns the port that systemd has passed under a name; nil: none. It can be asked once.
-func passed(name string) net.Listener {
-	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {
-		return nil // meant for a process that has started this one
-	}
-	i := slices.Index(strings.Split(os.Getenv("LISTEN_FDNAMES"), ":"), name)
-	if i < 0 {
+// takeInherited returns the port that systemd has passed under a name, if it is at the
+// address; otherwise nil.
+func takeInherited(name, address string) net.Listener {
+	fd, ok := ports.inherited[name]
+	if !ok {
 		return nil
 	}
-	f := os.NewFile(uintptr(firstPassed+i), name)
-	defer f.Close()
-	l, err := net.FileListener(f) // a copy, which programs that this one starts do not get
+	own, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil
 	}
+	f := os.NewFile(uintptr(own), name)
+	defer f.Close()
+	l, err := net.FileListener(f)
+	if err != nil {
+		return nil
+	}
+	if !isAt(l.Addr(), address) {
+		l.Close()
+		return nil
+	}
+	_ = unix.Close(fd)
+	delete(ports.inherited, name)
 	return l
 }
 

@@ -16,6 +16,7 @@ import (
 
 const (
 	childVariable = "FDSTORE_TEST_LISTEN" // makes the test binary a server at this address
+	modeVariable  = "FDSTORE_TEST_MODE"   // what it does before it listens
 	portName      = "test_port"
 	soon          = 10 * time.Second
 )
@@ -26,6 +27,13 @@ func TestMain(m *testing.M) {
 	at := os.Getenv(childVariable)
 	if at == "" {
 		os.Exit(m.Run())
+	}
+	switch os.Getenv(modeVariable) {
+	case "slow":
+		Inherit(10 * time.Millisecond)
+		time.Sleep(time.Hour)
+	case "again":
+		listenAndGiveUp(at)
 	}
 	l, err := Listen(portName, at)
 	if err != nil {
@@ -192,4 +200,67 @@ func TestIsAt(t *testing.T) {
 			t.Errorf("%s is at %s: %v", c.have, c.want, !c.same)
 		}
 	}
+}
+
+// listenAndGiveUp is a first run in the process that fails. It leaves files open under the
+// numbers that systemd's descriptors had.
+func listenAndGiveUp(at string) {
+	l, err := Listen(portName, at)
+	if err != nil {
+		os.Exit(1)
+	}
+	l.Close()
+	Forget(portName)
+	for range 8 {
+		if _, err := syscall.Open(os.DevNull, syscall.O_RDONLY, 0); err != nil {
+			os.Exit(1)
+		}
+	}
+}
+
+// stored returns a listening socket as systemd holds it.
+func stored(t *testing.T) (address string, file *os.File) {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if file, err = l.(*net.TCPListener).File(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { file.Close() })
+	return l.Addr().String(), file
+}
+
+// A process that does not get to listen lets no client wait, even if systemd keeps its copy.
+func TestSlowStartRefusesClients(t *testing.T) {
+	t.Setenv(modeVariable, "slow")
+	m := newManager(t)
+	address, file := stored(t)
+	queued := connect(t, address)
+	m.start(address, file)
+	if message, _ := m.receive(); message != "FDSTOREREMOVE=1\nFDNAME="+portName {
+		t.Fatalf("the process said %q: the port would outlive its crash", message)
+	}
+	if _, err := io.ReadAll(queued); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("a client in the queue got %v", err)
+	}
+	if _, err := net.DialTimeout("tcp", address, soon); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("a new client got %v", err)
+	}
+}
+
+// A process can listen again at an address that systemd still holds a copy of.
+func TestListenAgain(t *testing.T) {
+	t.Setenv(modeVariable, "again")
+	m := newManager(t)
+	address, file := stored(t)
+	pid := m.start(address, file)
+	for stores := 0; stores < 2; {
+		if _, kept := m.receive(); kept != nil {
+			stores++
+		}
+	}
+	answered(t, connect(t, address), pid)
 }
