@@ -51,7 +51,7 @@ func Parse(file string, text []byte) (Config, error) {
 	c := Default()
 	var document yaml.Node
 	if err := yaml.Unmarshal(text, &document); err != nil {
-		return Config{}, yamlFault(file, err)
+		return Config{}, errors.Join(append(pasteFaults(file, text), yamlFault(file, err))...)
 	}
 	if len(document.Content) > 0 { // none: an empty file
 		d.value(document.Content[0], "", reflect.ValueOf(&c).Elem())
@@ -66,7 +66,7 @@ func Parse(file string, text []byte) (Config, error) {
 		for i, f := range d.faults {
 			errs[i] = f
 		}
-		return Config{}, errors.Join(errs...)
+		return Config{}, errors.Join(append(pasteFaults(file, text), errs...)...)
 	}
 	return c, nil
 }
@@ -184,9 +184,9 @@ func (d *decoder) scalar(n *yaml.Node, key string, v reflect.Value) {
 		*p = n.Value
 	case *bool:
 		switch n.Value {
-		case "true":
+		case "true", "True", "TRUE":
 			*p = true
-		case "false":
+		case "false", "False", "FALSE":
 			*p = false
 		default:
 			d.refuse(n, key, "%q is not true or false", n.Value)
