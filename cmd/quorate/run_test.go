@@ -34,6 +34,7 @@ type process struct {
 	t     *testing.T
 	cmd   *exec.Cmd
 	admin string
+	peer  int    // port
 	log   string // file
 }
 
@@ -50,6 +51,7 @@ func startSidecar(t *testing.T, dsn string) *process {
 		own = append(own, port)
 	}
 	s.admin = fmt.Sprintf("127.0.0.1:%d", own[0])
+	s.peer = own[1]
 	file := filepath.Join(dir, "region.yaml")
 	text := fmt.Sprintf(`cluster: demo
 region: r1

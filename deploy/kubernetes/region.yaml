@@ -1,6 +1,6 @@
 # One region on Kubernetes 1.29 or newer: a PostgreSQL server and its sidecar in one pod. Each region has a
 # Kubernetes cluster, or a namespace, of its own: apply this file there with the region's name at "region:", and
-# the same in all other places. docs/kubernetes.md explains it.
+# the same in all other places. docs/containers.md explains it.
 #
 #   kubectl create secret generic postgres --from-literal=password=…      the superuser's
 #   kubectl apply -f region.yaml
@@ -27,12 +27,14 @@ data:
       - {name: r2, peer: "r2.example.com:7460"}
       - {name: r3, peer: "r3.example.com:7460"}
 ---
-# For applications in this region, whichever region leads.
+# For applications in this region, whichever region leads. The pod is not ready while its server is down, but the
+# sidecar still takes sessions to the leader; when it cannot, it refuses them.
 apiVersion: v1
 kind: Service
 metadata:
   name: quorate
 spec:
+  publishNotReadyAddresses: true
   selector: {app: quorate}
   ports:
     - {name: postgres, port: 5432, targetPort: 7464}
@@ -66,27 +68,7 @@ spec:
       terminationGracePeriodSeconds: 120
       securityContext:
         fsGroup: 999 # postgres, in the image
-      initContainers:
-        # With restartPolicy it runs as long as the sidecar, starts first and stops last: the sidecar
-        # hands leadership over while the server still answers.
-        - name: postgres
-          image: postgres:18
-          restartPolicy: Always
-          args: [-c, wal_level=logical, -c, shared_preload_libraries=plpgsql]
-          env:
-            - {name: POSTGRES_DB, value: app}
-            - {name: PGDATA, value: /var/lib/postgresql/data/server}
-            - name: POSTGRES_PASSWORD
-              valueFrom:
-                secretKeyRef: {name: postgres, key: password}
-          startupProbe: # not before the server has made its databases, and answers by TCP
-            exec:
-              command: [pg_isready, -h, 127.0.0.1]
-            periodSeconds: 1
-            failureThreshold: 3600
-          volumeMounts:
-            - {name: server, mountPath: /var/lib/postgresql/data}
-            - {name: memory, mountPath: /dev/shm}
+      # Neither is an init container: the sidecar must vote while the server recovers, or cannot start.
       containers:
         - name: quorate
           image: quorate:18
@@ -94,7 +76,7 @@ spec:
             - {containerPort: 7460}
             - {containerPort: 7464}
             - {containerPort: 7465}
-          readinessProbe: # applications can connect while another region leads, or none does
+          readinessProbe:
             httpGet: {path: /healthz, port: 7466}
           livenessProbe:
             httpGet: {path: /healthz, port: 7466}
@@ -104,6 +86,22 @@ spec:
           volumeMounts:
             - {name: configuration, mountPath: /etc/quorate}
             - {name: log, mountPath: /var/lib/quorate}
+        - name: postgres
+          image: postgres:18
+          args: [-c, wal_level=logical, -c, shared_preload_libraries=plpgsql]
+          env:
+            - {name: POSTGRES_DB, value: app}
+            - {name: PGDATA, value: /var/lib/postgresql/data/server} # a new major version needs a new directory
+            - name: POSTGRES_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: postgres, key: password}
+          lifecycle:
+            preStop: # stop after the sidecar, which hands leadership over while the server still answers
+              exec:
+                command: [timeout, "60", bash, -c, "while (: </dev/tcp/127.0.0.1/7460) 2>/dev/null; do sleep 0.2; done"]
+          volumeMounts:
+            - {name: server, mountPath: /var/lib/postgresql/data}
+            - {name: memory, mountPath: /dev/shm}
       volumes:
         - name: configuration
           configMap: {name: quorate}
