@@ -114,6 +114,14 @@ groups:
           summary: "Leadership has moved {{ $value | humanize }} times in 15 minutes"
           description: "Each time clients lose their connections."
           runbook: docs/operations.md#leadership-keeps-moving
+      - alert: QuorateFeedBehind
+        expr: quorate_feed_lag_seconds > 60 or quorate_feed_interrupted == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The change feed at {{ $labels.instance }} is interrupted or behind"
+          description: "Consumers do not get recent changes, and lose them when the log reaches log.max_bytes."
+          runbook: docs/operations.md#the-change-feed-is-behind
       - alert: QuorateFeedGap
         expr: increase(quorate_feed_gaps_total[15m]) > 0
         for: 0s

@@ -227,6 +227,33 @@ tests:
       - expr: count(ALERTS{alertname="QuorateLeadershipMoves",alertstate="firing"}) or vector(0)
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: QuorateFeedBehind
+    interval: 1m
+    input_series:
+      - {series: 'quorate_feed_lag_seconds{job="quorate",instance="a"}', values: '0+60x20'}
+      - {series: 'quorate_feed_interrupted{job="quorate",instance="a"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateFeedBehind",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: QuorateFeedBehind, interrupted
+    interval: 1m
+    input_series:
+      - {series: 'quorate_feed_lag_seconds{job="quorate",instance="a"}', values: '0x20'}
+      - {series: 'quorate_feed_interrupted{job="quorate",instance="a"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateFeedBehind",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: QuorateFeedBehind, all is well
+    interval: 1m
+    input_series:
+      - {series: 'quorate_feed_lag_seconds{job="quorate",instance="a"}', values: '2x20'}
+      - {series: 'quorate_feed_interrupted{job="quorate",instance="a"}', values: '0x8 1 0x10'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateFeedBehind",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: QuorateFeedGap
     interval: 1m
     input_series:

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"crypto/subtle"
 	"crypto/tls"
 	"errors"
 
@@ -25,7 +26,6 @@ func (t *TLS) apply(o *server.Options) error {
 		return errors.New("TLS: clients, read only: missing")
 	}
 	o.TLSConfig, o.TLSTimeout, o.AllowNonTLS = t.Clients, tlsSeconds, t.PlainToo
-	o.CustomClientAuthentication = admission{t.ReadOnly}
 	if t.Routes != nil {
 		o.Cluster.TLSConfig, o.Cluster.TLSTimeout = t.Routes, tlsSeconds
 	}
@@ -35,11 +35,20 @@ func (t *TLS) apply(o *server.Options) error {
 // admission sets the permissions of clients. The handshake has refused those that may
 // not connect.
 type admission struct {
-	readOnly func(tls.ConnectionState) bool
+	readOnly func(tls.ConnectionState) bool // nil without TLS
+
+	// A client with systemToken, which never leaves this process, is in NATS's system
+	// account. Only that may remove servers from the cluster.
+	systemToken string
+	system      func() *server.Account
 }
 
 // Check implements server.Authentication.
-func (a admission) Check(c server.ClientAuthentication) bool {
+func (a *admission) Check(c server.ClientAuthentication) bool {
+	if subtle.ConstantTimeCompare([]byte(c.GetOpts().Token), []byte(a.systemToken)) == 1 {
+		c.RegisterUser(&server.User{Username: "sidecar", Account: a.system()})
+		return true
+	}
 	// Without a TLS state the client is the publisher in this process, or PlainToo
 	// admitted it.
 	if state := c.GetTLSConnectionState(); state != nil && a.readOnly(*state) {

@@ -38,7 +38,8 @@
 // update left alone is named in "unchanged" and missing from "new"; it is never
 // given as null. A value too large for one NATS message is left out and named
 // in "omitted" with its length in bytes. A TRUNCATE is one message for each
-// table, "tables" naming all of them.
+// table, "tables" naming all of them; if they are too many for a message, it
+// names this one, and "omitted" has their number.
 //
 // The last message of a transaction says "last":true; there is no other marker.
 // Logical messages of applications are not published.
@@ -77,6 +78,13 @@
 //   - The last message is never deleted by age: the stream has no maximal age.
 //     The publisher purges what is older, and never the last message, so that
 //     the position survives any pause.
+//
+// # Losses
+//
+// Publishing needs a majority of the stream's replicas and a majority of all
+// servers of the NATS cluster. So every embedded server holds a replica, up to
+// five; replicas are added as servers appear (maintain.go), and servers that have
+// left for good are removed (peers.go).
 //
 // The feed reads the log behind everyone else and never delays a commit. How
 // far it got is in Status, for the truncation of the log.

@@ -603,7 +603,7 @@ func testCluster(t *testing.T, rows *counter) {
 	l := newLog()
 	config := func(s *Server) Config {
 		cfg := configOf(s, l)
-		cfg.Replicas = ReplicasFor(5)
+		cfg.Replicas = ReplicasFor(n)
 		return cfg
 	}
 	launch(0)

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
 )
 
 // Defaults of Config.
@@ -49,12 +51,14 @@ type Config struct {
 	PendingMax int           // messages published and not yet acknowledged. 0: DefaultPendingMax
 	AckTimeout time.Duration // after this time a message counts as lost. 0: DefaultAckTimeout
 
-	Logger *slog.Logger // nil: slog.Default()
+	Logger *slog.Logger // names the shard itself. nil: slog.Default()
 }
 
 // ReplicasFor returns the number of replicas of a stream on the embedded servers of n
-// regions.
-func ReplicasFor(n int) int { return max(1, min(3, n)) }
+// regions: one on each, up to JetStream's limit.
+func ReplicasFor(n int) int { return max(1, min(replicasMax, n)) }
+
+const replicasMax = 5
 
 func (c *Config) complete() error {
 	var errs []error
@@ -92,7 +96,7 @@ func (c *Config) complete() error {
 	if c.AckTimeout == 0 {
 		c.AckTimeout = DefaultAckTimeout
 	}
-	if c.Replicas < 1 || c.Replicas > 5 {
+	if c.Replicas < 1 || c.Replicas > replicasMax {
 		errs = append(errs, fmt.Errorf("replicas: %d is not 1 to 5", c.Replicas))
 	}
 	if c.MaxAge < 0 || c.MaxBytes < 0 || c.DuplicateWindow < 0 || c.PendingMax < 0 || c.AckTimeout < 0 {
@@ -114,6 +118,22 @@ type Status struct {
 	Restarts  uint64 // times it resumed from the stream's last message, for whatever reason
 	Gaps      uint64 // parts of the log that were truncated before they were published
 	Err       error  // error behind the last restart; nil once it publishes again
+
+	Interrupted time.Time // since when it has been connecting or failing; zero while it publishes
+	Oldest      time.Time // commit time of the oldest transaction read and not yet acknowledged; zero: none
+	Replicas    int       // servers that hold the stream; 0: not known
+}
+
+// Lag returns for how long changes have waited to be published, or would have if there
+// were any.
+func (s Status) Lag(now time.Time) time.Duration {
+	var lag time.Duration
+	for _, since := range []time.Time{s.Interrupted, s.Oldest} {
+		if !since.IsZero() {
+			lag = max(lag, now.Sub(since))
+		}
+	}
+	return lag
 }
 
 // Publisher publishes one shard's changes. Only one per cluster should run at a time,
@@ -160,21 +180,25 @@ const (
 // Run publishes until ctx ends, and then returns nil. It never gives up; Status says
 // what it is waiting for. It may be called again.
 func (p *Publisher) Run(ctx context.Context) error {
-	p.update(func(s *Status) { s.Running, s.State = true, "connecting" })
-	defer p.update(func(s *Status) { s.Running, s.State, s.Slot = false, "stopped", 0 })
+	p.update(func(s *Status) { s.Running, s.State, s.Interrupted = true, "connecting", time.Now() })
+	defer p.update(func(s *Status) {
+		*s = Status{State: "stopped", Published: s.Published, Refused: s.Refused, Restarts: s.Restarts, Gaps: s.Gaps}
+	})
 	wait := retryMin
 	logged := ""
 	for {
-		published := p.Status().Published
 		err := p.session(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if p.Status().Published != published {
+		if p.Status().Interrupted.IsZero() {
 			wait, logged = retryMin, ""
 		}
 		p.update(func(s *Status) {
 			s.Restarts++
+			if s.Interrupted.IsZero() {
+				s.Interrupted = time.Now()
+			}
 			s.State, s.Err = "retrying after an error: "+err.Error(), err
 			if errors.Is(err, errRefused) {
 				s.Refused++
@@ -183,7 +207,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		// Log the same error only once.
 		if text := err.Error(); text != logged {
 			logged = text
-			p.cfg.Logger.Warn("change feed interrupted: resuming after the stream's last message", "shard", p.cfg.Shard, "group", p.cfg.Group, "err", err)
+			p.cfg.Logger.Warn("change feed interrupted: resuming after the stream's last message", "err", err)
 		}
 		timer := time.NewTimer(wait)
 		select {
@@ -225,10 +249,12 @@ func (p *Publisher) session(ctx context.Context) error {
 		stream:    stream,
 		window:    window{js: js, last: tail.sequence, max: p.cfg.PendingMax},
 		at:        tail.at,
-		// Headers count too, but ours are much smaller than this.
-		renderer: newRenderer(p.subjects, int(nc.MaxPayload())-4096),
+		renderer:  newRenderer(p.subjects, bodyBytesMax(nc.MaxPayload(), p.cfg.MaxBytes, stream.CachedInfo().Config)),
 	}
-	err = r.publish(ctx, tail.next)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return r.publish(ctx, tail.next) })
+	g.Go(func() error { return r.maintain(ctx, js) })
+	err = g.Wait()
 	acked := r.window.takeAcked()
 	p.update(func(s *Status) { s.Published += acked })
 	return err
@@ -239,7 +265,7 @@ func (p *Publisher) connect() (*nats.Conn, error) {
 		nats.Name("quorate feed " + p.cfg.Shard),
 		nats.NoReconnect(),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
-			p.cfg.Logger.Debug("change feed: NATS connection error", "shard", p.cfg.Shard, "err", err)
+			p.cfg.Logger.Debug("change feed: NATS connection error", "err", err)
 		}),
 		nats.Timeout(p.cfg.AckTimeout),
 		nats.PingInterval(p.cfg.AckTimeout),
@@ -254,18 +280,20 @@ func (p *Publisher) connect() (*nats.Conn, error) {
 // run publishes during one session.
 type run struct {
 	*Publisher
-	stream   jetstream.Stream
+	stream   jetstream.Stream // only maintain uses it
 	window   window
 	renderer *renderer
 
-	at      position // of the last message published
-	expired time.Time
+	at   position    // of the last message published
+	idle atomic.Bool // publish waits for the log
 }
 
 // publish publishes the log from slot next on.
 func (r *run) publish(ctx context.Context, next uint64) error {
 	for {
+		r.idle.Store(true)
 		batch, err := r.cfg.Source.Read(ctx, next)
+		r.idle.Store(false)
 		if cut, ok := errors.AsType[*CutError](err); ok {
 			if next, err = r.reportGap(ctx, next, cut.Base); err != nil {
 				return err
@@ -283,6 +311,9 @@ func (r *run) publish(ctx context.Context, next uint64) error {
 		if r.at.Ordinal > 0 && next == r.at.Slot && (len(batch.Items) == 0 || batch.Items[0].Slot != next) {
 			return fmt.Errorf("the stream ends with message %s, but slot %d holds no transaction: the stream belongs to another log",
 				r.at.messageID(r.cfg.Group), next)
+		}
+		if len(batch.Items) > 0 {
+			r.update(func(s *Status) { s.Oldest = batch.Items[0].Payload.Header.CommitTime })
 		}
 		item, err := r.items(ctx, batch.Items)
 		if cut, ok := errors.AsType[*CutError](err); ok {
@@ -304,9 +335,6 @@ func (r *run) publish(ctx context.Context, next uint64) error {
 			return err
 		}
 		next = batch.Next
-		if err := r.expire(ctx); err != nil {
-			return err
-		}
 	}
 }
 
@@ -317,11 +345,15 @@ func (r *run) settle(ctx context.Context, next uint64) error {
 	r.update(func(s *Status) {
 		s.Published += acked
 		if err == nil {
-			s.Slot, s.Err = next, nil
+			s.Slot = next
+			s.caughtUp()
 		}
 	})
 	return err
 }
+
+// caughtUp records that the stream has all that was read from the log.
+func (s *Status) caughtUp() { s.Err, s.Interrupted, s.Oldest = nil, time.Time{}, time.Time{} }
 
 // items publishes items. After an error it returns the item at which it occurred.
 func (r *run) items(ctx context.Context, items []Item) (*Item, error) {
@@ -377,7 +409,7 @@ func (r *run) reportGap(ctx context.Context, from, base uint64) (next uint64, er
 	}
 	r.update(func(s *Status) { s.Gaps++ })
 	r.cfg.Logger.Error("change feed has a gap: the log was truncated before it was published; consumers must reload their copy",
-		"shard", r.cfg.Shard, "group", r.cfg.Group, "from_slot", from, "to_slot", base)
+		"from_slot", from, "to_slot", base)
 	return base + 1, nil
 }
 

@@ -141,12 +141,18 @@ func (r *renderer) change(c *entry.Change) error {
 	case entry.Insert, entry.Update, entry.Delete:
 		return r.row(*c)
 	case entry.Truncate:
-		for _, rel := range c.Truncate {
+		for i, rel := range c.Truncate {
 			b := append(r.start(), `,"schema":`...)
 			b = appendJSON(b, rel.Schema)
 			b = append(b, `,"table":`...)
 			b = appendJSON(b, rel.Name)
-			if err := r.add(r.subjects.table(rel.Schema, rel.Name), appendChange(b, c)); err != nil {
+			whole := appendChange(b, c)
+			if len(whole) > r.bytesMax {
+				alone := *c
+				alone.Truncate = c.Truncate[i : i+1]
+				whole = appendChange(fmt.Appendf(b, `,"omitted":{"tables":%d}`, len(c.Truncate)), &alone)
+			}
+			if err := r.add(r.subjects.table(rel.Schema, rel.Name), whole); err != nil {
 				return err
 			}
 		}

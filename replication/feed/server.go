@@ -2,6 +2,7 @@ package feed
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -132,9 +133,10 @@ func splitAddr(addr string) (string, int, error) {
 
 // Server is an embedded NATS server.
 type Server struct {
-	server    *server.Server
-	clustered bool
-	routes    int
+	server      *server.Server
+	clustered   bool
+	routes      int
+	systemToken string // see admission
 }
 
 // startTimeout bounds the wait for the listening socket.
@@ -161,10 +163,16 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 			return nil, fmt.Errorf("NATS server: %w", err)
 		}
 	}
+	admit := &admission{systemToken: rand.Text()}
+	if cfg.TLS != nil {
+		admit.readOnly = cfg.TLS.ReadOnly
+	}
+	o.CustomClientAuthentication = admit
 	ns, err := server.NewServer(o)
 	if err != nil {
 		return nil, fmt.Errorf("NATS server: %w", err)
 	}
+	admit.system = ns.SystemAccount
 	log := &serverLog{logger: cfg.Logger.With("component", "nats")}
 	ns.SetLoggerV2(log, false, false, false)
 	ns.Start()
@@ -176,7 +184,7 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 		}
 		return nil, fmt.Errorf("NATS server does not listen on %s after %v", cfg.ListenAddr, startTimeout)
 	}
-	return &Server{server: ns, clustered: cfg.ClusterListen != "", routes: len(cfg.Routes)}, nil
+	return &Server{server: ns, clustered: cfg.ClusterListen != "", routes: len(cfg.Routes), systemToken: admit.systemToken}, nil
 }
 
 // URL returns the address for clients.

@@ -5,18 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// metadataClusterID is the key of the stream's metadata that identifies the cluster.
-const metadataClusterID = "quorate-cluster-id"
-
 func (p *Publisher) streamConfig() jetstream.StreamConfig {
 	return jetstream.StreamConfig{
 		Name:        StreamName(p.cfg.Cluster, p.cfg.Shard),
-		Description: "changes of shard " + p.cfg.Shard + " in commit order",
+		Description: "changes of shard " + p.cfg.Shard + " in commit order" + describedClusterID + p.cfg.ClusterID,
 		Subjects:    []string{p.subjects.all()},
 		Retention:   jetstream.LimitsPolicy,
 		Discard:     jetstream.DiscardOld,
@@ -42,43 +38,101 @@ func (p *Publisher) openStream(ctx context.Context, js jetstream.JetStream) (jet
 			s.State = "opening the stream"
 		}
 	})
-	want := p.streamConfig()
-	ctx, cancel := p.call(ctx)
+	name := StreamName(p.cfg.Cluster, p.cfg.Shard)
+	once, cancel := p.call(ctx)
 	defer cancel()
-	stream, err := js.Stream(ctx, want.Name)
+	stream, err := js.Stream(once, name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		stream, err = js.CreateStream(ctx, want)
-		if isAlone(err) {
+		return p.createStream(ctx, js)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look up stream %s (JetStream may have no leader): %w", name, err)
+	}
+	if err := p.checkOwner(ctx, stream); err != nil {
+		return nil, err
+	}
+	// The stream can be used as it is; maintain tries again and reports a failure.
+	if updated, err := p.updateStream(ctx, js, stream); err == nil {
+		return updated, nil
+	}
+	return stream, nil
+}
+
+// createStream creates the stream with as many replicas as there are servers to take them,
+// but with no fewer than a majority of those wanted. maintain adds the rest.
+func (p *Publisher) createStream(ctx context.Context, js jetstream.JetStream) (jetstream.Stream, error) {
+	want := p.streamConfig()
+	for {
+		once, cancel := p.call(ctx)
+		stream, err := js.CreateStream(once, want)
+		cancel()
+		switch {
+		case err == nil:
+			return stream, nil
+		case isAlone(err) && want.Replicas > 1:
 			want.Replicas = 1
-			stream, err = js.CreateStream(ctx, want)
-		}
-		if err != nil {
+		case lacksServers(err) && want.Replicas > p.cfg.Replicas/2+1:
+			want.Replicas--
+		default:
 			return nil, fmt.Errorf("create stream %s with %d replicas: %w", want.Name, want.Replicas, err)
 		}
-		return stream, nil
 	}
-	if err != nil {
-		return nil, fmt.Errorf("look up stream %s (JetStream may still be electing its leader): %w", want.Name, err)
+}
+
+// updateStream gives the stream the configured limits, and as many of the configured
+// replicas as there are servers for. It goes by the stream's cached state.
+func (p *Publisher) updateStream(ctx context.Context, js jetstream.JetStream, stream jetstream.Stream) (jetstream.Stream, error) {
+	info, want := stream.CachedInfo(), p.streamConfig()
+	have := info.Config
+	if want.MaxBytes < have.MaxBytes && info.State.Msgs > 0 {
+		// A limit that the last message does not fit into would delete it, and with it
+		// the position.
+		once, cancel := p.call(ctx)
+		last, err := stream.GetMsg(once, info.State.LastSeq)
+		cancel()
+		if err != nil {
+			return nil, fmt.Errorf("read the stream's last message: %w", err)
+		}
+		if int64(len(last.Data)) > want.MaxBytes/2 {
+			want.MaxBytes = have.MaxBytes
+		}
 	}
-	have := stream.CachedInfo().Config
-	if id := have.Metadata[metadataClusterID]; id != p.cfg.ClusterID {
-		return nil, fmt.Errorf("stream %s belongs to cluster id %q, not %q: delete it, or give this cluster another name", want.Name, id, p.cfg.ClusterID)
+	for have.MaxBytes != want.MaxBytes || have.Replicas != want.Replicas || have.Duplicates != want.Duplicates || have.MaxAge != 0 || clusterIDOf(have) == "" {
+		once, cancel := p.call(ctx)
+		updated, err := js.UpdateStream(once, want)
+		cancel()
+		switch {
+		case err == nil:
+			return updated, nil
+		case (isAlone(err) || lacksServers(err)) && want.Replicas > have.Replicas:
+			want.Replicas--
+		default:
+			return nil, fmt.Errorf("update stream %s: %w", want.Name, err)
+		}
 	}
-	if have.MaxBytes == want.MaxBytes && have.Replicas == want.Replicas && have.Duplicates == want.Duplicates && have.MaxAge == 0 {
-		return stream, nil
+	return stream, nil
+}
+
+// bodyBytesMax returns the size of the largest message body. A message takes half of the
+// stream at most: JetStream deletes messages until the stream fits its limit, even the
+// newest one.
+func bodyBytesMax(payloadBytesMax, streamBytesMax int64, stream jetstream.StreamConfig) int {
+	limit := min(payloadBytesMax, streamBytesMax/2)
+	for _, other := range []int64{stream.MaxBytes / 2, int64(stream.MaxMsgSize)} {
+		if other > 0 {
+			limit = min(limit, other)
+		}
 	}
-	updated, err := js.UpdateStream(ctx, want)
-	if isAlone(err) {
-		want.Replicas = 1
-		updated, err = js.UpdateStream(ctx, want)
-	}
-	if err != nil {
-		// For example because it wants more replicas than there are servers. The stream
-		// can be used as it is.
-		p.cfg.Logger.Warn("change feed cannot update its stream's limits, keeping the old ones", "stream", want.Name, "err", err)
-		return stream, nil
-	}
-	return updated, nil
+	const headerBytesMax = 4096 // ours are much smaller
+	return int(limit - min(headerBytesMax, limit/2))
+}
+
+// lacksServers reports whether a request failed because too few servers are up to take the
+// replicas.
+func lacksServers(err error) bool {
+	const noSuitablePeers, insufficientResources = 10005, 10023
+	api, ok := errors.AsType[*jetstream.APIError](err)
+	return ok && (api.ErrorCode == noSuitablePeers || api.ErrorCode == insufficientResources)
 }
 
 // isAlone reports whether a request failed because it asked for replicas of a server that
@@ -139,46 +193,4 @@ func (p *Publisher) readTail(ctx context.Context, stream jetstream.Stream) (tail
 		}
 		return t, nil
 	}
-}
-
-// expireEvery is the interval between checks for messages past their age.
-const expireEvery = time.Minute
-
-// expire deletes messages past their age, but never the last one, which holds the
-// position. JetStream's own age limit would delete that too.
-func (r *run) expire(ctx context.Context) error {
-	if time.Since(r.expired) < min(expireEvery, r.cfg.MaxAge/4) {
-		return nil
-	}
-	r.expired = time.Now()
-	oldest := r.expired.Add(-r.cfg.MaxAge)
-	ctx, cancel := r.call(ctx)
-	defer cancel()
-	info, err := r.stream.Info(ctx)
-	if err != nil {
-		return fmt.Errorf("read the stream's state: %w", err)
-	}
-	if info.State.Msgs <= 1 || !info.State.FirstTime.Before(oldest) {
-		return nil
-	}
-	// The first message that stays is in (low, high].
-	low, high := info.State.FirstSeq, info.State.LastSeq
-	for high-low > 1 {
-		middle := low + (high-low)/2
-		msg, err := r.stream.GetMsg(ctx, middle)
-		switch {
-		case errors.Is(err, jetstream.ErrMsgNotFound):
-			low = middle // deleted in the meantime by the size limit, and so were all before it
-		case err != nil:
-			return fmt.Errorf("read the age of message %d: %w", middle, err)
-		case msg.Time.Before(oldest):
-			low = middle
-		default:
-			high = middle
-		}
-	}
-	if err := r.stream.Purge(ctx, jetstream.WithPurgeSequence(high)); err != nil {
-		return fmt.Errorf("delete messages before %d, older than %v: %w", high, r.cfg.MaxAge, err)
-	}
-	return nil
 }

@@ -162,7 +162,8 @@ type Region struct {
 	// Peer is the host:port of its sidecar's listen.peer, as reached from this region.
 	Peer string `yaml:"peer"`
 	// NATSRoute is the host:port of its listen.nats_cluster, as reached from this
-	// region. Needed only with the embedded feed.
+	// region. Needed only with the embedded feed. A witness
+	// without one holds no copy of the feed, which then [survives fewer losses](feed.md#what-it-survives).
 	NATSRoute string `yaml:"nats_route,omitempty"`
 }
 
@@ -287,7 +288,10 @@ type Rewind struct {
 // Tracing is the export of trace spans.
 type Tracing struct {
 	// OTLP is the OTLP/gRPC endpoint, http://host:port or https://host:port;
-	// empty turns tracing off.
+	// empty turns tracing off. The exporter reads `OTEL_EXPORTER_OTLP_HEADERS` (to
+	// authenticate), `…_CERTIFICATE`, `…_CLIENT_CERTIFICATE`, `…_CLIENT_KEY` and `…_COMPRESSION`
+	// from the sidecar's environment, also as `OTEL_EXPORTER_OTLP_TRACES_…`. The variables for
+	// the endpoint, the timeout, the sampler and `OTEL_SERVICE_NAME` have no effect.
 	OTLP string `yaml:"otlp"`
 	// SampleRatio is the share of transactions that are traced although their client
 	// started no trace, above 0 and up to 1. Set the same in all regions, or traces are
@@ -304,7 +308,7 @@ type Feed struct {
 	ExternalURL string `yaml:"external_url"`
 	// MaxAge is how long the stream keeps a change.
 	MaxAge time.Duration `yaml:"max_age"`
-	// MaxBytes is the largest size of the stream.
+	// MaxBytes is the largest size of the stream. One message takes half of it at most.
 	MaxBytes ByteSize `yaml:"max_bytes"`
 }
 

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -365,6 +366,20 @@ func (d *decoder) tracing(t Tracing) {
 
 // embedsFeed reports whether the sidecar runs a NATS server of its own.
 func (c Config) embedsFeed() bool { return c.Feed.Enabled && c.Feed.ExternalURL == "" }
+
+// FeedServers returns the regions that run an embedded NATS server: those with a database,
+// and witnesses that have a route. A single database keeps its server to itself, because
+// nothing is left to publish when it is lost.
+func (c Config) FeedServers() []Region {
+	if !c.embedsFeed() {
+		return nil
+	}
+	databases := slices.DeleteFunc(slices.Clone(c.Regions), func(r Region) bool { return !r.HasDatabase() })
+	if len(databases) == 1 {
+		return databases
+	}
+	return slices.DeleteFunc(slices.Clone(c.Regions), func(r Region) bool { return !r.HasDatabase() && r.NATSRoute == "" })
+}
 
 func (d *decoder) feed(c Config) {
 	between(d, "feed.max_age", c.Feed.MaxAge, time.Minute, 10*365*24*time.Hour)

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -13,6 +14,7 @@ import (
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
 	"quorate/replication/feed"
+	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 )
 
@@ -20,11 +22,15 @@ import (
 // changes of each shard whose group this region leads. The feed reads from the log after
 // everything else has, and none of its errors delays a commit.
 func (s *Shard) runFeed(ctx context.Context) error {
+	if own := s.cfg.Own(); !own.HasDatabase() && !slices.Contains(s.cfg.FeedServers(), own) {
+		return nil
+	}
 	for {
 		err := s.feedOnce(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
+		s.set(func() { s.feedServer = feedServer{err: err} })
 		s.log.Warn("change feed stopped, restarting it", "err", err)
 		select {
 		case <-ctx.Done():
@@ -35,28 +41,25 @@ func (s *Shard) runFeed(ctx context.Context) error {
 }
 
 func (s *Shard) feedOnce(ctx context.Context) error {
-	servers := 0 // number of servers: a witness has nothing to publish and runs none
-	for _, r := range s.cfg.Regions {
-		if r.HasDatabase() {
-			servers++
-		}
-	}
+	servers := s.cfg.FeedServers()
 	cfg := feed.Config{
 		Cluster: s.cfg.Cluster, ClusterID: fmt.Sprintf("%016x", s.clusterID),
 		URL: s.cfg.Feed.ExternalURL, MaxAge: s.cfg.Feed.MaxAge, MaxBytes: int64(s.cfg.Feed.MaxBytes),
-		Replicas: feed.ReplicasFor(servers), Logger: s.log,
+		Replicas: feed.ReplicasFor(len(servers)),
 	}
-	if cfg.URL == "" {
+	if cfg.URL != "" {
+		cfg.Replicas = externalReplicas(s.cfg.Regions)
+	} else {
 		server := feed.ServerConfig{
-			ServerName: s.cfg.Cluster + "-" + s.cfg.Region, StoreDir: s.cfg.DataDir + "/nats", ListenAddr: s.cfg.Listen.NATS, Logger: s.log,
+			ServerName: s.feedServerName(s.cfg.Region), StoreDir: s.cfg.DataDir + "/nats", ListenAddr: s.cfg.Listen.NATS, Logger: s.log,
 		}
 		if keeper := s.others.Keeper(); keeper != nil {
 			server.TLS = feedAccess(keeper, s.cfg.TLS.AllowPlain)
 		}
-		if servers > 1 {
+		if len(servers) > 1 {
 			server.ClusterName, server.ClusterListen = s.cfg.Cluster, s.cfg.Listen.NATSCluster
-			for _, r := range s.cfg.Regions {
-				if r.Name != s.cfg.Region && r.HasDatabase() && r.NATSRoute != "" {
+			for _, r := range servers {
+				if r.Name != s.cfg.Region {
 					server.Routes = append(server.Routes, r.NATSRoute)
 				}
 			}
@@ -68,15 +71,67 @@ func (s *Shard) feedOnce(ctx context.Context) error {
 		defer started.Close()
 		cfg.Server = started
 	}
+	s.set(func() { s.feedServer = feedServer{running: cfg.Server} })
 	g, ctx := errgroup.WithContext(ctx)
-	s.forEach(ctx, g, func(ctx context.Context, s *Shard) error { return s.publishChanges(ctx, cfg) })
+	if cfg.Server != nil {
+		g.Go(func() error { return s.removeDepartedServers(ctx, cfg.Server) })
+	}
+	if s.cfg.Own().HasDatabase() {
+		s.forEach(ctx, g, func(ctx context.Context, s *Shard) error { return s.publishChanges(ctx, cfg) })
+	}
 	return g.Wait()
+}
+
+// externalReplicas returns the number of replicas of a stream on an external NATS cluster,
+// whose size is not known.
+func externalReplicas(regions []config.Region) int {
+	const usual = 3
+	return min(usual, len(slices.DeleteFunc(slices.Clone(regions), func(r config.Region) bool { return !r.HasDatabase() })))
+}
+
+// feedServerName is the name of a region's embedded NATS server.
+func (s *Shard) feedServerName(region string) string { return s.cfg.Cluster + "-" + region }
+
+// departedEvery is the interval between checks for NATS servers of regions that were removed.
+const departedEvery = 3 * time.Second
+
+// removeDepartedServers takes the votes of removed regions out of JetStream, while this region
+// leads and until ctx ends. A region stays as long as the membership or region.yaml names it.
+func (s *Shard) removeDepartedServers(ctx context.Context, server *feed.Server) error {
+	tick := time.NewTicker(departedEvery)
+	defer tick.Stop()
+	logged := ""
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		st := s.group.Status()
+		if st.Role != paxosgroup.Leader || st.Membership.Outgoing != nil {
+			continue
+		}
+		var keep []string
+		for _, m := range st.Membership.Members {
+			keep = append(keep, s.feedServerName(m.Region))
+		}
+		for _, r := range s.cfg.Regions {
+			keep = append(keep, s.feedServerName(r.Name))
+		}
+		switch id, err := server.RemoveDeparted(ctx, keep); {
+		case id != "":
+			s.log.Info("NATS server of a removed region no longer has a vote", "peer", id)
+		case err != nil && ctx.Err() == nil && err.Error() != logged:
+			logged = err.Error()
+			s.log.Warn("cannot update the members of the NATS cluster, retrying", "err", err)
+		}
+	}
 }
 
 // publishChanges publishes the shard's log while this region leads the shard's group, also
 // when it is folded: its last changes may be left.
 func (s *Shard) publishChanges(ctx context.Context, cfg feed.Config) error {
-	cfg.Shard, cfg.Group, cfg.Source = s.name, uint32(s.groupID), feedSource{s}
+	cfg.Shard, cfg.Group, cfg.Source, cfg.Logger = s.name, uint32(s.groupID), feedSource{s}, s.log
 	publisher, err := feed.New(cfg)
 	if err != nil {
 		return err

@@ -3,9 +3,12 @@ package shard
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 )
 
@@ -51,5 +54,30 @@ func TestFeedAccess(t *testing.T) {
 	}
 	if feedAccess(keeper, true).Routes != nil {
 		t.Error("routes need certificates while regions may have none")
+	}
+}
+
+func TestFeedWeaknessNamesItsCause(t *testing.T) {
+	regions := func(voters int, witnessRoute string) *config.Config {
+		cfg := &config.Config{Feed: config.Feed{Enabled: true}}
+		for i := range voters {
+			cfg.Regions = append(cfg.Regions, config.Region{Name: fmt.Sprint("r", i), Kind: config.KindVoter, NATSRoute: "route"})
+		}
+		cfg.Regions = append(cfg.Regions, config.Region{Name: "w", Kind: config.KindWitness, NATSRoute: witnessRoute})
+		return cfg
+	}
+	for _, tc := range []struct {
+		cfg            *config.Config
+		feed, database int
+		want           string
+	}{
+		{regions(2, "route"), 1, 1, ""},
+		{regions(2, ""), 0, 1, "nats_route of w"},
+		{regions(2, "route"), 0, 1, "has not joined"},
+		{regions(6, "route"), 2, 3, "five replicas at most"},
+	} {
+		if text, _ := describeFeedWeakness(tc.cfg, tc.feed, tc.database); !strings.Contains(text, tc.want) || (text == "") != (tc.want == "") {
+			t.Errorf("%q, want %q", text, tc.want)
+		}
 	}
 }

@@ -32,6 +32,9 @@ func (s *Shard) Examine() Examined {
 	for _, p := range found.notes {
 		add(diagnosis.SeverityWarning, p.text, p.fix)
 	}
+	if text, fix := s.feedWeakness(); text != "" {
+		add(diagnosis.SeverityWarning, text, fix)
+	}
 	if r.Discarded != "" {
 		add(diagnosis.SeverityWarning, "transactions that had committed there only were discarded: look at the file, run on the leader what still makes sense, and move the file away", "less "+r.Discarded)
 	}

@@ -58,6 +58,7 @@ func (s *Shard) export(reg prometheus.Registerer, deadlocksBroken func() uint64)
 	counter(ended, help, prometheus.Labels{"reason": "catalog_lock"}, deadlocksBroken)
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_unreplicated_databases", Help: "Other databases of this region's server that hold tables, which are closed to writes, or that could not be checked."},
 		func() float64 { return float64(s.databasesFound()) })
+	s.exportFeed(reg)
 	counter("quorate_feed_gaps_total", "Stretches of the log that were cut before the change feed had published them.", nil, func() uint64 { gaps, _ := s.feedCounts(); return gaps })
 	counter("quorate_feed_published_total", "Messages of the change feed that NATS has acknowledged.", nil, func() uint64 { _, published := s.feedCounts(); return published })
 }

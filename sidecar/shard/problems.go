@@ -119,6 +119,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) (p problem
 	p.note(s.awaited(st.Chosen), followStatus)
 	p.note(s.seeding.String(), followStatus)
 	p.note(s.askedInVain(), showLog)
+	p.note(s.feedProblem(time.Now()))
 	if s.keeper != nil {
 		p.note(s.keeper.String(), fmt.Sprintf("SELECT pg_terminate_backend(%d);", s.keeper.pid))
 	}

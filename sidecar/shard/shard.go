@@ -59,10 +59,11 @@ type Shard struct {
 	recent *recent.Commits // when the newest commits passed their stages here
 
 	// About the log on disk, and what must stay in it.
-	disk      Disk
-	images    []*heldImage    // being sent, or sent recently
-	cutting   paxosgroup.Slot // the log is being truncated up to here
-	publisher *feed.Publisher // the change feed's publisher; nil until there is one
+	disk       Disk
+	images     []*heldImage    // being sent, or sent recently
+	cutting    paxosgroup.Slot // the log is being truncated up to here
+	publisher  *feed.Publisher // the change feed's publisher; nil until there is one
+	feedServer feedServer      // in main only
 }
 
 // logView is what one incarnation has learned from the log. The zero value stands for
@@ -234,14 +235,14 @@ func (s *Shard) Run(ctx context.Context, db *pgserver.Server, member *cluster.Me
 		}
 		return s.followMembers(ctx)
 	})
+	if s.cfg.Feed.Enabled {
+		g.Go(func() error { return s.runFeed(ctx) })
+	}
 	if db == nil {
 		g.Go(func() error { return s.learnPlacements(ctx) })
 		return g.Wait()
 	}
 	g.Go(func() error { return s.live(ctx, db, member) })
-	if s.cfg.Feed.Enabled {
-		g.Go(func() error { return s.runFeed(ctx) })
-	}
 	return g.Wait()
 }
 
