@@ -33,7 +33,7 @@ var (
 
 const (
 	suiteSeed   = 1
-	shardsSeed  = 16
+	shardsSeed  = 1008
 	roundLength = 18 * time.Second
 	// writableWithin is the longest time from the last repair of a fault to the next
 	// acknowledged write: all processes restart in it, and perhaps a region is
@@ -91,7 +91,7 @@ func play(t *testing.T, s uint64, duration time.Duration) {
 		o.PostgresBin = buildServers(t)
 	}
 	if *shards > 1 {
-		o.Regions = *shards
+		o.Regions = max(*shards, 3)
 	}
 	var failing *disks
 	if *withDisks {

@@ -18,6 +18,8 @@
 //   - registers are linearizable (porcupine); each read is part of a transaction that
 //     writes;
 //   - no sequence hands out a value twice, or one that an existing key was made from;
+//   - a transaction that quorate.outcome called committed, in any region at any time, is
+//     there, and one that it called never is not;
 //   - large transactions, which are sent in fragments, are complete or absent;
 //   - pgbench's history has as many rows as pgbench counted transactions, and the
 //     balances agree with it in every read of any region;

@@ -39,6 +39,13 @@ func TestWorkloadsNotice(t *testing.T) {
 	for _, w := range workloads(quiet) {
 		exec(w.schema()...)
 	}
+	// On a single server, its own record of transactions is the truth.
+	answer := func(ifCommitted, otherwise string) {
+		exec(fmt.Sprintf(`CREATE OR REPLACE FUNCTION quorate.outcome(id text) RETURNS text
+			RETURN CASE pg_xact_status(id::xid8) WHEN 'committed' THEN '%s' ELSE '%s' END`, ifCommitted, otherwise))
+	}
+	exec(`CREATE SCHEMA quorate`, `CREATE FUNCTION quorate.transaction_id() RETURNS text RETURN pg_current_xact_id()::text`)
+	answer("committed", "never")
 	// Two appends that did not overlap, one behind the other, change places.
 	const swapped = `UPDATE list SET items = items[2:2] || items[1:1] || items[3:] WHERE key = (SELECT min(key) FROM list)`
 	for _, c := range []struct {
@@ -67,6 +74,9 @@ func TestWorkloadsNotice(t *testing.T) {
 		{"tickets are well", func(r *run) workload { return newTickets(r) }, func(workload) {}, ""},
 		{"a sequence goes back", func(r *run) workload { return newTickets(r) }, func(workload) { exec(`SELECT setval('told', last_value - 10) FROM told`) }, "was handed out twice"},
 		{"keys of a sequence come again", func(r *run) workload { return newTickets(r) }, func(workload) { exec(`SELECT setval('ticket_id_seq', last_value - 10) FROM ticket_id_seq`) }, "a key was there already"},
+		{"outcomes are well", func(r *run) workload { return newReceipts(r) }, func(workload) {}, ""},
+		{"a lost transaction is called committed", func(r *run) workload { return newReceipts(r) }, func(workload) { answer("committed", "committed") }, "said committed"},
+		{"a commit is denied", func(r *run) workload { return newReceipts(r) }, func(workload) { answer("never", "never") }, "said never"},
 		{"large ones are well", func(r *run) workload { w := newLarge(r); w.rest, w.tables = 0, 8; return w }, func(workload) {}, ""},
 		{"a large one is torn", func(r *run) workload { w := newLarge(r); w.rest, w.tables = 0, 8; return w }, func(workload) { exec(`DELETE FROM large WHERE n = 3`) }, "are not whole"},
 		{"tables are gone", func(r *run) workload { w := newLarge(r); w.rest, w.tables = 0, 8; return w }, func(workload) { exec(`DROP SCHEMA made CASCADE`, `CREATE SCHEMA made`) }, "was acknowledged and is lost"},

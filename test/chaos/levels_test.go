@@ -96,7 +96,7 @@ func (w *levels) through(ctx context.Context, region string, writer int) {
 		if conn := conns[key]; conn != nil && !conn.IsClosed() {
 			return conn
 		}
-		conn, err := connect(ctx, w.run.GatewayAt(region, port, level), &warned)
+		conn, err := connect(ctx, w.run.gateway(region, port, level), &warned)
 		if err != nil {
 			delete(conns, key)
 			return nil
@@ -156,7 +156,7 @@ func (w *levels) compare(conn *pgx.Conn, region, level string, least map[int]int
 	}
 	for writer, want := range least {
 		if got[writer] < want {
-			w.run.violate("a read with %s in %s shows %d of writer %d, to whom %d was acknowledged", level, region, got[writer], writer, want)
+			w.run.violate("a read with %s in %s shows %d of writer %d in %s, to whom %d was acknowledged", level, region, got[writer], writer, w.run.shard, want)
 		}
 	}
 	w.run.count("reads with "+level, 1)

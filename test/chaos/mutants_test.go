@@ -56,7 +56,7 @@ func TestMutants(t *testing.T) {
 		case w.scenario != "":
 			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestScenarios$/^"+w.scenario+"$")...)
 		case w.faults != "":
-			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestChaos$", "-chaos.only="+w.faults, "-chaos.duration=70s")...)
+			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestChaos$", "-chaos.only="+w.faults, "-chaos.duration=70s", fmt.Sprintf("-chaos.shards=%d", max(w.shards, 1)))...)
 		}
 		directory, name, _ := strings.Cut(w.test, " ")
 		if tests[directory] == "" {
@@ -140,7 +140,10 @@ func TestMutants(t *testing.T) {
 }
 
 // way is one way to search for a mutant; the other fields are empty.
-type way struct{ scenario, faults, test string }
+type way struct {
+	scenario, faults, test string
+	shards                 int // with faults
+}
 
 func (w way) String() string {
 	if w.faults != "" {
@@ -152,7 +155,7 @@ func (w way) String() string {
 func (m mutant) ways() []way {
 	var ways []way
 	if m.scenario != "" || m.faults != "" {
-		ways = append(ways, way{scenario: m.scenario, faults: m.faults})
+		ways = append(ways, way{scenario: m.scenario, faults: m.faults, shards: m.shards})
 	}
 	for _, test := range m.tests {
 		ways = append(ways, way{test: test})

@@ -58,6 +58,15 @@ func (r *run) tables(region string) string {
 	return r.DSN(region) + "?sslmode=disable&search_path=" + r.schema()
 }
 
+// gateway returns the URL to the shard's tables through a port of a region's gateway.
+func (r *run) gateway(region, port, level string) string {
+	dsn, more := r.GatewayAt(region, port, level), "?"
+	if strings.Contains(dsn, "?") {
+		more = "&"
+	}
+	return dsn + more + "search_path=" + r.schema()
+}
+
 func (r *run) leading() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -185,12 +194,12 @@ type workload interface {
 }
 
 func workloads(r *run) []workload {
-	return append(inShards(r), newShapes(r), newTPCB(r), newLevels(r))
+	return append(inShards(r), newShapes(r), newTPCB(r))
 }
 
 // inShards are the workloads for each of several shards, with what only main can have.
 func inShards(r *run) []workload {
-	w := []workload{newBank(r), newLists(r), newRegisters(r), newTickets(r)}
+	w := []workload{newBank(r), newLists(r), newRegisters(r), newTickets(r), newReceipts(r), newLevels(r)}
 	if r.shard == mainShard {
 		w = append(w, newLarge(r)) // it changes the schema
 	}

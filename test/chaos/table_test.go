@@ -12,6 +12,7 @@ type mutant struct {
 	// directory and the test's name.
 	scenario string
 	faults   string
+	shards   int // of these rounds; 0: one
 	tests    []string
 }
 

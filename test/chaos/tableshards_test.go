@@ -261,4 +261,23 @@ var mutantsOfShards = []mutant{
 		},
 		tests: []string{"sidecar/shard TestUnknownShardOfTheDatabase"},
 	},
+	{
+		name:   "marks outlive a move",
+		breaks: "a region keeps the marks of sequences that another log has ordered since, and sets the sequences to them",
+		edits: []edit{
+			{"sidecar/shard/sequences.go", "\tif r.tracker != nil {\n\t\tr.tracker = r.tracker.Without(", "\tif !ON && r.tracker != nil {\n\t\tr.tracker = r.tracker.Without("},
+		},
+		faults: "move around a stall",
+		shards: 2,
+	},
+	{
+		name:   "a read misses a move",
+		breaks: "a linearizable read chooses the logs to wait for by what its region knew when it began",
+		edits: []edit{
+			{"sidecar/shard/fresh.go", "\tindex, err := s.group.ReadIndex(ctx)\n", "\ts.mu.Lock()\n\tearly := s.readTargets(0)\n\ts.mu.Unlock()\n\tindex, err := s.group.ReadIndex(ctx)\n"},
+			{"sidecar/shard/fresh.go", "\tg, asking := errgroup", "\tif ON && early != nil {\n\t\ttargets = append(targets[:1], early[1:]...)\n\t}\n\tg, asking := errgroup"},
+		},
+		faults: "move unseen",
+		shards: 2,
+	},
 }

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -40,6 +41,10 @@ func (w *tickets) reset() []string {
 func (w *tickets) clients() int { return 2 }
 
 func (w *tickets) step(ctx context.Context, c *client) {
+	if c.rng.IntN(16) == 0 {
+		w.draw(ctx, c, drawsLogged)
+		return
+	}
 	value := w.run.values.Add(1)
 	w.remember(value, unknown)
 	var drawn int64
@@ -51,15 +56,37 @@ func (w *tickets) step(ctx context.Context, c *client) {
 		return conn.QueryRow(ctx, `SELECT nextval('told')`).Scan(&drawn)
 	})
 	w.remember(value, result)
-	if result != acknowledged {
-		return
+	if result == acknowledged {
+		w.handedOut(c.region, drawn)
 	}
+}
+
+// drawsLogged is more values than one WAL record of a sequence covers: a transaction that
+// draws so many has written WAL, and its COMMIT waits.
+const drawsLogged = 40
+
+// draw takes values in a transaction that writes no row. No fence stops that in a region which
+// leads another shard, nor while the shard changes logs.
+func (w *tickets) draw(ctx context.Context, c *client, n int) outcome {
+	var drawn []int64
+	result := c.transact(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, `SELECT array_agg(nextval('told')) FROM generate_series(1, $1)`, n).Scan(&drawn)
+	})
+	if result == acknowledged {
+		w.handedOut(c.region, drawn...)
+	}
+	return result
+}
+
+func (w *tickets) handedOut(region string, values ...int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.told[drawn] {
-		w.run.violate("sequence value %d was handed out twice, the second time in %s", drawn, c.region)
+	if i := slices.IndexFunc(values, func(v int64) bool { return w.told[v] }); i >= 0 {
+		w.run.violate("sequence value %d of %s was handed out twice, the second time in %s", values[i], w.run.shard, region)
 	}
-	w.told[drawn] = true
+	for _, v := range values {
+		w.told[v] = true
+	}
 }
 
 func (w *tickets) remember(value int64, o outcome) {
