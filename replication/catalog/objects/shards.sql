@@ -400,6 +400,13 @@ BEGIN
             MESSAGE = format('cannot execute %s: %s would join %s and %s, which are in two shards', tag, crossed.what, crossed.one, crossed.other),
             HINT = format('Keep both in one shard, or fold shard %s.', crossed.name);
     END IF;
+    -- What joins a folded shard from outside passes its gate too, so that an unfold waits for
+    -- this transaction, and then finds it.
+    IF EXISTS (SELECT FROM quorate.shard s WHERE NOT s.apart) THEN
+        FOR crossed IN SELECT DISTINCT s.name FROM quorate.crossing c JOIN quorate.shard s ON s.name IN (c.shard, c.other_shard) LOOP
+            PERFORM quorate.enter(crossed.name, tag);
+        END LOOP;
+    END IF;
 END $$;
 
 -- refuse_drop is refuse_reach for what a command drops, with CASCADE too.
