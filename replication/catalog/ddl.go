@@ -23,10 +23,11 @@ type DDL struct {
 	Version   int               `json:"version"`
 	Tag       string            `json:"tag"`
 	Statement string            `json:"statement"`
-	Role      string            `json:"role"`      // the role that ran it, and owns what it created
-	Superuser bool              `json:"superuser"` // whether that role was a superuser at that time
-	Settings  map[string]string `json:"settings"`  // settings that affect its meaning, including search_path
-	Objects   []DDLObject       `json:"objects"`   // created or changed; none for DROP
+	Role      string            `json:"role"`                // the role that ran it, and owns what it created
+	Superuser bool              `json:"superuser"`           // whether that role was a superuser at that time
+	Settings  map[string]string `json:"settings"`            // settings that affect its meaning, including search_path
+	Objects   []DDLObject       `json:"objects"`             // created or changed; none for DROP
+	Sequences json.RawMessage   `json:"sequences,omitempty"` // that it altered, with their values; see quorate.altered_sequences
 
 	// Of a command in the log of a shard beside main; see quorate.send_own.
 	Schema string `json:"schema"` // one of the shard's
@@ -119,6 +120,10 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 			return err
 		}
 		d.Settings["quorate.made"] = string(told) // see quorate.take_names
+	}
+	delete(d.Settings, "quorate.sequences") // a client can set it, and have it sent
+	if d.Sequences != nil && d.Settings != nil {
+		d.Settings["quorate.sequences"] = string(d.Sequences)
 	}
 	settings, err := json.Marshal(d.Settings)
 	if err != nil {

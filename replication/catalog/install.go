@@ -37,6 +37,8 @@ var objectFiles = []string{
 	"statement",
 	"overlap",
 	"contents",
+	"sequences",
+	"custom_settings",
 	"ddl",
 	"confine",
 	"replay",

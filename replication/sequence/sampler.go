@@ -363,7 +363,7 @@ func readQuery(defs []definition) string {
 }
 
 func (d *definition) state() State {
-	return State{OID: d.OID, Schema: d.Schema, Name: d.Name, Increment: d.Increment, Min: d.Min, Max: d.Max}
+	return State{OID: d.OID, File: d.File.node, Schema: d.Schema, Name: d.Name, Increment: d.Increment, Min: d.Min, Max: d.Max}
 }
 
 // results reads the rows of one statement of a pipeline and the sync after it.

@@ -20,6 +20,7 @@ type Sample struct {
 // State is the state of one sequence.
 type State struct {
 	OID          uint32
+	File         uint32 // its relfilenode, which changes with its definition and with RESTART
 	Schema, Name string
 	Increment    int64 // below zero: descending
 	Min, Max     int64

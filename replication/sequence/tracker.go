@@ -50,7 +50,8 @@ type tracked struct {
 	proposed    int64
 	hasProposed bool
 
-	seen    int64 // reach at the last reading
+	seen    int64  // reach at the last reading
+	file    uint32 // at the last reading
 	hasSeen bool
 	reset   bool // the sequence was set back: only the mark proposed since then covers it
 }
@@ -121,11 +122,14 @@ func (e *tracked) need(s *State, at time.Time) (int64, bool) {
 	if !s.Locked {
 		// setval, RESTART or CYCLE has set it back. The mark must follow, or a failover
 		// would undo a change that was acknowledged.
-		if e.hasSeen && s.beyond(e.seen, reach) {
+		// A command that rewrote it may have moved it in the other regions too, away from
+		// the mark: by RESTART, or by limits that the mark was beyond.
+		rewritten := s.File != e.file && (e.hasChosen || e.hasProposed)
+		if e.hasSeen && (s.beyond(e.seen, reach) || rewritten) {
 			e.reset, e.hasChosen, e.hasProposed = true, false, false
 			e.margin, e.asked = marginMin, time.Time{} // and keep the mark close to it
 		}
-		e.seen, e.hasSeen = reach, true
+		e.seen, e.file, e.hasSeen = reach, s.File, true
 		// While the sequence was locked, its mark was set far ahead. Unless a closer
 		// one is in flight, request one, although the current mark covers everything.
 		const steps = 4 * marginMax

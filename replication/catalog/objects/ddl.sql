@@ -232,7 +232,7 @@ END $$;
 -- sent_settings returns the settings that a command ran with: all that change how the
 -- server reads its text, how it converts values to text and back, or what the command
 -- creates. The server does not list an application's own settings: of these, there are
--- those that the statement reads.
+-- those that the statement reads, or a function that it may evaluate.
 CREATE OR REPLACE FUNCTION quorate.sent_settings(caller jsonb, statement text) RETURNS json
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -260,6 +260,9 @@ DECLARE
         'default_table_access_method', current_setting('default_table_access_method'),
         'default_toast_compression', current_setting('default_toast_compression')]);
 BEGIN
+    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(|\mfor\s+values\M' THEN
+        settings := settings::jsonb || quorate.settings_of_calls(statement);
+    END IF;
     IF strpos(statement, 'current_setting') > 0 THEN
         RETURN settings::jsonb || (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(f[1], current_setting(f[1], true))), '{}')
                                      FROM regexp_matches(statement, 'current_setting\s*\(\s*''([[:alpha:]_]\w*\.\w+)''', 'g') f);
@@ -324,6 +327,7 @@ DECLARE
     virtual  boolean := false;
     keyless  boolean;
     missing  boolean := false;
+    derives  boolean := false; -- a table has an index on an expression, a generated column or a partition key
 BEGIN
     IF coalesce(current_setting('quorate.bookkeeping', true), '') = 'on' AND quorate.is_bookkeeping() THEN
         RETURN;
@@ -399,6 +403,7 @@ BEGIN
                NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND i.indimmediate),
                virtual OR coalesce(bool_or(a.attgenerated = 'v'), false)
           INTO computed, missing, keyless, virtual FROM pg_attribute a WHERE a.attrelid = relation;
+        derives := derives OR computed OR EXISTS (SELECT FROM pg_partitioned_table p WHERE p.partrelid = relation AND p.partexprs IS NOT NULL);
         IF computed THEN
             PERFORM quorate.attend(relation);
         END IF;
@@ -452,6 +457,9 @@ BEGIN
     END IF;
     IF own_log IS NULL AND NOT quorate.is_open() THEN
         PERFORM quorate.refuse_ddl(tag);
+    END IF;
+    IF derives OR tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'CREATE PROCEDURE', 'ALTER PROCEDURE', 'CREATE OPERATOR', 'CREATE VIEW', 'ALTER VIEW') THEN
+        PERFORM quorate.refuse_custom_settings(tag);
     END IF;
     IF tag IN ('CREATE INDEX', 'ALTER INDEX', 'COMMENT') AND quorate.about_invalid_index(tag) THEN
         RETURN;
@@ -560,6 +568,9 @@ BEGIN
         SELECT objects || coalesce(string_agg(', ' || json_build_object('type', 'constraint', 'identity', k.conname, 'definition', pg_get_constraintdef(k.oid)), ''), '') INTO objects
           FROM pg_constraint k
          WHERE k.conrelid = ANY (tables) AND k.contype IN ('c', 'f', 'n') AND k.coninhcount = 0 AND k.conname ~ '[0-9]$';
+    END IF;
+    IF tag = 'ALTER EXTENSION' OR tag LIKE 'ALTER %' AND strpos(objects, '"sequence"') > 0 THEN
+        effects := effects || jsonb_strip_nulls(jsonb_build_object('sequences', quorate.altered_sequences(tag)));
     END IF;
     IF virtual THEN
         PERFORM quorate.note_virtual(tables);

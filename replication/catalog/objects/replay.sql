@@ -14,6 +14,7 @@ DECLARE
     is_super boolean;
     changed  jsonb := '{}';
     item     record;
+    marks    jsonb;
 BEGIN
     SELECT r.oid, r.rolsuper INTO runs_as, is_super FROM pg_roles r WHERE r.rolname = role;
     IF NOT FOUND THEN
@@ -23,7 +24,7 @@ BEGIN
         UPDATE pg_authid SET rolsuper = true WHERE oid = runs_as;
     END IF;
     FOR item IN SELECT s.key, s.value, current_setting(s.key, true) AS before
-                  FROM jsonb_each_text(settings || '{"check_function_bodies": "off"}') s WHERE s.key <> 'search_path' LOOP
+                  FROM jsonb_each_text(settings || '{"check_function_bodies": "off"}') s WHERE s.key NOT IN ('search_path', 'quorate.sequences') LOOP
         CONTINUE WHEN item.value = item.before;
         BEGIN
             PERFORM set_config(item.key, item.value, true);
@@ -35,6 +36,9 @@ BEGIN
         END;
     END LOOP;
 
+    IF settings ? 'quorate.sequences' THEN
+        marks := quorate.suspend_marks((settings->>'quorate.sequences')::jsonb);
+    END IF;
     IF superuser OR is_super THEN
         SELECT p.proowner INTO our_own FROM pg_proc p WHERE p.oid = runner;
         -- An update that changes nothing would hold up the replay of other logs.
@@ -44,6 +48,9 @@ BEGIN
     ELSE
         PERFORM quorate.run_with_loans(runs_as, path, statement, NULL);
         PERFORM quorate.end_confinement();
+    END IF;
+    IF marks IS NOT NULL THEN
+        PERFORM quorate.resume_marks(marks);
     END IF;
 
     PERFORM set_config(c.key, c.value, true) FROM jsonb_each_text(changed) c;

@@ -1,0 +1,98 @@
+-- Every region computes index entries, generated columns and partition keys itself, in replay
+-- and again when it is seeded. PostgreSQL trusts a function that is marked IMMUTABLE, also if it
+-- reads a custom setting such as app.key. No other region has the writer's value, and a copy
+-- could not tell which value each row was written with. So such a use is refused.
+
+-- named_in returns the application's functions that a source text may call. It goes by names
+-- alone, so it includes all overloads in all schemas. A view yields its rule.
+CREATE OR REPLACE FUNCTION quorate.named_in(source text) RETURNS TABLE (class oid, object oid)
+LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
+    WITH words AS MATERIALIZED (
+        SELECT DISTINCT coalesce(replace(w[1], '""', '"'), lower(w[2]))::name AS word, w[3] IS NOT NULL AS called
+          FROM regexp_matches(source, '(?:"((?:[^"\n]|"")+)"|([[:alpha:]_][[:alnum:]_$]*))(\s*(?:\(|/\*|--))?', 'g') w)
+    SELECT 'pg_proc'::regclass::oid, p.oid FROM words w JOIN pg_proc p ON p.proname = w.word WHERE w.called AND p.oid >= 16384
+    UNION
+    SELECT 'pg_rewrite'::regclass, r.oid FROM words w JOIN pg_class c ON c.relname = w.word JOIN pg_rewrite r ON r.ev_class = c.oid WHERE c.relkind = 'v' AND c.oid >= 16384
+    UNION
+    SELECT 'pg_operator'::regclass, o.oid FROM pg_operator o WHERE o.oid >= 16384 AND strpos(source, o.oprname) > 0
+       AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_operator'::regclass AND e.objid = o.oid AND e.deptype = 'e')
+$$;
+
+-- source_of returns the text of a function or of the rule of a view, with the defaults of
+-- arguments. It returns null for compiled code and for members of extensions, whose
+-- declarations are trusted.
+CREATE OR REPLACE FUNCTION quorate.source_of(class oid, object oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE class
+           WHEN 'pg_rewrite'::regclass THEN (SELECT pg_get_viewdef(r.ev_class) FROM pg_rewrite r WHERE r.oid = object)
+           WHEN 'pg_operator'::regclass THEN (SELECT o.oprcode::regproc || '()' FROM pg_operator o WHERE o.oid = object)
+           ELSE (SELECT concat_ws(E'\n', pg_get_expr(p.proargdefaults, 0), coalesce(pg_get_function_sqlbody(p.oid), p.prosrc))
+                   FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = object AND l.lanname NOT IN ('internal', 'c')) END
+     WHERE NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = class AND e.objid = object AND e.deptype = 'e')
+$$;
+
+-- settings_read follows the calls of a function, operator or rule, and returns the custom
+-- settings that are read on the way and that no SET clause on the way fixes. setting is null if
+-- its name is computed. through says whether the way passes one of the changed objects.
+CREATE OR REPLACE FUNCTION quorate.settings_read(class oid, object oid, changed oid[])
+RETURNS TABLE (reader text, setting text, through boolean)
+LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    WITH RECURSIVE reached (class, object, fixed, through) AS (
+        SELECT class, object, '{}'::text[] COLLATE "C", object = ANY (changed)
+        UNION
+        SELECT n.class, n.object,
+               ARRAY(SELECT unnest(r.fixed) UNION SELECT lower(split_part(c, '=', 1)) FROM pg_proc p, unnest(p.proconfig) c WHERE p.oid = r.object ORDER BY 1),
+               r.through OR n.object = ANY (changed)
+          FROM reached r, quorate.named_in(quorate.source_of(r.class, r.object)) n)
+    SELECT pg_describe_object(r.class, r.object, 0), s.name, r.through
+      FROM reached r, regexp_matches(quorate.source_of(r.class, r.object),
+               $re$\mcurrent_setting"?\s*(?:\(\s*'+([^']*)'+(?:::text)?\s*[,)]|\(|/\*|--)|\mshow\s+"?(\w+"?\."?[\w.]+)$re$, 'gi') m,
+           LATERAL (SELECT lower(replace(coalesce(m[1], m[2]), '"', '')) COLLATE "C") s (name)
+     WHERE s.name IS NULL OR strpos(s.name, '.') > 0 AND s.name <> ALL (r.fixed)
+       AND NOT EXISTS (SELECT FROM pg_proc p, unnest(p.proconfig) c WHERE p.oid = r.object AND lower(split_part(c, '=', 1)) = s.name)
+$$;
+
+-- refuse_custom_settings refuses the command that has just ended if it made an index, a generated
+-- column or a partition key depend on a custom setting: by creating one, or by changing a function
+-- that one calls. What was there before does not keep other commands from running.
+CREATE OR REPLACE FUNCTION quorate.refuse_custom_settings(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    changed oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid IN ('pg_proc'::regclass, 'pg_operator'::regclass)
+                           UNION ALL SELECT r.oid FROM pg_event_trigger_ddl_commands() c JOIN pg_rewrite r ON r.ev_class = c.objid WHERE c.object_type = 'view');
+    used    record;
+    culprit record;
+BEGIN
+    FOR used IN
+        SELECT DISTINCT ON (d.refclassid, d.refobjid) d.refclassid, d.refobjid, d.classid, d.objid,
+               d.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) AS new
+          FROM pg_depend d
+         WHERE d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) AND d.classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass)
+           AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' FROM pg_class c WHERE c.oid = d.objid)
+               ELSE (SELECT a.attgenerated <> '' AND c.relpersistence <> 't' FROM pg_attrdef e JOIN pg_attribute a ON a.attrelid = e.adrelid AND a.attnum = e.adnum
+                       JOIN pg_class c ON c.oid = e.adrelid WHERE e.oid = d.objid) END
+         ORDER BY d.refclassid, d.refobjid, new DESC
+    LOOP
+        CONTINUE WHEN changed = '{}' AND NOT used.new;
+        SELECT * INTO culprit FROM quorate.settings_read(used.refclassid, used.refobjid, changed) s WHERE used.new OR s.through LIMIT 1;
+        IF FOUND THEN
+            RAISE EXCEPTION USING ERRCODE = '0A000',
+                MESSAGE = format('cannot replicate %s: %s would depend on %s', tag, pg_describe_object(used.classid, used.objid, 0),
+                                 coalesce('the setting ' || culprit.setting, 'a setting whose name is computed')),
+                DETAIL = format('The %s reads it. Other regions compute the value without the settings of the session that wrote the row.', culprit.reader),
+                HINT = 'Pass the value as an argument, fix it with a SET clause of the function, or let a trigger fill an ordinary column.';
+        END IF;
+    END LOOP;
+END $$;
+
+-- settings_of_calls returns the session's values of the custom settings that the functions named
+-- in a command read. Replay needs them where the command itself calls one, as USING does.
+CREATE OR REPLACE FUNCTION quorate.settings_of_calls(statement text) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    RETURN (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(s.setting, current_setting(s.setting, true))), '{}')
+              FROM quorate.named_in(statement) n, quorate.settings_read(n.class, n.object, '{}') s
+             WHERE s.setting NOT LIKE 'quorate.%' AND s.setting NOT IN (SELECT g.name FROM pg_settings g));
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.refuse_custom_settings(text) FROM PUBLIC;

@@ -1,0 +1,69 @@
+-- PostgreSQL checks new limits of a sequence against its current value. Outside the leader
+-- that value is a mark, which is ahead of the leader's, or behind it if the same transaction
+-- has moved the sequence. So the log carries the leader's value with the command, replay runs
+-- the command at that value, and then returns to the mark as far as the new limits allow.
+
+-- altered_sequences returns the sequences that the command which has just ended may have
+-- altered, with their values; null if there are none.
+CREATE OR REPLACE FUNCTION quorate.altered_sequences(tag text) RETURNS jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    relation regclass;
+    state    jsonb;
+    states   jsonb;
+BEGIN
+    FOR relation IN
+        SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'sequence' AND c.schema_name <> 'pg_temp'
+        UNION -- the commands of a script are in no list
+        SELECT s.seqrelid FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid AND c.relpersistence <> 't'
+         WHERE tag = 'ALTER EXTENSION' AND s.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)
+    LOOP
+        EXECUTE format('SELECT jsonb_build_object(''name'', $1, ''value'', last_value, ''called'', is_called) FROM %s', relation) INTO state USING relation::text;
+        states := coalesce(states, '[]') || state;
+    END LOOP;
+    RETURN states;
+END $$;
+
+-- suspend_marks sets sequences to the values that altered_sequences returned, and returns what
+-- resume_marks needs. RESTART gives a sequence new storage, so that a rollback restores the
+-- mark; setval alone would lose it.
+CREATE OR REPLACE FUNCTION quorate.suspend_marks(states jsonb) RETURNS jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on AS $$
+DECLARE
+    leader    record;
+    own       record;
+    suspended jsonb := '[]';
+BEGIN
+    FOR leader IN SELECT s.seqrelid::regclass AS relation, l.value, l.called, least(greatest(l.value, s.seqmin), s.seqmax) AS nearest
+                    FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean)
+                    JOIN pg_sequence s ON s.seqrelid = to_regclass(l.name) LOOP -- none: the command creates or renames it
+        EXECUTE format('SELECT last_value, is_called FROM %s', leader.relation) INTO own;
+        EXECUTE format('ALTER SEQUENCE %s RESTART WITH %s', leader.relation, leader.nearest);
+        PERFORM setval(leader.relation, leader.nearest, true);
+        suspended := suspended || jsonb_build_object('relation', leader.relation::oid, 'mark', own.last_value, 'marked', own.is_called,
+                                                     'value', leader.value, 'called', leader.called);
+    END LOOP;
+    RETURN suspended;
+END $$;
+
+-- resume_marks sets each sequence to its mark or to the leader's value, whichever is farther.
+-- One that the command has restarted keeps the leader's value.
+CREATE OR REPLACE FUNCTION quorate.resume_marks(suspended jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    item      record;
+    restarted boolean;
+BEGIN
+    FOR item IN SELECT m.*, s.seqincrement > 0 AS ascending, least(greatest(m.mark, s.seqmin), s.seqmax) AS nearest
+                  FROM jsonb_to_recordset(suspended) m (relation oid, mark bigint, marked boolean, value bigint, called boolean)
+                  JOIN pg_sequence s ON s.seqrelid = m.relation LOOP
+        EXECUTE format('SELECT NOT is_called FROM %s', item.relation::regclass) INTO restarted;
+        IF item.marked AND NOT restarted AND (item.nearest = item.value OR (item.nearest > item.value) = item.ascending) THEN
+            PERFORM setval(item.relation, item.nearest, true);
+        ELSE
+            PERFORM setval(item.relation, item.value, item.called);
+        END IF;
+    END LOOP;
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.altered_sequences(text), quorate.suspend_marks(jsonb), quorate.resume_marks(jsonb) FROM PUBLIC;
