@@ -150,6 +150,9 @@ func (s *Session) attempt(ctx context.Context, batch []Transaction, force, rowBy
 		return false, err
 	}
 	defer s.end()
+	if err := s.renew(ctx, batch); err != nil {
+		return false, err
+	}
 	wrote, err := s.try(ctx, batch, force, rowByRow)
 	if err != nil {
 		s.drop()

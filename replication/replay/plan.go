@@ -89,6 +89,7 @@ func (c *planCache) load(ctx context.Context, conn *pgx.Conn, rel *entry.Relatio
 			return nil, &ConflictError{Table: rel.Schema + "." + rel.Name, Want: wantTable}
 		}
 		c.widen(t)
+		tablesOf(conn)[t.oid] = true
 		c.targets[id] = t
 	}
 	p, err := newPlan(rel, t)

@@ -57,6 +57,15 @@ func (c *Shared) takeFree(ctx context.Context, s *Session) (took bool, err error
 
 // use gives the connection to a session that has the turn, which ends after an error.
 func (c *Shared) use(ctx context.Context, s *Session) error {
+	err := c.lend(ctx, s)
+	if err != nil {
+		<-c.turn
+	}
+	return err
+}
+
+// lend gives the connection to a session, and first opens it if there is none.
+func (c *Shared) lend(ctx context.Context, s *Session) error {
 	h := c.holder
 	if h.conn == nil || h.conn.IsClosed() {
 		h.drop()
@@ -68,7 +77,7 @@ func (c *Shared) use(ctx context.Context, s *Session) error {
 			_, err = loadTarget(ctx, h.conn, entry.LocalSchema, "shard")
 		}
 		if err != nil {
-			<-c.turn
+			h.drop()
 			return err
 		}
 	}

@@ -1,0 +1,76 @@
+package replay
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/catalog"
+)
+
+var (
+	rounds = flag.Int("replay.rounds", 7, "rounds of 16 tables in TestSchemaChangesDoNotPileUp")
+	keep   = flag.Bool("replay.keep", false, "keep the tables in TestSchemaChangesDoNotPileUp")
+)
+
+// TestSchemaChangesDoNotPileUp: the backend of replay keeps compiled functions for a bounded
+// number of tables, however many have come and gone. Each would slow every schema change.
+func TestSchemaChangesDoNotPileUp(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		t.Run(fmt.Sprint("shared=", shared), func(t *testing.T) {
+			p, s := installed(t)
+			s.Close()
+			var functions, size int64
+			measure := false
+			cfg := p.config()
+			cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
+				if measure {
+					measure = false
+					const query = "SELECT count(*) FILTER (WHERE name = 'PL/pgSQL function' AND ident LIKE '%fence()'), sum(total_bytes)::bigint FROM pg_backend_memory_contexts"
+					if err := conn.QueryRow(ctx, query).Scan(&functions, &size); err != nil {
+						return err
+					}
+				}
+				return catalog.ReplayDDL(ctx, conn, content)
+			}
+			var err error
+			if shared {
+				if err := catalog.KeepPositions(t.Context(), p.target); err != nil {
+					t.Fatal(err)
+				}
+				if cfg.Shared, err = NewShared(cfg); err != nil {
+					t.Fatal(err)
+				}
+				defer cfg.Shared.Close()
+				cfg.Origin += "_position"
+			}
+			if s, err = Connect(t.Context(), cfg); err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			var most int64
+			for round := range *rounds {
+				for i := range 16 {
+					sql := "CREATE TABLE t%[1]d (id int PRIMARY KEY); INSERT INTO t%[1]d VALUES (1)"
+					if !*keep {
+						sql += "; DROP TABLE t%[1]d"
+					}
+					p.do(fmt.Sprintf(sql, 16*round+i))
+				}
+				batch := p.transactions()
+				began := time.Now()
+				measure = true
+				p.apply(s, batch)
+				t.Logf("after %d tables: %d compiled fences, %d kB, %v", 16*round, functions, size>>10, time.Since(began))
+				most = max(most, functions)
+			}
+			if most == 0 || most > tablesMax {
+				t.Errorf("the backend kept up to %d compiled fences, want 1 to %d", most, tablesMax)
+			}
+		})
+	}
+}
