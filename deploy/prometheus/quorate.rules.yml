@@ -26,6 +26,14 @@ groups:
           summary: "No region takes writes to shard {{ $labels.shard }}"
           description: "Its tables can be read, and the other shards are written."
           runbook: docs/operations.md#no-leader
+      - alert: QuorateNoFollowerSeedable
+        expr: quorate_no_follower_seedable == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Only the database at {{ $labels.instance }} works, and copies of it fail"
+          description: "Commits go on, but no region can take over if this one is lost."
+          runbook: docs/operations.md#no-follower-can-be-seeded
       - alert: QuorateDown
         expr: up{job=~"quorate.*"} == 0
         for: 1m

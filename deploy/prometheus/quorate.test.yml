@@ -115,6 +115,22 @@ tests:
       - expr: count(ALERTS{alertname="QuorateUnhealthy",alertstate="firing"}) or vector(0)
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: QuorateNoFollowerSeedable
+    interval: 1m
+    input_series:
+      - {series: 'quorate_no_follower_seedable{job="quorate",instance="a"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateNoFollowerSeedable",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: QuorateNoFollowerSeedable, all is well
+    interval: 1m
+    input_series:
+      - {series: 'quorate_no_follower_seedable{job="quorate",instance="a"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateNoFollowerSeedable",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: QuorateReplayStopped
     interval: 1m
     input_series:

@@ -1,6 +1,8 @@
 package shard
 
 import (
+	"slices"
+
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/pgserver"
@@ -26,7 +28,7 @@ func (s *Shard) Examine() Examined {
 	add := func(severity, text, fix string) {
 		e.Findings = append(e.Findings, &diagnosispb.Finding{Severity: severity, Region: s.cfg.Region, Check: "health", Problem: text, Fix: fix})
 	}
-	for _, p := range found.faults {
+	for _, p := range slices.Concat(found.alarms, found.faults) {
 		add(diagnosis.SeverityError, p.text, p.fix)
 	}
 	for _, p := range found.notes {

@@ -83,7 +83,7 @@ func (s *Shard) heal(ctx context.Context, db *pgserver.Server) *replacement {
 			notBefore = time.Now().Add(wait)
 			s.log.Warn("re-seeding failed, retrying", "retry_in", wait, "err", err)
 			s.set(func() { s.seedFailed = strings.ReplaceAll(err.Error(), "\n", "; ") })
-			s.setAid(fmt.Sprintf("re-seeding failed, next attempt in %v: %v", wait, err), false)
+			s.setAid(fmt.Sprintf("re-seeding failed, next attempt in %v", wait), false)
 			select {
 			case <-ctx.Done():
 				return nil

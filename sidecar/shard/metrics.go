@@ -56,6 +56,7 @@ func (s *Shard) export(reg prometheus.Registerer, deadlocksBroken func() uint64)
 	counter(ended, help, prometheus.Labels{"reason": "replay"}, func() uint64 { return s.replayStats().Terminated })
 	counter(ended, help, prometheus.Labels{"reason": "nextval"}, s.endedDraws.Load)
 	counter(ended, help, prometheus.Labels{"reason": "catalog_lock"}, deadlocksBroken)
+	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_no_follower_seedable", Help: "1 while this region leads, no other database follows, and re-seeding fails."}, s.noFollowerSeedable)
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_unreplicated_databases", Help: "Other databases of this region's server that hold tables, which are closed to writes, or that could not be checked."},
 		func() float64 { return float64(s.databasesFound()) })
 	s.exportFeed(reg)

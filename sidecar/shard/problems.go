@@ -14,7 +14,9 @@ import (
 
 // problems are the findings about a region: faults, which keep it from working, and
 // notes, which an operator should look at. Each list begins with the most serious one.
-type problems struct{ faults, notes []problem }
+// alarms come before both: the cluster is in danger, although this region does its part and
+// must go on getting clients.
+type problems struct{ alarms, faults, notes []problem }
 
 // problem is a finding in words, and the command or SQL that fixes it or shows more.
 type problem struct{ text, fix string }
@@ -25,6 +27,9 @@ func (p *problems) fault(text, fix string) { p.faults = withProblem(p.faults, pr
 
 // note adds something that an operator should know although the region does its part.
 func (p *problems) note(text, fix string) { p.notes = withProblem(p.notes, problem{text, fix}) }
+
+// alarm adds something that endangers the whole cluster.
+func (p *problems) alarm(text, fix string) { p.alarms = withProblem(p.alarms, problem{text, fix}) }
 
 func withProblem(list []problem, p problem) []problem {
 	if p.text == "" || slices.ContainsFunc(list, func(q problem) bool { return q.text == p.text }) {
@@ -43,12 +48,12 @@ func texts(list []problem) string {
 
 // String is the HEALTH text.
 func (p *problems) String() string {
-	notes := texts(p.notes)
+	faults, notes := texts(slices.Concat(p.alarms, p.faults)), texts(p.notes)
 	switch {
-	case len(p.faults) > 0 && notes != "":
-		return texts(p.faults) + "; also: " + notes
-	case len(p.faults) > 0:
-		return texts(p.faults)
+	case faults != "" && notes != "":
+		return faults + "; also: " + notes
+	case faults != "":
+		return faults
 	case notes != "":
 		return "ok, but " + notes
 	}
@@ -83,6 +88,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) (p problem
 	p.fault(s.divergent, followStatus)
 	p.fault(s.seeding.Problem(), showLog)
 	if s.isMain() {
+		p.fault(s.cannotSeed())
 		var leaderless []string
 		for _, other := range s.known[1:] {
 			if h := &other.halt; h.stop != nil {
@@ -147,6 +153,9 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) (p problem
 	p.note(s.carried.stray.String(), fmt.Sprintf("psql -h HOST -c 'COMMAND'   # HOST: the server of region %s", s.carried.stray.leader))
 	p.note(s.carried.String(), "journalctl -u quorate --since -10min")
 	if r.Role == admin.RoleLeader {
+		others := s.followers(st)
+		p.alarm(others.stranded())
+		p.note(others.behind(s.cfg.Replay.MaxLag), followStatus)
 		_, changes := cluster.WantedMembership(s.cfg, st.Membership)
 		joining := cluster.Joining(s.cfg, st.Membership)
 		switch {

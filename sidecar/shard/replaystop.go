@@ -153,6 +153,9 @@ func (s *Shard) endHalt(how, from string) {
 	s.set(func() {
 		ended = s.halt.stop
 		s.halt, s.conflict = halt{}, ""
+		if !s.seedAsked {
+			s.seedFailed = ""
+		}
 	})
 	if ended == nil {
 		return

@@ -21,7 +21,7 @@ const (
 	paceInterval = 100 * time.Millisecond
 	paceShare    = 2               // the delay is the lag beyond its limit, divided by this,
 	paceMax      = time.Second     // and at most this: writes are slowed, not stopped
-	standsAfter  = 5 * time.Second // delaying writes does not help a region whose replay has not moved for this long
+	standsAfter  = 5 * time.Second // replay that has not moved for this long counts only if its region says that it is at work
 )
 
 // pacer tells a leader how far behind the databases are that it needs.
@@ -35,12 +35,12 @@ type progress struct {
 }
 
 // lag returns the lag of the slowest database in the fastest majority, which includes
-// the leader's own. A database that is behind and does not move is left out: its region
-// is down or being re-seeded, or a single statement takes long, and slower writes would
-// not help. So is one whose sidecar has just started: it reports slot 0 until it knows
-// its database, and then where that stands. behind returns how long ago the slot after the
-// given one was chosen.
-func (p *pacer) lag(st paxosgroup.Status, now time.Time, behind func(applied paxosgroup.Slot) time.Duration) time.Duration {
+// the leader's own. A database that is behind and does not move is left out if its region
+// is down, stopped or being re-seeded, because slower writes would not help. One that
+// follows counts, however long a batch takes. Also left out is one whose sidecar
+// has just started: it reports slot 0 until it knows its database, and then where that
+// stands. behind returns how long ago the slot after the given one was chosen.
+func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behind func(applied paxosgroup.Slot) time.Duration) time.Duration {
 	if p.seen == nil {
 		p.seen = make(map[paxosgroup.ReplicaID]progress)
 	}
@@ -58,7 +58,7 @@ func (p *pacer) lag(st paxosgroup.Status, now time.Time, behind func(applied pax
 			was = progress{peer.Applied, moved}
 			p.seen[peer.ID] = was
 		}
-		if lag := behind(peer.Applied); lag == 0 || now.Sub(was.moved) < standsAfter {
+		if lag := behind(peer.Applied); lag == 0 || now.Sub(was.moved) < standsAfter || peer.Applied != 0 && others.replaying(peer.ID) {
 			lags = append(lags, lag)
 		}
 	}
@@ -70,15 +70,15 @@ func (p *pacer) lag(st paxosgroup.Status, now time.Time, behind func(applied pax
 	return lags[min(needed, len(lags))-1]
 }
 
-// slowed names the table that keeps replay behind, and says how to look at it; "": none does.
-// The caller holds mu.
+// slowed says that replay is behind, names the table that keeps it there if one does, and says
+// how to look at it; "": it is not behind. The caller holds mu.
 func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 	if lag <= s.cfg.Replay.MaxLag || s.session == nil {
 		return "", ""
 	}
 	table, part := s.session.replay.Slowest()
 	if part < 0.5 {
-		return "", ""
+		return fmt.Sprintf("replay is %v behind", lag.Round(time.Second)), followStatus
 	}
 	return fmt.Sprintf("replay is %v behind, and table %s takes %.0f %% of its time", lag.Round(time.Second), table, 100*min(part, 1)),
 		`psql -c '\d+ ` + table + `'   # has it a primary key, or an index that tells most rows apart?`
@@ -118,7 +118,7 @@ func (se *session) pace(ctx context.Context) error {
 			}
 			se.mu.Lock()
 			if st.Role == paxosgroup.Leader && s.state == admin.StateLeading {
-				lag = max(lag, pacers[s].lag(st, now, func(applied paxosgroup.Slot) time.Duration { return s.chosenAt.lag(applied, s.learned, now) }))
+				lag = max(lag, pacers[s].lag(st, s.followers(st), now, func(applied paxosgroup.Slot) time.Duration { return s.chosenAt.lag(applied, s.learned, now) }))
 			}
 			se.mu.Unlock()
 		}

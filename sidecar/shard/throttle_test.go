@@ -48,7 +48,7 @@ func TestPacerLag(t *testing.T) {
 					}
 					st.Peers[i].Applied = chosen + paxosgroup.Slot(now) - paxosgroup.Slot(lag/s)
 				}
-				got = p.lag(st, time.Unix(int64(now), 0), func(applied paxosgroup.Slot) time.Duration {
+				got = p.lag(st, nil, time.Unix(int64(now), 0), func(applied paxosgroup.Slot) time.Duration {
 					return time.Duration(chosen+paxosgroup.Slot(now)-applied) * s
 				})
 			}
@@ -67,7 +67,7 @@ func TestPacerLagOfRestartedSidecars(t *testing.T) {
 	var p pacer
 	for now, applied := range [][2]paxosgroup.Slot{{100, 100}, {101, 101}, {0, 102}, {0, 0}, {104, 0}, {105, 105}} {
 		st.Peers[0].Applied, st.Peers[1].Applied = applied[0], applied[1]
-		got := p.lag(st, time.Unix(int64(now), 0), func(applied paxosgroup.Slot) time.Duration {
+		got := p.lag(st, nil, time.Unix(int64(now), 0), func(applied paxosgroup.Slot) time.Duration {
 			return time.Duration(100+paxosgroup.Slot(now)-applied) * time.Second
 		})
 		if got != 0 {

@@ -1,0 +1,98 @@
+package shard
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/admin"
+)
+
+// unseedable is in the HEALTH of a region that needs a copy of the database and has failed to
+// load one. The leader looks for these words there.
+const unseedable = "this region cannot be re-seeded"
+
+// seedingWayOut is what to do if every copy fails. A copy rebuilds the schema and the indexes
+// from the leader's, so that is where the cause has to be removed.
+const seedingWayOut = "on the leader, drop or correct the object that the error names, such as an index or its function; the next attempt then succeeds"
+
+// cannotSeed says why this region stays without a working database; "": it does not, or has not
+// tried yet. The caller holds mu.
+func (s *Shard) cannotSeed() (text, fix string) {
+	stopped := slices.ContainsFunc(s.known, func(other *Shard) bool { return other.halt.stop != nil })
+	switch {
+	case stopped && s.seedFailed != "":
+		return fmt.Sprintf("%s (%s): %s", unseedable, s.seedFailed, seedingWayOut), "paxosctl replay list"
+	case s.seeding.Problem() != "":
+		return unseedable + " yet", showLog // the reason is a fault of its own
+	}
+	return "", ""
+}
+
+// followers are the other regions with a database, as they last answered.
+type followers []admin.RegionStatus
+
+// followers asks nobody.
+func (s *Shard) followers(st paxosgroup.Status) followers {
+	if s.others == nil {
+		return nil
+	}
+	return slices.DeleteFunc(s.others.Latest(admin.RegionStatus{}, st.Membership).Regions, func(r admin.RegionStatus) bool {
+		return r.Name == "" || r.State == admin.StateWitness
+	})
+}
+
+func replays(r admin.RegionStatus) bool { return r.Reachable && r.State == admin.StateFollowing }
+
+// replaying reports whether a replica is at work on the log, however slowly.
+func (f followers) replaying(id paxosgroup.ReplicaID) bool {
+	return slices.ContainsFunc(f, func(r admin.RegionStatus) bool { return r.ReplicaID == id && replays(r) })
+}
+
+// stranded is the leader's alarm when no other database follows and copies of its own fail;
+// "": that is not so.
+func (f followers) stranded() (text, fix string) {
+	var failing []string
+	for _, r := range f {
+		if replays(r) {
+			return "", ""
+		}
+		if r.Reachable && strings.Contains(r.Health, unseedable) {
+			failing = append(failing, r.Name)
+		}
+	}
+	if failing == nil {
+		return "", ""
+	}
+	return fmt.Sprintf("no other region can take over: no database follows, and re-seeding fails in %s. Keep this region running, and read the error in their HEALTH: %s",
+		strings.Join(failing, ", "), seedingWayOut), showStatus
+}
+
+// behind names the followers whose replay lags by more than the limit; "": none does, or the
+// others make a majority with the leader.
+func (f followers) behind(limit time.Duration) string {
+	var names []string
+	current := 0
+	for _, r := range f {
+		if r.Reachable && r.Lag > limit {
+			names = append(names, r.Name)
+		} else if r.Reachable {
+			current++
+		}
+	}
+	if names == nil || current >= (len(f)+1)/2 {
+		return ""
+	}
+	return fmt.Sprintf("replay in %s is more than %v behind", strings.Join(names, ", "), limit)
+}
+
+// noFollowerSeedable is the value of the metric: 1 while this region leads and has that alarm.
+func (s *Shard) noFollowerSeedable() float64 {
+	st := s.group.Status()
+	if text, _ := s.followers(st).stranded(); text != "" && st.Role == paxosgroup.Leader {
+		return 1
+	}
+	return 0
+}
