@@ -284,15 +284,33 @@ END $$;
 -- and the like that join its tables with those of another shard. Two leaders would break
 -- them without an error.
 CREATE OR REPLACE VIEW quorate.crossing AS
-    WITH tables AS (
+    WITH RECURSIVE tables AS (
         SELECT c.oid, s.name AS shard FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
           LEFT JOIN quorate.shard s ON n.nspname = ANY (s.schemas)
          WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'quorate')),
+    -- the domains whose default draws from a sequence; one over another has a copy of its default
+    domains (type, sequence) AS (
+        SELECT q.objid, q.refobjid FROM pg_catalog.pg_sequence s
+          JOIN pg_catalog.pg_depend q ON q.refclassid = 'pg_catalog.pg_class'::regclass AND q.refobjid = s.seqrelid AND q.classid = 'pg_catalog.pg_type'::regclass),
+    -- the sequences that fill a table's columns, also when rows are written through its parents
+    filled (what, relation, sequence) AS (
+        SELECT CASE WHEN d.oid IS NULL THEN 'an identity column' ELSE 'a default' END, p.partrelid, s.seqrelid FROM pg_catalog.pg_partitioned_table p
+          LEFT JOIN LATERAL (SELECT d.oid FROM pg_catalog.pg_attrdef d WHERE d.adrelid = p.partrelid UNION ALL SELECT NULL) d ON true, LATERAL (
+            SELECT q.refobjid FROM pg_catalog.pg_depend q WHERE q.classid = 'pg_catalog.pg_attrdef'::regclass AND q.objid = d.oid AND q.refclassid = 'pg_catalog.pg_class'::regclass
+            UNION ALL SELECT q.objid FROM pg_catalog.pg_depend q WHERE d.oid IS NULL AND q.refclassid = 'pg_catalog.pg_class'::regclass AND q.refobjid = p.partrelid
+               AND q.classid = 'pg_catalog.pg_class'::regclass AND q.deptype = 'i') q (oid)
+          JOIN pg_catalog.pg_sequence s ON s.seqrelid = q.oid
+        UNION SELECT 'the default of a domain', a.attrelid, d.sequence FROM domains d
+          JOIN pg_catalog.pg_depend q ON q.refclassid = 'pg_catalog.pg_type'::regclass AND q.refobjid = d.type AND q.classid = 'pg_catalog.pg_class'::regclass
+          JOIN pg_catalog.pg_attribute a ON a.attrelid = q.objid AND a.attnum = q.objsubid AND NOT a.atthasdef
+          JOIN pg_catalog.pg_class c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
+        UNION SELECT f.what, i.inhrelid, f.sequence FROM filled f JOIN pg_catalog.pg_inherits i ON i.inhparent = f.relation),
     joined (what, one, other) AS (
         SELECT 'foreign key ' || f.conname, f.conrelid, f.confrelid FROM pg_catalog.pg_constraint f WHERE f.contype = 'f'
         UNION ALL SELECT 'inheritance', i.inhrelid, i.inhparent FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND NOT c.relispartition
         UNION ALL SELECT 'a default', d.adrelid, q.refobjid FROM pg_catalog.pg_attrdef d
           JOIN pg_catalog.pg_depend q ON q.classid = 'pg_catalog.pg_attrdef'::regclass AND q.objid = d.oid AND q.refclassid = 'pg_catalog.pg_class'::regclass
+        UNION ALL SELECT f.what, f.relation, f.sequence FROM filled f
         UNION ALL SELECT 'the owner of a sequence', q.objid, q.refobjid FROM pg_catalog.pg_depend q
           JOIN pg_catalog.pg_class c ON c.oid = q.objid AND c.relkind = 'S'
          WHERE q.classid = 'pg_catalog.pg_class'::regclass AND q.refclassid = 'pg_catalog.pg_class'::regclass AND q.deptype IN ('a', 'i')
