@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ type LogRow struct {
 	Transaction uint64 // its xid where it committed
 	Time        time.Time
 	Region      string
+	Incarnation uint64   // of the database where it committed; 0: not known
 	Tables      []string // nil: it changed none
 	Rows        uint64
 	Bytes       uint64
@@ -36,7 +38,7 @@ type LogBatch struct {
 	Rows  []LogRow
 }
 
-// logColumns is a row of quorate.log_columns: transactions of one region that changed the
+// logColumns is a row of quorate.log_columns: transactions of one database that changed the
 // same tables, or an opening or a gap.
 type logColumns struct {
 	shard       string
@@ -82,7 +84,11 @@ func (c *logColumns) values() []any {
 		}
 		return append(append(values, opening), make([]any, 12)...)
 	}
-	values = append(values, nil, first.Region, first.Tables, int64(first.Transaction), first.Time, int64(first.Rows), int64(first.Bytes), c.slots, c.transactions)
+	var writer *string
+	if first.Incarnation != 0 {
+		writer = new(OpeningOf(first.Region, first.Incarnation))
+	}
+	values = append(values, writer, first.Region, first.Tables, int64(first.Transaction), first.Time, int64(first.Rows), int64(first.Bytes), c.slots, c.transactions)
 	for _, column := range [...][]int32{c.times, c.rows, c.bytes} {
 		if !slices.ContainsFunc(column, func(distance int32) bool { return distance != 0 }) {
 			column = nil
@@ -95,7 +101,7 @@ func (c *logColumns) values() []any {
 // columns packs the batch.
 func (b LogBatch) columns() []*logColumns {
 	var all []*logColumns
-	open := make(map[string]*logColumns) // by region and tables
+	open := make(map[string]*logColumns) // by region, incarnation and tables
 	var last *logColumns
 	var key []byte
 	for i := range b.Rows {
@@ -104,8 +110,9 @@ func (b LogBatch) columns() []*logColumns {
 			all = append(all, &logColumns{shard: b.Shard, first: r, last: r})
 			continue
 		}
-		if last == nil || last.first.Region != r.Region || !slices.Equal(last.first.Tables, r.Tables) {
-			key = append(append(key[:0], r.Region...), 0)
+		if last == nil || last.first.Region != r.Region || last.first.Incarnation != r.Incarnation || !slices.Equal(last.first.Tables, r.Tables) {
+			key = binary.BigEndian.AppendUint64(key[:0], r.Incarnation)
+			key = append(append(key, r.Region...), 0)
 			for _, table := range r.Tables {
 				key = append(append(key, table...), 0)
 			}

@@ -64,7 +64,7 @@ func withRegions(t *testing.T) *pgx.Conn {
 func simple(first, last uint64) catalog.LogBatch {
 	b := catalog.LogBatch{Shard: "main"}
 	for slot := first; slot <= last; slot++ {
-		b.Rows = append(b.Rows, catalog.LogRow{Slot: slot, Transaction: 1000 + slot, Time: time.Unix(1_800_000_000, 0), Region: "r2", Tables: []string{"public.t"}, Rows: 1, Bytes: 100})
+		b.Rows = append(b.Rows, catalog.LogRow{Slot: slot, Transaction: 1000 + slot, Time: time.Unix(1_800_000_000, 0), Region: "r2", Incarnation: 1, Tables: []string{"public.t"}, Rows: 1, Bytes: 100})
 	}
 	return b
 }
@@ -97,6 +97,7 @@ func TestLogIsShownAsFormerVersionsDid(t *testing.T) {
 			"r2:0000000000000001:5:700", "r2:0000000000000001:9:704", "r2:0000000000000001:11:703", "r2:0000000000000001:12:703", "r2:0000000000000001:15:704",
 			"r1:0000000000000005:19:5000000701", "r2:0000000000000001:10:706", "r2:0000000000000001:9:706", "r2:0000000000000001:8:706", "r1:0000000000000005:15:706",
 			"r2:0000000000000001:20:706", "r2:0000000000000001:20:900", "r3:0000000000000001:11:706",
+			"r2:0000000000000001:10:701", "r2:0000000000000001:10:702", "r2:0000000000000001:12:704",
 		} {
 			all += "\n" + id + " " + query[string](t, own, "SELECT quorate.outcome($1) || coalesce(' in ' || log || ' at ' || slot, '') FROM quorate.committed_in($1)", id)
 		}
@@ -157,7 +158,9 @@ func TestLogGoesOnAfterAFormerVersion(t *testing.T) {
 	appendLog(t, own, catalog.LogBatch{Shard: "main", Rows: []catalog.LogRow{{Slot: 22, Opening: catalog.OpeningOf("r1", 5)}}})
 	shows("after a gap", 22, "1 2 3 4 5 20 21")
 	for id, want := range map[string]string{
-		"r2:0000000000000001:6:1007": "unknown", "r2:0000000000000001:20:1999": "never", "r2:0000000000000001:3:1004": "committed", "r2:0000000000000001:3:1021": "committed",
+		"r2:0000000000000001:6:1007": "unknown", "r2:0000000000000001:20:1999": "never", "r2:0000000000000001:3:1004": "committed",
+		"r2:0000000000000001:20:1021": "committed",
+		"r2:0000000000000001:3:1021":  "unknown", // the former version did not record whose commit that is
 	} {
 		if got := query[string](t, own, "SELECT quorate.outcome($1)", id); got != want {
 			t.Errorf("the outcome of %s is %s, want %s", id, got, want)

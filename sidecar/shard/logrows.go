@@ -52,6 +52,7 @@ func (se *session) logRows(next *logEnd) ([]catalog.LogRow, error) {
 				row, ok, err := describe.row(d)
 				if err != nil {
 					se.log.Error("entry missing from quorate.log: cannot decode it", "slot", d.Slot, "err", err)
+					rows = append(rows, catalog.LogRow{Slot: uint64(d.Slot), Gap: true}) // or quorate.outcome would say "never" of it
 				} else if ok {
 					rows = append(rows, row)
 				}
@@ -76,7 +77,7 @@ func (s *describer) row(d *paxosgroup.Delivered) (catalog.LogRow, bool, error) {
 	if err != nil || p.Type != entry.TypeTransaction && p.Type != entry.TypeCommit {
 		return catalog.LogRow{}, false, err
 	}
-	row := catalog.LogRow{Slot: uint64(d.Slot), Transaction: p.Header.Xid, Time: p.Header.CommitTime, Region: d.Entry.Region, Bytes: uint64(len(d.Entry.Payload))}
+	row := catalog.LogRow{Slot: uint64(d.Slot), Transaction: p.Header.Xid, Time: p.Header.CommitTime, Region: d.Entry.Region, Incarnation: uint64(d.Entry.Incarnation), Bytes: uint64(len(d.Entry.Payload))}
 	if p.Header.Trace != (entry.Trace{}) {
 		row.Trace = hex.EncodeToString(p.Header.Trace.TraceID[:])
 	}

@@ -48,7 +48,7 @@ func TestLogRowAgreesWithReadLog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := catalog.LogRow{Slot: uint64(e.Slot), Transaction: e.Xid, Time: e.Time, Region: e.Region, Bytes: e.Bytes, Trace: e.Trace}
+		want := catalog.LogRow{Slot: uint64(e.Slot), Transaction: e.Xid, Time: e.Time, Region: e.Region, Incarnation: uint64(d.Entry.Incarnation), Bytes: e.Bytes, Trace: e.Trace}
 		for _, table := range e.Tables {
 			want.Tables, want.Rows = append(want.Tables, table.Table), want.Rows+table.Rows
 		}

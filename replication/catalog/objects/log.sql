@@ -2,7 +2,8 @@
 -- transactions of that second that one region committed to the same tables, one element of
 -- the arrays for each. Numbers are distances from those of its first transaction, in 32 bits;
 -- times, rows, bytes and traces are null if all their elements would be 0 or null.
--- Rows without a region are an opening, or a gap: entries before it were not recorded.
+-- Rows without a region are an opening, or a gap: entries before it were not recorded. In the
+-- others, opening names the region and incarnation that committed; earlier versions left it null.
 --
 -- It is no migration, so that the region can go back to a binary that does not know it. Such a
 -- binary appends to log_batch, from where that ends.
@@ -61,6 +62,7 @@ CREATE OR REPLACE VIEW quorate.log_mark AS
       FROM quorate.log_batch b, jsonb_array_elements(b.packed) e WHERE e ?| '{opening,gap}'
     UNION ALL
     SELECT c.shard, c.last_slot, c.first_slot, c.opening FROM quorate.log_columns c WHERE c.region IS NULL;
+GRANT SELECT ON quorate.log_mark TO PUBLIC;
 
 -- prune_log deletes the oldest rows until the rest is within an age and a size. What was
 -- appended at once goes at once: quorate.outcome takes the log for complete from its first

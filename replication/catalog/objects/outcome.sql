@@ -46,6 +46,10 @@ BEGIN
     IF NOT EXISTS (SELECT FROM quorate.shard s WHERE quorate.gate(s.name) IS NOT NULL) THEN
         PERFORM quorate.refuse_ddl('quorate.transaction_id()');
     END IF;
+    -- While all shards are folded there is one log: the transaction keeps to it, and its name says so.
+    IF (SELECT NOT bool_or(s.apart) FROM quorate.shard s) THEN
+        PERFORM quorate.enter(quorate.shard(), 'quorate.transaction_id()');
+    END IF;
     RETURN quorate.running_id();
 END $$;
 
@@ -73,40 +77,105 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM CAST(substring(id, ':(\d{1,5})\d{13}:\d+$') AS integer) n (number) WHERE n.number IS NOT NULL
 $$;
 
--- committed_slot returns the slot of a transaction in the log that its name says, or main's,
--- null if this region's quorate.log does not have it.
-CREATE OR REPLACE FUNCTION quorate.committed_slot(id text) RETURNS bigint
+-- log_complete reports whether this region's quorate.log has all entries of a log after one slot
+-- and up to another, or up to its end.
+CREATE OR REPLACE FUNCTION quorate.log_complete(log text, after bigint, up_to bigint DEFAULT NULL) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT c.first_slot + e.slot FROM quorate.parse_transaction_id(id) t, quorate.log_columns c, unnest(c.slots, c.transactions) e(slot, transaction)
-     WHERE c.shard = (SELECT coalesce(quorate.log_named(id), quorate.shard())) AND c.last_slot > t.slot AND c.first_slot + e.slot > t.slot
-       AND c.region = t.region AND t.xid::text::bigint - c.first_transaction = ANY (c.transactions) AND c.first_transaction + e.transaction = t.xid::text::bigint
-    UNION ALL
-    SELECT (e->>'slot')::bigint FROM quorate.parse_transaction_id(id) t, quorate.log_batch b, jsonb_array_elements(b.packed) e
-     WHERE b.shard = (SELECT coalesce(quorate.log_named(id), quorate.shard())) AND b.last_slot > t.slot AND (e->>'slot')::bigint > t.slot
-       AND e->>'region' = t.region AND e->>'transaction' = t.xid::text
-     LIMIT 1
+    SELECT coalesce(least((SELECT min(b.first_slot) FROM quorate.log_batch b WHERE b.shard = log),
+                          -- of what was appended first
+                          (SELECT min(c.first_slot) FROM quorate.log_columns c WHERE c.shard = log AND c.written =
+                              (SELECT o.written FROM quorate.log_columns o WHERE o.shard = log ORDER BY o.last_slot LIMIT 1))) <= after + 1, true)
+       AND NOT EXISTS (SELECT FROM quorate.log_mark m WHERE m.shard = log AND m.opening IS NULL AND m.last_slot > after AND m.slot > after AND m.slot <= coalesce(up_to, m.slot))
 $$;
 
--- committed_in returns the same for any log, with the shard whose log it is.
+-- namesakes lists the commits in this region's quorate.log that have the region and the number of
+-- a transaction, first those in the log that its name says. A region with a new or restored server
+-- uses numbers again, so same tells whether the incarnation is the transaction's too; null: that is
+-- not known. Earlier versions did not record it: then it is that of the last opening before the
+-- commit, or the transaction's own if no term began between the two.
+CREATE OR REPLACE FUNCTION quorate.namesakes(id text) RETURNS TABLE (log text, slot bigint, same boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH t AS MATERIALIZED (SELECT p.region, p.slot, p.xid::text::bigint AS xid, p.region || ':' || p.incarnation AS writer,
+                                   coalesce(quorate.log_named(id), quorate.shard()) AS log FROM quorate.parse_transaction_id(id) p)
+    SELECT f.log, f.slot, coalesce(f.writer,
+               (SELECT m.opening FROM quorate.log_mark m WHERE m.shard = f.log AND m.slot <= f.slot ORDER BY m.slot DESC, m.opening LIMIT 1),
+               CASE WHEN f.log = t.log AND quorate.log_complete(f.log, t.slot, f.slot) THEN t.writer END) = t.writer
+      FROM t, LATERAL (
+        SELECT c.shard, c.first_slot + e.slot, c.opening FROM quorate.log_columns c, unnest(c.slots, c.transactions) e(slot, transaction)
+         WHERE c.shard = t.log AND c.last_slot > t.slot AND c.first_slot + e.slot > t.slot
+           AND c.region = t.region AND t.xid - c.first_transaction = ANY (c.transactions) AND c.first_transaction + e.transaction = t.xid
+        UNION ALL
+        SELECT b.shard, (e->>'slot')::bigint, NULL FROM quorate.log_batch b, jsonb_array_elements(b.packed) e
+         WHERE b.shard = t.log AND b.last_slot > t.slot AND (e->>'slot')::bigint > t.slot AND e->>'region' = t.region AND e->>'transaction' = t.xid::text
+        UNION ALL
+        SELECT c.shard, c.first_slot + e.slot, c.opening FROM quorate.log_columns c, unnest(c.slots, c.transactions) e(slot, transaction)
+         WHERE c.shard <> t.log AND c.region = t.region AND t.xid - c.first_transaction = ANY (c.transactions) AND c.first_transaction + e.transaction = t.xid
+        UNION ALL
+        SELECT b.shard, (e->>'slot')::bigint, NULL FROM quorate.log_batch b, jsonb_array_elements(b.packed) e
+         WHERE b.shard <> t.log AND e->>'region' = t.region AND e->>'transaction' = t.xid::text) f (log, slot, writer)
+$$;
+
+-- committed_in returns the log and the slot of a transaction, null if this region's quorate.log
+-- does not have it.
 CREATE OR REPLACE FUNCTION quorate.committed_in(id text, OUT log text, OUT slot bigint)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(quorate.log_named(id), quorate.shard()), c FROM quorate.committed_slot(id) c WHERE c IS NOT NULL
-    UNION ALL
-    SELECT c.shard, c.first_slot + e.slot FROM quorate.parse_transaction_id(id) t, quorate.log_columns c, unnest(c.slots, c.transactions) e(slot, transaction)
-     WHERE c.shard <> (SELECT coalesce(quorate.log_named(id), quorate.shard()))
-       AND c.region = t.region AND t.xid::text::bigint - c.first_transaction = ANY (c.transactions) AND c.first_transaction + e.transaction = t.xid::text::bigint
-    UNION ALL
-    SELECT b.shard, (e->>'slot')::bigint FROM quorate.parse_transaction_id(id) t, quorate.log_batch b, jsonb_array_elements(b.packed) e
-     WHERE b.shard <> (SELECT coalesce(quorate.log_named(id), quorate.shard())) AND e->>'region' = t.region AND e->>'transaction' = t.xid::text
-     LIMIT 1
+    SELECT n.log, n.slot FROM quorate.namesakes(id) n WHERE n.same LIMIT 1
 $$;
+
+-- committed_slot returns that slot if it is in the log that the name says, or main's.
+CREATE OR REPLACE FUNCTION quorate.committed_slot(id text) RETURNS bigint
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT c.slot FROM quorate.committed_in(id) c WHERE c.log = coalesce(quorate.log_named(id), quorate.shard())
+$$;
+
+-- outcome_here is outcome for a transaction of this very database that quorate.log says nothing
+-- of. PostgreSQL's own record is not enough: a restored server has forgotten commits, and a repair
+-- undoes transactions that remain committed there.
+CREATE OR REPLACE FUNCTION quorate.outcome_here(xid xid8) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    became   text;
+    repaired timestamptz;
+    written  pg_lsn;
+BEGIN
+    BEGIN
+        became := pg_xact_status(xid);
+    EXCEPTION WHEN invalid_parameter_value THEN
+        RETURN 'unknown'; -- no transaction has had this number yet
+    END;
+    IF became IS NULL THEN
+        RETURN 'unknown';
+    ELSIF became = 'in progress' THEN
+        RETURN 'unsettled';
+    ELSIF became = 'committed' THEN
+        -- The repair's own transaction wrote its row.
+        SELECT max(r.at) INTO repaired FROM quorate.repair r WHERE age(r.xmin) BETWEEN 0 AND age(outcome_here.xid::xid);
+        IF repaired IS NOT NULL THEN -- quorate.log may still show the commit, or a successor
+            RETURN CASE WHEN repaired > clock_timestamp() - interval '10 seconds' THEN 'unsettled' ELSE 'unknown' END;
+        END IF;
+    ELSIF EXISTS (SELECT FROM quorate.shards s WHERE quorate.gate(s.shard) IS NOT NULL) THEN
+        RETURN 'never'; -- no gate opens on a server that was restored
+    END IF;
+    -- Nor does the sidecar confirm anything there. What it has confirmed is effective, or changed
+    -- nothing replicated.
+    written := pg_current_wal_insert_lsn();
+    FOR attempt IN 1..50 LOOP
+        IF (SELECT bool_or(r.flush_lsn >= written) FROM pg_stat_replication r WHERE r.application_name LIKE 'quorate%' AND r.sync_state = 'sync') THEN
+            RETURN CASE became WHEN 'committed' THEN 'committed' ELSE 'never' END;
+        END IF;
+        PERFORM pg_sleep(0.02);
+    END LOOP;
+    RETURN 'unsettled';
+END $$;
+REVOKE ALL ON FUNCTION quorate.outcome_here(xid8) FROM PUBLIC;
 
 -- outcome tells what became of a transaction whose client did not learn it:
 --
 --   committed  it is in all regions, or will be
 --   never      it did not commit, and will not
 --   unsettled  it is still running, or waits for other regions: ask again
---   unknown    this region's quorate.log does not go back that far
+--   unknown    this region's quorate.log does not go back that far, or the name does not say
+--              in which log to look for a successor
 --
 -- When another region begins to lead a log, what the former leader committed is in it before
 -- that, or never will be. A transaction that changed nothing replicated is not in the log:
@@ -117,12 +186,13 @@ LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp A
 DECLARE
     named     CONSTANT text := quorate.log_named(id);
     ours      CONSTANT text := coalesce(named, quorate.shard());
+    -- Such a transaction may be in any log, also in that of a shard which is folded by now.
+    anywhere  CONSTANT boolean := named IS NULL AND EXISTS (SELECT FROM quorate.shard);
     t         record;
-    kept_from bigint;
-    gap       bigint;
-    successor bigint;
-    became    text;
-    written   pg_lsn;
+    logged    boolean;
+    doubtful  boolean;
+    complete  boolean;
+    succeeded boolean;
 BEGIN
     SELECT * INTO t FROM quorate.parse_transaction_id(id);
     IF EXISTS (SELECT FROM quorate.committed_in(id) c WHERE c.slot IS NOT NULL) THEN
@@ -130,40 +200,22 @@ BEGIN
     ELSIF named = '' THEN
         RETURN 'unsettled';
     END IF;
-    SELECT least((SELECT min(b.first_slot) FROM quorate.log_batch b WHERE b.shard = ours),
-                 -- of what was appended first
-                 (SELECT min(c.first_slot) FROM quorate.log_columns c WHERE c.shard = ours AND c.written =
-                     (SELECT o.written FROM quorate.log_columns o WHERE o.shard = ours ORDER BY o.last_slot LIMIT 1))) INTO kept_from;
-    SELECT max(m.slot) FILTER (WHERE m.opening IS NULL), max(m.slot) FILTER (WHERE m.opening <> t.region || ':' || t.incarnation) INTO gap, successor
-      FROM quorate.log_mark m WHERE m.shard = ours AND m.last_slot > t.slot AND m.slot > t.slot;
-    IF kept_from > t.slot + 1 OR gap IS NOT NULL OR NOT EXISTS (SELECT FROM quorate.regions r WHERE r.region = t.region) THEN
+    -- One statement, for one snapshot: the commit and its successor may be appended at any moment.
+    SELECT bool_or(n.same), bool_or(n.same IS NULL), quorate.log_complete(ours, t.slot),
+           EXISTS (SELECT FROM quorate.log_mark m WHERE m.shard = ours AND m.last_slot > t.slot AND m.slot > t.slot AND m.opening <> t.region || ':' || t.incarnation)
+      INTO logged, doubtful, complete, succeeded FROM quorate.namesakes(id) n;
+    IF logged THEN
+        RETURN 'committed';
+    ELSIF doubtful OR NOT complete OR NOT EXISTS (SELECT FROM quorate.regions r WHERE r.region = t.region) THEN
         RETURN 'unknown';
-    ELSIF successor IS NOT NULL THEN
-        RETURN CASE WHEN named IS NULL AND EXISTS (SELECT FROM quorate.shard s WHERE s.apart) THEN 'unknown' ELSE 'never' END;
-    ELSIF NOT EXISTS (SELECT FROM quorate.identity i WHERE i.region = t.region AND lpad(to_hex(i.incarnation), 16, '0') = t.incarnation) THEN
-        -- A folded shard has no leader to come. Without a name it may have been in any log:
-        -- where its region leads none any more, all is settled.
-        RETURN CASE WHEN named <> quorate.log_of(named) OR named IS NULL AND EXISTS (SELECT FROM quorate.shard s WHERE s.apart)
-                     AND NOT EXISTS (SELECT FROM quorate.shards s WHERE s.leader IS NULL OR s.leader = t.region) THEN 'unknown' ELSE 'unsettled' END;
+    ELSIF succeeded THEN
+        RETURN CASE WHEN anywhere THEN 'unknown' ELSE 'never' END;
+    ELSIF EXISTS (SELECT FROM quorate.identity i WHERE i.region = t.region AND lpad(to_hex(i.incarnation), 16, '0') = t.incarnation) THEN
+        RETURN quorate.outcome_here(t.xid);
     END IF;
-    BEGIN
-        became := pg_xact_status(t.xid);
-    EXCEPTION WHEN invalid_parameter_value THEN
-        RETURN 'unknown'; -- no transaction has had this number yet
-    END;
-    IF became = 'aborted' THEN
-        RETURN 'never';
-    ELSIF became = 'committed' THEN
-        -- What the sidecar has confirmed is effective, or changed nothing replicated.
-        written := pg_current_wal_insert_lsn();
-        FOR attempt IN 1..50 LOOP
-            IF (SELECT bool_or(r.flush_lsn >= written) FROM pg_stat_replication r WHERE r.application_name LIKE 'quorate%' AND r.sync_state = 'sync') THEN
-                RETURN 'committed';
-            END IF;
-            PERFORM pg_sleep(0.02);
-        END LOOP;
-    END IF;
-    RETURN 'unsettled';
+    -- No successor is to come in the log of a folded shard, nor where the region leads nothing.
+    RETURN CASE WHEN named <> quorate.log_of(named)
+                  OR anywhere AND NOT EXISTS (SELECT FROM quorate.shards s WHERE s.leader IS NULL OR s.leader = t.region) THEN 'unknown' ELSE 'unsettled' END;
 END $$;
 
 -- read_after returns when this region shows what a transaction wrote, wherever it was

@@ -1,0 +1,153 @@
+package catalog_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+)
+
+// history is what happened in the logs of a cluster, and what became of its transactions.
+type history struct {
+	logs      map[string][]catalog.LogRow
+	committed map[string]bool // by id
+}
+
+// randomHistory has two regions lead main and eu in turn. They often get a new server, which
+// begins with the same transaction numbers as the old one.
+func randomHistory(r *rand.Rand) history {
+	type database struct {
+		region           string
+		incarnation, xid uint64
+	}
+	h := history{logs: map[string][]catalog.LogRow{}, committed: map[string]bool{}}
+	regions := []*database{{region: "r2", incarnation: 1}, {region: "r3", incarnation: 2}}
+	incarnations := uint64(2)
+	leaders := map[string]database{}
+	add := func(log string, row catalog.LogRow) {
+		row.Slot = uint64(len(h.logs[log]) + 1)
+		h.logs[log] = append(h.logs[log], row)
+	}
+	for range 12 {
+		db, log := regions[r.IntN(2)], []string{"main", "eu"}[r.IntN(2)]
+		if r.IntN(2) == 0 {
+			incarnations++
+			db.incarnation, db.xid = incarnations, 0
+		}
+		writer := catalog.OpeningOf(db.region, db.incarnation)
+		if leaders[log].incarnation != db.incarnation {
+			leaders[log] = *db
+			add(log, catalog.LogRow{Opening: writer})
+		}
+		for range 3 {
+			db.xid++
+			slot := fmt.Sprintf("%d%013d", map[string]int{"main": 0, "eu": 2}[log], len(h.logs[log]))
+			if r.IntN(3) == 0 { // taken before the first write
+				slot = fmt.Sprint(len(h.logs["main"]))
+			}
+			commits := r.IntN(2) == 0
+			h.committed[fmt.Sprintf("%s:%s:%d", writer, slot, db.xid)] = commits
+			if commits {
+				add(log, catalog.LogRow{Transaction: db.xid, Time: time.Unix(1_800_000_000, 0), Region: db.region, Incarnation: db.incarnation, Rows: 1})
+			}
+		}
+	}
+	return h
+}
+
+// Whatever part of the logs a region has, an answer of quorate.outcome is right or indefinite.
+func TestOutcomeIsNeverWrong(t *testing.T) {
+	_, own := installed(t)
+	state := catalog.State{Shard: "main", Region: "r1", Leader: "r2", Regions: []catalog.RegionState{{Region: "r1"}, {Region: "r2"}, {Region: "r3"}}}
+	if err := catalog.Publish(ctx(t), own, state); err != nil {
+		t.Fatal(err)
+	}
+	answers := map[string]int{}
+	for seed := range uint64(16) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		h := randomHistory(r)
+		place(t, own, []catalog.Placed{eu, apart(eu)}[seed%2])
+		postgrestest.Exec(t, own, "TRUNCATE quorate.log_columns")
+		for _, log := range []string{"main", "eu"} {
+			rows := h.logs[log]
+			switch from := r.IntN(len(rows) + 1); r.IntN(4) {
+			case 0: // pruned
+				rows = rows[from:]
+			case 1: // not all published yet
+				rows = rows[:from]
+			case 2: // with a gap
+				if to := from + 3; to < len(rows) {
+					rows = append(append(rows[:from:from], catalog.LogRow{Slot: rows[to].Slot, Gap: true}), rows[to:]...)
+				}
+			}
+			appendLog(t, own, catalog.LogBatch{Shard: log, Rows: rows})
+		}
+		for id, committed := range h.committed {
+			got := query[string](t, own, "SELECT quorate.outcome($1)", id)
+			answers[got]++
+			if got == "committed" && !committed || got == "never" && committed {
+				t.Errorf("seed %d: the outcome of %s is %s", seed, id, got)
+			}
+		}
+	}
+	if answers["committed"] < 100 || answers["never"] < 40 {
+		t.Errorf("too few definite answers: %v", answers)
+	}
+}
+
+// Rows that an earlier version stored do not name the incarnation: the openings do.
+func TestOutcomeAfterANewServerInAFormerVersion(t *testing.T) {
+	own := withRegions(t)
+	rows := append([]catalog.LogRow{{Slot: 1, Opening: catalog.OpeningOf("r2", 1)}, {Slot: 2, Opening: catalog.OpeningOf("r2", 7)}}, simple(3, 3).Rows...)
+	appendFormerly(t, own, catalog.LogBatch{Shard: "main", Rows: rows})
+	for id, want := range map[string]string{"r2:0000000000000001:1:1003": "never", "r2:0000000000000007:2:1003": "committed"} {
+		if got := query[string](t, own, "SELECT quorate.outcome($1)", id); got != want {
+			t.Errorf("the outcome of %s is %s, want %s", id, got, want)
+		}
+	}
+}
+
+func TestOutcomeOfOwnTransactions(t *testing.T) {
+	s, own := installed(t)
+	open(t, own, 1)
+	region := query[string](t, own, "SELECT region FROM quorate.identity")
+	if err := catalog.Publish(ctx(t), own, catalog.State{Shard: "main", Region: region, Regions: []catalog.RegionState{{Region: region}}}); err != nil {
+		t.Fatal(err)
+	}
+	client := postgrestest.Connect(t, s, "postgres")
+	ended := func(by string) string {
+		postgrestest.Exec(t, client, "BEGIN")
+		defer postgrestest.Exec(t, client, by)
+		return query[string](t, client, "SELECT quorate.transaction_id()")
+	}
+	is := func(what, id, want string) {
+		t.Helper()
+		if got := query[string](t, own, "SELECT quorate.outcome($1)", id); got != want {
+			t.Errorf("the outcome of %s is %s, want %s", what, got, want)
+		}
+	}
+	committed, aborted := ended("COMMIT"), ended("ROLLBACK")
+	err := pgx.BeginFunc(ctx(t), own, func(pgx.Tx) error { return catalog.RecordRepair(ctx(t), own, "eu", 1, 1, 1) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, own, "UPDATE quorate.repair SET at = at - interval '1 minute'")
+	is("a commit before a repair", committed, "unknown")
+	is("an aborted transaction", aborted, "never")
+
+	postgrestest.Exec(t, client, "CREATE SCHEMA eu")
+	place(t, own, eu)
+	openGate(t, own, eu, 1, 0)
+	if log := query[*string](t, own, "SELECT quorate.log_named($1)", ended("ROLLBACK")); log == nil || *log != "main" {
+		t.Error("an id does not name main's log while that is the only one")
+	}
+
+	// A backup shows a transaction that was running as aborted, though it may have committed.
+	postgrestest.Exec(t, own, "TRUNCATE quorate.open, quorate.gate_2")
+	is("an aborted transaction on a server that no sidecar has accepted", aborted, "unsettled")
+}
