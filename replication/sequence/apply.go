@@ -13,11 +13,16 @@ import (
 
 // If a value is outside the sequence's limits, these have changed since the sample. The
 // nearest possible value still ensures that nothing beyond it was handed out.
-const applyQuery = `SELECT pg_catalog.setval(c.oid::pg_catalog.regclass, least(greatest(m.value, s.seqmin), s.seqmax), true)
+const applyQuery = `SELECT pg_catalog.array_agg(oid), pg_catalog.array_agg(value), ` + remembers + ` FROM (
+SELECT c.oid, pg_catalog.setval(c.oid::pg_catalog.regclass, least(greatest(m.value, s.seqmin), s.seqmax), true) AS value
 FROM unnest($1::text[], $2::text[], $3::int8[]) AS m(schema, name, value)
 JOIN pg_catalog.pg_namespace n ON n.nspname = m.schema::name
 JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relname = m.name::name AND c.relkind = 'S'
-JOIN pg_catalog.pg_sequence s ON s.seqrelid = c.oid`
+JOIN pg_catalog.pg_sequence s ON s.seqrelid = c.oid) applied`
+
+// remembers is true in a database that keeps the last mark of each sequence, as one with schema
+// quorate does.
+const remembers = `pg_catalog.to_regclass('quorate.last_mark') IS NOT NULL`
 
 // Apply sets the sequences to their marks; the next value of each is the one after it.
 // It ignores sequences that do not exist, because they were dropped since the sample.
@@ -31,7 +36,14 @@ func Apply(ctx context.Context, conn *pgx.Conn, marks []entry.Mark) error {
 	for i, m := range marks {
 		schemas[i], names[i], values[i] = m.Schema, m.Name, m.Value
 	}
-	if _, err := conn.Exec(ctx, applyQuery, schemas, names, values); err != nil {
+	var sequences []uint32
+	var applied []int64
+	var remember bool
+	err := conn.QueryRow(ctx, applyQuery, schemas, names, values).Scan(&sequences, &applied, &remember)
+	if err == nil && remember {
+		_, err = conn.Exec(ctx, "SELECT quorate.note_marks($1, $2)", sequences, applied)
+	}
+	if err != nil {
 		return fmt.Errorf("set %d sequences to their marks: %w", len(marks), err)
 	}
 	return nil
@@ -62,7 +74,15 @@ type Schemas struct{ Only, Except []string }
 // user inserted that row. Without an index on the column its whole table must be read.
 // A column that takes longer than columnWithin is skipped and returned, because a
 // promotion must not wait for it; except for the case above, marks cover its sequence.
+// First it advances sequences to their last marks, if a client's setval has set them back.
 func AdvancePastColumns(ctx context.Context, conn *pgx.Conn, in Schemas) (leftOut []string, err error) {
+	var remember bool
+	if err = conn.QueryRow(ctx, "SELECT "+remembers).Scan(&remember); err == nil && remember {
+		_, err = conn.Exec(ctx, "SELECT quorate.restore_marks($1, $2)", append([]string{}, in.Only...), append([]string{}, in.Except...))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("set sequences to their last marks: %w", err)
+	}
 	return movePast(ctx, conn, in, "", math.MaxInt)
 }
 

@@ -70,6 +70,9 @@ func (se *session) rewind(ctx context.Context, why string, from entry.LSN) error
 			return err
 		}
 	}
+	if _, err := se.emptyUnlogged(ctx); err != nil { // the repair replays schema changes
+		return err
+	}
 	c, err := se.collect(ctx)
 	var unfit *replay.UnfitError
 	if errors.As(err, &unfit) {

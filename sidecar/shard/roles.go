@@ -249,6 +249,11 @@ func (se *session) settle(ctx context.Context) error {
 	if err := se.setReadOnlyDefault(ctx, true); err != nil {
 		return err
 	}
+	shut, err := se.emptyUnlogged(ctx)
+	if err != nil {
+		return fmt.Errorf("settle: %w", err)
+	}
+	lost = lost || shut
 	if err := se.followMarks(ctx); err != nil {
 		return err
 	}
@@ -408,6 +413,13 @@ func (se *session) goOn(ctx context.Context, ballot paxosgroup.Ballot) error {
 	se.mu.Unlock()
 	if !clean {
 		return nil // govern finds out why
+	}
+	// A crash has emptied what transactions take their ids from.
+	err = se.control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return catalog.PublishApplied(ctx, conn, se.name, uint64(opened))
+	})
+	if err != nil {
+		return err
 	}
 	if err := se.openFence(ctx, ballot, 0); err != nil {
 		return err

@@ -35,7 +35,8 @@ REVOKE ALL ON FUNCTION quorate.name_transaction(text, text) FROM PUBLIC;
 CREATE OR REPLACE FUNCTION quorate.running_id() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN quorate.name_transaction(pg_current_xact_id()::text, current_setting('quorate.wrote', true));
+    RETURN quorate.name_transaction(pg_current_xact_id()::text, coalesce(nullif(current_setting('quorate.wrote', true), ''),
+        (SELECT e.log FROM quorate.entered e WHERE EXISTS (SELECT FROM quorate.shard) AND e.pid = pg_backend_pid() LIMIT 1))); -- see quorate.enter
 END $$;
 REVOKE ALL ON FUNCTION quorate.running_id() FROM PUBLIC;
 

@@ -1,0 +1,121 @@
+package catalog_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/replication/sequence"
+)
+
+// A transaction commits if and only if it has drawn from no sequence of another log, in whatever
+// way and at whatever point.
+func TestDrawsAcrossShards(t *testing.T) {
+	s, own := installed(t)
+	client := postgrestest.Connect(t, s, "postgres")
+	open(t, own, 1)
+	postgrestest.Exec(t, client, "CREATE SCHEMA eu; CREATE SCHEMA us; CREATE SEQUENCE s; CREATE SEQUENCE eu.s; CREATE SEQUENCE us.s; CREATE SEQUENCE us.cached CACHE 50; CREATE ROLE app")
+	for _, schema := range []string{"public", "eu"} {
+		postgrestest.Exec(t, client, strings.ReplaceAll(`
+			CREATE TABLE @.t (id bigint); CREATE TABLE @.fired (s text); CREATE TABLE @.deferred (s text); CREATE TABLE @.ruled (s text);
+			CREATE TABLE @.defaulted (id bigint DEFAULT nextval(current_setting('app.sequence')));
+			CREATE FUNCTION @.draw() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO @.t VALUES (nextval(NEW.s)); RETURN NEW; END';
+			CREATE TRIGGER draw BEFORE INSERT ON @.fired FOR EACH ROW EXECUTE FUNCTION @.draw();
+			CREATE CONSTRAINT TRIGGER draw AFTER INSERT ON @.deferred INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION @.draw();
+			CREATE RULE draw AS ON INSERT TO @.ruled DO INSTEAD INSERT INTO @.t VALUES (nextval(NEW.s))`, "@", schema))
+	}
+	postgrestest.Exec(t, client, "GRANT pg_read_all_data, pg_write_all_data TO app")
+	place(t, own, apart(eu), apart(us))
+	openGate(t, own, apart(eu), 1, 0)
+	postgrestest.Exec(t, client, "SET ROLE app")
+
+	ways := []string{ // @ is the schema that is written, # the sequence
+		"INSERT INTO @.t VALUES (nextval('#'))",
+		"INSERT INTO @.fired VALUES ('#')",
+		"INSERT INTO @.deferred VALUES ('#')",
+		"INSERT INTO @.ruled VALUES ('#')",
+		"SET LOCAL app.sequence = '#'; INSERT INTO @.defaulted DEFAULT VALUES",
+		"SELECT nextval('#'); INSERT INTO @.t VALUES (lastval())",
+		"SAVEPOINT a; SELECT nextval('#'); ROLLBACK TO a; INSERT INTO @.t VALUES (lastval())",
+		"SELECT setval('#', 5); INSERT INTO @.t VALUES (5)",
+	}
+	others := []string{
+		"INSERT INTO @.t VALUES (0)", "SET CONSTRAINTS ALL IMMEDIATE", "SET CONSTRAINTS ALL DEFERRED", "RESET ALL", "SET LOCAL synchronous_commit = off",
+		"SAVEPOINT b; INSERT INTO @.t VALUES (0); ROLLBACK TO b", "SAVEPOINT c; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO c",
+	}
+	r := rand.New(rand.NewPCG(1, 0))
+	pick := func(from ...string) string { return from[r.IntN(len(from))] }
+	for range 300 {
+		schema := pick("public", "eu")
+		sequence := pick(schema+".s", "public.s", "eu.s", "us.s", "us.cached")
+		steps := []string{"BEGIN ISOLATION LEVEL " + pick("READ COMMITTED", "SERIALIZABLE"), pick(others...), pick(others...), pick(ways...), pick(others...), "COMMIT"}
+		sql := strings.NewReplacer("@", schema, "#", sequence).Replace(strings.Join(steps, "; "))
+		_, err := client.Exec(ctx(t), sql)
+		pg, _ := errors.AsType[*pgconn.PgError](err)
+		if foreign := sequence != schema+".s"; !foreign && err != nil || foreign && (pg == nil || pg.Code != "0A000" || !strings.Contains(pg.Message, sequence)) {
+			t.Errorf("%s: %v", sql, err)
+		}
+		postgrestest.Exec(t, client, "ROLLBACK")
+	}
+	postgrestest.Exec(t, client, "RESET ROLE")
+
+	t.Run("to read a sequence is not to draw", func(t *testing.T) {
+		postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "INSERT INTO eu.t SELECT last_value FROM pg_sequences")
+	})
+	t.Run("the next draw after a refusal writes WAL", func(t *testing.T) {
+		for _, sequence := range []string{"us.s", "us.cached"} {
+			refused(t, client, "0A000", "INSERT INTO eu.t VALUES (nextval('"+sequence+"'))")
+			if !query[bool](t, client, "SELECT nextval($1) > 0 AND pg_current_xact_id_if_assigned() IS NOT NULL", sequence) {
+				t.Errorf("%s hands out a value without a commit that the sidecar sees", sequence)
+			}
+		}
+	})
+	t.Run("setval elsewhere is undone before the region leads", func(t *testing.T) {
+		if err := sequence.Apply(ctx(t), own, []entry.Mark{{Schema: "us", Name: "s", Value: 9000}, {Schema: "us", Name: "cached", Value: 9000}, {Schema: "eu", Name: "s", Value: 9000}}); err != nil {
+			t.Fatal(err)
+		}
+		postgrestest.Exec(t, client, "SELECT setval('us.s', 1, false), setval('us.cached', 1), setval('eu.s', 1)")
+		leads := func(want string) {
+			t.Helper()
+			if _, err := sequence.AdvancePastColumns(ctx(t), own, sequence.Schemas{Only: us.Schemas}); err != nil {
+				t.Fatal(err)
+			}
+			if got := query[string](t, client, "SELECT concat_ws(' ', nextval('us.s'), nextval('us.cached'), nextval('eu.s'))"); got != want {
+				t.Errorf("the next values are %s, want %s", got, want)
+			}
+		}
+		leads("9001 9001 2")
+		postgrestest.Exec(t, client, "SELECT setval('us.s', 1), setval('us.cached', 1)") // as its leader
+		leads("2 2 3")
+	})
+	t.Run("schema changes", func(t *testing.T) {
+		refused(t, client, "0A000", "CREATE TABLE copy AS SELECT nextval('us.s')")
+	})
+	t.Run("serializable writers do not conflict", func(t *testing.T) {
+		other := postgrestest.Connect(t, s, "postgres")
+		postgrestest.Exec(t, own, "VACUUM ANALYZE quorate.commit_check")
+		for _, sql := range []string{"BEGIN ISOLATION LEVEL SERIALIZABLE", "INSERT INTO eu.t VALUES (0)", "COMMIT"} {
+			postgrestest.Exec(t, client, sql)
+			postgrestest.Exec(t, other, sql)
+		}
+	})
+	t.Run("folded shards share their sequences", func(t *testing.T) {
+		folded := us
+		folded.Decided = 20
+		place(t, own, folded)
+		const insert = "INSERT INTO t VALUES (nextval('us.s'))"
+		refused(t, client, "25006", insert) // its gate is closed yet
+		openGate(t, own, folded, 1, 0)
+		postgrestest.Exec(t, client, insert)
+	})
+	if n := query[int64](t, own, fmt.Sprintf("SELECT count(*) FROM %s.commit_check", catalog.Schema)); n != 0 {
+		t.Errorf("%d rows are left in commit_check", n)
+	}
+}

@@ -1,0 +1,52 @@
+package shard
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/catalog"
+)
+
+// emptyWithin is how long clients' locks may keep unlogged tables from being emptied. Their
+// COMMIT may be waiting for the same step, because nothing is confirmed while a shard settles.
+const emptyWithin = 2 * time.Second
+
+// emptyUnlogged empties the unlogged tables of a log that another region has led since this one
+// did. It runs before replay goes on. shut reports that it had to shut clients out.
+//
+// Where a shard changes its log, replay of that entry does the same: see catalog.ReplayPlacement.
+func (se *session) emptyUnlogged(ctx context.Context) (shut bool, err error) {
+	se.mu.Lock()
+	// The database with which a cluster begins keeps its rows: no other region has led.
+	due := se.apart() && !se.lineage() && !se.lastForeign.IsZero()
+	var spared []string
+	for _, s := range se.shards[1:] {
+		if s.apart() && s.lineage() {
+			spared = append(spared, s.name)
+		}
+	}
+	se.mu.Unlock()
+	if !due {
+		return false, nil
+	}
+	empty := func(within time.Duration) error {
+		return se.control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+			tables, err := catalog.EmptyUnlogged(ctx, conn, se.name, spared, within)
+			if tables > 0 {
+				se.log.Info("unlogged tables emptied: another region takes their writes", "tables", tables)
+			}
+			return err
+		})
+	}
+	if err := empty(emptyWithin); !errors.Is(err, catalog.ErrTableInUse) {
+		return false, err
+	}
+	se.log.Warn("terminating all sessions: a client's lock keeps an unlogged table from being emptied")
+	if err := se.shutOut(ctx); err != nil {
+		return true, err
+	}
+	return true, empty(0)
+}
