@@ -100,8 +100,7 @@ func PlaceOpen(ctx context.Context, conn *pgx.Conn, p Placed, g Gate, counter, r
 	})
 }
 
-// ReplayPlacement is PlaceShard within the open transaction of replay. Only a region that takes the
-// shard's writes makes such an entry, so the rows of its unlogged tables here are void.
+// ReplayPlacement is PlaceShard within the open transaction of replay.
 func ReplayPlacement(ctx context.Context, db Executor, p Placed) error {
 	// As in bookkeeping, only one transaction at a time replaces the functions of fences.
 	if _, err := db.Exec(ctx, fmt.Sprintf("SET LOCAL quorate.bookkeeping = on; SELECT pg_advisory_xact_lock(%d)", int64(installLock))); err != nil {
@@ -109,9 +108,6 @@ func ReplayPlacement(ctx context.Context, db Executor, p Placed) error {
 	}
 	if err := PlaceShard(ctx, db, p); err != nil {
 		return err
-	}
-	if _, err := db.Exec(ctx, "SELECT quorate.empty_unlogged($1)", p.Name); err != nil {
-		return fmt.Errorf("empty the unlogged tables of shard %s: %w", p.Name, err)
 	}
 	_, err := db.Exec(ctx, "SET LOCAL quorate.bookkeeping = off")
 	return err

@@ -31,3 +31,12 @@ func EmptyUnlogged(ctx context.Context, conn *pgx.Conn, shard string, spared []s
 	}
 	return tables, nil
 }
+
+// ReplayUnlogged is EmptyUnlogged within the open transaction of replay, for an entry that places a
+// shard beside main. Only a region that takes the shard's writes makes such an entry.
+func ReplayUnlogged(ctx context.Context, db Executor, shard string) error {
+	if _, err := db.Exec(ctx, "SELECT quorate.empty_unlogged($1)", shard); err != nil {
+		return fmt.Errorf("empty the unlogged tables of shard %s: %w", shard, err)
+	}
+	return nil
+}

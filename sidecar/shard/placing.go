@@ -436,6 +436,9 @@ func (s *Shard) CloseLog(ctx context.Context) (closed time.Time, err error) {
 // replayPlacement records a step of another region's leader in this database. What this
 // region has learned may go further, which does no harm: every gate is closed here.
 func (se *session) replayPlacement(ctx context.Context, conn *pgx.Conn, p *entry.Placement) error {
+	if err := catalog.ReplayUnlogged(ctx, conn, p.Shard); err != nil || !se.isMain() {
+		return err
+	}
 	se.mu.Lock()
 	x := se.named(p.Shard)
 	placed := x.placedAs()

@@ -20,7 +20,7 @@ func (se *session) transaction(d paxosgroup.Delivered) (*replay.Transaction, err
 	if err != nil {
 		return nil, fmt.Errorf("slot %d: %w", d.Slot, err)
 	}
-	if p.Type == entry.TypeFragment || p.Type == entry.TypePlacement && !se.isMain() {
+	if p.Type == entry.TypeFragment || p.Type == entry.TypePlacement && !se.isMain() && !se.openedElsewhere(p.Placement) {
 		return nil, nil
 	}
 	tx := &replay.Transaction{Slot: uint64(d.Slot), CommitTime: p.Header.CommitTime, Payload: p}

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 )
 
 // emptyWithin is how long clients' locks may keep unlogged tables from being emptied. Their
@@ -17,7 +18,7 @@ const emptyWithin = 2 * time.Second
 // emptyUnlogged empties the unlogged tables of a log that another region has led since this one
 // did. It runs before replay goes on. shut reports that it had to shut clients out.
 //
-// Where a shard changes its log, replay of that entry does the same: see catalog.ReplayPlacement.
+// Where a shard changes its log, replay of that entry does the same: see catalog.ReplayUnlogged.
 func (se *session) emptyUnlogged(ctx context.Context) (shut bool, err error) {
 	se.mu.Lock()
 	// The database with which a cluster begins keeps its rows: no other region has led.
@@ -49,4 +50,13 @@ func (se *session) emptyUnlogged(ctx context.Context) (shut bool, err error) {
 		return true, err
 	}
 	return true, empty(0)
+}
+
+// openedElsewhere reports whether another region's entry in the log of a shard beside main begins
+// its writes after an unfold. Replay then empties the unlogged tables, which have rows where main is
+// led. Earlier versions skipped such entries, so one may be read again after the writes came back.
+func (se *session) openedElsewhere(p *entry.Placement) bool {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	return p.Step == entry.Opened && se.apart() && !se.lineage()
 }
