@@ -46,6 +46,7 @@ func TestDifferential(t *testing.T) {
 	}
 	w := &world{Cluster: cluster.Start(t, cluster.Options{Regions: 3}), t: t}
 	servers = pgversion.Major(w.Connect(w.Leader()).PgConn().ParameterStatus("server_version"))
+	t.Run("concurrent", w.concurrent)
 	end := time.Now().Add(*duration)
 	for first := true; first || time.Now().Before(end) && !t.Failed(); first = false {
 		rapid.Check(t, func(rt *rapid.T) {
