@@ -54,7 +54,7 @@ demo-down:
 # of results does not know of.
 CLUSTER := ./test/cluster/... ./test/chaos/... ./test/features ./test/differential
 # Of these, what takes minutes: scenario after scenario on one cluster.
-LONG := ^(TestOperations|TestRules|TestRulesOfFive|TestHeal|TestNoFollowerCanBeSeeded|TestRestarts|TestRestartWhereNobodyElseLeads|TestLogIsCut|TestWitnessAndLearner|TestFlexibleQuorums|TestSecondDatabaseOnTheLeadersServer|TestLeadersServerBecomesUnfit|Test_existing_database|TestGatewayFindsLeader|TestOutcomeOfACommit|TestCommitInDoubt|TestTransfersArePauses|TestReusedSessions|TestShards|TestShardCommands|TestMovingAShard|TestRulesOfShards|TestShardIndexes|TestRolesWhereOnlyAShardIsLed|TestKilledAtEachStepOfFold|TestSessionsFollowTheirShard|TestLevelsOfReading|TestLongFork|TestRewind|TestCommitOfShardWithoutLeader|TestChaosOfShards)$$
+LONG := ^(TestOperations|TestRules|TestRulesOfFive|TestHeal|TestNoFollowerCanBeSeeded|TestRestarts|TestRestartWhereNobodyElseLeads|TestLogIsCut|TestWitnessAndLearner|TestFlexibleQuorums|TestSecondDatabaseOnTheLeadersServer|TestLeadersServerBecomesUnfit|Test_existing_database|TestGatewayFindsLeader|TestOutcomeOfACommit|TestCommitInDoubt|TestTransfersArePauses|TestReusedSessions|TestShards|TestShardCommands|TestMovingAShard|TestRulesOfShards|TestShardIndexes|TestUnloggedRowsStayBehind|TestRolesWhereOnlyAShardIsLed|TestKilledAtEachStepOfFold|TestSessionsFollowTheirShard|TestLevelsOfReading|TestLongFork|TestRewind|TestCommitOfShardWithoutLeader|TestChaosOfShards)$$
 test: setup build
 	go test -timeout 10m $$(go list ./... | grep -v -e '/test/cluster' -e '/test/chaos' -e '/test/features' -e '/test/differential' -e '/test/upgrade')
 	cd $(CONSENSUS) && go test -timeout 5m ./...
