@@ -46,6 +46,8 @@ var objectFiles = []string{
 	"face",
 	"log",
 	"outcome",
+	"draws",
+	"unlogged",
 	"announce",
 	"globals",
 	"indexes",

@@ -1,0 +1,117 @@
+-- A transaction draws only from sequences of the log in which it writes. The leader of another log
+-- hands out the same values, and its marks know nothing of this transaction. nextval fires no
+-- trigger, but it keeps a lock until the transaction ends, so a deferred trigger looks at the locks
+-- before COMMIT. Transactions that write no table are the sidecar's business: see catalog.EndDraws.
+
+-- commit_check exists for that trigger; no row stays in it.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.commit_check (log name NOT NULL);
+REVOKE ALL ON quorate.commit_check FROM PUBLIC;
+
+-- watch_draws has check_draws run before the transaction commits. quorate.enter calls it.
+CREATE OR REPLACE FUNCTION quorate.watch_draws(log text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
+DECLARE
+    queued tid;
+BEGIN
+    SET CONSTRAINTS quorate.check_draws DEFERRED;
+    INSERT INTO quorate.commit_check VALUES (log) RETURNING ctid INTO queued;
+    DELETE FROM quorate.commit_check c WHERE c.ctid = queued;
+    PERFORM set_config('quorate.watching', 'on', true);
+END $$;
+
+-- has_drawn tells a session that has called nextval from one that has only read the sequence
+-- through pg_sequences, which takes the same lock.
+CREATE OR REPLACE FUNCTION quorate.has_drawn(sequence regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN currval(sequence) IS NOT NULL;
+EXCEPTION WHEN object_not_in_prerequisite_state THEN
+    RETURN false;
+END $$;
+
+-- use_up skips the values that a sequence would hand out without a WAL record: a transaction that
+-- only draws one of them commits without the sidecar. setval could undo what others do meanwhile.
+CREATE OR REPLACE FUNCTION quorate.use_up(sequence regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    unlogged bigint;
+BEGIN
+    FOR attempt IN 1..64 LOOP
+        DISCARD SEQUENCES; -- what the session has cached
+        EXECUTE format('SELECT s.log_cnt - q.seqcache FROM %s s, pg_sequence q WHERE q.seqrelid = $1', sequence) INTO unlogged USING sequence;
+        EXIT WHEN unlogged < 0;
+        PERFORM nextval(sequence);
+    END LOOP;
+EXCEPTION WHEN sequence_generator_limit_exceeded OR read_only_sql_transaction THEN
+    RETURN;
+END $$;
+
+-- check_draws is the trigger. SET CONSTRAINTS may fire it early, and the application's deferred
+-- triggers may write after it, so it makes the next write pass quorate.enter again.
+CREATE OR REPLACE FUNCTION quorate.check_draws() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    drawn record;
+BEGIN
+    FOR drawn IN SELECT c.oid::regclass AS sequence, coalesce(s.name, quorate.shard()) AS shard
+                   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN quorate.shard s ON n.nspname = ANY (s.schemas)
+                  WHERE c.oid = ANY (ARRAY(SELECT l.relation FROM pg_lock_status() l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
+                    AND c.relkind = 'S' AND c.relpersistence <> 't' AND n.nspname <> 'quorate' LOOP
+        -- Looking into the gate also keeps it open until the transaction has ended.
+        CONTINUE WHEN quorate.gate(drawn.shard) = NEW.log OR NOT quorate.has_drawn(drawn.sequence);
+        PERFORM quorate.use_up(drawn.sequence);
+        IF quorate.log_of(drawn.shard) = NEW.log THEN -- a folded shard that is being handed over
+            PERFORM quorate.refuse(drawn.shard, 'nextval()');
+        END IF;
+        RAISE EXCEPTION USING ERRCODE = '0A000',
+            MESSAGE = format('cannot use sequence %s of shard %s: this transaction has written in shard %s', drawn.sequence, drawn.shard, NEW.log),
+            HINT = 'Two regions would hand out the same values. Give each shard a sequence in one of its own schemas, or use gen_random_uuid().';
+    END LOOP;
+    PERFORM set_config('quorate.watching', '', true), set_config('quorate.wrote', '', true);
+    IF current_setting('backtrace_functions') = 'quorate_passed' THEN
+        PERFORM set_config('backtrace_functions', '', true);
+    END IF;
+    RETURN NULL;
+END $$;
+REVOKE ALL ON FUNCTION quorate.watch_draws(text), quorate.has_drawn(regclass), quorate.use_up(regclass), quorate.check_draws() FROM PUBLIC;
+
+DO $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = 'quorate.commit_check'::pg_catalog.regclass AND t.tgname = 'check_draws') THEN
+        CREATE CONSTRAINT TRIGGER check_draws AFTER INSERT ON quorate.commit_check INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quorate.check_draws();
+        ALTER TABLE quorate.commit_check ENABLE ALWAYS TRIGGER check_draws;
+    END IF;
+END $$;
+
+-- last_mark holds the mark to which each sequence was last set here. A client's setval may set it
+-- back where the region does not lead, and neither an error nor the end of the session undoes that.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.last_mark (
+    sequence oid PRIMARY KEY,
+    file     oid NOT NULL, -- RESTART and new limits give the sequence another one
+    value    bigint NOT NULL
+);
+REVOKE ALL ON quorate.last_mark FROM PUBLIC;
+SELECT quorate.guard_by('quorate.last_mark', 'quorate.admit_ours()');
+
+CREATE OR REPLACE FUNCTION quorate.note_marks(sequences oid[], marks bigint[]) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO quorate.last_mark SELECT DISTINCT ON (c.oid) c.oid, c.relfilenode, m.value FROM unnest(sequences, marks) m (sequence, value) JOIN pg_class c ON c.oid = m.sequence
+        ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value
+$$;
+
+-- restore_marks sets sequences that are behind their marks to these, before the region hands out
+-- their values. It forgets the marks: from then on clients may set the sequences back.
+CREATE OR REPLACE FUNCTION quorate.restore_marks(schemas text[], other_schemas text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    mark record;
+BEGIN
+    FOR mark IN DELETE FROM quorate.last_mark m WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+                     WHERE c.oid = m.sequence AND (n.nspname = ANY (other_schemas) OR cardinality(schemas) > 0 AND n.nspname <> ALL (schemas))) RETURNING m.* LOOP
+        PERFORM setval(mark.sequence::regclass, mark.value) FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
+          WHERE c.oid = mark.sequence AND CASE WHEN c.relfilenode = mark.file AND mark.value BETWEEN q.seqmin AND q.seqmax
+                THEN coalesce((mark.value::numeric - pg_sequence_last_value(q.seqrelid)) * q.seqincrement > 0, true) END;
+    END LOOP;
+END $$;
+REVOKE ALL ON FUNCTION quorate.note_marks(oid[], bigint[]), quorate.restore_marks(text[], text[]) FROM PUBLIC;
