@@ -17,7 +17,8 @@
 //   - reads through the gateways are as new as their level promises;
 //   - registers are linearizable (porcupine); each read is part of a transaction that
 //     writes;
-//   - no sequence hands out a value twice, or one that an existing key was made from;
+//   - no sequence hands out a value twice, or one that an existing key was made from, and
+//     none is set back behind its keys in any region;
 //   - a transaction that quorate.outcome called committed, in any region at any time, is
 //     there, and one that it called never is not;
 //   - large transactions, which are sent in fragments, are complete or absent;

@@ -74,6 +74,7 @@ func TestWorkloadsNotice(t *testing.T) {
 		{"tickets are well", func(r *run) workload { return newTickets(r) }, func(workload) {}, ""},
 		{"a sequence goes back", func(r *run) workload { return newTickets(r) }, func(workload) { exec(`SELECT setval('told', last_value - 10) FROM told`) }, "was handed out twice"},
 		{"keys of a sequence come again", func(r *run) workload { return newTickets(r) }, func(workload) { exec(`SELECT setval('ticket_id_seq', last_value - 10) FROM ticket_id_seq`) }, "a key was there already"},
+		{"a sequence is behind its keys", func(r *run) workload { return newTickets(r) }, func(workload) { exec(`SELECT setval('ticket_id_seq', last_value - 10) FROM ticket_id_seq`) }, "was set back"},
 		{"outcomes are well", func(r *run) workload { return newReceipts(r) }, func(workload) {}, ""},
 		{"a lost transaction is called committed", func(r *run) workload { return newReceipts(r) }, func(workload) { answer("committed", "committed") }, "said committed"},
 		{"a commit is denied", func(r *run) workload { return newReceipts(r) }, func(workload) { answer("never", "never") }, "said never"},
@@ -113,7 +114,7 @@ func TestWorkloadsNotice(t *testing.T) {
 			look()
 			c.spoil(w)
 			look()
-			if len(r.violations) == 0 {
+			if !strings.Contains(strings.Join(r.violations, "\n"), c.want) || c.want == "" {
 				work()
 			}
 			leave()

@@ -34,7 +34,10 @@ func newLevels(r *run) *levels {
 }
 
 func (w *levels) schema() []string {
-	return []string{`CREATE TABLE newest (writer int PRIMARY KEY, value bigint NOT NULL)`}
+	return []string{
+		`CREATE TABLE newest (writer int PRIMARY KEY, value bigint NOT NULL)`,
+		`CREATE TABLE obstacle (id int)`, // see moveUnseen
+	}
 }
 
 func (w *levels) reset() []string {
@@ -50,11 +53,17 @@ func (w *levels) clients() int { return 2 }
 const renew = `INSERT INTO newest AS n VALUES ($1, $2) ON CONFLICT (writer) DO UPDATE SET value = greatest(n.value, excluded.value)`
 
 func (w *levels) step(ctx context.Context, c *client) {
+	w.write(ctx, c)
+	sleep(ctx, 20*time.Millisecond)
+}
+
+func (w *levels) write(ctx context.Context, c *client) outcome {
 	value := w.run.values.Add(1)
-	if c.single(ctx, renew, c.id, value) == acknowledged {
+	result := c.single(ctx, renew, c.id, value)
+	if result == acknowledged {
 		w.acknowledged(c.id, value)
 	}
-	sleep(ctx, 20*time.Millisecond)
+	return result
 }
 
 func (w *levels) acknowledged(writer int, value int64) {
@@ -106,6 +115,9 @@ func (w *levels) through(ctx context.Context, region string, writer int) {
 	}
 	for ; ctx.Err() == nil; sleep(ctx, 50*time.Millisecond) {
 		for _, level := range []string{"linearizable", "bounded:" + staleness.String(), "own"} {
+			if reserved := w.run.reserved.Load(); reserved != nil && *reserved == region {
+				continue
+			}
 			conn := open("gateway_read", level)
 			if conn == nil {
 				continue
@@ -132,18 +144,18 @@ func (w *levels) through(ctx context.Context, region string, writer int) {
 			default:
 				least = w.before(time.Now().Add(-staleness))
 			}
-			w.compare(conn, region, level, least)
+			w.compare(conn, region, level, least, patience)
 		}
 	}
 }
 
-// compare reads once.
-func (w *levels) compare(conn *pgx.Conn, region, level string, least map[int]int64) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// compare reads once, and reports whether it got an answer.
+func (w *levels) compare(conn *pgx.Conn, region, level string, least map[int]int64, within time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	rows, err := conn.Query(ctx, `SELECT writer, value FROM newest`)
 	if err != nil {
-		return
+		return false
 	}
 	got := map[int]int64{}
 	var writer int
@@ -152,7 +164,7 @@ func (w *levels) compare(conn *pgx.Conn, region, level string, least map[int]int
 		got[writer] = value
 		return nil
 	}); err != nil {
-		return
+		return false
 	}
 	for writer, want := range least {
 		if got[writer] < want {
@@ -160,6 +172,7 @@ func (w *levels) compare(conn *pgx.Conn, region, level string, least map[int]int
 		}
 	}
 	w.run.count("reads with "+level, 1)
+	return true
 }
 
 func (w *levels) check(context.Context, *run, *pgx.Conn) error { return nil } // each read was

@@ -17,6 +17,17 @@ import (
 // stepWithin bounds each step of them. Other faults may keep a step from happening at all.
 const stepWithin = 8 * time.Second
 
+// oneAtATime leaves out a combined fault while another lasts: they would undo each other's steps.
+func oneAtATime(inject injection) injection {
+	return func(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
+		if !r.combining.CompareAndSwap(false, true) {
+			return nil, errors.New("another combined fault lasts")
+		}
+		defer r.combining.Store(false)
+		return inject(ctx, r, f)
+	}
+}
+
 // workloadOf returns the shard's workload of a type.
 func workloadOf[W workload](r *run) W {
 	for _, w := range r.works {
@@ -58,8 +69,25 @@ func (r *run) awaitWrite(ctx context.Context) error {
 	})
 }
 
+// once repeats what a client of its own does in the shard until that is acknowledged.
+func (r *run) once(ctx context.Context, do func(context.Context, *client) outcome) error {
+	c := &client{run: r, rng: rand.New(rand.NewPCG(1, 1))}
+	defer func() {
+		if c.conn != nil {
+			c.conn.Close(ctx)
+		}
+	}()
+	return r.eventually(ctx, stepWithin, func(ctx context.Context) error {
+		if result := do(ctx, c); result != acknowledged {
+			return fmt.Errorf("a transaction in %s is %v", r.shard, result)
+		}
+		return nil
+	})
+}
+
 // moveUnseen folds and unfolds a shard, each time while a region is cut off. A linearizable
-// read begins there just before the region hears of it.
+// read begins there just before the region hears of it, and a lock holds up the first rows that
+// the shard has written since, so that their log is the last to be applied.
 func moveUnseen(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	s, lead := r.moved(f), r.leading()
 	if lead == "" {
@@ -67,7 +95,11 @@ func moveUnseen(ctx context.Context, r *run, f fault) (func(context.Context) err
 	}
 	bystanders := r.without(lead, r.Names[(1+f.n%(len(r.shards)-1))%len(r.Names)]) // the shard's preferred region
 	region, w := bystanders[f.n/2%len(bystanders)], workloadOf[*levels](s)
-	once := func(apart bool) error {
+	// A gateway makes one request for all its readers. Ours would wait for one that began before
+	// the move, and then make its own when the region knows of it.
+	r.reserved.Store(&region)
+	defer r.reserved.Store(nil)
+	unseen := func(apart bool) error {
 		if err := r.eventually(ctx, stepWithin, func(context.Context) error { return s.shows(region, !apart) }); err != nil {
 			return err
 		}
@@ -76,22 +108,52 @@ func moveUnseen(ctx context.Context, r *run, f fault) (func(context.Context) err
 			return err
 		}
 		defer conn.Close(ctx)
+		// This prepares the statement. The gateway makes a request for that too.
+		if !w.compare(conn, region, "linearizable", w.before(time.Now()), stepWithin) {
+			return errors.New("the region answers no read")
+		}
+		holder, err := connect(ctx, s.tables(region), nil)
+		if err != nil {
+			return err
+		}
+		defer holder.Close(ctx)
+		if _, err := holder.Exec(ctx, `BEGIN; LOCK obstacle IN SHARE MODE`); err != nil {
+			return err
+		}
 		if err := r.Partition(ctx, region); err != nil {
 			return err
 		}
-		if err := s.move(ctx, lead, apart); err != nil {
+		err = s.move(ctx, lead, apart)
+		if err == nil {
+			err = s.once(ctx, func(ctx context.Context, c *client) outcome {
+				if result := c.single(ctx, `INSERT INTO obstacle VALUES (1)`); result != acknowledged {
+					return result
+				}
+				return w.write(ctx, c)
+			})
+		}
+		if err != nil {
 			return errors.Join(err, r.Heal(ctx, region))
 		}
-		sleep(ctx, 500*time.Millisecond) // for writes that the read must show
-		healed := make(chan error, 1)
-		time.AfterFunc(100*time.Millisecond, func() { healed <- r.Heal(ctx, region) })
-		w.compare(conn, region, "linearizable", w.before(time.Now()))
-		return <-healed
+		least, answered := w.before(time.Now()), make(chan bool, 1)
+		go func() { answered <- w.compare(conn, region, "linearizable", least, 2*stepWithin) }()
+		sleep(ctx, 200*time.Millisecond)
+		err = errors.Join(r.Heal(ctx, region), r.eventually(ctx, stepWithin, func(ctx context.Context) error {
+			var waiting int
+			return holder.QueryRow(ctx, `SELECT pid FROM pg_locks WHERE NOT granted AND relation = 'obstacle'::regclass`).Scan(&waiting)
+		}))
+		sleep(ctx, 2*time.Second) // for the other logs to be applied
+		holder.Close(ctx)
+		if !<-answered {
+			return errors.Join(err, errors.New("the read was not answered"))
+		}
+		return err
 	}
-	if err := once(false); err != nil {
+	apart := s.shows(lead, true) == nil
+	if err := unseen(!apart); err != nil {
 		return nil, err
 	}
-	return nil, once(true)
+	return nil, unseen(apart)
 }
 
 // moveAroundStall has main's leader hand out sequence values of a folded shard, and the shard's
@@ -103,21 +165,10 @@ func moveAroundStall(ctx context.Context, r *run, f fault) (func(context.Context
 		return nil, errors.New("no region leads main")
 	}
 	draw := func() error {
-		c := &client{run: s, rng: rand.New(rand.NewPCG(uint64(f.n), 0))}
-		defer func() {
-			if c.conn != nil {
-				c.conn.Close(ctx)
-			}
-		}()
-		return r.eventually(ctx, stepWithin, func(ctx context.Context) error {
-			if result := workloadOf[*tickets](s).draw(ctx, c, 3000); result != acknowledged {
-				return fmt.Errorf("a draw is %v", result)
-			}
-			return nil
-		})
+		return s.once(ctx, func(ctx context.Context, c *client) outcome { return workloadOf[*tickets](s).draw(ctx, c, 3000) })
 	}
 	stall := func() error {
-		if f.n/2%2 == 0 {
+		if f.n/2%4 != 1 {
 			var n int
 			return r.maintenance(ctx, lead, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = 'app' AND application_name LIKE 'quorate%'`, &n)
 		}
@@ -136,11 +187,10 @@ func moveAroundStall(ctx context.Context, r *run, f fault) (func(context.Context
 		})
 	}
 	move := func(apart bool) func() error { return func() error { return s.move(ctx, lead, apart) } }
-	unfold := func(context.Context) error { return move(true)() }
-	for _, step := range []func() error{move(false), draw, move(true), draw, stall, leadAgain, move(false), draw} {
+	for _, step := range []func() error{move(false), draw, move(true), draw, stall, leadAgain, move(false), draw, move(true)} {
 		if err := step(); err != nil {
-			return unfold, err
+			return nil, err
 		}
 	}
-	return unfold, nil
+	return nil, nil
 }

@@ -39,6 +39,9 @@ type journal struct {
 
 	values atomic.Int64 // every value written is another one
 
+	combining atomic.Bool            // a combined fault is in progress
+	reserved  atomic.Pointer[string] // the region in which only that fault reads through the gateway
+
 	mu         sync.Mutex
 	violations []string
 	notes      []string

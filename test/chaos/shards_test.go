@@ -91,8 +91,8 @@ func (r *run) spread(ctx context.Context) error {
 var shardKinds = []kind{
 	{"fold", 14, []role{anybody}, fold},
 	{"transfer shard", 7, []role{anybody}, transferShard},
-	{"move unseen", 6, []role{anybody}, moveUnseen},
-	{"move around a stall", 6, []role{anybody}, moveAroundStall},
+	{"move unseen", 6, []role{anybody}, oneAtATime(moveUnseen)},
+	{"move around a stall", 6, []role{anybody}, oneAtATime(moveAroundStall)},
 }
 
 func (r *run) moved(f fault) *run { return r.shards[1+f.n%(len(r.shards)-1)] }

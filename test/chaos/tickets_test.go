@@ -89,6 +89,32 @@ func (w *tickets) handedOut(region string, values ...int64) {
 	}
 }
 
+// ticketReader is one session's view of the sequence that makes the keys.
+type ticketReader struct {
+	region string
+	past   int64 // a key that was there when the sequence was at or past it
+}
+
+func (w *tickets) open(region string) any { return &ticketReader{region: region} }
+func (w *tickets) close(any)              {}
+
+// read wants the sequence to stay past a key once it was. A region may show a key before the
+// mark that covers it, and a crash may lose a mark, but that ends the session. So a sequence that
+// is set back is noticed even if the next mark hides it before this region leads.
+func (w *tickets) read(ctx context.Context, conn *pgx.Conn, session any) error {
+	s := session.(*ticketReader)
+	var key, last int64
+	if err := conn.QueryRow(ctx, `SELECT (SELECT coalesce(max(id), 0) FROM ticket), last_value FROM ticket_id_seq`).Scan(&key, &last); err != nil {
+		return err
+	}
+	if last < s.past {
+		w.run.violate("a sequence of %s was set back to %d in %s, which has had key %d", w.run.shard, last, s.region, s.past)
+		s.past = 0
+	}
+	s.past = max(s.past, min(key, last))
+	return nil
+}
+
 func (w *tickets) remember(value int64, o outcome) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
