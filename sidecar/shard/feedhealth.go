@@ -102,7 +102,7 @@ func describeFeedWeakness(cfg *config.Config, feedSurvives, databaseSurvives int
 	case feedSurvives == (feed.ReplicasFor(len(servers))-1)/2:
 		return text + "a stream has five replicas at most, and needs a majority of them", "less /usr/share/doc/quorate/docs/feed.md"
 	}
-	return text + "a region's NATS server has not joined yet (each needs feed.enabled and this version), or a removed region's sidecar still runs", showFeedLog
+	return text + "a region's NATS server has not joined yet (each needs feed.enabled, this version, and room for feed.max_bytes), or a removed region's sidecar still runs", showFeedLog
 }
 
 // exportFeed exports the state of the feed. A region that publishes nothing reports no lag.

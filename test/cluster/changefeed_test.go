@@ -5,8 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -162,4 +165,82 @@ func (a *Appender) checkFeed(t *testing.T, js jetstream.JetStream, shard string)
 		}
 		return nil
 	})
+}
+
+// A removal leaves two databases and a witness, and the feed goes on without one of the databases.
+// That needs the witness's vote in NATS, and the end of the removed region's.
+func TestFeedWithAWitness(t *testing.T) {
+	t.Parallel() // it mostly waits
+	c := Start(t, Options{Regions: 4, Witnesses: []string{"r3"}, Feed: true})
+	c.Exec(c.Leader(), "CREATE TABLE t (id int PRIMARY KEY)")
+	c.Eventually(2*time.Minute, "the stream", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		_, err := c.jetStream(t, "r1").Stream(ctx, "quorate_demo_main")
+		return err
+	})
+	c.KillNow("r4", "")
+	c.configure(func(region map[string]any) bool { return region["name"] != "r4" }, "r4")
+	c.applyMembers("region r4 is removed")
+	leader := c.Leader("r1", "r2")
+	js := c.jetStream(t, leader)
+	c.Eventually(2*time.Minute, "the end of r4's vote", func(context.Context) error {
+		if c.logged(leader, "no longer has a vote") == 0 {
+			return errors.New("not logged")
+		}
+		return nil
+	})
+	c.Eventually(2*time.Minute, "three current replicas", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		stream, err := js.Stream(ctx, "quorate_demo_main")
+		if err != nil {
+			return err
+		}
+		if others := stream.CachedInfo().Cluster.Replicas; len(others) != 2 || !others[0].Current || !others[1].Current {
+			return fmt.Errorf("%d replicas beside the leader, or not all current", len(others))
+		}
+		return nil
+	})
+	if out, _ := c.paxosctl("doctor"); strings.Contains(out, "change feed survives") {
+		t.Errorf("paxosctl doctor: %s", out)
+	}
+	c.KillNow(c.other(leader, "r3", "r4"), sandbox.Sidecar)
+	c.Exec(leader, "INSERT INTO t VALUES (1)")
+	c.Eventually(2*time.Minute, "the row in the feed", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		all, err := readFeed(ctx, js, "quorate_demo_main")
+		if err == nil && !slices.ContainsFunc(all, func(m feedMessage) bool { return m.Op == "insert" }) {
+			err = errors.New("not published")
+		}
+		return err
+	})
+}
+
+// A feed that cannot publish shows in HEALTH and in the metrics, and the region stays healthy.
+func TestInterruptedFeedIsReported(t *testing.T) {
+	t.Parallel() // it mostly waits
+	c := Start(t, Options{Regions: 1, Feed: true, Settings: map[string]string{"feed.external_url": "nats://127.0.0.1:1"}})
+	c.Exec(c.Leader(), "CREATE TABLE t (id int PRIMARY KEY)")
+	c.Eventually(time.Minute, "the feed in HEALTH", func(ctx context.Context) error {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+c.desc.Regions[0].Address("probes")+"/readyz", nil)
+		if err != nil {
+			return err
+		}
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		if err == nil && (response.StatusCode != http.StatusOK || !strings.Contains(string(text), "ok, but the change feed of main is interrupted")) {
+			err = fmt.Errorf("%s: %s", response.Status, text)
+		}
+		return err
+	})
+	metrics := metricsAt(t, c.desc.Regions[0].Address("probes"))
+	if !strings.Contains(metrics, "\nquorate_feed_interrupted 1\n") || strings.Contains(metrics, "\nquorate_feed_lag_seconds 0\n") {
+		t.Error("the metrics do not show the interruption")
+	}
 }
