@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -39,7 +40,7 @@ type Outcome struct {
 }
 
 // roundsMax bounds how often the differences are determined again, which is necessary
-// because one membership may depend on another.
+// because one membership may depend on another. Rounds that leave fewer do not count.
 const roundsMax = 6
 
 // quiet keeps password verifiers, which are parameters of statements, out of the
@@ -149,12 +150,15 @@ func (a *application) rename(want State, known Known) error {
 // converge runs the steps that are due until none is, or none of them succeeds. It
 // returns the resulting state.
 func (a *application) converge(due func(State) []step) (State, error) {
-	for round := 0; ; round++ {
+	for round, fewest := 0, math.MaxInt; ; round++ {
 		have, err := Read(a.ctx, a.conn)
 		if err != nil {
 			return have, err
 		}
 		steps := due(have)
+		if len(steps) < fewest {
+			round, fewest = 0, len(steps)
+		}
 		if len(steps) == 0 || round == roundsMax {
 			return have, nil
 		}

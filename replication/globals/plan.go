@@ -253,6 +253,28 @@ func (p *planner) leaves(role string) bool {
 		(slices.Contains(p.known.Roles, role) || strings.HasPrefix(role, asidePrefix))
 }
 
+// translated returns the wanted memberships as this server's version of PostgreSQL has them.
+//
+// Before 16 any superuser could be the grantor, and a member inherited if it had the attribute
+// INHERIT. From 16 on a grantor needs ADMIN on the role, unless it is the bootstrap superuser, and
+// each of several grantors gives a membership with options of its own.
+func (p *planner) translated() (all []Membership) {
+	at := map[[2]string]int{}
+	for _, m := range p.want.Memberships {
+		if p.known.GrantorsCount && m.Inherit == nil {
+			inherit, set := p.theirs[m.Member] == nil || p.theirs[m.Member].Inherit, true
+			m.Grantor, m.Inherit, m.Set = nil, &inherit, &set
+		}
+		if i, seen := at[[2]string{m.Role, m.Member}]; seen && !p.known.GrantorsCount {
+			all[i].Admin = all[i].Admin || m.Admin
+			continue
+		}
+		at[[2]string{m.Role, m.Member}] = len(all)
+		all = append(all, m)
+	}
+	return all
+}
+
 // memberships compares memberships by role and member on servers before PostgreSQL 16,
 // which record only one grantor.
 func (p *planner) memberships() {
@@ -264,10 +286,11 @@ func (p *planner) memberships() {
 		}
 		return k
 	}
+	want := p.translated()
 	wanted := map[key]*Membership{}
-	for i := range p.want.Memberships {
-		m := &p.want.Memberships[i]
-		if !p.own(m.Member) && (p.exists(m.Role) || p.theirs[m.Role] != nil) {
+	for i := range want {
+		m := &want[i]
+		if !p.own(m.Member) && (p.exists(m.Role) || p.theirs[m.Role] != nil) && (p.exists(m.Member) || p.theirs[m.Member] != nil) {
 			wanted[keyOf(m)] = m
 		}
 	}
@@ -277,13 +300,13 @@ func (p *planner) memberships() {
 		granted[keyOf(m)] = m
 		// Memberships of roles that exist only here are left alone, because no other
 		// region knows them.
-		if wanted[keyOf(m)] != nil || p.own(m.Member) || p.theirs[m.Member] == nil || p.theirs[m.Role] == nil && !strings.HasPrefix(m.Role, "pg_") {
+		if wanted[keyOf(m)] != nil || p.own(m.Member) || !p.shared(m.Member) || !p.shared(m.Role) {
 			continue
 		}
 		p.add("revoke "+m.Role+" from "+m.Member, "REVOKE "+quote(m.Role)+" FROM "+quote(m.Member)+p.grantedBy(m))
 	}
-	for i := range p.want.Memberships {
-		m := &p.want.Memberships[i]
+	for i := range want {
+		m := &want[i]
 		if wanted[keyOf(m)] != m {
 			continue
 		}
@@ -310,6 +333,11 @@ func (p *planner) memberships() {
 		}
 		p.steps = append(p.steps, s)
 	}
+}
+
+// shared reports whether the leader has a role of this server too.
+func (p *planner) shared(role string) bool {
+	return p.theirs[role] != nil || strings.HasPrefix(role, "pg_")
 }
 
 func (p *planner) grantedBy(m *Membership) string {

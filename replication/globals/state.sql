@@ -1,8 +1,9 @@
 -- The state of this server and database that no event trigger tells of, for State in
 -- state.go. It runs on every version of PostgreSQL: columns that only some have are read
--- through to_jsonb.
+-- through to_jsonb. It calls no function that looks up a role by itself, as pg_get_userbyid
+-- does: these do not see what the snapshot has of commits that still wait.
 WITH roles AS (
-    SELECT a.*, a.oid = 10 OR a.rolname = coalesce((SELECT pg_get_userbyid(n.nspowner) FROM pg_namespace n WHERE n.nspname = 'quorate'), session_user) AS own
+    SELECT a.*, a.oid = 10 OR a.rolname = coalesce((SELECT o.rolname FROM pg_namespace n JOIN pg_authid o ON o.oid = n.nspowner WHERE n.nspname = 'quorate'), session_user) AS own
       FROM pg_authid a WHERE a.oid >= 16384 OR a.oid = 10),
 here AS (SELECT d.* FROM pg_database d WHERE d.datname = current_database())
 SELECT jsonb_build_object(
@@ -10,14 +11,16 @@ SELECT jsonb_build_object(
             'name', r.rolname, 'own', r.own, 'superuser', r.rolsuper, 'inherit', r.rolinherit, 'createrole', r.rolcreaterole,
             'createdb', r.rolcreatedb, 'login', r.rolcanlogin AND NOT r.own, 'replication', r.rolreplication, 'bypassrls', r.rolbypassrls,
             'connection_limit', r.rolconnlimit, 'valid_until', r.rolvaliduntil AT TIME ZONE 'UTC',
-            'verifier', CASE WHEN NOT r.own THEN r.rolpassword END, 'comment', shobj_description(r.oid, 'pg_authid'))
-        ORDER BY r.rolname), '[]') FROM roles r),
+            'verifier', CASE WHEN NOT r.own THEN r.rolpassword END, 'comment', c.description)
+        ORDER BY r.rolname), '[]') FROM roles r LEFT JOIN pg_shdescription c ON c.objoid = r.oid AND c.classoid = 'pg_catalog.pg_authid'::regclass),
+    -- Memberships of one predefined role in another come with the server's version.
     'memberships', (SELECT coalesce(jsonb_agg(jsonb_build_object(
             'role', o.rolname, 'member', r.rolname, 'grantor', g.rolname, 'admin', m.admin_option,
             'inherit', to_jsonb(m)->'inherit_option', 'set', to_jsonb(m)->'set_option')
         ORDER BY o.rolname, r.rolname, g.rolname), '[]')
-        FROM pg_auth_members m JOIN roles r ON r.oid = m.member JOIN pg_authid o ON o.oid = m.roleid
-        LEFT JOIN pg_authid g ON g.oid = m.grantor AND g.oid <> 10),
+        FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.member JOIN pg_authid o ON o.oid = m.roleid
+        LEFT JOIN pg_authid g ON g.oid = m.grantor AND g.oid <> 10
+       WHERE m.member >= 16384 OR m.member = 10 OR m.roleid >= 16384),
     'settings', (SELECT coalesce(jsonb_agg(jsonb_build_object('role', r.rolname, 'here', s.setdatabase <> 0, 'values', c.setting)
         ORDER BY r.rolname, s.setdatabase), '[]')
         FROM pg_db_role_setting s LEFT JOIN roles r ON r.oid = s.setrole,
@@ -26,14 +29,14 @@ SELECT jsonb_build_object(
     'parameters', (SELECT coalesce(jsonb_agg(jsonb_build_object('name', p.parname, 'privilege', x.privilege_type, 'grantee', coalesce(r.rolname, ''), 'option', x.is_grantable)
         ORDER BY p.parname, r.rolname, x.privilege_type), '[]')
         FROM pg_parameter_acl p, aclexplode(p.paracl) x LEFT JOIN pg_authid r ON r.oid = x.grantee WHERE x.grantee <> 10),
-    'owner', (SELECT pg_get_userbyid(h.datdba) FROM here h),
+    'owner', (SELECT o.rolname FROM here h JOIN pg_authid o ON o.oid = h.datdba),
     'comment', (SELECT shobj_description(h.oid, 'pg_database') FROM here h),
-    'privileges', (SELECT coalesce(jsonb_agg(jsonb_build_object('grantor', pg_get_userbyid(x.grantor), 'privilege', x.privilege_type, 'grantee', coalesce(r.rolname, ''), 'option', x.is_grantable)
+    'privileges', (SELECT coalesce(jsonb_agg(jsonb_build_object('grantor', (SELECT g.rolname FROM pg_authid g WHERE g.oid = x.grantor), 'privilege', x.privilege_type, 'grantee', coalesce(r.rolname, ''), 'option', x.is_grantable)
         ORDER BY r.rolname, x.privilege_type, x.grantor), '[]')
         FROM here h, aclexplode(coalesce(h.datacl, acldefault('d', h.datdba))) x LEFT JOIN pg_authid r ON r.oid = x.grantee),
     'event_triggers', (SELECT coalesce(jsonb_agg(jsonb_build_object(
             'name', e.evtname, 'event', e.evtevent, 'tags', e.evttags, 'function', format('%I.%I', n.nspname, p.proname),
-            'owner', pg_get_userbyid(e.evtowner), 'enabled', e.evtenabled)
+            'owner', (SELECT o.rolname FROM pg_authid o WHERE o.oid = e.evtowner), 'enabled', e.evtenabled)
         ORDER BY e.evtname), '[]')
         FROM pg_event_trigger e JOIN pg_proc p ON p.oid = e.evtfoid JOIN pg_namespace n ON n.oid = p.pronamespace
        WHERE n.nspname <> 'quorate_fence'

@@ -71,6 +71,7 @@ func TestUpgradePostgres(t *testing.T) {
 		"CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, customer citext NOT NULL, tags hstore)",
 		"CREATE INDEX ON orders (customer)", "CREATE VIEW customers AS SELECT customer, count(*) FROM orders GROUP BY customer",
 		"CREATE VIEW listed AS VALUES (1, 'a'), (2, 'b')", "CREATE DOMAIN known AS text NOT NULL", "GRANT SELECT ON orders TO reader")
+	c.Exec(c.Leader(), "CREATE ROLE alice SUPERUSER; CREATE ROLE clerk; SET ROLE alice; GRANT reader TO clerk; RESET ROLE")
 	cluster.AppenderSchema(c, c.Leader())
 	writers := cluster.StartAppender(c, 2)
 	defer writers.Stop()
@@ -96,6 +97,10 @@ func TestUpgradePostgres(t *testing.T) {
 	for _, region := range c.Names {
 		if have := pgversion.Major(c.Connect(region).PgConn().ParameterStatus("server_version")); have != major {
 			t.Errorf("%s has PostgreSQL %d, want %d", region, have, major)
+		}
+		var member bool
+		if err := c.Connect(region).QueryRow(ctx, "SELECT pg_has_role('clerk', 'reader', 'USAGE')").Scan(&member); err != nil || !member {
+			t.Errorf("%s has lost a membership: %v", region, err)
 		}
 	}
 }
