@@ -138,7 +138,7 @@ func TestRestoreOverTheLeader(t *testing.T) {
 	run(t, s, nil, "pg_restore", "--clean", "--if-exists", "--exit-on-error", "-d", s.DSN("app"), file)
 	refused(t, client, "2BP01", `DROP EVENT TRIGGER "!quorate_ddl_end"`)
 	postgrestest.Exec(t, client, `ALTER EVENT TRIGGER "!quorate_ddl_end" DISABLE`)
-	if _, err := catalog.AnnounceGlobals(ctx(t), own, false); err != nil {
+	if _, err := announceGlobals(ctx(t), own); err != nil {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, client, "CREATE TABLE later (id int)")

@@ -2,12 +2,11 @@ package catalog
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/globals"
 )
@@ -21,45 +20,14 @@ func LeaveRolesOut(ctx context.Context, conn *pgx.Conn, out bool) error {
 	return nil
 }
 
-// GlobalsLook is what LookAtGlobals found.
-type GlobalsLook struct {
-	Changed  bool   // AnnounceGlobals has something to do
-	Finished uint64 // every transaction with a lower id had ended
-	Next     uint64 // no transaction had this id yet
-}
-
-// LookAtGlobals finds out whether AnnounceGlobals has anything to do, which is cheaper.
-func LookAtGlobals(ctx context.Context, conn *pgx.Conn) (look GlobalsLook, err error) {
-	err = conn.QueryRow(ctx, "SELECT changed, finished, next FROM quorate.globals_look").Scan(&look.Changed, &look.Finished, &look.Next)
-	if err != nil {
-		return look, fmt.Errorf("look whether roles or settings have changed: %w", err)
+// GlobalsChanged reports whether Committed.Announce has anything to do about commits that
+// are visible, which is cheaper.
+func GlobalsChanged(ctx context.Context, conn *pgx.Conn) (changed bool, err error) {
+	if err := conn.QueryRow(ctx, "SELECT changed FROM quorate.globals_look").Scan(&changed); err != nil {
+		return false, fmt.Errorf("look whether roles or settings have changed: %w", err)
 	}
-	return look, nil
+	return changed, nil
 }
-
-// AnnounceGlobals writes roles and settings to the log if they have changed since they
-// were last sent, or in any case with anyway. It reports whether it did.
-func AnnounceGlobals(ctx context.Context, conn *pgx.Conn, anyway bool) (sent bool, err error) {
-	for range announceTries {
-		b := &pgx.Batch{} // one round trip
-		b.Queue("BEGIN ISOLATION LEVEL REPEATABLE READ")
-		b.Queue("SELECT quorate.announce_globals($1)", anyway).QueryRow(func(row pgx.Row) error { return row.Scan(&sent) })
-		b.Queue("COMMIT")
-		if err = conn.SendBatch(ctx, b).Close(); err == nil {
-			return sent, nil
-		}
-		if _, failed := conn.Exec(ctx, "ROLLBACK"); failed != nil {
-			break
-		}
-		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "40001" {
-			break
-		}
-		// Another session has updated the same record in the meantime.
-	}
-	return false, fmt.Errorf("send roles and settings: %w", err)
-}
-
-const announceTries = 20
 
 // KeepGlobals records which roles and event triggers came with an image, so that they
 // are dropped here when the leader drops them. earlier are the roles that the database
@@ -82,9 +50,10 @@ func keepGlobals(ctx context.Context, conn globals.Conn, applied globals.State, 
 }
 
 // ReplicatedRoles returns the roles that came from leaders, as this database has them
-// recorded.
+// recorded; all, if it has led since it last applied a State.
 func ReplicatedRoles(ctx context.Context, conn globals.Conn) (roles []string, err error) {
-	err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT value FROM pg_catalog.jsonb_each_text(g.roles)) FROM quorate.globals g").Scan(&roles)
+	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT value FROM pg_catalog.jsonb_each_text(g.roles)
+		UNION SELECT rolname::text FROM pg_catalog.pg_authid WHERE oid >= 16384 AND '' = ANY (g.event_triggers) AND NOT g.without_roles) FROM quorate.globals g`).Scan(&roles)
 	if err != nil {
 		return nil, fmt.Errorf("read which roles are replicated: %w", err)
 	}
@@ -132,6 +101,10 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 			known.Roles = append(known.Roles, is)
 			known.Renamed = append(known.Renamed, globals.Change{From: is, To: name})
 		}
+	}
+	if led := slices.Index(known.EventTriggers, ""); led >= 0 { // see quorate.announce_globals
+		known.EventTriggers = append(slices.Delete(known.EventTriggers, led, led+1), now.EventTriggers...)
+		known.Roles = slices.AppendSeq(known.Roles, maps.Values(now.Roles))
 	}
 	if before != nil && before.Mark == now.Mark {
 		known.Before = &before.State

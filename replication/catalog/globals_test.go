@@ -105,7 +105,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 			}
 			postgrestest.Exec(t, client, sql)
 		}
-		if _, err := catalog.AnnounceGlobals(ctx(t), own, false); err != nil {
+		if _, err := announceGlobals(ctx(t), own); err != nil {
 			t.Fatal(err)
 		}
 		if problems := carry(t, own, follower); len(problems) > 0 {
@@ -114,7 +114,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 		if want, have := standing(t, own), standing(t, follower); !reflect.DeepEqual(want, have) {
 			t.Fatalf("%s: the leader has\n%s\nthe follower\n%s", step, want, have)
 		}
-		if sent, err := catalog.AnnounceGlobals(ctx(t), own, false); err != nil || sent {
+		if sent, err := announceGlobals(ctx(t), own); err != nil || sent {
 			t.Fatalf("%s: sent again without a change: %v, %v", step, sent, err)
 		}
 	}
@@ -124,7 +124,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 	postgrestest.Exec(t, client, "CREATE ROLE first")
 	looked := make(chan error)
 	go func() {
-		_, err := catalog.AnnounceGlobals(ctx(t), own, false)
+		_, err := announceGlobals(ctx(t), own)
 		looked <- err
 	}()
 	for !query[bool](t, client, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)") {
@@ -135,7 +135,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 	if err := <-looked; err != nil {
 		t.Fatal(err)
 	}
-	if _, err := catalog.AnnounceGlobals(ctx(t), own, false); err != nil {
+	if _, err := announceGlobals(ctx(t), own); err != nil {
 		t.Fatal(err)
 	}
 	carry(t, own, follower)
@@ -153,7 +153,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 		{"ALTER TABLE made.two OWNER TO giver", false}, {"ALTER TABLE made.one OWNER TO taker", false}, {"REASSIGN OWNED BY giver TO taker", true},
 	} {
 		postgrestest.Exec(t, client, step.sql)
-		if sent, err := catalog.AnnounceGlobals(ctx(t), own, false); err != nil || sent != step.sent {
+		if sent, err := announceGlobals(ctx(t), own); err != nil || sent != step.sent {
 			t.Errorf("%s: sent %v, %v, want %v", step.sql, sent, err, step.sent)
 		}
 	}
@@ -178,7 +178,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 func rolesThatChange(t *testing.T, own, client, follower *pgx.Conn) {
 	announce := func(t *testing.T) {
 		t.Helper()
-		if _, err := catalog.AnnounceGlobals(ctx(t), own, false); err != nil {
+		if _, err := announceGlobals(ctx(t), own); err != nil {
 			t.Fatal(err)
 		}
 		if problems := carry(t, own, follower); len(problems) > 0 {
@@ -275,12 +275,12 @@ func BenchmarkGlobalsLook(b *testing.B) {
 	for _, roles := range []int{10, 1000} {
 		postgrestest.Exec(b, conn, fmt.Sprintf("DO $$ BEGIN FOR i IN 1..%d LOOP EXECUTE format('CREATE ROLE r%d_%%s', i); END LOOP; END $$", roles, roles))
 		b.Run(fmt.Sprintf("roles=%d", roles), func(b *testing.B) {
-			if _, err := catalog.AnnounceGlobals(b.Context(), conn, false); err != nil {
+			if _, err := announceGlobals(b.Context(), conn); err != nil {
 				b.Fatal(err)
 			}
 			before := ticks(b, pid)
 			for b.Loop() {
-				if sent, err := catalog.AnnounceGlobals(b.Context(), conn, false); err != nil || sent {
+				if sent, err := catalog.GlobalsChanged(b.Context(), conn); err != nil || sent {
 					b.Fatal(sent, err)
 				}
 			}

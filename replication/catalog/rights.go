@@ -97,7 +97,7 @@ func CheckLogin(ctx context.Context, conn *pgx.Conn, superuser string) ([]Proble
 
 // sessionsMax is the number of connections that a sidecar needs at most, while it is
 // seeded.
-const sessionsMax = 25
+const sessionsMax = 27
 
 // checkReserved checks whether clients can take all connections that an ordinary role
 // may use. superuser_reserved_connections are not for it.

@@ -9,8 +9,8 @@
 //   - A server's own roles are left alone: the bootstrap superuser, and the role the
 //     sidecar connects as. Where another region's is needed here, it is made without
 //     LOGIN and without a password; one that is here already keeps them.
-//   - A role is dropped only if a State had it before: what exists in one region
-//     alone, from before, stays.
+//   - A role is dropped only if a State had it before, or it was created here since the
+//     last one: what exists in one region alone, from before it joined, stays.
 //   - Objects follow the role, not its name: a role that was dropped leaves nothing to one
 //     that has its name now. Until such a role can be dropped here, it is called
 //     quorate_dropped_ and its oid.
@@ -20,7 +20,7 @@
 //     prints. PostgreSQL is told to log no statement meanwhile.
 //
 // state.sql selects what is carried, plan.go what is changed on a server to make it equal,
-// and apply.go changes it.
+// and apply.go changes it. watch.go finds the commits that may have changed it.
 //
 // Left out: tablespaces, other databases, security labels.
 package globals

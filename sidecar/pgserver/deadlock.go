@@ -15,8 +15,12 @@ const (
 	deadlocksAgain = 20 * time.Millisecond
 )
 
+// Vetting begins the purpose of the sessions that look for changes of roles. No commit is confirmed
+// while one of them waits.
+const Vetting = "vetting"
+
 // deadlocked ends the waits of sessions that wait in COMMIT for the sidecar while they hold
-// a lock that its walsender needs. It reads no catalog that they could have locked.
+// a lock that its walsender needs, or Vetting. It reads no catalog that they could have locked.
 //
 // Without a walsender nobody confirms anything, and new connections, with which the sidecar
 // would start one, need the system catalogs.
@@ -31,7 +35,8 @@ const (
 const deadlocked = `WITH session AS MATERIALIZED (SELECT pid, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL)),
 	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name = $1),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
-		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock')
+		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock'
+			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + Vetting + `'))
 		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
 	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1)),
 	waiting AS MATERIALIZED (SELECT pid, upkeep

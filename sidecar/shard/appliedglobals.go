@@ -16,15 +16,15 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 )
 
 // PostgreSQL fires no event trigger for commands on roles and settings. So a region that
-// does not lead main cannot refuse them, and clients can run them there if it leads another
-// shard. Such a region compares its roles with what the leader of main sent last, and sets
-// them back.
+// does not lead main cannot refuse them: it ends the session before COMMIT returns, see
+// globals.go. It compares its roles with what the leader of main sent last, and sets them back.
 
 const (
 	// globalsCompared is the interval between comparisons. Only what two in a row have seen is
@@ -46,7 +46,10 @@ const globalsFile = "roles.json"
 // carriedGlobals is what a region knows about replicated roles and settings. Shard.mu
 // guards its fields.
 type carriedGlobals struct {
-	glance   bool                    // a transaction without rows was confirmed: it may have changed roles
+	refused  bool                    // a session was ended because it had changed them here: they must be set back
+	draining bool                    // the fence is closed for a hand-over, and commits in flight are still sent
+	sending  bool                    // a state is being sent
+	sentTo   entry.LSN               // behind the last one that was
 	applied  *catalog.AppliedGlobals // the last state that was applied here; nil: not known, or this region leads main
 	problems []globals.Problem
 	stray    strayGlobals
@@ -95,8 +98,36 @@ func (s *strayGlobals) add(objects []string, leader string) {
 // globalsFollower is what followGlobals remembers.
 type globalsFollower struct {
 	compared, tried time.Time
+	refused         bool                    // it is known that something must be set back
 	current         int64                   // the mark that was seen last
 	saved           *catalog.AppliedGlobals // what was last written to globalsFile
+}
+
+// keepGlobals keeps roles and settings equal to the leader's while this region does not lead
+// main.
+func (se *session) keepGlobals(ctx context.Context) error {
+	if err := se.recallGlobals(ctx); err != nil {
+		return endOf(ctx, err)
+	}
+	var f globalsFollower
+	for {
+		idle, cancel := context.WithTimeout(ctx, globalsEvery)
+		_ = se.await(idle, func() bool { return se.carried.refused }) // or the next comparison is due
+		cancel()
+		se.mu.Lock()
+		leads := se.open && !se.proposing.IsZero()
+		f.refused, se.carried.refused = (f.refused || se.carried.refused) && !leads, false
+		se.mu.Unlock()
+		if ctx.Err() != nil {
+			return nil
+		}
+		if leads {
+			continue
+		}
+		if err := se.followGlobals(ctx, &f); err != nil {
+			return endOf(ctx, err)
+		}
+	}
 }
 
 // followGlobals compares roles and settings, when that is due, with what the leader has
@@ -105,7 +136,7 @@ func (se *session) followGlobals(ctx context.Context, f *globalsFollower) error 
 	se.mu.Lock()
 	applied, failed := se.carried.applied, len(se.carried.problems) > 0
 	se.mu.Unlock()
-	if applied == nil || applied == f.saved && time.Since(f.compared) < globalsCompared {
+	if applied == nil || applied == f.saved && time.Since(f.compared) < globalsCompared && !f.refused {
 		return nil
 	}
 	recorded, current, err := catalog.GlobalsMarks(ctx, se.globals)
@@ -121,12 +152,12 @@ func (se *session) followGlobals(ctx context.Context, f *globalsFollower) error 
 		}
 		f.saved = applied
 	}
-	if time.Since(f.compared) < globalsCompared {
+	if time.Since(f.compared) < globalsCompared && !f.refused {
 		return nil
 	}
 	f.compared = time.Now()
-	changed := current != recorded && current == f.current
-	f.current = current
+	changed := current != recorded && current == f.current || f.refused
+	f.current, f.refused = current, false
 	if !changed && !(failed && time.Since(f.tried) > globalsRetry) {
 		return nil
 	}
@@ -168,10 +199,7 @@ func (se *session) applyState(ctx context.Context, conn globals.Conn, want globa
 	se.mu.Lock()
 	before := se.carried.applied
 	se.mu.Unlock()
-	// Elsewhere only somebody who has overridden that transactions are read-only can have
-	// created a role, and meant to.
-	created := len(se.neighbours()) > 0
-	applied, outcome, err := catalog.ApplyGlobals(ctx, conn, want, before, created)
+	applied, outcome, err := catalog.ApplyGlobals(ctx, conn, want, before, true)
 	if err != nil {
 		return err
 	}

@@ -240,7 +240,6 @@ func (r *Region) confirm() {
 	r.told = now
 	for i := range r.pending[:n] {
 		p := &r.pending[i]
-		r.carried.glance = r.carried.glance || p.of == nil
 		if p.of != nil {
 			r.metrics.commitSeconds.Observe(now.Sub(p.at).Seconds())
 			p.of.shard.released(p, now)

@@ -2,100 +2,265 @@ package shard
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/globals"
 )
+
+// Logical decoding does not show commands on roles and settings. So no position is confirmed
+// before the WAL up to it was searched for commits that may contain one. For such a commit the
+// leader of main puts the state into the log, and confirms when that is effective. Any other
+// region ends the session, and sets the change back.
 
 const (
-	// globalsEvery is how often the leader checks whether roles have changed while commits
-	// change rows: they may change roles as well.
+	// globalsEvery is how often the leader looks, while clients write, for what is sent with the
+	// roles and does not hold up a commit, such as an index that has become valid.
 	globalsEvery = 300 * time.Millisecond
-	// glancesApart is the least time between the last check for one confirmation and the first
-	// for the next.
-	glancesApart = 10 * time.Millisecond
+	// vetRetry is the pause after a round that failed, or whose commits are not decided.
+	vetRetry = 5 * time.Millisecond
+	// vetRelaxed is the pause between rounds where no shard is led, and hardly a COMMIT waits.
+	vetRelaxed = 20 * time.Millisecond
+	// reachWait is how long a commit gets from the WAL to its wait if the WAL cannot tell which.
+	reachWait = 100 * time.Millisecond
 )
 
-// glances are the delays before each check that follows a confirmation without rows, such as
-// that of CREATE ROLE: a transaction is visible to other sessions only once its COMMIT is
-// released, which takes a moment. No check follows one that has seen the end of every
-// transaction that was running at the first.
-var glances = []time.Duration{500 * time.Microsecond, 3 * time.Millisecond, 10 * time.Millisecond}
+// vetter holds back commits that have changed roles or settings. One goroutine uses it.
+type vetter struct {
+	*session
+	watcher *globals.Watcher
 
-// carryGlobals sends the leader's roles and settings into the log whenever they change,
-// and once in each term, because what was sent in an earlier term may not have been
-// chosen. every is globalsEvery.
-func (se *session) carryGlobals(ctx context.Context, every time.Duration) error {
-	if err := catalog.LeaveRolesOut(ctx, se.globals, !se.cfg.ReplicateRoles); err != nil {
+	suspects []uint64 // commits that may have, and are not dealt with
+	anyone   bool     // so may any commit that waits
+	sentIn   paxosgroup.Ballot
+	looked   time.Time
+	lookedAt uint64 // the arrival
+}
+
+// vet runs until ctx ends, or the server cannot be asked.
+func (se *session) vet(ctx context.Context) error {
+	se.set(func() { se.carried.sentTo = 0 }) // the server may be another one
+	if err := catalog.LeaveRolesOut(ctx, se.committed.Exporter, !se.cfg.ReplicateRoles); err != nil {
 		return endOf(ctx, err)
 	}
-	if err := se.recallGlobals(ctx); err != nil {
+	watcher, err := globals.NewWatcher(ctx, se.committed.Exporter, uint64(se.redelivered))
+	if err != nil {
 		return endOf(ctx, err)
 	}
-	var sentIn paxosgroup.Ballot
-	var looked time.Time
-	var follower globalsFollower
+	// A commit from before the replication slot's position may still wait after a repair.
+	v := &vetter{session: se, watcher: watcher, anyone: true}
+	vetting := look{what: "look for commits that change roles or settings", within: lookWithin, log: se.log}
 	for {
-		var term paxosgroup.Ballot
-		var glance, due bool
-		idle, cancel := context.WithTimeout(ctx, every)
-		_ = se.await(idle, func() bool { // a timeout is handled below
-			term = paxosgroup.Ballot{}
-			if se.open && se.logLevel >= 2 {
-				term = se.proposing
-			}
-			glance, due = se.carried.glance, se.lastCommit.After(looked)
-			return !term.IsZero() && (glance || term != sentIn)
+		var upTo uint64
+		var relaxed bool
+		idle, cancel := context.WithTimeout(ctx, globalsEvery)
+		_ = se.await(idle, func() bool { // or refresh is due
+			term := se.sendsGlobalsIn()
+			return se.arrivals > se.vetted || !term.IsZero() && term != v.sentIn
 		})
 		cancel()
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case term.IsZero():
-			if err := se.followGlobals(ctx, &follower); err != nil {
-				return endOf(ctx, err)
-			}
-			continue
-		case !glance && !due && term == sentIn:
-			continue
-		}
 		se.mu.Lock()
-		se.carried.glance = false
-		se.carried.applied, se.carried.problems = nil, nil // this region's state is the one that counts
+		upTo, se.reading, relaxed = se.arrivals, se.arrivals, !slices.ContainsFunc(se.shards, func(s *Shard) bool { return !s.proposing.IsZero() })
 		se.mu.Unlock()
-		looks := []time.Duration{0}
-		if glance {
-			looks = glances
+		done, err := v.round(ctx)
+		if done {
+			se.mu.Lock()
+			se.vetted = upTo
+			se.confirm()
+			se.notify()
+			se.mu.Unlock()
+			err = v.refresh(ctx, upTo)
 		}
-		soonest := looked.Add(glancesApart)
-		var first uint64
-		for _, wait := range looks {
-			select {
-			case <-time.After(max(wait, time.Until(soonest))):
-			case <-ctx.Done():
-				return nil
-			}
-			looked = time.Now()
-			look, err := catalog.LookAtGlobals(ctx, se.globals)
-			if err != nil {
-				return endOf(ctx, err)
-			}
-			if look.Changed || term != sentIn {
-				sent, err := catalog.AnnounceGlobals(ctx, se.globals, term != sentIn)
-				if err != nil {
-					return endOf(ctx, err)
-				}
-				if sent {
-					sentIn = term
-				}
-			}
-			if first == 0 {
-				first = look.Next
-			}
-			if look.Finished >= first {
-				break
+		if ctx.Err() != nil {
+			return nil
+		}
+		if ended := vetting.outcome(se.committed, err); ended != nil {
+			return ended
+		}
+		if !done || err != nil {
+			time.Sleep(vetRetry)
+		} else if relaxed {
+			idle, cancel := context.WithTimeout(ctx, vetRelaxed)
+			_ = se.await(idle, func() bool { return !se.sendsGlobalsIn().IsZero() })
+			cancel()
+		}
+	}
+}
+
+// round reports whether every position that had arrived before may be confirmed, as far as
+// roles and settings go.
+func (v *vetter) round(ctx context.Context) (done bool, err error) {
+	found, lost, err := v.watcher.Commits(ctx)
+	if lost != nil {
+		v.log.Warn("cannot follow the WAL, as happens after a crash: checking all waiting commits for changes of roles", "err", lost)
+		v.anyone = true
+		time.Sleep(reachWait)
+	}
+	if err != nil {
+		return false, err
+	}
+	v.suspects = append(v.suspects, found...)
+	if len(v.suspects) == 0 && !v.anyone {
+		return true, nil
+	}
+	if v.anyone {
+		all, err := v.committed.Waiting(ctx, nil)
+		if err != nil {
+			return false, err
+		}
+		v.suspects = append(v.suspects, all...)
+	}
+	waiting, err := v.committed.Waiting(ctx, append([]uint64{}, v.suspects...))
+	if err != nil {
+		return false, err
+	}
+	v.suspects = waiting // the others are visible, and in any state that is sent
+	v.mu.Lock()
+	term, follows, replicated := v.sendsGlobalsIn(), v.settled && v.proposing.IsZero(), v.logLevel >= 2
+	v.mu.Unlock()
+	switch {
+	case !replicated:
+		done = true
+	case !term.IsZero():
+		done, err = v.replicate(ctx, term)
+	case follows:
+		done, err = true, v.refuse(ctx, waiting)
+	}
+	if done = done && err == nil; done {
+		v.suspects = nil
+	}
+	// A gateway may wait for a commit that is visible.
+	v.anyone = !done
+	return done, err
+}
+
+// sendsGlobalsIn returns the term in which roles and settings can be sent; zero if there is
+// none. The caller holds mu.
+func (se *session) sendsGlobalsIn() paxosgroup.Ballot {
+	if (se.open || se.carried.draining) && !se.unproposed && se.logLevel >= 2 {
+		return se.proposing
+	}
+	return paxosgroup.Ballot{}
+}
+
+// replicate sends the state that includes the waiting commits, and reports whether a majority
+// has it.
+func (v *vetter) replicate(ctx context.Context, term paxosgroup.Ballot) (effective bool, err error) {
+	if sent, err := v.send(ctx, term); !sent {
+		return false, err
+	}
+	lost := false
+	err = v.await(ctx, func() bool {
+		lost = !v.lineage() || v.divergent != ""
+		first := slices.IndexFunc(v.pending, func(p position) bool { return p.of == &v.account && p.lsn > v.judgedLSN() })
+		effective = v.captured >= v.carried.sentTo && !v.full && (first < 0 || v.pending[first].lsn > v.carried.sentTo)
+		return effective || lost
+	})
+	if effective || !lost {
+		return effective, err
+	}
+	// Sessions of other databases outlast a repair, and what they changed will be set back.
+	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	return false, v.committed.End(ending, v.suspects)
+}
+
+// send puts the state into the log if it has changed, and once in each term, because what was
+// sent in an earlier term may not have been chosen. It reports whether the term allowed that.
+func (v *vetter) send(ctx context.Context, term paxosgroup.Ballot) (bool, error) {
+	v.mu.Lock()
+	may := v.sendsGlobalsIn() == term && v.lineage() && v.divergent == ""
+	if may {
+		v.carried.sending = true
+		v.carried.applied, v.carried.problems = nil, nil // this region's state is the one that counts
+	}
+	v.mu.Unlock()
+	if !may {
+		return false, nil
+	}
+	at, err := v.committed.Announce(ctx, term != v.sentIn)
+	v.set(func() { v.carried.sending, v.carried.sentTo = false, max(v.carried.sentTo, at) })
+	if err != nil {
+		v.sentIn = paxosgroup.Ballot{} // it may have been sent, and it is not known where
+		return false, err
+	}
+	if at != 0 {
+		v.sentIn = term
+	}
+	return true, nil
+}
+
+// refuse ends the sessions of waiting commits if they change what the leader of main decides.
+func (v *vetter) refuse(ctx context.Context, waiting []uint64) error {
+	var local []string // roles that this server had before it joined
+	v.mu.Lock()
+	if applied := v.carried.applied; applied != nil {
+		leaders, _ := applied.State.Names()
+		for _, role := range applied.Roles {
+			if !slices.Contains(leaders, role) {
+				local = append(local, role)
 			}
 		}
 	}
+	v.mu.Unlock()
+	for _, xid := range waiting {
+		changes, err := v.committed.Changes(ctx, []uint64{xid}, local, !v.cfg.ReplicateRoles)
+		if err != nil {
+			return err
+		}
+		if !changes {
+			continue
+		}
+		if err := v.committed.End(ctx, []uint64{xid}); err != nil {
+			return err
+		}
+		v.log.Warn("terminated a session that changed roles or settings: this region does not lead main, and sets the change back. Run the command through the gateway, or where main is led",
+			"xid", xid, "leader", v.leaderRegion())
+		v.set(func() { v.carried.refused = true })
+	}
+	return nil
+}
+
+// refresh sends what no commit waits for.
+func (v *vetter) refresh(ctx context.Context, arrival uint64) error {
+	v.mu.Lock()
+	term := v.sendsGlobalsIn()
+	v.mu.Unlock()
+	if term.IsZero() || term == v.sentIn && (arrival == v.lookedAt || time.Since(v.looked) < globalsEvery) {
+		return nil
+	}
+	v.looked, v.lookedAt = time.Now(), arrival
+	if err := v.watcher.Relocate(ctx); err != nil {
+		return err
+	}
+	changed, err := catalog.GlobalsChanged(ctx, v.committed.Exporter)
+	if err == nil && (changed || term != v.sentIn) {
+		_, err = v.send(ctx, term)
+	}
+	return err
+}
+
+// drainGlobals sets whether roles and settings are sent although the fence is closed.
+func (se *session) drainGlobals(on bool) {
+	if se.isMain() {
+		se.set(func() { se.carried.draining = on })
+	}
+}
+
+// sealGlobals ends that, and returns when all that was sent is effective. A command on roles that
+// commits later waits until it is known who leads.
+func (se *session) sealGlobals(ctx context.Context, until time.Time) error {
+	if !se.isMain() {
+		return nil
+	}
+	se.drainGlobals(false)
+	bounded, cancel := context.WithTimeout(ctx, max(time.Until(until), drainMin))
+	defer cancel()
+	if se.await(bounded, func() bool { return !se.carried.sending && se.captured >= se.carried.sentTo && se.unresolved() == 0 }) != nil {
+		return errors.New("a change of roles did not reach a majority of the regions in time")
+	}
+	return nil
 }

@@ -58,6 +58,8 @@ func (se *session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 		return h, &admin.NotLeaderError{Leader: se.leaderRegion()}
 	}
 	se.set(func() { se.state = admin.StateDemoting })
+	defer se.drainGlobals(false)
+	se.drainGlobals(true)
 	leads := func() bool {
 		st := se.group.Status()
 		return st.Role == paxosgroup.Leader && st.Ballot == ballot
@@ -90,6 +92,9 @@ func (se *session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 	}
 	se.set(func() { se.open, se.settled = false, false })
 	if err := se.drainUntil(ctx, until); err != nil {
+		return reopen(err)
+	}
+	if err := se.sealGlobals(ctx, until); err != nil {
 		return reopen(err)
 	}
 	h.drained = time.Now()

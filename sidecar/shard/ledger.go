@@ -15,7 +15,7 @@ import (
 //
 // A position may be confirmed when every commit at or below it is effective or was
 // undone, and matches the one in its shard's log; and when sequence marks cover all values
-// that were handed out before the position arrived.
+// that were handed out before the position arrived; and when it is vetted.
 type ledger struct {
 	captured   entry.LSN   // everything up to here was received
 	lastCommit time.Time   // when a commit was last received
@@ -26,6 +26,15 @@ type ledger struct {
 	looking    bool        // seen is being filled
 
 	coverage
+	vetting
+}
+
+// vetting records up to which arrival no commit has changed roles or settings without a
+// majority having the change, or its session being ended.
+type vetting struct {
+	vets    bool // the server's commits are vetted at all
+	vetted  uint64
+	reading uint64 // the running round vets arrivals up to here
 }
 
 // account is what became of one shard's commits in its log.
@@ -127,7 +136,7 @@ func (l *ledger) add(p position) {
 	}
 	// Positions are merged, but not into one that the running sample will cover: that
 	// one would then have to wait for the next sample, again and again.
-	if last := n - 1; p.of == nil && last >= 0 && l.pending[last].of == nil && l.pending[last].arrival > l.sampling {
+	if last := n - 1; p.of == nil && last >= 0 && l.pending[last].of == nil && l.pending[last].arrival > max(l.sampling, l.reading) {
 		l.pending[last].lsn, l.pending[last].arrival = max(p.lsn, l.pending[last].lsn), p.arrival
 	} else {
 		l.pending = append(l.pending, p)
@@ -152,6 +161,9 @@ func (l *ledger) confirmable() (n int, stranger *entry.Header) {
 			p.checked = true
 		}
 		if p.arrival > l.covered && l.sequences {
+			break
+		}
+		if p.arrival > l.vetted && l.vets {
 			break
 		}
 	}

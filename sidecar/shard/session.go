@@ -43,26 +43,27 @@ func endOf(ctx context.Context, err error) error {
 type connection struct {
 	db          *pgserver.Server
 	member      *cluster.Member
-	done        chan struct{}    // closed when it has ended
-	watch       *pgx.Conn        // watchdog
-	samples     *pgx.Conn        // sequence samples
-	draws       *pgx.Conn        // terminates sessions that call nextval where the region does not lead
-	face        *pgx.Conn        // publishes the SQL views
-	position    *pgx.Conn        // reads the replication slot's position
-	proof       *pgx.Conn        // runs the test commit
-	globals     *pgx.Conn        // roles and settings
-	undo        *pgx.Conn        // reads what must be undone, if anything; otherwise only waits for the server to close it
-	ddlKey      []byte           // authenticates the database's DDL messages
-	start       time.Time        // start time of the postmaster
-	publication string           // identifies the publication
-	flushed     entry.LSN        // at the beginning
-	redelivered entry.LSN        // the server's position at the beginning, from which the stream sends commits again
-	replays     []*replay.Shared // connections that replay shards beside main in turn
-	aside       *replay.Shared   // another one, for what takes long; nil if the server has no room for it
-	controls    *controls        // of shards beside main
-	over        <-chan struct{}  // closed when its goroutines have to end
-	databases   chan struct{}    // holds a token when the server has other databases than before
-	readOnly    struct {         // whether clients' transactions are read-only by default
+	done        chan struct{}     // closed when it has ended
+	watch       *pgx.Conn         // watchdog
+	samples     *pgx.Conn         // sequence samples
+	draws       *pgx.Conn         // terminates sessions that call nextval where the region does not lead
+	face        *pgx.Conn         // publishes the SQL views
+	position    *pgx.Conn         // reads the replication slot's position
+	proof       *pgx.Conn         // runs the test commit
+	globals     *pgx.Conn         // roles and settings
+	undo        *pgx.Conn         // reads what must be undone, if anything; otherwise only waits for the server to close it
+	committed   catalog.Committed // reads commits that wait, for changes of roles
+	ddlKey      []byte            // authenticates the database's DDL messages
+	start       time.Time         // start time of the postmaster
+	publication string            // identifies the publication
+	flushed     entry.LSN         // at the beginning
+	redelivered entry.LSN         // the server's position at the beginning, from which the stream sends commits again
+	replays     []*replay.Shared  // connections that replay shards beside main in turn
+	aside       *replay.Shared    // another one, for what takes long; nil if the server has no room for it
+	controls    *controls         // of shards beside main
+	over        <-chan struct{}   // closed when its goroutines have to end
+	databases   chan struct{}     // holds a token when the server has other databases than before
+	readOnly    struct {          // whether clients' transactions are read-only by default
 		sync.Mutex
 		set, on bool // set: by this connection
 	}
@@ -142,7 +143,8 @@ func (s *Shard) runSession(ctx context.Context, db *pgserver.Server, member *clu
 	}
 	g.Go(func() error { return se.publish(together) })
 	g.Go(func() error { return se.raiseLevel(together) })
-	g.Go(func() error { return se.carryGlobals(together, globalsEvery) })
+	g.Go(func() error { return se.vet(together) })
+	g.Go(func() error { return se.keepGlobals(together) })
 	g.Go(func() error { return se.trim(together) })
 	g.Go(func() error { return se.readBackEarly(together) })
 	g.Go(func() error { return se.expedite(together) })
@@ -207,7 +209,7 @@ func (se *session) end() {
 			s.log.Warn("cannot close the database to clients again", "err", err)
 		}
 	}
-	for _, c := range []*pgx.Conn{se.watch, se.samples, se.draws, se.face, se.position, se.proof, se.globals, se.undo} {
+	for _, c := range []*pgx.Conn{se.watch, se.samples, se.draws, se.face, se.position, se.proof, se.globals, se.undo, se.committed.Exporter, se.committed.Importer} {
 		if c != nil {
 			c.Close(ctx)
 		}
@@ -253,7 +255,8 @@ func (se *session) connect(ctx context.Context) error {
 	if shut {
 		se.set(func() { se.keepShut(se.shards...) })
 	}
-	for name, c := range map[string]**pgx.Conn{"control": &se.ctl, "watchdog": &se.watch, "sequences": &se.samples, "draws": &se.draws, "status": &se.face, "position": &se.position, "proof": &se.proof, "globals": &se.globals, "undo": &se.undo} {
+	for name, c := range map[string]**pgx.Conn{"control": &se.ctl, "watchdog": &se.watch, "sequences": &se.samples, "draws": &se.draws, "status": &se.face, "position": &se.position, "proof": &se.proof, "globals": &se.globals, "undo": &se.undo,
+		pgserver.Vetting: &se.committed.Exporter, pgserver.Vetting + " snapshot": &se.committed.Importer} {
 		if *c, err = se.db.Connect(ctx, name); err != nil {
 			return err
 		}

@@ -30,6 +30,7 @@ func (se *session) capture(ctx context.Context) error {
 	if err := se.await(ctx, func() bool { return se.learned >= known }); err != nil {
 		return nil
 	}
+	se.set(func() { se.vets = true })
 	var busy time.Time // since when another walsender has held the slot
 	for {
 		stream, err := se.openStream(ctx, capture.Config{

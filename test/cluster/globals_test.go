@@ -47,9 +47,8 @@ func TestALoginWorksAtTheNextLeader(t *testing.T) {
 			return err
 		})
 	}
-	// This one is not acknowledged before it is in the log.
 	c.Exec(first, `BEGIN; ALTER ROLE clerk PASSWORD 'open sesame'; GRANT pg_write_all_data, pg_read_all_data TO clerk; ALTER ROLE clerk SET application_name = 'till';
-		ALTER DATABASE app SET statement_timeout = '77s'; SELECT quorate.send_globals(); COMMIT`)
+		ALTER DATABASE app SET statement_timeout = '77s'; COMMIT`)
 	c.KillNow(first, sandbox.Both)
 
 	next := c.Leader(others...)
@@ -88,7 +87,7 @@ func TestALoginWorksAtTheNextLeader(t *testing.T) {
 }
 
 // TestRolesWhereOnlyAShardIsLed: a command on roles in a region that does not lead main is
-// set back there, and HEALTH and paxosctl doctor say so. That holds for one that ran while
+// not acknowledged. It is set back there, and HEALTH and paxosctl doctor say so. That holds for one that ran while
 // no sidecar did, too. What the leader of main changes stays.
 func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 	t.Parallel() // it mostly waits
@@ -117,7 +116,11 @@ func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 	}
 	c.Exec("r1", "CREATE ROLE clerk LOGIN PASSWORD 'one'")
 	equal("the role in r2")
-	c.Exec("r2", "ALTER ROLE clerk PASSWORD 'two'; CREATE ROLE here")
+	if _, err := c.Connect("r2").Exec(t.Context(), "ALTER ROLE clerk PASSWORD 'two'; CREATE ROLE here"); err == nil {
+		t.Error("r2 acknowledged a change that it sets back")
+	}
+	// What is not set back is acknowledged.
+	c.Exec("r2", "COMMENT ON ROLE postgres IS 'of r2'", "CREATE TEMPORARY TABLE scratch (); DROP TABLE scratch")
 	equal("r2 has the leader's roles again")
 	want := "changed in this region alone, and are set back to the leader's: role clerk, role here. Run such commands in region r1, which leads main"
 	if health := c.Region("r2").Health; !strings.Contains(health, want) {

@@ -11,7 +11,7 @@ only=.
 if [ "${1:-}" = short ]; then
 	shift
 	packages=./replication/catalog
-	only='^(TestDDL|TestFence|TestLoginTriggersThatWrite|TestVirtualColumnsWithoutAKey)$'
+	only='^(TestDDL|TestFence|TestWaitingCommits|TestLoginTriggersThatWrite|TestVirtualColumnsWithoutAKey)$'
 fi
 [ $# -gt 0 ] || set -- 16 17 18 19
 

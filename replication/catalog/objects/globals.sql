@@ -1,7 +1,7 @@
 -- Event triggers do not fire for changes of the whole server (roles, settings) nor of
 -- event triggers. So their state is compared where a change may matter: before each DDL
--- command, and by the leader's sidecar after commits. If it changed, the complete state
--- is sent, in the transaction that compared it.
+-- command, and by the leader's sidecar before it confirms a commit that wrote these catalogs.
+-- If it changed, the complete state is sent, in the transaction that compared it.
 
 -- globals_state is the query of package globals.
 CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
@@ -40,11 +40,17 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                       AND d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))
 $$;
 
+-- quorate.sent_with_ddl has a row for each transaction that has sent the state itself. Row 0 lists
+-- the commits that still waited, unseen by other sessions, when the sidecar sent a state that
+-- includes them.
+CREATE OR REPLACE VIEW quorate.sent_by_clients AS SELECT s.xid, s.roles FROM quorate.sent_with_ddl s WHERE s.xid <> '0';
+CREATE OR REPLACE VIEW quorate.sent_ahead AS SELECT x::xid8 AS xid FROM quorate.sent_with_ddl s, pg_catalog.jsonb_array_elements_text(s.roles->'0') x WHERE s.xid = '0';
+
 -- sent_names returns the names of roles by their oids as the newest state in the log
 -- has them: what they are called in other regions.
 CREATE OR REPLACE FUNCTION quorate.sent_names() RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce((SELECT s.roles FROM quorate.sent_with_ddl s ORDER BY s.xid DESC LIMIT 1), (SELECT g.roles FROM quorate.globals g))
+    SELECT coalesce((SELECT s.roles FROM quorate.sent_by_clients s ORDER BY s.xid DESC LIMIT 1), (SELECT g.roles FROM quorate.globals g))
 $$;
 
 -- reassigned lists the roles whose recorded object has another owner: REASSIGN OWNED
@@ -236,18 +242,83 @@ CREATE OR REPLACE FUNCTION quorate.has_sent(mark bigint) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN has_sent.mark::text = coalesce(nullif(current_setting('quorate.globals_sent', true), ''),
-        (SELECT g.mark::text FROM quorate.globals g WHERE NOT EXISTS (SELECT FROM quorate.sent_with_ddl)), '');
+        (SELECT g.mark::text FROM quorate.globals g WHERE NOT EXISTS (SELECT FROM quorate.sent_by_clients)), '');
+END $$;
+
+-- await_sent returns when this session sees all that the sidecar has sent: a state without it
+-- would undo, in the other regions, commands that are acknowledged. A transaction whose snapshot
+-- is too old for that fails. With committing it keeps a lock, by which the sidecar knows that it
+-- must send nothing before this transaction's commit.
+CREATE OR REPLACE FUNCTION quorate.await_sent(committing boolean) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    behind boolean;
+BEGIN
+    LOOP
+        BEGIN
+            IF committing THEN
+                LOCK quorate.sent_with_ddl IN ROW SHARE MODE;
+            END IF;
+            BEGIN
+                PERFORM FROM quorate.globals FOR SHARE; -- waits while the sidecar sends
+                RAISE SQLSTATE 'QR001'; -- gives the lock back
+            EXCEPTION WHEN SQLSTATE 'QR001' THEN
+            END;
+            behind := EXISTS (SELECT FROM quorate.sent_ahead s WHERE NOT pg_visible_in_snapshot(s.xid, pg_current_snapshot()));
+            IF NOT behind THEN
+                RETURN;
+            ELSIF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+                RAISE serialization_failure;
+            END IF;
+            RAISE SQLSTATE 'QR001';
+        EXCEPTION WHEN SQLSTATE 'QR001' THEN
+            PERFORM pg_sleep(0.002); -- as long as a COMMIT would wait
+        WHEN serialization_failure THEN
+            RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent change of roles or settings',
+                HINT = 'The transaction might succeed if retried.';
+        END;
+    END LOOP;
 END $$;
 
 -- send_globals sends the state with this transaction if it has changed since it was
--- last sent, and reports whether it did. A transaction that creates roles and must not
--- return before they are in the log calls it at its end.
---
--- Such a transaction may commit after one that saw a newer state, and what it sent may
--- be outdated by then. So it inserts a row into quorate.sent_with_ddl, and as long as
--- there is one the state counts as changed.
+-- last sent, and reports whether it did. DDL calls it, because it may need a role that its
+-- own transaction has made. It inserts a row into quorate.sent_with_ddl, and as long as there
+-- is one the state counts as changed.
 CREATE OR REPLACE FUNCTION quorate.send_globals() RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM quorate.open o WHERE o.postmaster_start = pg_postmaster_start_time()) OR quorate.is_replay() OR quorate.is_bookkeeping()
+       OR NOT quorate.send_state(true) THEN
+        RETURN false;
+    END IF;
+    -- ON CONFLICT would leave a lock on the row, and the sidecar deletes it while the commit waits.
+    UPDATE quorate.sent_with_ddl SET roles = quorate.role_names() WHERE xid = pg_current_xact_id();
+    IF NOT FOUND THEN
+        INSERT INTO quorate.sent_with_ddl VALUES (pg_current_xact_id(), quorate.role_names());
+    END IF;
+    RETURN true;
+END $$;
+
+-- What a transaction has sent may be outdated when it commits. Then it sends the state again.
+CREATE OR REPLACE FUNCTION quorate.send_globals_again() RETURNS trigger
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM quorate.await_sent(true);
+    PERFORM quorate.send_globals();
+    RETURN NULL;
+END $$;
+
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = 'quorate.sent_with_ddl'::regclass AND tgname = 'at_commit') THEN
+        CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON quorate.sent_with_ddl INITIALLY DEFERRED
+            FOR EACH ROW WHEN (NEW.xid <> '0') EXECUTE FUNCTION quorate.send_globals_again();
+        ALTER TABLE quorate.sent_with_ddl ENABLE ALWAYS TRIGGER at_commit;
+    END IF;
+END $$;
+
+-- send_state sends the state if it has changed, for a client or for the sidecar.
+CREATE OR REPLACE FUNCTION quorate.send_state(client boolean) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     last       quorate.globals;
     mark       bigint;
@@ -256,12 +327,15 @@ DECLARE
     state      jsonb;
     names      jsonb;
 BEGIN
-    IF NOT EXISTS (SELECT FROM quorate.open o WHERE o.postmaster_start = pg_postmaster_start_time())
-       OR (SELECT l.level FROM quorate.level l) < 2 OR quorate.is_replay() OR quorate.is_bookkeeping() THEN
+    IF (SELECT l.level FROM quorate.level l) < 2 THEN
         RETURN false;
     END IF;
-    SELECT * INTO last FROM quorate.globals;
     mark := quorate.globals_mark();
+    IF client AND NOT quorate.has_sent(mark) THEN
+        PERFORM quorate.await_sent(false);
+        mark := quorate.globals_mark();
+    END IF;
+    SELECT * INTO last FROM quorate.globals;
     IF quorate.gave_away() THEN
         reassigned := quorate.reassigned();
     END IF;
@@ -271,7 +345,7 @@ BEGIN
     IF reassigned IS NULL AND indexes IS NULL AND quorate.has_sent(mark) THEN
         RETURN false;
     END IF;
-    IF EXISTS (SELECT FROM quorate.shard) THEN
+    IF client AND EXISTS (SELECT FROM quorate.shard) THEN
         PERFORM quorate.enter(quorate.shard(), 'a change of roles or settings'); -- they go into its log
     END IF;
     state := quorate.globals_state();
@@ -291,8 +365,6 @@ BEGIN
     END IF;
     PERFORM quorate.send('quorate.ddl.globals', (state || jsonb_strip_nulls(jsonb_build_object('indexes', indexes)))::text);
     PERFORM set_config('quorate.globals_sent', mark::text, true);
-    INSERT INTO quorate.sent_with_ddl AS w VALUES (pg_current_xact_id(), quorate.role_names())
-    ON CONFLICT (xid) DO UPDATE SET roles = excluded.roles;
     RETURN true;
 END $$;
 
@@ -315,19 +387,19 @@ END $$;
 
 -- globals_look tells whether announce_globals has anything to do. The sidecar asks many times a
 -- second while clients write: the server keeps the plan of a view, and calls no function.
--- Every transaction below finished had ended by then, and none had an id from next on.
 CREATE OR REPLACE VIEW quorate.globals_look AS
     SELECT s.mark IS DISTINCT FROM (SELECT g.mark FROM quorate.globals g)
-           OR EXISTS (SELECT FROM quorate.sent_with_ddl) OR EXISTS (SELECT FROM quorate.index_build) OR EXISTS (SELECT FROM quorate.given)
+           OR EXISTS (SELECT FROM quorate.sent_by_clients) OR EXISTS (SELECT FROM quorate.index_build) OR EXISTS (SELECT FROM quorate.given)
            OR EXISTS (SELECT FROM pg_catalog.pg_event_trigger e WHERE e.evtname LIKE '!quorate%' AND e.evtenabled <> 'A') AS changed,
-           pg_snapshot_xmin(pg_current_snapshot()) AS finished, pg_snapshot_xmax(pg_current_snapshot()) AS next
+           pg_snapshot_xmin(pg_current_snapshot()) AS finished, pg_snapshot_xmax(pg_current_snapshot()) AS next -- read by released sidecars
       FROM quorate.standing s;
 
 -- The leader's sidecar calls announce_globals to compare the state: the function sends
 -- and records it if it has changed, or in any case if anyway is true. Both must happen
 -- in one snapshot (REPEATABLE READ), because a change between them would be recorded
--- and never sent.
-CREATE OR REPLACE FUNCTION quorate.announce_globals(anyway boolean, OUT sent boolean)
+-- and never sent. The snapshot includes the commits ahead, which other sessions do not see yet.
+DROP FUNCTION IF EXISTS quorate.announce_globals(boolean);
+CREATE OR REPLACE FUNCTION quorate.announce_globals(anyway boolean, ahead xid8[], OUT sent boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     -- Without these triggers, schema changes would stay in this region.
@@ -335,19 +407,25 @@ BEGIN
     IF anyway THEN
         UPDATE quorate.globals SET mark = NULL;
     END IF;
-    sent := quorate.send_globals();
+    sent := quorate.send_state(false);
     IF sent THEN
         PERFORM quorate.keep_globals();
+        -- The empty name says that this region has recorded all it has: what else is found here
+        -- when it follows again was never acknowledged.
+        UPDATE quorate.globals SET event_triggers = event_triggers || ''::text;
+        INSERT INTO quorate.sent_with_ddl VALUES ('0', jsonb_build_object('0', ahead::text[]));
     END IF;
     IF EXISTS (SELECT FROM quorate.index_build) THEN
         PERFORM quorate.keep_indexes();
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.announce_globals(boolean), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid), quorate.owns_something(oid),
+REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid), quorate.owns_something(oid),
     quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals(text[], text[]), quorate.role_names(text[]) FROM PUBLIC;
-REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look FROM PUBLIC;
+REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look, quorate.sent_by_clients, quorate.sent_ahead FROM PUBLIC;
 -- CREATE OR REPLACE leaves them to the role of an earlier installation, which may be no superuser now.
 ALTER VIEW quorate.standing OWNER TO CURRENT_USER;
 ALTER VIEW quorate.given OWNER TO CURRENT_USER;
 ALTER VIEW quorate.globals_look OWNER TO CURRENT_USER;
+ALTER VIEW quorate.sent_by_clients OWNER TO CURRENT_USER;
+ALTER VIEW quorate.sent_ahead OWNER TO CURRENT_USER;

@@ -1,0 +1,264 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/entry"
+	"quorate/replication/globals"
+)
+
+// Committed reads roles and settings as they will be when the commits that wait for the sidecar
+// have returned. Such a commit is on disk and in the commit log; only snapshots still list it as
+// running. So Exporter exports a snapshot, takes these commits off its list, and Importer reads
+// with it. See docs/decisions/0052-roles-wait-for-a-majority.md.
+//
+// Only a transaction that is known to have ended may be taken off the list. A reader would take
+// any other for aborted, and mark its rows so for everyone.
+type Committed struct{ Exporter, Importer *pgx.Conn }
+
+// waitingCommits selects the sessions of all databases that wait for the sidecar. Their commit
+// is in the commit log by then. If the session has gone on since its id was read, that
+// transaction has ended anyway. A prepared one waits too, and has not ended.
+const waitingCommits = `SELECT a.pid, a.backend_start, a.backend_type, x.next::text::bigint + pg_catalog.age(x.next::xid) - pg_catalog.age(a.backend_xid) AS xid
+	FROM pg_catalog.pg_stat_get_activity(NULL) a, pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x (next)
+	WHERE a.wait_event = 'SyncRep' AND a.backend_xid IS NOT NULL AND pg_catalog.current_setting('max_prepared_transactions') = '0'`
+
+const (
+	committedPoll   = 250 * time.Microsecond
+	committedWithin = 2 * time.Second // from a commit's record in the WAL to its wait
+)
+
+// Waiting returns those of some transactions that wait for the sidecar; nil stands for all. Their
+// commits are in the WAL. It returns when each of them waits or has ended.
+func (c Committed) Waiting(ctx context.Context, xids []uint64) (waiting []uint64, err error) {
+	for begun := time.Now(); ; {
+		var all, running []uint64
+		err := c.Exporter.QueryRow(ctx, `SELECT ARRAY(SELECT w.xid FROM (`+waitingCommits+`) w),
+			ARRAY(SELECT x FROM pg_catalog.unnest($1::bigint[]) x WHERE NOT pg_catalog.pg_visible_in_snapshot(x::text::xid8, pg_catalog.pg_current_snapshot()))`, xids).Scan(&all, &running)
+		if err != nil {
+			return nil, fmt.Errorf("look for commits that wait: %w", err)
+		}
+		if xids == nil {
+			return all, nil
+		}
+		if !slices.ContainsFunc(running, func(x uint64) bool { return !slices.Contains(all, x) }) {
+			return running, nil
+		}
+		if time.Since(begun) > committedWithin {
+			return nil, fmt.Errorf("of the committed transactions %v, one neither waits nor ends", running)
+		}
+		if err := sleep(ctx, committedPoll); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// End terminates the sessions that wait with these commits, and returns when they are gone.
+func (c Committed) End(ctx context.Context, xids []uint64) error {
+	for {
+		query := signalEach + " FROM (SELECT * FROM (" + waitingCommits + ") w WHERE w.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
+		found, err := signalled.signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
+		if err != nil {
+			return fmt.Errorf("end sessions that have changed roles or settings: %w", err)
+		}
+		if len(found) == 0 {
+			_, err := c.Waiting(ctx, xids)
+			return err
+		}
+		if err := sleep(ctx, time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func joinXids(xids []uint64) string {
+	texts := make([]string, len(xids))
+	for i, x := range xids {
+		texts[i] = strconv.FormatUint(x, 10)
+	}
+	return strings.Join(texts, ",")
+}
+
+// Announce writes roles and settings to the log if they have changed since they were last sent,
+// or in any case with anyway. It returns a position behind the commit that has them, which
+// capture will reach; 0 if it sent nothing.
+func (c Committed) Announce(ctx context.Context, anyway bool) (at entry.LSN, err error) {
+	for range announceTries {
+		at, err = c.announce(ctx, anyway)
+		// Another session has updated the same record, or a row of a waiting commit cannot be
+		// changed before more of the WAL is flushed.
+		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || !slices.Contains([]string{"40001", "55000"}, pg.Code) {
+			break
+		}
+	}
+	if err != nil {
+		return 0, fmt.Errorf("send roles and settings: %w", err)
+	}
+	return at, nil
+}
+
+const announceTries = 20
+
+func (c Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, err error) {
+	defer c.rollBack(ctx)
+	if _, err := c.Importer.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK quorate.globals IN EXCLUSIVE MODE"); err != nil {
+		return 0, err
+	}
+	if err := c.awaitSenders(ctx); err != nil {
+		return 0, err
+	}
+	// What was sent before may have been released and not be visible yet.
+	var ahead []uint64
+	err = c.Exporter.QueryRow(ctx, `SELECT ARRAY(SELECT w.xid FROM (`+waitingCommits+`) w
+		UNION SELECT s.xid::text::bigint FROM quorate.sent_ahead s WHERE NOT pg_catalog.pg_visible_in_snapshot(s.xid, pg_catalog.pg_current_snapshot()))`).Scan(&ahead)
+	if err != nil {
+		return 0, err
+	}
+	if len(ahead) > 0 {
+		if err := c.include(ctx, ahead); err != nil {
+			return 0, err
+		}
+	}
+	var sent bool
+	b := &pgx.Batch{}
+	b.Queue("SELECT quorate.announce_globals($1, $2::text::xid8[])", anyway, "{"+joinXids(ahead)+"}").QueryRow(func(row pgx.Row) error { return row.Scan(&sent) })
+	b.Queue("COMMIT")
+	if err := c.Importer.SendBatch(ctx, b).Close(); err != nil || !sent {
+		return 0, err
+	}
+	c.rollBack(ctx)
+	return c.nudge(ctx)
+}
+
+// nudge commits, and so flushes, a transaction that is newer than all others so far.
+func (c Committed) nudge(ctx context.Context) (at entry.LSN, err error) {
+	err = c.Exporter.QueryRow(ctx, "SELECT pg_catalog.pg_logical_emit_message(true, $1, 'nudge')::text", entry.LocalPrefix).Scan(&at)
+	return at, err
+}
+
+// sendersWithin is how long a transaction may take from quorate.send_globals_again to its commit.
+// All other commits wait meanwhile.
+const sendersWithin = time.Second
+
+// awaitSenders returns when no client is about to commit a state that lacks what is sent next.
+// One that does not get there, after SET CONSTRAINTS ALL IMMEDIATE for example, is ended.
+func (c Committed) awaitSenders(ctx context.Context) error {
+	const senders = `FROM (SELECT a.pid, a.backend_start, a.backend_type FROM pg_catalog.pg_stat_get_activity(NULL) a
+		WHERE a.wait_event IS DISTINCT FROM 'SyncRep' AND a.pid IN (
+			SELECT l.pid FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database AND d.datname = $1 GROUP BY l.pid
+			HAVING bool_or(l.relation = 'quorate.sent_with_ddl'::regclass AND l.mode = 'RowShareLock')
+			   AND NOT bool_or(l.relation IS NOT DISTINCT FROM 'quorate.globals'::regclass AND NOT l.granted)) OFFSET 0) t`
+	database := c.Exporter.Config().Database
+	for begun := time.Now(); ; {
+		var some bool
+		if err := c.Exporter.QueryRow(ctx, "SELECT EXISTS (SELECT "+senders+")", database).Scan(&some); err != nil || !some {
+			return err
+		}
+		if time.Since(begun) > sendersWithin {
+			if _, err := signalled.signal(ctx, c.Exporter, signalEach+" "+senders+", "+nameOfEach, database); err != nil {
+				return err
+			}
+		}
+		if time.Since(begun) > sendersWithin+committedWithin {
+			return errors.New("a transaction that has sent roles or settings does not end")
+		}
+		if err := sleep(ctx, time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+// Changes reports whether commits that wait change what would be set back to the leader's
+// State: see globals.Differs.
+func (c Committed) Changes(ctx context.Context, waiting []uint64, local []string, withoutRoles bool) (bool, error) {
+	defer c.rollBack(ctx)
+	_, err := c.Importer.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+	if err == nil {
+		err = c.include(ctx, waiting)
+	}
+	var states [2]globals.State
+	var given [2]int
+	for i, conn := range []*pgx.Conn{c.Exporter, c.Importer} {
+		if err == nil {
+			states[i], err = globals.Read(ctx, conn)
+		}
+		if err == nil && !withoutRoles {
+			err = conn.QueryRow(ctx, "SELECT count(*) FROM quorate.given").Scan(&given[i])
+		}
+	}
+	if err != nil {
+		return false, fmt.Errorf("look whether a commit changes roles or settings: %w", err)
+	}
+	return given[1] > given[0] || globals.Differs(states[0], states[1], local, withoutRoles), nil
+}
+
+// include gives the transaction that Importer has begun a snapshot that includes these commits.
+// Exporter is left in a transaction with the same snapshot, but without them.
+func (c Committed) include(ctx context.Context, committed []uint64) error {
+	// A snapshot ends behind the newest transaction that has ended.
+	if _, err := c.nudge(ctx); err != nil {
+		return err
+	}
+	if _, err := c.Exporter.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ"); err != nil {
+		return err
+	}
+	var name, path, exported string
+	err := c.Exporter.QueryRow(ctx, `SELECT s, pg_catalog.current_setting('data_directory') || '/pg_snapshots/' || s, pg_catalog.pg_read_file('pg_snapshots/' || s)
+		FROM pg_catalog.pg_export_snapshot() s`).Scan(&name, &path, &exported)
+	if err != nil {
+		return err
+	}
+	lines, err := snapshotWith(exported, committed)
+	if err != nil {
+		return err
+	}
+	// The server removes the file when Exporter's transaction ends.
+	if _, err := c.Exporter.Exec(ctx, "COPY (SELECT pg_catalog.string_to_table("+quoteLiteral(strings.Join(lines, " "))+", ' ')) TO "+quoteLiteral(path)); err != nil {
+		return err
+	}
+	_, err = c.Importer.Exec(ctx, "SET TRANSACTION SNAPSHOT "+quoteLiteral(name))
+	return err
+}
+
+// snapshotWith returns the lines of an exported snapshot, as ExportSnapshot in snapmgr.c writes
+// them, without some of its running transactions. It says that the list of subtransactions has
+// overflowed, so that readers look up to which transaction each belongs.
+func snapshotWith(exported string, committed []uint64) (lines []string, err error) {
+	var running []string
+	for line := range strings.FieldsSeq(exported) {
+		switch key, value, _ := strings.Cut(line, ":"); key {
+		case "vxid", "pid", "dbid", "iso", "ro", "xmin", "xmax":
+			lines = append(lines, line)
+		case "xip":
+			if !slices.ContainsFunc(committed, func(x uint64) bool { return strconv.FormatUint(uint64(uint32(x)), 10) == value }) {
+				running = append(running, line)
+			}
+		case "xcnt", "sof", "sxcnt", "sxp":
+		case "rec":
+			return slices.Concat(lines, []string{"xcnt:" + strconv.Itoa(len(running))}, running, []string{"sof:1", line}), nil
+		default:
+			return nil, fmt.Errorf("an exported snapshot has the unknown field %q: this version of PostgreSQL is not supported", key)
+		}
+	}
+	return nil, errors.New("an exported snapshot is cut short")
+}
+
+func (c Committed) rollBack(ctx context.Context) {
+	for _, conn := range []*pgx.Conn{c.Importer, c.Exporter} {
+		if conn.PgConn().TxStatus() != 'I' {
+			_, _ = conn.Exec(ctx, "ROLLBACK") // fails only with the connection, which its next use shows
+		}
+	}
+}
+
+// IsClosed reports whether one of the connections is.
+func (c Committed) IsClosed() bool { return c.Exporter.IsClosed() || c.Importer.IsClosed() }

@@ -1,0 +1,96 @@
+package catalog_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/replication/globals"
+)
+
+// announceGlobals does what the leader's sidecar does after a change of roles.
+func announceGlobals(ctx context.Context, own *pgx.Conn) (sent bool, err error) {
+	exporter, err := pgx.ConnectConfig(ctx, own.Config())
+	if err != nil {
+		return false, err
+	}
+	defer exporter.Close(ctx)
+	at, err := catalog.Committed{Exporter: exporter, Importer: own}.Announce(ctx, false)
+	return at != 0, err
+}
+
+// TestWaitingCommits: a commit that has changed roles is found in the WAL, and goes to a follower
+// while it still waits. Other commits are not reported, and an open transaction is neither sent
+// nor harmed.
+func TestWaitingCommits(t *testing.T) {
+	one, two := postgrestest.Start(t, nil), postgrestest.Start(t, nil)
+	own, client := leader(t, one, "app")
+	follower := region(t, two, "app")
+	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')")
+	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
+	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t (id int PRIMARY KEY)", "ALTER TABLE t OWNER TO owner",
+		"CREATE FUNCTION nothing() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'",
+		"ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
+	if _, err := c.Announce(ctx(t), true); err != nil {
+		t.Fatal(err)
+	}
+	carry(t, own, follower)
+	watcher, err := globals.NewWatcher(ctx(t), c.Exporter, query[uint64](t, own, "SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	open := postgrestest.Connect(t, one, "app")
+	postgrestest.Exec(t, open, "BEGIN; SET LOCAL synchronous_commit = local; SAVEPOINT s; CREATE ROLE uncommitted; RELEASE s")
+
+	for _, step := range []struct{ database, sql, holds string }{
+		{"app", "INSERT INTO t VALUES (1)", ""},
+		{"postgres", "CREATE ROLE clerk PASSWORD 'secret'", "to_regrole('clerk') IS NOT NULL AND to_regrole('uncommitted') IS NULL"},
+		{"app", "DO $$ BEGIN INSERT INTO t VALUES (2); BEGIN GRANT clerk TO heir; EXCEPTION WHEN division_by_zero THEN END; END $$", "pg_has_role('heir', 'clerk', 'MEMBER')"},
+		{"app", "CREATE ROLE boss; ALTER DATABASE app OWNER TO boss; CREATE TABLE u (); ALTER ROLE clerk RENAME TO renamed",
+			"to_regrole('clerk') IS NULL AND (SELECT datdba = 'boss'::regrole FROM pg_database WHERE datname = 'app')"},
+		{"app", "REASSIGN OWNED BY owner TO heir", "(SELECT relowner = 'heir'::regrole FROM pg_class WHERE relname = 't')"},
+		{"app", "CREATE EVENT TRIGGER e ON table_rewrite EXECUTE FUNCTION nothing()", "EXISTS (SELECT FROM pg_event_trigger WHERE evtname = 'e')"},
+		{"app", "DO $$ BEGIN INSERT INTO t VALUES (3); EXCEPTION WHEN division_by_zero THEN END $$", ""},
+	} {
+		session := postgrestest.Connect(t, one, step.database)
+		ended := make(chan error, 1)
+		go func() {
+			_, err := session.Exec(t.Context(), "SET synchronous_commit = on; "+step.sql)
+			ended <- err
+		}()
+		var waiting []uint64
+		for len(waiting) == 0 {
+			select {
+			case err := <-ended:
+				t.Fatalf("%s did not wait: %v", step.sql, err)
+			case <-time.After(5 * time.Millisecond):
+			}
+			if waiting, err = c.Waiting(ctx(t), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		found, lost, err := watcher.Commits(ctx(t))
+		if lost != nil || err != nil {
+			t.Fatal(lost, err)
+		}
+		changes, err := c.Changes(ctx(t), waiting, nil, false)
+		if want := step.holds != ""; err != nil || changes != want || slices.Contains(found, waiting[0]) != want {
+			t.Fatalf("%s: transaction %v, reported %v, changes roles: %v, %v", step.sql, waiting, found, changes, err)
+		}
+		if _, err := c.Announce(ctx(t), false); err != nil {
+			t.Fatalf("%s: %v", step.sql, err)
+		}
+		if problems := carry(t, own, follower); len(problems) > 0 || changes && !query[bool](t, follower, "SELECT "+step.holds) {
+			t.Errorf("%s has not reached the follower: %v", step.sql, problems)
+		}
+		if err := c.End(ctx(t), waiting); err != nil || <-ended == nil {
+			t.Fatalf("%s: its session was not ended: %v", step.sql, err)
+		}
+	}
+	postgrestest.Exec(t, open, "COMMIT", "SELECT 'uncommitted'::regrole")
+}

@@ -1,0 +1,191 @@
+package globals
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/wal"
+)
+
+// Watcher finds in the WAL the commits that may have changed the State. It errs only to one
+// side: a commit that it does not report has written neither a catalog of the whole server nor
+// an event trigger.
+type Watcher struct {
+	conn   *pgx.Conn
+	reader *wal.Reader
+
+	eventTriggers uint32 // files of catalogs
+	dependencies  uint32
+
+	newest    uint64          // transaction id, by which those of the WAL get their epoch
+	unseen    uint64          // a transaction with a lower id may have written unnoticed
+	writers   map[uint64]bool // transactions and subtransactions that have written such a catalog
+	writerMax uint64
+	committed []uint64
+}
+
+// writersMax bounds Watcher.writers, in which subtransactions that commit stay behind.
+const writersMax = 4096
+
+// NewWatcher watches the commits that end after a position, at which a record begins.
+func NewWatcher(ctx context.Context, conn *pgx.Conn, from uint64) (*Watcher, error) {
+	reader, err := wal.NewReader(ctx, conn.PgConn())
+	if err != nil {
+		return nil, fmt.Errorf("watch for changes of roles: %w", err)
+	}
+	reader.Seek(from)
+	w := &Watcher{conn: conn, reader: reader, writers: map[uint64]bool{}}
+	return w, w.locate(ctx)
+}
+
+// locate looks up the files of catalogs, and suspects all transactions that have begun so far.
+func (w *Watcher) locate(ctx context.Context) error {
+	// A snapshot does not tell the id that comes next, but age counts up to it.
+	err := w.conn.QueryRow(ctx, `SELECT pg_catalog.pg_relation_filenode('pg_catalog.pg_event_trigger'), pg_catalog.pg_relation_filenode('pg_catalog.pg_shdepend'),
+		x::text::bigint + pg_catalog.age(x::xid) FROM pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x`).Scan(&w.eventTriggers, &w.dependencies, &w.unseen)
+	if err != nil {
+		return fmt.Errorf("watch for changes of roles: %w", err)
+	}
+	w.newest = w.unseen
+	clear(w.writers)
+	return nil
+}
+
+// Commits returns those that may have changed the State, among all that were on disk when the
+// call began and that no earlier call has covered. If the WAL cannot be followed, lost says why,
+// and any commit may have.
+func (w *Watcher) Commits(ctx context.Context) (xids []uint64, lost, err error) {
+	err = w.reader.Read(ctx, math.MaxUint64, w)
+	if errors.Is(err, wal.ErrUnexpected) {
+		lost = err
+		if err = w.reader.SeekEnd(ctx); err == nil {
+			err = w.locate(ctx)
+		}
+	}
+	if err != nil {
+		return nil, lost, fmt.Errorf("watch for changes of roles: %w", err)
+	}
+	xids, w.committed = w.committed, nil
+	return xids, lost, nil
+}
+
+// Relocate notices that VACUUM FULL or CLUSTER has given pg_event_trigger another file.
+func (w *Watcher) Relocate(ctx context.Context) error {
+	var file uint32
+	err := w.conn.QueryRow(ctx, "SELECT pg_catalog.pg_relation_filenode('pg_catalog.pg_event_trigger')").Scan(&file)
+	if err != nil || file == w.eventTriggers {
+		return err
+	}
+	return w.locate(ctx)
+}
+
+// From access/xact.h, access/heapam_xlog.h and access/xlogrecord.h.
+const (
+	operation = 0x70
+
+	xactCommit      = 0x00
+	xactAbort       = 0x20
+	xactHasInfo     = 0x80
+	xactHasSubxacts = 1 << 1
+
+	heapInsert       = 0x00
+	heapDelete       = 0x10
+	heapUpdate       = 0x20
+	heapHotUpdate    = 0x40
+	heap2MultiInsert = 0x50
+
+	blockIDMax       = 32
+	blockHasImage    = 0x10
+	imageHasHole     = 0x01
+	imageCompressed  = 0x04 | 0x08 | 0x10
+	globalTablespace = 1664
+
+	// prefixBytes include the first block's file, or the flags of a commit.
+	prefixBytes = wal.HeaderBytes + 32
+)
+
+// Wants implements wal.Visitor.
+func (w *Watcher) Wants(header wal.Record) uint64 {
+	op := header.Info() & operation
+	switch manager := header.Manager(); {
+	case manager == wal.ManagerXact && (op == xactCommit || op == xactAbort),
+		manager == wal.ManagerHeap && (op == heapInsert || op == heapDelete || op == heapUpdate || op == heapHotUpdate),
+		manager == wal.ManagerHeap2 && op == heap2MultiInsert:
+		return prefixBytes
+	}
+	return 0
+}
+
+// Visit implements wal.Visitor.
+func (w *Watcher) Visit(r wal.Record) error {
+	xid := w.newest + uint64(int64(int32(r.Xid()-uint32(w.newest))))
+	w.newest = max(w.newest, xid)
+	op := r.Info() & operation
+	if r.Manager() == wal.ManagerXact {
+		// A subtransaction has a higher id than its transaction.
+		if op == xactCommit && (xid < w.unseen || w.writers[xid] || xid < w.writerMax && hasSubtransactions(r)) {
+			w.committed = append(w.committed, xid)
+		}
+		delete(w.writers, xid)
+		return nil
+	}
+	tablespace, database, file, ok := firstBlock(r)
+	if !ok {
+		return fmt.Errorf("%w: a change of a row that names no block", wal.ErrUnexpected)
+	}
+	// New objects, temporary tables too, only add their owners. REASSIGN OWNED changes them.
+	adds := r.Manager() == wal.ManagerHeap2 || op == heapInsert
+	if tablespace == globalTablespace && !(file == w.dependencies && adds) || database == w.reader.Database && file == w.eventTriggers {
+		w.writers[xid], w.writerMax = true, max(w.writerMax, xid)
+	}
+	if len(w.writers) > writersMax {
+		w.unseen = max(w.unseen, w.writerMax+1)
+		clear(w.writers)
+	}
+	return nil
+}
+
+// firstBlock returns the file of the first block that a record changes.
+func firstBlock(r wal.Record) (tablespace, database, file uint32, ok bool) {
+	b := r[wal.HeaderBytes:]
+	if len(b) < 4+12 || b[0] > blockIDMax {
+		return 0, 0, 0, false
+	}
+	at := 4
+	if b[1]&blockHasImage != 0 {
+		at += 5
+		if info := b[at-1]; info&imageHasHole != 0 && info&imageCompressed != 0 {
+			at += 2
+		}
+	}
+	if len(b) < at+12 {
+		return 0, 0, 0, false
+	}
+	return binary.LittleEndian.Uint32(b[at:]), binary.LittleEndian.Uint32(b[at+4:]), binary.LittleEndian.Uint32(b[at+8:]), true
+}
+
+// hasSubtransactions reports whether a commit record may list any.
+func hasSubtransactions(r wal.Record) bool {
+	if r.Info()&xactHasInfo == 0 {
+		return false
+	}
+	// Headers of the origin, the top transaction, and the long and short form of the data.
+	ids, lengths := []byte{253, 252, 254, 255}, []int{3, 5, 5, 2}
+	for b := r[wal.HeaderBytes:]; len(b) > 0; {
+		i := slices.Index(ids, b[0])
+		const flagsAt = 8 // behind the time
+		if i < 0 || len(b) < lengths[i]+flagsAt+4 {
+			break
+		}
+		if b = b[lengths[i]:]; ids[i] >= 254 {
+			return binary.LittleEndian.Uint32(b[flagsAt:])&xactHasSubxacts != 0
+		}
+	}
+	return true
+}
