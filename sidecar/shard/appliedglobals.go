@@ -43,6 +43,9 @@ const (
 // the log does.
 const globalsFile = "roles.json"
 
+// hasLed is in globalsFile from when a region leads main until it applies a State again.
+var hasLed = &catalog.AppliedGlobals{Mark: -1}
+
 // carriedGlobals is what a region knows about replicated roles and settings. Shard.mu
 // guards its fields.
 type carriedGlobals struct {
@@ -110,18 +113,35 @@ func (se *session) keepGlobals(ctx context.Context) error {
 		return endOf(ctx, err)
 	}
 	var f globalsFollower
+	// After seeding, roles that the image lacks are recorded, and no State may come to drop them.
+	recorded, err := catalog.ReplicatedRoles(ctx, se.globals)
+	if err != nil {
+		return endOf(ctx, err)
+	}
+	se.mu.Lock()
+	if applied := se.carried.applied; applied != nil && se.cfg.ReplicateRoles {
+		leaders, _ := applied.State.Names()
+		f.refused = slices.ContainsFunc(recorded, func(role string) bool { return !slices.Contains(leaders, role) })
+	}
+	se.mu.Unlock()
 	for {
 		idle, cancel := context.WithTimeout(ctx, globalsEvery)
 		_ = se.await(idle, func() bool { return se.carried.refused }) // or the next comparison is due
 		cancel()
 		se.mu.Lock()
-		leads := se.open && !se.proposing.IsZero()
+		leads, settled := se.open && !se.proposing.IsZero(), se.settled
 		f.refused, se.carried.refused = (f.refused || se.carried.refused) && !leads, false
 		se.mu.Unlock()
 		if ctx.Err() != nil {
 			return nil
 		}
-		if leads {
+		if leads && f.saved != hasLed {
+			if err := saveGlobals(se.cfg, hasLed); err != nil {
+				se.log.Warn("cannot note that this region leads: if it is re-seeded, roles that were never acknowledged may stay", "err", err)
+			}
+			f.saved = hasLed
+		}
+		if leads || f.refused && !settled {
 			continue
 		}
 		if err := se.followGlobals(ctx, &f); err != nil {
@@ -262,4 +282,17 @@ func saveGlobals(cfg *config.Config, applied *catalog.AppliedGlobals) error {
 		return err
 	}
 	return cluster.WriteDurably(filepath.Join(cfg.DataDir, globalsFile), b)
+}
+
+// rolesOfLeader returns all roles of a server whose region led main last, and none otherwise. It
+// has sent them all, so those that the next leader lacks were never acknowledged. The database
+// that would tell is closed when it is replaced.
+func rolesOfLeader(ctx context.Context, cfg *config.Config, conn *pgx.Conn) (roles []string, err error) {
+	var saved catalog.AppliedGlobals
+	b, err := os.ReadFile(filepath.Join(cfg.DataDir, globalsFile))
+	if err != nil || json.Unmarshal(b, &saved) != nil || saved.Mark != hasLed.Mark || !cfg.ReplicateRoles {
+		return nil, nil
+	}
+	err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles WHERE oid >= 16384)").Scan(&roles)
+	return roles, err
 }

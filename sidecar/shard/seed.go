@@ -199,7 +199,11 @@ func (s *Seeder) load(ctx context.Context, region string, above paxosgroup.Slot)
 			if err := s.placeShards(ctx, to, &image); err != nil {
 				return err
 			}
-			applied, err := catalog.KeepGlobals(ctx, to, m.Globals, s.earlierRoles(ctx))
+			led, err := rolesOfLeader(ctx, s.Region, to)
+			if err != nil {
+				return err
+			}
+			applied, err := catalog.KeepGlobals(ctx, to, m.Globals, append(led, s.earlierRoles(ctx)...))
 			if err != nil || m.Globals.Owner == "" { // a source of an old version does not say
 				return err
 			}
