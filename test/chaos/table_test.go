@@ -431,6 +431,14 @@ var mutantsOfOneLog = []mutant{
 		tests: []string{"test/cluster TestSessionsLostInFlight"},
 	},
 	{
+		name:   "roles are confirmed unseen",
+		breaks: "a position is confirmed before the WAL was searched for changes of roles",
+		edits: []edit{
+			{"sidecar/shard/ledger.go", "\t\tif p.arrival > l.vetted && l.vets {", "\t\tif !ON && p.arrival > l.vetted && l.vets {"},
+		},
+		tests: []string{"test/cluster TestRolesUnderFaults"},
+	},
+	{
 		name:   "writers do not wait for replay",
 		breaks: "commits are confirmed at once, however far the other databases lag",
 		edits: []edit{
