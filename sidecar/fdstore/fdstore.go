@@ -84,9 +84,6 @@ func Listen(name, address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Close closes a port that this process does not need and the one before may have had.
-func Close(name string) { Forget(name) }
-
 // Forget makes a port that is shared with systemd refuse clients, also those in its queue.
 func Forget(name string) {
 	ports.Lock()

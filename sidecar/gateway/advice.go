@@ -1,34 +1,14 @@
 package gateway
 
-import (
-	"encoding/binary"
-	"slices"
-
-	"github.com/jackc/pgx/v5/pgproto3"
+const (
+	comeBack = "Connect again, and repeat the transaction."
+	onePhase = "Quorate does not support two-phase commit. Commit in one phase, and reach the other system through an outbox table or the change feed."
+	drawn    = "A session forgets the values that it has drawn when it moves to another leader. Use RETURNING, or ask within the same transaction."
 )
 
-// advice has the hints for errors of the server, by SQLSTATE. PostgreSQL gives none for these,
-// because it does not know that there are other regions.
-type advice map[string]string
-
-const comeBack = "Connect again, and repeat the transaction."
-
+// These are the hints for errors of the server, by SQLSTATE or by the function that raises them.
+// PostgreSQL does not know that there are other regions.
 var (
-	adviceToWriters = advice{codeAdminShutdown: comeBack}
-	adviceToReaders = advice{codeAdminShutdown: comeBack, codeReadOnly: "Sessions on listen.postgres_read are for reads. To write, connect to listen.postgres: it always reaches the region that leads."}
+	adviceToWriters = map[string]string{codeAdminShutdown: comeBack, "MarkAsPreparing": onePhase, "lastval": drawn, "currval_oid": drawn}
+	adviceToReaders = map[string]string{codeAdminShutdown: comeBack, codeReadOnly: "Sessions on listen.postgres_read are for reads. To write, connect to listen.postgres: it always reaches the region that leads."}
 )
-
-// to returns an error of the server with a hint; nil: it stays as it is.
-func (a advice) to(message []byte) []byte {
-	if len(a) == 0 {
-		return nil
-	}
-	var e pgproto3.ErrorResponse
-	if e.Decode(message[headerBytes:]) != nil || e.Hint != "" || a[e.Code] == "" {
-		return nil
-	}
-	// The fields end with an empty one. They are not encoded again: newer servers may have others.
-	advised := slices.Concat(message[:len(message)-1], []byte("H"+a[e.Code]), []byte{0, 0})
-	binary.BigEndian.PutUint32(advised[1:], uint32(len(advised)-1))
-	return advised
-}

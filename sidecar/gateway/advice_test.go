@@ -9,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/tracker"
 )
 
 // What comes before and after an error with a hint arrives unchanged, and so do other errors.
@@ -26,7 +28,7 @@ func TestAdvice(t *testing.T) {
 	} {
 		around := func(e pgproto3.ErrorResponse) string {
 			var b []byte
-			for _, m := range []pgproto3.BackendMessage{&pgproto3.ParseComplete{}, &e, &pgproto3.ReadyForQuery{TxStatus: 'I'}, &e, &pgproto3.ReadyForQuery{TxStatus: 'I'}} {
+			for _, m := range []pgproto3.BackendMessage{&pgproto3.CommandComplete{}, &e, &pgproto3.ReadyForQuery{TxStatus: 'I'}, &e, &pgproto3.ReadyForQuery{TxStatus: 'I'}} {
 				var err error
 				if b, err = m.Encode(b); err != nil {
 					t.Fatal(err)
@@ -36,12 +38,12 @@ func TestAdvice(t *testing.T) {
 		}
 		sent := around(tc.sent)
 		for how, r := range map[string]io.Reader{"at once": strings.NewReader(sent), "byte by byte": iotest.OneByteReader(strings.NewReader(sent))} {
-			traffic := traffic{state: 'I', pending: 2, advice: adviceToReaders}
-			got := passedOn(t, &traffic, r)
+			traffic := asked(tracker.Options{Hints: adviceToReaders}, 2)
+			got := passedOn(t, traffic, r)
 			if want := around(tc.want); got != want {
 				t.Errorf("%s, %s: the client gets %q, want %q", tc.name, how, got, want)
 			}
-			if !traffic.idle() {
+			if !traffic.Idle() {
 				t.Errorf("%s, %s: the session is not idle", tc.name, how)
 			}
 		}

@@ -4,10 +4,13 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"testing/iotest"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/tracker"
 )
 
 // The server's announcements of transaction ids stay with the gateway, however the bytes
@@ -23,13 +26,13 @@ func TestAnnouncements(t *testing.T) {
 		return b
 	}
 	tell := func(id string) pgproto3.BackendMessage {
-		return &pgproto3.NoticeResponse{Severity: "INFO", Code: announcement, Message: id, Where: "PL/pgSQL function quorate.announce() line 4 at RAISE"}
+		return &pgproto3.NoticeResponse{Severity: "INFO", Code: tracker.Announcement, Message: id, Where: "PL/pgSQL function quorate.announce() line 4 at RAISE"}
 	}
-	quoting := &pgproto3.NoticeResponse{Severity: "INFO", Code: announcement, Message: "q", Where: strings.Repeat("SQL statement \"…\"\n", 500)}
+	quoting := &pgproto3.NoticeResponse{Severity: "INFO", Code: tracker.Announcement, Message: "q", Where: strings.Repeat("SQL statement \"…\"\n", 500)}
 	row := &pgproto3.DataRow{Values: [][]byte{[]byte(strings.Repeat("x", 3000))}}
 	done := func(tag string) pgproto3.BackendMessage { return &pgproto3.CommandComplete{CommandTag: []byte(tag)} }
 	ready := func(state byte) pgproto3.BackendMessage { return &pgproto3.ReadyForQuery{TxStatus: state} }
-	other, long := &pgproto3.NoticeResponse{Code: "00000", Message: announcement}, &pgproto3.NoticeResponse{Code: "01000", Message: strings.Repeat(announcement, 1000)}
+	other, long := &pgproto3.NoticeResponse{Code: "00000", Message: tracker.Announcement}, &pgproto3.NoticeResponse{Code: "01000", Message: strings.Repeat(tracker.Announcement, 1000)}
 	for _, tc := range []struct {
 		name   string
 		server []pgproto3.BackendMessage
@@ -47,17 +50,17 @@ func TestAnnouncements(t *testing.T) {
 		all := encode(tc.server...)
 		want := string(all)
 		for _, m := range tc.server {
-			if n, ok := m.(*pgproto3.NoticeResponse); ok && n.Code == announcement {
+			if n, ok := m.(*pgproto3.NoticeResponse); ok && n.Code == tracker.Announcement {
 				want = strings.Replace(want, string(encode(m)), "", 1)
 			}
 		}
 		for how, r := range map[string]io.Reader{"at once": strings.NewReader(string(all)), "byte by byte": iotest.OneByteReader(strings.NewReader(string(all))), "in halves": iotest.HalfReader(strings.NewReader(string(all)))} {
-			traffic := traffic{state: 'I', pending: 10}
-			got := passedOn(t, &traffic, r)
+			traffic := asked(tracker.Options{}, 10)
+			got := passedOn(t, traffic, r)
 			if got != want {
 				t.Errorf("%s, %s: the client gets %d bytes, want %d", tc.name, how, len(got), len(want))
 			}
-			if id := traffic.doubtful(); id != tc.id {
+			if id := traffic.InDoubt(); id != tc.id {
 				t.Errorf("%s, %s: transaction %q is in doubt, want %q", tc.name, how, id, tc.id)
 			}
 		}
@@ -68,9 +71,9 @@ func TestAnnouncements(t *testing.T) {
 func TestAnnounced(t *testing.T) {
 	var all []byte
 	for _, m := range []pgproto3.BackendMessage{
-		&pgproto3.NoticeResponse{Severity: "INFO", SeverityUnlocalized: "INFO", Code: announcement, Message: "a"},
-		&pgproto3.NoticeResponse{Severity: "INFORMACIÓN", SeverityUnlocalized: "INFO", Code: announcement, Message: "b"},
-		&pgproto3.DataRow{Values: [][]byte{[]byte("VINFO C" + announcement + " Mc")}},
+		&pgproto3.NoticeResponse{Severity: "INFO", SeverityUnlocalized: "INFO", Code: tracker.Announcement, Message: "a"},
+		&pgproto3.NoticeResponse{Severity: "INFORMACIÓN", SeverityUnlocalized: "INFO", Code: tracker.Announcement, Message: "b"},
+		&pgproto3.DataRow{Values: [][]byte{[]byte("VINFO C" + tracker.Announcement + " Mc")}},
 	} {
 		var err error
 		if all, err = m.Encode(all); err != nil {
@@ -94,16 +97,16 @@ func TestStruckDown(t *testing.T) {
 		{"a function has warned like that", []pgproto3.BackendMessage{warning, &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}, &pgproto3.ReadyForQuery{TxStatus: 'I'}}, codeConnectionFailure},
 	} {
 		client, us := net.Pipe()
-		s := &session{ctx: t.Context(), client: us, backend: &backend{region: "r1"}}
+		s := &session{ctx: t.Context(), client: us, backend: &backend{region: "r1"}, track: asked(tracker.Options{}, 1)}
+		s.turned = sync.NewCond(&s.mu)
 		for _, m := range tc.server {
 			b, err := m.Encode(nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, _, err := s.traffic.received(b); err != nil {
-				t.Fatal(err)
+			if _, _, e := s.track.Received(b); e != tracker.More {
+				t.Fatal(e)
 			}
-			s.traffic.left = 0
 		}
 		go s.farewell(false)
 		m, err := pgproto3.NewFrontend(client, nil).Receive()
@@ -113,16 +116,25 @@ func TestStruckDown(t *testing.T) {
 	}
 }
 
+// asked returns the tracker of a session whose client has sent some queries.
+func asked(o tracker.Options, queries int) *tracker.Tracker {
+	track := tracker.New(o)
+	for range queries {
+		track.Sent(frame('Q', []byte("SELECT\x00")))
+	}
+	return track
+}
+
 // passedOn returns what the client gets of what the server sends.
-func passedOn(t *testing.T, traffic *traffic, r io.Reader) string {
+func passedOn(t *testing.T, traffic *tracker.Tracker, r io.Reader) string {
 	t.Helper()
 	var in buffer
 	defer in.release()
 	var got strings.Builder
 	for {
 		b, err := in.read(r)
-		pass, rest, wrong := traffic.received(b)
-		if wrong != nil {
+		pass, rest, wrong := traffic.Received(b)
+		if wrong != tracker.More {
 			t.Fatal(wrong)
 		}
 		in.keep(rest)

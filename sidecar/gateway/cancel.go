@@ -143,16 +143,15 @@ func (g *Gateway) cancelHere(ctx context.Context, key cancelKey) {
 		return
 	}
 	s.mu.Lock()
-	b, held := s.backend, s.kept || s.clearing || s.holding && s.traffic.idle()
-	s.traffic.cancelled, s.traffic.when = true, time.Now()
-	s.traffic.cancels++
+	b, held := s.backend, s.kept || s.clearing || s.holding && s.track.Idle()
+	s.track.CancelSent()
 	defer s.cancelArrived()
 	if s.giveUp != nil {
 		s.endLocked(cancelledCommit())
 	}
 	if s.kept && !s.cancelling && !s.ended {
 		s.cancelling = true
-		s.traffic.cancels++
+		s.track.CancelSent()
 		s.movers.Go(func() {
 			defer s.cancelArrived()
 			b, answers := s.awaitSent()
@@ -178,7 +177,7 @@ func (g *Gateway) cancelHere(ctx context.Context, key cancelKey) {
 func (s *session) cancelArrived() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.traffic.cancels--
+	s.track.CancelArrived()
 }
 
 // cancelAgain is how long the server may take to cancel, at first, before it is asked again.
@@ -188,7 +187,7 @@ const cancelAgain = 100 * time.Millisecond
 func (s *session) hasAnswered(answers uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.ended || s.traffic.answers != answers
+	return s.ended || s.track.Answers() != answers
 }
 
 // awaitSent returns the server that has got what was kept from it, if the session has not ended, and
@@ -196,7 +195,7 @@ func (s *session) hasAnswered(answers uint64) bool {
 func (s *session) awaitSent() (b *backend, answers uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	answers = s.traffic.answers
+	answers = s.track.Answers()
 	for s.kept && !s.ended {
 		s.turned.Wait()
 	}

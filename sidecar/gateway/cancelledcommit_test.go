@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/tracker"
 )
 
 // announceID tells the gateway a transaction's id, as the fence does.
-const announceID = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + announcement + "'; END$$"
+const announceID = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + tracker.Announcement + "'; END$$"
 
 // A client that cancels a COMMIT while it waits for other regions is not told that it has succeeded.
 // If someone else cancels the wait, the gateway waits.
@@ -96,30 +96,5 @@ func testCancelledStatement(t *testing.T, all *regions) {
 		if _, err := conn.Exec(t.Context(), announceID, pgx.QueryExecModeSimpleProtocol); err != nil {
 			t.Errorf("from %s, the next transaction: %v", from, err)
 		}
-	}
-}
-
-// A client that flushes instead of syncing waits for the end of its statement, and nothing follows that.
-func TestFlushedStatementIsNotHeldBack(t *testing.T) {
-	encode := func(messages ...interface{ Encode([]byte) ([]byte, error) }) (b []byte) {
-		for _, m := range messages {
-			b, _ = m.Encode(b)
-		}
-		return b
-	}
-	done := encode(&pgproto3.CommandComplete{CommandTag: []byte("CREATE TABLE")})
-	var tr traffic
-	tr.sent(encode(&pgproto3.Query{String: "SELECT"}))
-	if _, _, err := tr.received(encode(&pgproto3.ReadyForQuery{TxStatus: 'I'})); err != nil {
-		t.Fatal(err)
-	}
-	tr.wait = "on"
-	tr.sent(encode(&pgproto3.Execute{}, &pgproto3.Flush{}))
-	if pass, _, err := tr.received(done); len(pass) != len(done) || err != nil {
-		t.Errorf("%d of %d bytes are passed on: %v", len(pass), len(done), err)
-	}
-	tr.sent(encode(&pgproto3.Sync{}))
-	if pass, _, err := tr.received(encode(&pgproto3.ReadyForQuery{TxStatus: 'I'})); len(pass) > 0 || !errors.Is(err, errToAwait) {
-		t.Errorf("after Sync %d bytes are passed on: %v", len(pass), err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/socket"
 )
 
@@ -76,8 +77,8 @@ func (c atOnce) Read(b []byte) (int, error) { return c.ReadNow(b) }
 // carries reports whether the session's goroutines have nothing to do but to copy. The caller
 // holds mu.
 func (s *session) carries() bool {
-	return s.polled != nil && s.backend.polled != nil && !s.ended && !s.holding && s.asking == nil && !s.traffic.away &&
-		!s.replicates && (s.reading == nil || s.reading.level.since == nil && !s.traffic.names.read)
+	return s.polled != nil && s.backend.polled != nil && !s.ended && !s.holding && s.asking == nil && !s.track.Detached() &&
+		!s.delivering && (s.reading == nil || s.reading.level.since == nil && !s.track.Usage().MayChangeWatched())
 }
 
 // isCarried is carries for a caller that does not hold mu.
@@ -104,38 +105,35 @@ func (s *session) carryUp(in *buffer) (behind, again bool) {
 	if err != nil {
 		return false, errors.Is(err, syscall.EAGAIN) // up gets other errors too
 	}
-	s.traffic.sent(p)
-	if s.traffic.misled() {
-		s.endLocked(typesMoved(s.backend.region))
+	p, rest := s.upwards(in, p)
+	if s.ended {
 		return false, false
 	}
-	again = s.backend.polled.Send(s.upwards(p))
-	return !again, again && !s.clearing
+	sent := s.backend.polled.Send(p)
+	return !sent, sent && !rest && !s.clearing
 }
 
 // carryDown copies what the server has sent, for a poller. It returns false when down has to go on:
-// the client is behind, or something was wrong, or neither.
-func (s *session) carryDown(b *backend, in *buffer) (behind bool, wrong error, again bool) {
+// the client is behind, or there is an event, or neither.
+func (s *session) carryDown(b *backend, in *buffer) (behind bool, e tracker.Event, again bool) {
 	if !s.mu.TryLock() {
-		return false, nil, false
+		return false, tracker.More, false
 	}
 	defer s.mu.Unlock()
 	if s.backend != b || !s.carries() {
-		return false, nil, false
+		return false, tracker.More, false
 	}
 	p, err := in.read(atOnce{b.polled})
 	if err != nil {
 		in.keep(p)
-		return false, nil, errors.Is(err, syscall.EAGAIN) // down gets other errors too
+		return false, tracker.More, errors.Is(err, syscall.EAGAIN) // down gets other errors too
 	}
-	p, wrong = s.heard(b, in, p)
-	if wrong != nil && !errors.Is(wrong, errNotAwaited) && !errors.Is(wrong, errToAwait) {
-		return false, wrong, false
-	}
+	p, e = s.heard(b, in, p)
 	if s.clearing {
-		return false, nil, !s.cleared()
+		return false, tracker.More, !s.cleared()
 	}
 	s.noteAnswer()
 	behind = !s.polled.Send(p)
-	return behind, wrong, !behind && wrong == nil
+	s.delivering = behind // until down has written the rest
+	return behind, e, !behind && e == tracker.More
 }

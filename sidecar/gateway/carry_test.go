@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -40,7 +41,7 @@ func TestClientGoneWithoutReading(t *testing.T) {
 			}
 			all.Go(func() { write(server, frame(dataRow, make([]byte, 10_000))) })
 			_ = client.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
-			write(client, frame(query, make([]byte, 10_000)))
+			write(client, frame('Q', make([]byte, 10_000)))
 			client.Close()
 			all.Wait()
 		})
@@ -67,7 +68,7 @@ func TestCarry(t *testing.T) {
 			}
 			size := int(binary.BigEndian.Uint32(body))
 			answer := frame(dataRow, append(body[:4:4], bytes.Repeat([]byte{byte(size)}, size)...))
-			if _, err := server.Write(append(answer, frame(readyForQuery, []byte{'I'})...)); err != nil {
+			if _, err := server.Write(slices.Concat(answer, frame('I', nil), frame(readyForQuery, []byte{'I'}))); err != nil {
 				t.Error(err)
 				return
 			}
@@ -99,7 +100,7 @@ func TestCarry(t *testing.T) {
 		if i%50 == 0 {
 			size = random.IntN(1 << 20)
 		}
-		if _, err := client.Write(frame(query, binary.BigEndian.AppendUint32(nil, uint32(size)))); err != nil {
+		if _, err := client.Write(frame('Q', binary.BigEndian.AppendUint32(nil, uint32(size)))); err != nil {
 			t.Fatal(err)
 		}
 		kind, body, err := next(client)
@@ -121,10 +122,10 @@ func TestCarry(t *testing.T) {
 	all.Wait()
 }
 
-// next reads the next message of the server.
+// next reads the next row or ReadyForQuery.
 func next(client net.Conn) (kind byte, body []byte, err error) {
 	for {
-		if kind, body, err = readMessage(client, 2<<20); kind != statusReport {
+		if kind, body, err = readMessage(client, 2<<20); kind != statusReport && kind != 'I' {
 			return kind, body, err
 		}
 	}

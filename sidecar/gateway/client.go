@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/socket"
 )
 
@@ -230,6 +231,7 @@ func (g *Gateway) serve(ctx context.Context, accepted *newcomer, writes bool) {
 	}
 	if err == nil && c.packet.code == codeCancel {
 		g.cancel(ctx, c.packet.cancel)
+		c.conn.Close() // libpq takes the end of TLS without its closing message for a failure
 		return
 	}
 	var s *session
@@ -294,7 +296,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		r.hint = "Connect with sslmode=require, or better verify-full."
 		return nil, r
 	}
-	if _, replicates := c.packet.parameters["replication"]; replicates && strings.EqualFold(c.packet.parameters["application_name"], g.cfg.Region.Postgres.ApplicationName) {
+	if replicates(c.packet.parameters) && strings.EqualFold(c.packet.parameters["application_name"], g.cfg.Region.Postgres.ApplicationName) {
 		r := refuse(codeInvalidValue, "a standby named %s would confirm commits instead of the sidecar", g.cfg.Region.Postgres.ApplicationName)
 		r.hint = "Name the subscription otherwise, or give its connection string another application_name."
 		return nil, r
@@ -311,6 +313,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	if writes {
 		c.packet.parameters[announceSetting] = "0" // no transaction yet
 		c.packet.parameters[awaitSetting] = "on"
+		c.packet.parameters[unmuteSetting] = "on"
 	}
 	o := opening{parameters: c.packet.parameters, writes: writes}
 	if writes {
@@ -346,17 +349,14 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		return nil, err
 	}
 	s := newSession(ctx, c.conn, b, o, clientKey, leader)
+	s.track = tracker.New(g.tracking(o))
 	s.host = credentials.HostOf(c.raw)
-	s.replicates = writes && c.packet.parameters["replication"] == "database"
 	switch {
 	case writes:
-		s.last, s.traffic.advice = g.writers.of(c.packet.parameters["user"]), adviceToWriters
+		s.last = g.writers.of(c.packet.parameters["user"])
 	default:
-		if g.home.replicated(o.parameters) {
-			s.traffic.advice = adviceToReaders
-		}
 		role := c.packet.parameters["user"]
-		s.reading = &reading{ctx: ctx, level: reads, levelOf: func(name string) (level, error) { return g.levelNamed(name, role) }, new: g.new}
+		s.reading = &reading{ctx: ctx, level: reads, waited: reads.since != nil, levelOf: func(name string) (level, error) { return g.levelNamed(name, role) }, new: g.new}
 	}
 	if err := g.sessions.add(s, min(newestMinor, c.packet.minor())); err != nil {
 		b.close()
@@ -368,6 +368,24 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		return nil, err
 	}
 	return s, nil
+}
+
+// Settings with which a session asks the server for the messages of package tracker.
+const (
+	announceSetting = "quorate.announced"
+	awaitSetting    = "quorate.awaits"
+	unmuteSetting   = "quorate.unmutes"
+)
+
+// tracking says how a session is tracked.
+func (g *Gateway) tracking(o opening) tracker.Options {
+	switch {
+	case o.writes:
+		return tracker.Options{Writes: true, Hints: adviceToWriters}
+	case g.home.replicated(o.parameters):
+		return tracker.Options{Watched: readSetting, Hints: adviceToReaders}
+	}
+	return tracker.Options{Watched: readSetting}
 }
 
 // isNoRefusal reports whether a log-in failed for another reason than what the client is or

@@ -13,11 +13,11 @@ import (
 // latest when another region leads, because that ends the session.
 func (g *Gateway) confirm(ctx context.Context, b *backend, applied bool) error {
 	if b.region == g.cfg.Region.Region {
-		return g.leaders.joined().Confirmed(ctx, applied)
+		return g.leaders.joined().Confirmed(ctx, b.key.process, applied)
 	}
 	conn, err := g.cfg.Peers.Conn(b.region)
 	if err == nil {
-		_, err = sidecarpb.NewGatewayClient(conn).AwaitCommits(ctx, &sidecarpb.AwaitCommitsRequest{Applied: applied})
+		_, err = sidecarpb.NewGatewayClient(conn).AwaitCommits(ctx, &sidecarpb.AwaitCommitsRequest{Applied: applied, Process: b.key.process})
 	}
 	return err
 }
@@ -28,7 +28,7 @@ func (s *service) AwaitCommits(ctx context.Context, r *sidecarpb.AwaitCommitsReq
 	if shards == nil {
 		return nil, status.Error(codes.Unavailable, "the sidecar has not joined the cluster yet")
 	}
-	if err := shards.Confirmed(ctx, r.Applied); err != nil {
+	if err := shards.Confirmed(ctx, r.Process, r.Applied); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	return &sidecarpb.AwaitCommitsReply{}, nil

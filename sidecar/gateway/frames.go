@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"sync"
+
+	"quorate/sidecar/gateway/tracker"
 )
 
 // headerBytes is the length of a message's type and length.
@@ -12,86 +14,15 @@ const headerBytes = 5
 
 // Types of messages, from the client or from the server.
 const (
-	query         = 'Q'
-	functionCall  = 'F'
-	parse         = 'P'
-	bind          = 'B'
-	describe      = 'D'
-	execute       = 'E'
-	closeObject   = 'C'
-	flush         = 'H'
-	syncMessage   = 'S'
-	copyDone      = 'c'
-	copyFail      = 'f'
 	terminate     = 'X'
 	readyForQuery = 'Z'
-	rowTypes      = 'T'
 	errorResponse = 'E'
 	dataRow       = 'D'
-	copyData      = 'd'
 	statusReport  = 'S'
 	notification  = 'A'
-	noticeMessage = 'N'
-	completed     = 'C'
-
-	portalSuspended = 's'
 )
 
 var errFrame = errors.New("malformed message")
-
-// frames finds the beginnings of messages in a stream that arrives in pieces.
-type frames struct {
-	left int                   // bytes of the current message that are still to come
-	have int                   // bytes of the next header that have come
-	head [headerBytes + 1]byte // these
-}
-
-// message is the beginning of a message. first is the first byte after the header, where
-// it counts: the state of the transaction in ReadyForQuery, the beginning of the statement's
-// name in Parse, and what is asked about in Describe.
-type message struct{ kind, first byte }
-
-// next reads up to the end of the next header, or of b. It returns a message of kind 0 if
-// no header is complete.
-func (f *frames) next(b []byte) (m message, rest []byte, err error) {
-	if f.left > 0 {
-		n := min(f.left, len(b))
-		f.left -= n
-		if b = b[n:]; len(b) == 0 {
-			return m, nil, nil
-		}
-	}
-	head := b
-	for need := headerBytes; ; need++ {
-		if f.have > 0 || len(b) < need {
-			n := copy(f.head[f.have:need], b)
-			b = b[n:]
-			if f.have += n; f.have < need {
-				return m, nil, nil
-			}
-			head = f.head[:]
-		}
-		length := binary.BigEndian.Uint32(head[1:])
-		if length < 4 || length > 1<<31-1 {
-			return m, nil, errFrame
-		}
-		if need == headerBytes && length > 4 && (head[0] == readyForQuery || head[0] == parse || head[0] == describe) {
-			continue
-		}
-		m.kind = head[0]
-		if need > headerBytes {
-			m.first = head[headerBytes]
-		}
-		if f.have == 0 {
-			b = b[need:]
-		}
-		f.have, f.left = 0, int(length)-4-(need-headerBytes)
-		return m, b, nil
-	}
-}
-
-// between reports whether the stream is between two messages.
-func (f *frames) between() bool { return f.left == 0 && f.have == 0 }
 
 // readMessage reads one message, and nothing after it.
 func readMessage(r io.Reader, bytesMax int) (kind byte, body []byte, err error) {
@@ -109,8 +40,8 @@ func readMessage(r io.Reader, bytesMax int) (kind byte, body []byte, err error) 
 }
 
 const (
-	smallBytes = 2 << 10  // of each direction of an idle session
-	largeBytes = 32 << 10 // while more arrives
+	smallBytes = 2 << 10              // of each direction of an idle session
+	largeBytes = 2 * tracker.WholeMax // while more arrives
 )
 
 var largeBuffers = sync.Pool{New: func() any { b := make([]byte, largeBytes); return &b }}

@@ -47,6 +47,7 @@ type Gateway struct {
 	turns    chan struct{} // holds a token for each session that is being moved
 	writable lookups[error]
 	pollers  *pollers
+	surveys  surveys
 
 	leaderWait time.Duration
 
@@ -101,7 +102,7 @@ func (g *Gateway) Listen() error {
 		writes       bool
 	}{{portKeys[0], g.cfg.Region.Listen.Postgres, true}, {portKeys[1], g.cfg.Region.Listen.PostgresRead, false}} {
 		if at.address == "" {
-			fdstore.Close(at.key)
+			fdstore.Forget(at.key)
 			continue
 		}
 		l, err := fdstore.Listen(at.key, at.address)

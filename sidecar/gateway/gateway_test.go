@@ -111,7 +111,7 @@ func (s standing) TakesWrites(shard string) bool {
 
 func (s standing) Fresh(context.Context) error { return nil }
 
-func (s standing) Confirmed(ctx context.Context, _ bool) error {
+func (s standing) Confirmed(ctx context.Context, _ uint32, _ bool) error {
 	s.mu.Lock()
 	confirmed := s.confirmed
 	s.mu.Unlock()
@@ -382,6 +382,11 @@ func TestGateway(t *testing.T) {
 		if _, err := reads.Exec(t.Context(), "CREATE TEMP TABLE t (); DROP TABLE content"); code(err) != codeReadOnly || !strings.Contains(hint(err), "listen.postgres:") {
 			t.Errorf("a write on listen.postgres_read: %v, hint %q", err, hint(err))
 		}
+		for sql, want := range map[string]string{"BEGIN; PREPARE TRANSACTION 'x'": onePhase, "SELECT lastval()": drawn} {
+			if _, err := writes.Exec(t.Context(), sql); hint(err) != want {
+				t.Errorf("%s: %v, hint %q", sql, err, hint(err))
+			}
+		}
 		if _, err := writes.Exec(t.Context(), "SELECT pg_terminate_backend(pg_backend_pid())"); code(err) != codeAdminShutdown || hint(err) != comeBack {
 			t.Errorf("a session that the server ends: %v, hint %q", err, hint(err))
 		}
@@ -419,6 +424,11 @@ func TestGateway(t *testing.T) {
 			{writes, "replication=database", "DROP_REPLICATION_SLOT pg_16394_sync_16386_7123", ""},
 			{reads, "replication=database", `CREATE_REPLICATION_SLOT "shop" LOGICAL pgoutput (SNAPSHOT 'nothing')`, ""},
 			{reads, "replication=database", "DROP_REPLICATION_SLOT shop", ""},
+			{writes, "replication=true", "CREATE_REPLICATION_SLOT wal PHYSICAL", codeNotSupported},
+			{writes, "replication=true", "CREATE_REPLICATION_SLOT wal TEMPORARY PHYSICAL", ""},
+			{writes, "", "SELECT pg_catalog.pg_create_logical_replication_slot('shop', 'pgoutput')", codeNotSupported},
+			{writes, "", "DO $$BEGIN PERFORM pg_create_physical_replication_slot('shop'); END$$", codeNotSupported},
+			{writes, "", "SELECT pg_create_physical_replication_slot('mine', false, true), 'pg_create_physical_replication_slot()'", ""},
 			{writes, "replication=true", "IDENTIFY_SYSTEM", ""}, // pg_basebackup
 		} {
 			conn, err := pgconn.Connect(t.Context(), tc.dsn+tc.options)
@@ -457,6 +467,7 @@ func TestGateway(t *testing.T) {
 	t.Run("cancels a commit", func(t *testing.T) { testCancelledCommit(t, all) })
 	t.Run("cancels a statement that writes", func(t *testing.T) { testCancelledStatement(t, all) })
 	t.Run("awaits a commit", func(t *testing.T) { testAwaitedCommit(t, all) })
+	t.Run("cancels over TLS", func(t *testing.T) { testCancelEndsTLS(t, all) })
 	t.Run("carries", func(t *testing.T) {
 		for _, from := range all.names {
 			conn := connect(t, all.dsn(from, "postgres:secret", ""))
@@ -580,6 +591,7 @@ func TestGateway(t *testing.T) {
 	})
 	t.Run("reads", func(t *testing.T) { testReadSetting(t, all) })
 	t.Run("moves", func(t *testing.T) { testMove(t, all) })
+	t.Run("moves whole", func(t *testing.T) { testMovesWhole(t, all) })
 	t.Run("shards", func(t *testing.T) { testShards(t, all) })
 }
 

@@ -276,8 +276,7 @@ func (h *home) replicated(parameters map[string]string) bool {
 // apart reports whether a session has nothing to do with shards: it is with another database
 // than the replicated one, or with none.
 func (h *home) apart(parameters map[string]string) bool {
-	_, replicates := parameters["replication"]
-	return replicates || h.db != nil && !h.replicated(parameters)
+	return replicates(parameters) || h.db != nil && !h.replicated(parameters)
 }
 
 // guarded returns the parameters with which the server opens a session, and whether it has made the
@@ -287,7 +286,7 @@ func (h *home) apart(parameters map[string]string) bool {
 func (h *home) guarded(parameters map[string]string) (with map[string]string, closed bool) {
 	const readOnly = "default_transaction_read_only"
 	name := cmp.Or(parameters["database"], parameters["user"])
-	if _, asked := parameters[readOnly]; asked || !h.apart(parameters) || parameters["replication"] != "" || name == "postgres" || name == "template1" {
+	if _, asked := parameters[readOnly]; asked || !h.apart(parameters) || replicates(parameters) || name == "postgres" || name == "template1" {
 		return parameters, false
 	}
 	guarded := maps.Clone(parameters)

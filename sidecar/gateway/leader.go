@@ -26,9 +26,9 @@ type Shards interface {
 	// Fresh returns when this region's database shows every commit that was acknowledged
 	// in any region before the call.
 	Fresh(context.Context) error
-	// Confirmed returns when a COMMIT would that this region's server had before the call,
+	// Confirmed waits until all earlier commits of a process of this region's server are confirmed, as
 	// with synchronous_commit = remote_apply if applied is set.
-	Confirmed(ctx context.Context, applied bool) error
+	Confirmed(ctx context.Context, process uint32, applied bool) error
 }
 
 // leaders knows who leads each shard, for all sessions.

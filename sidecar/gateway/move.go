@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"maps"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgproto3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -37,7 +40,12 @@ const (
 	// Then it hands over: the session follows when it has its turn.
 	moveSoon = 250 * time.Millisecond
 	// hearOutWithin bounds how long a client that listens waits for its old server.
-	hearOutWithin = time.Second
+	hearOutWithin = 5 * time.Second
+	// freezeAfter is when a transaction that has not written stops being served: before the region may
+	// hand over without it, and its locks stop counting. The region itself ends those that have written.
+	freezeAfter = silentMax - 200*time.Millisecond
+	// committedWithin is how long the answer to a COMMIT may take to arrive when another region leads.
+	committedWithin = time.Second
 )
 
 type step = sidecarpb.MoveNotice_Step
@@ -77,7 +85,7 @@ func (g *Gateway) follow(life context.Context, s *session, n notice, done func()
 	if n.step == stepStay && !s.ended {
 		s.movers.Go(s.dropNext)
 	}
-	if _, replicates := s.opening.parameters["replication"]; s.ended || replicates || n.step == stepStay {
+	if s.ended || replicates(s.opening.parameters) || n.step == stepStay {
 		done()
 		return
 	}
@@ -129,7 +137,7 @@ func (g *Gateway) find(idle, life context.Context, s *session) {
 	defer cancel()
 	var was *state
 	if s.hold(idle) == nil {
-		was, _ = s.leaveServer(ctx) // a session that cannot move has a place too
+		was, _ = s.leaveServer(ctx, &g.surveys) // a session that cannot move has a place too
 	}
 	if was != nil {
 		s.mu.Lock()
@@ -204,10 +212,14 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 	var was *state
 	var reported []byte
 	restored := false
-	err := s.hold(ctx)
+	var unwaited atomic.Bool // the region may have handed over
+	done = sync.OnceFunc(done)
+	listened := false // the next server has notified the session from before it could take writes
+	err := s.holdWhileLed(ctx, leader, stay)
 	if err == nil {
-		done = sync.OnceFunc(done)
-		defer time.AfterFunc(moveSoon, done).Stop()
+		if !s.mayListen() {
+			defer time.AfterFunc(moveSoon, func() { unwaited.Store(true); done() }).Stop()
+		}
 		if !g.awaitTurn(life, stay) {
 			done()
 			g.goOn(s)
@@ -217,10 +229,11 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		ctx, cancelMove = context.WithTimeout(life, moveWithin)
 		defer cancelMove()
 		g.prepare(life, s, to)
-		if was, err = s.leaveServer(ctx); err == nil {
+		if was, err = s.leaveServer(ctx, &g.surveys); err == nil {
 			// This may fail where replay is behind, and is then tried again.
 			reported, err = s.enterServer(ctx, was)
 			restored = err == nil
+			listened = restored && !unwaited.Load() && leader.ctx.Err() == nil
 		}
 		<-g.turns
 	}
@@ -238,7 +251,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		if was == nil || next.region == "" || next.region == to {
 			break
 		}
-		to, restored, err = next.region, false, nil // leadership has moved once more
+		to, restored, listened, err = next.region, false, false, nil // leadership has moved once more
 		g.prepare(life, s, to)
 	}
 	switch {
@@ -249,7 +262,9 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		reported, err = s.enterServer(ctx, was)
 	}
 	if err == nil && len(was.channels) > 0 {
-		s.hearOut(ctx)
+		if err = s.hearOut(ctx); err == nil && !listened {
+			err = errors.New("it listens, and may have missed notifications of that region")
+		}
 	}
 	if err == nil {
 		err = s.tell(reported)
@@ -258,9 +273,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		if life.Err() == nil && !g.home.toldRecently("moved: "+err.Error()) {
 			g.cfg.Logger.Info("a session ended because it could not continue with the next leader; others may have for the same reason", "peer_region", next.region, "reason", err)
 		}
-		why := leaderMoved(leader)
-		why.detail = fmt.Sprintf("The session could not continue there: %v.", err)
-		s.end(why)
+		s.end(notMoved(leader, err))
 		return
 	}
 	old := s.changeServer(next)
@@ -301,7 +314,7 @@ func (s *session) hold(ctx context.Context) error {
 func (s *session) holdLocked(ctx context.Context) error {
 	s.holding = true
 	for !s.ended {
-		if s.traffic.idle() {
+		if s.track.Idle() && !s.delivering {
 			return nil
 		}
 		s.mu.Unlock()
@@ -319,72 +332,142 @@ func (s *session) holdLocked(ctx context.Context) error {
 	return errEnded
 }
 
+// holdWhileLed is hold for a session whose region hands over. A transaction that is still open when
+// another region leads has locks that exclude nobody, so its client hears nothing more of it.
+func (s *session) holdWhileLed(ctx context.Context, leader leadership, stay <-chan struct{}) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	watching.Go(func() {
+		defer cancel()
+		freeze := time.NewTimer(freezeAfter)
+		defer freeze.Stop()
+		for {
+			select {
+			case <-freeze.C:
+				s.freeze(false)
+			case <-leader.ctx.Done():
+				if s.freeze(true) {
+					freeze.Reset(committedWithin)
+					select {
+					case <-freeze.C:
+					case <-ctx.Done():
+					}
+				}
+				return
+			case <-stay:
+				return
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return s.hold(ctx)
+}
+
+// freeze keeps what the client sends from a transaction that has not written, and, if another region
+// leads, its answers from the client. It reports whether the transaction has written.
+func (s *session) freeze(superseded bool) (written bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.frozen, written = true, s.track.Transaction() != ""
+	if superseded && !written && !s.track.Idle() {
+		s.endLocked(notMoved(s.leader, errors.New("its transaction did not end in time")))
+	}
+	return written
+}
+
+// notMoved ends a session that could not follow its leader.
+func notMoved(from leadership, reason error) *refusal {
+	why := leaderMoved(from)
+	why.detail = fmt.Sprintf("The session could not continue there: %v.", reason)
+	return why
+}
+
+// mayListen reports whether the client may have run LISTEN.
+func (s *session) mayListen() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.track.Usage().Words.MayHave("listen")
+}
+
 // leaveServer asks the server of a session that is held for its state. From then on only
 // notifications of the server reach the client. Without a complete answer the session ends.
-func (s *session) leaveServer(ctx context.Context) (*state, error) {
-	answers, w := io.Pipe()
+func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, error) {
 	s.mu.Lock()
 	if err := s.holdLocked(ctx); err != nil {
 		s.mu.Unlock()
 		return nil, err
 	}
-	s.asking = w
-	b, mentioned, knows := s.backend, s.traffic.names, s.traffic.knows()
+	conn := s.askLocked(ctx)
+	b, usage := s.backend, *s.track.Usage()
+	q := &question{user: s.opening.parameters["user"], names: slices.Concat(usage.Names, s.opening.names()), types: s.track.KnownTypes(), survey: surveys.of(b.region)}
+	unnamed, unused := s.track.Unnamed()
 	s.mu.Unlock()
-	stop := context.AfterFunc(ctx, func() { answers.CloseWithError(ctx.Err()) })
-	defer stop()
-	defer answers.Close()
-	names := make([]string, 0, len(mentioned.all))
-	for name := range mentioned.all {
-		names = append(names, name)
-	}
-	was, err := readState(struct {
-		io.Reader
-		io.Writer
-	}{answers, b.conn}, s.opening.parameters["user"], names, knows)
+	was, err := readState(conn, q)
 	if was == nil { // and the rest of the answer would come to the client
-		why := refuse(codeAdminShutdown, "terminating connection because region %s did not say in time what the session has", b.region)
-		why.hint = "Connect again."
+		why := refuse(codeAdminShutdown, "terminating connection because region %s did not say what the session has", b.region)
+		why.detail, why.hint = fmt.Sprintf("Asking it failed: %v.", err), "Connect again."
 		s.end(why)
+		conn.end(false)
 		return nil, errors.Join(errEnded, err)
 	}
+	surveys.put(b.region, q.survey)
 	_ = s.tell(was.reported) // the client may be gone
 	s.mu.Lock()
-	s.asking, s.traffic.away = nil, true
+	s.track.Detach(true)
 	s.mu.Unlock()
-	answers.CloseWithError(errAnswered)
-	if err == nil && mentioned.unknown {
-		err = &immovableError{"it has made settings whose names are not known"}
+	conn.end(true)
+	if unnamed != nil && err == nil {
+		was.unnamed, was.unused = &pgproto3.Parse{}, unused
+		err = was.unnamed.Decode(unnamed)
+	}
+	switch setter := q.survey.setter(&usage.Words); {
+	case err != nil:
+	case usage.Lasting:
+		err = &immovableError{"it may have made settings whose names are not known"}
+	case setter != "":
+		err = &immovableError{setter + " may have made settings whose names are not known"}
 	}
 	return was, err
 }
 
+// names lists the settings of the start-up packet.
+func (o opening) names() []string {
+	names := slices.Collect(maps.Keys(o.parameters))
+	for _, setting := range settingsOf(o.parameters["options"]) {
+		names = append(names, setting[0])
+	}
+	return names
+}
+
 // hearOut returns when the client has been notified of all that was committed on its old server.
-func (s *session) hearOut(ctx context.Context) {
+func (s *session) hearOut(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, hearOutWithin)
 	defer cancel()
-	answers, w := io.Pipe()
-	defer answers.Close()
-	defer context.AfterFunc(ctx, func() { answers.CloseWithError(ctx.Err()) })()
 	s.mu.Lock()
-	b := s.backend
-	if s.silent == b || s.ended {
+	err := s.holdLocked(ctx) // a notification may have begun to arrive
+	if err != nil || s.silent == s.backend {
 		s.mu.Unlock()
-		return
+		return errNotHeardOut
 	}
-	s.asking = w
+	conn := s.askLocked(ctx)
 	s.mu.Unlock()
-	_, reported, _ := new(script).send(struct {
-		io.Reader
-		io.Writer
-	}{answers, b.conn})
-	_ = s.tell(reported)
+	_, reported, err := new(script).send(conn)
+	defer conn.end(err == nil)
+	if told := s.tell(reported); err == nil {
+		return told
+	}
+	return errNotHeardOut
 }
+
+var errNotHeardOut = errors.New("it listens, and may have missed notifications of the region that led")
 
 // enterServer gives the session in the other region the state of this one.
 func (s *session) enterServer(ctx context.Context, was *state) ([]byte, error) {
 	s.mu.Lock()
-	next, knows := s.next, s.traffic.knows()
+	next, knows := s.next, s.track.KnownTypes()
 	s.mu.Unlock()
 	if next == nil {
 		return nil, errors.New("it was not opened there")
@@ -402,13 +485,14 @@ func (s *session) changeServer(leader leadership) *backend {
 	defer s.mu.Unlock()
 	old := s.backend
 	s.backend, s.next, s.leader = s.next, nil, leader
-	s.traffic.left, s.traffic.drop, s.traffic.begun = 0, 0, false
+	s.track.Moved()
 	s.backend.greeting = nil
 	if s.poller != nil {
 		s.backend.pollBy(s.poller)
 	}
 	if s.backend.renumbered {
-		s.traffic.renumbered, s.traffic.lookUps.lately = time.Now(), false
+		s.renumbered = time.Now()
+		s.track.Renumbered()
 	}
 	s.releaseLocked()
 	if s.ended { // meanwhile, and the old one was closed
@@ -417,18 +501,9 @@ func (s *session) changeServer(leader leadership) *backend {
 	return old
 }
 
-// hear has the client hear its server again.
-func (s *session) hear() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.asking, s.traffic.away = nil, false
-	s.turned.Broadcast()
-}
-
 // goOn continues the session with the server that it has, unless another region leads all
 // the same.
 func (g *Gateway) goOn(s *session) {
-	s.hear()
 	s.mu.Lock()
 	s.releaseLocked()
 	s.mu.Unlock()
@@ -436,7 +511,8 @@ func (g *Gateway) goOn(s *session) {
 }
 
 func (s *session) releaseLocked() {
-	s.holding, s.asking, s.traffic.away = false, nil, false
+	s.holding, s.frozen, s.asking = false, false, nil
+	s.track.Detach(false)
 	s.turned.Broadcast()
 }
 

@@ -3,18 +3,18 @@ package gateway
 import (
 	"context"
 	"errors"
-	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgproto3"
+	"quorate/sidecar/gateway/tracker"
 )
 
 // readSetting is the setting with which a session on listen.postgres_read says how new
 // the data must be that it reads. The server keeps it, with all that SET, ROLLBACK and RESET
-// do to it, and is asked once the client has mentioned it.
+// do to it, and is asked before each request once the client has sent one that may change it.
 const readSetting = "quorate.read"
 
 const (
@@ -64,9 +64,19 @@ func (g *Gateway) levelNamed(asked, role string) (level, error) {
 	return level{}, r
 }
 
-// optionOf returns the value that the options of a start-up packet give to a setting. The
-// server splits them the same way: a backslash makes the next character ordinary.
+// optionOf returns the value that the options of a start-up packet give to a setting.
 func optionOf(options, name string) (value string, ok bool) {
+	for _, setting := range settingsOf(options) {
+		if strings.EqualFold(setting[0], name) {
+			value, ok = setting[1], true // the last one counts
+		}
+	}
+	return value, ok
+}
+
+// settingsOf returns the names and values in the options of a start-up packet. The server splits
+// them the same way: a backslash makes the next character ordinary.
+func settingsOf(options string) (settings [][2]string) {
 	var words []string
 	var word strings.Builder
 	begun := false
@@ -102,11 +112,11 @@ func optionOf(options, name string) (value string, ok bool) {
 		default:
 			continue
 		}
-		if is, v, found := strings.Cut(w, "="); found && strings.EqualFold(strings.ReplaceAll(is, "-", "_"), name) {
-			value, ok = v, true // the last one counts
+		if is, v, found := strings.Cut(w, "="); found {
+			settings = append(settings, [2]string{strings.ReplaceAll(is, "-", "_"), v})
 		}
 	}
-	return value, ok
+	return settings
 }
 
 // writers remembers for each role when its sessions on listen.postgres last had an answer.
@@ -150,6 +160,7 @@ func (m *moment) get() time.Time {
 type reading struct {
 	ctx     context.Context
 	level   level
+	waited  bool // the session has had a level that waits
 	levelOf func(name string) (level, error)
 	new     *freshness
 }
@@ -159,19 +170,34 @@ type reading struct {
 func (s *session) refresh(p []byte) error {
 	r := s.reading
 	s.mu.Lock()
-	t := &s.traffic
-	begins := t.up.left < len(p) && p[t.up.left] != terminate
-	changed := begins && t.names.read && t.settled()
+	t := s.track
+	begins, stale := t.Runs(p), t.Stale(p)
+	for stale && (t.Answering() || s.delivering || t.Status() != tracker.Failed && !t.Due() && !t.Quiet()) && !s.ended {
+		s.turned.Wait()
+	}
+	asks, level := stale && t.Settled() && !s.ended, r.level
 	s.mu.Unlock()
-	if changed {
-		name, err := s.show(readSetting)
-		if err != nil {
+	name := level.name
+	if asks {
+		var err error
+		if name, err = s.show(readSetting); err != nil {
 			return err
 		}
-		if r.level, err = r.levelOf(name); err != nil {
+	} else if stale && (r.waited || s.namesLevel()) {
+		name = "linearizable" // a failed transaction answers no question, and its end may bring any level back
+	}
+	if name != level.name {
+		var err error
+		if level, err = r.levelOf(name); err != nil {
 			return err
 		}
 	}
+	s.mu.Lock()
+	r.level, r.waited = level, r.waited || level.since != nil
+	if stale {
+		t.Refreshed()
+	}
+	s.mu.Unlock()
 	if !begins || r.level.since == nil {
 		return nil
 	}
@@ -185,37 +211,31 @@ func (s *session) refresh(p []byte) error {
 	return why
 }
 
+// namesLevel reports whether the client has named a level that waits. It may have set that in the
+// request that failed.
+func (s *session) namesLevel() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u := s.track.Usage()
+	return slices.Contains(u.Names, readSetting) && slices.ContainsFunc([]string{"linearizable", "bounded", "own"}, u.Words.MayHave)
+}
+
 // show asks the server for a setting. What the client has prepared stays, and its
 // transaction gets no snapshot yet.
 func (s *session) show(setting string) (string, error) {
-	answers, w := io.Pipe()
-	defer answers.Close()
 	s.mu.Lock()
-	s.asking = w
-	b := s.backend
+	for !s.track.Quiet() && !s.ended { // a notification may have begun to arrive
+		s.turned.Wait()
+	}
+	q := s.askLocked(s.ctx)
 	s.mu.Unlock()
-	defer func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.asking = nil
-		s.turned.Broadcast()
-	}()
-	const own = "quorate gateway"
 	var request script
-	request.add(&pgproto3.Parse{Name: own, Query: "SHOW " + setting})
-	request.add(&pgproto3.Bind{DestinationPortal: own, PreparedStatement: own})
-	request.add(&pgproto3.Execute{Portal: own})
-	request.add(&pgproto3.Close{ObjectType: 'P', Name: own})
-	request.add(&pgproto3.Close{ObjectType: 'S', Name: own})
-	rows, reported, err := request.send(struct {
-		io.Reader
-		io.Writer
-	}{answers, b.conn})
+	request.run("SHOW " + setting)
+	rows, reported, err := request.send(q)
 	if err == nil {
 		err = s.tell(reported)
-		answers.CloseWithError(errAnswered)
 	}
-	if err != nil || len(rows) != 1 || len(rows[0]) != 1 {
+	if q.end(err == nil); err != nil || len(rows) != 1 || len(rows[0]) != 1 {
 		return "", errors.Join(errFrame, err)
 	}
 	return rows[0][0], nil

@@ -2,6 +2,8 @@ package gateway
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -60,7 +62,9 @@ func TestLevels(t *testing.T) {
 // The level of reading follows quorate.read as the server has it, whatever changed it.
 func testReadSetting(t *testing.T, all *regions) {
 	all.elect("r1")
-	all.exec(t, "CREATE TABLE read (id int)", "GRANT SELECT ON read TO client")
+	all.exec(t, "CREATE TABLE read (id int)", "GRANT SELECT ON read TO client",
+		"CREATE FUNCTION read_as(text) RETURNS text RETURN set_config('quorate.read', $1, false)")
+	defer all.exec(t, "DROP FUNCTION read_as")
 	writer := connect(t, all.dsn("r1", "postgres:secret", ""))
 	var looked atomic.Int32
 	all.gateways["r1"].new = &freshness{look: func(ctx context.Context) error {
@@ -76,6 +80,8 @@ func testReadSetting(t *testing.T, all *regions) {
 		{"SELECT 1", false},
 		{"SET quorate.read = linearizable", true},
 		{"RESET quorate.read", false},
+		{`SET /* level */ "quorate"."read" = linearizable`, true},
+		{"RESET ALL", false},
 		{"BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL Quorate.Read TO 'linearizable'", true},
 		{"COMMIT", false},
 		{"BEGIN", false},
@@ -99,6 +105,20 @@ func testReadSetting(t *testing.T, all *regions) {
 			if snapshot := step.waits && mode == pgx.QueryExecModeSimpleProtocol; snapshot && rows != looked.Load() {
 				t.Errorf("after %s a read shows %d rows of %d", step.sql, rows, looked.Load())
 			}
+		}
+	}
+	// Each way counts in a session that has done nothing else, also for a request that is sent with it.
+	for _, sql := range []string{`SET "quorate.read" = linearizable`, "SELECT read_as('linearizable')", `SELECT "set_config"(E'quorate\x2eread', 'linearizable', false)`,
+		"DO 'BEGIN EXECUTE ''SET quorate.'' || ''read = linearizable''; END'"} {
+		p := connect(t, strings.Replace(all.readDSN("r1", "client:secret"), "verify-full", "disable", 1)).PgConn().StartPipeline(t.Context())
+		for _, one := range []string{sql, "SELECT count(*) FROM read"} {
+			p.SendQueryParams(one, nil, nil, nil, nil)
+			p.SendPipelineSync()
+			p.SendFlushRequest()
+		}
+		before := looked.Load()
+		if err := errors.Join(p.Flush(), p.Close()); err != nil || looked.Load() == before {
+			t.Errorf("a read behind %s does not wait: %v", sql, err)
 		}
 	}
 	if _, err := reader.Exec(t.Context(), "SET quorate.read = strong"); err != nil {

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/sqltext"
+	"quorate/sidecar/gateway/tracker"
 )
 
 // state is what a session has beside its data, as the server tells it between two
@@ -26,6 +28,9 @@ type state struct {
 	takes    string // the types of the prepared statements' parameters, see parameterTypes
 	reported []byte // what the server had to tell the client meanwhile
 	place    place  // as it is by now
+
+	unnamed *pgproto3.Parse // the unnamed statement; nil: there is none
+	unused  bool            // the client has yet to run it
 }
 
 type prepared struct {
@@ -33,16 +38,6 @@ type prepared struct {
 	sql             bool // by PREPARE; otherwise by a message
 	types           []uint32
 }
-
-const (
-	stateMessageMax  = 1 << 20 // bytes of one answer
-	stateMessagesMax = 10_000
-)
-
-// sqlState is an error of the server. Its text may quote a value, and is left out.
-type sqlState string
-
-func (s sqlState) Error() string { return "SQLSTATE " + string(s) }
 
 // immovableError says why a session cannot go on with another server.
 type immovableError struct{ reason string }
@@ -71,10 +66,11 @@ const knownTypes = `
 // parameterTypes lists the types that prepared statements take. Of those whose binary form
 // contains numbers of types it tells their own number too.
 const parameterTypes = `SELECT pg_catalog.concat(pg_catalog.string_agg(pg_catalog.concat_ws(' ', s.name, p.at, p.type, CASE WHEN t.oid >= 16384 AND t.typcategory IN ('A', 'C', 'R') THEN pg_catalog.concat(t.oid, ' ', t.typelem) END), ',' ORDER BY s.name, p.at))
-	FROM pg_catalog.pg_prepared_statements s, pg_catalog.unnest(s.parameter_types) WITH ORDINALITY p (type, at) JOIN pg_catalog.pg_type t ON t.oid = p.type`
+	FROM pg_catalog.pg_prepared_statements s, pg_catalog.unnest(s.parameter_types) WITH ORDINALITY p (type, at) JOIN pg_catalog.pg_type t ON t.oid = p.type
+	WHERE s.name <> '` + ownStatement + `'`
 
 // askState is run in the client's own session, with its rights. $1 are the names of custom
-// settings that the client has mentioned. Functions of the database may make others. $3 says
+// settings that it may have. $3 says
 // that the client may know any type by its number. Clients wait for the answer, hundreds of them
 // at once: each CASE keeps a scan from running that seldom finds anything.
 const askState = `
@@ -89,14 +85,14 @@ SELECT 1, 'immovable', 'it holds advisory locks', '', '' WHERE EXISTS (SELECT FR
 UNION ALL
 SELECT 1, 'immovable', 'it has a cursor WITH HOLD', '', '' WHERE EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable)
 UNION ALL
+SELECT 1, 'immovable', 'it has a temporary replication slot', '', '' WHERE EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE active_pid = pg_catalog.pg_backend_pid())
+UNION ALL
 SELECT CASE name WHEN 'client_encoding' THEN 2 ELSE 3 END, 'setting', name, pg_catalog.current_setting(name), ''
-	FROM pg_catalog.pg_settings WHERE source = 'session' AND name <> 'statement_timeout' AND name NOT LIKE 'transaction\_%'
+	FROM pg_catalog.pg_settings WHERE source = 'session' AND name NOT IN ('statement_timeout', 'transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
 UNION ALL
 SELECT 4, 'setting', name, value, '' FROM (
-	SELECT name, pg_catalog.current_setting(name, true) AS value FROM (
-		SELECT pg_catalog.unnest($1::pg_catalog.text[])
-		UNION SELECT (pg_catalog.regexp_matches(prosrc, 'set_config\s*\(\s*''([[:alnum:]_]+\.[[:alnum:]_.]+)''', 'gi'))[1]
-			FROM pg_catalog.pg_proc WHERE oid >= 16384 AND CASE WHEN pronamespace = ANY (ARRAY(SELECT oid FROM pg_catalog.pg_namespace WHERE nspname LIKE 'quorate%')) THEN false ELSE prosrc ILIKE '%set_config%' END) n (name)) s
+	SELECT name, pg_catalog.current_setting(name, true) AS value FROM pg_catalog.unnest($1::pg_catalog.text[]) name
+		WHERE pg_catalog.lower(name) NOT IN (SELECT pg_catalog.lower(s.name) FROM pg_catalog.pg_settings s)) s
 	WHERE value IS NOT NULL
 UNION ALL
 SELECT 5, 'setting', 'session_authorization', session_user::pg_catalog.text, '' WHERE session_user <> $2::pg_catalog.text
@@ -106,6 +102,7 @@ UNION ALL
 SELECT 7, 'listen', c, '', '' FROM pg_catalog.pg_listening_channels() c
 UNION ALL
 SELECT 8, CASE WHEN from_sql THEN 'sql' ELSE 'message' END, name, statement, parameter_types::pg_catalog.oid[]::pg_catalog.text FROM pg_catalog.pg_prepared_statements
+	WHERE name <> '` + ownStatement + `'
 UNION ALL
 SELECT 9, 'types', (` + digestOfTypes + `), (` + parameterTypes + `), ''
 	WHERE CASE WHEN $3::pg_catalog.bool THEN true ELSE EXISTS (SELECT FROM pg_catalog.pg_prepared_statements p, pg_catalog.unnest(p.parameter_types::pg_catalog.oid[]) t WHERE t >= 16384) END
@@ -115,73 +112,166 @@ ORDER BY 1`
 // script.
 const withoutTimeout = `SELECT pg_catalog.current_setting('statement_timeout'), pg_catalog.set_config('statement_timeout', '0', true)`
 
+// question is what the gateway knows of a session before it asks the server.
+type question struct {
+	user   string
+	names  []string // of the custom settings that the client has named
+	types  tracker.KnownTypes
+	survey *survey // of the database; readState brings it up to date
+}
+
 // readState asks the server of a session that is idle. Of one that cannot move it returns
 // the place too. It returns nil if the answer is not complete.
-func readState(conn io.ReadWriter, user string, mentioned []string, knows knowledge) (*state, error) {
-	array := make([]string, len(mentioned))
-	for i, name := range mentioned {
-		array[i] = `"` + name + `"` // without characters that would need more
+func readState(conn io.ReadWriter, q *question) (*state, error) {
+	s := &state{}
+	for range surveysMax {
+		names := customNames(q.names, q.survey.names)
+		rows, texts, err := s.ask(conn, q, names)
+		if err == nil && texts[0][1] != q.survey.digest {
+			var now *survey
+			var reported []byte
+			if now, reported, err = newSurvey(conn, texts[0][1], texts[1:]); err == nil {
+				q.survey = now
+			}
+			s.reported = append(s.reported, reported...)
+		}
+		if refused, ok := errors.AsType[sqlState](err); ok {
+			return s, &immovableError{"its server did not say what it has: " + refused.Error()}
+		}
+		if err != nil {
+			return nil, err
+		}
+		if len(customNames(names, q.survey.names)) == len(names) { // else there are more to ask for
+			return s, s.take(rows)
+		}
 	}
-	request := script{}
+	return s, &immovableError{"the routines of its database keep changing"}
+}
+
+// surveysMax is how often readState asks, if each survey finds further names.
+const surveysMax = 3
+
+// ask returns the rows of askState, and those of surveyTexts with the digest first.
+func (s *state) ask(conn io.ReadWriter, q *question, names []string) (rows, texts [][]string, err error) {
+	var request script
 	request.run(withoutTimeout)
-	request.run(askState, "{"+strings.Join(array, ",")+"}", user, strconv.FormatBool(knows.told || knows.all))
-	if len(knows.numbers) > 0 {
-		request.run(learnedTypes, knows.array())
+	request.run(learnedTypes, array(q.types.Numbers))
+	// No name has a character that needs more than the quotes.
+	request.run(askState, array(names), q.user, strconv.FormatBool(q.types.Told || q.types.All))
+	request.run(surveyTexts, q.survey.digest)
+	all, reported, err := request.send(conn)
+	if s.reported = append(s.reported, reported...); err != nil {
+		return nil, nil, err
 	}
-	rows, reported, err := request.send(conn)
-	s := &state{reported: reported}
-	var refused sqlState
-	switch {
-	case errors.As(err, &refused):
-		return s, &immovableError{"its server did not say what it has: " + refused.Error()}
-	case err != nil:
-		return nil, err
-	case len(rows) == 0 || len(rows[0]) != 2:
-		return nil, errFrame
+	if len(all) < 2 || len(all[0]) != 2 || len(all[1]) != 2 {
+		return nil, nil, errFrame
 	}
-	s.timeout = rows[0][0]
-	if last := len(rows) - 1; len(knows.numbers) > 0 {
-		if len(rows[last]) != 2 {
-			return nil, errFrame
+	s.timeout, s.learned, s.numbers = all[0][0], all[1][0], all[1][1]
+	for _, row := range all[2:] {
+		switch {
+		case len(row) == 5:
+			rows = append(rows, row)
+		case len(row) != 4:
+			return nil, nil, errFrame
+		case row[0] == "digest":
+			texts = slices.Insert(texts, 0, row)
+		default:
+			texts = append(texts, row)
 		}
-		s.learned, s.numbers, rows = rows[last][0], rows[last][1], rows[:last]
 	}
-	for _, row := range rows[1:] {
-		if len(row) != 5 {
-			return nil, errFrame
-		}
+	if len(texts) == 0 {
+		return nil, nil, errFrame
+	}
+	return rows, texts, nil
+}
+
+// array returns an array as SQL has it.
+func array[T string | uint32](elements []T) string {
+	quoted := make([]string, len(elements))
+	for i, e := range elements {
+		quoted[i] = fmt.Sprintf(`"%v"`, e)
+	}
+	return "{" + strings.Join(quoted, ",") + "}"
+}
+
+// take reads the rows of askState.
+func (s *state) take(rows [][]string) error {
+	for _, row := range rows {
 		switch kind, name, value := row[1], row[2], row[3]; kind {
 		case "place":
 			s.place = place{shard: name, schema: value}
 		case "immovable":
-			return s, &immovableError{name}
+			return &immovableError{name}
 		case "setting":
 			s.settings = append(s.settings, [2]string{name, value})
 		case "listen":
 			s.channels = append(s.channels, name)
 		case "sql", "message":
-			p := prepared{name: name, statement: value, sql: kind == "sql"}
-			for _, number := range strings.FieldsFunc(row[4], func(r rune) bool { return r < '0' || r > '9' }) {
-				var oid uint32
-				if _, err := fmt.Sscan(number, &oid); err != nil {
-					return nil, err
-				}
-				p.types = append(p.types, oid)
+			p, err := newPrepared(name, value, row[4], kind == "sql")
+			if err != nil {
+				return err
 			}
 			s.prepared = append(s.prepared, p)
 		case "types":
 			s.types, s.takes = name, value
 		}
 	}
-	return s, nil
+	return nil
+}
+
+// newPrepared reads a row of pg_prepared_statements. For a PREPARE it has the whole query string.
+func newPrepared(name, text, types string, sql bool) (prepared, error) {
+	p := prepared{name: name, statement: text, sql: sql}
+	if sql {
+		standard, found := sqltext.Prepare(text, name, false)
+		if escaped, too := sqltext.Prepare(text, name, true); !found || too && escaped != standard {
+			return p, &immovableError{"it has a prepared statement that cannot be found in the query string that made it"}
+		}
+		p.statement = standard
+	}
+	for _, number := range strings.FieldsFunc(types, func(r rune) bool { return r < '0' || r > '9' }) {
+		oid, err := strconv.ParseUint(number, 10, 32)
+		if err != nil {
+			return p, err
+		}
+		p.types = append(p.types, uint32(oid))
+	}
+	return p, nil
+}
+
+// inferred returns the types of parameters without those of the database: the server infers these, as
+// it mostly did before.
+func inferred(types []uint32) []uint32 {
+	types = slices.Clone(types)
+	for i, oid := range types {
+		if oid >= tracker.FirstOwnOID {
+			types[i] = 0
+		}
+	}
+	return types
+}
+
+// restoreUnnamed prepares the unnamed statement. One that has been run may be of no use any more, and
+// a client that runs it again then gets an error.
+func (s *state) restoreUnnamed(conn io.ReadWriter) (reported []byte, err error) {
+	if s.unnamed == nil {
+		return nil, nil
+	}
+	var request script
+	request.add(&pgproto3.Parse{Query: s.unnamed.Query, ParameterOIDs: inferred(s.unnamed.ParameterOIDs)})
+	_, reported, err = request.send(conn)
+	if _, refused := errors.AsType[sqlState](err); refused && !s.unused {
+		err = nil
+	}
+	return reported, err
 }
 
 // restore gives a new session the state of another. It returns what the server reported
 // of its settings meanwhile, and whether types that the client was told of have other
 // numbers there. If it has looked such a type up, it may use the old number.
-func (s *state) restore(conn io.ReadWriter, knows knowledge) (reported []byte, renumbered bool, err error) {
+func (s *state) restore(conn io.ReadWriter, knows tracker.KnownTypes) (reported []byte, renumbered bool, err error) {
 	for _, p := range s.prepared {
-		knows.told = knows.told || slices.ContainsFunc(p.types, func(oid uint32) bool { return oid >= firstOwnOID })
+		knows.Told = knows.Told || slices.ContainsFunc(p.types, func(oid uint32) bool { return oid >= tracker.FirstOwnOID })
 	}
 	request := script{}
 	request.run("SET statement_timeout = 0")
@@ -191,7 +281,7 @@ func (s *state) restore(conn io.ReadWriter, knows knowledge) (reported []byte, r
 		request.run(learnedTypes, s.numbers)
 		learned = 1
 	}
-	if knows.told || knows.all {
+	if knows.Told || knows.All {
 		request.run(digestOfTypes)
 	}
 	for _, setting := range s.settings {
@@ -201,110 +291,28 @@ func (s *state) restore(conn io.ReadWriter, knows knowledge) (reported []byte, r
 		request.run("LISTEN " + pgx.Identifier{channel}.Sanitize())
 	}
 	for _, p := range s.prepared {
-		types := slices.Clone(p.types)
-		for i, oid := range types {
-			if oid >= firstOwnOID {
-				types[i] = 0 // the server infers it, as it mostly did before
-			}
-		}
 		if p.sql {
-			request.run(p.statement) // refused, and not run, if it has more than one command
+			request.run(p.statement)
 		} else {
-			request.add(&pgproto3.Parse{Name: p.name, Query: p.statement, ParameterOIDs: types})
+			request.add(&pgproto3.Parse{Name: p.name, Query: p.statement, ParameterOIDs: inferred(p.types)})
 		}
 	}
-	if knows.told || knows.all {
+	if knows.Told || knows.All {
 		request.run(parameterTypes)
 	}
 	request.run("SELECT pg_catalog.set_config('statement_timeout', $1, false)", s.timeout)
 	rows, reported, err := request.send(conn)
 	const why = "types have other numbers in the other region, and its driver may remember them"
 	misled := learned > 0 && len(rows) > 0 && rows[0][0] != s.learned
-	renumbered = (knows.told || knows.all) && (len(rows) <= learned || !slices.Equal(rows[learned], []string{s.types}))
+	renumbered = (knows.Told || knows.All) && (len(rows) <= learned || !slices.Equal(rows[learned], []string{s.types}))
 	switch {
 	case err != nil && (misled || renumbered && len(rows) > learned): // or replay is behind
 		return nil, false, fmt.Errorf("%s (%w)", why, err)
 	case err != nil:
 		return nil, false, err
-	case misled || renumbered && (knows.all || !slices.Equal(rows[len(rows)-2], []string{s.takes})):
+	case misled || renumbered && (knows.All || !slices.Equal(rows[len(rows)-2], []string{s.takes})):
 		return nil, false, &immovableError{why}
 	}
-	return reported, renumbered, nil
-}
-
-// script is a list of statements that are run in one transaction, or none of them.
-type script struct {
-	messages []byte
-	err      error
-}
-
-func (s *script) add(m pgproto3.FrontendMessage) {
-	if s.err == nil {
-		s.messages, s.err = m.Encode(s.messages)
-	}
-}
-
-func (s *script) run(statement string, arguments ...string) {
-	values := make([][]byte, len(arguments))
-	for i, a := range arguments {
-		values[i] = []byte(a)
-	}
-	s.add(&pgproto3.Parse{Query: statement})
-	s.add(&pgproto3.Bind{Parameters: values})
-	s.add(&pgproto3.Execute{})
-}
-
-// send runs the script. It returns the rows of all results, and what the server reported
-// of its settings.
-func (s *script) send(conn io.ReadWriter) (rows [][]string, reported []byte, err error) {
-	s.add(&pgproto3.Sync{})
-	if s.err != nil {
-		return nil, nil, s.err
-	}
-	if _, err := conn.Write(s.messages); err != nil {
-		return nil, nil, err
-	}
-	var failed error
-	for range stateMessagesMax {
-		kind, body, err := readMessage(conn, stateMessageMax)
-		if err != nil {
-			return nil, reported, err
-		}
-		switch kind {
-		case errorResponse:
-			failed = sqlState(errorCode(body))
-		case dataRow:
-			row, err := textRow(body)
-			if err != nil {
-				return nil, nil, err
-			}
-			rows = append(rows, row)
-		case statusReport, notification:
-			reported = append(reported, frame(kind, body)...)
-		case readyForQuery:
-			return rows, reported, failed
-		}
-	}
-	return nil, nil, errFrame
-}
-
-// textRow decodes a row of texts; null is an empty one.
-func textRow(body []byte) ([]string, error) {
-	if len(body) < 2 {
-		return nil, errFrame
-	}
-	row := make([]string, 0, 8)
-	for b := body[2:]; len(b) > 0; {
-		if len(b) < 4 {
-			return nil, errFrame
-		}
-		n := int(int32(binary.BigEndian.Uint32(b)))
-		b = b[4:]
-		if n = max(n, 0); n > len(b) {
-			return nil, errFrame
-		}
-		row = append(row, string(b[:n]))
-		b = b[n:]
-	}
-	return row, nil
+	more, err := s.restoreUnnamed(conn)
+	return append(reported, more...), renumbered, err
 }

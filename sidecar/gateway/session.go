@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/socket"
 )
 
@@ -19,6 +20,8 @@ const (
 	resultWithin = 30 * time.Second
 	// cancelledWait is how long a commit may take to be confirmed that the client has cancelled.
 	cancelledWait = time.Second
+	// lookUpWithin is how long after a result a driver may look up the types in it, unless it keeps them.
+	lookUpWithin = time.Minute
 )
 
 // session is one client's, and the server session that belongs to it. Two goroutines
@@ -32,9 +35,8 @@ type session struct {
 	opening opening
 	proof   []byte // the ClientKey, with which the session is opened again elsewhere
 
-	reading    *reading // nil: the session writes
-	last       *moment  // when the client was last told something; nil: nobody asks
-	replicates bool     // it may make and read logical replication slots where the leader is
+	reading *reading // nil: the session writes
+	last    *moment  // when the client was last told something; nil: nobody asks
 	// inquire asks another region for the last transaction of its session, after the stream broke.
 	inquire func(leadership, *backend) string
 
@@ -50,9 +52,9 @@ type session struct {
 	polled *socket.Polled
 
 	mu      sync.Mutex
-	turned  *sync.Cond // of mu: holding, asking, backend or ended has changed
+	turned  *sync.Cond // of mu: holding, frozen, asking, delivering, backend or ended has changed
 	backend *backend
-	traffic traffic
+	track   *tracker.Tracker
 	leader  leadership  // for a session that writes
 	place   place       // where that belongs
 	unwatch func() bool // ends what waits for another leader; nil: nothing does
@@ -60,9 +62,14 @@ type session struct {
 	ended   bool
 	// giveUp ends the wait for a commit; nil: there is none.
 	giveUp context.CancelFunc
+	// delivering says that a goroutine writes to the client without mu. Nobody else may, so the client gets
+	// bytes in the order in which track has seen them.
+	delivering bool
+	renumbered time.Time // when types that the client was told of got other numbers; zero: never
 
 	due      int  // moves that have been asked for and not begun
 	holding  bool // nothing more goes to the server once the session is idle
+	frozen   bool // nor for a transaction that has not written
 	kept     bool // and the client has sent something since
 	clearing bool // the client has left, and the server makes the session ready for another one
 	// cancelling says that this is cancelled as soon as a server has it.
@@ -77,7 +84,7 @@ type session struct {
 func newSession(ctx context.Context, client net.Conn, b *backend, o opening, proof []byte, leader leadership) *session {
 	s := &session{ctx: ctx, client: client, backend: b, opening: o, proof: proof, leader: leader, place: b.place, idled: make(chan struct{}, 1)}
 	s.turned = sync.NewCond(&s.mu)
-	s.traffic.state = 'I'
+	s.track = tracker.New(tracker.Options{Writes: o.writes})
 	return s
 }
 
@@ -128,6 +135,9 @@ func (s *session) hurry() {
 // finishLocked wakes all that wait for the session.
 func (s *session) finishLocked() {
 	s.ended = true
+	if s.asking != nil {
+		s.asking.CloseWithError(errEnded)
+	}
 	s.turned.Broadcast()
 	select {
 	case s.idled <- struct{}{}:
@@ -142,7 +152,7 @@ func (s *session) run(end func()) {
 	s.down()
 	s.mu.Lock()
 	spare := s.backend.spare
-	if !s.cleared() || !s.traffic.discarded || s.ended {
+	if !s.cleared() || !s.track.Discarded() || s.ended {
 		spare = nil
 	}
 	s.finishLocked()
@@ -199,24 +209,19 @@ func (s *session) up() {
 				return
 			}
 		}
-		if s.replicates && createsSlot(p) {
-			s.end(slotStays())
-			return
-		}
 		s.mu.Lock()
-		for s.holding && !s.ended && s.traffic.idle() {
+		for s.keeps() {
 			s.kept = len(p) > 0
 			s.turned.Wait()
 		}
 		kept := s.kept
-		s.traffic.sent(p)
+		p, rest := s.upwards(&in, p)
+		if rest {
+			err = nil // the next read has it again
+		}
 		if err != nil {
-			s.traffic.gone = true
+			s.track.Left()
 		}
-		if s.traffic.misled() {
-			s.endLocked(typesMoved(s.backend.region))
-		}
-		p = s.upwards(p)
 		b, clearing := s.backend, s.clearing
 		s.mu.Unlock()
 		if len(p) > 0 {
@@ -240,6 +245,37 @@ func (s *session) up() {
 	}
 }
 
+// keeps reports whether what the client sends has to wait. The caller holds mu.
+func (s *session) keeps() bool {
+	return s.holding && !s.ended && (s.track.Idle() || s.frozen && s.track.Transaction() == "")
+}
+
+// upwards takes note of what the client has sent, and returns what the server is to get of it. rest says
+// that the next read returns the remainder. The caller holds mu.
+func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
+	if s.clears(p) {
+		s.clearing = true
+		s.track.Refreshed()
+		s.track.Sent(discardAll)
+		s.track.Left()
+		return discardAll, false
+	}
+	n := s.track.Sent(p)
+	if rest = n < len(p); rest {
+		in.keep(p[n:])
+		in.again()
+	}
+	switch looks, keeps := s.track.LooksTypesUp(); {
+	case looks && !s.renumbered.IsZero() && (keeps || time.Since(s.renumbered) < lookUpWithin):
+		s.endLocked(typesMoved(s.backend.region))
+	case s.opening.writes && s.track.Usage().CreatesSlot:
+		s.endLocked(slotStays())
+	default:
+		return p[:n], rest
+	}
+	return nil, rest
+}
+
 // isClearing reports whether nothing more goes to the server.
 func (s *session) isClearing() bool {
 	s.mu.Lock()
@@ -253,63 +289,33 @@ func (s *session) down() {
 	var in buffer
 	defer in.release()
 	var behind bool
-	var wrong error
+	var e tracker.Event
 	carry := func() (again bool) {
-		behind, wrong, again = s.carryDown(b, &in)
+		behind, e, again = s.carryDown(b, &in)
 		return again
 	}
 	for {
-		if behind, wrong = false, nil; s.isCarried() && b.polled != nil {
+		if behind, e = false, tracker.More; s.isCarried() && b.polled != nil {
 			b.polled.Serve(carry)
 			if s.isCleared() {
 				return
 			}
 		}
-		if behind && s.tell(nil) != nil || !s.pass(nil, wrong) {
+		if behind && s.deliver(nil) != nil || !s.handle(e) {
 			return
 		}
 		if behind {
 			continue
 		}
 		p, err := in.read(b.conn)
-		s.mu.Lock()
-		asking := s.asking
-		s.mu.Unlock()
-		if asking != nil && len(p) > 0 {
-			n, closed := asking.Write(p)
-			if p = p[n:]; !errors.Is(closed, errAnswered) {
-				p = nil // an answer that nobody reads any more
-			}
-		}
-		s.mu.Lock()
-		stale := s.backend != b
-		if !stale && (asking == nil || len(p) > 0) {
-			p, wrong = s.heard(b, &in, p)
-			if s.holding && s.traffic.idle() {
-				select {
-				case s.idled <- struct{}{}:
-				default:
-				}
-			}
-		}
-		if err != nil {
-			s.silent, asking = b, s.asking
-		}
-		if s.clearing {
-			p = nil
-		}
-		cleared := s.cleared()
-		s.mu.Unlock()
-		if cleared || !stale && !s.pass(p, wrong) {
+		p, e, cleared := s.downwards(b, &in, p)
+		if cleared || len(p) > 0 && s.deliver(p) != nil || !s.handle(e) {
 			return
 		}
-		if err == nil || wrong != nil { // then the rest of what has come is still to be passed on
+		if err == nil || e != tracker.More { // then the rest of what has come is still to be passed on
 			continue
 		}
-		if asking != nil {
-			asking.CloseWithError(err)
-		}
-		next := s.successor(b)
+		next := s.successor(b, err)
 		if next == b {
 			s.farewell(!errors.Is(err, io.EOF))
 			return
@@ -319,16 +325,72 @@ func (s *session) down() {
 	}
 }
 
+// downwards gives what a server has sent to the question of the gateway, if there is one, and returns
+// what is for the client. The caller must deliver that, unless it is empty.
+func (s *session) downwards(b *backend, in *buffer, p []byte) (pass []byte, e tracker.Event, cleared bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for answered := (*io.PipeWriter)(nil); len(p) > 0 && s.backend == b; {
+		if s.delivering {
+			s.turned.Wait()
+			continue
+		}
+		asking := s.asking
+		if asking == nil || asking == answered {
+			if pass, e = s.heard(b, in, p); s.clearing {
+				pass = nil
+			}
+			s.delivering = len(pass) > 0
+			s.wake()
+			break
+		}
+		s.mu.Unlock()
+		n, closed := asking.Write(p)
+		s.mu.Lock()
+		if p, answered = p[n:], asking; !errors.Is(closed, errAnswered) {
+			break // all was read, or it is an answer that nobody reads any more
+		}
+	}
+	return pass, e, s.cleared()
+}
+
 // heard takes note of what the server has sent, and returns what the client is to get of it. The
 // next read begins with the rest. The caller holds mu.
-func (s *session) heard(b *backend, in *buffer, p []byte) ([]byte, error) {
-	s.traffic.process, s.traffic.known = b.key.process, s.key.process
-	p, rest, wrong := s.traffic.received(p)
+func (s *session) heard(b *backend, in *buffer, p []byte) ([]byte, tracker.Event) {
+	s.track.Identify(b.key.process, s.key.process)
+	p, rest, e := s.track.Received(p)
 	in.keep(rest)
-	if errors.Is(wrong, errToAwait) {
+	if e == tracker.Await {
 		in.again()
 	}
-	return p, wrong
+	return p, e
+}
+
+// wake wakes those who wait for the server's answers. The caller holds mu.
+func (s *session) wake() {
+	s.turned.Broadcast()
+	if s.holding {
+		select {
+		case s.idled <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// handle does what an event asks for. It returns false when the session is over.
+func (s *session) handle(e tracker.Event) bool {
+	switch e {
+	case tracker.More:
+		return true
+	case tracker.Await:
+		if s.settle() {
+			return true
+		}
+	case tracker.CommitCancelled:
+		s.end(cancelledCommit())
+	}
+	s.farewell(false)
+	return false
 }
 
 // settle waits for a commit that the server has not waited for. It returns false when the session
@@ -337,55 +399,54 @@ func (s *session) settle() bool {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	s.mu.Lock()
-	b, applied := s.backend, s.traffic.wait == "remote_apply"
-	if s.traffic.mayBeCancelled() { // the client waits no longer
-		applied = applied || s.traffic.wait == "" // it is not known for what the server waited
+	b, wait := s.backend, s.track.Wait()
+	if wait.Cancelled {
 		defer time.AfterFunc(cancelledWait, cancel).Stop()
 	}
 	if s.giveUp = cancel; s.ended {
 		cancel()
 	}
 	s.mu.Unlock()
-	err := s.confirm(ctx, b, applied)
+	err := s.confirm(ctx, b, wait.Applied)
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.giveUp = nil
 	if err != nil {
 		s.endLocked(unconfirmed(b.region))
 	}
-	over := s.ended
-	s.traffic.awaited = !over
-	s.mu.Unlock()
-	if over {
-		s.farewell(false)
+	if !s.ended {
+		s.track.Awaited()
 	}
-	return !over
+	return !s.ended
 }
 
-// pass gives the client what the server has sent. It returns false when the session is over, also
-// for what was wrong in it.
-func (s *session) pass(p []byte, wrong error) bool {
-	switch {
-	case errors.Is(wrong, errNotAwaited):
-		s.end(cancelledCommit())
-		if s.tell(p) == nil {
-			s.farewell(false)
-		}
-		return false
-	case errors.Is(wrong, errToAwait):
-		return (len(p) == 0 || s.tell(p) == nil) && s.settle()
-	case wrong != nil:
-		return false
-	case len(p) == 0:
-		return true
-	}
-	return s.tell(p) == nil
-}
-
-// tell writes to the client.
-func (s *session) tell(p []byte) error {
+// deliver writes to the client, for the caller that has set delivering.
+func (s *session) deliver(p []byte) error {
 	s.noteAnswer()
 	_, err := s.client.Write(p)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.delivering = false
+	s.wake()
 	return err
+}
+
+// tell gives the client whole messages from the gateway, between two of the server.
+func (s *session) tell(p []byte) error {
+	if len(p) == 0 {
+		return nil
+	}
+	s.mu.Lock()
+	for s.delivering || s.track.MidMessage() {
+		if s.ended && !s.delivering { // the message will never be whole
+			s.mu.Unlock()
+			return errEnded
+		}
+		s.turned.Wait()
+	}
+	s.delivering = true
+	s.mu.Unlock()
+	return s.deliver(p)
 }
 
 // noteAnswer notes that the client learns of commits now.
@@ -397,10 +458,13 @@ func (s *session) noteAnswer() {
 
 // successor returns the server session that goes on after b has ended: b itself if there
 // is none.
-func (s *session) successor(b *backend) *backend {
+func (s *session) successor(b *backend, why error) *backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for (s.asking != nil || s.traffic.away) && s.backend == b && !s.ended {
+	if s.silent = b; s.asking != nil && s.backend == b {
+		s.asking.CloseWithError(why)
+	}
+	for (s.asking != nil || s.track.Detached()) && s.backend == b && !s.ended {
 		s.turned.Wait()
 	}
 	return s.backend
@@ -410,20 +474,20 @@ func (s *session) successor(b *backend) *backend {
 // server may have said more than arrived here.
 func (s *session) farewell(broken bool) {
 	s.mu.Lock()
-	why, t, b, leader := s.why, &s.traffic, s.backend, s.leader
-	silent := t.gone || t.left > 0 || t.failed
-	id := t.doubtful()
-	if silent || why != nil || t.struck || !t.due() || id != "" || s.inquire == nil {
+	why, t, b, leader := s.why, s.track, s.backend, s.leader
+	silent := t.Gone() || t.MidMessage() || t.ToldError()
+	id := t.InDoubt()
+	if silent || why != nil || t.Terminated() || !t.Due() || id != "" || s.inquire == nil {
 		broken = false
 	}
 	switch {
 	case why != nil:
-	case t.struck:
+	case t.Terminated():
 		why = struckDown(b.region)
 	default:
 		why = lostServer(b.region)
 	}
-	heard := t.heard
+	heard := t.LastTransaction()
 	s.mu.Unlock()
 	if silent {
 		return

@@ -1,25 +1,14 @@
 package gateway
 
-import (
-	"bytes"
-	"regexp"
-)
+import "strings"
 
-// creation begins the command that makes a replication slot. Those with which an existing
-// subscription copies a further table last as long as the copy.
-var (
-	creation = regexp.MustCompile(`^(?i:\s*CREATE_REPLICATION_SLOT\s)`)
-	copying  = regexp.MustCompile(`^\s*\S+\s+"?pg_\d+_sync_\d+_`)
-)
-
-// createsSlot reports whether a client's message begins with a query that makes a lasting
-// replication slot. Clients wait for the answer to one before they send the next.
-func createsSlot(message []byte) bool {
-	if len(message) <= headerBytes || message[0] != query {
-		return false
-	}
-	text := message[headerBytes:]
-	return creation.Match(text) && !copying.Match(text) && !bytes.Contains(text, []byte(" TEMPORARY"))
+// replicates reports whether a start-up packet asks for the replication protocol. PostgreSQL takes
+// every unambiguous beginning of its words for false.
+func replicates(parameters map[string]string) bool {
+	value, asked := parameters["replication"]
+	value = strings.ToLower(value)
+	off := value != "" && (strings.HasPrefix("false", value) || strings.HasPrefix("no", value)) || value == "of" || value == "off" || value == "0"
+	return asked && !off
 }
 
 // slotStays refuses to make a slot on the leader's server, whichever that is. One that is there

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/socket"
 )
 
@@ -45,7 +46,7 @@ func (a *homeAttempt) asks() string {
 
 // lend notes that another client may have a new session later.
 func (s *spares) lend(a *homeAttempt, b *backend) {
-	if _, replicates := a.opening.parameters["replication"]; s.lasting > 0 && !a.opening.early && !replicates {
+	if s.lasting > 0 && !a.opening.early && !replicates(a.opening.parameters) {
 		b.spare = &spare{of: s, asked: a.asks(), greeting: bytes.Clone(b.greeting), until: time.Now().Add(s.lasting), backend: b}
 	}
 }
@@ -159,22 +160,17 @@ var discardAll = func() []byte {
 	return b
 }()
 
-// upwards returns what the server gets of what the client has sent, which traffic knows already:
-// instead of the client's goodbye a request to make the session ready for another one. The caller
-// holds mu.
-func (s *session) upwards(p []byte) []byte {
-	if s.backend.spare == nil || !s.traffic.gone || !bytes.Equal(p, goodbye) || !s.traffic.quiet() || s.traffic.state != 'I' ||
-		s.traffic.cancelled || s.holding || s.asking != nil || s.ended ||
-		len(s.traffic.names.all) > 0 || s.traffic.names.unknown { // a custom setting would be empty afterwards, instead of missing
-		return p
-	}
-	s.clearing, s.traffic.discarded = true, false
-	s.traffic.pending++
-	return discardAll
+// clears reports whether the server is to get discardAll instead of p, which the client has sent: that
+// is its goodbye, and another client may have the session. The caller holds mu.
+func (s *session) clears(p []byte) bool {
+	t := s.track
+	return s.backend.spare != nil && bytes.Equal(p, goodbye) && t.Quiet() && t.Status() == tracker.Idle && !t.EverCancelled() &&
+		!s.holding && s.asking == nil && !s.ended &&
+		!t.Usage().Sets && !t.Usage().Computed // a custom setting would be empty afterwards, instead of missing
 }
 
 // cleared reports whether the server has answered that. The caller holds mu.
-func (s *session) cleared() bool { return s.clearing && s.traffic.pending == 0 }
+func (s *session) cleared() bool { return s.clearing && !s.track.Due() }
 
 // isCleared is cleared for a caller that does not hold mu.
 func (s *session) isCleared() bool {

@@ -75,38 +75,3 @@ func FuzzReadPacket(f *testing.F) {
 		}
 	})
 }
-
-// Messages are found wherever the stream is cut, and a wrong length is noticed.
-func FuzzFrames(f *testing.F) {
-	f.Add([]byte("Z\x00\x00\x00\x05IT\x00\x00\x00\x04C\x00\x00\x00\x08abcd"), 3)
-	f.Add([]byte("Z\x00\x00\x00\x03"), 1)
-	f.Add([]byte("P\x00\x00\x00\x04P\x00\x00\x00\x08\x00abcS\x00\x00\x00\x04"), 5)
-	f.Fuzz(func(t *testing.T, b []byte, cut int) {
-		find := func(pieces ...[]byte) (kinds []byte, between, wrong bool) {
-			var at frames
-			for _, rest := range pieces {
-				for len(rest) > 0 {
-					m, after, err := at.next(rest)
-					if err != nil {
-						return kinds, false, true
-					}
-					if m.kind != 0 {
-						kinds = append(kinds, m.kind, m.first)
-					}
-					if len(after) >= len(rest) {
-						t.Fatal("no progress")
-					}
-					rest = after
-				}
-			}
-			return kinds, at.between(), false
-		}
-		kinds, between, wrong := find(b)
-		if cut < 0 || cut > len(b) {
-			return
-		}
-		if k, a, w := find(b[:cut], b[cut:]); !bytes.Equal(k, kinds) || a != between || w != wrong {
-			t.Fatalf("cut at %d: %q, %v, %v; whole: %q, %v, %v", cut, k, a, w, kinds, between, wrong)
-		}
-	})
-}

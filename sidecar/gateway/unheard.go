@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/sidecarpb"
 )
@@ -164,7 +165,7 @@ func (g *Gateway) inquire(ctx context.Context, leader leadership, b *backend) st
 }
 
 // announcing is what the server's announcement has before the id.
-var announcing = []byte("\x00VINFO\x00C" + announcement + "\x00M")
+var announcing = []byte("\x00VINFO\x00C" + tracker.Announcement + "\x00M")
 
 // announced returns the last transaction id in what a server sends. Messages of other kinds
 // contain no such bytes, except binary values that a client has made to contain them.

@@ -3,7 +3,10 @@ package shard
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
@@ -16,10 +19,10 @@ const confirmedEvery = time.Millisecond
 
 var errTermEnded = errors.New("a term of this region ended before the commit was confirmed")
 
-// Confirmed returns when a COMMIT would that this region's server had before the call: a
-// majority of the regions has the transaction, and, if applied is set, remote_apply_regions
-// show it. An error says that this is not known.
-func (r Routes) Confirmed(ctx context.Context, applied bool) error {
+// Confirmed waits until all earlier commits of a process of this region's server are confirmed: a
+// majority of the regions has them, and, if applied is set, remote_apply_regions show them. An error
+// says that this is not known.
+func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) error {
 	terms := r.main.terms()
 	r.main.mu.Lock()
 	se := r.main.session
@@ -31,16 +34,19 @@ func (r Routes) Confirmed(ctx context.Context, applied bool) error {
 	if err != nil {
 		return err
 	}
+	defer login.Close(conn)
 	end, err := nudge(ctx, conn)
-	login.Close(conn)
 	if err != nil {
 		return err
 	}
 	tick := time.NewTicker(confirmedEvery)
 	defer tick.Stop()
 	for {
-		if confirmed, err := r.main.confirmedTo(end, terms, applied); confirmed || err != nil {
+		switch confirmed, err := r.main.confirmedTo(end, terms, applied); {
+		case err != nil:
 			return err
+		case confirmed:
+			return notUndone(ctx, conn, process)
 		}
 		select {
 		case <-tick.C:
@@ -48,6 +54,22 @@ func (r Routes) Confirmed(ctx context.Context, applied bool) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// notUndone returns an error if commits of a process may have been undone, in a term that was over before
+// the gateway asked. A repair ends every session first, so it is enough that the process still runs.
+func notUndone(ctx context.Context, conn *pgx.Conn, process uint32) error {
+	if process == 0 {
+		return nil // an older gateway does not name it
+	}
+	var runs bool
+	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_get_activity($1))", int32(process)).Scan(&runs); err != nil {
+		return fmt.Errorf("check that the session still runs: %w", err)
+	}
+	if !runs {
+		return errors.New("the session ended before its commit was confirmed")
+	}
+	return nil
 }
 
 // terms returns those in which this region leads.

@@ -924,6 +924,7 @@ func (*AwaitWritesReply) Descriptor() ([]byte, []int) {
 type AwaitCommitsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Applied       bool                   `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"` // as with synchronous_commit = remote_apply
+	Process       uint32                 `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"` // of the server, whose commits are meant, as in Opened; 0: an older gateway does not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -963,6 +964,13 @@ func (x *AwaitCommitsRequest) GetApplied() bool {
 		return x.Applied
 	}
 	return false
+}
+
+func (x *AwaitCommitsRequest) GetProcess() uint32 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
 }
 
 type AwaitCommitsReply struct {
@@ -1167,9 +1175,10 @@ const file_gateway_proto_rawDesc = "" +
 	"\vCancelReply\"*\n" +
 	"\x12AwaitWritesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\tR\x05shard\"\x12\n" +
-	"\x10AwaitWritesReply\"/\n" +
+	"\x10AwaitWritesReply\"I\n" +
 	"\x13AwaitCommitsRequest\x12\x18\n" +
-	"\aapplied\x18\x01 \x01(\bR\aapplied\"\x13\n" +
+	"\aapplied\x18\x01 \x01(\bR\aapplied\x12\x18\n" +
+	"\aprocess\x18\x02 \x01(\rR\aprocess\"\x13\n" +
 	"\x11AwaitCommitsReply\"E\n" +
 	"\x11UnansweredRequest\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\rR\aprocess\x12\x16\n" +

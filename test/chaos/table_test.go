@@ -471,6 +471,22 @@ var mutantsOfOneLog = []mutant{
 		faults: "partition",
 	},
 	{
+		name:   "the gateway awaits only COMMIT",
+		breaks: "a transaction that ends without the statement COMMIT is reported before a majority has it",
+		edits: []edit{
+			{"sidecar/gateway/tracker/gate.go", "\tcase g.inBlock:\n", "\tcase g.inBlock || ON:\n"},
+		},
+		tests: []string{"sidecar/gateway TestEndings"},
+	},
+	{
+		name:   "one wait covers later commits",
+		breaks: "a wait of the gateway before a commit counts for that commit",
+		edits: []edit{
+			{"sidecar/gateway/tracker/gate.go", "position < g.awaitedTo &&", "(position < g.awaitedTo || ON && g.awaitedTo > 0) &&"},
+		},
+		tests: []string{"sidecar/gateway TestEndings"},
+	},
+	{
 		name:   "own writes are not waited for",
 		breaks: "a session that is to see its role's writes shows what its region has applied",
 		edits: []edit{

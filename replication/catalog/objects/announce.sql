@@ -12,11 +12,26 @@ BEGIN
     END IF;
 END $$;
 
+-- unmute lets warnings through until the end of the transaction, in a session that has turned them off.
+-- Only a warning says that the wait in COMMIT was cancelled. A gateway asks for this with the setting
+-- quorate.unmutes, and keeps the warnings from its client. The result is empty.
+CREATE OR REPLACE FUNCTION quorate.unmute() RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('quorate.unmutes', true) = 'on' THEN
+        PERFORM set_config('client_min_messages', 'warning', true);
+        RAISE INFO USING ERRCODE = 'QU003', MESSAGE = 'warning';
+    END IF;
+    RETURN '';
+END $$;
+GRANT EXECUTE ON FUNCTION quorate.unmute() TO PUBLIC;
+
 -- told_id returns the SQL of the message: the transaction's id. It reads no table unless there
 -- are several shards: region and incarnation are literals.
 CREATE OR REPLACE FUNCTION quorate.told_id() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN
+    SELECT $mute$CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) $mute$
+    || CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN
         $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true), pg_catalog.current_setting('quorate.wrote', true))$name$
     ELSE format($name$pg_catalog.concat(%L, coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
         pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true))$name$,

@@ -1,7 +1,6 @@
-package gateway
+package tracker
 
 import (
-	"maps"
 	"slices"
 	"testing"
 
@@ -40,9 +39,9 @@ func TestLookUps(t *testing.T) {
 			{[]frontend{&pgproto3.Query{String: "SELECT price FROM t"}}, []backend{row("20000"), done, ready}},
 		}, nil, false},
 		{"described before it runs", []exchange{
-			{[]frontend{&pgproto3.Parse{Query: lookUp}, &pgproto3.Describe{ObjectType: 'S'}, &pgproto3.Sync{}}, []backend{&pgproto3.ParseComplete{}, ready}},
+			{[]frontend{&pgproto3.Parse{Query: lookUp}, &pgproto3.Describe{ObjectType: 'S'}, &pgproto3.Sync{}}, []backend{&pgproto3.ParseComplete{}, &pgproto3.NoData{}, ready}},
 			{[]frontend{&pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Sync{}}, []backend{&pgproto3.BindComplete{}, row(oid), done, ready}},
-			{[]frontend{&pgproto3.Parse{Query: "SELECT price FROM t"}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Sync{}}, []backend{row("20000"), done, ready}},
+			{[]frontend{&pgproto3.Parse{Query: "SELECT price FROM t"}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Sync{}}, []backend{&pgproto3.ParseComplete{}, &pgproto3.BindComplete{}, row("20000"), done, ready}},
 		}, []uint32{16910}, false},
 		{"prepared with a name", []exchange{
 			{[]frontend{&pgproto3.Parse{Name: "__asyncpg_stmt_1__", Query: lookUp}, &pgproto3.Sync{}}, []backend{&pgproto3.ParseComplete{}, ready}},
@@ -54,7 +53,7 @@ func TestLookUps(t *testing.T) {
 			[]backend{row("114"), &pgproto3.PortalSuspended{}, ready}}}, nil, true},
 	} {
 		for _, size := range []int{1, 7, 1000} {
-			var traffic traffic
+			traffic := New(Options{})
 			for _, e := range tc.exchanges {
 				var up, down []byte
 				var err error
@@ -69,21 +68,21 @@ func TestLookUps(t *testing.T) {
 					}
 				}
 				for piece := range slices.Chunk(up, size) {
-					traffic.sent(piece)
+					traffic.Sent(piece)
 				}
 				var rest []byte
 				for piece := range slices.Chunk(down, size) {
-					_, left, err := traffic.received(slices.Concat(rest, piece))
-					if err != nil {
-						t.Fatal(err)
+					_, left, e := traffic.Received(slices.Concat(rest, piece))
+					if e != More {
+						t.Fatal(e)
 					}
 					rest = slices.Clone(left)
 				}
 			}
-			knows := traffic.knows()
-			maps.DeleteFunc(knows.numbers, func(number uint32, _ bool) bool { return number > 1<<24 }) // four letters read as one
-			if got := slices.Sorted(maps.Keys(knows.numbers)); !slices.Equal(got, tc.numbers) || knows.all != tc.all {
-				t.Errorf("%s in pieces of %d: knows %v, all %v, want %v, %v", tc.name, size, got, knows.all, tc.numbers, tc.all)
+			knows := traffic.KnownTypes()
+			got := slices.DeleteFunc(knows.Numbers, func(number uint32) bool { return number > 1<<24 }) // four letters read as one
+			if !slices.Equal(got, tc.numbers) || knows.All != tc.all {
+				t.Errorf("%s in pieces of %d: knows %v, all %v, want %v, %v", tc.name, size, got, knows.All, tc.numbers, tc.all)
 			}
 		}
 	}

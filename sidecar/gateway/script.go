@@ -1,0 +1,108 @@
+package gateway
+
+import (
+	"encoding/binary"
+	"io"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+const (
+	answerBytesMax = 256 << 20 // of all answers to one script
+	// ownStatement names the statement and the portal that the gateway uses in a client's session. The
+	// unnamed ones are the client's.
+	ownStatement = "quorate gateway"
+)
+
+// sqlState is an error of the server. Its text may quote a value, and is left out.
+type sqlState string
+
+func (s sqlState) Error() string { return "SQLSTATE " + string(s) }
+
+// script is a list of statements that are run in one transaction, or none of them.
+type script struct {
+	messages []byte
+	err      error
+}
+
+func (s *script) add(m pgproto3.FrontendMessage) {
+	if s.err == nil {
+		s.messages, s.err = m.Encode(s.messages)
+	}
+}
+
+func (s *script) run(statement string, arguments ...string) {
+	values := make([][]byte, len(arguments))
+	for i, a := range arguments {
+		values[i] = []byte(a)
+	}
+	s.add(&pgproto3.Close{ObjectType: 'S', Name: ownStatement})
+	s.add(&pgproto3.Parse{Name: ownStatement, Query: statement})
+	s.add(&pgproto3.Bind{DestinationPortal: ownStatement, PreparedStatement: ownStatement, Parameters: values})
+	s.add(&pgproto3.Execute{Portal: ownStatement})
+	s.add(&pgproto3.Close{ObjectType: 'P', Name: ownStatement})
+}
+
+// send runs the script. It returns the rows of all results, and the notifications and reports of
+// settings that came meanwhile. An error of type sqlState says that the answer is complete.
+func (s *script) send(conn io.ReadWriter) (rows [][]string, reported []byte, err error) {
+	s.add(&pgproto3.Sync{})
+	s.add(&pgproto3.Close{ObjectType: 'S', Name: ownStatement}) // after an error too
+	s.add(&pgproto3.Sync{})
+	if s.err != nil {
+		return nil, nil, s.err
+	}
+	// A server whose answers nobody reads stops reading too.
+	written := make(chan error, 1)
+	go func() {
+		_, err := conn.Write(s.messages)
+		written <- err
+	}()
+	var failed error
+	for room, ready := answerBytesMax, 0; ready < 2; {
+		kind, body, err := readMessage(conn, room)
+		if err != nil {
+			return nil, reported, err // the caller closes the connection, which ends the write
+		}
+		room -= headerBytes + len(body)
+		switch kind {
+		case errorResponse:
+			failed = sqlState(errorCode(body))
+		case dataRow:
+			row, err := textRow(body)
+			if err != nil {
+				return nil, nil, err
+			}
+			rows = append(rows, row)
+		case statusReport, notification:
+			reported = append(reported, frame(kind, body)...)
+		case readyForQuery:
+			ready++
+		}
+	}
+	if err := <-written; err != nil {
+		return nil, reported, err
+	}
+	return rows, reported, failed
+}
+
+// textRow decodes a row of texts; null is an empty one.
+func textRow(body []byte) ([]string, error) {
+	if len(body) < 2 {
+		return nil, errFrame
+	}
+	row := make([]string, 0, 8)
+	for b := body[2:]; len(b) > 0; {
+		if len(b) < 4 {
+			return nil, errFrame
+		}
+		n := int(int32(binary.BigEndian.Uint32(b)))
+		b = b[4:]
+		if n = max(n, 0); n > len(b) {
+			return nil, errFrame
+		}
+		row = append(row, string(b[:n]))
+		b = b[n:]
+	}
+	return row, nil
+}

@@ -1,0 +1,131 @@
+package tracker
+
+import (
+	"bytes"
+	"encoding/binary"
+	"strings"
+)
+
+const (
+	// statementMax is the length up to which a statement is read. A longer one may have done anything.
+	statementMax = 4 << 20
+	// namesBytes is as much of other messages as has the names of portals and statements.
+	namesBytes = 256
+	// keptMax is the largest buffer that outlasts its message.
+	keptMax = 64 << 10
+)
+
+// inbound is the client's stream.
+type inbound struct {
+	header [headerBytes]byte
+	have   int    // bytes of it that have come
+	left   int    // bytes of the body that are still to come
+	body   []byte // what counts of it, if it arrives in pieces
+	cut    bool   // that is not all of a statement
+	gone   bool   // the client has ended the session
+	stale  bool   // Options.Watched may have changed
+}
+
+func (in *inbound) between() bool { return in.have == 0 }
+
+// Sent takes what the client sends, before the server gets it, and returns how much that was: all,
+// unless a request begins for which Stale is true.
+func (t *Tracker) Sent(b []byte) (n int) {
+	in := &t.up
+	for n < len(b) && !t.Stale(b[n:]) {
+		if in.have < headerBytes {
+			got := copy(in.header[in.have:], b[n:])
+			if in.have, n = in.have+got, n+got; in.have < headerBytes {
+				break
+			}
+			length := binary.BigEndian.Uint32(in.header[1:])
+			if length < 4 || length > 1<<31-1 { // PostgreSQL ends the session
+				t.requests.lost, length = true, 1<<31-1
+			}
+			in.left, in.body, in.cut = int(length)-4, in.body[:0], false
+		}
+		part := b[n:min(len(b), n+in.left)]
+		in.left, n = in.left-len(part), n+len(part)
+		if in.left > 0 || len(in.body) > 0 {
+			in.keep(part)
+			part = in.body
+		}
+		if in.left == 0 {
+			in.have = 0
+			t.request(in.header[0], part, in.cut)
+			if cap(in.body) > keptMax {
+				in.body = nil
+			}
+		}
+	}
+	return n
+}
+
+func (in *inbound) keep(part []byte) {
+	room := namesBytes
+	if kind := in.header[0]; kind == query || kind == parse {
+		room = statementMax
+	}
+	room -= len(in.body)
+	in.body, in.cut = append(in.body, part[:min(room, len(part))]...), in.cut || len(part) > room
+}
+
+// request takes a whole message.
+func (t *Tracker) request(kind byte, body []byte, cut bool) {
+	unnamed := false
+	switch kind {
+	case query:
+		unnamed = true // it drops that statement
+		t.statement(body, cut)
+		t.types.query(body, cut)
+	case parse:
+		name, rest, _ := bytes.Cut(body, []byte{0})
+		unnamed = len(name) == 0
+		t.statement(rest, cut)
+		t.types.parse(name, rest, cut)
+	case bind:
+		_, rest, _ := bytes.Cut(body, []byte{0}) // the portal
+		name, _, whole := bytes.Cut(rest, []byte{0})
+		unnamed = whole && len(name) == 0
+		t.types.bind(name, whole)
+	case describe, closeObject:
+		unnamed = string(body) == "S\x00"
+		t.types.keeps = t.types.keeps || kind == describe && bytes.HasPrefix(body, []byte("S"))
+	case functionCall:
+		t.usage.fastPath(body)
+	case terminate:
+		t.up.gone = true
+	}
+	before := t.requests.sent
+	t.requests.push(kind, unnamed)
+	if u := &t.unnamed; kind == parse && unnamed && !cut && t.requests.sent != before {
+		if cap(u.parse) > keptMax {
+			u.parse = nil
+		}
+		u.parse, u.number = append(u.parse[:0], body...), t.requests.sent
+	}
+	t.up.stale = t.up.stale || endsRequest(kind) && t.usage.mayChangeWatched
+}
+
+func (t *Tracker) statement(body []byte, cut bool) {
+	text, _, _ := bytes.Cut(body, []byte{0})
+	t.usage.statement(text, cut, t.options.Watched)
+}
+
+// Stale reports whether b, which the client sends next, begins a request, and Options.Watched may
+// have changed since the last call of Refreshed.
+func (t *Tracker) Stale(b []byte) bool {
+	return t.up.stale && t.up.between() && len(b) > 0 && strings.IndexByte("QFPBDEC", b[0]) >= 0
+}
+
+// Refreshed says that the gateway has dealt with what Stale reports.
+func (t *Tracker) Refreshed() { t.up.stale = false }
+
+// Runs reports whether b, which the client sends next, may make the server run something.
+func (t *Tracker) Runs(b []byte) bool { return len(b) > 0 && (!t.up.between() || b[0] != terminate) }
+
+// Left notes that the client's connection has ended.
+func (t *Tracker) Left() { t.up.gone = true }
+
+// Gone reports whether the client has ended the session.
+func (t *Tracker) Gone() bool { return t.up.gone }

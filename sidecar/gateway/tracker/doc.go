@@ -1,0 +1,17 @@
+// Package tracker follows one session of PostgreSQL's protocol, version 3. It is a pure state
+// machine: the bytes of both directions go in, in pieces of any size, and out come the bytes that the
+// client may have and an Event. It has no clock, goroutine or connection.
+//
+// What is always true:
+//
+//   - Every answer of the server is matched with the request that it belongs to (requests.go). After
+//     one that fits none the session is lost, and never idle again.
+//   - A session is idle only if the server owes nothing, has no transaction that did anything, and
+//     both streams are between two messages.
+//   - No message that may tell of a commit leaves before that commit was awaited, by the server or by
+//     the gateway. The rule is gate.holds, and does not depend on the matching of requests.
+//   - What a client's statements may have done to its session is never underestimated (usage.go,
+//     types.go), as far as their text shows it.
+//
+// Assumed: the session has logged in, and the server is PostgreSQL. The client may send anything.
+package tracker

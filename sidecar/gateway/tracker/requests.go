@@ -1,0 +1,168 @@
+package tracker
+
+import "slices"
+
+// request is a message of the client that the server has not finished.
+type request struct {
+	kind    byte
+	unnamed bool   // it is about the unnamed statement
+	number  uint64 // counted from 1 in each session
+}
+
+// requestsMax bounds the queue. Flow control stops a client long before.
+const requestsMax = 1 << 20
+
+// requests mirrors the loop in which a backend reads messages (PostgresMain).
+type requests struct {
+	queue []request
+	first int    // index of the request that the server works on
+	sent  uint64 // the number of the last one
+
+	answered bool // the Query or FunctionCall at the head has had a result or an error
+	executed bool // a portal was bound or run since the last ReadyForQuery
+	skipping bool // after an error the server discards messages up to the next Sync
+	lost     bool
+
+	// A server in COPY FROM STDIN ignores Sync. If the COPY fails, the protocol does not say how many of
+	// those the server had read by then: it answers the others.
+	copying     bool // the client has yet to end the COPY
+	ignored     int  // Syncs within the running COPY
+	maybeSynced int  // ReadyForQuery that may come without a request
+}
+
+func (q *requests) pending() []request { return q.queue[q.first:] }
+
+// head returns the request that the server works on; kind 0: there is none.
+func (q *requests) head() request {
+	if q.first == len(q.queue) {
+		return request{}
+	}
+	return q.queue[q.first]
+}
+
+func (q *requests) pop() {
+	q.first, q.answered = q.first+1, false
+	for endsCopy(q.head().kind) { // ignored outside a COPY
+		q.first++
+	}
+	if q.first*2 >= len(q.queue) {
+		q.queue, q.first = q.queue[:copy(q.queue, q.pending())], 0
+	}
+}
+
+func endsCopy(kind byte) bool { return kind == copyDone || kind == copyFail }
+
+// endsRequest reports whether the server answers a message with ReadyForQuery.
+func endsRequest(kind byte) bool { return kind == syncMessage || kind == query || kind == functionCall }
+
+// push takes a whole message of the client.
+func (q *requests) push(kind byte, unnamed bool) {
+	switch {
+	case kind == flush || kind == copyData || kind == terminate || q.lost:
+	case q.copying && kind == syncMessage:
+		q.ignored++
+	case q.copying && endsCopy(kind):
+		q.copying = false
+	case endsCopy(kind) && q.head().kind == 0:
+	case q.skipping && q.maybeSynced == 0 && q.head().kind == 0 && kind != syncMessage:
+	case len(q.queue) >= requestsMax:
+		q.lost = true
+	default:
+		q.sent++
+		q.queue = append(q.queue, request{kind: kind, unnamed: unnamed, number: q.sent})
+	}
+}
+
+// answer takes the type of a message of the server, and returns the request that it has finished or
+// failed; kind 0: none.
+func (q *requests) answer(kind byte) (done request) {
+	head := q.head()
+	finishes := func(of byte) request {
+		if head.kind != of || q.skipping {
+			q.lost = true
+			return request{}
+		}
+		q.executed = q.executed || of == bind || of == execute
+		q.maybeSynced = 0
+		q.pop()
+		return head
+	}
+	switch kind {
+	case parseComplete:
+		return finishes(parse)
+	case bindComplete:
+		return finishes(bind)
+	case closeComplete:
+		return finishes(closeObject)
+	case rowDescription, noData:
+		if head.kind != query {
+			return finishes(describe)
+		}
+	case commandComplete, emptyQuery, portalSuspended, functionResult:
+		q.ignored = 0
+		if head.kind != query && head.kind != functionCall {
+			return finishes(execute)
+		}
+		q.answered, q.maybeSynced = true, 0
+	case copyInResponse:
+		q.beginCopy()
+	case errorResponse:
+		return q.fail()
+	case readyForQuery:
+		return q.ready()
+	}
+	return request{}
+}
+
+// beginCopy takes what the client has sent ahead as a part of the COPY.
+func (q *requests) beginCopy() {
+	if q.head().kind == 0 {
+		q.lost = true
+		return
+	}
+	from := q.first + 1
+	to := from
+	for to < len(q.queue) && q.queue[to].kind == syncMessage {
+		to++
+	}
+	q.ignored, q.maybeSynced, q.copying = to-from, 0, to == len(q.queue)
+	if !q.copying && endsCopy(q.queue[to].kind) {
+		to++
+	}
+	q.queue = slices.Delete(q.queue, from, to)
+}
+
+func (q *requests) fail() request {
+	head := q.head()
+	q.maybeSynced, q.ignored, q.copying = q.ignored, 0, false
+	if head.kind == 0 || endsRequest(head.kind) || q.skipping {
+		q.answered = true // ReadyForQuery follows, unless the session ends
+		return request{}
+	}
+	q.skipping = true
+	q.pop()
+	for q.maybeSynced == 0 && q.head().kind != 0 && q.head().kind != syncMessage {
+		q.pop()
+	}
+	return head
+}
+
+func (q *requests) ready() request {
+	head, skipping := q.head(), q.skipping
+	q.skipping, q.executed = false, false
+	switch {
+	case head.kind == syncMessage, endsRequest(head.kind) && q.answered && !skipping:
+		q.pop()
+		return head
+	case q.maybeSynced == 0:
+		q.lost = true
+	case skipping && slices.ContainsFunc(q.pending(), func(r request) bool { return r.kind == syncMessage }):
+		q.lost = true // the requests before that Sync were skipped, or will be run
+	default:
+		q.maybeSynced--
+	}
+	return request{}
+}
+
+// due reports whether the server owes an answer, or waits for a Sync to finish something.
+func (q *requests) due() bool { return q.head().kind != 0 || q.executed || q.skipping || q.lost }

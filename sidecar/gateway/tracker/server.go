@@ -1,0 +1,227 @@
+package tracker
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+)
+
+// Event is what the gateway has to do after it has passed on the bytes that Received returns.
+type Event int
+
+// The events.
+const (
+	// More: read on.
+	More Event = iota
+	// Await: wait as Wait says, call Awaited, and give the rest to Received again.
+	Await
+	// CommitCancelled: end the session, because the client has cancelled a wait in COMMIT.
+	CommitCancelled
+	// Malformed: end the session, because this is not PostgreSQL's protocol.
+	Malformed
+)
+
+// WholeMax is the length up to which a message is kept until it is whole. So the client can be told
+// why its session ends, even within a result. A notice may be longer, because it quotes the functions
+// and statements that it comes from; what counts is in its beginning.
+const WholeMax = 16 << 10
+
+// outbound is the server's stream.
+type outbound struct {
+	position uint64 // of the next message
+	left     int    // bytes of the current message that are still to come,
+	dropped  bool   // which the client does not get
+	begun    bool   // a message has begun, of which the client has nothing yet
+
+	away      bool // see Detach
+	failed    bool // the last message was an error
+	struck    bool // the server has said that it ends the session in the middle of a COMMIT
+	discarded bool // the last command was DISCARD ALL
+
+	process, known uint32 // the number of the server's process, and the one that the client knows
+}
+
+func (out *outbound) between() bool { return out.left == 0 && !out.begun }
+
+// Received takes what the server sends. It returns what the client is to get, and the rest, which the
+// next call must begin with. b is changed.
+func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
+	out := &t.down
+	out.begun = false
+	for at := 0; at < len(b); {
+		if out.left > 0 {
+			n := min(out.left, len(b)-at)
+			if out.left -= n; out.dropped {
+				b = append(b[:at], b[at+n:]...)
+			} else {
+				at += n
+			}
+			continue
+		}
+		message := b[at:]
+		if len(message) < headerBytes {
+			out.begun = true
+			return b[:at], message, More
+		}
+		kind, length := message[0], binary.BigEndian.Uint32(message[1:])
+		if length < 4 || length > 1<<31-1 || kind == readyForQuery && length != 5 {
+			t.requests.lost = true
+			return b[:at], nil, Malformed
+		}
+		size := int(length) + 1
+		if len(message) < size && (size <= WholeMax || kind == noticeResponse && len(message) < WholeMax) {
+			out.begun = true
+			return b[:at], message, More
+		}
+		body := message[headerBytes:min(size, len(message))]
+		drop := out.away && kind != notification && kind != parameterStatus
+		if kind == noticeResponse && !drop {
+			if drop, e = t.notice(body); e != More {
+				return b[:at], nil, e
+			}
+		}
+		if doubtful := t.doubtful() && !t.goesOn(kind, body, message[min(size, len(message)):]); !drop && t.gate.holds(kind, body, out.position, doubtful) {
+			t.wait = Wait{Applied: t.gate.needsApplied(doubtful), Cancelled: t.mayBeCancelled()}
+			t.heldTo, out.begun = out.position+uint64(len(message)), true
+			return b[:at], message, Await
+		}
+		out.position += uint64(size)
+		if !drop {
+			t.answer(kind, body, len(message) >= size)
+		}
+		if kind == errorResponse && !drop && len(message) >= size {
+			if hinted := t.withHint(message[:size]); hinted != nil {
+				b, size = slices.Concat(b[:at], hinted, message[size:]), len(hinted)
+			}
+		}
+		out.left, out.dropped = size, drop
+	}
+	return b, nil, More
+}
+
+// goesOn reports whether a message is the tag of a statement after which its query string ran another one,
+// as the next bytes show. Only COMMIT commits there.
+func (t *Tracker) goesOn(kind byte, tag, next []byte) bool {
+	return kind == commandComplete && !isCommit(tag) && t.requests.head().kind == query && len(next) > 0 && (next[0] == rowDescription || next[0] == commandComplete)
+}
+
+// notice takes a notice, and reports whether it is for the gateway alone.
+func (t *Tracker) notice(body []byte) (own bool, e Event) {
+	switch code := string(field(body, 'C')); {
+	case code == Announcement:
+		t.id = string(field(body, 'M'))
+		t.lastID = t.id
+	case code == LeftWaiting:
+		t.gate.owe(string(field(body, 'M')) == "remote_apply")
+	case code == Unmuted:
+		t.unmuted = true
+	case code == "57P01":
+		t.down.struck = true
+		return t.unmuted, More
+	case code == "01000" && cancelsWait(body) && t.mayBeCancelled():
+		return true, CommitCancelled
+	case code == "01000" && cancelsWait(body): // by the sidecar, a timeout or another session
+		t.gate.owe(true)
+	default:
+		return t.unmuted && !t.usage.mayMute && string(field(body, 'V')) == "WARNING", More
+	}
+	return true, More
+}
+
+// cancelsWait reports whether a warning says that a wait in COMMIT was cancelled. The name of the
+// function comes last, after a context that may be longer than what is at hand; of the few warnings
+// with a detail, that is taken to be this one.
+func cancelsWait(warning []byte) bool {
+	cut := !bytes.HasSuffix(warning, []byte{0, 0})
+	return bytes.Contains(warning, waitCancelled) || cut && field(warning, 'D') != nil
+}
+
+// field returns a field of a notice or an error, whose end may be missing; nil: it has none.
+func field(body []byte, kind byte) []byte {
+	for {
+		one, rest, whole := bytes.Cut(body, []byte{0})
+		if !whole || len(one) == 0 {
+			return nil
+		}
+		if one[0] == kind {
+			return one[1:]
+		}
+		body = rest
+	}
+}
+
+// answer takes a message that the client gets.
+func (t *Tracker) answer(kind byte, body []byte, whole bool) {
+	out := &t.down
+	out.failed = kind == errorResponse
+	if kind == parameterDescription && t.requests.head().unnamed {
+		t.unnamed.ownTypes = !whole || ownParameters(body)
+	}
+	t.unnamed.finished(t.requests.answer(kind), out.failed)
+	if t.gate.passed(kind, body) {
+		t.id, t.unmuted = "", false
+	}
+	switch kind {
+	case readyForQuery:
+		t.status, t.answers, out.struck = body[0], t.answers+1, false
+		t.types.open = t.types.open && t.Due()
+		t.usage.mayMute = t.usage.mayMute && (t.Due() || t.status != Idle)
+	case commandComplete, errorResponse:
+		out.discarded = bytes.HasPrefix(body, []byte("DISCARD ALL"))
+	case notification:
+		if len(body) >= 4 && binary.BigEndian.Uint32(body) == out.process {
+			binary.BigEndian.PutUint32(body, out.known) // by which programs recognise their own
+		}
+	case dataRow, portalSuspended, copyData:
+		if t.types.open {
+			t.types.answer(kind, body, whole)
+		}
+	case rowDescription:
+		t.types.told = t.types.told || !whole || ownTypes(body)
+	}
+}
+
+// withHint returns an error of the server with a hint; nil: it stays as it is.
+func (t *Tracker) withHint(message []byte) []byte {
+	body := message[headerBytes:]
+	hint, own := t.options.Hints[string(field(body, 'R'))], field(body, 'H')
+	if hint == "" && own == nil {
+		hint = t.options.Hints[string(field(body, 'C'))]
+	}
+	if hint == "" {
+		return nil
+	}
+	if own != nil {
+		message = bytes.Replace(message, slices.Concat([]byte("\x00H"), own, []byte{0}), []byte{0}, 1)
+	}
+	// The fields end with an empty one. They are not encoded again: newer servers may have others.
+	hinted := slices.Concat(message[:len(message)-1], []byte("H"+hint), []byte{0, 0})
+	binary.BigEndian.PutUint32(hinted[1:], uint32(len(hinted)-1))
+	return hinted
+}
+
+// Identify gives the number of the server's process, and the one that the client knows it by.
+func (t *Tracker) Identify(process, known uint32) { t.down.process, t.down.known = process, known }
+
+// Detach says whether the client will go on with another server, or with none. Of this one it then
+// gets only notifications and reports of settings.
+func (t *Tracker) Detach(away bool) { t.down.away = away }
+
+// Detached reports what Detach has said.
+func (t *Tracker) Detached() bool { return t.down.away }
+
+// Moved says that the bytes of another server follow.
+func (t *Tracker) Moved() { t.down.left, t.down.begun, t.down.away = 0, false, false }
+
+// MidMessage reports whether the client has been given a part of a message. Nothing else may be
+// written to it then.
+func (t *Tracker) MidMessage() bool { return t.down.left > 0 && !t.down.dropped }
+
+// ToldError reports whether the last message for the client was an error.
+func (t *Tracker) ToldError() bool { return t.down.failed }
+
+// Terminated reports whether the server has said that it ends the session within a COMMIT.
+func (t *Tracker) Terminated() bool { return t.down.struck }
+
+// Discarded reports whether the last command that succeeded was DISCARD ALL, and no error followed.
+func (t *Tracker) Discarded() bool { return t.down.discarded }

@@ -1,0 +1,163 @@
+package tracker
+
+// Types of messages from the client.
+const (
+	query        = 'Q'
+	functionCall = 'F'
+	parse        = 'P'
+	bind         = 'B'
+	describe     = 'D'
+	execute      = 'E'
+	closeObject  = 'C'
+	flush        = 'H'
+	syncMessage  = 'S'
+	copyData     = 'd' // in both directions
+	copyDone     = 'c'
+	copyFail     = 'f'
+	terminate    = 'X'
+)
+
+// Types of messages from the server.
+const (
+	parseComplete        = '1'
+	bindComplete         = '2'
+	closeComplete        = '3'
+	notification         = 'A'
+	commandComplete      = 'C'
+	dataRow              = 'D'
+	errorResponse        = 'E'
+	copyInResponse       = 'G'
+	emptyQuery           = 'I'
+	noticeResponse       = 'N'
+	parameterStatus      = 'S'
+	rowDescription       = 'T'
+	functionResult       = 'V'
+	readyForQuery        = 'Z'
+	noData               = 'n'
+	portalSuspended      = 's'
+	parameterDescription = 't'
+)
+
+// headerBytes is the length of a message's type and length.
+const headerBytes = 5
+
+// States of the transaction, as in ReadyForQuery.
+const (
+	Idle   = 'I'
+	Failed = 'E'
+)
+
+// Options say what kind of session is tracked.
+type Options struct {
+	// Writes says that the session belongs where the leader is.
+	Writes bool
+	// Watched names a setting that the gateway obeys. Sent stops before a request if it may have
+	// changed.
+	Watched string
+	// Hints are added to errors of the server that have none, by SQLSTATE. One under the name of the
+	// function of PostgreSQL that raises the error also replaces the server's.
+	Hints map[string]string
+}
+
+// Tracker follows one session. It is not safe for concurrent use.
+type Tracker struct {
+	options Options
+
+	up       inbound
+	down     outbound
+	requests requests
+	status   byte   // of the transaction, as the server said last
+	answers  uint64 // ReadyForQuery that the server has sent
+
+	gate    gate
+	cancels cancels
+	wait    Wait
+	heldTo  uint64 // the position in the server's stream up to which bytes wait for that
+
+	id, lastID string // of the running transaction once it has written, and of the last one that did
+	unmuted    bool   // see Unmuted
+
+	unnamed unnamed
+	usage   Usage
+	types   lookUps
+}
+
+// New returns the tracker of a session that has just logged in.
+func New(o Options) *Tracker { return &Tracker{options: o, status: Idle} }
+
+// Status returns the state of the transaction, as the server said last.
+func (t *Tracker) Status() byte { return t.status }
+
+// Answers counts the ReadyForQuery of the server.
+func (t *Tracker) Answers() uint64 { return t.answers }
+
+// Due reports whether the server owes an answer, or waits for a Sync to finish something.
+func (t *Tracker) Due() bool { return t.requests.due() }
+
+// Answering reports whether the server will finish all requests without hearing more of the client.
+func (t *Tracker) Answering() bool {
+	q := &t.requests
+	pending := q.pending()
+	return len(pending) > 0 && endsRequest(pending[len(pending)-1].kind) && !q.copying && !q.lost
+}
+
+// Quiet reports whether nothing is in flight, in either direction.
+func (t *Tracker) Quiet() bool { return !t.Due() && t.up.between() && t.down.between() }
+
+// Settled reports whether the gateway can ask the server a question without the client noticing.
+func (t *Tracker) Settled() bool { return t.Quiet() && !t.up.gone && t.status != Failed }
+
+// Idle reports whether the session could go on with another server that is given its state.
+func (t *Tracker) Idle() bool { return t.Settled() && t.status == Idle && !t.unnamed.bound() }
+
+// Transaction returns the id of the running transaction; empty: it has not written.
+func (t *Tracker) Transaction() string { return t.id }
+
+// LastTransaction returns the id of the last transaction that has written.
+func (t *Tracker) LastTransaction() string { return t.lastID }
+
+// InDoubt returns the id of the transaction that would be in doubt if the server were lost now; empty:
+// none has written, or no answer is due.
+func (t *Tracker) InDoubt() string {
+	if !t.Due() {
+		return ""
+	}
+	return t.id
+}
+
+// unnamed is the unnamed prepared statement, which PostgreSQL does not list.
+type unnamed struct {
+	parse  []byte // the body of the last Parse of it, if that is not too long,
+	number uint64 // and its request
+
+	exists   uint64 // the request that made the one that the server has; 0: it has none
+	unused   bool   // the client has not bound it yet
+	ownTypes bool   // it takes types of the database, and the client was told their numbers
+}
+
+// bound reports whether the client is about to use a statement that cannot be prepared elsewhere.
+func (u *unnamed) bound() bool {
+	return u.exists != 0 && u.unused && (u.exists != u.number || u.ownTypes)
+}
+
+// finished takes a request that the server has finished or failed.
+func (u *unnamed) finished(r request, failed bool) {
+	switch {
+	case !r.unnamed:
+	case r.kind == parse && !failed:
+		u.exists, u.unused, u.ownTypes = r.number, true, false
+	case r.kind == bind:
+		u.unused = false
+	case r.kind == parse, r.kind == closeObject, r.kind == query:
+		u.exists = 0
+	}
+}
+
+// Unnamed returns the body of the Parse message of the server's unnamed statement, and whether the
+// client has yet to use it; nil: there is none, or it is not known.
+func (t *Tracker) Unnamed() (body []byte, unused bool) {
+	if u := &t.unnamed; u.exists != 0 && u.exists == u.number {
+		return append([]byte(nil), u.parse...), u.unused
+	}
+	return nil, false
+}

@@ -1,0 +1,172 @@
+package tracker
+
+import (
+	"bytes"
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+)
+
+// Types that a database defines have other numbers in each region. A client that knows such a
+// number cannot go on elsewhere.
+
+// FirstOwnOID is the lowest number of what is not PostgreSQL's own.
+const FirstOwnOID = 16384
+
+// ownTypes reports whether a description of rows names types that the database defines.
+func ownTypes(description []byte) bool {
+	const fixed = 18 // bytes of a column after its name
+	for b := description[min(2, len(description)):]; len(b) > 0; {
+		end := bytes.IndexByte(b, 0) + 1
+		if end == 0 || len(b) < end+fixed {
+			return true // malformed
+		}
+		if binary.BigEndian.Uint32(b[end+6:]) >= FirstOwnOID {
+			return true
+		}
+		b = b[end+fixed:]
+	}
+	return false
+}
+
+// ownParameters is ownTypes for a description of parameters.
+func ownParameters(description []byte) bool {
+	for b := description[min(2, len(description)):]; len(b) >= 4; b = b[4:] {
+		if binary.BigEndian.Uint32(b) >= FirstOwnOID {
+			return true
+		}
+	}
+	return false
+}
+
+// KnownTypes is what a client may know of types that the database defines.
+type KnownTypes struct {
+	Told    bool     // it was told of some in results
+	All     bool     // it may have looked up any of them,
+	Numbers []uint32 // or those that have one of these numbers
+}
+
+// KnownTypes returns what the client may know.
+func (t *Tracker) KnownTypes() KnownTypes {
+	return KnownTypes{Told: t.types.told, All: t.types.all, Numbers: slices.Sorted(maps.Keys(t.types.numbers))}
+}
+
+// LooksTypesUp reports whether the client has looked types up since Renumbered was last called, and
+// whether it has prepared or described statements, so that it may keep the numbers that it was told.
+func (t *Tracker) LooksTypesUp() (looks, keeps bool) { return t.types.lately, t.types.keeps }
+
+// Renumbered says that types of which the client was told have other numbers from now on.
+func (t *Tracker) Renumbered() { t.types.lately = false }
+
+// lookUps follows the statements by which a client looks types up, and collects every number in
+// their answers that may be one of a type. Most drivers look up only what they need, which is often
+// none of those that the database defines.
+type lookUps struct {
+	told, keeps, lately bool // see KnownTypes and LooksTypesUp
+
+	open     bool            // answers may be on their way
+	prepared map[string]bool // the statements that look types up, by name; "" is the unnamed one
+	numbers  map[uint32]bool
+	all      bool // there are too many, or they cannot be followed
+}
+
+const (
+	preparedMax = 64
+	learnedMax  = 256 // numbers
+)
+
+// lookUpWords are in the statements by which drivers look types up, as they write them.
+var lookUpWords = [][]byte{[]byte("pg_type"), []byte("PG_TYPE"), []byte("regtype"), []byte("format_type")}
+
+// looksUp reports whether a statement looks types up, and notes it.
+func (l *lookUps) looksUp(text []byte) bool {
+	if !slices.ContainsFunc(lookUpWords, func(word []byte) bool { return bytes.Contains(text, word) }) {
+		return false
+	}
+	l.lately = true
+	if text = bytes.ToLower(text); bytes.Contains(text, []byte("declare")) || bytes.Contains(text, []byte("prepare")) {
+		l.all = true // other statements get the answer
+	}
+	return true
+}
+
+func (l *lookUps) query(text []byte, cut bool) {
+	l.open = l.looksUp(text) || l.open
+	l.all = l.all || cut
+}
+
+func (l *lookUps) parse(name, text []byte, cut bool) {
+	l.keeps, l.all = l.keeps || len(name) > 0, l.all || cut
+	delete(l.prepared, string(name)) // it was another one
+	if !l.looksUp(text) || l.all {
+		return
+	}
+	if l.prepared == nil {
+		l.prepared = map[string]bool{}
+	}
+	l.prepared[string(name)] = true
+	l.all = len(l.prepared) > preparedMax
+}
+
+// bind takes the name of the statement that is bound, unless that is too long.
+func (l *lookUps) bind(name []byte, whole bool) {
+	switch {
+	case whole && l.prepared[string(name)]:
+		l.lately, l.open = true, true
+	case !whole && len(l.prepared) > 0:
+		l.lately, l.all = true, true
+	}
+}
+
+// answer takes a message of an answer.
+func (l *lookUps) answer(kind byte, body []byte, whole bool) {
+	if kind != dataRow || !whole || len(body) < 2 {
+		l.all = true
+		return
+	}
+	for b := body[2:]; len(b) >= 4 && !l.all; {
+		n := int(int32(binary.BigEndian.Uint32(b)))
+		b = b[4:]
+		if n <= 0 {
+			continue
+		}
+		if n > len(b) {
+			l.all = true // malformed
+			return
+		}
+		l.value(b[:n])
+		b = b[n:]
+	}
+}
+
+// value adds the numbers in a value, as text and in binary. Some may not be type OIDs.
+func (l *lookUps) value(b []byte) {
+	var number uint64
+	for _, c := range b {
+		if c < '0' || c > '9' {
+			l.add(number)
+			number = 0
+		} else if number <= math.MaxUint32 {
+			number = number*10 + uint64(c-'0')
+		}
+	}
+	l.add(number)
+	if len(b) == 4 || slices.ContainsFunc(b, func(c byte) bool { return c < ' ' }) {
+		for i := range len(b) - 3 {
+			l.add(uint64(binary.BigEndian.Uint32(b[i:])))
+		}
+	}
+}
+
+func (l *lookUps) add(number uint64) {
+	if number < FirstOwnOID || number > math.MaxUint32 || l.all {
+		return
+	}
+	if l.numbers == nil {
+		l.numbers = map[uint32]bool{}
+	}
+	if l.numbers[uint32(number)] = true; len(l.numbers) > learnedMax {
+		l.all, l.numbers = true, nil
+	}
+}

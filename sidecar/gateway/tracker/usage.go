@@ -1,0 +1,140 @@
+package tracker
+
+import (
+	"bytes"
+	"encoding/binary"
+	"regexp"
+	"slices"
+	"strings"
+
+	"quorate/sidecar/gateway/sqltext"
+)
+
+const (
+	namesMax     = 1024
+	nameBytesMax = 256
+	setConfigOID = 2078
+)
+
+// Usage is what a client's statements may have done to its session, by their text. That they have
+// failed, or were never run, makes no difference.
+type Usage struct {
+	// Effects are those of all statements together.
+	sqltext.Effects
+	// Words are those of all statements. The name of every routine that the client has called is among them.
+	Words sqltext.Vocabulary
+
+	mayChangeWatched bool
+	mayMute          bool // a statement of the running transaction, or one ahead of it, names client_min_messages
+}
+
+// Usage returns what the client's statements may have done so far. It changes with the next call of Sent.
+func (t *Tracker) Usage() *Usage { return &t.usage }
+
+// MayChangeWatched reports whether any request from now on may change Options.Watched.
+func (u *Usage) MayChangeWatched() bool { return u.mayChangeWatched }
+
+// wordMax is longer than the words that are looked for.
+const wordMax = 40
+
+// statement takes the text of a statement, which may be cut off.
+func (u *Usage) statement(text []byte, cut bool, watched string) {
+	reads, calls := false, false // the text has to be read as SQL; it may call a routine of the database
+	sqltext.EachWord(text, func(word []byte, end int) {
+		u.Words.Add(word)
+		var folded [wordMax]byte
+		n := copy(folded[:], word)
+		for i, c := range folded[:n] {
+			if c >= 'A' && c <= 'Z' {
+				folded[i] = c | 0x20
+			}
+		}
+		switch string(folded[:n]) {
+		case "set", "reset", "show", "set_config", "current_setting":
+			reads = true
+		case "do":
+			reads, calls = true, true
+		case "client_min_messages":
+			u.mayMute = true
+		case "u":
+			reads = reads || bytes.HasPrefix(text[end:], []byte("&"))
+		case "create_replication_slot":
+			u.CreatesSlot = u.CreatesSlot || createsSlot(text)
+		default:
+			reads = reads || bytes.HasSuffix(folded[:n], []byte("_replication_slot"))
+			calls = calls || watched != "" && mayBeCall(text[end:]) && !builtIn[string(folded[:n])]
+		}
+	})
+	if cut {
+		u.unreadable()
+	} else if reads {
+		u.add(sqltext.Statement(string(text)))
+	}
+	u.mayChangeWatched = u.mayChangeWatched || watched != "" && (calls || u.Computed || reads && slices.Contains(u.Names, watched))
+}
+
+func (u *Usage) unreadable() {
+	u.Computed, u.Lasting, u.mayMute = true, true, true
+	u.Words.Fill()
+}
+
+func (u *Usage) add(e sqltext.Effects) {
+	u.Sets, u.CreatesSlot = u.Sets || e.Sets, u.CreatesSlot || e.CreatesSlot
+	u.Computed, u.Lasting = u.Computed || e.Computed, u.Lasting || e.Lasting
+	for _, name := range e.Names {
+		switch {
+		case slices.Contains(u.Names, name):
+		case len(u.Names) >= namesMax || len(name) > nameBytesMax:
+			u.Computed, u.Lasting = true, true
+		default:
+			u.Names = append(u.Names, name)
+		}
+	}
+}
+
+// fastPath takes a FunctionCall, which names its function by number.
+func (u *Usage) fastPath(body []byte) {
+	if len(body) < 4 {
+		return
+	}
+	switch oid := binary.BigEndian.Uint32(body); {
+	case oid == setConfigOID:
+		u.unreadable()
+		u.mayChangeWatched = true
+	case oid >= FirstOwnOID:
+		u.Words.Fill()
+		u.mayChangeWatched = true
+	}
+}
+
+// mayBeCall reports whether a word that the text follows may be the name of a function in a call.
+func mayBeCall(after []byte) bool {
+	after = bytes.TrimLeft(after, "\" \t\r\n\f\v")
+	return len(after) > 0 && (after[0] == '(' || after[0] >= 0x80) || bytes.HasPrefix(after, []byte("/*")) || bytes.HasPrefix(after, []byte("--"))
+}
+
+// builtIn are keywords and functions of PostgreSQL that often stand before a parenthesis and change no
+// setting. One that is missing here costs a question to the server for each request.
+var builtIn = func() map[string]bool {
+	all := map[string]bool{}
+	for word := range strings.FieldsSeq(`all and any array as between by case cast coalesce distinct else except exists extract filter from
+		greatest group having in intersect join lateral least limit not nullif offset on or over row select then union using values when where
+		abs array_agg avg char concat count date_trunc decimal generate_series json_agg json_build_object jsonb_agg jsonb_build_object length
+		lower max min now numeric rank round row_number string_agg substring sum timestamp to_char trim unnest upper varchar`) {
+		all[word] = true
+	}
+	return all
+}()
+
+// slotCommand is the command of the replication protocol that creates a slot.
+var slotCommand = regexp.MustCompile(`^\s*(?i:CREATE_REPLICATION_SLOT)\s*("(?:[^"]|"")*"|\w+)\s*(\w*)`)
+
+// tableSync is the name of a slot with which a subscription copies a further table. It lasts as long as the
+// copy.
+var tableSync = regexp.MustCompile(`^"?pg_\d+_sync_\d+_`)
+
+// createsSlot reports whether a command of the replication protocol creates a lasting slot.
+func createsSlot(command []byte) bool {
+	m := slotCommand.FindSubmatch(command)
+	return m != nil && !tableSync.Match(m[1]) && !bytes.EqualFold(m[2], []byte("TEMPORARY"))
+}

@@ -1,0 +1,93 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox"
+	"quorate/test/endings"
+)
+
+// A leader that is cut off reports no success through its gateway, however a transaction ends: whether the
+// server waits, leaves the wait to the gateway, or has it cancelled with or without the warning.
+func TestNoEndingSucceedsWithoutMajority(t *testing.T) {
+	c := Start(t, Options{Regions: 3})
+	leader := c.Leader()
+	admin := c.Connect(leader)
+	must(t, admin, "CREATE TABLE sink (n int)")
+	rows := func(string) []string { return []string{"INSERT INTO sink VALUES (1)"} }
+	typed := func(suffix string) []string {
+		return []string{"CREATE TYPE part_" + suffix + " AS (a int)", "CREATE TABLE whole_" + suffix + " (p part_" + suffix + ")", "INSERT INTO whole_" + suffix + " VALUES (ROW(1))"}
+	}
+	var clients []*endings.Client
+	var conns []*pgx.Conn
+	for kind, body := range map[string]func(string) []string{"rows": rows, "muted": rows, "typed": typed} {
+		for _, e := range endings.All(kind, body) {
+			var function uint32
+			must(t, admin, "SET synchronous_commit = local", e.Setup)
+			if err := admin.QueryRow(t.Context(), "SELECT coalesce(to_regproc(nullif($1, ''))::oid, 0)", e.Function).Scan(&function); err != nil {
+				t.Fatal(err)
+			}
+			cfg, err := pgx.ParseConfig(c.GatewayAt(leader, "gateway", ""))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if cfg.RuntimeParams["application_name"] = "ending"; kind == "muted" {
+				cfg.RuntimeParams["client_min_messages"] = "error"
+			}
+			conn, err := pgx.ConnectConfig(t.Context(), cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.PgConn().Conn().Close()
+			e.Name = kind + ", " + e.Name
+			client, err := e.Open(conn.PgConn().Conn(), function)
+			if err != nil {
+				t.Fatalf("%s: %v", e.Name, err)
+			}
+			clients, conns = append(clients, client), append(conns, conn)
+		}
+	}
+	for _, region := range c.Others(leader) {
+		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
+	}
+	var running sync.WaitGroup
+	var ended atomic.Int32
+	for _, client := range clients {
+		running.Go(func() {
+			if client.Run() == nil {
+				t.Errorf("%s: the client is told of success", client.Name)
+			}
+			ended.Add(1)
+		})
+	}
+	// Until every transaction is committed in the server, where nothing waits any more.
+	cancelled := 0
+	for begun, busy := time.Now(), 1; busy > 0 && time.Since(begun) < time.Minute; time.Sleep(50 * time.Millisecond) {
+		var n int
+		if err := admin.QueryRow(t.Context(), `SELECT count(*) FILTER (WHERE CASE WHEN wait_event = 'SyncRep' THEN pg_cancel_backend(pid) END), count(backend_xid)
+			FROM pg_stat_activity WHERE application_name = 'ending'`).Scan(&n, &busy); err != nil {
+			t.Fatal(err)
+		}
+		if cancelled += n; time.Since(begun) < 2*time.Second {
+			busy++ // some have yet to begin, and answers to arrive
+		}
+	}
+	time.Sleep(500 * time.Millisecond)
+	t.Logf("%d endings; %d waits were cancelled, %d sessions have ended", len(clients), cancelled, ended.Load())
+	if cancelled < len(clients)/2 {
+		t.Errorf("only %d commits came as far as their wait", cancelled)
+	}
+	for _, conn := range conns {
+		conn.PgConn().Conn().Close()
+	}
+	running.Wait()
+	for _, region := range c.Others(leader) {
+		c.Do("resume "+region, func(ctx context.Context) error { return c.Resume(ctx, region, sandbox.Sidecar) })
+	}
+}
