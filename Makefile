@@ -60,7 +60,7 @@ test: setup build
 	cd $(CONSENSUS) && go test -timeout 5m ./...
 	go test -count=1 -timeout 20m -p 1 -skip '$(LONG)' $(CLUSTER)
 	@# -v: where npm is missing, they say what was not run.
-	cd $(TOOLS) && go test -count=1 -timeout 10m -v -skip '^(TestDrivers|TestDriversInShard|TestDoubt|TestPgBouncer|TestFrameworks)$$' ./...
+	cd $(TOOLS) && go test -count=1 -timeout 10m -v -skip '^(TestDrivers|TestDriversInShard|TestIdleDrivers|TestDoubt|TestPgBouncer|TestFrameworks)$$' ./...
 	@echo "passed; make test-long runs the other cluster tests, the upgrade of the last release and further versions of PostgreSQL"
 
 # What make test leaves out. Both together are all tests.
@@ -70,7 +70,7 @@ test-long: setup build
 	go test -count=1 -timeout 15m -v ./test/upgrade
 	test/versions/run.sh short
 	deploy/setup.sh drivers
-	cd $(TOOLS) && go test -count=1 -timeout 15m -p 1 -v -run '^(TestDrivers|TestDriversInShard|TestDoubt|TestPgBouncer|TestFrameworks)$$' ./drivers ./frameworks
+	cd $(TOOLS) && go test -count=1 -timeout 15m -p 1 -v -run '^(TestDrivers|TestDriversInShard|TestIdleDrivers|TestDoubt|TestPgBouncer|TestFrameworks)$$' ./drivers ./frameworks
 
 # Install, SQL, replay, fence and repairs on PostgreSQL 16 to 19: Debian's packages, else what micromamba installs; VERSIONS=18: one.
 test-versions: setup

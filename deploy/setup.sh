@@ -94,7 +94,7 @@ fi
 # Java, npm, and PgBouncer without its service.
 install_drivers() {
 	local missing=()
-	for module in psycopg psycopg2 django sqlalchemy; do
+	for module in psycopg psycopg2 asyncpg django sqlalchemy; do
 		python3 -c "import $module" 2>/dev/null || /usr/bin/python3 -c "import $module" 2>/dev/null || missing+=("python3-$module")
 	done
 	[ -e /usr/share/java/postgresql.jar ] || missing+=(libpostgresql-jdbc-java)

@@ -69,15 +69,15 @@ func inGo(drive, doubts func(context.Context, string, io.Writer) error) run {
 
 const setUp = "install it with: deploy/setup.sh drivers"
 
-// python returns an interpreter that has psycopg.
+// python returns an interpreter that has the drivers.
 func python(t *testing.T) string {
 	t.Helper()
 	for _, name := range []string{"python3", "/usr/bin/python3"} {
-		if exec.Command(name, "-c", "import psycopg").Run() == nil {
+		if exec.Command(name, "-c", "import psycopg, psycopg2, asyncpg").Run() == nil {
 			return name
 		}
 	}
-	t.Fatal("psycopg is missing: " + setUp)
+	t.Fatal("psycopg, psycopg2 or asyncpg is missing: " + setUp)
 	return ""
 }
 
