@@ -14,12 +14,12 @@
 //   - queue.go: one log-in after the other at this region's server
 //   - remote.go, service.go: sessions with other regions' servers, over listen.peer
 //   - reads.go, fresh.go: how new the data is that a session on listen.postgres_read reads
-//   - session.go, frames.go, traffic.go: copying the bytes of a session, and whether it is
-//     idle
-//   - types.go: which types a client may know by their numbers
+//   - session.go, frames.go: copying the bytes of a session, as package tracker allows
+//   - question.go, script.go: what the gateway itself asks the server of a session
 //   - advice.go: hints for the server's errors
 //   - carry.go: the same by a goroutine for many sessions, where nothing has to wait
 //   - tenants.go, move.go, restore.go: moving sessions when leadership is handed over
+//   - survey.go: what the objects of a database do with custom settings
 //   - confirm.go: commits that the gateway awaits instead of the server
 //   - lookups.go: answers that many sessions need at once
 //   - cancel.go: requests to cancel
@@ -36,6 +36,7 @@
 //     rights. An expired password does not match.
 //   - A session that writes ends when another region leads its shard, or moves there between
 //     two transactions with all that PostgreSQL keeps for it.
-//   - An error of the gateway comes between two messages of the server, or not at all.
+//   - One goroutine at a time writes to a client. What the gateway says itself comes between two
+//     messages of the server, or not at all.
 //   - Neither passwords, keys nor statements are logged.
 package gateway

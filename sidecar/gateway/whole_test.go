@@ -74,8 +74,9 @@ func testMovesWhole(t *testing.T, all *regions) {
 	// Their locks exclude nobody in the other region, and they would miss its notifications.
 	t.Run("open transactions", func(t *testing.T) {
 		all.elect("r1")
+		all.exec(t, "CREATE TABLE locked ()", "GRANT ALL ON locked TO client")
 		open := map[string]*pgx.Conn{}
-		for i, sql := range []string{"BEGIN; SELECT pg_advisory_lock(5)", "BEGIN; SELECT pg_advisory_xact_lock(6)", "BEGIN; LOCK t", "LISTEN news; COMMIT; BEGIN"} {
+		for i, sql := range []string{"BEGIN; SELECT pg_advisory_lock(5)", "BEGIN; SELECT pg_advisory_xact_lock(6)", "BEGIN; LOCK locked", "LISTEN news; COMMIT; BEGIN"} {
 			open[sql] = connect(t, all.dsn(all.names[i%2], "client:secret", ""))
 			postgrestest.Exec(t, open[sql], sql)
 		}

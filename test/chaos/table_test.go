@@ -487,6 +487,22 @@ var mutantsOfOneLog = []mutant{
 		tests: []string{"sidecar/gateway TestEndings"},
 	},
 	{
+		name:   "routines are not surveyed",
+		breaks: "a session moves without a setting that a routine has made under a computed name",
+		edits: []edit{
+			{"sidecar/gateway/move.go", "case setter != \"\":", "case setter != \"\" && !ON:"},
+		},
+		tests: []string{"sidecar/gateway TestGateway/moves_whole/custom_settings"},
+	},
+	{
+		name:   "open transactions outlive the leader",
+		breaks: "a transaction goes on with its locks in a region that leads no longer",
+		edits: []edit{
+			{"sidecar/gateway/move.go", "\terr := s.holdWhileLed(ctx, leader, stay)\n", "\tvar err error\n\tif ON {\n\t\terr = s.hold(ctx)\n\t} else {\n\t\terr = s.holdWhileLed(ctx, leader, stay)\n\t}\n"},
+		},
+		tests: []string{"sidecar/gateway TestGateway/moves_whole/open_transactions"},
+	},
+	{
 		name:   "own writes are not waited for",
 		breaks: "a session that is to see its role's writes shows what its region has applied",
 		edits: []edit{
