@@ -140,6 +140,9 @@ func (c *Cluster) up(o Options) {
 			c.t.Fatal(err)
 		}
 	}
+	if o.Quorate == "" {
+		o.Quorate = Daemon(c.t) // before the timeout begins: a cold build may take minutes
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if o.Regions == 0 {
@@ -147,9 +150,6 @@ func (c *Cluster) up(o Options) {
 	}
 	if o.WAN == "" {
 		o.WAN = "none"
-	}
-	if o.Quorate == "" {
-		o.Quorate = Daemon(c.t)
 	}
 	s, err := sandbox.New(ctx, sandbox.Options{
 		Dir: c.Dir, Regions: &o.Regions, WAN: &o.WAN, Feed: &o.Feed, OTLP: &o.OTLP, Jaeger: &o.Jaeger,
