@@ -100,7 +100,7 @@ func TestAnnounceInShards(t *testing.T) {
 		{"INSERT INTO eu.orders VALUES (1)", "INSERT INTO shared VALUES (1)", ":00000000000070:"},
 		{"INSERT INTO shared VALUES (1)", "INSERT INTO eu.orders VALUES (1)", ":20000000000004:"},
 	} {
-		postgrestest.Exec(t, client, "BEGIN", "SAVEPOINT s", c.begins, "ROLLBACK TO s", c.writes)
+		postgrestest.Exec(t, client, "BEGIN", "SAVEPOINT s", c.begins, "ROLLBACK TO s", c.writes, "RELEASE s")
 		id := query[string](t, client, "SELECT quorate.transaction_id()")
 		postgrestest.Exec(t, client, "COMMIT")
 		if last := told[len(told)-1]; last != id || !strings.Contains(id, c.slot) {

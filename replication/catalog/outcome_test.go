@@ -1,6 +1,7 @@
 package catalog_test
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -150,4 +151,73 @@ func TestOutcomeOfOwnTransactions(t *testing.T) {
 	// A backup shows a transaction that was running as aborted, though it may have committed.
 	postgrestest.Exec(t, own, "TRUNCATE quorate.open, quorate.gate_2")
 	is("an aborted transaction on a server that no sidecar has accepted", aborted, "unsettled")
+}
+
+// ROLLBACK TO lets a transaction go on in another shard. Whatever it does with savepoints, no id
+// that it has taken or announced may name another log than the one in which it commits.
+func TestIDNamesOnlyTheLogOfTheCommit(t *testing.T) {
+	s, own := installed(t)
+	open(t, own, 1)
+	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE SCHEMA eu", "CREATE TABLE eu.t (id int)", "CREATE TABLE t (id int)")
+	place(t, own, apart(eu))
+	openGate(t, own, apart(eu), 1, 0)
+	if err := catalog.PublishApplied(ctx(t), own, "eu", 7); err != nil {
+		t.Fatal(err)
+	}
+
+	var ids []string
+	client := listening(t, s, &ids)
+
+	inserts := map[string]string{"main": "INSERT INTO t VALUES (1)", "eu": "INSERT INTO eu.t VALUES (1)"}
+	for seed := range uint64(60) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		var steps []string
+		run := func(sql string) {
+			steps = append(steps, sql)
+			postgrestest.Exec(t, client, sql)
+		}
+		name := func() string {
+			steps = append(steps, "id")
+			id := query[string](t, client, "SELECT quorate.transaction_id()")
+			ids = append(ids, id)
+			return id
+		}
+		var log string     // in which the transaction has written
+		var saved []string // log, at each savepoint
+		write := func() {
+			log = cmp.Or(log, []string{"main", "eu"}[r.IntN(2)])
+			run(inserts[log])
+		}
+		ids = nil
+		run("BEGIN")
+		for range 10 {
+			switch step, last := r.IntN(6), len(saved)-1; {
+			case step == 0:
+				write()
+			case step == 1:
+				name()
+			case step == 2 || last < 0:
+				run("SAVEPOINT s")
+				saved = append(saved, log)
+			case step == 3:
+				run("RELEASE s")
+				saved = saved[:last]
+			default:
+				run("ROLLBACK TO s")
+				log = saved[last]
+			}
+		}
+		write()
+		for range saved {
+			run("RELEASE s")
+		}
+		final := name()
+		run("COMMIT")
+		for _, id := range ids {
+			named := query[string](t, own, "SELECT coalesce(quorate.log_named($1), 'none')", id)
+			if named != log && (named != "none" || id == final) {
+				t.Errorf("seed %d: id %s names log %s, but the transaction committed in %s: %q", seed, id, named, log, steps)
+			}
+		}
+	}
 }

@@ -9,6 +9,39 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('quorate.announced', true) <> pg_current_xact_id()::text THEN
         PERFORM quorate.tell_id();
+        IF current_setting('quorate.wrote', true) NOT IN ('', coalesce(current_setting('quorate.final_log', true), ''))
+           AND current_setting('transaction_read_only') = 'off' THEN
+            PERFORM quorate.announce_at_commit();
+        END IF;
+    END IF;
+END $$;
+
+-- An id that is announced inside a subtransaction names no log: see quorate.final_log.
+-- announce_at_commit has the trigger announce_again send one that does, before the transaction commits.
+CREATE OR REPLACE FUNCTION quorate.announce_at_commit() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
+DECLARE
+    queued tid;
+BEGIN
+    SET CONSTRAINTS quorate.announce_again DEFERRED;
+    INSERT INTO quorate.subtransaction_probe VALUES (true) RETURNING ctid INTO queued;
+    DELETE FROM quorate.subtransaction_probe p WHERE p.ctid = queued;
+END $$;
+
+CREATE OR REPLACE FUNCTION quorate.announce_again() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = quorate.running_id();
+    RETURN NULL;
+END $$;
+REVOKE ALL ON FUNCTION quorate.announce_at_commit(), quorate.announce_again() FROM PUBLIC;
+
+DO $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = 'quorate.subtransaction_probe'::pg_catalog.regclass AND t.tgname = 'announce_again') THEN
+        CREATE CONSTRAINT TRIGGER announce_again AFTER INSERT ON quorate.subtransaction_probe INITIALLY DEFERRED
+            FOR EACH ROW WHEN (NEW.announce) EXECUTE FUNCTION quorate.announce_again();
     END IF;
 END $$;
 
@@ -32,7 +65,8 @@ CREATE OR REPLACE FUNCTION quorate.told_id() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT $mute$CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) $mute$
     || CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN
-        $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true), pg_catalog.current_setting('quorate.wrote', true))$name$
+        $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true),
+            quorate.final_log(pg_catalog.current_setting('quorate.wrote', true)))$name$
     ELSE format($name$pg_catalog.concat(%L, coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
         pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true))$name$,
         (SELECT concat(i.region, ':', lpad(to_hex(i.incarnation), 16, '0'), ':') FROM quorate.identity i)) END

@@ -31,12 +31,38 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 REVOKE ALL ON FUNCTION quorate.name_transaction(text, text) FROM PUBLIC;
 
+-- subtransaction_probe exists for final_log and for the trigger announce_again; no row stays in it.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.subtransaction_probe (announce boolean NOT NULL DEFAULT false);
+REVOKE ALL ON quorate.subtransaction_probe FROM PUBLIC;
+
+-- final_log returns the log in which the running transaction has written, if it cannot commit in
+-- another one, else null. Inside a subtransaction it can: ROLLBACK TO may undo quorate.enter. SQL
+-- has no function that tells a subtransaction, but a row written in one has another xmin. The setting
+-- quorate.final_log keeps the answer.
+CREATE OR REPLACE FUNCTION quorate.final_log(wrote text) RETURNS text
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
+DECLARE
+    probe  tid;
+    writer xid;
+BEGIN
+    IF wrote = nullif(current_setting('quorate.final_log', true), '') THEN
+        RETURN wrote;
+    ELSIF wrote = '' OR current_setting('transaction_read_only') = 'on' THEN
+        RETURN NULL;
+    END IF;
+    INSERT INTO quorate.subtransaction_probe DEFAULT VALUES RETURNING ctid, xmin INTO probe, writer;
+    DELETE FROM quorate.subtransaction_probe p WHERE p.ctid = probe;
+    RETURN CASE WHEN writer = pg_current_xact_id()::xid THEN set_config('quorate.final_log', wrote, true) END;
+END $$;
+REVOKE ALL ON FUNCTION quorate.final_log(text) FROM PUBLIC;
+
 -- running_id names the running transaction.
 CREATE OR REPLACE FUNCTION quorate.running_id() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN quorate.name_transaction(pg_current_xact_id()::text, coalesce(nullif(current_setting('quorate.wrote', true), ''),
-        (SELECT e.log FROM quorate.entered e WHERE EXISTS (SELECT FROM quorate.shard) AND e.pid = pg_backend_pid() LIMIT 1))); -- see quorate.enter
+    RETURN quorate.name_transaction(pg_current_xact_id()::text, quorate.final_log(coalesce(nullif(current_setting('quorate.wrote', true), ''),
+        (SELECT e.log FROM quorate.entered e WHERE EXISTS (SELECT FROM quorate.shard) AND e.pid = pg_backend_pid() LIMIT 1)))); -- see quorate.enter
 END $$;
 REVOKE ALL ON FUNCTION quorate.running_id() FROM PUBLIC;
 
