@@ -62,6 +62,48 @@ func (c Committed) Waiting(ctx context.Context, xids []uint64) (waiting []uint64
 	}
 }
 
+// undecided selects the sessions of all databases whose transaction may be between its commit's
+// record in the WAL and its wait. There a session waits for no client, lock or timer. The
+// sidecar's own commits do not wait.
+const undecided = `SELECT a.pid, a.backend_start, a.backend_type, x.next::text::bigint + pg_catalog.age(x.next::xid) - pg_catalog.age(a.backend_xid) AS xid,
+		a.wait_event IS NOT DISTINCT FROM 'SyncRep' AS waits
+	FROM pg_catalog.pg_stat_activity a, pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x (next)
+	WHERE a.backend_xid IS NOT NULL AND a.backend_type NOT IN (` + serversOwn + `)
+	  AND (a.wait_event IN ('ClientRead', 'PgSleep') OR a.wait_event_type = 'Lock') IS NOT TRUE
+	  AND (a.application_name LIKE '` + ApplicationName + `%' AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep') IS NOT TRUE`
+
+// Settle finds the commits that wait when the WAL cannot tell which there are. It returns when each
+// transaction that had begun waits, has ended, or was seen before its commit. One that stays busy
+// for committedWithin may be about to wait: its session is terminated, and counted in ended.
+func (c Committed) Settle(ctx context.Context) (waiting []uint64, ended int, err error) {
+	var busy []uint64 // nil: all
+	for begun := time.Now(); ; {
+		var more []uint64
+		err := c.Exporter.QueryRow(ctx, `SELECT coalesce(array_agg(u.xid) FILTER (WHERE u.waits), '{}'), coalesce(array_agg(u.xid) FILTER (WHERE NOT u.waits), '{}')
+			FROM (`+undecided+`) u WHERE $1::bigint[] IS NULL OR u.xid = ANY ($1)`, busy).Scan(&more, &busy)
+		if err != nil {
+			return nil, ended, fmt.Errorf("look for transactions that may have committed: %w", err)
+		}
+		if waiting = append(waiting, more...); len(busy) == 0 {
+			return waiting, ended, nil
+		}
+		if time.Since(begun) > 2*committedWithin {
+			return nil, ended, fmt.Errorf("the transactions %v may have committed, and their sessions do not end", busy)
+		}
+		if time.Since(begun) > committedWithin {
+			query := signalEach + " FROM (SELECT * FROM (" + undecided + ") u WHERE u.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
+			found, err := signalled.signal(ctx, c.Exporter, query, "{"+joinXids(busy)+"}")
+			if err != nil {
+				return nil, ended, fmt.Errorf("end sessions that may have committed: %w", err)
+			}
+			ended = max(ended, len(found))
+		}
+		if err := sleep(ctx, time.Millisecond); err != nil {
+			return nil, ended, err
+		}
+	}
+}
+
 // End terminates the sessions that wait with these commits, and returns when they are gone.
 func (c Committed) End(ctx context.Context, xids []uint64) error {
 	for {

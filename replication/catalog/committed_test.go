@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -93,4 +94,43 @@ func TestWaitingCommits(t *testing.T) {
 		}
 	}
 	postgrestest.Exec(t, open, "COMMIT", "SELECT 'uncommitted'::regrole")
+}
+
+// TestSettle: where the WAL cannot tell, no commit is missed, however long it takes to its wait. A
+// transaction that waits for its client is left alone.
+func TestSettle(t *testing.T) {
+	server := postgrestest.Start(t, nil)
+	own, client := leader(t, server, "app")
+	c := catalog.Committed{Exporter: sidecarTo(t, server, "app"), Importer: own}
+	postgrestest.Exec(t, client, "ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
+	for query[string](t, client, "SHOW synchronous_standby_names") != "absent" {
+		time.Sleep(5 * time.Millisecond)
+	}
+	postgrestest.Exec(t, client, "BEGIN; SET LOCAL synchronous_commit = local; CREATE ROLE idle")
+	var xids []uint64
+	ended := make(chan error, 2)
+	for role, busy := range map[string]string{"slow": "0.5 s", "endless": "1 hour"} {
+		session := postgrestest.Connect(t, server, "postgres")
+		postgrestest.Exec(t, session, "BEGIN; SET LOCAL synchronous_commit = on; CREATE ROLE "+role)
+		xids = append(xids, query[uint64](t, session, "SELECT pg_current_xact_id()::text::bigint"))
+		pid := session.PgConn().PID()
+		go func() {
+			_, err := session.Exec(t.Context(), "DO $$ BEGIN WHILE clock_timestamp() < statement_timestamp() + '"+busy+"' LOOP END LOOP; END $$; COMMIT")
+			ended <- err
+		}()
+		for !query[bool](t, own, fmt.Sprintf("SELECT query LIKE 'DO%%' FROM pg_stat_activity WHERE pid = %d", pid)) {
+			time.Sleep(time.Millisecond)
+		}
+	}
+	waiting, terminated, err := c.Settle(ctx(t))
+	if err != nil || terminated == 0 || len(waiting)+terminated != len(xids) {
+		t.Fatalf("of %v, %v wait and %d were terminated: %v", xids, waiting, terminated, err)
+	}
+	if running, err := c.Waiting(ctx(t), xids); err != nil || !slices.Equal(running, waiting) {
+		t.Errorf("%v wait, and %v were found: %v", running, waiting, err)
+	}
+	if err := c.End(ctx(t), waiting); err != nil || <-ended == nil || <-ended == nil {
+		t.Errorf("a session has committed: %v", err)
+	}
+	postgrestest.Exec(t, client, "COMMIT")
 }

@@ -28,6 +28,7 @@ type Watcher struct {
 	writers   map[uint64]bool // transactions and subtransactions that have written such a catalog
 	writerMax uint64
 	committed []uint64
+	lost      error // why the WAL cannot be followed, until the Watcher has begun anew at its end
 }
 
 // writersMax bounds Watcher.writers, in which subtransactions that commit stay behind.
@@ -61,9 +62,12 @@ func (w *Watcher) locate(ctx context.Context) error {
 // call began and that no earlier call has covered. If the WAL cannot be followed, lost says why,
 // and any commit may have.
 func (w *Watcher) Commits(ctx context.Context) (xids []uint64, lost, err error) {
-	err = w.reader.Read(ctx, math.MaxUint64, w)
-	if errors.Is(err, wal.ErrUnexpected) {
-		lost = err
+	if w.lost == nil {
+		if err = w.reader.Read(ctx, math.MaxUint64, w); errors.Is(err, wal.ErrUnexpected) {
+			w.lost = err
+		}
+	}
+	if lost = w.lost; lost != nil {
 		if err = w.reader.SeekEnd(ctx); err == nil {
 			err = w.locate(ctx)
 		}
@@ -71,7 +75,7 @@ func (w *Watcher) Commits(ctx context.Context) (xids []uint64, lost, err error) 
 	if err != nil {
 		return nil, lost, fmt.Errorf("watch for changes of roles: %w", err)
 	}
-	xids, w.committed = w.committed, nil
+	xids, w.committed, w.lost = w.committed, nil, nil
 	return xids, lost, nil
 }
 

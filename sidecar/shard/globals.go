@@ -24,8 +24,6 @@ const (
 	vetRetry = 5 * time.Millisecond
 	// vetRelaxed is the pause between rounds where no shard is led, and hardly a COMMIT waits.
 	vetRelaxed = 20 * time.Millisecond
-	// reachWait is how long a commit gets from the WAL to its wait if the WAL cannot tell which.
-	reachWait = 100 * time.Millisecond
 )
 
 // vetter holds back commits that have changed roles or settings. One goroutine uses it.
@@ -35,6 +33,7 @@ type vetter struct {
 
 	suspects []uint64 // commits that may have, and are not dealt with
 	anyone   bool     // so may any commit that waits
+	gap      bool     // some of the WAL was skipped, and the commits in it are not among the suspects
 	sentIn   paxosgroup.Ballot
 	looked   time.Time
 	lookedAt uint64 // the arrival
@@ -96,13 +95,22 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 	found, lost, err := v.watcher.Commits(ctx)
 	if lost != nil {
 		v.log.Warn("cannot follow the WAL, as happens after a crash: checking all waiting commits for changes of roles", "err", lost)
-		v.anyone = true
-		time.Sleep(reachWait)
+		v.anyone, v.gap = true, true
 	}
 	if err != nil {
 		return false, err
 	}
 	v.suspects = append(v.suspects, found...)
+	if v.gap {
+		waiting, ended, err := v.committed.Settle(ctx)
+		if ended > 0 {
+			v.log.Warn("terminated busy sessions that may have committed a change of roles where the WAL cannot be followed: run their transactions again", "sessions", ended)
+		}
+		if err != nil {
+			return false, err
+		}
+		v.suspects, v.gap = append(v.suspects, waiting...), false
+	}
 	if len(v.suspects) == 0 && !v.anyone {
 		return true, nil
 	}
