@@ -67,6 +67,7 @@ type AppliedGlobals struct {
 	Mark          int64             `json:"mark"`  // as quorate.globals has it
 	Roles         map[uint32]string `json:"roles"` // names by oid, with those that only this server has
 	EventTriggers []string          `json:"event_triggers"`
+	Failed        []string          `json:"failed,omitempty"` // what of State could not be applied
 }
 
 // GlobalsMarks returns the mark of the state that was last sent or applied, and that of the
@@ -107,7 +108,7 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 		known.Roles = slices.AppendSeq(known.Roles, maps.Values(now.Roles))
 	}
 	if before != nil && before.Mark == now.Mark {
-		known.Before = &before.State
+		known.Before, known.Failed = &before.State, before.Failed
 		for oid, name := range now.Roles {
 			if created && before.Roles[oid] == "" && recorded[oid] == "" {
 				known.Roles = append(known.Roles, name)
@@ -142,6 +143,9 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	want.Renamed, want.Dropped, want.Reassigned, want.Indexes = nil, nil, nil, nil // must not be repeated
 	// What could not be dropped stays recorded, so that it is retried.
 	now, err = keepGlobals(ctx, conn, want, known.Roles, known.EventTriggers)
+	for _, p := range outcome.Problems {
+		now.Failed = append(now.Failed, p.What)
+	}
 	return now, outcome, err
 }
 

@@ -107,9 +107,9 @@ func TestGlobalsChangedHereAlone(t *testing.T) {
 	})
 	t.Run("a new role that owns something", func(t *testing.T) {
 		postgrestest.Exec(t, client, "CREATE ROLE maker", "CREATE TABLE made (id int)", "ALTER TABLE made OWNER TO maker")
-		for range 2 { // it is also tried again
+		for _, stray := range [][]string{{"role maker"}, nil} { // it is also tried again
 			o := apply(t, leaders, true)
-			if !reflect.DeepEqual(o.Stray, []string{"role maker"}) || len(o.Problems) != 1 || o.Problems[0].What != "drop role maker" {
+			if !reflect.DeepEqual(o.Stray, stray) || len(o.Problems) != 1 || o.Problems[0].What != "drop role maker" {
 				t.Errorf("%+v", o)
 			}
 		}
@@ -117,6 +117,19 @@ func TestGlobalsChangedHereAlone(t *testing.T) {
 		if o := apply(t, leaders, true); len(o.Problems) > 0 {
 			t.Error(o.Problems)
 		}
+	})
+	t.Run("a State from before a role that owns something", func(t *testing.T) {
+		newer := leaders
+		newer.Roles = append(slices.Clone(leaders.Roles), globals.Role{Name: "recent", ConnectionLimit: -1})
+		apply(t, newer, true)
+		postgrestest.Exec(t, client, "CREATE TABLE recent ()", "ALTER TABLE recent OWNER TO recent")
+		for _, want := range []globals.State{leaders, leaders, newer} { // as a transaction sends them that was open meanwhile
+			if o := apply(t, want, true); len(o.Stray) > 0 {
+				t.Errorf("nothing was changed here: %+v", o)
+			}
+		}
+		postgrestest.Exec(t, client, "DROP TABLE recent")
+		apply(t, leaders, true)
 	})
 	t.Run("where clients cannot write", func(t *testing.T) {
 		postgrestest.Exec(t, client, "CREATE ROLE meant")

@@ -18,6 +18,7 @@ type Known struct {
 	// Before is the State that was applied last, if that is known. What differs from it was
 	// changed on this server alone.
 	Before  *State
+	Failed  []string // the steps that failed when Before was applied: these differences were never removed
 	Renamed []Change // roles of earlier States that were renamed on this server alone
 
 	Bootstrap     string   // the bootstrap superuser; read from the server

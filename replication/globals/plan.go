@@ -105,7 +105,9 @@ func stray(have State, known Known, here string) []string {
 		return names
 	}
 	for _, s := range append(plan(have, *known.Before, known, here), drops(have, *known.Before, known)...) {
-		names = append(names, s.name)
+		if !slices.Contains(known.Failed, s.name) {
+			names = append(names, s.name)
+		}
 	}
 	var renamed []string
 	for _, r := range known.Renamed {
