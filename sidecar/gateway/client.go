@@ -310,10 +310,11 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		c.packet.parameters[readSetting] = reads.name // so that the server knows it, and RESET leads back to it
 	}
 	_ = c.raw.SetDeadline(time.Now().Add(leaderWait + greetWithin))
+	// Where this region leads, a session for reads can write too.
+	c.packet.parameters[announceSetting] = "0" // no transaction yet
+	c.packet.parameters[unmuteSetting] = "on"
 	if writes {
-		c.packet.parameters[announceSetting] = "0" // no transaction yet
 		c.packet.parameters[awaitSetting] = "on"
-		c.packet.parameters[unmuteSetting] = "on"
 	}
 	o := opening{parameters: c.packet.parameters, writes: writes}
 	if writes {
