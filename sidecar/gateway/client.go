@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"strings"
 	"time"
@@ -307,6 +308,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		if reads, err = g.levelOf(c.packet.parameters); err != nil {
 			return nil, err
 		}
+		maps.DeleteFunc(c.packet.parameters, func(name, _ string) bool { return strings.EqualFold(name, readSetting) })
 		c.packet.parameters[readSetting] = reads.name // so that the server knows it, and RESET leads back to it
 	}
 	_ = c.raw.SetDeadline(time.Now().Add(leaderWait + greetWithin))

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgproto3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -151,6 +150,11 @@ func (g *Gateway) find(idle, life context.Context, s *session) {
 func (s *session) dropNext() {
 	s.moving.Lock()
 	defer s.moving.Unlock()
+	s.closeNext()
+}
+
+// closeNext is dropNext for a caller that holds moving.
+func (s *session) closeNext() {
 	s.mu.Lock()
 	next := s.next
 	s.next = nil
@@ -245,7 +249,8 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		next, stays = g.awaitLeader(ctx, s.belongs(), to, leader, stay)
 		if stays {
 			s.follows(next)
-			g.goOn(s) // and the other session ends with the notice, or is of use next time
+			s.closeNext() // it may have a state that is out of date next time
+			g.goOn(s)
 			return
 		}
 		if was == nil || next.region == "" || next.region == to {
@@ -402,8 +407,8 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	}
 	conn := s.askLocked(ctx)
 	b, usage := s.backend, *s.track.Usage()
-	q := &question{user: s.opening.parameters["user"], names: slices.Concat(usage.Names, s.opening.names()), types: s.track.KnownTypes(), survey: surveys.of(b.region)}
-	unnamed, unused := s.track.Unnamed()
+	q := &question{user: s.opening.parameters["user"], names: slices.Concat(usage.Names, s.carried, s.opening.names()), types: s.track.KnownTypes(), survey: surveys.of(b.region)}
+	q.unnamed = s.track.Unnamed()
 	s.mu.Unlock()
 	was, err := readState(conn, q)
 	if was == nil { // and the rest of the answer would come to the client
@@ -417,12 +422,9 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	_ = s.tell(was.reported) // the client may be gone
 	s.mu.Lock()
 	s.track.Detach(true)
+	s.carried = customNames(s.carried, was.customNames())
 	s.mu.Unlock()
 	conn.end(true)
-	if unnamed != nil && err == nil {
-		was.unnamed, was.unused = &pgproto3.Parse{}, unused
-		err = was.unnamed.Decode(unnamed)
-	}
 	switch setter := q.survey.setter(&usage.Words); {
 	case err != nil:
 	case usage.Lasting:

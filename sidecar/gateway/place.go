@@ -118,13 +118,9 @@ func (g *Gateway) ledElsewhere(shard string, than leadership) bool {
 	return known && leader.region != than.region
 }
 
-// startOf returns the value that a start-up packet gives to a setting. What it names
-// itself comes after its options, as in PostgreSQL.
+// startOf is settingOf for a setting that is empty unless it is given.
 func startOf(parameters map[string]string, setting string) string {
-	value, ok := parameters[setting]
-	if !ok {
-		value, _ = optionOf(parameters["options"], setting)
-	}
+	value, _ := settingOf(parameters, setting)
 	return value
 }
 

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -32,10 +33,7 @@ type level struct {
 
 // levelOf returns the level that a start-up packet asks for.
 func (g *Gateway) levelOf(parameters map[string]string) (level, error) {
-	asked, ok := parameters[readSetting]
-	if !ok {
-		asked, ok = optionOf(parameters["options"], readSetting)
-	}
+	asked, ok := settingOf(parameters, readSetting)
 	if !ok {
 		asked = "local"
 	}
@@ -62,6 +60,17 @@ func (g *Gateway) levelNamed(asked, role string) (level, error) {
 	r := refuse(codeInvalidValue, "invalid value for parameter %q: %q", readSetting, asked)
 	r.hint = "It is local, own, linearizable, or bounded: and a duration from 100ms to 24h, such as bounded:5s."
 	return level{}, r
+}
+
+// settingOf returns the value that a start-up packet gives to a setting, whatever the case of its name.
+// What the packet names itself comes after its options, as in PostgreSQL.
+func settingOf(parameters map[string]string, name string) (value string, ok bool) {
+	for _, key := range slices.Sorted(maps.Keys(parameters)) {
+		if strings.EqualFold(key, name) {
+			return parameters[key], true
+		}
+	}
+	return optionOf(parameters["options"], name)
 }
 
 // optionOf returns the value that the options of a start-up packet give to a setting.
@@ -101,6 +110,9 @@ func settingsOf(options string) (settings [][2]string) {
 		words = append(words, word.String())
 	}
 	for i, w := range words {
+		if flags, ok := strings.CutPrefix(w, "-"); ok { // those without a value may stand before another
+			w = "-" + strings.TrimLeft(flags, "bEeFijlnOPsT")
+		}
 		switch {
 		case w == "-c":
 			if i+1 == len(words) {
@@ -211,13 +223,13 @@ func (s *session) refresh(p []byte) error {
 	return why
 }
 
-// namesLevel reports whether the client has named a level that waits. It may have set that in the
-// request that failed.
+// namesLevel reports whether the client may have set the level by a statement of its own, perhaps in
+// the request that failed.
 func (s *session) namesLevel() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	u := s.track.Usage()
-	return slices.Contains(u.Names, readSetting) && slices.ContainsFunc([]string{"linearizable", "bounded", "own"}, u.Words.MayHave)
+	return slices.Contains(u.Names, readSetting) || u.Computed
 }
 
 // show asks the server for a setting. What the client has prepared stays, and its

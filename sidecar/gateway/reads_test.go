@@ -25,6 +25,7 @@ func TestLevels(t *testing.T) {
 		{`--quorate.read=bounded:1m -c work_mem=1\ MB`, "bounded:1m", -time.Minute},
 		{`-c application_name=a\ -c\ quorate.read=own`, "local", 1},
 		{"-c", "local", 1},
+		{"-ecQuorate.Read=linearizable", "linearizable", 0},
 	} {
 		l, err := g.levelOf(map[string]string{"user": "app", "options": is.options})
 		if err != nil || l.name != is.name {
@@ -40,7 +41,7 @@ func TestLevels(t *testing.T) {
 		}
 	}
 	for _, bad := range []string{"", "strong", "bounded", "bounded:", "bounded:0s", "bounded:-5s", "bounded:5", "bounded:9999h"} {
-		if _, err := g.levelOf(map[string]string{readSetting: bad}); err == nil {
+		if _, err := g.levelOf(map[string]string{"Quorate.Read": bad}); err == nil {
 			t.Errorf("%q is accepted", bad)
 		}
 	}

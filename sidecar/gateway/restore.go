@@ -29,8 +29,9 @@ type state struct {
 	reported []byte // what the server had to tell the client meanwhile
 	place    place  // as it is by now
 
-	unnamed *pgproto3.Parse // the unnamed statement; nil: there is none
-	unused  bool            // the client has yet to run it
+	unnamed  *pgproto3.Parse // the unnamed statement, if the client has yet to run it
+	defaults string          // see roleDefaults
+	unset    []string        // custom settings that the session does not have
 }
 
 type prepared struct {
@@ -69,6 +70,16 @@ const parameterTypes = `SELECT pg_catalog.concat(pg_catalog.string_agg(pg_catalo
 	FROM pg_catalog.pg_prepared_statements s, pg_catalog.unnest(s.parameter_types) WITH ORDINALITY p (type, at) JOIN pg_catalog.pg_type t ON t.oid = p.type
 	WHERE s.name <> '` + ownStatement + `'`
 
+// roleDefaults lists what the defaults of role and database gave a session when it logged in. They may have
+// been changed since.
+const roleDefaults = `SELECT pg_catalog.concat(pg_catalog.string_agg(pg_catalog.concat(name, '=', reset_val), ' ' ORDER BY name COLLATE "C")) FROM pg_catalog.pg_settings
+	WHERE source IN ('global', 'database', 'user', 'database user') AND pg_catalog.strpos(name, '.') = 0`
+
+// lastStep gives a session its statement_timeout, $1. It returns its defaults, and whether it has one of the
+// custom settings in $2.
+const lastStep = `SELECT pg_catalog.set_config('statement_timeout', $1, false), (` + roleDefaults + `),
+	EXISTS (SELECT FROM pg_catalog.unnest($2::pg_catalog.text[]) n WHERE pg_catalog.current_setting(n, true) <> '')`
+
 // askState is run in the client's own session, with its rights. $1 are the names of custom
 // settings that it may have. $3 says
 // that the client may know any type by its number. Clients wait for the answer, hundreds of them
@@ -90,10 +101,11 @@ UNION ALL
 SELECT CASE name WHEN 'client_encoding' THEN 2 ELSE 3 END, 'setting', name, pg_catalog.current_setting(name), ''
 	FROM pg_catalog.pg_settings WHERE source = 'session' AND name NOT IN ('statement_timeout', 'transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
 UNION ALL
-SELECT 4, 'setting', name, value, '' FROM (
+SELECT 4, CASE WHEN value IS NULL THEN 'unset' ELSE 'setting' END, name, value, '' FROM (
 	SELECT name, pg_catalog.current_setting(name, true) AS value FROM pg_catalog.unnest($1::pg_catalog.text[]) name
 		WHERE pg_catalog.lower(name) NOT IN (SELECT pg_catalog.lower(s.name) FROM pg_catalog.pg_settings s)) s
-	WHERE value IS NOT NULL
+UNION ALL
+SELECT 4, 'defaults', (` + roleDefaults + `), '', ''
 UNION ALL
 SELECT 5, 'setting', 'session_authorization', session_user::pg_catalog.text, '' WHERE session_user <> $2::pg_catalog.text
 UNION ALL
@@ -114,10 +126,11 @@ const withoutTimeout = `SELECT pg_catalog.current_setting('statement_timeout'), 
 
 // question is what the gateway knows of a session before it asks the server.
 type question struct {
-	user   string
-	names  []string // of the custom settings that the client has named
-	types  tracker.KnownTypes
-	survey *survey // of the database; readState brings it up to date
+	user    string
+	names   []string // of the custom settings that the client has named
+	types   tracker.KnownTypes
+	unnamed []byte  // see tracker.Unnamed
+	survey  *survey // of the database; readState brings it up to date
 }
 
 // readState asks the server of a session that is idle. Of one that cannot move it returns
@@ -142,7 +155,10 @@ func readState(conn io.ReadWriter, q *question) (*state, error) {
 			return nil, err
 		}
 		if len(customNames(names, q.survey.names)) == len(names) { // else there are more to ask for
-			return s, s.take(rows)
+			if err := s.take(rows); err != nil {
+				return s, err
+			}
+			return s.revalidate(conn, q.unnamed)
 		}
 	}
 	return s, &immovableError{"the routines of its database keep changing"}
@@ -204,6 +220,10 @@ func (s *state) take(rows [][]string) error {
 			return &immovableError{name}
 		case "setting":
 			s.settings = append(s.settings, [2]string{name, value})
+		case "unset":
+			s.unset = append(s.unset, name)
+		case "defaults":
+			s.defaults = name
 		case "listen":
 			s.channels = append(s.channels, name)
 		case "sql", "message":
@@ -251,19 +271,42 @@ func inferred(types []uint32) []uint32 {
 	return types
 }
 
-// restoreUnnamed prepares the unnamed statement. One that has been run may be of no use any more, and
-// a client that runs it again then gets an error.
-func (s *state) restoreUnnamed(conn io.ReadWriter) (reported []byte, err error) {
-	if s.unnamed == nil {
-		return nil, nil
+// revalidate has the server check the prepared statements. It refuses one whose result has other columns
+// than the client was told. Prepared again elsewhere, that would give values which the client misreads. The
+// results are those of readState.
+func (s *state) revalidate(conn io.ReadWriter, unnamed []byte) (*state, error) {
+	if len(s.prepared) == 0 && unnamed == nil {
+		return s, nil
 	}
 	var request script
-	request.add(&pgproto3.Parse{Query: s.unnamed.Query, ParameterOIDs: inferred(s.unnamed.ParameterOIDs)})
-	_, reported, err = request.send(conn)
-	if _, refused := errors.AsType[sqlState](err); refused && !s.unused {
-		err = nil
+	request.run(withoutTimeout)
+	for _, p := range s.prepared {
+		request.add(&pgproto3.Describe{ObjectType: 'S', Name: p.name})
 	}
-	return reported, err
+	if unnamed != nil {
+		s.unnamed = &pgproto3.Parse{}
+		if err := s.unnamed.Decode(unnamed); err != nil {
+			return s, err
+		}
+		request.add(&pgproto3.Describe{ObjectType: 'S'})
+	}
+	_, reported, err := request.send(conn)
+	s.reported = append(s.reported, reported...)
+	if refused, ok := errors.AsType[sqlState](err); ok {
+		return s, &immovableError{"a statement that it has prepared is not valid any more: " + refused.Error()}
+	} else if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// customNames lists the custom settings that the session has.
+func (s *state) customNames() []string {
+	names := make([]string, len(s.settings))
+	for i, setting := range s.settings {
+		names[i] = setting[0]
+	}
+	return customNames(names)
 }
 
 // restore gives a new session the state of another. It returns what the server reported
@@ -300,7 +343,10 @@ func (s *state) restore(conn io.ReadWriter, knows tracker.KnownTypes) (reported 
 	if knows.Told || knows.All {
 		request.run(parameterTypes)
 	}
-	request.run("SELECT pg_catalog.set_config('statement_timeout', $1, false)", s.timeout)
+	if s.unnamed != nil {
+		request.add(&pgproto3.Parse{Query: s.unnamed.Query, ParameterOIDs: inferred(s.unnamed.ParameterOIDs)})
+	}
+	request.run(lastStep, s.timeout, array(s.unset))
 	rows, reported, err := request.send(conn)
 	const why = "types have other numbers in the other region, and its driver may remember them"
 	misled := learned > 0 && len(rows) > 0 && rows[0][0] != s.learned
@@ -312,7 +358,8 @@ func (s *state) restore(conn io.ReadWriter, knows tracker.KnownTypes) (reported 
 		return nil, false, err
 	case misled || renumbered && (knows.All || !slices.Equal(rows[len(rows)-2], []string{s.takes})):
 		return nil, false, &immovableError{why}
+	case len(rows) == 0 || !slices.Equal(rows[len(rows)-1][1:], []string{s.defaults, "f"}):
+		return nil, false, &immovableError{"the defaults of its role or database have changed since it began"}
 	}
-	more, err := s.restoreUnnamed(conn)
-	return append(reported, more...), renumbered, err
+	return reported, renumbered, nil
 }

@@ -65,6 +65,7 @@ type session struct {
 	// delivering says that a goroutine writes to the client without mu. Nobody else may, so the client gets
 	// bytes in the order in which track has seen them.
 	delivering bool
+	carried    []string  // custom settings that the session has brought from another server
 	renumbered time.Time // when types that the client was told of got other numbers; zero: never
 
 	due      int  // moves that have been asked for and not begun

@@ -59,6 +59,42 @@ func testMovesWhole(t *testing.T, all *regions) {
 		}
 	})
 
+	t.Run("what has changed since the log-in", func(t *testing.T) {
+		all.exec(t, "CREATE TABLE priced (price int)", "GRANT ALL ON priced TO trusted")
+		defer all.exec(t, "ALTER ROLE trusted RESET ALL")
+		for change, why := range map[string]string{"ALTER ROLE trusted SET search_path = other, public": "defaults", "ALTER ROLE trusted SET app.fresh = 'a'": "defaults", "ALTER TABLE priced ALTER price TYPE real": "prepared"} {
+			all.elect("r1")
+			conn := connect(t, all.dsn("r2", "trusted:secret", ""))
+			if _, err := conn.Prepare(t.Context(), "price", "TABLE priced"); err != nil {
+				t.Fatal(err)
+			}
+			all.exec(t, change)
+			all.transfer(t, "r1", "r2", false)
+			if _, err := conn.Exec(t.Context(), "SELECT 1", simple); code(err) != codeAdminShutdown || !strings.Contains(detail(err), why) {
+				t.Errorf("after %s the session ends with %v: %s", change, err, detail(err))
+			}
+		}
+		all.elect("r1")
+		conn := connect(t, all.dsn("r2", "trusted:secret", "")) // it has these defaults
+		all.transfer(t, "r1", "r2", false)
+		_ = port(t, conn)
+	})
+
+	t.Run("a setting of a library, twice", func(t *testing.T) {
+		all.elect("r1")
+		all.exec(t, "CREATE EXTENSION pg_trgm")
+		defer all.exec(t, "DROP EXTENSION pg_trgm")
+		conn := connect(t, all.dsn("r2", "client:secret", ""))
+		postgrestest.Exec(t, conn, "SELECT set_limit(0.5)")
+		all.transfer(t, "r1", "r2", false)
+		_ = port(t, conn)
+		all.transfer(t, "r2", "r1", false)
+		var limit float32
+		if err := conn.QueryRow(t.Context(), "SELECT show_limit()").Scan(&limit); err != nil || limit != 0.5 {
+			t.Errorf("it is %v: %v %s", limit, err, detail(err))
+		}
+	})
+
 	t.Run("transaction_timeout", func(t *testing.T) {
 		postgrestest.Since(t, all.servers["r1"], 17)
 		all.elect("r1")

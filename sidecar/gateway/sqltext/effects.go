@@ -49,6 +49,7 @@ type scope struct {
 	depth      int
 	procedural bool // in PL/pgSQL, where EXECUTE runs a string
 	dynamic    bool // in a string that may be a part of what EXECUTE runs
+	appended   bool // to a part that ends no statement
 }
 
 func (e *Effects) read(text string, in scope) {
@@ -64,7 +65,7 @@ func (e *Effects) read(text string, in scope) {
 
 func (e *Effects) scan(ts tokens, in scope) {
 	executes := in.procedural && slices.ContainsFunc(ts, func(t token) bool { return t.is("execute") })
-	for _, s := range ts.statements() {
+	for n, s := range ts.statements() {
 		defines := s[0].is("grant") || s[0].is("revoke") || s[0].is("comment")
 		for i, t := range s {
 			switch name := lower(t.text); {
@@ -73,10 +74,13 @@ func (e *Effects) scan(ts tokens, in scope) {
 			case t.kind == literal:
 				do := slices.ContainsFunc(s[max(0, i-3):i], func(t token) bool { return t.is("do") })
 				if do || executes || strings.Contains(name, "set") {
-					e.read(t.text, scope{depth: in.depth + 1, procedural: do, dynamic: executes && !do})
+					appended := s.at(i-1).is("|") && !strings.HasSuffix(strings.TrimSpace(s.at(i-3).text), ";")
+					e.read(t.text, scope{depth: in.depth + 1, procedural: do, dynamic: executes && !do, appended: appended})
 				}
 			case t.is("set"):
-				e.set(s[i+1:], in.dynamic && i == 0)
+				e.set(s[i+1:], in.dynamic && i == 0 && (!in.appended || n > 0 || ts[0].is(";")))
+			case t.is("load") && i == 0 && s.at(1).kind == literal && !in.quotedOnly(): // a library may do anything
+				e.Computed, e.Lasting = true, true
 			case t.is("show") || t.is("reset"):
 				name, _ := s[i+1:].name()
 				e.add(name)
@@ -110,7 +114,7 @@ func (e *Effects) set(ts tokens, fragment bool) {
 // name reads identifiers with dots between them, and returns how many tokens that took.
 func (ts tokens) name() (name string, n int) {
 	for ts.at(n).identifier() {
-		name, n = name+lower(ts[n].text), n+1
+		name, n = name+lower(ts[n].text[:min(len(ts[n].text), identifierMax)]), n+1
 		if !ts.at(n).is(".") || !ts.at(n+1).identifier() {
 			break
 		}
@@ -199,7 +203,7 @@ func (ts tokens) commandKnown(expression tokens) bool {
 	if !variable.identifier() || next.is("(") || next.is(".") || next.is("[") {
 		return false
 	}
-	assigned := false
+	assigned, declared := false, false // a parameter has a value before it is assigned one
 	for i, t := range ts {
 		if !t.identifier() || t.text != variable.text {
 			continue
@@ -209,7 +213,7 @@ func (ts tokens) commandKnown(expression tokens) bool {
 		}
 		value := ts[i+1:]
 		if value.at(0).is("text") || value.at(0).is("varchar") {
-			value = value[1:]
+			value, declared = value[1:], true
 		}
 		if value.at(0).is(":") {
 			value = value[1:]
@@ -222,7 +226,7 @@ func (ts tokens) commandKnown(expression tokens) bool {
 		}
 		assigned = true
 	}
-	return assigned
+	return assigned && declared
 }
 
 // beginsWithCommand reports whether the value of an expression begins with a whole word that is

@@ -42,7 +42,11 @@ func TestEffects(t *testing.T) {
 		{routine: true, text: "DECLARE q text := 'SELECT 1'; BEGIN SELECT sql INTO q FROM jobs; EXECUTE q; END", unknown: true},
 		{routine: true, text: "DECLARE q text; BEGIN q := format('INSERT INTO %I ', t); q := q || 'VALUES (1)'; EXECUTE q; END"},
 		{routine: true, text: "BEGIN EXECUTE format('UPDATE %I SET %I = 1', t, c); END"},
-		{routine: true, text: "BEGIN EXECUTE 'UPDATE ' || t || ' SET n = 1'; END"},
+		{routine: true, text: "BEGIN EXECUTE 'UPDATE ' || t || ' SET ' || c || ' = 1'; END"},
+		{routine: true, text: "BEGIN EXECUTE 'SELECT 1; ' || 'SET ' || c; END", unknown: true},
+		{routine: true, text: "BEGIN IF q IS NULL THEN q := 'SELECT 1'; END IF; EXECUTE q; END", unknown: true},
+		{text: "LOAD 'auto_explain'", unknown: true},
+		{text: "SET a." + strings.Repeat("b", 70) + " = 1", names: "a." + strings.Repeat("b", 63)},
 	} {
 		e := Statement(tc.text)
 		if tc.routine {

@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// identifierMax is the length in bytes to which PostgreSQL truncates identifiers.
+const identifierMax = 63
+
 type kind uint8
 
 const (
@@ -205,7 +208,6 @@ func unescape(s string) (value string, n int) {
 // Prepare returns the PREPARE of a name among the statements of a query string; false: there is
 // none, or more than one.
 func Prepare(text, name string, backslashes bool) (statement string, ok bool) {
-	const identifierMax = 63 // bytes, to which PostgreSQL truncates
 	found := 0
 	for _, s := range lex(text, backslashes).statements() {
 		if is := s.at(1).text; s[0].is("prepare") && is[:min(len(is), identifierMax)] == name {

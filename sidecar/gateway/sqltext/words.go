@@ -42,12 +42,12 @@ func (v *Vocabulary) Add(word []byte) {
 // Fill adds all words that there are, for a text that could not be read.
 func (v *Vocabulary) Fill() { v.full = true }
 
-// MayHave reports whether all words of a name may have been added.
+// MayHave reports whether the word with which a name ends may have been added. It may if there is none.
 func (v *Vocabulary) MayHave(name string) bool {
 	has := true
-	EachWord([]byte(name), func(word []byte, _ int) {
+	EachWord([]byte(name), func(word []byte, end int) {
 		for _, bit := range bitsOf(word) {
-			has = has && v.bits[bit/64]&(1<<(bit%64)) != 0
+			has = has && (end < len(name) || v.bits[bit/64]&(1<<(bit%64)) != 0)
 		}
 	})
 	return has || v.full

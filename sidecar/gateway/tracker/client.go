@@ -47,7 +47,7 @@ func (t *Tracker) Sent(b []byte) (n int) {
 		part := b[n:min(len(b), n+in.left)]
 		in.left, n = in.left-len(part), n+len(part)
 		if in.left > 0 || len(in.body) > 0 {
-			in.keep(part)
+			in.keep(part, t.usage.Computed)
 			part = in.body
 		}
 		if in.left == 0 {
@@ -61,9 +61,10 @@ func (t *Tracker) Sent(b []byte) (n int) {
 	return n
 }
 
-func (in *inbound) keep(part []byte) {
+// keep stores a part of the body. Parameters count where they may be names of settings.
+func (in *inbound) keep(part []byte, parameters bool) {
 	room := namesBytes
-	if kind := in.header[0]; kind == query || kind == parse {
+	if kind := in.header[0]; kind == query || kind == parse || kind == bind && parameters {
 		room = statementMax
 	}
 	room -= len(in.body)
@@ -76,18 +77,24 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	switch kind {
 	case query:
 		unnamed = true // it drops that statement
-		t.statement(body, cut)
+		t.statement(body, cut, false)
 		t.types.query(body, cut)
 	case parse:
 		name, rest, _ := bytes.Cut(body, []byte{0})
 		unnamed = len(name) == 0
-		t.statement(rest, cut)
+		t.statement(rest, cut, !unnamed)
 		t.types.parse(name, rest, cut)
 	case bind:
 		_, rest, _ := bytes.Cut(body, []byte{0}) // the portal
 		name, _, whole := bytes.Cut(rest, []byte{0})
 		unnamed = whole && len(name) == 0
 		t.types.bind(name, whole)
+		if t.usage.Computed {
+			t.usage.bound(body, cut)
+		}
+		if u := &t.unnamed; unnamed && u.number != t.requests.sent { // it may have been parsed in an earlier transaction
+			t.usage.bound(u.parse, false)
+		}
 	case describe, closeObject:
 		unnamed = string(body) == "S\x00"
 		t.types.keeps = t.types.keeps || kind == describe && bytes.HasPrefix(body, []byte("S"))
@@ -107,9 +114,9 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	t.up.stale = t.up.stale || endsRequest(kind) && t.usage.mayChangeWatched
 }
 
-func (t *Tracker) statement(body []byte, cut bool) {
+func (t *Tracker) statement(body []byte, cut, named bool) {
 	text, _, _ := bytes.Cut(body, []byte{0})
-	t.usage.statement(text, cut, t.options.Watched)
+	t.usage.statement(text, cut, named, t.options.Watched)
 }
 
 // Stale reports whether b, which the client sends next, begins a request, and Options.Watched may

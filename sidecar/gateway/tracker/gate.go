@@ -123,7 +123,7 @@ func (t *Tracker) mayBeCancelled() bool {
 // doubtful reports whether a wait in COMMIT may have been cancelled without the warning, which
 // client_min_messages = error suppresses.
 func (t *Tracker) doubtful() bool {
-	return t.options.Writes && t.mayBeCancelled() || t.id != "" && t.usage.mayMute
+	return t.options.Writes && t.mayBeCancelled() || t.id != "" && (t.usage.mayMute || t.usage.mutesAgain)
 }
 
 // Wait returns what the event Await asks for.

@@ -118,22 +118,18 @@ func (t *Tracker) notice(body []byte) (own bool, e Event) {
 	case code == "57P01":
 		t.down.struck = true
 		return t.unmuted, More
-	case code == "01000" && cancelsWait(body) && t.mayBeCancelled():
+	case code == "01000" && bytes.Contains(body, waitCancelled) && t.mayBeCancelled():
 		return true, CommitCancelled
-	case code == "01000" && cancelsWait(body): // by the sidecar, a timeout or another session
+	case code == "01000" && bytes.Contains(body, waitCancelled): // by the sidecar, a timeout or another session
 		t.gate.owe(true)
+	case code == "01000" && !bytes.HasSuffix(body, []byte{0, 0}) && (t.options.Writes || t.id != ""):
+		// It may be that warning too: the function's name comes last, after a context of any length.
+		t.gate.owe(true)
+		return false, More
 	default:
 		return t.unmuted && !t.usage.mayMute && string(field(body, 'V')) == "WARNING", More
 	}
 	return true, More
-}
-
-// cancelsWait reports whether a warning says that a wait in COMMIT was cancelled. The name of the
-// function comes last, after a context that may be longer than what is at hand; of the few warnings
-// with a detail, that is taken to be this one.
-func cancelsWait(warning []byte) bool {
-	cut := !bytes.HasSuffix(warning, []byte{0, 0})
-	return bytes.Contains(warning, waitCancelled) || cut && field(warning, 'D') != nil
 }
 
 // field returns a field of a notice or an error, whose end may be missing; nil: it has none.
@@ -168,6 +164,11 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 		t.usage.mayMute = t.usage.mayMute && (t.Due() || t.status != Idle)
 	case commandComplete, errorResponse:
 		out.discarded = bytes.HasPrefix(body, []byte("DISCARD ALL"))
+		t.usage.mayMute = t.usage.mayMute || bytes.HasPrefix(body, []byte("RESET"))
+	case parameterStatus:
+		if bytes.HasPrefix(body, []byte("client_encoding\x00")) {
+			t.usage.reencoded()
+		}
 	case notification:
 		if len(body) >= 4 && binary.BigEndian.Uint32(body) == out.process {
 			binary.BigEndian.PutUint32(body, out.known) // by which programs recognise their own

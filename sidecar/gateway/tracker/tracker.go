@@ -153,11 +153,11 @@ func (u *unnamed) finished(r request, failed bool) {
 	}
 }
 
-// Unnamed returns the body of the Parse message of the server's unnamed statement, and whether the
-// client has yet to use it; nil: there is none, or it is not known.
-func (t *Tracker) Unnamed() (body []byte, unused bool) {
-	if u := &t.unnamed; u.exists != 0 && u.exists == u.number {
-		return append([]byte(nil), u.parse...), u.unused
+// Unnamed returns the body of the Parse message of the server's unnamed statement, if the client has yet
+// to use that; otherwise nil.
+func (t *Tracker) Unnamed() []byte {
+	if u := &t.unnamed; u.exists != 0 && u.exists == u.number && u.unused {
+		return append([]byte(nil), u.parse...)
 	}
-	return nil, false
+	return nil
 }

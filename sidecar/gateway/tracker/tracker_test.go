@@ -99,6 +99,33 @@ func TestFlushedStatementIsNotHeldBack(t *testing.T) {
 	}
 }
 
+// Without warnings nothing says that another session has cancelled the wait in COMMIT. So the gateway waits
+// if the client may have turned them off since the transaction wrote.
+func TestWarningsTurnedOff(t *testing.T) {
+	for _, tc := range []struct {
+		prepared, parameter, tag string
+		awaits                   bool
+	}{
+		{"SELECT $1", "client_min_messages", "SELECT 1", false},
+		{"SELECT set_config($1, 'error', true)", "app.tenant", "SELECT 1", false},
+		{"SELECT set_config($1, 'error', true)", "Client_Min_Messages", "SELECT 1", true},
+		{"SET LOCAL client_min_messages = error", "", "SET", true},
+		{"RESET ALL", "", "RESET", true},
+	} {
+		for _, name := range []string{"", "cached"} {
+			track := New(Options{Writes: true})
+			track.Sent(encode(t, &pgproto3.Parse{Name: name, Query: tc.prepared}, &pgproto3.Sync{}))
+			track.Received(encode(t, &pgproto3.ParseComplete{}, &pgproto3.ReadyForQuery{TxStatus: Idle}))
+			track.Sent(encode(t, &pgproto3.Bind{PreparedStatement: name, Parameters: [][]byte{[]byte(tc.parameter)}}, &pgproto3.Execute{}, &pgproto3.Sync{}))
+			_, _, e := track.Received(encode(t, &pgproto3.NoticeResponse{Code: Announcement, Message: "id"}, &pgproto3.BindComplete{},
+				&pgproto3.CommandComplete{CommandTag: []byte(tc.tag)}, &pgproto3.ReadyForQuery{TxStatus: Idle}))
+			if (e == Await) != tc.awaits {
+				t.Errorf("%s as %q with %q: event %d", tc.prepared, name, tc.parameter, e)
+			}
+		}
+	}
+}
+
 func encode(t testing.TB, messages ...pgproto3.Message) (b []byte) {
 	t.Helper()
 	for _, m := range messages {

@@ -14,6 +14,7 @@ const (
 	namesMax     = 1024
 	nameBytesMax = 256
 	setConfigOID = 2078
+	muteSetting  = "client_min_messages"
 )
 
 // Usage is what a client's statements may have done to its session, by their text. That they have
@@ -21,11 +22,12 @@ const (
 type Usage struct {
 	// Effects are those of all statements together.
 	sqltext.Effects
-	// Words are those of all statements. The name of every routine that the client has called is among them.
+	// Words are those that may be the name of a routine that the client has called, and "listen".
 	Words sqltext.Vocabulary
 
 	mayChangeWatched bool
-	mayMute          bool // a statement of the running transaction, or one ahead of it, names client_min_messages
+	mayMute          bool // a statement of the running transaction, or one ahead of it, may change client_min_messages
+	mutesAgain       bool // the client has prepared one, and may run it at any time
 }
 
 // Usage returns what the client's statements may have done so far. It changes with the next call of Sent.
@@ -37,11 +39,15 @@ func (u *Usage) MayChangeWatched() bool { return u.mayChangeWatched }
 // wordMax is longer than the words that are looked for.
 const wordMax = 40
 
-// statement takes the text of a statement, which may be cut off.
-func (u *Usage) statement(text []byte, cut bool, watched string) {
+// statement takes the text of a statement, which may be cut off, or be prepared under a name.
+func (u *Usage) statement(text []byte, cut, named bool, watched string) {
+	mutes, prepares := false, false
 	reads, calls := false, false // the text has to be read as SQL; it may call a routine of the database
 	sqltext.EachWord(text, func(word []byte, end int) {
-		u.Words.Add(word)
+		call := mayBeCall(text[end:])
+		if field := bytes.TrimRight(text[:end-len(word)], "\" "); call || bytes.HasSuffix(field, []byte(".")) && word[0] > '9' { // row.f calls f
+			u.Words.Add(word)
+		}
 		var folded [wordMax]byte
 		n := copy(folded[:], word)
 		for i, c := range folded[:n] {
@@ -50,27 +56,44 @@ func (u *Usage) statement(text []byte, cut bool, watched string) {
 			}
 		}
 		switch string(folded[:n]) {
-		case "set", "reset", "show", "set_config", "current_setting":
+		case "set", "reset", "show", "set_config", "current_setting", "load":
 			reads = true
 		case "do":
 			reads, calls = true, true
-		case "client_min_messages":
-			u.mayMute = true
+		case muteSetting:
+			mutes = true
+		case "prepare":
+			prepares = true
+		case "listen":
+			u.Words.Add(word)
 		case "u":
 			reads = reads || bytes.HasPrefix(text[end:], []byte("&"))
 		case "create_replication_slot":
 			u.CreatesSlot = u.CreatesSlot || createsSlot(text)
 		default:
 			reads = reads || bytes.HasSuffix(folded[:n], []byte("_replication_slot"))
-			calls = calls || watched != "" && mayBeCall(text[end:]) && !builtIn[string(folded[:n])]
+			calls = calls || watched != "" && call && !builtIn[string(folded[:n])]
 		}
 	})
+	u.mayMute, u.mutesAgain = u.mayMute || mutes, u.mutesAgain || mutes && (prepares || named)
 	if cut {
 		u.unreadable()
 	} else if reads {
 		u.add(sqltext.Statement(string(text)))
 	}
 	u.mayChangeWatched = u.mayChangeWatched || watched != "" && (calls || u.Computed || reads && slices.Contains(u.Names, watched))
+}
+
+// bound takes what a Bind runs: its parameters, or the text of the unnamed statement.
+func (u *Usage) bound(b []byte, cut bool) {
+	u.mayMute = u.mayMute || cut || bytes.Contains(bytes.ToLower(b), []byte(muteSetting))
+}
+
+// reencoded notes that the client has changed its encoding. Names that were sent before mean nothing in it.
+func (u *Usage) reencoded() {
+	if slices.ContainsFunc(u.Names, func(name string) bool { return strings.ContainsFunc(name, func(r rune) bool { return r >= 0x80 }) }) {
+		u.Computed, u.Lasting = true, true
+	}
 }
 
 func (u *Usage) unreadable() {
@@ -109,7 +132,7 @@ func (u *Usage) fastPath(body []byte) {
 
 // mayBeCall reports whether a word that the text follows may be the name of a function in a call.
 func mayBeCall(after []byte) bool {
-	after = bytes.TrimLeft(after, "\" \t\r\n\f\v")
+	after = bytes.TrimLeft(after, "$\" \t\r\n\f\v")
 	return len(after) > 0 && (after[0] == '(' || after[0] >= 0x80) || bytes.HasPrefix(after, []byte("/*")) || bytes.HasPrefix(after, []byte("--"))
 }
 
