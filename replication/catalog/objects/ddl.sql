@@ -477,6 +477,9 @@ BEGIN
     IF pg_my_temp_schema() <> 0 AND tag ~ '^(CREATE|ALTER) ' THEN
         PERFORM quorate.refuse_on_temporary(tag);
     END IF;
+    IF own_log IS NULL THEN
+        PERFORM quorate.lock_role_names(text_of, caller->>'role');
+    END IF;
     IF own_log IS NOT NULL THEN
         PERFORM quorate.send_own(tag, caller, own_log, names, objects);
         RETURN;

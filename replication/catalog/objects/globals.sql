@@ -368,6 +368,29 @@ BEGIN
     RETURN true;
 END $$;
 
+-- lock_role_names keeps the role that runs a command, and those that the command may name, from
+-- being renamed or dropped before this transaction ends. Other regions repeat the command at its
+-- commit, and know roles by name only. Other changes of these roles do not wait.
+CREATE OR REPLACE FUNCTION quorate.lock_role_names(command text, caller text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    folded text := lower(command COLLATE "C");
+    words  text[];
+    named  record;
+BEGIN
+    FOR named IN SELECT a.oid, a.rolname FROM pg_authid a
+                  WHERE a.oid >= 16384 AND (a.rolname = caller OR strpos(folded, lower(replace(a.rolname::text, '"', '""'))) > 0) ORDER BY a.oid LOOP
+        IF named.rolname <> caller AND strpos(command, '"' || replace(named.rolname::text, '"', '""') || '"') = 0 THEN
+            words := coalesce(words, regexp_split_to_array(folded, '[\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]+')); -- what no name has without quotes
+            CONTINUE WHEN named.rolname::text <> ALL (words);
+        END IF;
+        IF (SELECT a.rolname FROM pg_authid a WHERE a.oid = named.oid FOR KEY SHARE) IS DISTINCT FROM named.rolname THEN
+            RAISE serialization_failure USING MESSAGE = format('could not serialize access: role %I was renamed or dropped meanwhile', named.rolname),
+                HINT = 'The transaction might succeed if retried.';
+        END IF;
+    END LOOP;
+END $$;
+
 -- role_names returns the names of roles by their oids.
 CREATE OR REPLACE FUNCTION quorate.role_names(among text[] DEFAULT NULL) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -421,7 +444,7 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid), quorate.owns_something(oid),
-    quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals(text[], text[]), quorate.role_names(text[]) FROM PUBLIC;
+    quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals(text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
 REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look, quorate.sent_by_clients, quorate.sent_ahead FROM PUBLIC;
 -- CREATE OR REPLACE leaves them to the role of an earlier installation, which may be no superuser now.
 ALTER VIEW quorate.standing OWNER TO CURRENT_USER;
