@@ -288,7 +288,7 @@ END $$;
 
 -- crossing lists what keeps a shard from having a log of its own: constraints, defaults
 -- and the like that join its tables with those of another shard. Two leaders would break
--- them without an error.
+-- them without an error. Read it with jit off: the server would compile it for seconds.
 CREATE OR REPLACE VIEW quorate.crossing AS
     WITH RECURSIVE tables AS (
         SELECT c.oid, s.name AS shard FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -385,7 +385,7 @@ END $$;
 -- the schema has one order, that of main's log. A change that reaches a folded shard passes
 -- its gate, as a write does: the shard has no log of its own before this has ended.
 CREATE OR REPLACE FUNCTION quorate.refuse_reach(tag text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     reached record;
     crossed record;
