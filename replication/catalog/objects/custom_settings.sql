@@ -60,12 +60,13 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     changed oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid IN ('pg_proc'::regclass, 'pg_operator'::regclass)
                            UNION ALL SELECT r.oid FROM pg_event_trigger_ddl_commands() c JOIN pg_rewrite r ON r.ev_class = c.objid WHERE c.object_type = 'view');
+    built   oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE tag = 'CREATE INDEX'); -- CONCURRENTLY: in an earlier transaction
     used    record;
     culprit record;
 BEGIN
     FOR used IN
         SELECT DISTINCT ON (d.refclassid, d.refobjid) d.refclassid, d.refobjid, d.classid, d.objid,
-               d.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) AS new
+               d.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) OR d.objid = ANY (built) AS new
           FROM pg_depend d
          WHERE d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) AND d.classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass)
            AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' FROM pg_class c WHERE c.oid = d.objid)
@@ -85,6 +86,27 @@ BEGIN
     END LOOP;
 END $$;
 
+-- refuse_concurrent_build refuses such an index before CREATE INDEX CONCURRENTLY has committed
+-- anything: afterwards an invalid index would stay, which REINDEX makes valid.
+CREATE OR REPLACE FUNCTION quorate.refuse_concurrent_build(statement text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    culprit record;
+BEGIN
+    SELECT s.* INTO culprit
+      FROM quorate.split(statement) b,
+           quorate.named_in(substring(b.bare FROM '(?i)^create\s+(?:unique\s+)?index\s+concurrently\M[^(]*(\(.*)$')) n
+           LEFT JOIN pg_operator o ON n.class = 'pg_operator'::regclass AND o.oid = n.object
+           JOIN pg_proc p ON p.oid = coalesce(o.oprcode, n.object) AND p.provolatile = 'i',
+           quorate.settings_read(n.class, n.object, '{}') s LIMIT 1;
+    IF FOUND THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000',
+            MESSAGE = format('cannot replicate CREATE INDEX: the index would depend on %s', coalesce('the setting ' || culprit.setting, 'a setting whose name is computed')),
+            DETAIL = format('The %s reads it. Other regions compute the value without the settings of the session that wrote the row.', culprit.reader),
+            HINT = 'Pass the value as an argument, fix it with a SET clause of the function, or let a trigger fill an ordinary column.';
+    END IF;
+END $$;
+
 -- settings_of_calls returns the session's values of the custom settings that the functions named
 -- in a command read. Replay needs them where the command itself calls one, as USING does.
 CREATE OR REPLACE FUNCTION quorate.settings_of_calls(statement text) RETURNS jsonb
@@ -95,4 +117,4 @@ BEGIN
              WHERE s.setting NOT LIKE 'quorate.%' AND s.setting NOT IN (SELECT g.name FROM pg_settings g));
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.refuse_custom_settings(text) FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.refuse_custom_settings(text), quorate.refuse_concurrent_build(text) FROM PUBLIC;

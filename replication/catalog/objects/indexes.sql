@@ -15,6 +15,7 @@ BEGIN
         PERFORM set_config('quorate.index_build', '', false); -- of one that failed
     END IF;
     IF tag = 'CREATE INDEX' AND current_query() ~* '\mconcurrently\M' THEN
+        PERFORM quorate.refuse_concurrent_build(current_query());
         INSERT INTO quorate.index_build (xid) VALUES (pg_current_xact_id()) ON CONFLICT DO NOTHING;
         PERFORM set_config('quorate.index_build', pg_current_xact_id()::text, false);
     ELSIF tag = 'DROP INDEX' THEN
@@ -93,6 +94,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
        AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart AND n.nspname = ANY (s.schemas))
        AND NOT EXISTS (SELECT FROM quorate.index_build s WHERE c.oid = ANY (s.sent))
        AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = c.oid)
+       AND NOT EXISTS (SELECT FROM pg_depend d, quorate.settings_read(d.refclassid, d.refobjid, '{}') -- it was refused
+                        WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass))
 $$;
 
 -- keep_indexes records which indexes were sent, and deletes all records of builds when
