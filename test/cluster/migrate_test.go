@@ -20,6 +20,7 @@ import (
 // writes checks that every region says so, and writes there.
 func startWithShard(t *testing.T) (c *Cluster, writes func(t *testing.T)) {
 	c = Start(t, Options{Regions: 3})
+	c.ForbidStops()
 	if c.Leader() != "r1" {
 		c.handOver("r1")
 	}

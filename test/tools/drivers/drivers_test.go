@@ -187,6 +187,7 @@ func paxosctl(t *testing.T, c *cluster.Cluster, args ...string) {
 func TestDrivers(t *testing.T) {
 	programs := programsOf(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3})
+	c.ForbidStops()
 	first := c.Leader()
 	c.Exec(first, "CREATE TABLE driven (driver text, id int, PRIMARY KEY (driver, id))", "CREATE TABLE stop (id int PRIMARY KEY)",
 		"CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON driven, stop TO client")
@@ -226,6 +227,7 @@ func TestDrivers(t *testing.T) {
 // finds it by the options of its URL. A transfer of the shard makes none try again.
 func TestDriversInShard(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Regions: 3})
+	c.ForbidStops()
 	main := c.Leader()
 	others := c.Others(main)
 	c.Exec(main, "CREATE SCHEMA eu", "CREATE TABLE eu.driven (driver text, id int, PRIMARY KEY (driver, id))", "CREATE TABLE eu.stop (id int PRIMARY KEY)",
@@ -270,6 +272,7 @@ func TestDriversInShard(t *testing.T) {
 func TestDoubt(t *testing.T) {
 	programs := programsOf(t)
 	c := cluster.Start(t, cluster.Options{Regions: 4, Learners: []string{"r4"}})
+	c.ForbidStops()
 	beside := "r4"
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE doubted (driver text, id int, PRIMARY KEY (driver, id))", "CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON doubted TO client")

@@ -32,6 +32,7 @@ func TestPgBouncer(t *testing.T) {
 		t.Fatal("docs/connecting.md has no settings for PgBouncer")
 	}
 	c := cluster.Start(t, cluster.Options{Regions: 3})
+	c.ForbidStops()
 	c.Exec(c.Leader(), "CREATE TABLE pooled (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY)", "CREATE ROLE app LOGIN PASSWORD 'secret'", "GRANT ALL ON pooled TO app")
 	host, gateway, err := net.SplitHostPort(c.Region(c.Names[2]).Addresses["gateway"])
 	if err != nil {

@@ -58,6 +58,7 @@ func TestFrameworks(t *testing.T) {
 		t.Skip("NOT RUN: no framework is installed")
 	}
 	c := cluster.Start(t, cluster.Options{Regions: 3})
+	c.ForbidStops()
 	first := c.Leader()
 	others := c.Others(first)
 	c.Exec(first, "CREATE TYPE pg_temp.here AS ENUM ('takes', 'numbers')", "CREATE EXTENSION hstore", "CREATE EXTENSION citext",
