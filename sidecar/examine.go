@@ -126,7 +126,7 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, replicati
 		e.add(diagnosis.SeverityWarning, "programs", "this region can neither be seeded nor seed others: "+lacking.Problem, lacking.Fix())
 		programsErr = nil
 	}
-	if err := errors.Join(err, hazardsErr, programsErr, e.serverDisk(ctx, conn), e.archiving(ctx, conn)); err != nil {
+	if err := errors.Join(err, hazardsErr, programsErr, e.serverDisk(ctx, conn), e.archiving(ctx, conn), e.standIns(ctx, conn)); err != nil {
 		fail(err)
 	}
 	return true
@@ -162,6 +162,16 @@ func (e *examination) archiving(ctx context.Context, conn *pgx.Conn) error {
 	e.add(diagnosis.SeverityWarning, "archiving", fmt.Sprintf("PostgreSQL has archived no WAL since %s, because archive_command fails, and keeps %d MiB for it", since, bytes>>20),
 		"SELECT * FROM pg_stat_archiver; -- PostgreSQL's log says why")
 	return nil
+}
+
+// standIns reports tables that still wait for their definition from the leader.
+func (e *examination) standIns(ctx context.Context, conn *pgx.Conn) error {
+	tables, err := catalog.Unsent(ctx, conn)
+	for _, table := range tables {
+		e.add(diagnosis.SeverityWarning, "stand_in", fmt.Sprintf("table %s was created within EXPLAIN ANALYZE, and the leader has not sent its definition: its owner and types may differ between regions", table),
+			fmt.Sprintf("paxosctl replay seed --region %s # if this lasts, as it does under a leader of an earlier version", e.Region))
+	}
+	return err
 }
 
 // fullAt is the share of a disk that is free when it counts as full.

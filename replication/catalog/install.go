@@ -51,6 +51,7 @@ var objectFiles = []string{
 	"announce",
 	"globals",
 	"indexes",
+	"unreported",
 	"collations",
 	"event_triggers",
 }
@@ -166,6 +167,9 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		}
 		if _, err := tx.Exec(ctx, `SELECT quorate.make_tell_id(), quorate.note_reached(quorate.applied_slot(quorate.shard()))`); err != nil {
 			return fmt.Errorf("name transactions: %w", err)
+		}
+		if _, err := tx.Exec(ctx, "SELECT quorate.note_unreported($1)", known); err != nil {
+			return fmt.Errorf("note the tables that the log lacks: %w", err)
 		}
 		if _, err := tx.Exec(ctx, "SELECT quorate.make_fence(), quorate.protect_all(), quorate.refuse_large_objects()"); err != nil {
 			return fmt.Errorf("fence the tables: %w", err)

@@ -16,6 +16,7 @@ type awaited struct {
 	relations map[uint32]*entry.Relation // by the oid in their own region
 	from      int                        // number of the body with the first of their changes
 	reader    *entry.Reader              // reader as it was at the beginning of that body; nil: the first body
+	overtaken bool                       // a schema change has followed the first of their changes
 }
 
 // wantTable is the expectation in a conflict about a missing table.
@@ -41,6 +42,9 @@ func (a *applier) waits(rel *entry.Relation) bool {
 
 // unmet returns the error for a transaction that ended before the tables were created.
 func (a *applier) unmet() error {
+	if err := a.standIns(); err != nil {
+		return a.at(err)
+	}
 	for _, rel := range a.awaited.relations {
 		return &ConflictError{Slot: a.slot, Table: rel.Schema + "." + rel.Name, Want: wantTable}
 	}
@@ -53,6 +57,7 @@ func (a *applier) fill(made []uint32) error {
 	if a.awaited.relations == nil {
 		return nil
 	}
+	a.awaited.overtaken = true
 	wanted := make(map[uint32]bool, len(made))
 	for _, id := range made {
 		if rel := a.awaited.relations[id]; rel != nil {

@@ -19,7 +19,7 @@ import (
 
 // installed is a pair with Quorate in both databases and a leader's open fence, and
 // a session that replays schema changes as the publisher's event triggers wrote them.
-func installed(t *testing.T) (*pair, *Session) {
+func installed(t testing.TB) (*pair, *Session) {
 	t.Helper()
 	p := newPair(t)
 	for conn, region := range map[*pgx.Conn]string{p.source: "r1", p.target: "r2"} {

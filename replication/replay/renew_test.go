@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"os"
 	"testing"
 	"time"
 
@@ -72,5 +73,59 @@ func TestSchemaChangesDoNotPileUp(t *testing.T) {
 				t.Errorf("the backend kept up to %d compiled fences, want 1 to %d", most, tablesMax)
 			}
 		})
+	}
+}
+
+// BenchmarkSchemaChangesAfterManyTables reports the processor time that replay's backends need for
+// a table that is created, written and dropped, after others that replay has written have stayed.
+func BenchmarkSchemaChangesAfterManyTables(b *testing.B) {
+	p, s := installed(b)
+	s.Close()
+	used := make(map[uint32]time.Duration) // by backend
+	cfg := p.config()
+	cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
+		if err := catalog.ReplayDDL(ctx, conn, content); err != nil {
+			return err
+		}
+		pid := conn.PgConn().PID()
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))
+		var ran time.Duration
+		if err == nil {
+			_, err = fmt.Sscan(string(stat), &ran)
+		}
+		used[pid] = ran
+		return err
+	}
+	s, err := Connect(b.Context(), cfg)
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer s.Close()
+	total := func() (sum time.Duration) {
+		for _, ran := range used {
+			sum += ran
+		}
+		return sum
+	}
+	const step, measured = 10, 200
+	kept := 0
+	for _, tables := range []int{10, 1000, 10_000} {
+		for ; kept < tables; kept += step {
+			p.do(fmt.Sprintf("DO $$ BEGIN FOR i IN %d..%d LOOP EXECUTE format('CREATE TABLE k%%s (id int)', i); EXECUTE format('INSERT INTO k%%s VALUES (1)', i); END LOOP; END $$", kept+1, kept+step))
+			if kept%100 == 0 {
+				p.apply(s, p.transactions())
+			}
+		}
+		p.apply(s, p.transactions())
+		before := total()
+		for range measured / step {
+			for range step {
+				p.do("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); DROP TABLE t")
+			}
+			p.apply(s, p.transactions())
+		}
+		each := (total() - before).Seconds() * 1000 / measured
+		b.ReportMetric(each, fmt.Sprintf("cpu-ms/after-%d", tables))
+		b.Logf("after %d tables: %.1f ms", tables, each)
 	}
 }

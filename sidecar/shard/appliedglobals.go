@@ -113,6 +113,7 @@ func (se *session) keepGlobals(ctx context.Context) error {
 		return endOf(ctx, err)
 	}
 	var f globalsFollower
+	var unreported unreportedSender
 	// After seeding, roles that the image lacks are recorded, and no State may come to drop them.
 	recorded, err := catalog.ReplicatedRoles(ctx, se.globals)
 	if err != nil {
@@ -140,6 +141,9 @@ func (se *session) keepGlobals(ctx context.Context) error {
 				se.log.Warn("cannot note that this region leads: if it is re-seeded, roles that were never acknowledged may stay", "err", err)
 			}
 			f.saved = hasLed
+		}
+		if leads {
+			se.sendUnreported(ctx, &unreported)
 		}
 		if leads || f.refused && !settled {
 			continue

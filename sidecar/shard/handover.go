@@ -57,6 +57,7 @@ func (se *session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 	if ballot.IsZero() {
 		return h, &admin.NotLeaderError{Leader: se.leaderRegion()}
 	}
+	se.sweepBeforeHandOver(ctx)
 	se.set(func() { se.state = admin.StateDemoting })
 	defer se.drainGlobals(false)
 	se.drainGlobals(true)

@@ -142,8 +142,14 @@ BEGIN
                   AND (quorate.gave_away() OR EXISTS (SELECT FROM quorate.index_build))) THEN
                 PERFORM quorate.send_globals();
             END IF;
+            IF opened THEN
+                PERFORM quorate.send_relations(false);
+            END IF;
             PERFORM set_config('quorate.checked', pg_current_snapshot()::text, true);
         END IF;
+    END IF;
+    IF tag IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW') THEN
+        PERFORM quorate.count_queries(1);
     END IF;
     IF tag IN ('CREATE INDEX', 'DROP INDEX') THEN
         PERFORM quorate.index_starts(tag);
@@ -334,6 +340,9 @@ BEGIN
     END IF;
     IF tag IN ('CREATE INDEX', 'DROP INDEX', 'COMMENT', 'REFRESH MATERIALIZED VIEW') THEN
         own_log := quorate.own_log(tag);
+    ELSIF tag IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW') THEN
+        PERFORM quorate.count_queries(-1);
+        INSERT INTO quorate.reported SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'materialized view' ON CONFLICT DO NOTHING;
     END IF;
     -- The first three lines are those of this function and the event trigger.
     GET DIAGNOSTICS context = PG_CONTEXT;

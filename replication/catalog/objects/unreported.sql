@@ -1,0 +1,211 @@
+-- PostgreSQL fires no event trigger for a table or materialized view that is created within
+-- EXPLAIN ANALYZE, nor for the mark that CLUSTER … USING leaves on an index. The leader finds
+-- these in the catalogs and sends them. See docs/decisions/0058-unreported-changes.md.
+
+-- unsent lists tables that have a fence although the log lacks their definition.
+CREATE TABLE IF NOT EXISTS quorate.unsent (relation oid PRIMARY KEY);
+
+-- reported lists the materialized views that the log has, and the indexes whose mark it has,
+-- these with the version of their row in pg_index.
+DO $$ BEGIN
+    IF pg_catalog.to_regclass('quorate.reported') IS NULL THEN
+        CREATE TABLE quorate.reported (relation oid PRIMARY KEY, version xid);
+        INSERT INTO quorate.reported SELECT c.oid FROM pg_catalog.pg_class c WHERE c.relkind OPERATOR(pg_catalog.=) 'm';
+    END IF;
+END $$;
+REVOKE ALL ON quorate.unsent, quorate.reported FROM PUBLIC;
+SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.unsent,quorate.reported}'::regclass[]) t;
+
+-- is_unreported reports whether a relation is as a query leaves it, and no event trigger has seen it.
+CREATE OR REPLACE FUNCTION quorate.is_unreported(relation oid) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE c.oid = is_unreported.relation AND c.relpersistence <> 't' AND c.relrewrite = 0
+           AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence')
+           AND NOT EXISTS (SELECT FROM quorate.shard s WHERE n.nspname = ANY (s.schemas))
+           AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
+           AND CASE c.relkind
+               WHEN 'm' THEN NOT c.relhasindex AND NOT EXISTS (SELECT FROM quorate.reported r WHERE r.relation = c.oid)
+               WHEN 'r' THEN EXISTS (SELECT FROM quorate.unsent u WHERE u.relation = c.oid)
+                          OR NOT (c.relhastriggers OR c.relhasindex OR c.relhassubclass OR c.relispartition) AND c.relreplident = 'd' END);
+END $$;
+
+-- note_unreported runs before the installation fences all tables, after which an unreported one
+-- would look like any other. In a database that is being set up nothing is unreported.
+CREATE OR REPLACE FUNCTION quorate.note_unreported(known boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF known THEN
+        INSERT INTO quorate.unsent SELECT c.oid FROM pg_class c
+         WHERE CASE WHEN c.oid >= 16384 AND c.relkind = 'r' AND NOT c.relhastriggers THEN quorate.is_unreported(c.oid) END ON CONFLICT DO NOTHING;
+    ELSE
+        INSERT INTO quorate.reported SELECT c.oid FROM pg_class c WHERE c.relkind = 'm' ON CONFLICT DO NOTHING;
+    END IF;
+END $$;
+
+-- count_queries keeps the number of running commands that fill a new relation by a query. Such a
+-- query may run DDL, for which that relation is not to count as unreported.
+CREATE OR REPLACE FUNCTION quorate.count_queries(step integer) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('quorate.in_query', greatest(coalesce(nullif(current_setting('quorate.in_query', true), ''), '0')::integer + step, 0)::text, true);
+END $$;
+
+-- send_relation sends the definition and the rows of an unreported relation, and fences it.
+CREATE OR REPLACE FUNCTION quorate.send_relation(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' SET standard_conforming_strings = on AS $$
+DECLARE
+    is_table boolean := (SELECT c.relkind = 'r' FROM pg_class c WHERE c.oid = relation);
+    made     pg_class;
+    caller   jsonb;
+    object   text;
+BEGIN
+    PERFORM pg_advisory_xact_lock('quorate.unsent'::regclass::oid::integer, relation::oid::integer); -- LOCK takes no materialized view
+    IF is_table AND quorate.is_unreported(relation) THEN
+        EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+    END IF;
+    IF NOT quorate.is_unreported(relation) THEN
+        RETURN; -- another session has sent it meanwhile
+    END IF;
+    SELECT * INTO made FROM pg_class c WHERE c.oid = relation;
+    caller := jsonb_build_object('role', pg_get_userbyid(made.relowner), 'search_path', 'pg_catalog', 'standard_conforming_strings', 'on');
+    object := json_build_object('type', CASE WHEN is_table THEN 'table' ELSE 'materialized view' END, 'identity', relation::text);
+    PERFORM quorate.send_globals(); -- the owner may be new
+    IF is_table THEN
+        PERFORM quorate.protect(relation), quorate.identify(ARRAY[relation::oid]);
+        DELETE FROM quorate.unsent u WHERE u.relation = made.oid;
+        -- The stand-in in another region belongs to its sidecar.
+        PERFORM quorate.send('quorate.ddl', jsonb_build_object('version', 1, 'role', caller->'role', 'superuser', true, 'tag', 'DROP TABLE',
+            'statement', format('DROP TABLE IF EXISTS %s', relation), 'settings', '{"search_path": "pg_catalog"}'::jsonb, 'objects', '[]'::jsonb)::text);
+        PERFORM quorate.send_ddl('CREATE TABLE AS', caller, quorate.definition(relation), object, jsonb_build_object('fills', ARRAY[relation::oid::bigint]));
+    ELSE
+        INSERT INTO quorate.reported VALUES (relation);
+        -- A region that was seeded meanwhile has the view.
+        PERFORM quorate.send_ddl('CREATE MATERIALIZED VIEW', caller,
+            regexp_replace(quorate.definition(relation), '^CREATE MATERIALIZED VIEW', '\& IF NOT EXISTS'), object, '{}');
+    END IF;
+    IF made.relispopulated THEN
+        PERFORM quorate.send_contents(relation);
+    END IF;
+    PERFORM quorate.note_owned(ARRAY[made.relowner]);
+END $$;
+
+-- send_relations sends unreported relations with this transaction, and reports whether none had to
+-- be left for later. It runs before each command, which may need them. Unless thorough, it
+-- looks at the newest relations only, so that its cost does not grow with their number.
+CREATE OR REPLACE FUNCTION quorate.send_relations(thorough boolean) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    suspects oid[];
+    suspect  oid;
+    complete boolean := true;
+BEGIN
+    IF thorough THEN
+        suspects := ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex)
+                          UNION SELECT u.relation FROM quorate.unsent u ORDER BY 1);
+    ELSE
+        suspects := ARRAY(SELECT c.oid FROM (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relpersistence, n.relnamespace FROM pg_class n ORDER BY n.oid DESC LIMIT 64) c
+                           WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex) AND c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace
+                          UNION ALL SELECT u.relation FROM quorate.unsent u ORDER BY 1);
+    END IF;
+    FOREACH suspect IN ARRAY suspects LOOP
+        CONTINUE WHEN NOT quorate.is_unreported(suspect);
+        IF coalesce(current_setting('quorate.in_query', true), '') NOT IN ('', '0') OR coalesce(current_setting('quorate.wrote', true), '') NOT IN ('', quorate.shard())
+           OR quorate.is_replay() OR NOT quorate.is_open() OR (SELECT l.level FROM quorate.level l) < 2 THEN
+            RETURN false;
+        END IF;
+        -- An old snapshot would miss rows, unless this transaction has made the relation.
+        CONTINUE WHEN current_setting('transaction_isolation') <> 'read committed'
+                  AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = suspect AND age(c.xmin) <= age(pg_current_xact_id()::xid));
+        BEGIN
+            IF EXISTS (SELECT FROM quorate.shard) THEN
+                PERFORM quorate.enter(quorate.shard(), 'CREATE TABLE AS');
+            END IF;
+            PERFORM quorate.send_relation(suspect);
+        EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+            complete := false;
+        END;
+    END LOOP;
+    RETURN complete;
+END $$;
+
+-- send_clustered sends which index of a relation is marked, or that none is. It runs the command here
+-- too, where it changes nothing, for its locks: they keep the names valid until the commit.
+CREATE OR REPLACE FUNCTION quorate.send_clustered(relation oid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' SET session_replication_role = replica SET quorate.bookkeeping = on AS $$
+DECLARE
+    versions text[] := ARRAY(SELECT i.xmin::text FROM pg_index i WHERE i.indrelid = relation ORDER BY i.indexrelid);
+    kind     text;
+    owner    text;
+    command  text;
+BEGIN
+    SELECT CASE t.relkind WHEN 'm' THEN 'MATERIALIZED VIEW' ELSE 'TABLE' END, pg_get_userbyid(t.relowner) INTO kind, owner FROM pg_class t WHERE t.oid = relation;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    command := format('ALTER %s %s %s', kind, relation::regclass, coalesce(
+        (SELECT 'CLUSTER ON ' || quote_ident(x.relname) FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid WHERE i.indrelid = relation AND i.indisclustered),
+        'SET WITHOUT CLUSTER'));
+    EXECUTE command;
+    IF versions <> ARRAY(SELECT i.xmin::text FROM pg_index i WHERE i.indrelid = relation ORDER BY i.indexrelid) THEN
+        RAISE lock_not_available; -- a client has moved the mark meanwhile
+    END IF;
+    PERFORM quorate.send_ddl('ALTER ' || kind, jsonb_build_object('role', owner, 'search_path', 'pg_catalog', 'standard_conforming_strings', 'on'),
+        command, json_build_object('type', lower(kind), 'identity', relation::regclass::text)::text, '{}');
+    DELETE FROM quorate.reported r USING pg_index i WHERE i.indrelid = send_clustered.relation AND r.relation = i.indexrelid;
+    INSERT INTO quorate.reported SELECT i.indexrelid, i.xmin FROM pg_index i WHERE i.indrelid = send_clustered.relation AND i.indisclustered;
+END $$;
+
+-- send_unreported is what the leader's sidecar calls. It reports whether nothing is left for later.
+CREATE OR REPLACE FUNCTION quorate.send_unreported(thorough boolean) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    complete boolean := quorate.send_relations(thorough);
+    marked   oid;
+BEGIN
+    IF NOT thorough OR NOT quorate.is_open() THEN
+        RETURN complete;
+    END IF;
+    FOR marked IN
+        SELECT DISTINCT i.indrelid FROM pg_index i LEFT JOIN quorate.reported r ON r.relation = i.indexrelid
+          JOIN pg_class c ON c.oid = i.indrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE CASE WHEN i.indisclustered THEN i.indisvalid AND r.version IS DISTINCT FROM i.xmin ELSE r.relation IS NOT NULL END
+           AND c.oid >= 16384 AND c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND n.nspname <> 'quorate'
+           AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart AND n.nspname = ANY (s.schemas))
+         LIMIT 100 -- each takes locks
+    LOOP
+        complete := false; -- there may be more
+        BEGIN
+            PERFORM quorate.send_globals(), quorate.send_clustered(marked); -- the index may be a repaired one
+        EXCEPTION WHEN lock_not_available OR deadlock_detected OR undefined_table OR undefined_object THEN
+            NULL;
+        END;
+    END LOOP;
+    DELETE FROM quorate.reported r WHERE NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = r.relation);
+    DELETE FROM quorate.unsent u WHERE NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = u.relation);
+    RETURN complete;
+END $$;
+
+-- make_stand_in creates a table for the rows of an unreported one, which reach this region before
+-- its definition, and reports whether it did. Only built-in types have the same oid in all
+-- regions: values of other types are kept as text.
+CREATE OR REPLACE FUNCTION quorate.make_stand_in(schema text, name text, columns text[], types oid[], modifiers integer[]) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    qualified text := format('%I.%I', schema, name);
+BEGIN
+    IF EXISTS (SELECT FROM quorate.shard s WHERE schema = ANY (s.schemas)) THEN
+        RETURN false; -- no definition will follow
+    END IF;
+    PERFORM quorate.replay(current_user, true, '{}', format('CREATE TABLE %s (%s)', qualified,
+        (SELECT string_agg(format('%I %s', c.name, CASE WHEN c.type < 10000 THEN format_type(c.type, c.modifier) ELSE 'text' END), ', ' ORDER BY c.n)
+           FROM unnest(columns, types, modifiers) WITH ORDINALITY c (name, type, modifier, n))));
+    DELETE FROM quorate.unsent u WHERE NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = u.relation);
+    INSERT INTO quorate.unsent VALUES (qualified::regclass);
+    RETURN true;
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.is_unreported(oid), quorate.note_unreported(boolean), quorate.count_queries(integer), quorate.send_relation(regclass), quorate.send_relations(boolean),
+    quorate.send_clustered(oid), quorate.send_unreported(boolean), quorate.make_stand_in(text, text, text[], oid[], integer[]) FROM PUBLIC;

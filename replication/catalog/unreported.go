@@ -1,0 +1,38 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// SendUnreported writes to the log the schema changes for which PostgreSQL fires no event
+// trigger, and reports whether nothing is left for later. Unless thorough, it only looks for
+// tables and materialized views among the newest relations. A positive within bounds it.
+func SendUnreported(ctx context.Context, conn *pgx.Conn, thorough bool, within time.Duration) (complete bool, err error) {
+	b := &pgx.Batch{} // one round trip
+	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")
+	b.Queue("SELECT set_config('synchronous_commit', 'local', true), set_config('statement_timeout', $1, true)", strconv.FormatInt(within.Milliseconds(), 10))
+	b.Queue("SELECT quorate.send_unreported($1)", thorough).QueryRow(func(row pgx.Row) error { return row.Scan(&complete) })
+	b.Queue("COMMIT")
+	if err := conn.SendBatch(ctx, b).Close(); err != nil {
+		_, _ = conn.Exec(ctx, "ROLLBACK") // if it fails, so does the next use of the connection
+		return false, fmt.Errorf("send schema changes that PostgreSQL does not report: %w", err)
+	}
+	return complete, nil
+}
+
+// Unsent names some of the tables that this database has although the log lacks their definition.
+func Unsent(ctx context.Context, conn *pgx.Conn) (tables []string, err error) {
+	var installed bool
+	if err = conn.QueryRow(ctx, "SELECT to_regclass('quorate.unsent') IS NOT NULL").Scan(&installed); err == nil && installed {
+		err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT c.oid::regclass::text FROM quorate.unsent u JOIN pg_class c ON c.oid = u.relation ORDER BY 1 LIMIT $1)", hazardsMax).Scan(&tables)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the tables that wait for their definition: %w", err)
+	}
+	return tables, nil
+}
