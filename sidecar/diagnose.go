@@ -3,15 +3,18 @@ package sidecar
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/replication/discreet"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/snapshot"
 )
 
 // diagnoser implements diagnosispb.DiagnosisServer, for operators and for other regions.
@@ -20,6 +23,7 @@ type diagnoser struct {
 	back      *backend
 	rates     *diagnosis.Rates
 	examining chan struct{} // holds a token while the region is being examined
+	trying    sync.Mutex    // held while the scratch database is in use
 }
 
 func newDiagnoser(back *backend) *diagnoser {
@@ -47,6 +51,29 @@ func (d *diagnoser) Examine(ctx context.Context, r *diagnosispb.ExamineRequest) 
 	}
 	asking.Wait()
 	return &diagnosispb.ExamineReply{Reports: reports}, nil
+}
+
+// TrySchema implements diagnosispb.DiagnosisServer.
+func (d *diagnoser) TrySchema(ctx context.Context, _ *diagnosispb.TrySchemaRequest) (*diagnosispb.TrySchemaReply, error) {
+	region := d.back.cfg.Region
+	if d.back.db == nil {
+		return nil, status.Errorf(codes.FailedPrecondition, "region %s has no database: ask another one with --addr", region)
+	}
+	if !d.trying.TryLock() {
+		return nil, status.Errorf(codes.ResourceExhausted, "region %s is trying its schema already", region)
+	}
+	defer d.trying.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, diagnosis.TrySchemaWithin)
+	defer cancel()
+	err := d.back.db.TrySchema(ctx)
+	if object, ok := errors.AsType[*snapshot.ObjectError](err); ok {
+		return &diagnosispb.TrySchemaReply{Findings: []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: region, Check: diagnosis.CheckSchema,
+			Problem: "no region can be seeded: " + object.Error(), Fix: "paxosctl doctor --schema # after you have dropped or corrected that object on the leader"}}}, nil
+	}
+	if err != nil {
+		return nil, status.Errorf(codes.Unknown, "region %s: %v", region, discreet.Error(err))
+	}
+	return &diagnosispb.TrySchemaReply{}, nil
 }
 
 // Trace implements diagnosispb.DiagnosisServer.

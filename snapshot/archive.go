@@ -38,16 +38,22 @@ func (l *loader) fetchSchema(ctx context.Context) (*archive, error) {
 	return a, nil
 }
 
-func (l *loader) fetchArchive(ctx context.Context, a *archive) error {
+// copySchema writes the source's archive of the schema.
+func (l *loader) copySchema(ctx context.Context, w io.Writer) error {
 	r, err := l.fetch(ctx, 0)
 	if err != nil {
 		return err
 	}
+	_, err = io.Copy(w, r)
+	return err
+}
+
+func (l *loader) fetchArchive(ctx context.Context, a *archive) error {
 	f, err := os.Create(a.file())
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, r)
+	err = l.writeSchema(ctx, f)
 	if err2 := f.Close(); err == nil {
 		err = err2
 	}
@@ -125,15 +131,21 @@ func listsAny(entries []*snapshotpb.CatalogEntry) func(line []byte) bool {
 // rows. In parallel, PostgreSQL can leave the index of a partitioned table invalid for good,
 // if its partitions' indexes are attached at the same time.
 func (a *archive) restore(ctx context.Context, list string) error {
-	args := []string{"--use-list=" + list, "--no-tablespaces", "--exit-on-error"}
+	args := []string{"--use-list=" + list, "--no-tablespaces", "--exit-on-error", "--verbose"} // only then does it name the entry that fails
 	// Without a database it would write a script. The service file contains the rest.
 	args = append(args, "--dbname=service="+serviceName, a.file())
 	restore, err := newProgram(ctx, a.cfg.BinDir, "pg_restore", a.cfg.ConnString, a.cfg.loadSettings(), args...)
 	if err != nil {
 		return err
 	}
-	if err := restore.run(); err != nil {
-		return fmt.Errorf("pg_restore: %w", err)
+	report := &restoreReport{rest: restore.said}
+	restore.Stderr = report
+	err = restore.run()
+	switch {
+	case err == nil:
+		return nil
+	case report.object != "":
+		return &ObjectError{Object: report.object, Reason: report.reason}
 	}
-	return nil
+	return fmt.Errorf("pg_restore: %w", err)
 }

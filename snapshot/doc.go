@@ -34,6 +34,8 @@
 // foreign tables. Roles and settings come by package globals. A database with large
 // objects is refused, because changes of those cannot be replicated.
 //
+// TrySchema restores the schema of the local database beside it, to learn whether a load would.
+//
 // Rows is for a database that is to be repaired, not replaced: it reads single rows
 // of the source's database, all at one slot.
 package snapshot

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"sort"
@@ -148,6 +149,7 @@ func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 	// The image lives as long as this stream. If it ends before everything has arrived,
 	// the load fails.
 	l := &loader{cfg: &cfg, client: client, m: m, rows: make([]atomic.Uint64, len(m.Tables)), release: release}
+	l.writeSchema = l.copySchema
 	released := make(chan struct{})
 	go func() {
 		defer close(released)
@@ -183,6 +185,8 @@ type loader struct {
 	notes   []string
 	globals globals.State
 	rows    []atomic.Uint64 // by table
+
+	writeSchema func(context.Context, io.Writer) error // writes the archive of the schema
 
 	release   func() // releases the image
 	completed atomic.Bool

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"sync"
@@ -150,19 +151,9 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 			login.Close(conn)
 		}
 	}()
-	conn, err := img.conn(ctx)
-	if err != nil {
+	if err := s.survey(ctx, img); err != nil {
 		return statusOf(err)
 	}
-	look := &survey{conn: conn, m: img.manifest, cfg: &s.cfg}
-	if img.queries, err = look.runUnlocked(ctx); err == nil {
-		img.manifest.Ordered, err = s.dumpInOrder(ctx, img, look.ordered)
-	}
-	if err != nil {
-		login.Close(conn)
-		return statusOf(err)
-	}
-	img.put(conn)
 	s.mu.Lock()
 	s.images[id] = img
 	s.mu.Unlock()
@@ -171,6 +162,24 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 		return err
 	}
 	<-ctx.Done()
+	return nil
+}
+
+// survey fills in the manifest of an image.
+func (s *Server) survey(ctx context.Context, img *image) error {
+	conn, err := img.conn(ctx)
+	if err != nil {
+		return err
+	}
+	look := &survey{conn: conn, m: img.manifest, cfg: &s.cfg}
+	if img.queries, err = look.runUnlocked(ctx); err == nil {
+		img.manifest.Ordered, err = s.dumpInOrder(ctx, img, look.ordered)
+	}
+	if err != nil {
+		login.Close(conn)
+		return err
+	}
+	img.put(conn)
 	return nil
 }
 
@@ -224,6 +233,13 @@ func (s *Server) Fetch(req *snapshotpb.FetchRequest, stream grpc.ServerStreaming
 }
 
 func (s *Server) dumpSchema(ctx context.Context, img *image, w *chunkWriter) error {
+	if err := s.writeSchema(ctx, img, w); err != nil {
+		return err
+	}
+	return w.close(0)
+}
+
+func (s *Server) writeSchema(ctx context.Context, img *image, w io.Writer) error {
 	dump, err := s.dump(ctx, img)
 	if err != nil {
 		return err
@@ -232,10 +248,7 @@ func (s *Server) dumpSchema(ctx context.Context, img *image, w *chunkWriter) err
 	if err := dump.run(); err != nil {
 		return fmt.Errorf("pg_dump: %w", err)
 	}
-	if err := img.checkIndexes(ctx); err != nil {
-		return err
-	}
-	return w.close(0)
+	return img.checkIndexes(ctx)
 }
 
 // checkIndexes refuses the image if an index was dropped or renamed since the snapshot.
@@ -317,6 +330,19 @@ func (img *image) conn(ctx context.Context) (*pgx.Conn, error) {
 		return conn, nil
 	}
 	img.mu.Unlock()
+	conn, err := img.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if _, err = conn.Exec(ctx, "SET TRANSACTION SNAPSHOT '"+img.exported.SnapshotName+"'"); err != nil {
+		login.Close(conn)
+		return nil, fmt.Errorf("adopt snapshot %q: %w", img.exported.SnapshotName, err)
+	}
+	return conn, nil
+}
+
+// connect returns a new connection in a transaction that has no snapshot yet.
+func (img *image) connect(ctx context.Context) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(img.exported.ConnString)
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", err)
@@ -330,13 +356,9 @@ func (img *image) conn(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}
-	_, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-	if err == nil {
-		_, err = conn.Exec(ctx, "SET TRANSACTION SNAPSHOT '"+img.exported.SnapshotName+"'")
-	}
-	if err != nil {
+	if _, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"); err != nil {
 		login.Close(conn)
-		return nil, fmt.Errorf("adopt snapshot %q: %w", img.exported.SnapshotName, err)
+		return nil, fmt.Errorf("begin to read the local database: %w", err)
 	}
 	return conn, nil
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -60,18 +61,25 @@ disk space, WAL kept by replication slots, open transactions, invalid indexes, i
 certificate, its ports, and everything that HEALTH in paxosctl status lists. Compared are
 versions, log levels and clocks, and how many more regions may fail before writes stop.
 
+With --schema one region also restores its schema, without rows, into a scratch database
+on its own server, as seeding would, and drops that again. It finds objects that would keep
+every region from being seeded. That takes as long as pg_dump --schema-only and its restore,
+and needs a certificate with role admin.
+
 Run commands on the machine of the region named, and SQL in its database. What a fix
 writes in capitals, such as VERSION, is yours to fill in.
 
 ` + addressingHelp + "\n\n" + exitCodesHelp,
 		Example: `  paxosctl doctor
+  paxosctl doctor --schema
   paxosctl doctor -o json | jq -r '.findings[] | select(.severity == "error") | .fix'`,
 		Args: usage(cobra.NoArgs),
 	}
 	a.addFlags(cmd)
 	output := addOutputFlag(cmd)
+	schema := cmd.Flags().Bool("schema", false, "also try whether the schema can be restored, as seeding must")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		v, err := examine(cmd, a)
+		v, err := examine(cmd, a, *schema)
 		if err != nil {
 			return err
 		}
@@ -89,7 +97,7 @@ writes in capitals, such as VERSION, is yours to fill in.
 }
 
 // examine asks the regions, and compares them.
-func examine(cmd *cobra.Command, a *addressing) (doctorView, error) {
+func examine(cmd *cobra.Command, a *addressing, schema bool) (doctorView, error) {
 	endpoints, err := a.endpoints(cmd)
 	if err != nil {
 		return doctorView{}, err
@@ -121,6 +129,13 @@ func examine(cmd *cobra.Command, a *addressing) (doctorView, error) {
 		v.Regions = append(v.Regions, region)
 	}
 	findings = append(append(findings, quorum.Findings()...), diagnosis.Compare(reports)...)
+	if schema {
+		found, err := trySchema(cmd.Context(), endpoints)
+		if err != nil {
+			found = []*diagnosispb.Finding{{Severity: diagnosis.SeverityWarning, Check: diagnosis.CheckSchema, Problem: "the schema was not tried: " + err.Error(), Fix: "paxosctl doctor --schema"}}
+		}
+		findings = append(findings, found...)
+	}
 	for _, severity := range []string{diagnosis.SeverityError, diagnosis.SeverityWarning} {
 		for _, f := range findings {
 			if f.GetSeverity() != severity {
@@ -135,6 +150,30 @@ func examine(cmd *cobra.Command, a *addressing) (doctorView, error) {
 		}
 	}
 	return v, nil
+}
+
+// trySchema has the first region that can try its schema. All regions have the same.
+func trySchema(ctx context.Context, endpoints []endpoint) ([]*diagnosispb.Finding, error) {
+	ctx, cancel := context.WithTimeout(ctx, diagnosis.TrySchemaWithin+diagnosis.AnswerWithin)
+	defer cancel()
+	var failed error
+	for _, e := range endpoints {
+		conn, err := dial(e)
+		if err != nil {
+			return nil, err
+		}
+		reply, err := diagnosispb.NewDiagnosisClient(conn).TrySchema(ctx, &diagnosispb.TrySchemaRequest{})
+		conn.Close()
+		switch status.Code(err) {
+		case codes.OK:
+			return reply.GetFindings(), nil
+		case codes.Unimplemented:
+			failed = cmp.Or(failed, fmt.Errorf("the sidecar at %s runs a version that cannot do that: upgrade it, or ask another one with --addr", e.Admin))
+		default:
+			failed = cmp.Or(failed, errors.New(status.Convert(err).Message()))
+		}
+	}
+	return nil, failed
 }
 
 // inSandbox returns a fix as it is done for a region of the sandbox in dir, which has no

@@ -183,7 +183,7 @@ func releaseNeighbours(ctx context.Context, conn *pgx.Conn) error {
 func eachNeighbour(ctx context.Context, conn *pgx.Conn, replicated string, templates bool,
 	f func(ctx context.Context, name string, template bool, other *pgx.Conn) error, failed func(name string, err error)) error {
 	rows, err := conn.Query(ctx, `SELECT d.datname, d.datistemplate FROM pg_database d WHERE d.datallowconn AND ($2 OR NOT d.datistemplate)
-		AND d.datname <> ALL (ARRAY[$1::text, $1 || '_quorate_seed', $1 || '_quorate_old']) ORDER BY 1`, replicated, templates)
+		AND d.datname <> ALL (ARRAY[$1::text, $1 || '_quorate_seed', $1 || '_quorate_old', $1 || '_quorate_try']) ORDER BY 1`, replicated, templates)
 	if err != nil {
 		return err
 	}

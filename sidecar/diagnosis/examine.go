@@ -16,11 +16,15 @@ import (
 // How long regions may take. Who waits for a region that asks others waits longer than
 // that region does.
 const (
-	ExamineWithin    = 3 * time.Second // for a region to examine itself
-	AnswerWithin     = 4 * time.Second // for its answer
-	AllAnswersWithin = 5 * time.Second // for the answer of a region that asks all others
-	TraceWithin      = 3 * time.Second // to search the log for a commit
+	ExamineWithin    = 3 * time.Second  // for a region to examine itself
+	AnswerWithin     = 4 * time.Second  // for its answer
+	AllAnswersWithin = 5 * time.Second  // for the answer of a region that asks all others
+	TraceWithin      = 3 * time.Second  // to search the log for a commit
+	TrySchemaWithin  = 30 * time.Minute // to dump and restore the schema
 )
+
+// CheckSchema names the check whether the schema can be restored.
+const CheckSchema = "schema"
 
 // The severities of findings.
 const (

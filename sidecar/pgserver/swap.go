@@ -2,6 +2,7 @@ package pgserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -30,7 +31,7 @@ func (db *Server) ConnectToSeed(ctx context.Context) (*pgx.Conn, error) {
 // Tidy removes what a seeding left behind. Dropping a database waits for a checkpoint,
 // so it uses a separate connection, to delay nothing else.
 func (db *Server) Tidy(ctx context.Context) error {
-	if err := os.RemoveAll(db.SeedDir()); err != nil {
+	if err := errors.Join(os.RemoveAll(db.SeedDir()), os.RemoveAll(db.scratchDir())); err != nil {
 		return fmt.Errorf("remove what an earlier seeding left behind: %w", err)
 	}
 	conn, err := db.connectTo(ctx, maintenanceDatabase, "tidying")
@@ -38,7 +39,7 @@ func (db *Server) Tidy(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	for _, name := range []string{db.seedName(), db.oldName()} {
+	for _, name := range []string{db.seedName(), db.oldName(), db.scratchName()} {
 		if err := dropDatabase(ctx, conn, name); err != nil {
 			return err
 		}

@@ -11,12 +11,11 @@
 package diagnosispb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -114,6 +113,86 @@ func (x *ExamineReply) GetReports() []*Report {
 	return nil
 }
 
+type TrySchemaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrySchemaRequest) Reset() {
+	*x = TrySchemaRequest{}
+	mi := &file_diagnosis_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrySchemaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrySchemaRequest) ProtoMessage() {}
+
+func (x *TrySchemaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrySchemaRequest.ProtoReflect.Descriptor instead.
+func (*TrySchemaRequest) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{2}
+}
+
+type TrySchemaReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"` // none: the schema was restored
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrySchemaReply) Reset() {
+	*x = TrySchemaReply{}
+	mi := &file_diagnosis_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrySchemaReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrySchemaReply) ProtoMessage() {}
+
+func (x *TrySchemaReply) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrySchemaReply.ProtoReflect.Descriptor instead.
+func (*TrySchemaReply) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *TrySchemaReply) GetFindings() []*Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
 // Report is what is known of one region.
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -133,7 +212,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_diagnosis_proto_msgTypes[2]
+	mi := &file_diagnosis_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -145,7 +224,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[2]
+	mi := &file_diagnosis_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -158,7 +237,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{2}
+	return file_diagnosis_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Report) GetRegion() string {
@@ -244,7 +323,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_diagnosis_proto_msgTypes[3]
+	mi := &file_diagnosis_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -256,7 +335,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[3]
+	mi := &file_diagnosis_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -269,7 +348,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{3}
+	return file_diagnosis_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Finding) GetSeverity() string {
@@ -318,7 +397,7 @@ type Offset struct {
 
 func (x *Offset) Reset() {
 	*x = Offset{}
-	mi := &file_diagnosis_proto_msgTypes[4]
+	mi := &file_diagnosis_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +409,7 @@ func (x *Offset) String() string {
 func (*Offset) ProtoMessage() {}
 
 func (x *Offset) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[4]
+	mi := &file_diagnosis_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +422,7 @@ func (x *Offset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offset.ProtoReflect.Descriptor instead.
 func (*Offset) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{4}
+	return file_diagnosis_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Offset) GetAheadNs() int64 {
@@ -368,7 +447,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_diagnosis_proto_msgTypes[5]
+	mi := &file_diagnosis_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +459,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[5]
+	mi := &file_diagnosis_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +472,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{5}
+	return file_diagnosis_proto_rawDescGZIP(), []int{7}
 }
 
 type ClockReply struct {
@@ -407,7 +486,7 @@ type ClockReply struct {
 
 func (x *ClockReply) Reset() {
 	*x = ClockReply{}
-	mi := &file_diagnosis_proto_msgTypes[6]
+	mi := &file_diagnosis_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +498,7 @@ func (x *ClockReply) String() string {
 func (*ClockReply) ProtoMessage() {}
 
 func (x *ClockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[6]
+	mi := &file_diagnosis_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +511,7 @@ func (x *ClockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
 func (*ClockReply) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{6}
+	return file_diagnosis_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ClockReply) GetWallNs() int64 {
@@ -470,7 +549,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_diagnosis_proto_msgTypes[7]
+	mi := &file_diagnosis_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +561,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[7]
+	mi := &file_diagnosis_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +574,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{7}
+	return file_diagnosis_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TraceRequest) GetSlot() uint64 {
@@ -545,7 +624,7 @@ type TraceReply struct {
 
 func (x *TraceReply) Reset() {
 	*x = TraceReply{}
-	mi := &file_diagnosis_proto_msgTypes[8]
+	mi := &file_diagnosis_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -557,7 +636,7 @@ func (x *TraceReply) String() string {
 func (*TraceReply) ProtoMessage() {}
 
 func (x *TraceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[8]
+	mi := &file_diagnosis_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -570,7 +649,7 @@ func (x *TraceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceReply.ProtoReflect.Descriptor instead.
 func (*TraceReply) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{8}
+	return file_diagnosis_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TraceReply) GetEntry() *Entry {
@@ -618,7 +697,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_diagnosis_proto_msgTypes[9]
+	mi := &file_diagnosis_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -630,7 +709,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[9]
+	mi := &file_diagnosis_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -643,7 +722,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{9}
+	return file_diagnosis_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Entry) GetSlot() uint64 {
@@ -710,7 +789,7 @@ type Passage struct {
 
 func (x *Passage) Reset() {
 	*x = Passage{}
-	mi := &file_diagnosis_proto_msgTypes[10]
+	mi := &file_diagnosis_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +801,7 @@ func (x *Passage) String() string {
 func (*Passage) ProtoMessage() {}
 
 func (x *Passage) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[10]
+	mi := &file_diagnosis_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +814,7 @@ func (x *Passage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passage.ProtoReflect.Descriptor instead.
 func (*Passage) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{10}
+	return file_diagnosis_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Passage) GetRegion() string {
@@ -790,7 +869,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_diagnosis_proto_msgTypes[11]
+	mi := &file_diagnosis_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +881,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[11]
+	mi := &file_diagnosis_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +894,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{11}
+	return file_diagnosis_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Moment) GetName() string {
@@ -840,7 +919,10 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x0eExamineRequest\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\"C\n" +
 	"\fExamineReply\x123\n" +
-	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\xcc\x02\n" +
+	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\x12\n" +
+	"\x10TrySchemaRequest\"H\n" +
+	"\x0eTrySchemaReply\x126\n" +
+	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xcc\x02\n" +
 	"\x06Report\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x126\n" +
 	"\bfindings\x18\x02 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\x12\x1a\n" +
@@ -899,11 +981,12 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\awitness\x18\x06 \x01(\bR\awitness\"1\n" +
 	"\x06Moment\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x13\n" +
-	"\x05at_ns\x18\x02 \x01(\x03R\x04atNs2\xec\x01\n" +
+	"\x05at_ns\x18\x02 \x01(\x03R\x04atNs2\xc1\x02\n" +
 	"\tDiagnosis\x12M\n" +
 	"\aExamine\x12!.quorate.diagnosis.ExamineRequest\x1a\x1f.quorate.diagnosis.ExamineReply\x12G\n" +
 	"\x05Clock\x12\x1f.quorate.diagnosis.ClockRequest\x1a\x1d.quorate.diagnosis.ClockReply\x12G\n" +
-	"\x05Trace\x12\x1f.quorate.diagnosis.TraceRequest\x1a\x1d.quorate.diagnosis.TraceReplyB'Z%quorate/sidecar/diagnosis/diagnosispbb\x06proto3"
+	"\x05Trace\x12\x1f.quorate.diagnosis.TraceRequest\x1a\x1d.quorate.diagnosis.TraceReply\x12S\n" +
+	"\tTrySchema\x12#.quorate.diagnosis.TrySchemaRequest\x1a!.quorate.diagnosis.TrySchemaReplyB'Z%quorate/sidecar/diagnosis/diagnosispbb\x06proto3"
 
 var (
 	file_diagnosis_proto_rawDescOnce sync.Once
@@ -917,40 +1000,45 @@ func file_diagnosis_proto_rawDescGZIP() []byte {
 	return file_diagnosis_proto_rawDescData
 }
 
-var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_diagnosis_proto_goTypes = []any{
-	(*ExamineRequest)(nil), // 0: quorate.diagnosis.ExamineRequest
-	(*ExamineReply)(nil),   // 1: quorate.diagnosis.ExamineReply
-	(*Report)(nil),         // 2: quorate.diagnosis.Report
-	(*Finding)(nil),        // 3: quorate.diagnosis.Finding
-	(*Offset)(nil),         // 4: quorate.diagnosis.Offset
-	(*ClockRequest)(nil),   // 5: quorate.diagnosis.ClockRequest
-	(*ClockReply)(nil),     // 6: quorate.diagnosis.ClockReply
-	(*TraceRequest)(nil),   // 7: quorate.diagnosis.TraceRequest
-	(*TraceReply)(nil),     // 8: quorate.diagnosis.TraceReply
-	(*Entry)(nil),          // 9: quorate.diagnosis.Entry
-	(*Passage)(nil),        // 10: quorate.diagnosis.Passage
-	(*Moment)(nil),         // 11: quorate.diagnosis.Moment
+	(*ExamineRequest)(nil),   // 0: quorate.diagnosis.ExamineRequest
+	(*ExamineReply)(nil),     // 1: quorate.diagnosis.ExamineReply
+	(*TrySchemaRequest)(nil), // 2: quorate.diagnosis.TrySchemaRequest
+	(*TrySchemaReply)(nil),   // 3: quorate.diagnosis.TrySchemaReply
+	(*Report)(nil),           // 4: quorate.diagnosis.Report
+	(*Finding)(nil),          // 5: quorate.diagnosis.Finding
+	(*Offset)(nil),           // 6: quorate.diagnosis.Offset
+	(*ClockRequest)(nil),     // 7: quorate.diagnosis.ClockRequest
+	(*ClockReply)(nil),       // 8: quorate.diagnosis.ClockReply
+	(*TraceRequest)(nil),     // 9: quorate.diagnosis.TraceRequest
+	(*TraceReply)(nil),       // 10: quorate.diagnosis.TraceReply
+	(*Entry)(nil),            // 11: quorate.diagnosis.Entry
+	(*Passage)(nil),          // 12: quorate.diagnosis.Passage
+	(*Moment)(nil),           // 13: quorate.diagnosis.Moment
 }
 var file_diagnosis_proto_depIdxs = []int32{
-	2,  // 0: quorate.diagnosis.ExamineReply.reports:type_name -> quorate.diagnosis.Report
-	3,  // 1: quorate.diagnosis.Report.findings:type_name -> quorate.diagnosis.Finding
-	4,  // 2: quorate.diagnosis.Report.clock:type_name -> quorate.diagnosis.Offset
-	9,  // 3: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
-	10, // 4: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
-	11, // 5: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
-	4,  // 6: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
-	0,  // 7: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
-	5,  // 8: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
-	7,  // 9: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
-	1,  // 10: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
-	6,  // 11: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
-	8,  // 12: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
-	10, // [10:13] is the sub-list for method output_type
-	7,  // [7:10] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	4,  // 0: quorate.diagnosis.ExamineReply.reports:type_name -> quorate.diagnosis.Report
+	5,  // 1: quorate.diagnosis.TrySchemaReply.findings:type_name -> quorate.diagnosis.Finding
+	5,  // 2: quorate.diagnosis.Report.findings:type_name -> quorate.diagnosis.Finding
+	6,  // 3: quorate.diagnosis.Report.clock:type_name -> quorate.diagnosis.Offset
+	11, // 4: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
+	12, // 5: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
+	13, // 6: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
+	6,  // 7: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
+	0,  // 8: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
+	7,  // 9: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
+	9,  // 10: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
+	2,  // 11: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
+	1,  // 12: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
+	8,  // 13: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
+	10, // 14: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
+	3,  // 15: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
+	12, // [12:16] is the sub-list for method output_type
+	8,  // [8:12] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_diagnosis_proto_init() }
@@ -964,7 +1052,7 @@ func file_diagnosis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_diagnosis_proto_rawDesc), len(file_diagnosis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,9 +23,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Diagnosis_Examine_FullMethodName = "/quorate.diagnosis.Diagnosis/Examine"
-	Diagnosis_Clock_FullMethodName   = "/quorate.diagnosis.Diagnosis/Clock"
-	Diagnosis_Trace_FullMethodName   = "/quorate.diagnosis.Diagnosis/Trace"
+	Diagnosis_Examine_FullMethodName   = "/quorate.diagnosis.Diagnosis/Examine"
+	Diagnosis_Clock_FullMethodName     = "/quorate.diagnosis.Diagnosis/Clock"
+	Diagnosis_Trace_FullMethodName     = "/quorate.diagnosis.Diagnosis/Trace"
+	Diagnosis_TrySchema_FullMethodName = "/quorate.diagnosis.Diagnosis/TrySchema"
 )
 
 // DiagnosisClient is the client API for Diagnosis service.
@@ -39,6 +40,8 @@ type DiagnosisClient interface {
 	Clock(ctx context.Context, in *ClockRequest, opts ...grpc.CallOption) (*ClockReply, error)
 	// Trace tells when a commit passed its stages in this region and, if asked, in all.
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (*TraceReply, error)
+	// TrySchema restores this region's schema into a scratch database, as seeding would.
+	TrySchema(ctx context.Context, in *TrySchemaRequest, opts ...grpc.CallOption) (*TrySchemaReply, error)
 }
 
 type diagnosisClient struct {
@@ -79,6 +82,16 @@ func (c *diagnosisClient) Trace(ctx context.Context, in *TraceRequest, opts ...g
 	return out, nil
 }
 
+func (c *diagnosisClient) TrySchema(ctx context.Context, in *TrySchemaRequest, opts ...grpc.CallOption) (*TrySchemaReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TrySchemaReply)
+	err := c.cc.Invoke(ctx, Diagnosis_TrySchema_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DiagnosisServer is the server API for Diagnosis service.
 // All implementations must embed UnimplementedDiagnosisServer
 // for forward compatibility.
@@ -90,6 +103,8 @@ type DiagnosisServer interface {
 	Clock(context.Context, *ClockRequest) (*ClockReply, error)
 	// Trace tells when a commit passed its stages in this region and, if asked, in all.
 	Trace(context.Context, *TraceRequest) (*TraceReply, error)
+	// TrySchema restores this region's schema into a scratch database, as seeding would.
+	TrySchema(context.Context, *TrySchemaRequest) (*TrySchemaReply, error)
 	mustEmbedUnimplementedDiagnosisServer()
 }
 
@@ -108,6 +123,9 @@ func (UnimplementedDiagnosisServer) Clock(context.Context, *ClockRequest) (*Cloc
 }
 func (UnimplementedDiagnosisServer) Trace(context.Context, *TraceRequest) (*TraceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Trace not implemented")
+}
+func (UnimplementedDiagnosisServer) TrySchema(context.Context, *TrySchemaRequest) (*TrySchemaReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method TrySchema not implemented")
 }
 func (UnimplementedDiagnosisServer) mustEmbedUnimplementedDiagnosisServer() {}
 func (UnimplementedDiagnosisServer) testEmbeddedByValue()                   {}
@@ -184,6 +202,24 @@ func _Diagnosis_Trace_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Diagnosis_TrySchema_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TrySchemaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DiagnosisServer).TrySchema(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Diagnosis_TrySchema_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DiagnosisServer).TrySchema(ctx, req.(*TrySchemaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Diagnosis_ServiceDesc is the grpc.ServiceDesc for Diagnosis service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -202,6 +238,10 @@ var Diagnosis_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Trace",
 			Handler:    _Diagnosis_Trace_Handler,
+		},
+		{
+			MethodName: "TrySchema",
+			Handler:    _Diagnosis_TrySchema_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,0 +1,46 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"quorate/replication/login"
+	"quorate/snapshot/snapshotpb"
+)
+
+// TrySchema restores the schema of the database of source, a superuser's connection string, into
+// the one of cfg on the same server, by the steps of Load. It copies no rows, and changes no
+// roles. The caller drops that database in any case. An *ObjectError names what cannot be restored.
+func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
+	s := &Server{cfg: ServerConfig{BinDir: cfg.BinDir, Publication: "quorate", partPages: 1 << 30}}
+	img := &image{exported: &Exported{ConnString: source}, ctx: ctx, manifest: &snapshotpb.Manifest{Level: level}}
+	defer func() {
+		for _, conn := range img.idle {
+			login.Close(conn)
+		}
+	}()
+	exporter, err := img.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer login.Close(exporter)
+	if err := exporter.QueryRow(ctx, "SELECT pg_catalog.pg_export_snapshot()").Scan(&img.exported.SnapshotName); err != nil {
+		return fmt.Errorf("export a snapshot: %w", err)
+	}
+	if err := s.survey(ctx, img); err != nil {
+		return err
+	}
+	img.manifest.Globals = nil
+	cfg.IndexMemoryMiB = 16 // the tables are empty
+	l := &loader{cfg: &cfg, m: img.manifest, writeSchema: func(ctx context.Context, w io.Writer) error { return s.writeSchema(ctx, img, w) }}
+	if err := cfg.Create(ctx, Manifest{Database: databaseOf(l.m)}); err != nil {
+		return err
+	}
+	conn, err := l.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer login.Close(conn)
+	return l.schema(ctx, conn, &judgement{conn: conn, level: level})
+}
