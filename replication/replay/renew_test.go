@@ -15,6 +15,7 @@ import (
 
 var (
 	rounds = flag.Int("replay.rounds", 7, "rounds of 16 tables in TestSchemaChangesDoNotPileUp")
+	many   = flag.Int("replay.tables", 1000, "tables in BenchmarkSchemaChangesAfterManyTables")
 	keep   = flag.Bool("replay.keep", false, "keep the tables in TestSchemaChangesDoNotPileUp")
 )
 
@@ -109,7 +110,7 @@ func BenchmarkSchemaChangesAfterManyTables(b *testing.B) {
 	}
 	const step, measured = 10, 200
 	kept := 0
-	for _, tables := range []int{10, 1000, 10_000} {
+	for _, tables := range []int{10, *many} {
 		for ; kept < tables; kept += step {
 			p.do(fmt.Sprintf("DO $$ BEGIN FOR i IN %d..%d LOOP EXECUTE format('CREATE TABLE k%%s (id int)', i); EXECUTE format('INSERT INTO k%%s VALUES (1)', i); END LOOP; END $$", kept+1, kept+step))
 			if kept%100 == 0 {
