@@ -77,8 +77,8 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate_fence.ddl_end_capture() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on
 -- The server would plan some of the queries again at each call, which takes longer than
--- they do.
-SET plan_cache_mode = force_generic_plan AS $$
+-- they do. It overestimates those that recurse, and would compile them at each call.
+SET plan_cache_mode = force_generic_plan SET jit = off AS $$
 DECLARE
     caller jsonb;
     beside boolean;

@@ -96,7 +96,7 @@ END $$;
 -- be left for later. It runs before each command, which may need them. Unless thorough, it
 -- looks at the newest relations only, so that its cost does not grow with their number.
 CREATE OR REPLACE FUNCTION quorate.send_relations(thorough boolean) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     suspects oid[];
     suspect  oid;
@@ -160,7 +160,7 @@ END $$;
 
 -- send_unreported is what the leader's sidecar calls. It reports whether nothing is left for later.
 CREATE OR REPLACE FUNCTION quorate.send_unreported(thorough boolean) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     complete boolean := quorate.send_relations(thorough);
     marked   oid;
