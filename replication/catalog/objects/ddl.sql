@@ -142,7 +142,8 @@ BEGIN
                   AND (quorate.gave_away() OR EXISTS (SELECT FROM quorate.index_build))) THEN
                 PERFORM quorate.send_globals();
             END IF;
-            IF opened THEN
+            -- Where a client pretends a script this runs after the command, whose table would count.
+            IF opened AND (tag LIKE '% EXTENSION' OR current_setting('quorate.in_script', true) IS DISTINCT FROM 'on') THEN
                 PERFORM quorate.send_relations(false);
             END IF;
             PERFORM set_config('quorate.checked', pg_current_snapshot()::text, true);
