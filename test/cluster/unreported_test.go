@@ -46,11 +46,9 @@ func TestWhatNoEventReports(t *testing.T) {
 	if out, _ := c.paxosctl("doctor", "--schema", "-o", "json"); !strings.Contains(out, `"findings"`) || strings.Contains(out, `"schema"`) || strings.Contains(out, "stand_in") {
 		t.Errorf("doctor, of a sound schema:\n%s", out)
 	}
-	// PostgreSQL records no dependency for the body of a function.
-	c.Exec(c.Leader(), "CREATE FUNCTION inner_key(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'",
-		"CREATE FUNCTION outer_key(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT public.inner_key($1)'",
-		"CREATE TABLE hollow (a int)", "CREATE INDEX hollow_key ON hollow (outer_key(a))", "DROP FUNCTION inner_key")
-	each(c.Names, "SELECT proname FROM pg_proc WHERE proname IN ('inner_key', 'outer_key')", "outer_key")
+	c.Exec(c.Leader(), "CREATE FUNCTION key_of(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN a; END'",
+		"CREATE TABLE hollow (a int)", "CREATE INDEX hollow_key ON hollow (key_of(a))", "ALTER FUNCTION key_of VOLATILE")
+	c.AwaitEqual()
 	if out, err := c.paxosctl("doctor", "--schema"); err == nil || !strings.Contains(out, "no region can be seeded") || !strings.Contains(out, "INDEX hollow_key") {
 		t.Errorf("doctor: %v\n%s", err, out)
 	}
