@@ -25,6 +25,7 @@ func TestCustomSettingsOfFunctions(t *testing.T) {
 		function("fixed", "LANGUAGE sql SET app.salt = 'always' AS $$ SELECT public.salted(v) $$"),
 		function("zoned", "LANGUAGE sql AS $$ SELECT v || current_setting('TimeZone') $$"),
 		function("deep", "LANGUAGE plpgsql AS $$ BEGIN IF v <> '' THEN RETURN deep(''); END IF; RETURN v; END $$"), function("plain", "LANGUAGE sql AS $$ SELECT deep(v) $$"),
+		"CREATE DOMAIN unsalted AS text CHECK (VALUE <> current_setting('app.salt'))", "CREATE DOMAIN short AS text", "CREATE INDEX ON person ((mail::short))",
 		"CREATE INDEX ON person (fixed(mail), zoned(mail), plain(mail))")
 	refused := []string{
 		"ALTER TABLE person ADD hash text GENERATED ALWAYS AS (salted(mail)) STORED",
@@ -34,6 +35,7 @@ func TestCustomSettingsOfFunctions(t *testing.T) {
 		"CREATE SCHEMA inside CREATE TABLE other (v text) CREATE INDEX ON other (public.salted(v))",
 		"CREATE INDEX ON person (id) WHERE salted(mail) > ''", "CREATE INDEX ON person ((!# mail))",
 		function("deep", "LANGUAGE sql AS $$ SELECT salted(v) $$"), "ALTER FUNCTION fixed RESET ALL",
+		"CREATE INDEX ON person ((mail::unsalted))", "ALTER DOMAIN short ADD CHECK (salted(VALUE) <> '')",
 		"DROP FUNCTION deep; ALTER FUNCTION lenient RENAME TO deep",
 	}
 	for _, name := range []string{"salted", "lenient", `"Outer"`, "outermost", "computed", "shown", "viewed", "operated"} {

@@ -4,7 +4,8 @@
 -- could not tell which value each row was written with. So such a use is refused.
 
 -- named_in returns the application's functions that a source text may call. It goes by names
--- alone, so it includes all overloads in all schemas. A view yields its rule.
+-- alone, so it includes all overloads in all schemas. A view yields its rule, and a domain
+-- itself, because a cast to it runs its checks.
 CREATE OR REPLACE FUNCTION quorate.named_in(source text) RETURNS TABLE (class oid, object oid)
 LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
     WITH words AS MATERIALIZED (
@@ -13,6 +14,8 @@ LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'pg_proc'::regclass::oid, p.oid FROM words w JOIN pg_proc p ON p.proname = w.word WHERE w.called AND p.oid >= 16384
     UNION
     SELECT 'pg_rewrite'::regclass, r.oid FROM words w JOIN pg_class c ON c.relname = w.word JOIN pg_rewrite r ON r.ev_class = c.oid WHERE c.relkind = 'v' AND c.oid >= 16384
+    UNION
+    SELECT 'pg_type'::regclass, t.oid FROM words w JOIN pg_type t ON t.typname = w.word WHERE t.typtype = 'd' AND t.oid >= 16384
     UNION
     SELECT 'pg_operator'::regclass, o.oid FROM pg_operator o WHERE o.oid >= 16384 AND strpos(source, o.oprname) > 0
        AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_operator'::regclass AND e.objid = o.oid AND e.deptype = 'e')
@@ -25,6 +28,8 @@ CREATE OR REPLACE FUNCTION quorate.source_of(class oid, object oid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE class
            WHEN 'pg_rewrite'::regclass THEN (SELECT pg_get_viewdef(r.ev_class) FROM pg_rewrite r WHERE r.oid = object)
+           WHEN 'pg_type'::regclass THEN (SELECT concat_ws(' ', t.typbasetype::regtype, (SELECT string_agg(pg_get_constraintdef(k.oid), ' ') FROM pg_constraint k WHERE k.contypid = t.oid))
+                                            FROM pg_type t WHERE t.oid = object AND t.typtype = 'd')
            WHEN 'pg_operator'::regclass THEN (SELECT o.oprcode::regproc || '()' FROM pg_operator o WHERE o.oid = object)
            ELSE (SELECT concat_ws(E'\n', pg_get_expr(p.proargdefaults, 0), coalesce(pg_get_function_sqlbody(p.oid), p.prosrc))
                    FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = object AND l.lanname NOT IN ('internal', 'c')) END
@@ -58,7 +63,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.refuse_custom_settings(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    changed oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid IN ('pg_proc'::regclass, 'pg_operator'::regclass)
+    changed oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR tag = 'ALTER DOMAIN'
                            UNION ALL SELECT r.oid FROM pg_event_trigger_ddl_commands() c JOIN pg_rewrite r ON r.ev_class = c.objid WHERE c.object_type = 'view');
     built   oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE tag = 'CREATE INDEX'); -- CONCURRENTLY: in an earlier transaction
     used    record;
@@ -68,7 +73,7 @@ BEGIN
         SELECT DISTINCT ON (d.refclassid, d.refobjid) d.refclassid, d.refobjid, d.classid, d.objid,
                d.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) OR d.objid = ANY (built) AS new
           FROM pg_depend d
-         WHERE d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) AND d.classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass)
+         WHERE (d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR d.refclassid = 'pg_type'::regclass AND d.objsubid = 0) AND d.classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass)
            AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' FROM pg_class c WHERE c.oid = d.objid)
                ELSE (SELECT a.attgenerated <> '' AND c.relpersistence <> 't' FROM pg_attrdef e JOIN pg_attribute a ON a.attrelid = e.adrelid AND a.attnum = e.adnum
                        JOIN pg_class c ON c.oid = e.adrelid WHERE e.oid = d.objid) END

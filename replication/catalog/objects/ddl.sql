@@ -468,7 +468,7 @@ BEGIN
     IF own_log IS NULL AND NOT quorate.is_open() THEN
         PERFORM quorate.refuse_ddl(tag);
     END IF;
-    IF derives OR tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'CREATE PROCEDURE', 'ALTER PROCEDURE', 'CREATE OPERATOR', 'CREATE VIEW', 'ALTER VIEW') THEN
+    IF derives OR tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'CREATE PROCEDURE', 'ALTER PROCEDURE', 'CREATE OPERATOR', 'CREATE VIEW', 'ALTER VIEW', 'ALTER DOMAIN') THEN
         PERFORM quorate.refuse_custom_settings(tag);
     END IF;
     IF tag IN ('CREATE INDEX', 'ALTER INDEX', 'COMMENT') AND quorate.about_invalid_index(tag) THEN
