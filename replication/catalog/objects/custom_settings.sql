@@ -74,7 +74,7 @@ BEGIN
                d.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) OR d.objid = ANY (built) AS new
           FROM pg_depend d
          WHERE (d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR d.refclassid = 'pg_type'::regclass AND d.objsubid = 0) AND d.classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass)
-           AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' FROM pg_class c WHERE c.oid = d.objid)
+           AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace FROM pg_class c WHERE c.oid = d.objid)
                ELSE (SELECT a.attgenerated <> '' AND c.relpersistence <> 't' FROM pg_attrdef e JOIN pg_attribute a ON a.attrelid = e.adrelid AND a.attnum = e.adnum
                        JOIN pg_class c ON c.oid = e.adrelid WHERE e.oid = d.objid) END
          ORDER BY d.refclassid, d.refobjid, new DESC
