@@ -142,7 +142,14 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	}
 	want.Renamed, want.Dropped, want.Reassigned, want.Indexes = nil, nil, nil, nil // must not be repeated
 	// What could not be dropped stays recorded, so that it is retried.
+	atFirst := now
 	now, err = keepGlobals(ctx, conn, want, known.Roles, known.EventTriggers)
+	// What a session has created meanwhile must not pass for something that the server always had.
+	roles, triggers := want.Names()
+	maps.DeleteFunc(now.Roles, func(oid uint32, name string) bool { return atFirst.Roles[oid] == "" && !slices.Contains(roles, name) })
+	now.EventTriggers = slices.DeleteFunc(now.EventTriggers, func(name string) bool {
+		return !slices.Contains(atFirst.EventTriggers, name) && !slices.Contains(triggers, name)
+	})
 	for _, p := range outcome.Problems {
 		now.Failed = append(now.Failed, p.What)
 	}
