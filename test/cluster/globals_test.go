@@ -92,6 +92,7 @@ func TestALoginWorksAtTheNextLeader(t *testing.T) {
 func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 	t.Parallel() // it mostly waits
 	c, writes := startWithShard(t)
+	c.ForbidStops()
 	roles := func(ctx context.Context, region string) (roles string, err error) {
 		conn, err := pgx.Connect(ctx, c.DSN(region))
 		if err != nil {

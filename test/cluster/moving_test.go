@@ -13,6 +13,7 @@ import (
 // TestMovingAShard folds and unfolds a shard while transactions are open that bear on it.
 func TestMovingAShard(t *testing.T) {
 	c, writes := startWithShard(t)
+	c.ForbidStops()
 	run := func(t *testing.T, conn *pgx.Conn, sql string) {
 		t.Helper()
 		if _, err := conn.Exec(t.Context(), sql); err != nil {

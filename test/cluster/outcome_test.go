@@ -271,18 +271,24 @@ func TestCommitInDoubt(t *testing.T) {
 		c.AwaitEqual()
 		conn := c.Connect(c.Leader())
 		for l := range all {
+			is := "never"
+			var pg *pgconn.PgError
+			if errors.As(l.err, &pg) && pg.Code == "08007" {
+				named++
+				// The commit may still wait for the regions to connect again, and no region shows it until then.
+				c.Eventually(time.Minute, pg.Detail+" to be settled", func(ctx context.Context) error {
+					if err := conn.QueryRow(ctx, "SELECT quorate.outcome($1)", pg.Detail).Scan(&is); err != nil || is != "unsettled" {
+						return err
+					}
+					return errors.New(is)
+				})
+				c.AwaitEqual()
+			}
 			var there bool
 			if err := conn.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM t WHERE id = $1)", l.row).Scan(&there); err != nil {
 				t.Fatal(err)
 			}
-			want, is := map[bool]string{true: "committed", false: "never"}[there], "never"
-			var pg *pgconn.PgError
-			if errors.As(l.err, &pg) && pg.Code == "08007" {
-				named++
-				if err := conn.QueryRow(t.Context(), "SELECT quorate.outcome($1)", pg.Detail).Scan(&is); err != nil {
-					t.Fatalf("%s: %v", pg.Detail, err)
-				}
-			}
+			want := map[bool]string{true: "committed", false: "never"}[there]
 			if is != want {
 				t.Errorf("%s killed, %s: the outcome is %s, want %s, after %+v", part, l.kind, is, want, l.err)
 			}

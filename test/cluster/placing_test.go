@@ -18,6 +18,7 @@ import (
 // commands that cannot be carried out: these must say what to do.
 func TestShardCommands(t *testing.T) {
 	c, writes := startWithShard(t)
+	c.ForbidStops()
 	t.Run("two at once", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "steps")
 		run := func() int {
