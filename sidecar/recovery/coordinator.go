@@ -105,8 +105,9 @@ func inEach(ctx context.Context, names []string, do func(ctx context.Context, i 
 	return g.Wait()
 }
 
-// gather asks every member that is not called lost. The regions' logs say who the members are.
-func (c *Coordinator) gather(ctx context.Context, lost []string) ([]*report, error) {
+// gather asks every member that is not called lost. The regions' logs say who the members are. Each
+// waits in vain for the lost regions, so those that are expected are asked at once.
+func (c *Coordinator) gather(ctx context.Context, expected, lost []string) ([]*report, error) {
 	own, err := c.await(ctx, "", answerPatience, false, nil, nil)
 	if err != nil {
 		return nil, fmt.Errorf("ask the sidecar at %s: %s", c.Conn.Target(), status.Convert(err).Message())
@@ -114,13 +115,16 @@ func (c *Coordinator) gather(ctx context.Context, lost []string) ([]*report, err
 	if slices.Contains(lost, own.Name) {
 		return nil, errAnswers([]string{own.Name})
 	}
-	return c.gatherFrom(ctx, own.Name, lost, lost)
+	if !slices.Contains(expected, own.Name) {
+		expected = []string{own.Name}
+	}
+	return c.gatherFrom(ctx, expected, lost, lost)
 }
 
-// gatherFrom begins with one survivor. Each tries whether the regions in probed answer.
-func (c *Coordinator) gatherFrom(ctx context.Context, survivor string, lost, probed []string) ([]*report, error) {
+// gatherFrom begins with some survivors. Each tries whether the regions in probed answer.
+func (c *Coordinator) gatherFrom(ctx context.Context, survivors, lost, probed []string) ([]*report, error) {
 	var reports []*report
-	for missing := []string{survivor}; len(missing) > 0; {
+	for missing := survivors; len(missing) > 0; {
 		more := make([]*report, len(missing))
 		err := inEach(ctx, missing, func(ctx context.Context, i int) (err error) {
 			more[i], err = c.await(ctx, missing[i], answerPatience, true, probed, nil)
@@ -142,7 +146,7 @@ func (c *Coordinator) gatherFrom(ctx context.Context, survivor string, lost, pro
 // Plan says what a recovery would keep. It changes nothing.
 func (c *Coordinator) Plan(ctx context.Context, o Options) (*Summary, error) {
 	o.Lost = slices.Compact(slices.Sorted(slices.Values(o.Lost)))
-	reports, err := c.gather(ctx, o.Lost)
+	reports, err := c.gather(ctx, nil, o.Lost)
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +172,7 @@ func (c *Coordinator) Apply(ctx context.Context, accepted *Summary) (*Summary, e
 	if decided, err := c.completeDecided(ctx, accepted, clusterID); decided || err != nil {
 		return nil, err
 	}
-	reports, err := c.gather(ctx, accepted.Lost)
+	reports, err := c.gather(ctx, accepted.survivors(), accepted.Lost)
 	if err != nil {
 		return nil, err
 	}
@@ -199,12 +203,16 @@ func (c *Coordinator) planAs(ctx context.Context, accepted *Summary, reports []*
 
 // completeDecided waits for all survivors to follow, if one has switched.
 func (c *Coordinator) completeDecided(ctx context.Context, accepted *Summary, clusterID uint64) (decided bool, err error) {
-	var names []string
-	for _, s := range accepted.Survivors {
-		names = append(names, s.Region)
-		// One that does not answer is reported by the next step.
-		rep, err := c.await(ctx, s.Region, answerPatience, false, nil, nil)
-		if err != nil || !rep.succeeds(clusterID) && (rep.ClusterID != clusterID || rep.Phase != switching) {
+	names := accepted.survivors()
+	reports := make([]*report, len(names))
+	_ = inEach(ctx, names, func(ctx context.Context, i int) error {
+		if rep, err := c.await(ctx, names[i], answerPatience, false, nil, nil); err == nil {
+			reports[i] = rep
+		}
+		return nil // one that does not answer is reported by the next step
+	})
+	for _, rep := range reports {
+		if rep == nil || !rep.succeeds(clusterID) && (rep.ClusterID != clusterID || rep.Phase != switching) {
 			continue
 		}
 		if decided = true; rep.succeeds(clusterID) && !slices.Equal(rep.Recovered.Lost, accepted.Lost) {
@@ -252,7 +260,7 @@ func (c *Coordinator) Cancel(ctx context.Context) error {
 		}
 		return nil
 	}
-	reports, err := c.gatherFrom(ctx, survivor, lost, nil)
+	reports, err := c.gatherFrom(ctx, []string{survivor}, lost, nil)
 	if err != nil {
 		return err
 	}
@@ -260,7 +268,7 @@ func (c *Coordinator) Cancel(ctx context.Context) error {
 	if err := a.freeze(ctx, lost); err != nil {
 		return err
 	}
-	if reports, err = c.gatherFrom(ctx, survivor, lost, nil); err != nil {
+	if reports, err = c.gatherFrom(ctx, []string{survivor}, lost, nil); err != nil {
 		return err
 	}
 	if err := checkNoneSwitched(reports); err != nil {

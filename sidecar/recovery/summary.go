@@ -33,7 +33,7 @@ type Summary struct {
 	Record     bool       `json:"cluster_record"`
 	Durability int        `json:"durability_regions"` // afterwards
 	Warnings   []string   `json:"warnings,omitempty"`
-	// Deposed has the only database, which may hold commits that the log lacks. Nothing could repair it.
+	// Deposed are the regions with a database, if each may hold commits that the log lacks. Nothing could repair them.
 	Deposed string `json:"deposed,omitempty"`
 }
 
@@ -60,6 +60,13 @@ func (s *Summary) clusterID() (uint64, error) {
 		return 0, fmt.Errorf("the plan names no cluster: %w", err)
 	}
 	return id, nil
+}
+
+func (s *Summary) survivors() (regions []string) {
+	for _, r := range s.Survivors {
+		regions = append(regions, r.Region)
+	}
+	return regions
 }
 
 // covers reports whether s has the survivors of accepted, keeps at least its slots, and replaces or
@@ -121,9 +128,13 @@ func (s *Summary) Text() string {
 	}
 	lines = append(lines, s.Warnings...)
 	if s.Deposed != "" {
+		warning := "%s has the only database, and led until another region succeeded it. If a COMMIT was waiting there, it stays"
+		if strings.Contains(s.Deposed, ",") {
+			warning = "%s have the only databases, and led until other regions succeeded them. If a COMMIT was waiting in each, they stay"
+		}
 		lines = append(lines,
-			fmt.Sprintf("WARNING: %s has the only database, and led until another region succeeded it. If a COMMIT was waiting there, it stays closed after this recovery", s.Deposed),
-			fmt.Sprintf("  to go on with what %s has instead, stop any other survivors, add them to --lost, and plan with --without-store", s.Deposed))
+			fmt.Sprintf("WARNING: "+warning+" closed after this recovery", s.Deposed),
+			fmt.Sprintf("  to go on with what is in %s instead, stop any other survivors, add them to --lost, and plan with --without-store", s.Deposed))
 		if s.Store != "" {
 			lines = append(lines, fmt.Sprintf("  to go on with what the store has, also after this recovery: quorate restore --from %s --cluster-id %s --latest, as a new cluster", s.Store, s.ClusterID))
 		}
