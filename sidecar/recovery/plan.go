@@ -228,14 +228,17 @@ func (p *plan) summarize(reports []*report) {
 	}
 }
 
-// deposed returns the region with the only database that stays, if it led a shard and does not know of its successor.
+// deposed lists the regions whose databases stay, if each of them led a shard and does not know of
+// its successor. Then none could repair another.
 func (p *plan) deposed(reports []*report) string {
-	for _, r := range reports {
-		for _, shard := range p.Plan.Shards {
-			if l := r.Logs[shard.Group]; l != nil && l.Judge.Term.Replica == r.Replica && shard.Led != r.Replica && slices.Equal(p.Plan.Databases, []string{r.Name}) {
-				return r.Name
-			}
+	for _, name := range p.Plan.Databases {
+		r := reports[slices.IndexFunc(reports, func(r *report) bool { return r.Name == name })]
+		if !slices.ContainsFunc(p.Plan.Shards, func(shard *merge.Shard) bool {
+			l := r.Logs[shard.Group]
+			return l != nil && l.Judge.Term.Replica == r.Replica && shard.Led != r.Replica
+		}) {
+			return ""
 		}
 	}
-	return ""
+	return strings.Join(p.Plan.Databases, ", ")
 }

@@ -194,17 +194,30 @@ func TestSurvivorIsLostThatMayHaveSwitched(t *testing.T) {
 	s.must(s.switchTo(target(4)))
 }
 
-func TestPlanWarnsOfADeposedLeaderWithTheOnlyDatabase(t *testing.T) {
-	leader := &report{Replica: 1, Holder: merge.Holder{Name: "r1", Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: {Judge: paxosgroup.Judge{Term: paxosgroup.Ballot{Counter: 1, Replica: 1}}}}}}
+func TestPlanWarnsIfOnlyDeposedLeadersHaveADatabase(t *testing.T) {
+	const eu = merge.Main + 1
+	ledBy := func(id paxosgroup.ReplicaID) *merge.Log {
+		return &merge.Log{Judge: paxosgroup.Judge{Term: paxosgroup.Ballot{Counter: 1, Replica: id}}}
+	}
+	var reports []*report
+	for id := paxosgroup.ReplicaID(1); id <= 3; id++ {
+		reports = append(reports, &report{Replica: id, Holder: merge.Holder{Name: fmt.Sprint("r", id), Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: ledBy(1), eu: ledBy(2)}}})
+	}
 	for _, tc := range []struct {
-		led       paxosgroup.ReplicaID
+		main, eu  paxosgroup.ReplicaID // the last leaders
 		databases []string
-		warns     bool
-	}{{2, []string{"r1"}, true}, {1, []string{"r1"}, false}, {2, []string{"r1", "r4"}, false}} {
-		p := &plan{decision: decision{Plan: &merge.Plan{Databases: tc.databases, Shards: []*merge.Shard{{Group: merge.Main, Led: tc.led}}}}}
-		s := &Summary{Deposed: p.deposed([]*report{leader})}
-		if strings.Contains(s.Text(), "WARNING: r1") != tc.warns || s.covers(&Summary{}) == tc.warns || !s.covers(s) {
-			t.Errorf("%+v:\n%s", tc, s.Text())
+		warning   string
+	}{
+		{4, 2, []string{"r1"}, "WARNING: r1 has"},
+		{1, 4, []string{"r1"}, ""},
+		{4, 4, []string{"r1", "r3"}, ""},
+		{4, 2, []string{"r1", "r2"}, ""},
+		{4, 4, []string{"r1", "r2"}, "WARNING: r1, r2 have"},
+	} {
+		p := &plan{decision: decision{Plan: &merge.Plan{Databases: tc.databases, Shards: []*merge.Shard{{Group: merge.Main, Led: tc.main}, {Group: eu, Led: tc.eu}}}}}
+		s, warns := &Summary{Deposed: p.deposed(reports)}, tc.warning != ""
+		if text := s.Text(); strings.Contains(text, "WARNING") != warns || !strings.Contains(text, tc.warning) || s.covers(&Summary{}) == warns || !s.covers(s) {
+			t.Errorf("%+v:\n%s", tc, text)
 		}
 	}
 }
