@@ -22,8 +22,6 @@ import (
 const (
 	// uploadBytes is how much of an object is in memory. S3 allows 10 000 such parts of an object.
 	uploadBytes = 16 << 20
-	// silenceMax is how long a server may send nothing in the middle of an object.
-	silenceMax = 2 * time.Minute
 	// instanceRole is the value of the parameter credentials that asks the machine's metadata service.
 	instanceRole = "instance"
 )

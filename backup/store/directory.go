@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"quorate/replication/durable"
 )
@@ -25,12 +26,13 @@ const Unfinished = ".unfinished-"
 // directory is a store in a file system. Its root must exist: a missing one is more likely a
 // volume that is not mounted than a new store.
 type directory struct {
-	root  string
-	calls chan struct{}
+	root     string
+	patience time.Duration // with one system call
+	calls    chan struct{}
 }
 
 func newDirectory(root string) *directory {
-	return &directory{root: root, calls: make(chan struct{}, callsMax)}
+	return &directory{root: root, patience: silenceMax, calls: make(chan struct{}, callsMax)}
 }
 
 func (d *directory) String() string { return d.root }
@@ -70,6 +72,17 @@ func abandonable[T any](ctx context.Context, d *directory, call func() (T, error
 	case <-ctx.Done():
 		return none, context.Cause(ctx)
 	}
+}
+
+// prompt is abandonable for a call that is short unless the file system hangs.
+func prompt[T any](ctx context.Context, d *directory, call func() (T, error), late func(T)) (T, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, d.patience, d.errSilent())
+	defer cancel()
+	return abandonable(ctx, d, call, late)
+}
+
+func (d *directory) errSilent() error {
+	return fmt.Errorf("the file system of %s has not answered for %v: check its mount", d.root, d.patience)
 }
 
 func (d *directory) checkRoot() error {
@@ -144,7 +157,7 @@ func (d *directory) Get(ctx context.Context, name string) (io.ReadCloser, error)
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	f, err := abandonable(ctx, d, func() (*os.File, error) {
+	f, err := prompt(ctx, d, func() (*os.File, error) {
 		f, err := os.Open(d.path(name))
 		if errors.Is(err, fs.ErrNotExist) {
 			if err = d.checkRoot(); err == nil {
@@ -161,7 +174,7 @@ func (d *directory) Get(ctx context.Context, name string) (io.ReadCloser, error)
 		// An abandoned call must not write into the caller's buffer.
 		r.buffer = slices.Grow(r.buffer[:0], len(p))[:len(p)]
 		buffer := r.buffer
-		n, err := abandonable(ctx, d, func() (int, error) { return f.Read(buffer) }, nil)
+		n, err := prompt(ctx, d, func() (int, error) { return f.Read(buffer) }, nil)
 		return copy(p, buffer[:n]), err
 	}
 	return r, nil
@@ -176,11 +189,16 @@ type fileReader struct {
 func (r *fileReader) Read(p []byte) (int, error) { return r.read(p) }
 
 func (d *directory) List(ctx context.Context, dir string) ([]Object, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(d.patience, func() { cancel(d.errSilent()) })
+	defer silence.Stop()
 	return abandonable(ctx, d, func() (objects []Object, err error) {
 		if err := d.checkRoot(); err != nil {
 			return nil, err
 		}
 		err = fs.WalkDir(os.DirFS(d.root), path.Clean(dir), func(name string, e fs.DirEntry, err error) error {
+			silence.Reset(d.patience)
 			var info fs.FileInfo
 			if err == nil && !e.IsDir() {
 				if info, err = e.Info(); err == nil {
@@ -198,7 +216,7 @@ func (d *directory) List(ctx context.Context, dir string) ([]Object, error) {
 }
 
 func (d *directory) Directories(ctx context.Context) ([]string, error) {
-	return abandonable(ctx, d, func() (names []string, err error) {
+	return prompt(ctx, d, func() (names []string, err error) {
 		if err := d.checkRoot(); err != nil {
 			return nil, err
 		}
@@ -216,7 +234,7 @@ func (d *directory) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
-	_, err := abandonable(ctx, d, func() (none struct{}, err error) {
+	_, err := prompt(ctx, d, func() (none struct{}, err error) {
 		if err := os.Remove(d.path(name)); errors.Is(err, fs.ErrNotExist) {
 			return none, d.checkRoot()
 		} else if err != nil {

@@ -4,7 +4,8 @@
 //
 //   - Whole: an object is visible completely or not at all, and is durable when Put returns.
 //   - Immutable: Put never replaces an object.
-//   - Cancellable: every call returns when its context ends, even if the store hangs.
+//   - Cancellable: every call returns when its context ends, even if the store hangs. All but Put
+//     also give up on a store that is silent for minutes.
 //   - No store asks a metadata service for credentials unless its location says so.
 package store
 
@@ -34,6 +35,9 @@ type Store interface {
 	// String returns the location, which holds no secret.
 	String() string
 }
+
+// silenceMax is how long a store may give nothing to a reader.
+const silenceMax = 2 * time.Minute
 
 // Object describes a stored object.
 type Object struct {

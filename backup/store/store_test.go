@@ -11,8 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -170,5 +172,32 @@ func TestBadLocations(t *testing.T) {
 		if _, err := Open(location); err == nil || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%s: %v", location, err)
 		}
+	}
+}
+
+// A named pipe blocks in open and in read, as a network file system does whose server is gone.
+func TestReadsGiveUpOnAFileSystemThatHangs(t *testing.T) {
+	d := newDirectory(t.TempDir())
+	d.patience = 50 * time.Millisecond
+	if err := syscall.Mkfifo(d.path("object"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.Get(t.Context(), "object"); err == nil || !strings.Contains(err.Error(), "check its mount") {
+		t.Errorf("open: %v", err)
+	}
+	writer, err := os.OpenFile(d.path("object"), os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer writer.Close()
+	d.patience = time.Minute
+	content, err := d.Get(t.Context(), "object")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer content.Close()
+	d.patience = 50 * time.Millisecond
+	if _, err := io.ReadAll(content); err == nil || !strings.Contains(err.Error(), "check its mount") {
+		t.Errorf("read: %v", err)
 	}
 }
