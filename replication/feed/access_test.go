@@ -140,4 +140,11 @@ func TestRoutesNeedCertificates(t *testing.T) {
 	if n := stranger.server.NumRemotes(); n != 0 || hub.server.NumRemotes() != 1 {
 		t.Errorf("a server without a certificate has %d routes, the others %d", n, hub.server.NumRemotes())
 	}
+	if err := known.SetRoutes([]string{launch("r4", true, nobody).ClusterAddr(), stranger.ClusterAddr()}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "r2 has left r1 for r4", func() bool { return hub.server.NumRemotes() == 0 && known.server.NumRemotes() == 1 })
+	if n := stranger.server.NumRemotes(); n != 0 {
+		t.Errorf("after a change of routes, a server without a certificate has %d", n)
+	}
 }

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"net"
@@ -269,6 +270,14 @@ func TestServersComeAndGo(t *testing.T) {
 		n, _ := r1.Survives(members)
 		return n == 1
 	})
+	reader, err := nats.Connect(r1.URL(), nats.NoReconnect())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	if err := errors.Join(r1.SetRoutes([]string{addrs["r3"], addrs["r4"]}), reader.Flush()); err != nil {
+		t.Fatalf("a change of routes beside a client: %v", err)
+	}
 	heldBy(members...)
 	r3.Close()
 	publish()

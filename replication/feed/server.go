@@ -92,13 +92,8 @@ func (c *ServerConfig) options() (*server.Options, error) {
 			NoAdvertise: true,
 			Advertise:   nobody, // see Routes
 		}
-		for _, r := range c.Routes {
-			if _, _, err := splitAddr(r); err != nil {
-				errs = append(errs, fmt.Errorf("route: %w", err))
-				continue
-			}
-			o.Routes = append(o.Routes, &url.URL{Scheme: "nats-route", Host: r})
-		}
+		o.Routes, err = routeURLs(c.Routes)
+		errs = append(errs, err)
 	} else if len(c.Routes) > 0 {
 		errs = append(errs, errors.New("routes: need a cluster listen address"))
 	}
@@ -109,6 +104,16 @@ func (c *ServerConfig) options() (*server.Options, error) {
 		c.Logger = slog.Default()
 	}
 	return o, errors.Join(errs...)
+}
+
+func routeURLs(routes []string) (urls []*url.URL, _ error) {
+	for _, r := range routes {
+		if _, _, err := splitAddr(r); err != nil {
+			return nil, fmt.Errorf("route: %w", err)
+		}
+		urls = append(urls, &url.URL{Scheme: "nats-route", Host: r})
+	}
+	return urls, nil
 }
 
 // nobody is an address at which nothing listens.
@@ -135,8 +140,8 @@ func splitAddr(addr string) (string, int, error) {
 type Server struct {
 	server      *server.Server
 	clustered   bool
-	routes      int
-	systemToken string // see admission
+	options     atomic.Pointer[server.Options] // in force
+	systemToken string                         // see admission
 }
 
 // startTimeout bounds the wait for the listening socket.
@@ -184,7 +189,23 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 		}
 		return nil, fmt.Errorf("NATS server does not listen on %s after %v", cfg.ListenAddr, startTimeout)
 	}
-	return &Server{server: ns, clustered: cfg.ClusterListen != "", routes: len(cfg.Routes), systemToken: admit.systemToken}, nil
+	s := &Server{server: ns, clustered: cfg.ClusterListen != "", systemToken: admit.systemToken}
+	s.options.Store(o)
+	return s, nil
+}
+
+// SetRoutes replaces ServerConfig.Routes. The server would otherwise dial a server that has left
+// for ever, and log each attempt. Calls must not overlap.
+func (s *Server) SetRoutes(routes []string) (err error) {
+	o := s.options.Load().Clone()
+	if o.Routes, err = routeURLs(routes); err == nil {
+		err = s.server.ReloadOptions(o)
+	}
+	if err != nil {
+		return fmt.Errorf("change the routes of the NATS server: %w", err)
+	}
+	s.options.Store(o)
+	return nil
 }
 
 // URL returns the address for clients.
@@ -208,7 +229,7 @@ func (s *Server) State() string {
 	case !s.clustered || s.server.JetStreamIsLeader() || s.server.JetStreamIsCurrent():
 		return "ready"
 	}
-	return fmt.Sprintf("JetStream waits for a leader: %d of %d routes are up", s.server.NumRemotes(), s.routes)
+	return fmt.Sprintf("JetStream waits for a leader: %d of %d routes are up", s.server.NumRemotes(), len(s.options.Load().Routes))
 }
 
 // Ready waits until JetStream can be used, or ctx ends.

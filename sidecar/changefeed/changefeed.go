@@ -127,8 +127,8 @@ func (f *Feed) Run(ctx context.Context) error {
 	}
 }
 
-// part is what a region runs of the feed. Its NATS server need not start again for other changes of
-// the regions, because a new or moved server dials all others, and a route serves both ends.
+// part is what a region runs of the feed. Other changes of the regions only change the routes of
+// its NATS server.
 type part struct {
 	runs      bool
 	clustered bool // its embedded server is one of several
@@ -197,6 +197,7 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 		Cluster: f.cfg.Cluster, ClusterID: fmt.Sprintf("%016x", f.clusterID), FormerIDs: f.shards.Main().FormerClusterIDs(),
 		URL: f.cfg.Feed.ExternalURL, MaxAge: f.cfg.Feed.MaxAge, MaxBytes: int64(f.cfg.Feed.MaxBytes),
 	}
+	var routes []string
 	if cfg.URL == "" {
 		server := feed.ServerConfig{
 			ServerName: f.serverName(f.cfg.Region), StoreDir: f.cfg.DataDir + "/nats", ListenAddr: f.cfg.Listen.NATS, Logger: f.log,
@@ -206,12 +207,8 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 			f.refuseReplaced(server.TLS.Routes)
 		}
 		if own.clustered {
-			server.ClusterName, server.ClusterListen = f.cfg.Cluster, f.cfg.Listen.NATSCluster
-			for _, r := range f.cfg.FeedServers() {
-				if r.Name != f.cfg.Region {
-					server.Routes = append(server.Routes, r.NATSRoute)
-				}
-			}
+			routes = f.routes()
+			server.ClusterName, server.ClusterListen, server.Routes = f.cfg.Cluster, f.cfg.Listen.NATSCluster, routes
 		}
 		started, err := feed.StartServer(server)
 		if err != nil {
@@ -224,6 +221,9 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if cfg.Server != nil {
 		g.Go(func() error { return f.removeDepartedServers(ctx, cfg.Server) })
+	}
+	if routes != nil {
+		g.Go(func() error { return f.followRoutes(ctx, cfg.Server, routes) })
 	}
 	if f.cfg.Own().HasDatabase() {
 		f.shards.ForEach(ctx, g, func(ctx context.Context, s *shard.Shard) (err error) {
@@ -238,6 +238,34 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 		})
 	}
 	return g.Wait()
+}
+
+// routes returns the cluster addresses of the other regions' embedded servers.
+func (f *Feed) routes() (routes []string) {
+	for _, r := range f.cfg.FeedServers() {
+		if r.Name != f.cfg.Region {
+			routes = append(routes, r.NATSRoute)
+		}
+	}
+	return routes
+}
+
+// followRoutes changes the routes that a server has when regions join, move or leave, until ctx ends.
+func (f *Feed) followRoutes(ctx context.Context, server *feed.Server, has []string) error {
+	for {
+		changed := f.cfg.Changed()
+		if want := f.routes(); !slices.Equal(want, has) {
+			if err := server.SetRoutes(want); err != nil {
+				return err
+			}
+			has = want
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+	}
 }
 
 // externalReplicas returns the number of replicas of a stream on an external NATS cluster,
