@@ -34,8 +34,8 @@ type Shards interface {
 // MainLeader is the leadership of main.
 type MainLeader interface {
 	Leader() string
-	// TransferToAny hands leadership to one of the members, and reports whether one took it.
-	TransferToAny(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool
+	// StepAside hands leadership to one of the members, and reports whether one took it.
+	StepAside(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool
 }
 
 // Reconfigurer changes the members of the cluster: of main's group, and then of all others.
@@ -100,7 +100,7 @@ func (c *Reconfigurer) applyMembers(ctx context.Context, dryRun bool) ([]string,
 		// Hand over in order, before the group takes leadership away: then clients here
 		// are refused instead of left waiting, and this database holds no commit that
 		// is too late.
-		if !c.leader.TransferToAny(ctx, next, losesVote) {
+		if !c.leader.StepAside(ctx, next, losesVote) {
 			return nil, errors.New("this region must give up leadership first, and no other region takes it: see paxosctl status")
 		}
 		return c.main.Peers.ApplyMembers(ctx, c.leader.Leader(), c.clusterID, dryRun)
@@ -228,7 +228,7 @@ func (c *Reconfigurer) FollowMain(ctx context.Context, shard ShardGroup) error {
 			continue
 		}
 		// Hand over in order. If no region takes it, the change moves leadership by itself.
-		if own, ok := want.Member(st.ID); (!ok || own.Kind != paxosgroup.Voter) && shard.Leader.TransferToAny(ctx, want, losesVote) {
+		if own, ok := want.Member(st.ID); (!ok || own.Kind != paxosgroup.Voter) && shard.Leader.StepAside(ctx, want, losesVote) {
 			continue
 		}
 		if err := shard.Group.ChangeMembership(ctx, want); err != nil && ctx.Err() == nil && !errors.Is(err, paxosgroup.ErrNotLeader) {

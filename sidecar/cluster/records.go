@@ -176,7 +176,7 @@ func (r *Records) change(ctx context.Context, dryRun bool, decide func(now paxos
 		return done, nil
 	}
 	if own, ok := p.next.Member(st.ID); !ok || own.Kind != paxosgroup.Voter {
-		if !c.leader.TransferToAny(ctx, p.next, losesVote) {
+		if !c.leader.StepAside(ctx, p.next, losesVote) {
 			return nil, status.Errorf(codes.FailedPrecondition, "region %s must give up leadership first, and no other region takes it: see paxosctl status", c.cfg.Region)
 		}
 		return nil, errNoLeader // the caller asks the successor

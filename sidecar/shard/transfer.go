@@ -259,9 +259,7 @@ func (s *Shard) leave(ctx context.Context) {
 // TransferToAny hands leadership to the first successor that takes it, and reports
 // whether one did.
 func (s *Shard) TransferToAny(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
-	st := s.group.Status()
-	heard := slices.DeleteFunc(slices.Clone(st.Peers), func(p paxosgroup.PeerStatus) bool { return s.set.now().Sub(p.LastHeard) > time.Second })
-	for _, region := range s.cfg.Record().DrainedLast(successors(heard, among, s.Preferred())) {
+	for _, region := range s.heardSuccessors(among) {
 		if ctx.Err() != nil {
 			return false
 		}
@@ -272,6 +270,37 @@ func (s *Shard) TransferToAny(ctx context.Context, among paxosgroup.Membership, 
 		s.log.Warn("region did not take over leadership, trying the next", "peer_region", region, "err", err)
 	}
 	return false
+}
+
+// asideWithin is how long StepAside waits for a successor to catch up, and for open transactions.
+const asideWithin = 15 * time.Second
+
+// StepAside is TransferToAny for a region that is in no hurry. It first tries a planned transfer, for
+// which writes do not wait and no transaction ends.
+func (s *Shard) StepAside(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
+	within := asideWithin
+	if end, ok := ctx.Deadline(); ok {
+		within = min(within, time.Until(end)/2)
+	}
+	gently, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	for _, region := range s.heardSuccessors(among) {
+		if !s.Snapshot().Writable || gently.Err() != nil {
+			break
+		}
+		_, err := s.Transfer(gently, region, string(why), false)
+		if err == nil || s.group.Status().Role != paxosgroup.Leader {
+			return true
+		}
+		s.log.Warn("no planned transfer to this region", "peer_region", region, "err", err)
+	}
+	return s.TransferToAny(ctx, among, why)
+}
+
+// heardSuccessors lists the successors that answer, those in service first.
+func (s *Shard) heardSuccessors(among paxosgroup.Membership) []string {
+	heard := slices.DeleteFunc(slices.Clone(s.group.Status().Peers), func(p paxosgroup.PeerStatus) bool { return s.set.now().Sub(p.LastHeard) > time.Second })
+	return s.cfg.Record().DrainedLast(successors(heard, among, s.Preferred()))
 }
 
 // appliedNear is the lag, in slots, that does not matter when choosing a successor: the

@@ -97,6 +97,7 @@ func (w *moments) lock(ctx context.Context, conn *pgx.Conn) (err error) {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "55P03" {
 		got := len(slices.DeleteFunc(results, func(r *pgconn.Result) bool { return r.CommandTag.String() != "LOCK TABLE" }))
 		w.order = slices.Concat(w.order[got:got+1], w.order[:got], w.order[got+1:])
+		w.run.note("no moment, for want of a lock on %s", w.order[0])
 		w.run.count("moments without their locks", 1)
 		return errRollBack
 	}

@@ -90,7 +90,19 @@ func TestGrowAndShrink(t *testing.T) {
 	for pair := range slices.Chunk(machines[2:], 2) {
 		step("removing "+pair[0].Name+" and "+pair[1].Name, func() { c.background("member", "remove", pair[0].Name, pair[1].Name).ends(t, "") })
 	}
-	step("removing r1 and r2, which lead", func() { c.background("member", "remove", "r1", "r2").ends(t, "") })
+	step("removing r1 and r2, which lead", func() {
+		var open []*program
+		for region, schema := range map[string]string{"r1": "public", "r2": "eu"} {
+			p := launch(t, filepath.Join(c.Dir, region+"-psql.log"), "", "psql", "-X", "-v", "ON_ERROR_STOP=1", "-d", c.DSN(region), "-c", "BEGIN",
+				"-c", "UPDATE "+schema+".clients SET last = 0 WHERE client = 63", "-c", "SELECT pg_sleep(2)", "-c", "COMMIT")
+			p.await(t, "UPDATE 1")
+			open = append(open, p)
+		}
+		c.background("member", "remove", "r1", "r2").ends(t, "")
+		for _, p := range open {
+			p.ends(t, "")
+		}
+	})
 	for _, region := range c.Names[:3] {
 		if n := c.logged(region, "sidecar starting"); n != 1 {
 			t.Errorf("the sidecar of %s has started %d times", region, n)
@@ -119,6 +131,11 @@ func TestGrowAndShrink(t *testing.T) {
 	c.Backup(false)
 	if report, err := c.Archive().Check(t.Context()); err != nil || !report.Current || len(report.Problems)+len(report.Breaks) > 0 {
 		t.Errorf("the archive: %+v, %v", report, err)
+	}
+	dialled := func() int { return c.logged("r3", "route handshake error") + c.logged("r3", "connect to route") }
+	before := dialled()
+	if time.Sleep(1100 * time.Millisecond); dialled() > before { // NATS tries once a second
+		t.Error("r3 still dials the NATS server of a removed region")
 	}
 }
 
