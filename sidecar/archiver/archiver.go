@@ -26,6 +26,7 @@ type Config struct {
 	ClusterID     uint64
 	Shards        *shard.Set
 	Images        snapshotpb.SnapshotServer // of this region's database
+	Busy          func() float64            // the load of the CPUs, from 0 to 1
 	Stoppages     *stoppage.History
 	ServerVersion func() string // of this region's PostgreSQL; empty: not known
 	Registry      prometheus.Registerer

@@ -217,7 +217,7 @@ func (a *Archiver) storeImage(ctx context.Context, request *archiverpb.TakeImage
 			return "", fmt.Errorf("its database has not applied slot %d of shard %s", slot, s.Name())
 		}
 	}
-	img, err := a.archive.WriteImage(ctx, a.writer(), a.cfg.Images)
+	img, err := a.archive.WriteImage(ctx, a.writer(), yielding{a.cfg.Images, a.cfg.Busy})
 	if err != nil {
 		if img.ID != "" && a.cfg.Region.Backup.Keep > 0 { // its parts may be what fills the store
 			cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonWithin)
