@@ -77,6 +77,8 @@ func DecodeEntries(in []byte, after, last paxosgroup.Slot) (entries []paxosgroup
 		return b
 	}
 	var e paxosgroup.Entry
+	const entryBytesMin = 3
+	entries = make([]paxosgroup.Delivered, 0, min(uint64(max(last, after)-after), uint64(len(in)/entryBytesMin), 1<<16))
 	for slot := after; slot < last; slot++ {
 		e.Kind = paxosgroup.EntryKind(number(math.MaxUint8))
 		flags := number(flagsEnd - 1)

@@ -16,7 +16,7 @@ import (
 )
 
 // cacheBytesMax bounds the decoded objects that a Log keeps, beyond the last one.
-const cacheBytesMax = 64 << 20
+const cacheBytesMax = 40 << 20
 
 // Log is the archived logs of all shards, as they were when their headers were read. It is safe
 // for concurrent use.

@@ -186,6 +186,9 @@ func (a *Archive) header(ctx context.Context, name string) (*header, error) {
 	return h, err
 }
 
+// bodyBytesUsual is how much memory is taken on the word of a header.
+const bodyBytesUsual = 32 << 20
+
 // read returns the content of the object with a known header. Without decode it only checks the
 // body's checksum, which needs no key.
 func (a *Archive) read(ctx context.Context, name, hash string, decode bool) ([]byte, error) {
@@ -207,5 +210,9 @@ func (a *Archive) read(ctx context.Context, name, hash string, decode bool) ([]b
 		return nil, err
 	}
 	defer r.close()
-	return io.ReadAll(r)
+	content := bytes.NewBuffer(make([]byte, 0, min(max(h.Body.RawBytes, 0), bodyBytesUsual)+bytes.MinRead))
+	if _, err := content.ReadFrom(r); err != nil {
+		return nil, err
+	}
+	return content.Bytes(), nil
 }

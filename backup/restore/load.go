@@ -280,7 +280,8 @@ func (l *Loaded) Connect(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := conn.PgConn().Exec(ctx, "SET session_replication_role = replica; SET row_security = off").ReadAll(); err != nil {
+	// Autovacuum visits every loaded table, and gives way to a lock only after deadlock_timeout.
+	if _, err := conn.PgConn().Exec(ctx, "SET session_replication_role = replica; SET row_security = off; SET deadlock_timeout = '20ms'").ReadAll(); err != nil {
 		login.Close(conn)
 		return nil, err
 	}

@@ -12,8 +12,9 @@ import (
 	"quorate/sidecar/replaying"
 )
 
-// batchBytes is how much of all logs is read before it is applied.
-const batchBytes = 4 << 20
+// batchBytes is how much of all logs is read before it is applied. The pages of two batches should
+// fit into the default shared_buffers: see prefetch.
+const batchBytes = 2 << 20
 
 // batch is transactions of one log that are applied together.
 type batch struct {

@@ -70,11 +70,20 @@ func (l *Loaded) replay(ctx context.Context) error {
 		return err
 	}
 	defer r.close()
-	batches := make(chan batch, 1) // the next one is read while one is applied
+	batches, ahead := make(chan batch), make(chan batch) // the next one is read while one is applied
 	g, working := errgroup.WithContext(ctx)
 	g.Go(func() error {
+		l.prefetch(working, ahead)
+		return nil
+	})
+	g.Go(func() error {
 		defer close(batches)
+		defer close(ahead)
 		return l.Plan.order(from, func(b batch) error {
+			select {
+			case ahead <- b:
+			default: // replay never waits for a prefetch
+			}
 			select {
 			case batches <- b:
 				return nil

@@ -1,0 +1,78 @@
+package restore
+
+import (
+	"encoding/binary"
+	"fmt"
+	"testing"
+	"time"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/entry"
+	"quorate/replication/login"
+	"quorate/replication/replay"
+)
+
+// deletion returns a transaction that deletes a row of a table whose only column is its key.
+func deletion(t *testing.T, table string, key int) replay.Transaction {
+	const id, int4 = "\x00\x00\x00\x07", "\x00\x00\x00\x17"
+	text, b := fmt.Sprint(key), entry.NewBuilder()
+	b.Begin()
+	err := b.Define([]byte("R" + id + "public\x00" + table + "\x00d\x00\x01\x01the key\x00" + int4 + "\xff\xff\xff\xff"))
+	if err == nil {
+		err = b.Add(append(binary.BigEndian.AppendUint32([]byte("D"+id+"K\x00\x01t"), uint32(len(text))), text...))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return replay.Transaction{Payload: entry.Payload{Type: entry.TypeTransaction, Body: b.Body()}}
+}
+
+// Its errors go unnoticed, so only the server's statistics show that it works.
+func TestPrefetchReadsTheRowsOfABatch(t *testing.T) {
+	l := &Loaded{cfg: Config{Server: postgrestest.Start(t, nil).DSN("postgres"), Database: "postgres"}}
+	conn, err := l.Connect(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer login.Close(conn)
+	const table = `public."a ""table"""`
+	if _, err := conn.PgConn().Exec(t.Context(), `CREATE TABLE `+table+` ("the key" int PRIMARY KEY); INSERT INTO `+table+` SELECT generate_series(1, 1000)`).ReadAll(); err != nil {
+		t.Fatal(err)
+	}
+	batches := make(chan batch, 2)
+	for _, name := range []string{"not created yet", `a "table"`} {
+		var b batch
+		for key := range 100 {
+			b.work = append(b.work, deletion(t, name, 1+3*key))
+		}
+		batches <- b
+	}
+	close(batches)
+	l.prefetch(t.Context(), batches)
+	for fetched, until := 0, time.Now().Add(time.Minute); fetched != 100; time.Sleep(20 * time.Millisecond) { // the session reports as it ends
+		err := conn.QueryRow(t.Context(), "SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relid = $1::text::regclass", table).Scan(&fetched)
+		if err != nil || time.Now().After(until) {
+			t.Fatalf("%d rows were fetched: %v", fetched, err)
+		}
+	}
+}
+
+func TestKeyColumn(t *testing.T) {
+	key, other, citext := entry.Column{TypeOID: 23, Key: true}, entry.Column{TypeOID: 23}, entry.Column{TypeOID: 16390, Key: true}
+	for _, tc := range []struct {
+		identity byte
+		columns  []entry.Column
+		want     int
+	}{
+		{'d', []entry.Column{other, key}, 1},
+		{'i', []entry.Column{key, other}, 0},
+		{'d', []entry.Column{key, other, key}, -1},
+		{'d', []entry.Column{citext}, -1},
+		{'f', []entry.Column{key}, -1},
+		{'n', []entry.Column{other}, -1},
+	} {
+		if got := keyColumn(&entry.Relation{Identity: tc.identity, Columns: tc.columns}); got != tc.want {
+			t.Errorf("%+v: %d", tc, got)
+		}
+	}
+}
