@@ -25,7 +25,7 @@ import (
 
 var (
 	backupScales       = flag.String("backup-scales", "", "part backup: sizes of pgbench's database, 67 being 1 GB (default 67,670; with SHORT=1 2,20)")
-	backupTransactions = flag.Int("backup-transactions", 0, "part backup: transactions after the image (default 1000000; with SHORT=1 40000)")
+	backupTransactions = flag.Int("backup-transactions", 0, "part backup: transactions after the image (default 500000; with SHORT=1 40000)")
 )
 
 // backupJobs is how many processes each contender may use.
@@ -48,7 +48,7 @@ type backupCosts struct {
 
 // backups measures backups and restores beside pgBackRest, pg_restore and native logical replication.
 func (b *bench) backups(ctx context.Context) error {
-	scales, transactions := "67,670", 1_000_000
+	scales, transactions := "67,670", 500_000
 	if b.short {
 		scales, transactions = "2,20", 40_000
 	}
@@ -159,28 +159,41 @@ func (r *backupRun) program(ctx context.Context, name string, args ...string) er
 	return nil
 }
 
-// latencies has one client commit before, during and after backups.
+// latencies has one client commit during backups and between them, in turns.
 func (r *backupRun) latencies(ctx context.Context, dsn string, c *backupCosts, take func() error) error {
-	const atLeast = 3 * time.Second
+	settle, between, atLeast := time.Second, 4*time.Second, 20*time.Second
+	if r.short {
+		between, atLeast = time.Second, 3*time.Second
+	}
 	l, err := r.startLoad(ctx, dsn, insert, 1, 24*time.Hour)
 	if err != nil {
 		return err
 	}
-	sleep(ctx, time.Second+atLeast)
-	from := time.Now()
-	for err == nil && time.Since(from) < atLeast {
-		err = take()
+	type period struct {
+		from, to time.Time
+		into     *[]time.Duration
 	}
-	to := time.Now()
-	sleep(ctx, atLeast)
+	var periods []period
+	rest := func() {
+		from := time.Now().Add(settle)
+		sleep(ctx, settle+between)
+		periods = append(periods, period{from, time.Now(), &c.usual})
+	}
+	rest()
+	for spent := time.Duration(0); err == nil && spent < atLeast; rest() {
+		from := time.Now()
+		for err == nil && time.Since(from) < between {
+			err = take()
+		}
+		periods, spent = append(periods, period{from, time.Now(), &c.during}), spent+time.Since(from)
+	}
 	l.signal(syscall.SIGALRM) // tells pgbench that its time is up
 	all, failed := l.wait()
 	for _, t := range all {
-		switch {
-		case t.ended.After(from) && t.ended.Before(to):
-			c.during = append(c.during, t.took)
-		case t.ended.After(from.Add(-atLeast)):
-			c.usual = append(c.usual, t.took)
+		for _, p := range periods {
+			if t.ended.After(p.from) && t.ended.Before(p.to) {
+				*p.into = append(*p.into, t.took)
+			}
 		}
 	}
 	return errors.Join(err, failed)
@@ -258,7 +271,7 @@ func (r *backupRun) archive(ctx context.Context, a *archived) (err error) {
 		return err
 	}
 	a.source = description.BackupSource(dir)
-	now := func(flags ...string) error {
+	now := func(ctx context.Context, flags ...string) error {
 		return r.program(ctx, filepath.Join(r.bin, "paxosctl"), append([]string{"backup", "now", "--dir", dir}, flags...)...)
 	}
 	// The follower has applied a marker, and the store has it.
@@ -269,7 +282,7 @@ func (r *backupRun) archive(ctx context.Context, a *archived) (err error) {
 		err := eventually(ctx, time.Hour, "the follower", func() error {
 			return exec1(ctx, ours.dsns["r2"], fmt.Sprintf("DO $$ BEGIN ASSERT EXISTS (SELECT FROM marker WHERE n = %d); END $$", marker))
 		})
-		return errors.Join(err, now("--log-only"))
+		return errors.Join(err, now(ctx, "--log-only"))
 	}
 	r.progress("  loading %d MB", r.scale*15)
 	if err := r.fill(ctx, ours.dsn()); err != nil {
@@ -285,9 +298,18 @@ func (r *backupRun) archive(ctx context.Context, a *archived) (err error) {
 	r.progress("  images")
 	memory := watchMemory(residentField, pids...)
 	defer func() { a.sidecarMiB = memory() }()
-	err = errors.Join(r.latencies(ctx, ours.dsn(), &a.backupCosts, func() error { return now() }), quiet(3))
+	// An image of a busy region takes minutes, in which the machine's speed drifts. It ends with its command.
+	begin := func() error {
+		brief, cancel := context.WithTimeout(ctx, 4*time.Second)
+		defer cancel()
+		if err := now(brief); brief.Err() == nil {
+			return err
+		}
+		return ctx.Err()
+	}
+	err = errors.Join(r.latencies(ctx, ours.dsn(), &a.backupCosts, begin), quiet(3))
 	if err == nil {
-		a.backup, err = timed(func() error { return now() })
+		a.backup, err = timed(func() error { return now(ctx) })
 	}
 	if err != nil {
 		return err
@@ -303,7 +325,7 @@ func (r *backupRun) archive(ctx context.Context, a *archived) (err error) {
 	a.image, a.backupBytes = images[len(images)-1].ID, images[len(images)-1].Bytes
 	log := filepath.Join(a.source.From, archive.ClusterID(), "log")
 	before, err := bytesUnder(log)
-	if err = errors.Join(err, write(ctx, ours.dsn(), r.backlog(), 1), now("--log-only")); err != nil {
+	if err = errors.Join(err, write(ctx, ours.dsn(), r.backlog(), 1), now(ctx, "--log-only")); err != nil {
 		return err
 	}
 	after, err := bytesUnder(log)
