@@ -1,12 +1,15 @@
 package snapshot
 
 import (
+	"context"
+	"io"
 	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/replay"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -55,6 +58,100 @@ func TestTableDroppedMeanwhile(t *testing.T) {
 	_, err := Load(t.Context(), loadConfig(t, serve(t, e, 0), dst.DSN(newWritable(t, dst, "d"))))
 	if err == nil || !strings.Contains(err.Error(), `table "public"."t" was dropped`) {
 		t.Errorf("loaded with error %v", err)
+	}
+}
+
+// TestTablesChangedMeanwhile runs commands whose effect an older snapshot sees too: before the image
+// is surveyed, or after its schema was sent. The image must fail, or have the rows of the snapshot.
+func TestTablesChangedMeanwhile(t *testing.T) {
+	src, dst := servers(t)
+	for name, tc := range map[string]struct {
+		sql, void string
+		early     bool
+	}{
+		"rewritten":           {sql: "ALTER TABLE t ALTER a TYPE int USING a + 1", void: "table public.t"},
+		"emptied":             {sql: "TRUNCATE t", void: "table public.t"},
+		"emptied at once":     {sql: "TRUNCATE t", void: "table public.t", early: true},
+		"refreshed":           {sql: "REFRESH MATERIALIZED VIEW v", void: "table public.v"},
+		"exchanged":           {sql: "ALTER TABLE t RENAME TO old; CREATE TABLE t (LIKE old)", void: "table public.t"},
+		"a column made again": {sql: "ALTER TABLE t DROP a, ADD a int", void: "table public.t"},
+		"labels exchanged":    {sql: "ALTER TYPE e RENAME VALUE 'x' TO 'z'; ALTER TYPE e RENAME VALUE 'y' TO 'x'; ALTER TYPE e RENAME VALUE 'z' TO 'y'", void: "type public.e"},
+		"another attribute":   {sql: "ALTER TYPE pair DROP ATTRIBUTE l, ADD ATTRIBUTE more int", void: "type public.pair"},
+		"harmless":            {sql: "ALTER TABLE t ADD more int DEFAULT 1; CREATE INDEX ON t (a); ALTER TYPE e ADD VALUE 'z'; DELETE FROM t"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db := newDatabase(t, src, "s")
+			client := postgrestest.Connect(t, src, db)
+			postgrestest.Exec(t, client, "CREATE TYPE e AS ENUM ('x', 'y')", "CREATE TYPE pair AS (l int, r int)", "CREATE MATERIALIZED VIEW v AS SELECT random() AS n",
+				"CREATE TABLE t AS SELECT g AS a, 'x'::e AS label, (g, g)::pair AS pair FROM generate_series(1, 100) g")
+			want := hashes(t, postgrestest.Connect(t, src, db))
+			e, dest := &exporter{connString: src.DSN(db)}, newWritable(t, dst, "d")
+			cfg := loadConfig(t, serve(t, e, 0), dst.DSN(dest))
+			if tc.early {
+				e.opened = func(*pgx.Conn) { postgrestest.Exec(t, client, tc.sql) }
+			} else {
+				cfg.Omit = func(ctx context.Context, _ *pgx.Conn) (map[string]bool, error) {
+					_, err := client.Exec(ctx, tc.sql)
+					return nil, err
+				}
+			}
+			if _, err := Load(t.Context(), cfg); err == nil {
+				compare(t, want, hashes(t, postgrestest.Connect(t, dst, dest)))
+			} else if tc.void == "" || !strings.Contains(err.Error(), tc.void) {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// A repair would delete the rows that it does not get.
+func TestRowsOfATableRewrittenMeanwhile(t *testing.T) {
+	src, _ := servers(t)
+	db := newDatabase(t, src, "s")
+	client := postgrestest.Connect(t, src, db)
+	postgrestest.Exec(t, client, "CREATE TABLE kept (id int PRIMARY KEY)", "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 1)")
+	cfg := loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 0), "")
+	rows, err := OpenRows(t.Context(), cfg.Client, cfg.ClusterID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rows.Close()
+	q := replay.RowsQuery{Schema: "public", Table: "kept", Columns: []string{"id"}, Key: []string{"id"}, Values: [][]byte{[]byte("1")}}
+	if _, err := rows.Copy(t.Context(), q, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, client, "ALTER TABLE t ALTER n TYPE bigint")
+	q.Table = "t"
+	if n, err := rows.Copy(t.Context(), q, io.Discard); err == nil || !strings.Contains(err.Error(), "rewritten") {
+		t.Errorf("%d rows, %v", n, err)
+	}
+}
+
+// TestTableThatIsEmptiedOften must not keep every image from being taken.
+func TestTableThatIsEmptiedOften(t *testing.T) {
+	src, _ := servers(t)
+	db := newDatabase(t, src, "s")
+	client := postgrestest.Connect(t, src, db)
+	postgrestest.Exec(t, client, "CREATE TABLE a AS SELECT 1 AS n", "CREATE TABLE queue (n int)", "CREATE TABLE z AS SELECT 1 AS n", "TRUNCATE queue", "INSERT INTO queue VALUES (1)")
+	cfg := loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 0), "")
+	source := snapshotpb.NewSnapshotClient(cfg.Client)
+	image, err := source.Open(t.Context(), &snapshotpb.OpenRequest{ClusterId: cfg.ClusterID, Protocol: protocol, Level: level})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := image.Recv()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for part := range m.Parts {
+		r, err := (&loader{client: source, m: m}).fetch(t.Context(), uint32(part+1))
+		if err == nil {
+			_, err = io.Copy(io.Discard, r)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		postgrestest.Exec(t, client, "SET lock_timeout = '5s'", "TRUNCATE queue")
 	}
 }
 

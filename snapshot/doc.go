@@ -7,7 +7,8 @@
 //
 //   - Exact: everything is read in one exported PostgreSQL snapshot, whose slot
 //     the source names. Sequences are the exception, since PostgreSQL keeps no
-//     old values of them: theirs are of that moment or later.
+//     old values of them: theirs are of that moment or later. A schema change that
+//     hides rows from the snapshot makes the image fail: see altered.go.
 //   - Whole: an image is loaded completely and checked, or Load returns an error
 //     and the database is worth nothing: the caller drops it and starts over, unless
 //     the load keeps a journal (LoadConfig.Resume).

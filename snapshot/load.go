@@ -429,10 +429,12 @@ func (l *loader) data(ctx context.Context) error {
 		order[i] = i
 		estimate += p.BytesEstimate
 	}
-	// The largest first, so that no large one is left for the end.
-	sort.SliceStable(order, func(a, b int) bool {
-		return l.m.Parts[order[a]].BytesEstimate > l.m.Parts[order[b]].BytesEstimate
-	})
+	// A live source lists first what may change soon. Else no large part should be left for the end.
+	if l.cfg.Resume != "" {
+		sort.SliceStable(order, func(a, b int) bool {
+			return l.m.Parts[order[a]].BytesEstimate > l.m.Parts[order[b]].BytesEstimate
+		})
+	}
 	l.report(func(p *Progress) { p.Parts, p.BytesEstim = len(order), estimate })
 	var next atomic.Int64
 	g, ctx := errgroup.WithContext(ctx)

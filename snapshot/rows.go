@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/replication/login"
 	"quorate/replication/replay"
 	"quorate/snapshot/snapshotpb"
 )
@@ -56,6 +57,11 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		return statusOf(err)
 	}
 	defer reader.Close()
+	catalogs, err := (&image{exported: exported}).conn(ctx)
+	if err != nil {
+		return statusOf(err)
+	}
+	defer login.Close(catalogs)
 	s.cfg.Logger.Info("sending rows to another region", "slot", exported.Slot)
 	if err := stream.Send(&snapshotpb.RowsReply{Slot: exported.Slot, Shards: exported.Shards}); err != nil {
 		return err
@@ -76,6 +82,12 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		var unfit *replay.UnfitError
 		if errors.As(err, &unfit) {
 			return status.Error(codes.OutOfRange, unfit.Why)
+		}
+		if err == nil {
+			err = unlock(ctx, catalogs) // a session learns of schema changes when it takes a new lock
+		}
+		if err == nil {
+			err = checkTables(ctx, catalogs, req.Table)
 		}
 		if err == nil {
 			err = w.flush()

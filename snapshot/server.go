@@ -11,7 +11,6 @@ import (
 	"sync"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -58,6 +57,7 @@ type image struct {
 	exported *Exported
 	manifest *snapshotpb.Manifest
 	queries  []partQuery
+	types    map[string]typeForm
 	ctx      context.Context // ends with the image
 	fetches  sync.WaitGroup
 
@@ -179,7 +179,13 @@ func (s *Server) survey(ctx context.Context, img *image) error {
 		return err
 	}
 	look := &survey{conn: conn, m: img.manifest, cfg: &s.cfg}
-	if img.queries, err = look.runUnlocked(ctx); err == nil {
+	if img.types, err = readTypeForms(ctx, conn); err == nil {
+		img.queries, err = look.run(ctx)
+	}
+	if err == nil {
+		err = unlock(ctx, conn) // pg_dump needs other locks before the connection goes on
+	}
+	if err == nil {
 		img.manifest.Ordered, err = s.dumpInOrder(ctx, img, look.ordered)
 	}
 	if err != nil {
@@ -226,17 +232,13 @@ func (s *Server) Fetch(req *snapshotpb.FetchRequest, stream grpc.ServerStreaming
 	if err != nil {
 		return statusOf(err)
 	}
-	query := img.queries[req.Part-1]
-	var tag pgconn.CommandTag
-	if _, err = conn.Exec(ctx, "SELECT pg_catalog.set_config('search_path', $1, true)", query.path); err == nil {
-		tag, err = conn.PgConn().CopyTo(ctx, w, query.copy)
-	}
+	rows, err := img.queries[req.Part-1].read(ctx, conn, w)
 	if err != nil {
 		login.Close(conn)
 		return statusOf(fmt.Errorf("read part %d: %w", req.Part, err))
 	}
 	img.put(conn)
-	return w.close(uint64(tag.RowsAffected()))
+	return w.close(rows)
 }
 
 func (s *Server) dumpSchema(ctx context.Context, img *image, w *chunkWriter) error {
@@ -258,29 +260,6 @@ func (s *Server) writeSchema(ctx context.Context, img *image, w io.Writer) error
 	return img.checkIndexes(ctx)
 }
 
-// checkIndexes refuses the image if an index was dropped or renamed since the snapshot.
-// The server gives pg_dump the definitions of indexes as they are when it asks: the schema
-// would lack that index, or have it under a name that the log gives it later.
-func (img *image) checkIndexes(ctx context.Context) error {
-	conn, err := img.conn(ctx)
-	if err != nil {
-		return err
-	}
-	var changed string
-	// The cast reads the current name.
-	err = conn.QueryRow(ctx, `SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		WHERE c.relkind IN ('i', 'I') AND c.relpersistence <> 't' AND `+userSchema+` AND c.oid::regclass::text <> format('%I.%I', n.nspname, c.relname) LIMIT 1`).Scan(&changed)
-	if errors.Is(err, pgx.ErrNoRows) {
-		img.put(conn)
-		return nil
-	}
-	login.Close(conn)
-	if err != nil {
-		return fmt.Errorf("compare indexes with those of the snapshot: %w", err)
-	}
-	return fmt.Errorf("index %s was changed since the snapshot was taken: try again", changed)
-}
-
 // dump prepares pg_dump to write an archive of the image's schema.
 func (s *Server) dump(ctx context.Context, img *image, args ...string) (*program, error) {
 	settings := readSettings()
@@ -299,10 +278,11 @@ func (s *Server) Complete(ctx context.Context, req *snapshotpb.CompleteRequest) 
 		return nil, err
 	}
 	defer done()
-	if img.exported.Verify != nil {
-		if err := img.exported.Verify(ctx); err != nil {
-			return nil, status.Errorf(codes.Aborted, "image %d is void: %v", req.Image, err)
-		}
+	if err = img.checkTypes(ctx); err == nil && img.exported.Verify != nil {
+		err = img.exported.Verify(ctx)
+	}
+	if err != nil {
+		return nil, status.Errorf(codes.Aborted, "image %d is void: %v", req.Image, err)
 	}
 	return &snapshotpb.CompleteResponse{}, nil
 }
@@ -341,11 +321,17 @@ func (img *image) conn(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err = conn.Exec(ctx, "SET TRANSACTION SNAPSHOT '"+img.exported.SnapshotName+"'"); err != nil {
+	if _, err = conn.PgConn().Exec(ctx, "SET TRANSACTION SNAPSHOT '"+img.exported.SnapshotName+"'; SAVEPOINT unlocked").ReadAll(); err != nil {
 		login.Close(conn)
 		return nil, fmt.Errorf("adopt snapshot %q: %w", img.exported.SnapshotName, err)
 	}
 	return conn, nil
+}
+
+// unlock releases the locks of a connection that conn has returned.
+func unlock(ctx context.Context, conn *pgx.Conn) error {
+	_, err := conn.Exec(ctx, "ROLLBACK TO unlocked")
+	return err
 }
 
 // connect returns a new connection in a transaction that has no snapshot yet.

@@ -49,19 +49,6 @@ type survey struct {
 // userSchema is the condition for schemas whose objects are copied.
 const userSchema = `n.nspname NOT IN ('information_schema', '` + entry.LocalSchema + `', '` + entry.FenceSchema + `') AND n.nspname NOT LIKE 'pg\_%'`
 
-// runUnlocked runs the survey and releases the locks that it took: pg_dump needs others
-// before the connection goes on.
-func (s *survey) runUnlocked(ctx context.Context) ([]partQuery, error) {
-	if _, err := s.conn.Exec(ctx, "SAVEPOINT survey"); err != nil {
-		return nil, err
-	}
-	queries, err := s.run(ctx)
-	if err == nil {
-		_, err = s.conn.Exec(ctx, "ROLLBACK TO survey")
-	}
-	return queries, err
-}
-
 func (s *survey) run(ctx context.Context) ([]partQuery, error) {
 	steps := []func(context.Context) error{s.database, s.names, s.sequences, s.excluded}
 	if s.m.Level == 0 {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 
 	"github.com/jackc/pgx/v5"
 
@@ -12,8 +13,30 @@ import (
 
 // partQuery is how a part is read.
 type partQuery struct {
-	copy string // the statement
-	path string // the search_path for it
+	table *snapshotpb.Name
+	copy  string // the statement
+	path  string // the search_path for it
+	last  bool   // of the table's parts
+}
+
+// read writes the rows of the part, and returns their number. A schema change waits only until
+// the table's last part is read.
+func (q partQuery) read(ctx context.Context, conn *pgx.Conn, w io.Writer) (uint64, error) {
+	const setPath = "SELECT pg_catalog.set_config('search_path', $1, true)"
+	if _, err := conn.Exec(ctx, setPath, q.path); err != nil {
+		return 0, err
+	}
+	tag, err := conn.PgConn().CopyTo(ctx, w, q.copy)
+	if err == nil {
+		_, err = conn.Exec(ctx, setPath, "pg_catalog")
+	}
+	if err == nil {
+		err = checkTables(ctx, conn, q.table)
+	}
+	if err == nil && q.last {
+		err = unlock(ctx, conn)
+	}
+	return uint64(tag.RowsAffected()), err
 }
 
 // tableShape is a table, with the properties that determine how its rows are read.
@@ -42,8 +65,15 @@ func (s *survey) tables(ctx context.Context) ([]partQuery, error) {
 		}
 	}
 	var queries []partQuery
+	var empty []*snapshotpb.Name
 	for _, sh := range shapes {
-		queries = append(queries, s.add(sh)...)
+		parts := s.add(sh)
+		if queries = append(queries, parts...); len(parts) == 0 {
+			empty = append(empty, sh.table.Name)
+		}
+	}
+	if err := checkTables(ctx, s.conn, empty...); err != nil {
+		return nil, err
 	}
 	large, err := s.largeObjects(ctx)
 	return append(queries, large...), err
@@ -54,18 +84,19 @@ func (s *survey) add(sh tableShape) (queries []partQuery) {
 	index := uint32(len(s.m.Tables))
 	s.m.Tables = append(s.m.Tables, sh.table)
 	if sh.table.Bytes == 0 && sh.pages == 0 {
-		return nil // a table without pages has no rows in any snapshot
+		return nil // a table without pages has no rows in any snapshot of its file
 	}
 	parts := max(1, (sh.pages+s.cfg.partPages-1)/s.cfg.partPages)
 	path := cmp.Or(sh.table.SearchPath, "pg_catalog")
 	for n := range parts {
 		s.m.Parts = append(s.m.Parts, &snapshotpb.Part{Table: index, BytesEstimate: sh.table.Bytes / uint64(parts)})
-		queries = append(queries, partQuery{copy: copyOut(sh, n, parts, s.cfg.partPages), path: path})
+		queries = append(queries, partQuery{table: sh.table.Name, copy: copyOut(sh, n, parts, s.cfg.partPages), path: path, last: n == parts-1})
 	}
 	return queries
 }
 
-// shapes lists everything with rows to copy.
+// shapes lists everything with rows to copy. What was altered last comes first, so that a table
+// which is emptied or refreshed again and again is read before the next time.
 func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
 	kinds, generated := []string{"r"}, []string{""}
 	if s.m.Level > 0 {
@@ -80,7 +111,7 @@ func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
 		       ARRAY (SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum),
 		       ARRAY (SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum)
 		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		 WHERE c.relkind::text = ANY ($1) AND c.relispopulated AND c.relpersistence = 'p' AND `+userSchema+` ORDER BY c.oid`, kinds, generated)
+		 WHERE c.relkind::text = ANY ($1) AND c.relispopulated AND c.relpersistence = 'p' AND `+userSchema+` ORDER BY age(c.xmin), c.oid`, kinds, generated)
 	if err != nil {
 		return nil, fmt.Errorf("list tables: %w", err)
 	}
