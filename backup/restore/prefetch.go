@@ -3,6 +3,7 @@ package restore
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 
@@ -16,14 +17,22 @@ const (
 	prefetchRowsMin = 64
 	// firstUserOID is above the types whose operators a session of the restore finds.
 	firstUserOID = 10_000
-	// The batch before may be changing a table's definition, or the key may have no usable index.
-	prefetchSettings = `SET default_transaction_read_only = on; SET lock_timeout = '10ms'; SET statement_timeout = '2s'; SET enable_seqscan = off; SET jit = off`
+	// The batch before may hold a lock, or the key may have no usable index.
+	prefetchSettings = `SET default_transaction_read_only = on; SET lock_timeout = '10ms'; SET statement_timeout = '2s'; SET enable_seqscan = off; SET jit = off;
+		SET constraint_exclusion = off`
+	// A superuser's query must call no function of a table's owner. The planner does so for expressions
+	// of indexes and statistics, and the name may still be a view's.
+	callsNothing = `SELECT EXISTS (SELECT FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
+		WHERE c.oid = to_regclass($1) AND c.relkind = 'r' AND a.attname = $2::name AND a.atttypid = $3::oid AND a.attgenerated <> 'v'
+		  AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL))
+		  AND NOT EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = c.oid AND stxexprs IS NOT NULL))`
 )
 
 // prefetch reads the rows that each batch will change into the server's buffers, while replay applies
 // the one before. Replay has one connection, which otherwise spends a third of its time reading and
-// evicting pages. Nothing depends on a prefetch, so its errors do not count.
-func (l *Loaded) prefetch(ctx context.Context, batches <-chan batch) {
+// evicting pages. Nothing depends on a prefetch, so its errors do not count. Replay holds schema while
+// it may change that.
+func (l *Loaded) prefetch(ctx context.Context, batches <-chan batch, schema *sync.Mutex) {
 	conn, err := l.Connect(ctx)
 	if err != nil {
 		return
@@ -36,11 +45,20 @@ func (l *Loaded) prefetch(ctx context.Context, batches <-chan batch) {
 	for b := range batches {
 		for table, keys := range changedKeys(reader, b.work) {
 			if len(keys) >= prefetchRowsMin {
-				name, key := pgx.Identifier{table.Schema, table.Name}, pgx.Identifier{table.Columns[keyColumn(table)].Name}
-				// No index has the column tableoid, so the row's page is read.
-				_, _ = conn.Exec(ctx, "SELECT count(tableoid) FROM ONLY "+name.Sanitize()+" WHERE "+key.Sanitize()+" = ANY ($1)", keys)
+				schema.Lock()
+				readRows(ctx, conn, table, keys)
+				schema.Unlock()
 			}
 		}
+	}
+}
+
+func readRows(ctx context.Context, conn *pgx.Conn, table *entry.Relation, keys []string) {
+	name, key := pgx.Identifier{table.Schema, table.Name}.Sanitize(), table.Columns[keyColumn(table)]
+	var safe bool
+	if conn.QueryRow(ctx, callsNothing, name, key.Name, key.TypeOID).Scan(&safe) == nil && safe {
+		// No index has the column tableoid, so the row's page is read.
+		_, _ = conn.Exec(ctx, "SELECT count(tableoid) FROM ONLY "+name+" WHERE "+pgx.Identifier{key.Name}.Sanitize()+" = ANY ($1)", keys)
 	}
 }
 

@@ -3,6 +3,7 @@ package restore
 import (
 	"encoding/binary"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -48,11 +49,38 @@ func TestPrefetchReadsTheRowsOfABatch(t *testing.T) {
 		batches <- b
 	}
 	close(batches)
-	l.prefetch(t.Context(), batches)
+	l.prefetch(t.Context(), batches, new(sync.Mutex))
 	for fetched, until := 0, time.Now().Add(time.Minute); fetched != 100; time.Sleep(20 * time.Millisecond) { // the session reports as it ends
 		err := conn.QueryRow(t.Context(), "SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relid = $1::text::regclass", table).Scan(&fetched)
 		if err != nil || time.Now().After(until) {
 			t.Fatalf("%d rows were fetched: %v", fetched, err)
+		}
+	}
+}
+
+// Replay gives the functions of a table's owner only that role's rights.
+func TestPrefetchCallsNoFunction(t *testing.T) {
+	l := &Loaded{cfg: Config{Server: postgrestest.Start(t, nil).DSN("postgres"), Database: "postgres"}}
+	conn, err := l.Connect(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer login.Close(conn)
+	postgrestest.Exec(t, conn, "SET search_path = public",
+		"CREATE FUNCTION noted() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN length(set_config(''test.called'', ''yes'', false)); END'",
+		`CREATE TABLE indexed ("the key" int PRIMARY KEY)`, `CREATE INDEX ON indexed (("the key" + noted()))`,
+		`CREATE TABLE counted ("the key" int PRIMARY KEY)`, `CREATE STATISTICS sums ON ("the key" + noted()) FROM counted`, "INSERT INTO counted VALUES (1)", "ANALYZE counted",
+		`CREATE VIEW viewed AS SELECT noted() AS "the key", 1 AS tableoid`)
+	for _, name := range []string{"indexed", "counted", "viewed"} {
+		fresh, err := l.Connect(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer login.Close(fresh)
+		readRows(t.Context(), fresh, &entry.Relation{Schema: "public", Name: name, Columns: []entry.Column{{Name: "the key", TypeOID: 23, Key: true}}}, []string{"1"})
+		var called bool
+		if err := fresh.QueryRow(t.Context(), "SELECT current_setting('test.called', true) IS NOT NULL").Scan(&called); err != nil || called {
+			t.Errorf("%s: called is %v, %v", name, called, err)
 		}
 	}
 }

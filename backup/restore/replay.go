@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
@@ -73,7 +74,7 @@ func (l *Loaded) replay(ctx context.Context) error {
 	batches, ahead := make(chan batch), make(chan batch) // the next one is read while one is applied
 	g, working := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		l.prefetch(working, ahead)
+		l.prefetch(working, ahead, &r.schema)
 		return nil
 	})
 	g.Go(func() error {
@@ -94,7 +95,7 @@ func (l *Loaded) replay(ctx context.Context) error {
 	})
 	g.Go(func() error {
 		for b := range batches {
-			if err := r.apply(working, b); err != nil {
+			if err := r.applyBesidePrefetch(working, b); err != nil {
 				return err
 			}
 			progress.Slots += b.slots
@@ -116,6 +117,7 @@ type replayer struct {
 	plan     *Plan
 	cfg      replay.Config
 	sessions map[paxosgroup.GroupID]*replay.Session
+	schema   sync.Mutex // see prefetch
 }
 
 func (l *Loaded) newReplayer(roles *roleKeeper) (r *replayer, err error) {
@@ -144,6 +146,14 @@ func (r *replayer) close() {
 		session.Close()
 	}
 	r.cfg.Shared.Close()
+}
+
+func (r *replayer) applyBesidePrefetch(ctx context.Context, b batch) error {
+	if len(b.work) == 1 && replaying.Alone(&b.work[0]) { // as every schema change is
+		r.schema.Lock()
+		defer r.schema.Unlock()
+	}
+	return r.apply(ctx, b)
 }
 
 func (r *replayer) apply(ctx context.Context, b batch) (err error) {
