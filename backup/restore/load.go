@@ -138,7 +138,12 @@ func (s *server) load(ctx context.Context, cfg Config) (_ *Loaded, err error) {
 				l.Notes = slices.Concat(notes, l.Plan.Notes, l.Manifest.Notes, l.Notes)
 				return l, nil
 			}
-			if _, refused := errors.AsType[*UnreachableError](err); len(l.cfg.Tables) == 0 || !refused && !errors.Is(err, errOtherRows) {
+			refusal, refused := errors.AsType[*UnreachableError](err)
+			if refused && laterImagePasses(ctx, cfg, damaged, refusal.Nearest) {
+				why = fmt.Sprintf("the log after image %s is refused at slot %d of shard %s, so a later image is used", l.Plan.Image.ID, refusal.Nearest.Slot, refusal.Nearest.Shard)
+				break
+			}
+			if len(l.cfg.Tables) == 0 || !refused && !errors.Is(err, errOtherRows) {
 				return nil, err
 			}
 			why = "all tables are restored, because the history of those asked for depends on others"
@@ -150,6 +155,13 @@ func (s *server) load(ctx context.Context, cfg Config) (_ *Loaded, err error) {
 			return nil, err
 		}
 	}
+}
+
+// laterImagePasses reports whether a new restore would begin past an entry. A resumed one keeps its
+// image, and would otherwise stop at a refused entry whatever the target.
+func laterImagePasses(ctx context.Context, cfg Config, damaged []string, entry Target) bool {
+	p, err := chooseAvoiding(ctx, cfg.Archive, cfg.Target, damaged)
+	return err == nil && slices.ContainsFunc(p.Image.Logs, func(l backup.ImageLog) bool { return l.Shard == entry.Shard && l.Slot >= entry.Slot })
 }
 
 // begin chooses the plan, and drops the database unless it can be resumed.

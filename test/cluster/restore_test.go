@@ -56,6 +56,7 @@ func TestRestore(t *testing.T) {
 	scenario("unreachable", namesWhatIsReachable)
 	scenario("undo", undoesMassDelete)
 	scenario("left out", mindsWhatIsLeftOut)
+	scenario("refused", goesOnFromTheNextImage)
 	scenario("shards", restoresAcrossFolds)
 	scenario("verify", verifiesByRestoring)
 	scenario("new cluster", foundsNewCluster)
@@ -178,6 +179,19 @@ func mindsWhatIsLeftOut(t *testing.T, r restoring) {
 	other.restore("renamed", "--latest", "--roles", "--table", "tenants")
 	other.wantTrue("renamed", "SELECT has_table_privilege('teller', 'notes', 'SELECT') AND to_regrole('clerk') IS NULL")
 	r.Exec(leader, "DROP TABLE notes, tenants", "DROP FUNCTION first_tenant")
+}
+
+// goesOnFromTheNextImage follows the advice that a restore gives when the server refuses an entry.
+func goesOnFromTheNextImage(t *testing.T, r restoring) {
+	leader := r.Leader()
+	r.Exec(leader, `CREATE FUNCTION picky() RETURNS int STABLE LANGUAGE sql AS $$ SELECT 1 / (current_database() !~ 'restore')::int $$`,
+		"CREATE TABLE fussy AS SELECT 1 AS n", "ALTER TABLE fussy ADD m int DEFAULT picky()")
+	r.Backup(false)
+	r.wantRefusal(4, "choose a target after the next image", r.spare.DSN("refused"), "--latest")
+	r.Backup(true)
+	r.restore("refused", "--latest")
+	r.wantTrue("refused", "SELECT m = 1 FROM fussy")
+	r.Exec(leader, "DROP TABLE fussy", "DROP FUNCTION picky")
 }
 
 // resumesAfterKill kills a restore at each phase that it announces. An open transaction that creates
