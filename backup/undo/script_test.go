@@ -192,6 +192,15 @@ func TestScriptRefuses(t *testing.T) {
 	}
 }
 
+// The script would find no difference in such a partition, and report success.
+func TestNoScriptForPartitionsByAnEnum(t *testing.T) {
+	d := newDatabase(t)
+	postgrestest.Exec(t, d.conn, "CREATE TYPE mood AS ENUM ('calm')", "CREATE TABLE moods (m mood) PARTITION BY HASH (m)", "CREATE TABLE moods_0 PARTITION OF moods FOR VALUES WITH (MODULUS 2, REMAINDER 0)")
+	if err := copyTables(t.Context(), d.own, []*table{{number: 1, name: "public.moods_0"}}); err == nil || !strings.Contains(err.Error(), "hash of an enum") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestScriptAfterRestartIdentity(t *testing.T) {
 	d := newDatabase(t)
 	postgrestest.Exec(t, d.conn, "INSERT INTO numbered SELECT FROM generate_series(1, 60000)")

@@ -2,6 +2,7 @@ package undo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
@@ -43,6 +44,19 @@ func (t *table) describe(ctx context.Context, conn *pgx.Conn) error {
 		t.name).Scan(&t.shown, &t.columns, &t.sameKey, &t.pairBy)
 }
 
+// checkPartitioning refuses a partition by the hash of an enum. That hash differs between databases,
+// so the rows that the log names under this table are in other partitions here.
+func (t *table) checkPartitioning(ctx context.Context, conn *pgx.Conn) error {
+	var differs bool
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_partition_ancestors($1::text::regclass) p JOIN pg_partitioned_table h ON h.partrelid = p.relid AND h.partstrat = 'h'
+		JOIN pg_attribute a ON a.attrelid = h.partrelid AND a.attnum = ANY (h.partattrs::int2[]) JOIN pg_type y ON y.oid = a.atttypid
+		JOIN pg_type e ON e.oid IN (y.oid, y.typbasetype, y.typelem) AND e.typtype = 'e')`, t.name).Scan(&differs)
+	if err == nil && differs {
+		err = errors.New("it is a partition by the hash of an enum, which holds other rows in each database. To get back what was there, use quorate restore --before --table")
+	}
+	return err
+}
+
 // rows is the query for the key and the text of each row.
 func (t *table) rows() string {
 	return fmt.Sprintf(`SELECT ROW(%s)::text COLLATE "C" AS key, (t.*)::text COLLATE "C" AS content FROM ONLY %s t`, t.pairBy, t.name)
@@ -55,7 +69,10 @@ func copyTables(ctx context.Context, conn *pgx.Conn, tables []*table) error {
 		return fmt.Errorf("create the table for the old rows: %w", err)
 	}
 	for _, t := range tables {
-		if err = t.describe(ctx, conn); err == nil {
+		if err = t.checkPartitioning(ctx, conn); err == nil {
+			err = t.describe(ctx, conn)
+		}
+		if err == nil {
 			_, err = conn.Exec(ctx, fmt.Sprintf("INSERT INTO %s SELECT %d, * FROM (%s) old", copies, t.number, t.rows()))
 		}
 		if err != nil {
