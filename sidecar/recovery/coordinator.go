@@ -118,18 +118,24 @@ func (c *Coordinator) gather(ctx context.Context, expected, lost []string) ([]*r
 	if !slices.Contains(expected, own.Name) {
 		expected = []string{own.Name}
 	}
-	return c.gatherFrom(ctx, expected, lost, lost)
+	return c.gatherFrom(ctx, expected, lost, lost, silentInRecovery)
 }
 
+// What to do about a survivor that does not answer.
+const (
+	silentInRecovery = "Every region that is not lost must take part: start its sidecar, or plan with it in --lost"
+	silentInCancel   = "It may have switched already, so the recovery cannot be taken back without it: start its sidecar. If it is lost too, run paxosctl recover plan and apply again"
+)
+
 // gatherFrom begins with some survivors. Each tries whether the regions in probed answer.
-func (c *Coordinator) gatherFrom(ctx context.Context, survivors, lost, probed []string) ([]*report, error) {
+func (c *Coordinator) gatherFrom(ctx context.Context, survivors, lost, probed []string, ifSilent string) ([]*report, error) {
 	var reports []*report
 	for missing := survivors; len(missing) > 0; {
 		more := make([]*report, len(missing))
 		err := inEach(ctx, missing, func(ctx context.Context, i int) (err error) {
 			more[i], err = c.await(ctx, missing[i], answerPatience, true, probed, nil)
 			if status.Code(err) == codes.Unavailable {
-				return fmt.Errorf("no answer (%s). Every region that is not lost must take part: start its sidecar, or add it to --lost", status.Convert(err).Message())
+				return fmt.Errorf("no answer (%s). %s", status.Convert(err).Message(), ifSilent)
 			}
 			return err
 		})
@@ -154,6 +160,7 @@ func (c *Coordinator) Plan(ctx context.Context, o Options) (*Summary, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.warnOfSuccessors(ctx)
 	return p.summary, nil
 }
 
@@ -260,7 +267,7 @@ func (c *Coordinator) Cancel(ctx context.Context) error {
 		}
 		return nil
 	}
-	reports, err := c.gatherFrom(ctx, []string{survivor}, lost, nil)
+	reports, err := c.gatherFrom(ctx, []string{survivor}, lost, nil, silentInCancel)
 	if err != nil {
 		return err
 	}
@@ -268,7 +275,7 @@ func (c *Coordinator) Cancel(ctx context.Context) error {
 	if err := a.freeze(ctx, lost); err != nil {
 		return err
 	}
-	if reports, err = c.gatherFrom(ctx, []string{survivor}, lost, nil); err != nil {
+	if reports, err = c.gatherFrom(ctx, []string{survivor}, lost, nil, silentInCancel); err != nil {
 		return err
 	}
 	if err := checkNoneSwitched(reports); err != nil {

@@ -62,6 +62,22 @@ func (c *Coordinator) addStore(ctx context.Context, p *plan) error {
 	return nil
 }
 
+// warnOfSuccessors looks for another group of survivors that has gone on already. Each group calls
+// the other lost and never dials it, so only the store can tell.
+func (p *plan) warnOfSuccessors(ctx context.Context) {
+	if p.archive == nil {
+		return
+	}
+	ids, err := p.archive.Successors(ctx)
+	if err != nil {
+		p.summary.Warnings = append(p.summary.Warnings, fmt.Sprintf("the store cannot tell whether other regions have recovered already: %v", err))
+	}
+	for _, id := range ids {
+		p.summary.Warnings = append(p.summary.Warnings, fmt.Sprintf(
+			"WARNING: the store has a later image of a cluster of this name, with id %s. If other regions have recovered already, do not apply: both clusters would take writes for good", id))
+	}
+}
+
 func archived(log backup.GroupLog) storage {
 	return func(from, to paxosgroup.Slot, maxBytes int) ([]paxosgroup.SlotEntry, error) {
 		all, err := log.Read(from, maxBytes)

@@ -236,6 +236,10 @@ func TestRecoveryInterrupted(t *testing.T) {
 	c.scenario(t, "cancelled", func(t *testing.T, c *Cluster) {
 		c.interruptedApply("r2", plan, recoverypb.Recovery_Seal_FullMethodName, 2)
 		c.awaitOutput("frozen", "status", "--addr", c.desc.Regions[2].Admin)
+		c.KillNow("r3", sandbox.Sidecar)
+		c.refuses("cannot be taken back without it", "recover", "cancel")
+		c.StartAgain("r3")
+		c.awaitOutput("frozen", "status", "--addr", c.desc.Regions[2].Admin)
 		c.ctl("recover", "cancel")
 		c.awaitOutput("no region that answers is frozen", "recover", "cancel")
 	})
