@@ -299,8 +299,18 @@ func (s *Shard) StepAside(ctx context.Context, among paxosgroup.Membership, why 
 
 // heardSuccessors lists the successors that answer, those in service first.
 func (s *Shard) heardSuccessors(among paxosgroup.Membership) []string {
-	heard := slices.DeleteFunc(slices.Clone(s.group.Status().Peers), func(p paxosgroup.PeerStatus) bool { return s.set.now().Sub(p.LastHeard) > time.Second })
+	heard := answering(s.group.Status().Peers, s.set.now(), s.group.LeaseDuration())
 	return s.cfg.Record().DrainedLast(successors(heard, among, s.Preferred()))
+}
+
+// answering returns the peers that were heard within a second of the last one. The status of a group
+// at rest is renewed only with its lease, so it may be that old.
+func answering(peers []paxosgroup.PeerStatus, now paxosgroup.Instant, lease time.Duration) []paxosgroup.PeerStatus {
+	last := now.Add(-lease)
+	for _, p := range peers {
+		last = max(last, p.LastHeard)
+	}
+	return slices.DeleteFunc(slices.Clone(peers), func(p paxosgroup.PeerStatus) bool { return last.Sub(p.LastHeard) > time.Second })
 }
 
 // appliedNear is the lag, in slots, that does not matter when choosing a successor: the

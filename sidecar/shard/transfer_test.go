@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/admin"
 )
@@ -148,5 +149,23 @@ func TestRefusedTransfer(t *testing.T) {
 	const want = "not transferred, because 3 transactions did not end in time, 2 of them in COMMIT. Region r1 takes writes again"
 	if err := refusedTransfer("r3", kept.Error()); !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("a leader that gave up: %v", err)
+	}
+}
+
+func TestSuccessorsOfAGroupAtRest(t *testing.T) {
+	now := paxosgroup.Instant(0).Add(time.Hour)
+	for _, tc := range []struct {
+		name   string
+		silent [2]time.Duration
+		want   int
+	}{
+		{"one is down", [2]time.Duration{0, 2 * time.Second}, 1},
+		{"the status is old", [2]time.Duration{2 * time.Second, 2 * time.Second}, 2},
+		{"both are down", [2]time.Duration{5 * time.Second, 5 * time.Second}, 0},
+	} {
+		peers := []paxosgroup.PeerStatus{{LastHeard: now.Add(-tc.silent[0])}, {LastHeard: now.Add(-tc.silent[1])}}
+		if got := answering(peers, now, 3*time.Second); len(got) != tc.want {
+			t.Errorf("%s: %d answer, want %d", tc.name, len(got), tc.want)
+		}
 	}
 }
