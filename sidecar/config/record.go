@@ -247,6 +247,9 @@ func (c *Config) CheckRecord(r *Record) error {
 			byName := strings.NewReplacer(fmt.Sprintf("regions[%d].", n), "region "+region.Name+": ", fmt.Sprintf("regions[%d]", n), "region "+region.Name)
 			f.Key, f.Text = byName.Replace(f.Key), byName.Replace(f.Text)
 		}
+		if name, ok := strings.CutSuffix(strings.TrimPrefix(f.Key, "region "), ": nats_route"); ok && strings.HasPrefix(f.Text, "missing") && c.Record().Stays(name) {
+			f.Text += ": first run paxosctl member set " + name + " --nats-route HOST:7463"
+		}
 		errs[i] = errors.New(f.Key + ": " + f.Text)
 	}
 	return errors.Join(errs...)
