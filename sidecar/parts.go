@@ -62,7 +62,9 @@ func (p *process) newParts(c shard.Config) *parts {
 func (p *parts) join(group *runner.Group, directory *cluster.Directory, duties func() []string) {
 	p.main.Join(group)
 	p.members = cluster.NewReconfigurer(p.cfg, p.clusterID, p.region.Shards(), p.main)
-	p.records = cluster.NewRecords(p.members, directory, cluster.Region{LogLevel: func() int { return p.RegionStatus().LogLevel }, InFeed: p.feed.Counts, Duties: duties})
+	p.records = cluster.NewRecords(p.members, directory, cluster.Region{
+		LogLevel: func() int { return p.RegionStatus().LogLevel }, InFeed: p.feed.Counts, FeedCarrying: p.feed.Carrying, Duties: duties,
+	})
 }
 
 // register registers the services that other regions use.

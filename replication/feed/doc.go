@@ -84,7 +84,8 @@
 // Publishing needs a majority of the stream's replicas and a majority of all
 // servers of the NATS cluster. So every embedded server holds a replica, up to
 // five; replicas are added as servers appear (maintain.go), and servers that have
-// left for good are removed (peers.go).
+// left for good are removed (peers.go). A server keeps its streams and their
+// consumers when it gets a cluster (carry.go), and when it is left alone (store.go).
 //
 // The feed reads the log behind everyone else and never delays a commit. How
 // far it got is in Status, for the truncation of the log.

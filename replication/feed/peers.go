@@ -3,7 +3,6 @@ package feed
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -111,24 +110,10 @@ func (s *Server) RemoveDeparted(ctx context.Context, keep []string, leaving ...s
 }
 
 func (s *Server) removePeer(ctx context.Context, id string) error {
-	nc, err := nats.Connect("", nats.InProcessServer(s.server), nats.Token(s.systemToken), nats.NoReconnect())
+	nc, err := s.connect(nats.Token(s.systemToken))
 	if err != nil {
 		return err
 	}
 	defer nc.Close()
-	request, err := json.Marshal(server.JSApiMetaServerRemoveRequest{Peer: id})
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, DefaultAckTimeout)
-	defer cancel()
-	reply, err := nc.RequestWithContext(ctx, server.JSApiRemoveServer, request)
-	if err != nil {
-		return err
-	}
-	var response server.JSApiMetaServerRemoveResponse
-	if err := json.Unmarshal(reply.Data, &response); err != nil {
-		return err
-	}
-	return response.ToError()
+	return request(ctx, nc, server.JSApiRemoveServer, server.JSApiMetaServerRemoveRequest{Peer: id}, &server.JSApiMetaServerRemoveResponse{})
 }

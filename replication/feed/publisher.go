@@ -226,6 +226,13 @@ func (p *Publisher) Run(ctx context.Context) error {
 // the first error. Nothing outlives it, and a message that the connection's buffer
 // sends late is refused.
 func (p *Publisher) session(ctx context.Context) error {
+	if s := p.cfg.Server; s != nil && s.clustered {
+		once, cancel := p.call(ctx)
+		defer cancel()
+		if err := s.checkCarried(once); err != nil {
+			return err
+		}
+	}
 	nc, err := p.connect()
 	if err != nil {
 		return fmt.Errorf("connect to NATS: %w", err)
@@ -274,7 +281,7 @@ func (p *Publisher) connect() (*nats.Conn, error) {
 		nats.MaxPingsOutstanding(2),
 	}
 	if p.cfg.Server != nil {
-		return nats.Connect("", append(options, nats.InProcessServer(p.cfg.Server.server))...)
+		return p.cfg.Server.connect(options...)
 	}
 	return nats.Connect(p.cfg.URL, options...)
 }

@@ -3,6 +3,7 @@ package feed
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 )
 
 // syncInterval is how often the embedded server flushes without SyncAlways.
@@ -49,6 +51,8 @@ type ServerConfig struct {
 	TLS *TLS // nil: any client that reaches the server may do anything
 
 	Logger *slog.Logger // nil: slog.Default()
+
+	inProcess bool // it does not listen
 }
 
 func (c *ServerConfig) options() (*server.Options, error) {
@@ -67,6 +71,7 @@ func (c *ServerConfig) options() (*server.Options, error) {
 		ServerName:             c.ServerName,
 		Host:                   host,
 		Port:                   port,
+		DontListen:             c.inProcess,
 		NoSigs:                 true,
 		JetStream:              true,
 		StoreDir:               c.StoreDir,
@@ -139,7 +144,9 @@ func splitAddr(addr string) (string, int, error) {
 // Server is an embedded NATS server.
 type Server struct {
 	server      *server.Server
+	cfg         ServerConfig // at its start
 	clustered   bool
+	carrying    *carrying
 	options     atomic.Pointer[server.Options] // in force
 	systemToken string                         // see admission
 }
@@ -149,7 +156,7 @@ const startTimeout = 10 * time.Second
 
 // StartServer starts a server, and returns once it listens. In a cluster JetStream can
 // be used only when more than half of the servers have met and elected a leader: see
-// Ready.
+// Ready. If it ran alone before, also call Carry.
 func StartServer(cfg ServerConfig) (*Server, error) {
 	o, err := cfg.options()
 	if err != nil {
@@ -167,6 +174,9 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 		if err := l.Close(); err != nil {
 			return nil, fmt.Errorf("NATS server: %w", err)
 		}
+	}
+	if err := prepareStore(cfg.StoreDir, cfg.ClusterListen != ""); err != nil {
+		return nil, fmt.Errorf("NATS server: prepare its store: %w", err)
 	}
 	admit := &admission{systemToken: rand.Text()}
 	if cfg.TLS != nil {
@@ -189,7 +199,7 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 		}
 		return nil, fmt.Errorf("NATS server does not listen on %s after %v", cfg.ListenAddr, startTimeout)
 	}
-	s := &Server{server: ns, clustered: cfg.ClusterListen != "", systemToken: admit.systemToken}
+	s := &Server{server: ns, cfg: cfg, clustered: cfg.ClusterListen != "", carrying: newCarrying(cfg), systemToken: admit.systemToken}
 	s.options.Store(o)
 	return s, nil
 }
@@ -206,6 +216,34 @@ func (s *Server) SetRoutes(routes []string) (err error) {
 	}
 	s.options.Store(o)
 	return nil
+}
+
+// Clustered reports whether the server is one of several.
+func (s *Server) Clustered() bool { return s.clustered }
+
+// connect returns a client within this process.
+func (s *Server) connect(options ...nats.Option) (*nats.Conn, error) {
+	return nats.Connect("", append(options, nats.InProcessServer(s.server), nats.NoReconnect())...)
+}
+
+// request calls JetStream's API, for what package jetstream lacks. body may be nil.
+func request(ctx context.Context, nc *nats.Conn, subject string, body any, response interface{ ToError() error }) (err error) {
+	var text []byte
+	if body != nil {
+		if text, err = json.Marshal(body); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, DefaultAckTimeout)
+	defer cancel()
+	reply, err := nc.RequestWithContext(ctx, subject, text)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(reply.Data, response); err != nil {
+		return err
+	}
+	return response.ToError()
 }
 
 // URL returns the address for clients.

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -140,15 +142,47 @@ func (f *Feed) part() part {
 		return part{runs: f.cfg.Own().HasDatabase()}
 	}
 	servers := f.cfg.FeedServers()
-	return part{runs: slices.ContainsFunc(servers, isOwn), clustered: len(servers) > 1}
+	// A cluster of two needs both, so a server stays alone until the other region runs.
+	company := slices.ContainsFunc(servers, func(r config.Region) bool { return !isOwn(r) && f.arrived(r) })
+	return part{runs: slices.ContainsFunc(servers, isOwn), clustered: company || len(servers) > 1 && feed.WasClustered(f.storeDir())}
 }
 
-// replicas returns how many a stream should have.
+func (f *Feed) storeDir() string { return filepath.Join(f.cfg.DataDir, "nats") }
+
+// arrived reports whether a region is more than an invitation, open or withdrawn.
+func (f *Feed) arrived(r config.Region) bool {
+	if recorded := f.cfg.Record().Region(r.Name); recorded == nil || recorded.Invitation == nil && !recorded.Leaving {
+		return true
+	}
+	return slices.ContainsFunc(f.shards.Main().Group().Status().Membership.All(), func(m paxosgroup.Member) bool { return m.Region == r.Name })
+}
+
+// carryStall is the time without progress after which new regions no longer wait for the streams.
+const carryStall = time.Minute
+
+// Carrying reports whether streams that a region had alone are on their way to the others.
+func (f *Feed) Carrying(ctx context.Context) bool {
+	state, statuses := f.state()
+	if own := f.part(); !own.runs || !own.clustered || state.err != nil {
+		return false
+	}
+	s := state.running
+	if s == nil || !s.Clustered() || s.Carrying(ctx, carryStall) {
+		return true
+	}
+	// A new region's log lacks the first commits of the pause, so only this one can publish them.
+	return s.Carried(carryStall) && slices.ContainsFunc(slices.Collect(maps.Values(statuses)), func(st feed.Status) bool {
+		return !st.Interrupted.IsZero() || st.Lag(time.Now()) > time.Second
+	})
+}
+
+// replicas returns how many a stream should have. Regions that are leaving count until they have
+// left: told to drop replicas, JetStream may keep only theirs.
 func (f *Feed) replicas() int {
 	if f.cfg.Feed.ExternalURL != "" {
 		return externalReplicas(f.cfg.Staying())
 	}
-	return feed.ReplicasFor(len(slices.DeleteFunc(f.cfg.FeedServers(), f.leaves)))
+	return feed.ReplicasFor(len(f.cfg.FeedServers()))
 }
 
 // leaves reports whether a region is being removed from the cluster record.
@@ -200,7 +234,7 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 	var routes []string
 	if cfg.URL == "" {
 		server := feed.ServerConfig{
-			ServerName: f.serverName(f.cfg.Region), StoreDir: f.cfg.DataDir + "/nats", ListenAddr: f.cfg.Listen.NATS, Logger: f.log,
+			ServerName: f.serverName(f.cfg.Region), StoreDir: f.storeDir(), ListenAddr: f.cfg.Listen.NATS, Logger: f.log,
 		}
 		if keeper := f.shards.Main().Peers().Keeper(); keeper != nil {
 			server.TLS = tlsAccess(keeper, f.cfg.TLS.AllowPlain)
@@ -220,6 +254,7 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 	f.setServer(serverState{running: cfg.Server})
 	g, ctx := errgroup.WithContext(ctx)
 	if cfg.Server != nil {
+		g.Go(func() error { return cfg.Server.Carry(ctx) })
 		g.Go(func() error { return f.removeDepartedServers(ctx, cfg.Server) })
 	}
 	if routes != nil {
@@ -254,7 +289,7 @@ func (f *Feed) routes() (routes []string) {
 func (f *Feed) followRoutes(ctx context.Context, server *feed.Server, has []string) error {
 	for {
 		changed := f.cfg.Changed()
-		if want := f.routes(); !slices.Equal(want, has) {
+		if want := f.routes(); len(want) > 0 && !slices.Equal(want, has) { // without any it starts again
 			if err := server.SetRoutes(want); err != nil {
 				return err
 			}

@@ -159,14 +159,15 @@ func checkLease(lease time.Duration, m paxosgroup.Membership, peers []paxosgroup
 }
 
 // settle takes the steps that follow an operator's change: it closes the invitations of regions
-// that have their place in all groups, main's first, and forgets removed regions for which gone is true.
-func settle(record *config.Record, groups []paxosgroup.Membership, gone func(region string) bool) {
+// that have their place in all groups, main's first, unless they are to stay open, and forgets removed
+// regions for which gone is true.
+func settle(record *config.Record, groups []paxosgroup.Membership, stayOpen func() bool, gone func(region string) bool) {
 	record.Regions = slices.DeleteFunc(record.Regions, func(r config.RecordedRegion) bool { return r.Leaving && gone(r.Name) })
 	for i, r := range record.Regions {
 		if r.Invitation != nil && !slices.ContainsFunc(groups, func(m paxosgroup.Membership) bool {
 			replicas := replicasOf(m, r.Name)
 			return m.Joint() || len(replicas) != 1 || int(replicas[0].ID) < r.Invitation.FirstReplica || replicas[0].Kind != kindOf(r.Kind)
-		}) {
+		}) && !stayOpen() {
 			record.Regions[i].Invitation = nil
 		}
 	}

@@ -35,6 +35,8 @@ type Region struct {
 	LogLevel func() int
 	// InFeed reports whether the change feed still counts on a region's vote.
 	InFeed func(region string) bool
+	// FeedCarrying reports whether the change feed still copies its streams to a new region.
+	FeedCarrying func(context.Context) bool
 	// Duties lists, in words, what would be interrupted if this region were switched off now.
 	Duties func() []string
 }
@@ -420,7 +422,7 @@ func (r *Records) complete(ctx context.Context, now paxosgroup.Membership, uncou
 		groups = append(groups, g.Group.Status().Membership)
 	}
 	record = record.Clone()
-	settle(record, groups, func(region string) bool {
+	settle(record, groups, func() bool { return r.region.FeedCarrying(ctx) }, func(region string) bool {
 		if uncounted[region].IsZero() || slices.ContainsFunc(groups, func(m paxosgroup.Membership) bool { return len(replicasOf(m, region)) > 0 }) {
 			uncounted[region] = time.Now()
 		}

@@ -167,6 +167,41 @@ func (a *Appender) checkFeed(t *testing.T, js jetstream.JetStream, shard string)
 	})
 }
 
+// consumes fails the test unless the next row that the durable consumer "reader" gets from a machine
+// without TLS has this id. With create it first makes that consumer.
+func (m *machine) consumes(id int, create bool) {
+	m.t.Helper()
+	Eventually(m.t, time.Minute, fmt.Sprint("row ", id, " in the feed"), func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		nc, err := nats.Connect(m.Address("nats"))
+		if err != nil {
+			return err
+		}
+		defer nc.Close()
+		js, err := jetstream.New(nc)
+		if err == nil && create {
+			_, err = js.CreateConsumer(ctx, "quorate_main_main", jetstream.ConsumerConfig{Durable: "reader", FilterSubject: "quorate.main.main.public.kept", AckWait: 3 * time.Second})
+		}
+		if err != nil {
+			return err
+		}
+		consumer, err := js.Consumer(ctx, "quorate_main_main", "reader")
+		if err != nil {
+			return err
+		}
+		next, err := consumer.Next(jetstream.FetchMaxWait(time.Second))
+		if err != nil {
+			return err
+		}
+		var row feedMessage
+		if err := json.Unmarshal(next.Data(), &row); err != nil || row.New["id"] != fmt.Sprint(id) {
+			m.t.Fatalf("the consumer gets %s, want row %d", next.Data(), id)
+		}
+		return next.DoubleAck(ctx)
+	})
+}
+
 // A removal leaves two databases and a witness, and the feed goes on without one of the databases.
 // That needs the witness's vote in NATS, and the end of the removed region's.
 func TestFeedWithAWitness(t *testing.T) {

@@ -126,13 +126,27 @@ func (c *Cluster) newMachine(name string) *machine {
 
 // setUp starts quorate init or quorate join.
 func (m *machine) setUp(t testing.TB, stdin string, args ...string) *program {
-	listen := fmt.Sprintf("admin=%s,nats=%s,postgres=%s,postgres_read=%s", m.Address("admin"), m.Address("nats"), m.Address("gateway"), m.Address("gateway_read"))
+	listen := fmt.Sprintf("admin=%s,nats=%s,nats_cluster=%s,postgres=%s,postgres_read=%s",
+		m.Address("admin"), m.Address("nats"), m.Address("nats_cluster"), m.Address("gateway"), m.Address("gateway_read"))
 	log := filepath.Join(m.dir, fmt.Sprintf("%s-%d.log", args[0], time.Now().UnixNano()))
 	return launch(t, log, stdin, Daemon(t), append(args, "--out", filepath.Join(m.dir, "region.yaml"), "--data-dir", filepath.Join(m.dir, "quorate"), "--dsn", m.DSN(), "--listen", listen)...)
 }
 
 func (m *machine) join(t testing.TB, token string) *program {
 	return m.setUp(t, token+"\n", "join", "--token-file", "-")
+}
+
+// configure appends to region.yaml.
+func (m *machine) configure(text string) {
+	m.t.Helper()
+	path := filepath.Join(m.dir, "region.yaml")
+	file, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, append(file, text...), 0o600)
+	}
+	if err != nil {
+		m.t.Fatal(err)
+	}
 }
 
 func (m *machine) start() {

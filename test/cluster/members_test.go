@@ -282,33 +282,44 @@ func TestClusterRecord(t *testing.T) {
 	})
 }
 
-// TestInitAndJoinWithoutTLS begins with one region, and adds one without a token.
+// TestInitAndJoinWithoutTLS begins with one region, and adds one without a token. A consumer of the
+// change feed keeps its place all the time.
 func TestInitAndJoinWithoutTLS(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	c := &Cluster{t: t, Dir: t.TempDir(), desc: &sandbox.Description{}}
 	r1, r2, stale := c.newMachine("r1"), c.newMachine("r2"), c.newMachine("r2b")
 	addr := []string{"--addr", r1.Address("admin")}
 	r1.setUp(t, "", "init", "--region", "r1", "--peer", "r1="+r1.Address("peer")).ends(t, "")
+	r1.configure("feed: {enabled: true}\n")
 	r1.start()
 	c.awaitOutput("(?m)^r1 .*leading .* ok$", append(addr, "status")...)
 	c.Exec("r1", "CREATE TABLE kept AS SELECT 1 AS id")
+	r1.consumes(1, true)
+	add := append(addr, "member", "add", "r2", "--nats-route", r2.Address("nats_cluster"))
+	c.refuses("r1 --nats-route HOST:7463", append(add, "--peer", r2.Address("peer"))...)
+	c.ctl(append(addr, "member", "set", "r1", "--nats-route", r1.Address("nats_cluster"))...)
 	join := []string{"join", "--region", "r2", "--seed", r1.Address("peer")}
 	r2.setUp(t, "", join...).ends(t, "no open invitation")
-	c.ctl(append(addr, "member", "add", "r2", "--peer", stale.Address("peer"), "--wait=false")...)
+	c.ctl(append(add, "--peer", stale.Address("peer"), "--wait=false")...)
 	stale.setUp(t, "", join...).ends(t, "")
+	c.Exec("r1", "INSERT INTO kept VALUES (2)")
+	r1.consumes(2, false)
 
-	adding := c.background(append(addr, "member", "add", "r2", "--peer", r2.Address("peer"))...)
+	adding := c.background(append(add, "--peer", r2.Address("peer"))...)
 	adding.await(t, "quorate join --region r2 --seed "+r1.Address("peer"))
 	r2.setUp(t, "", join...).ends(t, "")
 	r2.start()
 	adding.ends(t, "")
+	c.Exec("r1", "INSERT INTO kept VALUES (3)")
 	c.awaitSameRows("r1", "r2")
+	r2.consumes(3, false)
 
 	stale.start()
 	stale.sidecar.await(t, "region r2 is another machine")
 	c.ctl(append(addr, "member", "remove", "r2")...)
 	r2.sidecar.kill()
-	c.Exec("r1", "INSERT INTO kept VALUES (2)")
+	c.Exec("r1", "INSERT INTO kept VALUES (4)")
+	r1.consumes(4, false)
 
 	// Its file lists no region that could tell it of the cluster.
 	r1.sidecar.kill()

@@ -1,0 +1,137 @@
+package feed
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// A stream and its consumer go from a server alone into a cluster, whose other server is then left
+// alone. The log is cut each time, so that a stream which began anew would show a gap.
+func TestStreamOutlastsItsServers(t *testing.T) {
+	t.Parallel()
+	l, dir, addrs := newLog(), t.TempDir(), map[string]string{}
+	for _, name := range []string{"r1", "r2"} {
+		free, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		addrs[name] = free.Addr().String()
+		free.Close()
+	}
+	launch := func(name, other string) *Server {
+		cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, Logger: quiet()}
+		if other != "" {
+			cfg.ClusterName, cfg.ClusterListen, cfg.Routes = "test", addrs[name], []string{addrs[other]}
+		}
+		s, err := StartServer(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(s.Close)
+		return s
+	}
+	var want []string
+	// step publishes one message, and has the consumer read it and nothing else.
+	step := func(s *Server, replicas int) {
+		t.Helper()
+		l.void(2 * markEvery)
+		want = append(want, position{Slot: l.next - 1}.messageID(7))
+		cfg := configOf(s, l)
+		cfg.Replicas = replicas
+		p, stop := start(t, cfg)
+		defer stop()
+		waitFor(t, p, l.next)
+		l.cut(l.next - markEvery)
+		if got := ids(readAll(t, s.URL())); !slices.Equal(got, want) {
+			t.Fatalf("the stream has %v, want %v", got, want)
+		}
+		stream := streamOf(t, s.URL())
+		if len(want) == 1 {
+			if _, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "reader"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		eventually(t, "the consumer's next message", func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			consumer, err := stream.Consumer(ctx, "reader")
+			if err != nil {
+				return false
+			}
+			m, err := consumer.Next(jetstream.FetchMaxWait(time.Second))
+			if err != nil {
+				return false
+			}
+			if got := m.Headers().Get(jetstream.MsgIDHeader); got != want[len(want)-1] {
+				t.Fatalf("the consumer reads %s of %v", got, want)
+			}
+			return m.DoubleAck(t.Context()) == nil
+		})
+	}
+	r1 := launch("r1", "")
+	step(r1, 1)
+	r1.Close()
+
+	launch("r1", "r2").Close() // r2 never comes
+	r1 = launch("r1", "")
+	step(r1, 1)
+	r1.Close()
+
+	r1, r2 := launch("r1", "r2"), launch("r2", "r1")
+	interruptRestore(t, r1)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	carried := make(chan error, 1)
+	go func() { carried <- r1.Carry(ctx) }()
+	eventually(t, "r2 holds its publishers back", func() bool { return r2.checkCarried(ctx) != nil })
+	if err := <-carried; err != nil || r1.carrying.pending() {
+		t.Fatal(err, r1.carryStatus())
+	}
+	step(r1, 2)
+	eventually(t, "the acknowledgement on r2", func() bool {
+		z, err := r2.server.Jsz(&server.JSzOptions{Accounts: true, Streams: true, Consumer: true})
+		return err == nil && slices.ContainsFunc(z.AccountDetails, func(a *server.AccountDetail) bool {
+			return len(a.Streams) == 1 && slices.ContainsFunc(a.Streams[0].Consumer, func(c *server.ConsumerInfo) bool {
+				return c.Name == "reader" && c.AckFloor.Stream == 3
+			})
+		})
+	})
+	r1.Close()
+	r2.Close()
+
+	step(launch("r2", ""), 1)
+	if WasClustered(filepath.Join(dir, "r2")) || exists(filepath.Join(dir, "r1", aloneDir)) {
+		t.Error("a store keeps what it no longer needs")
+	}
+}
+
+// interruptRestore leaves in the cluster what a crash during Carry does.
+func interruptRestore(t *testing.T, s *Server) {
+	t.Helper()
+	nc, err := s.connect()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	name := StreamName("test", "main")
+	if err := os.WriteFile(filepath.Join(s.cfg.StoreDir, aloneDir, name+".begun"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	restore := server.JSApiStreamRestoreRequest{Config: server.StreamConfig{Name: name, Storage: server.FileStorage, Replicas: 2}}
+	eventually(t, "a restore that has begun", func() bool {
+		if s.State() != "ready" {
+			return false
+		}
+		err := request(t.Context(), nc, fmt.Sprintf(server.JSApiStreamRestoreT, name), restore, &server.JSApiStreamRestoreResponse{})
+		return err == nil || server.IsNatsErr(err, server.JSStreamNameExistRestoreFailedErr)
+	})
+}
