@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -132,11 +133,9 @@ func TestRoutesNeedCertificates(t *testing.T) {
 	hub := launch("r1", true, "127.0.0.1:1")
 	stranger := launch("r3", false, hub.ClusterAddr())
 	known := launch("r2", true, hub.ClusterAddr())
-	for deadline := time.Now().Add(time.Minute); known.server.NumRemotes() == 0; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("servers with certificates do not meet")
-		}
-	}
+	// A change of routes does not close a connection that is still being set up.
+	const connections = server.DEFAULT_ROUTE_POOL_SIZE + 1 // and one for the system account
+	eventually(t, "servers with certificates meet", func() bool { return known.server.NumRoutes() == connections && hub.server.NumRoutes() == connections })
 	if n := stranger.server.NumRemotes(); n != 0 || hub.server.NumRemotes() != 1 {
 		t.Errorf("a server without a certificate has %d routes, the others %d", n, hub.server.NumRemotes())
 	}
