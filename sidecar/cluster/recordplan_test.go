@@ -153,6 +153,15 @@ func TestRemovedRegionIsReachedUntilNoShardCountsIt(t *testing.T) {
 	if beside := Beside(p.next, before.WithoutRecord(), nil); beside.Record != "" || len(beside.Members) != 2 {
 		t.Errorf("a shard follows to %+v", beside)
 	}
+	uncounted := departures{}
+	for minute, step := range []struct {
+		shard paxosgroup.Membership
+		want  time.Duration
+	}{{before, 0}, {before, 0}, {p.next, time.Minute}} {
+		if got := uncounted.since("r3", []paxosgroup.Membership{p.next, step.shard}, time.Unix(int64(60*minute), 0)); got != step.want {
+			t.Errorf("after %d minutes r3 has not been needed for %v", minute, got)
+		}
+	}
 }
 
 func TestDirectoryKeepsTheNewestRecord(t *testing.T) {

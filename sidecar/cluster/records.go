@@ -353,7 +353,7 @@ const recordsEvery = 250 * time.Millisecond
 func (r *Records) Run(ctx context.Context) error {
 	tick := time.NewTicker(recordsEvery)
 	defer tick.Stop()
-	uncounted := map[string]time.Time{}
+	uncounted := departures{}
 	var asked time.Time
 	for {
 		select {
@@ -399,9 +399,19 @@ const leavingGrace = 3 * time.Second
 // feedWaitMax is how long a removed region stays for the change feed, which may be out of order.
 const feedWaitMax = time.Minute
 
-// complete proposes what follows from an earlier change, if anything does. uncounted has the times
-// since when no group has counted the regions that are leaving.
-func (r *Records) complete(ctx context.Context, now paxosgroup.Membership, uncounted map[string]time.Time) {
+// departures has the times since when no group has counted the regions that are leaving.
+type departures map[string]time.Time
+
+// since returns for how long no group has been seen to count a region.
+func (d departures) since(region string, groups []paxosgroup.Membership, now time.Time) time.Duration {
+	if d[region].IsZero() || slices.ContainsFunc(groups, func(m paxosgroup.Membership) bool { return len(replicasOf(m, region)) > 0 }) {
+		d[region] = now
+	}
+	return now.Sub(d[region])
+}
+
+// complete proposes what follows from an earlier change, if anything does.
+func (r *Records) complete(ctx context.Context, now paxosgroup.Membership, uncounted departures) {
 	record := r.members.cfg.Record()
 	if record == nil || r.directory.Newest().Epoch != now.Epoch {
 		return
@@ -423,10 +433,7 @@ func (r *Records) complete(ctx context.Context, now paxosgroup.Membership, uncou
 	}
 	record = record.Clone()
 	settle(record, groups, func() bool { return r.region.FeedCarrying(ctx) }, func(region string) bool {
-		if uncounted[region].IsZero() || slices.ContainsFunc(groups, func(m paxosgroup.Membership) bool { return len(replicasOf(m, region)) > 0 }) {
-			uncounted[region] = time.Now()
-		}
-		since := time.Since(uncounted[region])
+		since := uncounted.since(region, groups, time.Now())
 		return since > leavingGrace && (!r.region.InFeed(region) || since > feedWaitMax)
 	})
 	for region := range uncounted {
