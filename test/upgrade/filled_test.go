@@ -17,6 +17,7 @@ const (
 	releasedWithShards = "33c92d7e6dfa7246997622457fb9715c6ddaaffb"
 	releasedLast       = "5fcad486c53ae069693d26a58dfbb33d588a62bb"
 	releasedSameServer = "eb844f58b6bf592d66a71687f0de68d8cc8a2d86" // log level 6
+	releasedWithRecord = "1b419b74e11d231a11548421eda7f781702e4a16" // log level 7
 )
 
 // A cluster that a release with shards has filled with a shard, roles and sequences is

@@ -116,7 +116,7 @@ func (r *rolling) createShard(ctx context.Context) (output string, err error) {
 }
 
 // found starts a sandbox by the released paxosctl, which stays its supervisor.
-func found(ctx context.Context, t *testing.T, old string) *rolling {
+func found(ctx context.Context, t *testing.T, old string, flags ...string) *rolling {
 	t.Helper()
 	dir, err := os.MkdirTemp("/tmp", "quorate-upgrade-")
 	if err != nil {
@@ -138,7 +138,7 @@ func found(ctx context.Context, t *testing.T, old string) *rolling {
 		t.Fatal(err)
 	}
 	r := &rolling{t: t, paxosctl: filepath.Join(programs, "paxosctl")}
-	r.up(ctx, filepath.Join(old, "paxosctl"), dir, "--regions", "3", "--quorate", daemon)
+	r.up(ctx, filepath.Join(old, "paxosctl"), dir, append(flags, "--regions", "3", "--quorate", daemon)...)
 	return r
 }
 

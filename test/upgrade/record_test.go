@@ -1,0 +1,46 @@
+package upgrade
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"quorate/test/cluster"
+)
+
+// A cluster with a record and backups is upgraded region by region. Its members can be changed in
+// every mix of old and new, and an image of the old programs is restored with the log of both.
+func TestUpgradeWithRecordAndBackups(t *testing.T) {
+	old := programsOf(t.Context(), t, releasedWithRecord)
+	cluster.Binaries(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	r := found(ctx, t, old, "--backup")
+	cluster.AppenderSchema(r.Cluster, r.Leader())
+	r.writers = cluster.StartAppender(r.Cluster, 1)
+	defer r.writers.Stop()
+	r.says("r3 is recorded", "cluster", "adopt")
+	r.says("stored image", "backup", "now")
+	for _, region := range []string{"r3", "r1", "r2"} {
+		r.upgrade(ctx, region)
+		r.says("voter to learner", "member", "set", region, "--kind", "learner", "--reason", "after the upgrade of "+region)
+		r.says("learner to voter", "member", "set", region, "--kind", "voter")
+		r.says(`(?m)^`+region+` +\d +voter`, "member", "list")
+	}
+	r.says("after the upgrade of r3", "history")
+	r.writers.Stop()
+	r.AwaitEqual()
+	r.writers.Check(t)
+	r.says("restorable", "backup", "now", "--log-only")
+	want, err := cluster.StateOf(ctx, r.DSN(r.Leader()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored := cluster.Spare(t).DSN("restored")
+	if _, err := r.Restore(restored, "--latest"); err != nil {
+		t.Fatal(err)
+	}
+	if err := want.Differences(ctx, restored, false); err != nil {
+		t.Error(err)
+	}
+}
