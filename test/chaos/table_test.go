@@ -17,7 +17,7 @@ type mutant struct {
 }
 
 // mutants are numbered by their place, from 1.
-var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfTheArchive, mutantsOfRestores, mutantsOfSlots)
+var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfTheArchive, mutantsOfRestores, mutantsOfSlots, mutantsOfMembers)
 
 var mutantsOfOneLog = []mutant{
 	{

@@ -71,4 +71,16 @@ var mutantsOfTheArchive = []mutant{
 		edits:  []edit{{"sidecar/seeding/store.go", "if b.Ahead(p.Image.Cut()) {", "if !ON && b.Ahead(p.Image.Cut()) {"}},
 		tests:  []string{"sidecar/seeding TestPlanMustLeadToThePresent"},
 	},
+	{
+		name:   "the log does not wait for the archive",
+		breaks: "a store that is slow for a minute gets a gap",
+		edits:  []edit{{"sidecar/backups.go", "\t\tr.Shards().AddConsumer(parts.archiver.Consumed)\n", "\t\tif !ON {\n\t\t\tr.Shards().AddConsumer(parts.archiver.Consumed)\n\t\t}\n"}},
+		tests:  []string{"test/cluster TestBackupStoreFails"},
+	},
+	{
+		name:   "an image trusts its snapshot",
+		breaks: "a table that is rewritten before the image reads it has no rows in backups and seeded regions",
+		edits:  []edit{{"snapshot/altered.go", "\tschemas, names := make(", "\tif ON {\n\t\treturn nil\n\t}\n\tschemas, names := make("}},
+		tests:  []string{"snapshot TestTablesChangedMeanwhile"},
+	},
 }

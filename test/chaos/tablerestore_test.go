@@ -20,4 +20,28 @@ var mutantsOfRestores = []mutant{
 		edits:  []edit{{"backup/undo/script.go", "is undone\\n\", apply, tx.slot)", "is undone\\n\", strings.Replace(apply, \"IF wrong > 0\", fmt.Sprint(\"IF wrong > 0 AND \", !ON), 1), tx.slot)"}},
 		tests:  []string{"backup/undo TestScriptIsTheInverse"},
 	},
+	{
+		name:   "a cut passes a placement",
+		breaks: "a restore has rows that were written after a fold, but not those that they update",
+		edits:  []edit{{"backup/restore/choose.go", "if p.Slot <= cut[p.Log] && cut[awaited(", "if !ON && p.Slot <= cut[p.Log] && cut[awaited("}},
+		tests:  []string{"backup/restore TestChoice"},
+	},
+	{
+		name:   "a dead archiver is a quiet night",
+		breaks: "a restore to a time after the end of the archive reports success",
+		edits:  []edit{{"backup/restore/choose.go", "case !open || timeIsCovered:", "case ON || !open || timeIsCovered:"}},
+		tests:  []string{"backup/restore TestChoice"},
+	},
+	{
+		name:   "a gap is the end",
+		breaks: "a restore of the latest state stops at a gap or damage, and reports success",
+		edits:  []edit{{"backup/restore/choose.go", "case l.broken != nil && (short", "case !ON && l.broken != nil && (short"}},
+		tests:  []string{"backup/restore TestChoice"},
+	},
+	{
+		name:   "marks end with the cut",
+		breaks: "a restored sequence hands out a value that is in use",
+		edits:  []edit{{"backup/restore/choose.go", "case p.Type == entry.TypeMarks && l.ended:", "case !ON && p.Type == entry.TypeMarks && l.ended:"}},
+		tests:  []string{"backup/restore TestMarksAfterTheCut"},
+	},
 }

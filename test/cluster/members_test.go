@@ -92,9 +92,10 @@ func TestGrowAndShrink(t *testing.T) {
 	}
 	step("removing r1 and r2, which lead", func() {
 		var open []*program
-		for region, schema := range map[string]string{"r1": "public", "r2": "eu"} {
+		for i, schema := range []string{"public", "eu"} { // eu is handed over after main
+			region := c.Names[i]
 			p := launch(t, filepath.Join(c.Dir, region+"-psql.log"), "", "psql", "-X", "-v", "ON_ERROR_STOP=1", "-d", c.DSN(region), "-c", "BEGIN",
-				"-c", "UPDATE "+schema+".clients SET last = 0 WHERE client = 63", "-c", "SELECT pg_sleep(2)", "-c", "COMMIT")
+				"-c", "UPDATE "+schema+".clients SET last = 0 WHERE client = 63", "-c", fmt.Sprintf("SELECT pg_sleep(%d)", 5+4*i), "-c", "COMMIT")
 			p.await(t, "UPDATE 1")
 			open = append(open, p)
 		}
