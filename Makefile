@@ -107,7 +107,7 @@ bench-failover: setup build ## failover, transfer and repair times
 bench-replay: setup build ## replay beside native logical replication
 	go run ./test/bench -only '^replay$$'
 
-# Backups and restores of 1 GB and 10 GB beside pgBackRest; needs 60 GB of disk. SHORT=1: small ones, in four minutes.
+# Backups and restores of 1 GB and 10 GB beside pgBackRest; an hour, and 50 GB of disk. SHORT=1: small ones, in four minutes.
 # Other sizes: BENCH='-backup-scales 67 -backup-transactions 200000'.
 bench-backup: setup build ## backups and restores beside pgBackRest
 	deploy/setup.sh pgbackrest
@@ -192,11 +192,11 @@ fuzz: ## each fuzz test, for FUZZTIME
 	done
 
 # Faults against real processes for DURATION, drawn from SEED (one at random if none is given): also at chosen
-# moments and of disks. CHAOS: further flags, such as -chaos.only=partition.
+# moments, of disks, and changes of members. CHAOS: further flags, such as -chaos.only=partition.
 DURATION ?= 10m
 chaos: setup build ## faults against real processes, for DURATION
 	@go test -c -o bin/chaos.test ./test/chaos
-	@cd test/chaos && ../../bin/chaos.test -test.run '^TestChaos$$' -test.v -test.timeout 24h -chaos.points -chaos.disks -chaos.duration=$(DURATION) \
+	@cd test/chaos && ../../bin/chaos.test -test.run '^TestChaos$$' -test.v -test.timeout 24h -chaos.points -chaos.disks -chaos.members -chaos.duration=$(DURATION) \
 		-chaos.seed=$${SEED:-$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')} $(CHAOS)
 
 # Safeguards switched off one by one, each of which a run must notice; about an hour. CHAOS=-chaos.mutant=fence: some.

@@ -275,7 +275,11 @@ func (r *run) check(ctx context.Context) bool {
 		}
 	}
 	r.checkSubscriber(ctx)
-	if err := r.eventually(ctx, time.Minute, r.normal); err != nil {
+	err := r.eventually(ctx, time.Minute, r.normal)
+	if errors.Is(err, errLogKept) && r.eventually(ctx, writableWithin, r.pushLog) == nil {
+		err = r.eventually(ctx, time.Minute, r.normal)
+	}
+	if err != nil {
 		r.violate("%v", err)
 	}
 	for _, s := range r.shards {
@@ -417,7 +421,7 @@ func (r *run) normal(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("a replication slot of %s retains %d bytes of WAL", region, retained))
 		}
 		if n := bytesIn(r.logDir(region)); n > normalLogBytes {
-			errs = append(errs, fmt.Errorf("the log of %s takes %d bytes", region, n))
+			errs = append(errs, fmt.Errorf("%w: that of %s takes %d bytes", errLogKept, region, n))
 		}
 	}
 	sidecars := 0
@@ -434,6 +438,20 @@ func (r *run) normal(ctx context.Context) error {
 		errs = append(errs, fmt.Errorf("%d sidecars run: %v", sidecars, processesIn(r.Dir)))
 	}
 	return errors.Join(errs...)
+}
+
+var errLogKept = errors.New("a log is not truncated")
+
+// pushLog writes more than log.keep_bytes. A region that has caught up got its newest entries first,
+// and keeps all files from theirs on until the log has grown past them.
+func (r *run) pushLog(ctx context.Context) error {
+	conn, err := connect(ctx, r.DSN(r.Leader()), nil)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	_, err = conn.Exec(ctx, "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 1 << 14)) FROM generate_series(1, 320)")
+	return err
 }
 
 func bytesIn(dir string) (n int64) {

@@ -77,8 +77,8 @@ func (w *moments) take(ctx context.Context, c *client) {
 	}
 }
 
-// lock gives up before a writer would look for a deadlock. The table that it could not get
-// comes first the next time, until the order is that of the writers.
+// lock looks for a deadlock before a writer would, which also ends autovacuum in its way. The table
+// that has caused one comes first the next time, until the order is that of the writers.
 func (w *moments) lock(ctx context.Context, conn *pgx.Conn) (err error) {
 	if len(w.order) == 0 {
 		if w.order, err = tablesOf(ctx, conn, w.run.schema()); err != nil {
@@ -89,19 +89,22 @@ func (w *moments) lock(ctx context.Context, conn *pgx.Conn) (err error) {
 	w.run.locking.Store(true)
 	defer w.run.locking.Store(false)
 	defer time.AfterFunc(within, func() { w.run.locking.Store(false) }).Stop() // the server may be paused
-	sql := fmt.Sprint("SET LOCAL lock_timeout = ", within.Milliseconds())
+	sql := fmt.Sprint("SET LOCAL deadlock_timeout = 100; SET LOCAL lock_timeout = ", within.Milliseconds())
 	for _, table := range w.order {
 		sql += "; LOCK TABLE " + table + " IN SHARE MODE"
 	}
 	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "55P03" {
-		got := len(slices.DeleteFunc(results, func(r *pgconn.Result) bool { return r.CommandTag.String() != "LOCK TABLE" }))
-		w.order = slices.Concat(w.order[got:got+1], w.order[:got], w.order[got+1:])
-		w.run.note("no moment, for want of a lock on %s", w.order[0])
-		w.run.count("moments without their locks", 1)
-		return errRollBack
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || pg.Code != "55P03" && pg.Code != "40P01" {
+		return err
 	}
-	return err
+	got := len(slices.DeleteFunc(results, func(r *pgconn.Result) bool { return r.CommandTag.String() != "LOCK TABLE" }))
+	w.run.note("no moment, for want of a lock on %s: %s", w.order[got], pg.Message)
+	w.run.count("moments without their locks", 1)
+	if pg.Code == "40P01" {
+		w.order = slices.Concat(w.order[got:got+1], w.order[:got], w.order[got+1:])
+	}
+	return errRollBack
 }
 
 func tablesOf(ctx context.Context, conn *pgx.Conn, schema string) ([]string, error) {

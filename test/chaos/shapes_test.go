@@ -69,7 +69,9 @@ func (w *shapes) step(ctx context.Context, c *client) {
 				if _, err := conn.Exec(ctx, fmt.Sprintf(`DELETE FROM child WHERE parent = %d; DELETE FROM parent WHERE id = %d`, id, id)); err != nil {
 					return err
 				}
-				sleep(ctx, time.Duration(c.rng.IntN(int(patience*3/4))))
+				for until := time.Now().Add(time.Duration(c.rng.IntN(int(patience * 3 / 4)))); time.Now().Before(until) && !w.run.locking.Load() && ctx.Err() == nil; {
+					sleep(ctx, 10*time.Millisecond)
+				}
 				sql = `SELECT`
 			case 11:
 				sql = fmt.Sprintf(`INSERT INTO twin VALUES (%d, 'one'), (%d, 'one')`, id, id)
