@@ -421,7 +421,7 @@ func (r *run) normal(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("a replication slot of %s retains %d bytes of WAL", region, retained))
 		}
 		if n := bytesIn(r.logDir(region)); n > normalLogBytes {
-			errs = append(errs, fmt.Errorf("%w: that of %s takes %d bytes", errLogKept, region, n))
+			errs = append(errs, fmt.Errorf("the log of %s takes %d bytes: %w", region, n, errLogKept))
 		}
 	}
 	sidecars := 0
@@ -440,7 +440,7 @@ func (r *run) normal(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-var errLogKept = errors.New("a log is not truncated")
+var errLogKept = errors.New("its files are not removed")
 
 // pushLog writes more than log.keep_bytes. A region that has caught up got its newest entries first,
 // and keeps all files from theirs on until the log has grown past them.
