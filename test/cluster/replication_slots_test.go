@@ -225,6 +225,7 @@ func TestReplicationSlots(t *testing.T) {
 	wantRefusal(t, sql, "SELECT pg_create_logical_replication_slot('json', 'wal2json')", "0A000")
 	wantRow(t, sql, "SELECT slot_name FROM pg_create_logical_replication_slot('by_sql', 'pgoutput')", "by_sql")
 	c.Exec(leader, "INSERT INTO t VALUES ('skipped')")
+	c.AwaitEqual() // the position is that of the last slot that counts as applied
 	identity, err := firstRow(t.Context(), other, "IDENTIFY_SYSTEM")
 	if err != nil {
 		t.Fatal(err)
