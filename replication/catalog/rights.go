@@ -25,7 +25,7 @@ func entrust(ctx context.Context, tx pgx.Tx) error {
 			EXECUTE format('ALTER FUNCTION %s OWNER TO CURRENT_USER', f);
 		END LOOP;
 		IF session_user <> current_user THEN
-			EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON quorate.published, quorate.log_batch, quorate.log_columns TO %I', session_user);
+			EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON quorate.published, quorate.log_batch, quorate.log_columns, quorate.act TO %I', session_user);
 			EXECUTE format('GRANT EXECUTE ON FUNCTION quorate.prune_log(interval, bigint), quorate.note_reached(bigint) TO %I', session_user);
 			IF NOT EXISTS (SELECT FROM pg_database d, aclexplode(d.datacl) a JOIN pg_roles r ON r.oid = a.grantee
 					WHERE d.datname = current_database() AND r.rolname = session_user AND a.privilege_type = 'CONNECT') THEN

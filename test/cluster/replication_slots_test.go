@@ -140,6 +140,10 @@ func TestReplicationSlots(t *testing.T) {
 	if out, err := c.paxosctl("slot", "allow", "absent", "--tables", "by-name"); err == nil || !strings.Contains(out, `no role "absent"`) {
 		t.Errorf("allow a role that does not exist: %v\n%s", err, out)
 	}
+	c.Eventually(time.Minute, "the history, written by an ordinary role", func(ctx context.Context) error {
+		_, err := queryIn[string](ctx, c.DSN(follower), "SELECT command FROM quorate.history WHERE command LIKE '%copier%'")
+		return err
+	})
 	wantRefusal(t, c.replicate("regional", follower), "CREATE_REPLICATION_SLOT mine LOGICAL pgoutput", "0A000")
 
 	// A snapshot ends where the stream begins.
