@@ -204,7 +204,7 @@ func (c *carrier) stream(ctx context.Context, name string) error {
 	there, err := streamInfo(ctx, c.to, name)
 	switch {
 	case err == nil && !exists(begun):
-		c.server.cfg.Logger.Error("another region has begun the change feed's stream anew: its consumers must be created again", "stream", name)
+		c.server.cfg.Logger.Error("another region has created a new stream for the change feed: the consumers must be created again", "stream", name)
 		return nil
 	case err == nil && there.State.LastSeq >= own.State.LastSeq:
 		if there.Cluster == nil || there.Config.Replicas > 1 && !slices.ContainsFunc(there.Cluster.Replicas, func(p *server.PeerInfo) bool { return p.Current }) {

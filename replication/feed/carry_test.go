@@ -15,7 +15,7 @@ import (
 )
 
 // A stream and its consumer go from a server alone into a cluster, whose other server is then left
-// alone. The log is cut each time, so that a stream which began anew would show a gap.
+// alone. The log is cut each time, so that a new stream would show a gap.
 func TestStreamOutlastsItsServers(t *testing.T) {
 	t.Parallel()
 	l, dir, addrs := newLog(), t.TempDir(), map[string]string{}
