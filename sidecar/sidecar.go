@@ -32,7 +32,7 @@ import (
 	"quorate/sidecar/xidfloor"
 )
 
-// There is one shard, with one group.
+// Every cluster has the shard main and its group. Further shards and their groups are created while it runs.
 const (
 	mainShard                    = "main"
 	mainGroup paxosgroup.GroupID = 1
