@@ -24,7 +24,11 @@ import (
 //
 // Only a transaction that is known to have ended may be taken off the list. A reader would take
 // any other for aborted, and mark its rows so for everyone.
-type Committed struct{ Exporter, Importer *pgx.Conn }
+type Committed struct {
+	Exporter, Importer *pgx.Conn
+
+	overflow []string // the one of overflowForms that this server imports; nil until it is known
+}
 
 // waitingCommits selects the sessions of all databases that wait for the sidecar. Their commit
 // is in the commit log by then. If the session has gone on since its id was read, that
@@ -40,7 +44,7 @@ const (
 
 // Waiting returns those of some transactions that wait for the sidecar; nil stands for all. Their
 // commits are in the WAL. It returns when each of them waits or has ended.
-func (c Committed) Waiting(ctx context.Context, xids []uint64) (waiting []uint64, err error) {
+func (c *Committed) Waiting(ctx context.Context, xids []uint64) (waiting []uint64, err error) {
 	for begun := time.Now(); ; {
 		var all, running []uint64
 		err := c.Exporter.QueryRow(ctx, `SELECT ARRAY(SELECT w.xid FROM (`+waitingCommits+`) w),
@@ -76,7 +80,7 @@ const undecided = `SELECT a.pid, a.backend_start, a.backend_type, x.next::text::
 // Settle finds the commits that wait when the WAL cannot tell which there are. It returns when each
 // transaction that had begun waits, has ended, or was seen before its commit. One that stays busy
 // for committedWithin may be about to wait: its session is terminated, and counted in ended.
-func (c Committed) Settle(ctx context.Context) (waiting []uint64, ended int, err error) {
+func (c *Committed) Settle(ctx context.Context) (waiting []uint64, ended int, err error) {
 	var busy []uint64 // nil: all
 	for begun := time.Now(); ; {
 		var more []uint64
@@ -106,7 +110,7 @@ func (c Committed) Settle(ctx context.Context) (waiting []uint64, ended int, err
 }
 
 // End terminates the sessions that wait with these commits, and returns when they are gone.
-func (c Committed) End(ctx context.Context, xids []uint64) error {
+func (c *Committed) End(ctx context.Context, xids []uint64) error {
 	for {
 		query := signalEach + " FROM (SELECT * FROM (" + waitingCommits + ") w WHERE w.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
 		found, err := signalled.signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
@@ -134,7 +138,7 @@ func joinXids(xids []uint64) string {
 // Announce writes roles and settings to the log if they have changed since they were last sent,
 // or in any case with anyway. It returns a position behind the commit that has them, which
 // capture will reach; 0 if it sent nothing.
-func (c Committed) Announce(ctx context.Context, anyway bool) (at entry.LSN, err error) {
+func (c *Committed) Announce(ctx context.Context, anyway bool) (at entry.LSN, err error) {
 	for range announceTries {
 		at, err = c.announce(ctx, anyway)
 		// Another session has updated the same record, or a row of a waiting commit cannot be
@@ -151,8 +155,11 @@ func (c Committed) Announce(ctx context.Context, anyway bool) (at entry.LSN, err
 
 const announceTries = 20
 
-func (c Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, err error) {
+func (c *Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, err error) {
 	defer c.rollBack(ctx)
+	if err := c.chooseForm(ctx); err != nil {
+		return 0, err
+	}
 	if _, err := c.Importer.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK quorate.globals IN EXCLUSIVE MODE"); err != nil {
 		return 0, err
 	}
@@ -183,7 +190,7 @@ func (c Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, err
 }
 
 // nudge commits, and so flushes, a transaction that is newer than all others so far.
-func (c Committed) nudge(ctx context.Context) (at entry.LSN, err error) {
+func (c *Committed) nudge(ctx context.Context) (at entry.LSN, err error) {
 	err = c.Exporter.QueryRow(ctx, "SELECT pg_catalog.pg_logical_emit_message(true, $1, 'nudge')::text", entry.LocalPrefix).Scan(&at)
 	return at, err
 }
@@ -194,7 +201,7 @@ const sendersWithin = time.Second
 
 // awaitSenders returns when no client is about to commit a state that lacks what is sent next.
 // One that does not get there, after SET CONSTRAINTS ALL IMMEDIATE for example, is ended.
-func (c Committed) awaitSenders(ctx context.Context) error {
+func (c *Committed) awaitSenders(ctx context.Context) error {
 	const senders = `FROM (SELECT a.pid, a.backend_start, a.backend_type FROM pg_catalog.pg_stat_get_activity(NULL) a
 		WHERE a.wait_event IS DISTINCT FROM 'SyncRep' AND a.pid IN (
 			SELECT l.pid FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database AND d.datname = $1 GROUP BY l.pid
@@ -222,12 +229,9 @@ func (c Committed) awaitSenders(ctx context.Context) error {
 
 // Changes reports whether commits that wait change what would be set back to the leader's
 // State: see globals.Differs. applied is what this server applied last; nil if that is not known.
-func (c Committed) Changes(ctx context.Context, waiting []uint64, applied *AppliedGlobals, withoutRoles bool) (bool, error) {
+func (c *Committed) Changes(ctx context.Context, waiting []uint64, applied *AppliedGlobals, withoutRoles bool) (bool, error) {
 	defer c.rollBack(ctx)
-	_, err := c.Importer.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ")
-	if err == nil {
-		err = c.include(ctx, waiting)
-	}
+	err := c.Include(ctx, waiting)
 	var states [2]globals.State
 	var given [2]int
 	for i, conn := range []*pgx.Conn{c.Exporter, c.Importer} {
@@ -255,58 +259,7 @@ func (c Committed) Changes(ctx context.Context, waiting []uint64, applied *Appli
 	return given[1] > given[0] || globals.Differs(states[0], states[1], local, withoutRoles), nil
 }
 
-// include gives the transaction that Importer has begun a snapshot that includes these commits.
-// Exporter is left in a transaction with the same snapshot, but without them.
-func (c Committed) include(ctx context.Context, committed []uint64) error {
-	// A snapshot ends behind the newest transaction that has ended.
-	if _, err := c.nudge(ctx); err != nil {
-		return err
-	}
-	if _, err := c.Exporter.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ"); err != nil {
-		return err
-	}
-	var name, path, exported string
-	err := c.Exporter.QueryRow(ctx, `SELECT s, pg_catalog.current_setting('data_directory') || '/pg_snapshots/' || s, pg_catalog.pg_read_file('pg_snapshots/' || s)
-		FROM pg_catalog.pg_export_snapshot() s`).Scan(&name, &path, &exported)
-	if err != nil {
-		return err
-	}
-	lines, err := snapshotWith(exported, committed)
-	if err != nil {
-		return err
-	}
-	// The server removes the file when Exporter's transaction ends.
-	if _, err := c.Exporter.Exec(ctx, "COPY (SELECT pg_catalog.string_to_table("+quoteLiteral(strings.Join(lines, " "))+", ' ')) TO "+quoteLiteral(path)); err != nil {
-		return err
-	}
-	_, err = c.Importer.Exec(ctx, "SET TRANSACTION SNAPSHOT "+quoteLiteral(name))
-	return err
-}
-
-// snapshotWith returns the lines of an exported snapshot, as ExportSnapshot in snapmgr.c writes
-// them, without some of its running transactions. It says that the list of subtransactions has
-// overflowed, so that readers look up to which transaction each belongs.
-func snapshotWith(exported string, committed []uint64) (lines []string, err error) {
-	var running []string
-	for line := range strings.FieldsSeq(exported) {
-		switch key, value, _ := strings.Cut(line, ":"); key {
-		case "vxid", "pid", "dbid", "iso", "ro", "xmin", "xmax":
-			lines = append(lines, line)
-		case "xip":
-			if !slices.ContainsFunc(committed, func(x uint64) bool { return strconv.FormatUint(uint64(uint32(x)), 10) == value }) {
-				running = append(running, line)
-			}
-		case "xcnt", "sof", "sxcnt", "sxp":
-		case "rec":
-			return slices.Concat(lines, []string{"xcnt:" + strconv.Itoa(len(running))}, running, []string{"sof:1", line}), nil
-		default:
-			return nil, fmt.Errorf("an exported snapshot has the unknown field %q: this version of PostgreSQL is not supported", key)
-		}
-	}
-	return nil, errors.New("an exported snapshot is cut short")
-}
-
-func (c Committed) rollBack(ctx context.Context) {
+func (c *Committed) rollBack(ctx context.Context) {
 	for _, conn := range []*pgx.Conn{c.Importer, c.Exporter} {
 		if conn.PgConn().TxStatus() != 'I' {
 			_, _ = conn.Exec(ctx, "ROLLBACK") // fails only with the connection, which its next use shows
@@ -315,4 +268,4 @@ func (c Committed) rollBack(ctx context.Context) {
 }
 
 // IsClosed reports whether one of the connections is.
-func (c Committed) IsClosed() bool { return c.Exporter.IsClosed() || c.Importer.IsClosed() }
+func (c *Committed) IsClosed() bool { return c.Exporter.IsClosed() || c.Importer.IsClosed() }

@@ -21,7 +21,7 @@ func announceGlobals(ctx context.Context, own *pgx.Conn) (sent bool, err error) 
 		return false, err
 	}
 	defer exporter.Close(ctx)
-	at, err := catalog.Committed{Exporter: exporter, Importer: own}.Announce(ctx, false)
+	at, err := (&catalog.Committed{Exporter: exporter, Importer: own}).Announce(ctx, false)
 	return at != 0, err
 }
 

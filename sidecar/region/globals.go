@@ -86,7 +86,7 @@ func (c *connection) vet(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if ended := vetting.Outcome(c.committed, err); ended != nil {
+		if ended := vetting.Outcome(&c.committed, err); ended != nil {
 			return ended
 		}
 		if !done || err != nil {
