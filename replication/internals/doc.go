@@ -1,0 +1,11 @@
+// Package internals tries, on a real server, everything that Quorate relies on and that PostgreSQL
+// does not promise. docs/internals.md describes each item, and a test keeps that page complete.
+//
+// What always holds:
+//
+//   - A probe leaves nothing behind. It works in the maintenance database, on objects of its own,
+//     in transactions that are rolled back. It needs nothing of Quorate to be installed.
+//   - No probe waits for a synchronous standby or locks a table of an application, and each ends
+//     within probeWithin.
+//   - A probe that fails costs one Feature. So does one that could not be tried, until it has been.
+package internals

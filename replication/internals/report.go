@@ -1,0 +1,62 @@
+package internals
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Failure is a probe that did not pass.
+type Failure struct {
+	Probe   string
+	Feature Feature
+	Err     error
+	// Untried says that the server gave no verdict, because of a lock, a full disk or the like.
+	Untried bool
+}
+
+func (f Failure) String() string {
+	verdict := "fails"
+	if f.Untried {
+		verdict = "could not be tried"
+	}
+	return fmt.Sprintf("%s, because probe %s %s on this PostgreSQL (%v)", f.Feature.Consequence(), f.Probe, verdict, f.Err)
+}
+
+// Fix says what an operator can do.
+func (f Failure) Fix() string {
+	if f.Untried {
+		return "remove the cause; the sidecar tries again by itself"
+	}
+	return "upgrade Quorate, or go back to the release of PostgreSQL that worked; see docs/internals.md"
+}
+
+// Report lists the probes that did not pass. The zero value says that all did.
+type Report []Failure
+
+// Lost returns the first failure that costs a feature.
+func (r Report) Lost(feature Feature) (Failure, bool) {
+	i := slices.IndexFunc(r, func(f Failure) bool { return f.Feature == feature })
+	if i < 0 {
+		return Failure{}, false
+	}
+	return r[i], true
+}
+
+// Failed reports whether the probe of that name did not pass.
+func (r Report) Failed(probe string) bool {
+	return slices.ContainsFunc(r, func(f Failure) bool { return f.Probe == probe })
+}
+
+// Final reports whether every probe has a verdict, so that trying again would change nothing.
+func (r Report) Final() bool {
+	return !slices.ContainsFunc(r, func(f Failure) bool { return f.Untried })
+}
+
+// Reasons returns, by the name of each lost feature, why it is lost.
+func (r Report) Reasons() map[string]string {
+	reasons := map[string]string{}
+	for _, f := range slices.Backward(r) {
+		reasons[string(f.Feature)] = f.String()
+	}
+	return reasons
+}
