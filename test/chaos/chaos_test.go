@@ -64,7 +64,7 @@ func TestChaos(t *testing.T) {
 // TestChaosOfShards is one round of it with three shards. It is not parallel to others,
 // because it changes a flag that they read.
 func TestChaosOfShards(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	defer func(before int) { *shards = before }(*shards)
 	*shards = 3
 	play(t, cmp.Or(*seed, shardsSeed), 0)

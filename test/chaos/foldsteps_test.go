@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 )
 
@@ -17,7 +18,7 @@ import (
 // finish what they find begun, and take writes of both before the killed one is back. In the
 // end no acknowledged row may be lost or doubled.
 func TestKilledAtEachStepOfFold(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	killAtEachStep(t, 3, shardPoints, func(*run) {})
 }
 

@@ -53,7 +53,6 @@ func TestPgx(t *testing.T) {
 	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), pgxSetUp...)
 
 	c := cluster.Start(t, cluster.Options{Regions: 3, Postgres: map[string]string{"max_connections": "100"}})
-	c.ForbidStops()
 	leader := c.Leader()
 	c.Exec(leader, pgxSetUp...)
 	c.AwaitEqual()

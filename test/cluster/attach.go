@@ -9,7 +9,8 @@ import (
 
 // Attach returns the cluster of a sandbox that another program runs, such as the
 // paxosctl of another version. The test can query and compare its regions itself, and
-// changes them through a sandbox.Client.
+// changes them through a sandbox.Client. As with Start, a stop of replay or a new copy fails the
+// test unless it is allowed.
 func Attach(t testing.TB, dir string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, Dir: dir}
@@ -18,6 +19,7 @@ func Attach(t testing.TB, dir string) *Cluster {
 		t.Fatal(err)
 	}
 	c.describe()
+	c.watch()
 	return c
 }
 

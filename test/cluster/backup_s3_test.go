@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"quorate/backup"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
 	"quorate/test/seaweedfs"
 )
@@ -51,7 +52,7 @@ func (s *flakyStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // TestBackupStoreFails has clients commit while the store, a real S3 server, does not take their commits.
 func TestBackupStoreFails(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	server := seaweedfs.Start(t)
 	store := &flakyStore{proxy: httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: server.Address})}

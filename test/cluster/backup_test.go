@@ -207,7 +207,7 @@ func rot(t testing.TB, file string) {
 
 // TestBackupsGoOn follows one archive in a directory through the life of a cluster.
 func TestBackupsGoOn(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	a := startArchived(t, "", nil)
 	a.step(t, "killed leaders and transfers leave no trace", func(t *testing.T, a *archived) {

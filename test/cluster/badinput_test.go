@@ -20,6 +20,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sys/unix"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // Invalid settings end the program before it changes anything, and it reports all of
@@ -196,7 +198,7 @@ func leaderAndFollower(t *testing.T) (r1, r2 *site) {
 // hand leadership to one whose server meets the requirements, and may lead again when the setting
 // is back.
 func TestLeadersServerBecomesUnfit(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	r1, r2 := leaderAndFollower(t)
 	runOn(t, r1.server.DSN("postgres"), "ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'", "SELECT pg_reload_conf()")
@@ -212,7 +214,7 @@ func TestLeadersServerBecomesUnfit(t *testing.T) {
 // A script makes the same second database on each server, with a table that PostgreSQL does not
 // report to the guard. No region stops: the table is closed to writes instead.
 func TestSecondDatabaseOnTheLeadersServer(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	r1, r2 := leaderAndFollower(t)
 	for _, s := range []*site{r1, r2} {

@@ -16,7 +16,6 @@ import (
 // TestWhatTheLeaderDoesBesideRows follows large objects, messages, ANALYZE and a scratch database
 // through a transfer, and through failovers that leave a commit with the former leader alone.
 func TestWhatTheLeaderDoesBesideRows(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3})
 	ctx := t.Context()

@@ -205,7 +205,6 @@ func (m *machine) consumes(id int, create bool) {
 // A removal leaves two databases and a witness, and the feed goes on without one of the databases.
 // That needs the witness's vote in NATS, and the end of the removed region's.
 func TestFeedWithAWitness(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 4, Witnesses: []string{"r3"}, Feed: true})
 	c.Exec(c.Leader(), "CREATE TABLE t (id int PRIMARY KEY)")
@@ -256,7 +255,6 @@ func TestFeedWithAWitness(t *testing.T) {
 
 // A feed that cannot publish shows in HEALTH and in the metrics, and the region stays healthy.
 func TestInterruptedFeedIsReported(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 1, Feed: true, Settings: map[string]string{"feed.external_url": "nats://127.0.0.1:1"}})
 	c.Exec(c.Leader(), "CREATE TABLE t (id int PRIMARY KEY)")

@@ -53,6 +53,10 @@ type Options struct {
 
 	OrdinaryRole bool // the sidecars' role is no superuser
 
+	// AllowStops and AllowCopies let every region stop replay, or take a new copy, any number of
+	// times. Without them either fails the test; see also Cluster.AllowStop and Cluster.AllowCopy.
+	AllowStops, AllowCopies bool
+
 	Quorate     string // the daemon; empty: the one that is shipped
 	PostgresBin string // of PostgreSQL's programs; empty: see sandbox.Options
 }
@@ -66,6 +70,9 @@ type Cluster struct {
 	desc  *sandbox.Description
 
 	client *sandbox.Client // where another program is the supervisor; see Attach
+
+	guard   *guard
+	subtest bool // subtest is true if t shares the cluster with other subtests.
 
 	stopsSeen int // entries that did not apply, which Differences has told of
 }
@@ -111,7 +118,8 @@ func Daemon(t testing.TB) string {
 }
 
 // Start runs a cluster until the test ends. If the test fails, it keeps the regions'
-// logs and prints where they are.
+// logs and prints where they are. The test fails if a region could not apply an entry or
+// needed a new copy, unless the test has allowed that.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
@@ -124,15 +132,20 @@ func Start(t testing.TB, o Options) *Cluster {
 	}
 	c := &Cluster{t: t, Dir: dir}
 	c.up(o)
+	// Cleanups run in reverse: the cluster goes down, the guard reads its files, and they are removed.
 	t.Cleanup(func() {
-		if err := c.Down(); err != nil {
-			t.Errorf("down: %v", err)
-		}
 		if t.Failed() {
 			t.Logf("logs are kept in %s", dir)
 			return
 		}
 		os.RemoveAll(dir)
+	})
+	c.watch()
+	c.guard.unlimited = map[incidentKind]bool{replayStop: o.AllowStops, newCopy: o.AllowCopies}
+	t.Cleanup(func() {
+		if err := c.Down(); err != nil {
+			t.Errorf("down: %v", err)
+		}
 	})
 	return c
 }

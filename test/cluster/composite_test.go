@@ -19,7 +19,6 @@ import (
 func TestTypeAndItsValuesInOneTransaction(t *testing.T) {
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3})
-	c.ForbidStops()
 	leader := c.Leader()
 	others := c.Others(leader)
 	transactions := [][]string{

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
@@ -71,7 +72,6 @@ func (c *Cluster) openConsole() string {
 // In a real browser the console shows the true leader and a commit's way, and follows when
 // the leader is killed, although its sidecar served the page.
 func TestConsoleFollowsAKill(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3, WAN: sandbox.WANGlobal, Feed: true, Jaeger: true, Backup: true})
 	c.handOver("r1") // which paxosctl asks first
 	const secret = "a value of a row"
@@ -183,7 +183,7 @@ func crowdedConsole(markup string) *console.Console {
 }
 
 func TestConsoleOfALargeCluster(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	const markup = `<img src=x onerror="console.log(1)"><b>bold</b>`
 	server := httptest.NewServer(crowdedConsole(markup).Handler())
 	defer server.Close()

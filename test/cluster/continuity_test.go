@@ -12,12 +12,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // TestIDsAndNotificationsGoOn moves a shard's writes in every way. Transaction ids go on rising, and
 // listeners hear each commit or are told that they may not.
 func TestIDsAndNotificationsGoOn(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	c, writes := startWithShard(t)
 	writes(t)
 	must := func(args ...string) {
@@ -127,7 +128,6 @@ func TestIDsAndNotificationsGoOn(t *testing.T) {
 
 // A region whose ids are far behind says so, and gets no leadership until it has caught up.
 func TestIDsFarBehind(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3, Postgres: map[string]string{"autovacuum": "off"}})
 	leader := c.Leader()
 	behind := c.Others(leader)[0]

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // logState is what paxosctl status shows of a region's log.
@@ -66,7 +68,7 @@ func (c *Cluster) logDirBytes(region string) (n int64) {
 // region which was down too long recovers by itself, and that everything that starts at
 // the beginning of a log also works with a truncated one.
 func TestLogIsCut(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	const mib = 1 << 20
 	begun := time.Now()

@@ -18,7 +18,6 @@ import (
 
 // TestMaintenance drains regions and changes the lease, while clients write in two shards.
 func TestMaintenance(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	c.handOver("r1")
 	c.Exec("r1", "CREATE SCHEMA eu", "CREATE TABLE counted (id bigint PRIMARY KEY)", "GRANT ALL ON counted TO PUBLIC")

@@ -30,7 +30,6 @@ const earlyLearner = "r4"
 // A leader that is cut off tells no client of a gateway about an early commit, by a success, a read, an error or a
 // notification. When another region leads, those that waited get errors, and the rows are undone.
 func TestEarlyCommits(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 4, Learners: []string{earlyLearner}})
 	s := &earlyScene{Cluster: c, t: t, leader: c.Leader()}
 	s.admin = c.Connect(s.leader)
@@ -97,7 +96,6 @@ func TestEarlyCommits(t *testing.T) {
 
 // A region commits early while it leads one log, whichever that is and however many shards it orders.
 func TestEarlyCommitsInShards(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	s := &earlyScene{Cluster: c, t: t, leader: c.Leader()}
 	other := c.Others(s.leader)[0]

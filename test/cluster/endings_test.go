@@ -96,7 +96,6 @@ func TestNoEndingSucceedsWithoutMajority(t *testing.T) {
 // A routine turns off the warning that tells of a cancelled wait. The leader's sidecar knows all the same that no
 // majority has the commit.
 func TestRoutineMutesCancelledCommit(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()
 	admin := c.Connect(leader)

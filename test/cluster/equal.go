@@ -203,15 +203,3 @@ func firstDifference(want, got string) string {
 	}
 	return ""
 }
-
-// ForbidStops fails the test at its end if a region could not apply an entry. Such a region
-// repairs itself or takes a new copy, after which AwaitEqual sees nothing wrong.
-func (c *Cluster) ForbidStops() {
-	c.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		if err := c.newStops(ctx); err != nil {
-			c.t.Error(err)
-		}
-	})
-}

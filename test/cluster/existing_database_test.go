@@ -20,7 +20,7 @@ import (
 // others that are empty, which are seeded from it. With two such regions the cluster is
 // refused, with the reason.
 func Test_existing_database(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	t.Run("one region has it", func(t *testing.T) {
 		c := startOver(t, "r2")
@@ -105,12 +105,8 @@ func startOver(t *testing.T, inUse ...string) *Cluster {
 		t.Fatal(err)
 	}
 	c := &Cluster{t: t, Dir: dir, Supervisor: s}
-	if c.desc, err = sandbox.Load(dir); err != nil {
-		t.Fatal(err)
-	}
-	for _, r := range c.desc.Regions {
-		c.Names = append(c.Names, r.Name)
-	}
+	c.describe()
+	c.watch()
 	return c
 }
 

@@ -22,7 +22,6 @@ import (
 // them is made, handed over, folded and unfolded, and no transaction fails. Then the region
 // that leads it is killed: its clients connect again, and those of main notice nothing.
 func TestSessionsFollowTheirShard(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	main := c.Leader()
 	others := c.without(main)

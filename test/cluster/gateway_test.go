@@ -23,7 +23,6 @@ import (
 // Clients of the gateways write wherever they are connected, and again soon after the
 // leader was killed. No acknowledged row is missing, and none is there twice.
 func TestGatewayFindsLeader(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	dsn := c.desc.GatewayDSN()
 	first := c.Leader()
@@ -75,7 +74,6 @@ func TestGatewayFindsLeader(t *testing.T) {
 // A planned transfer is a pause: pgbench has 32 clients, and no transaction fails and no
 // session ends while leadership moves ten times.
 func TestTransfersArePauses(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	const clients, transfers = 32, 10
 	dsn := c.desc.GatewayDSN()
@@ -188,7 +186,6 @@ func longestTransaction(t *testing.T, dir string) (longest time.Duration, n int)
 // Clients that connect for each row get sessions that others have left, and notice planned transfers
 // no more than others do.
 func TestReusedSessions(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"gateway.reuse_sessions": "1m"}})
 	dsn := c.desc.GatewayDSN()
 	c.Exec(c.Leader(), "CREATE TABLE requests (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), process int, server int)")

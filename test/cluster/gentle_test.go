@@ -18,7 +18,6 @@ import (
 // A transfer waits for long transactions while other clients write. It names those that outlast its timeout,
 // and ends and counts them only with --force.
 func TestGentleTransfer(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	c.Exec(c.Leader(), "CREATE TABLE t (by text)")
 	c.AwaitEqual()

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // TestALoginWorksAtTheNextLeader: the next leader also has a role that was created on
@@ -90,10 +91,9 @@ func TestALoginWorksAtTheNextLeader(t *testing.T) {
 // not acknowledged. It is set back there, and HEALTH and paxosctl doctor say so. That holds for one that ran while
 // no sidecar did, too. What the leader of main changes stays.
 func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	c, writes := startWithShard(t)
-	c.ForbidStops()
 	roles := func(ctx context.Context, region string) (roles string, err error) {
 		conn, err := pgx.Connect(ctx, c.DSN(region))
 		if err != nil {

@@ -91,7 +91,6 @@ func (r *readers) end(t *testing.T, within time.Duration) {
 // load its image one after the other, can be read all the while, and report the
 // statement. None of their output contains data that it must not.
 func TestHeal(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, Postgres: map[string]string{"log_statement": "all"}})
 	search := c.plant()

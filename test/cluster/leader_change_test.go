@@ -15,12 +15,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // TestRules runs the scenarios behind the design's rules on real processes, one after
 // the other on one cluster.
 func TestRules(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	// Readers that are not terminated would block replay forever.
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"replay.max_reader_delay": "1h"}})

@@ -99,6 +99,7 @@ func (c *Cluster) background(args ...string) *program {
 type machine struct {
 	*sandbox.RegionDescription
 	t       testing.TB // that its sidecar ends with
+	cluster *Cluster
 	dir     string
 	sidecar *program
 }
@@ -110,7 +111,7 @@ func (c *Cluster) newMachine(name string) *machine {
 	conn := postgrestest.Connect(c.t, server, "postgres")
 	postgrestest.Exec(c.t, conn, "CREATE DATABASE app")
 	conn.Close(context.Background())
-	m := &machine{RegionDescription: &sandbox.RegionDescription{Name: name, Ports: map[string]int{"postgres": server.Port}}, t: c.t, dir: filepath.Join(c.Dir, name)}
+	m := &machine{RegionDescription: &sandbox.RegionDescription{Name: name, Ports: map[string]int{"postgres": server.Port}}, t: c.t, cluster: c, dir: filepath.Join(c.Dir, name)}
 	err := os.Mkdir(m.dir, 0o755)
 	for _, purpose := range []string{"peer", "admin", "nats", "nats_cluster", "gateway", "gateway_read"} {
 		if err == nil {
@@ -150,7 +151,9 @@ func (m *machine) configure(text string) {
 }
 
 func (m *machine) start() {
-	m.sidecar = launch(m.t, filepath.Join(m.dir, "quorate.log"), "", Daemon(m.t), "run", "--config", filepath.Join(m.dir, "region.yaml"))
+	log := filepath.Join(m.dir, "quorate.log")
+	m.cluster.watchJoining(m.Name, log)
+	m.sidecar = launch(m.t, log, "", Daemon(m.t), "run", "--config", filepath.Join(m.dir, "region.yaml"))
 }
 
 // tokenFor returns the token that paxosctl member add or replace prints for a region.

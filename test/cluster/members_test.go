@@ -44,7 +44,6 @@ func (c *Cluster) awaitOutput(pattern string, args ...string) {
 // TestGrowAndShrink adds regions, two at a time, while clients write in two shards. Then it removes
 // as many, among them the leaders of both. The feed, the backups and a subscriber must follow.
 func TestGrowAndShrink(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3, Feed: true, Backup: true})
 	var machines []*machine
 	for n := 4; n <= *growTo; n++ {
@@ -143,7 +142,6 @@ func TestGrowAndShrink(t *testing.T) {
 // TestClusterRecord takes one cluster from its files to a record, and through what can go wrong
 // with changes of members.
 func TestClusterRecord(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	r4, successor := c.newMachine("r4"), c.newMachine("r4b")
 	ca := sandbox.CertificateDir(c.Dir)
@@ -288,6 +286,7 @@ func TestClusterRecord(t *testing.T) {
 func TestInitAndJoinWithoutTLS(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	c := &Cluster{t: t, Dir: t.TempDir(), desc: &sandbox.Description{}}
+	c.watch()
 	r1, r2, stale := c.newMachine("r1"), c.newMachine("r2"), c.newMachine("r2b")
 	addr := []string{"--addr", r1.Address("admin")}
 	r1.setUp(t, "", "init", "--region", "r1", "--peer", "r1="+r1.Address("peer")).ends(t, "")

@@ -58,7 +58,6 @@ func startWithShard(t *testing.T) (c *Cluster, writes func(t *testing.T)) {
 // Each time the shard must have a log of its own again, and its region take writes.
 func TestMigrateShard(t *testing.T) {
 	c, writes := startWithShard(t)
-	c.ForbidStops()
 	t.Run("done", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "change.sql")
 		if err := os.WriteFile(file, []byte("BEGIN; ALTER TABLE eu.orders ADD COLUMN note text; CREATE TABLE eu.notes (id int PRIMARY KEY); COMMIT; SELECT region FROM quorate.status WHERE shard = 'main'"), 0o644); err != nil {

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // TestMovingAShard folds and unfolds a shard while transactions are open that bear on it.
 func TestMovingAShard(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	c, writes := startWithShard(t)
-	c.ForbidStops()
 	run := func(t *testing.T, conn *pgx.Conn, sql string) {
 		t.Helper()
 		if _, err := conn.Exec(t.Context(), sql); err != nil {

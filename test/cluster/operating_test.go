@@ -17,7 +17,6 @@ import (
 
 // TestOperating gives an operator's commands to one cluster, while clients write.
 func TestOperating(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	AppenderSchema(c, c.Leader())
 	a := StartAppender(c, 2)

@@ -20,11 +20,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // TestOperations runs the procedures of operators and their tools on one cluster.
 func TestOperations(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	// What cannot be replayed is to show, and not to be healed.
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"replay.max_lag": "1s", "replay.heal": "false"}})

@@ -18,7 +18,6 @@ import (
 // TestOutcomeOfACommit asks all regions what became of transactions: one that committed,
 // one that was rolled back, and one whose leader was killed while it waited for others.
 func TestOutcomeOfACommit(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()
@@ -199,7 +198,6 @@ func TestOutcomeInShards(t *testing.T) {
 // rows say. Without a name the transaction has left nothing, unless the whole region was lost:
 // a commit can overtake its id, and then nobody can be asked for that.
 func TestCommitInDoubt(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3, WAN: sandbox.WANGlobal}) // where commits are under way for long
 	c.Exec(c.Leader(), "CREATE TABLE t (id int PRIMARY KEY)")
 	c.AwaitEqual()

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
 )
 
 // TestShardCommands runs several commands for one shard at a time, of which one is killed, and
 // commands that cannot be carried out: these must say what to do.
 func TestShardCommands(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	c, writes := startWithShard(t)
-	c.ForbidStops()
 	t.Run("two at once", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "steps")
 		run := func() int {

@@ -16,7 +16,6 @@ import (
 // TestLevelsOfReading reads through the gateways while rows are written: what a level
 // promises is always there, also while leadership moves and while a region is cut off.
 func TestLevelsOfReading(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -103,7 +102,6 @@ func TestLevelsOfReading(t *testing.T) {
 // docs/guarantees.md says that they may: one on the leader sees only the second, and one
 // elsewhere has seen only the first.
 func TestLongFork(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE t (id int PRIMARY KEY)")

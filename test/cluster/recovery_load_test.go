@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
 	"quorate/replication/entry"
@@ -32,7 +33,7 @@ var (
 // TestThreeOfFiveDestroyed destroys any three regions while clients write in two shards, one of which
 // is folded and unfolded all the time in every second run. In every fifth, one survivor's server is down.
 func TestThreeOfFiveDestroyed(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	var slowest time.Duration
 	kept, lost := 0, 0
 	for seed := *recoverySeed; seed < *recoverySeed+uint64(*recoveryRuns); seed++ {

@@ -61,7 +61,6 @@ func (c *Cluster) commitLost(region string) (id string, value int64) {
 
 // TestRecovery loses three of five regions of a cluster that follows its files. One database and a witness survive.
 func TestRecovery(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Witnesses: []string{"r5"}, Feed: true})
 	lost, planArgs := []string{"r1", "r2", "r3"}, []string{"recover", "plan", "--lost", "r1,r2,r3"}
@@ -198,7 +197,6 @@ func (c *Cluster) interruptedApply(via string, plan *recovery.Summary, method st
 // TestRecoveryInterrupted loses the only region that has the last commits, in a cluster with a record
 // and backups. Its quorums need every region for an election.
 func TestRecoveryInterrupted(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, Phase1: 3, Phase2: 1, Durability: new(0), Backup: true, OrdinaryRole: true})
 	survivors := []string{"r2", "r3"}

@@ -12,7 +12,6 @@ import (
 
 // TestRulesOfFive plays those that need a quorum beside two regions.
 func TestRulesOfFive(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{})
 	c.scenario(t, "leader_replaced", leaderReplaced)

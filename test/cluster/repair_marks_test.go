@@ -8,7 +8,6 @@ import (
 // A repair replays the marks of the next leader. The repaired region must not set its sequences back to
 // its own older marks afterwards: it would repeat that leader's values when it leads again.
 func TestRepairKeepsNewerMarks(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	former := c.Leader()
 	draw := func(region string) (value int64) {

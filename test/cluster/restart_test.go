@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 var restartWAN = flag.String("restart.wan", "none", "delays between the regions of TestRestarts: none, or global, to measure pauses")
@@ -21,7 +22,6 @@ var restartWAN = flag.String("restart.wan", "none", "delays between the regions 
 // TestRestarts restarts parts of a region in place, as operators and crashes do, and
 // gives a region another server than it had.
 func TestRestarts(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, OrdinaryRole: true, WAN: *restartWAN})
 	AppenderSchema(c, c.Leader())
@@ -47,7 +47,7 @@ func TestRestarts(t *testing.T) {
 // has a running server. The region leads again without waiting for the end of its
 // lease, which is long here.
 func TestRestartWhereNobodyElseLeads(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	lease := 20 * time.Second
 	if *restartWAN != "none" {

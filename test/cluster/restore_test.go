@@ -37,7 +37,6 @@ type moment struct {
 
 // TestRestore runs quorate restore and quorate undo against the archive of a real cluster.
 func TestRestore(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3, Backup: true, Settings: map[string]string{"capture.fragment_bytes_max": "64KiB"}})
 	spare := Spare(t)
 	scenario := func(name string, f func(*testing.T, restoring)) {
@@ -415,6 +414,7 @@ func foundsNewCluster(t *testing.T, r restoring) {
 	}
 	c.Do("start the new cluster", s.Start)
 	c.AwaitEqual()
+	c.watch()
 	c.Eventually(time.Minute, "the old state in a new region", func(ctx context.Context) error {
 		got, err := StateOf(ctx, c.DSN("r3"))
 		return errors.Join(err, compareStates(want.state, got))

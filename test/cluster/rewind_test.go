@@ -15,13 +15,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // TestRewind cuts off a leader with commits that wait, lets another region lead and
 // write to the same rows, and reconnects the first one, in several ways. The sidecars'
 // role is no superuser.
 func TestRewind(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, OrdinaryRole: true})
 	c.scenario(t, "repair_meets_later_insert", repairMeetsLaterInsert)
@@ -378,7 +378,7 @@ func redeliveredFromBeforeUnfold(t *testing.T, c *Cluster) {
 // shard is still missing. Clients that wait for the other shard are terminated with all
 // others, and none may read what they committed: it is lost later.
 func TestCommitOfShardWithoutLeader(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	// After two seconds others reconnect to a region that is silent, and it then hears
 	// nothing either. Main's next leader has to be elected before.

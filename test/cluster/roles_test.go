@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/globals"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/pgserver"
@@ -58,7 +59,7 @@ var roleForms = []struct {
 // gateway and in another database, while leadership is handed over, cut off and killed. Each
 // acknowledged command is in every region afterwards, and any other in all of them or in none.
 func TestRolesUnderFaults(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Logf("replay: go test ./test/cluster -run '^%s$' -roles.seed=%d", t.Name(), *rolesSeed)
 	c := Start(t, Options{Regions: 3})
 	c.Exec(c.Leader(), "CREATE ROLE admins", "CREATE TABLE audit (id uuid PRIMARY KEY DEFAULT gen_random_uuid())",

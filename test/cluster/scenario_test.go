@@ -23,7 +23,7 @@ import (
 // in returns the cluster with its failures reported to t, for subtests that share it.
 func (c *Cluster) in(t testing.TB) *Cluster {
 	d := *c
-	d.t = t
+	d.t, d.subtest = t, true
 	return &d
 }
 

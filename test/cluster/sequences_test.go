@@ -15,7 +15,6 @@ import (
 // TestSequences tests sequences and their users on a cluster of three regions.
 func TestSequences(t *testing.T) {
 	c := Start(t, Options{Regions: 3})
-	c.ForbidStops()
 	c.scenario(t, "locked_as_soon_as_made", lockedAsSoonAsMade)
 	c.scenario(t, "drawn_where_it_does_not_lead", drawnElsewhere)
 	c.scenario(t, "rolled_back_where_it_does_not_lead", rolledBackElsewhere)

@@ -17,7 +17,6 @@ import (
 // main's leader changes the rest of the schema and the roles. All regions must end with one
 // schema, whatever happened to them meanwhile.
 func TestShardIndexes(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3})
 	main := c.Leader()
 	eu, third := c.without(main)[0], c.without(main)[1]

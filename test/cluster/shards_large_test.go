@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // The server of main's leader does not send the rows of another shard's large transaction, so no COMMIT waits for that.
 // Its own commits are captured as before, and one that passes the fence is still found and undone.
 func TestLargeTransactionOfAnotherShard(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	const rows = 50_000
 	c, _ := startWithShard(t)
 	c.Exec("r1", "CREATE TABLE small (id int PRIMARY KEY)")

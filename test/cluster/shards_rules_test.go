@@ -10,13 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
 )
 
 // TestRulesOfShards breaks rules of shards on purpose while clients write in two of them. In
 // the end every region must hold every acknowledged commit of both once, and nothing else.
 func TestRulesOfShards(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	c, _ := startWithShard(t)
 	appenderIn(c, "r1", "public")
 	c.Exec("r1", "CREATE TABLE shared (id int PRIMARY KEY)")

@@ -17,7 +17,6 @@ import (
 // are killed, one loses its disk, and a shard is moved between logs and regions. In the end
 // every region must hold every acknowledged commit of all three once.
 func TestShards(t *testing.T) {
-	Long(t)
 	c := Start(t, Options{Regions: 3, Feed: true, Settings: map[string]string{"replay.heal": "false"}})
 	leader := c.Leader()
 	schemas := []string{"public", "eu", "us"}

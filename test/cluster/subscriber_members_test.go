@@ -12,7 +12,6 @@ import (
 // TestSlotsFollowTheMembers replaces the databases of all voters while a subscriber is away, and then has it served by
 // a region that did not exist when it subscribed.
 func TestSlotsFollowTheMembers(t *testing.T) {
-	Long(t)
 	t.Parallel()
 	c := Start(t, Options{Regions: 4, Learners: []string{"r4"}})
 	insist := func(args ...string) {

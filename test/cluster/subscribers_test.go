@@ -68,7 +68,6 @@ func (s *Subscriber) pause(name string) {
 // TestSubscriberSurvivesLeaders has a subscription copy its tables under load, and go on while leaders are killed,
 // hand over, and are cut off. It must get each effective row once, and no other.
 func TestSubscriberSurvivesLeaders(t *testing.T) {
-	Long(t)
 	t.Parallel()
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()
@@ -166,7 +165,6 @@ func TestSubscriberSurvivesLeaders(t *testing.T) {
 // TestSlotsKeepTheLog checks that slots outlast truncation, restarts and seeding, and that one whose consumer stays
 // away is reported before it is lost.
 func TestSlotsKeepTheLog(t *testing.T) {
-	Long(t)
 	t.Parallel()
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "2MiB", "log.max_bytes": "12MiB"}})
 	leader := c.Leader()
@@ -253,7 +251,6 @@ func TestSlotsKeepTheLog(t *testing.T) {
 
 // TestSubscriberOfAShard folds and unfolds a shard under its subscriber, and while that is away.
 func TestSubscriberOfAShard(t *testing.T) {
-	Long(t)
 	t.Parallel()
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()

@@ -12,7 +12,6 @@ import (
 // TestUnloggedRowsStayBehind moves the writes of main and of a shard in every way. The region
 // that had them loses the rows of its unlogged tables, and only of these.
 func TestUnloggedRowsStayBehind(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3})
 	first := c.Leader()

@@ -6,15 +6,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 // TestWhatNoEventReports: changes for which PostgreSQL fires no event trigger reach all regions
 // without a copy, and doctor finds an object that only a restore shows to be broken.
 func TestWhatNoEventReports(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, OrdinaryRole: true})
-	c.ForbidStops()
 	leader := c.Leader()
 	each := func(regions []string, query, want string) {
 		t.Helper()
@@ -59,10 +59,9 @@ func TestWhatNoEventReports(t *testing.T) {
 // TestExplainInShard: a table that is created within EXPLAIN ANALYZE where only its shard is led
 // reaches all regions without a copy, also just before a transfer or a fold.
 func TestExplainInShard(t *testing.T) {
-	Long(t)
+	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	c, _ := startWithShard(t)
-	c.ForbidStops()
 	c.Exec("r1", "CREATE TYPE mood AS ENUM ('up')")
 	c.AwaitEqual()
 	for i, step := range []struct {

@@ -12,7 +12,6 @@ import (
 // check of the statement, stops all followers and every copy. The leader raises the alarm, and
 // the way out that it names works.
 func TestNoFollowerCanBeSeeded(t *testing.T) {
-	Long(t)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()

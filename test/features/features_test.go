@@ -68,7 +68,6 @@ func TestFeatures(t *testing.T) {
 // PostgreSQL's logical replication do, while each region leads in turn.
 func TestSubscriber(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Regions: 3})
-	c.ForbidStops()
 	c.Exec(c.Leader(), "CREATE TABLE item (id int PRIMARY KEY)")
 	c.AwaitEqual()
 	slot := func(args ...string) *exec.Cmd {

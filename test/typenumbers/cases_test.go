@@ -11,7 +11,6 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
-	"quorate/test/cluster"
 )
 
 func TestCases(t *testing.T) {
@@ -132,7 +131,6 @@ func TestSeedingKeepsLowNumbers(t *testing.T) {
 
 // The scripts of these store values and expressions of their own types.
 func TestExtensionsBeyondContrib(t *testing.T) {
-	cluster.Long(t)
 	s := shared.Server(t)
 	for name, value := range map[string]string{"postgis": "'POINT(1 2)'::geometry", "vector": "'[1,2]'::vector"} {
 		t.Run(name, func(t *testing.T) {

@@ -17,9 +17,7 @@ import (
 // paxosctl doctor names the regions in which a type has another number, and its advice gives them
 // the leader's.
 func TestDoctorNamesOtherNumbers(t *testing.T) {
-	cluster.Long(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3})
-	c.ForbidStops()
 	leader := c.Leader()
 	paxosctl := func(args ...string) *exec.Cmd {
 		return exec.Command(filepath.Join(cluster.Binaries(t), "paxosctl"), append(args, "--dir", c.Dir)...)

@@ -12,7 +12,6 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
-	"quorate/test/cluster"
 )
 
 var seedFlag = flag.Uint64("types.seed", 1, "the seed of the generated schemas")
@@ -193,7 +192,6 @@ func TestGeneratedTypes(t *testing.T) {
 
 // pg_upgrade recreates the catalogs with the same OIDs, and keeps the files in which values contain them.
 func TestPgUpgradeKeepsTypeNumbers(t *testing.T) {
-	cluster.Long(t)
 	old := postgrestest.Start(t, nil)
 	r := newRegions(t, old, catalog.LevelSameServer)
 	generate(t, r, 40)

@@ -11,12 +11,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 )
 
 // The leader holds back the answers about an early commit also for a gateway that knows nothing of them.
 func TestEarlyCommitThroughOlderGateway(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	old := programsOf(t.Context(), t, releasedLast)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute) // for the cluster alone, builds may be slow

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 )
 
@@ -143,7 +144,7 @@ func subscribe(t *testing.T, c *cluster.Cluster) (subscribers []*cluster.Subscri
 // TestConsumers has each consumer begin under load, and get every row through a transfer, the loss of the leader's
 // region, and a large transaction.
 func TestConsumers(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	if _, err := os.Stat("node_modules/.package-lock.json"); err != nil {
 		if out, err := exec.Command("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund").CombinedOutput(); err != nil {
 			t.Fatalf("npm ci: %v\n%s", err, out)

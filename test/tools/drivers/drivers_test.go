@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 )
 
@@ -185,10 +186,9 @@ func paxosctl(t *testing.T, c *cluster.Cluster, args ...string) {
 // of them try a transaction again. After the leader was killed they go on, and every row
 // is there once.
 func TestDrivers(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	programs := programsOf(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3})
-	c.ForbidStops()
 	first := c.Leader()
 	c.Exec(first, "CREATE TABLE driven (driver text, id int, PRIMARY KEY (driver, id))", "CREATE TABLE stop (id int PRIMARY KEY)",
 		"CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON driven, stop TO client")
@@ -227,9 +227,7 @@ func TestDrivers(t *testing.T) {
 // TestDriversInShard has each driver write in a shard that another region leads than main, and
 // finds it by the options of its URL. A transfer of the shard makes none try again.
 func TestDriversInShard(t *testing.T) {
-	cluster.Long(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3})
-	c.ForbidStops()
 	main := c.Leader()
 	others := c.Others(main)
 	c.Exec(main, "CREATE SCHEMA eu", "CREATE TABLE eu.driven (driver text, id int, PRIMARY KEY (driver, id))", "CREATE TABLE eu.stop (id int PRIMARY KEY)",
@@ -272,10 +270,9 @@ func TestDriversInShard(t *testing.T) {
 // answers. Each reads from the error which transaction that was, and its outcome is what
 // the rows say.
 func TestDoubt(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	programs := programsOf(t)
 	c := cluster.Start(t, cluster.Options{Regions: 4, Learners: []string{"r4"}})
-	c.ForbidStops()
 	beside := "r4"
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE doubted (driver text, id int, PRIMARY KEY (driver, id))", "CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON doubted TO client")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 )
 
@@ -19,7 +20,7 @@ import (
 //
 // The programs print a line when their sessions are idle, and go on when they have read one.
 func TestIdleDrivers(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	programsOf(t) // installs those for Node.js
 	c := cluster.Start(t, cluster.Options{Regions: 3})
 	first := c.Leader()

@@ -12,13 +12,14 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox/ports"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 )
 
 // TestPgBouncer has PgBouncer stand before the gateway, with the settings of
 // docs/connecting.md. Its clients see nothing of a planned transfer in either mode.
 func TestPgBouncer(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	program, err := exec.LookPath("pgbouncer")
 	if err != nil {
 		t.Fatalf("%v: %s", err, setUp)
@@ -33,7 +34,6 @@ func TestPgBouncer(t *testing.T) {
 		t.Fatal("docs/connecting.md has no settings for PgBouncer")
 	}
 	c := cluster.Start(t, cluster.Options{Regions: 3})
-	c.ForbidStops()
 	c.Exec(c.Leader(), "CREATE TABLE pooled (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY)", "CREATE ROLE app LOGIN PASSWORD 'secret'", "GRANT ALL ON pooled TO app")
 	host, gateway, err := net.SplitHostPort(c.Region(c.Names[2]).Addresses["gateway"])
 	if err != nil {

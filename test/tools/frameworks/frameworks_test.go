@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 )
 
@@ -109,10 +110,9 @@ func useScratchDatabases(t *testing.T, gateway string) {
 // Frameworks keep their sessions at a transfer. After a failover they reconnect, and the OIDs that
 // they looked up at first still serve.
 func TestFrameworks(t *testing.T) {
-	cluster.Long(t)
+	postgrestest.SkipIfShort(t)
 	all := programs(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3})
-	c.ForbidStops()
 	first := c.Leader()
 	second, third := c.Others(first)[0], c.Others(first)[1]
 	// Temporary objects move the OID counter of one server alone.

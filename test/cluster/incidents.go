@@ -1,0 +1,161 @@
+package cluster
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	member "quorate/sidecar/cluster"
+	"quorate/sidecar/stoppage"
+)
+
+// incidentKind is a failure that a region hides by recovering from it.
+type incidentKind string
+
+const (
+	replayStop incidentKind = "could not apply an entry"
+	newCopy    incidentKind = "needed a new copy"
+)
+
+// incident is one stop of replay, or one copy of the database, however many attempts it took.
+type incident struct {
+	kind   incidentKind
+	offset int64 // offset is where the incident begins in the sidecar's log.
+	detail string
+}
+
+// logLine has the fields of a sidecar's log line that describe an incident.
+type logLine struct {
+	Level, Msg, Step, Shard, Incarnation string
+	Slot                                 json.Number
+}
+
+// Sidecars of earlier releases, which the tests of upgrades run, use the later texts in these lists.
+var (
+	saysCopyNeeded = []string{
+		"database must be re-seeded", "cannot repair the database row by row", "region too far behind",
+		"this database must be replaced", "the database cannot be repaired", "the other regions have cut their logs",
+	}
+	saysCopyPlaced = []string{"database seeded", "seeded"}
+)
+
+// evidence is what one region's files say about its incidents. The sidecar's log is the source,
+// because it outlives a wipe. The files in data_dir confirm that the log was understood.
+type evidence struct {
+	incidents []incident
+
+	copying      bool            // copying is true from the start of a copy until it replaces the database.
+	mismatch     *incident       // mismatch is the last report that the present database differs from the log.
+	stopped      map[string]bool // stopped has the entries at which the present database has stopped.
+	slots        map[string]bool // slots has the slots of all stops.
+	incarnations map[string]bool // incarnations has those that the log names.
+}
+
+// readIncidents returns a region's incidents in their order. wipes are the sizes that the log had
+// when the region was wiped.
+func readIncidents(logFile, dataDir string, wipes []int64) ([]incident, error) {
+	text, err := os.ReadFile(logFile)
+	if err != nil {
+		return nil, err
+	}
+	e := evidence{stopped: map[string]bool{}, slots: map[string]bool{}, incarnations: map[string]bool{}}
+	var size int64
+	informative := false
+	for raw := range bytes.Lines(text) {
+		for ; len(wipes) > 0 && wipes[0] <= size; wipes = wipes[1:] {
+			e.beginDatabase()
+		}
+		var line logLine
+		// A field of another type leaves the remaining fields readable. Plain text leaves all empty.
+		_ = json.Unmarshal(raw, &line)
+		informative = informative || line.Level == "INFO"
+		e.read(line, size, string(bytes.TrimSpace(raw)))
+		size += int64(len(raw))
+	}
+	if !informative {
+		return nil, fmt.Errorf("%s has no line in JSON at level INFO", logFile)
+	}
+	err = errors.Join(e.confirmStops(dataDir), e.confirmCopies(dataDir))
+	return e.incidents, err
+}
+
+func (e *evidence) beginDatabase() {
+	e.copying, e.mismatch = false, nil
+	clear(e.stopped)
+}
+
+func (e *evidence) read(line logLine, offset int64, raw string) {
+	begins := func(prefix string) bool { return strings.HasPrefix(line.Msg, prefix) }
+	e.incarnations[line.Incarnation] = true
+	placed := slices.Contains(saysCopyPlaced, line.Msg)
+	switch {
+	case begins("replay stopped"):
+		// A sidecar reports the same stop again after a restart, and when the error changes.
+		if entry := line.Shard + " " + line.Slot.String(); !e.stopped[entry] {
+			e.stopped[entry], e.slots[line.Slot.String()] = true, true
+			e.incidents = append(e.incidents, incident{replayStop, offset, raw})
+		}
+	case begins("database does not match the log"): // A repair of rows may be enough.
+		e.mismatch = &incident{newCopy, offset, raw}
+	case placed, strings.HasPrefix(line.Step, "loading an image"), slices.ContainsFunc(saysCopyNeeded, begins):
+		if !e.copying {
+			if e.mismatch != nil {
+				raw += "\nafter " + e.mismatch.detail
+			}
+			e.copying, e.incidents = true, append(e.incidents, incident{newCopy, offset, raw})
+		}
+		if placed {
+			e.beginDatabase()
+		}
+	}
+}
+
+// confirmStops fails if stoppages.json has a stop that was not found in the log.
+func (e *evidence) confirmStops(dataDir string) error {
+	path := filepath.Join(dataDir, "stoppages.json")
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var stops []stoppage.Stop
+	if err == nil {
+		err = json.Unmarshal(text, &stops)
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	for _, stop := range stops {
+		// A discarded transaction is no entry. It counts as the copy that follows it.
+		if stop.How != stoppage.EndedByDiscard && !e.slots[fmt.Sprint(uint64(stop.Slot))] {
+			return fmt.Errorf("%s has a stop that the log lacks: %s", path, &stop)
+		}
+	}
+	return nil
+}
+
+// confirmCopies fails if identity.json has a copy that was not found in the log. It adds the copy
+// that the region had decided on, but not begun, when its sidecar ended.
+func (e *evidence) confirmCopies(dataDir string) error {
+	id, err := member.LoadIdentity(dataDir)
+	if id == nil {
+		return err
+	}
+	for _, checkpoint := range id.Checkpoints {
+		if checkpoint.Seeded && !e.incarnations[checkpoint.Incarnation.String()] {
+			return fmt.Errorf("%s has a copy that the log lacks: incarnation %s", filepath.Join(dataDir, member.IdentityFile), checkpoint.Incarnation)
+		}
+	}
+	// The mark outlasts the end of a copy for a moment.
+	copied := slices.ContainsFunc(e.incidents, func(i incident) bool { return i.kind == newCopy })
+	if id.Replace != "" && !e.copying && (e.mismatch != nil || !copied) {
+		e.incidents = append(e.incidents, *cmp.Or(e.mismatch, &incident{newCopy, 0, id.Replace}))
+	}
+	return nil
+}
