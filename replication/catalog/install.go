@@ -28,6 +28,7 @@ var files embed.FS
 // objectFiles are listed in the order in which they must be run.
 var objectFiles = []string{
 	"level",
+	"lost",
 	"fence",
 	"early",
 	"shards",

@@ -12,9 +12,13 @@ const (
 	TableChanges  Feature = "table_changes"
 	Types         Feature = "types"
 	LargeObjects  Feature = "large_objects"
+	Messages      Feature = "messages"
+	Publications  Feature = "publications"
 	OwnersCode    Feature = "owners_code"
 	UnusualValues Feature = "unusual_values"
 	FastSequences Feature = "fast_sequences"
+	Seeding       Feature = "seeding"
+	Comparison    Feature = "comparison"
 )
 
 // features has, for each feature, the consequence of its loss, as a clause.
@@ -22,11 +26,15 @@ var features = map[Feature]string{
 	Replication:   "this server can neither lead nor follow",
 	Roles:         "commands on roles, owners, event triggers and the database's settings are refused",
 	SchemaChanges: "schema changes are refused",
-	TableChanges:  "ALTER TABLE, CREATE TABLE AS, DROP INDEX and commands on materialized views are refused",
-	Types:         "commands that create or alter types, domains and extensions are refused",
-	LargeObjects:  "writes of large objects and logical messages are refused",
+	TableChanges:  "ALTER TABLE, ALTER DOMAIN, DROP INDEX, commands that fill a relation from a query, and those that create or alter extensions are refused",
+	Types:         "CREATE TYPE, ALTER TYPE, CREATE DOMAIN and commands that create or alter extensions are refused",
+	LargeObjects:  "writes of large objects are refused",
+	Messages:      "transactional logical messages are refused",
+	Publications:  "commands that create or alter publications are refused",
 	OwnersCode:    "ordinary roles' schema changes are refused, and replay stops where it would run their code",
-	UnusualValues: "replay and seeding stop at values that PostgreSQL stores but does not read back",
+	UnusualValues: "replay and seeding may stop at rows that PostgreSQL has stored but does not accept again",
+	Seeding:       "this server may fail to load a copy of the database or a backup",
+	Comparison:    "paxosctl verify may report differences that do not exist",
 	FastSequences: "commits are slower, because all sequences are read for each",
 }
 

@@ -16,6 +16,7 @@ SELECT quorate.guard_by('quorate.confinement', 'quorate.admit_ours()'); -- a sta
 CREATE OR REPLACE FUNCTION quorate.confine(role oid, path text, statement text, rows bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF quorate.lost_features() ? 'owners_code' THEN PERFORM quorate.require('owners_code'); END IF;
     UPDATE pg_proc SET proowner = role WHERE oid = 'quorate.run_confined()'::regprocedure AND proowner <> role;
     PERFORM set_config('quorate.confined', jsonb_build_object('path', path, 'statement', statement, 'rows', rows)::text, true);
     PERFORM brin_desummarize_range('quorate.confinement_runs', 0);

@@ -144,6 +144,7 @@ BEGIN
     IF pg_my_temp_schema() <> 0 THEN
         PERFORM quorate.refuse_on_temporary(tag);
     END IF;
+    IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', NULL); END IF;
     PERFORM quorate.send_result(tag, caller, c.objid, objects,
         coalesce(substring(context FROM '^SQL statement "(.*)$'), current_query()) ~* '\mrefresh\s+materialized\s+view\s+concurrently\M')
       FROM pg_event_trigger_ddl_commands() c;
@@ -383,6 +384,7 @@ BEGIN
     END IF;
     traits := quorate.inspect_tables(tag, made.tables, made.indexes, made.temps);
     IF pg_replication_origin_session_is_setup() THEN
+        IF quorate.lost_features() <> '{}' AND made.lasting THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', NULL); END IF;
         PERFORM quorate.end_replayed_ddl(tag, made.tables);
         RETURN;
     END IF;
@@ -413,6 +415,7 @@ BEGIN
     IF text_of IS NULL THEN
         RETURN;
     END IF;
+    IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', text_of); END IF;
     IF NOT quorate.admit_ddl(tag, text_of, own_log, traits.derives) THEN
         RETURN;
     END IF;

@@ -13,6 +13,7 @@ BEGIN
     IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
         RETURN;
     END IF;
+    IF quorate.lost_features() OPERATOR(pg_catalog.<>) '{}' THEN PERFORM quorate.require_before_ddl(TG_TAG, current_user::text); END IF;
     IF TG_TAG OPERATOR(pg_catalog.=) ANY ('{CREATE INDEX,DROP INDEX,COMMENT,REFRESH MATERIALIZED VIEW}') AND quorate.may_be_own(TG_TAG) THEN
         PERFORM quorate.begin_own(TG_TAG, pg_catalog.to_regclass(t.name), t.online) FROM quorate.target(TG_TAG, pg_catalog.current_query()) t;
     END IF;

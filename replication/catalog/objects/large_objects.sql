@@ -7,6 +7,7 @@
 CREATE OR REPLACE FUNCTION quorate.enter_large_objects(command text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF quorate.lost_features() ? 'large_objects' THEN PERFORM quorate.require('large_objects'); END IF;
     PERFORM quorate.require_level(6, 'large objects');
     PERFORM quorate.pass(command, 0);
     LOCK TABLE pg_largeobject_metadata IN ROW EXCLUSIVE MODE;
@@ -190,6 +191,7 @@ DECLARE
     acl        aclitem[];
     descriptor integer;
 BEGIN
+    IF quorate.lost_features() ? 'large_objects' THEN PERFORM quorate.require('large_objects'); END IF;
     CASE message->>'op'
     WHEN 'write' THEN
         PERFORM quorate_lo_put(object, p.key::bigint, decode(p.value, 'base64')) FROM jsonb_each_text(message->'pages') p;

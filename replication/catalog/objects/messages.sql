@@ -50,6 +50,7 @@ BEGIN
             log := current_setting('quorate.wrote');
         END IF;
     END IF;
+    IF quorate.lost_features() ? 'messages' AND log IS NOT NULL THEN PERFORM quorate.require('messages'); END IF;
     PERFORM set_config('quorate.messages', CASE WHEN decided THEN 'decided' ELSE held::text END, true),
             quorate.send('quorate.ddl.messages', jsonb_build_object('decided', decided,
                 'schema', CASE WHEN log IS NOT NULL THEN coalesce((SELECT s.schemas[1] FROM quorate.shard s WHERE s.name = log), '') END)::text);

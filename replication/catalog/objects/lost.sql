@@ -1,0 +1,71 @@
+-- A region refuses the statements of a feature that rests on something that its PostgreSQL does
+-- not do: see docs/internals.md. The names of the features are those of package internals.
+--
+-- Replay is refused too, because it would not give the leader's result. Only roles are exempt:
+-- their loss keeps a region from sending changes, not from applying them.
+
+-- make_lost_features creates lost_features, which returns by the name of each lost feature why it
+-- is lost. The result is a constant, so a caller's plan holds it and reads no table.
+CREATE OR REPLACE FUNCTION quorate.make_lost_features(reasons jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    EXECUTE format('CREATE OR REPLACE FUNCTION quorate.lost_features() RETURNS jsonb LANGUAGE sql STABLE RETURN %L::jsonb', reasons);
+END $$;
+REVOKE ALL ON FUNCTION quorate.make_lost_features(jsonb) FROM PUBLIC;
+SELECT quorate.make_lost_features('{}') WHERE pg_catalog.to_regprocedure('quorate.lost_features()') IS NULL;
+
+-- require refuses to go on if a feature is lost.
+CREATE OR REPLACE FUNCTION quorate.require(feature text) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF quorate.lost_features() ? feature THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = quorate.lost_features()->>feature,
+            DETAIL = format('This region has lost the feature %s.', feature),
+            HINT = 'quorate check on this region''s machine says what to do. Other statements are not affected.';
+    END IF;
+END $$;
+
+-- require_for_ddl refuses a command on permanent objects that needs a lost feature. role runs the
+-- command. statement is its text, or null where that is not known.
+CREATE OR REPLACE FUNCTION quorate.require_for_ddl(tag text, role text, statement text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM quorate.require('schema_changes');
+    IF tag IN ('ALTER TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW', 'DROP INDEX',
+               'ALTER DOMAIN', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
+        PERFORM quorate.require('table_changes');
+    END IF;
+    IF tag IN ('CREATE TYPE', 'ALTER TYPE', 'CREATE DOMAIN', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
+        PERFORM quorate.require('types');
+    END IF;
+    IF tag IN ('CREATE PUBLICATION', 'ALTER PUBLICATION') THEN
+        PERFORM quorate.require('publications');
+    END IF;
+    IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname = role AND r.rolsuper) THEN
+        PERFORM quorate.require('owners_code');
+    END IF;
+    IF NOT quorate.is_replay() AND (tag = 'DROP OWNED'
+       OR tag LIKE 'ALTER %' AND EXISTS (SELECT FROM quorate.split(statement) s WHERE s.bare ~* '(?<!\m(?:rename|column|attribute|constraint)\s+)\mowner\s+to\M')) THEN
+        PERFORM quorate.require('roles');
+    END IF;
+END $$;
+
+-- require_before_ddl refuses before the command takes locks and works, if the command certainly
+-- concerns no temporary object, or if it commits on its way. ddl_end refuses the rest, when the
+-- objects are known.
+CREATE OR REPLACE FUNCTION quorate.require_before_ddl(tag text, role text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    context text;
+BEGIN
+    IF tag = 'REINDEX' OR quorate.is_bookkeeping() OR quorate.is_replay() THEN
+        RETURN;
+    END IF;
+    GET DIAGNOSTICS context = PG_CONTEXT;
+    IF pg_my_temp_schema() = 0 AND concat_ws(' ', context, current_query()) !~* '\m(temp|temporary|pg_temp)\M'
+       OR tag IN ('CREATE EXTENSION', 'ALTER EXTENSION', 'DROP OWNED')
+       OR tag IN ('CREATE INDEX', 'DROP INDEX', 'ALTER TABLE') AND current_query() ~* '\mconcurrently\M' THEN
+        PERFORM quorate.require_for_ddl(tag, role, NULL);
+    END IF;
+END $$;
+GRANT EXECUTE ON FUNCTION quorate.lost_features(), quorate.require(text), quorate.require_for_ddl(text, text, text), quorate.require_before_ddl(text, text) TO PUBLIC;
