@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -21,6 +22,7 @@ import (
 type Appender struct {
 	c       *Cluster
 	schema  string // of its tables
+	load    Load
 	stop    context.CancelFunc
 	wait    sync.WaitGroup
 	quiet   sync.RWMutex // held by each client during a transaction
@@ -31,8 +33,29 @@ type Appender struct {
 	gap     time.Duration // longest time between two acknowledgements, whichever client gets them
 }
 
+// Load describes the clients of an Appender.
+type Load struct {
+	Clients int
+	Schema  string        // of the tables; empty: public
+	Gateway bool          // the clients connect to the regions' gateways instead of their servers
+	Pause   time.Duration // of each client after each commit
+}
+
 // AppenderSchema creates the tables, after dropping existing ones.
 func AppenderSchema(c *Cluster, leader string) { appenderIn(c, leader, "public") }
+
+// StartLoad creates the schema and the tables of an Appender, and runs its clients until Stop, Finish or
+// the end of the test.
+func StartLoad(c *Cluster, load Load) *Appender {
+	c.t.Helper()
+	load.Schema = cmp.Or(load.Schema, "public")
+	leader := c.Leader()
+	c.Exec(leader, "CREATE SCHEMA IF NOT EXISTS "+load.Schema)
+	appenderIn(c, leader, load.Schema)
+	a := startClients(c, load)
+	c.t.Cleanup(a.Stop)
+	return a
+}
 
 func appenderIn(c *Cluster, leader, schema string) {
 	c.Exec(leader, `SET search_path = `+schema, `DROP TABLE IF EXISTS appended, clients`, `CREATE TABLE appended (client int, number int, at timestamptz DEFAULT clock_timestamp(), PRIMARY KEY (client, number))`,
@@ -45,9 +68,13 @@ func StartAppender(c *Cluster, clients int) *Appender { return startIn(c, client
 
 // startIn runs clients that write in a schema, wherever that is possible.
 func startIn(c *Cluster, clients int, schema string) *Appender {
+	return startClients(c, Load{Clients: clients, Schema: schema})
+}
+
+func startClients(c *Cluster, load Load) *Appender {
 	ctx, cancel := context.WithCancel(context.Background())
-	a := &Appender{c: c, schema: schema, stop: cancel, acked: map[int][]int{}, tried: map[int]int{}, lastAck: time.Now()}
-	for id := range clients {
+	a := &Appender{c: c, schema: load.Schema, load: load, stop: cancel, acked: map[int][]int{}, tried: map[int]int{}, lastAck: time.Now()}
+	for id := range load.Clients {
 		a.wait.Go(func() { a.client(ctx, id) })
 	}
 	return a
@@ -67,7 +94,7 @@ func (a *Appender) client(ctx context.Context, id int) {
 			region++
 			dialCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
 			var err error
-			conn, err = pgx.Connect(dialCtx, a.c.DSN(a.c.Names[region%len(a.c.Names)]))
+			conn, err = pgx.Connect(dialCtx, a.dsn(a.c.Names[region%len(a.c.Names)]))
 			cancel()
 			if err != nil {
 				conn = nil
@@ -98,7 +125,18 @@ func (a *Appender) client(ctx context.Context, id int) {
 		a.gap = max(a.gap, now.Sub(a.lastAck))
 		a.lastAck = now
 		a.mu.Unlock()
+		if a.load.Pause > 0 {
+			sleep(ctx, a.load.Pause)
+		}
 	}
+}
+
+// dsn returns the URL with which a client connects in a region. A gateway finds the shard by search_path.
+func (a *Appender) dsn(region string) string {
+	if a.load.Gateway {
+		return a.c.GatewayAt(region, "gateway", "") + "?search_path=" + a.schema
+	}
+	return a.c.DSN(region)
 }
 
 func (a *Appender) append(ctx context.Context, conn *pgx.Conn, id, number int) error {
@@ -168,6 +206,12 @@ func (a *Appender) Quietly(f func()) {
 // Stop ends the clients.
 func (a *Appender) Stop() {
 	a.stop()
+	a.wait.Wait()
+}
+
+// Finish ends the clients between two transactions. After Stop, an interrupted COMMIT may still take effect.
+func (a *Appender) Finish() {
+	a.Quietly(a.stop)
 	a.wait.Wait()
 }
 

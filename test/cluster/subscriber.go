@@ -89,6 +89,24 @@ func (s *Subscriber) Subscribe(name, dsn string) {
 	s.Exec(fmt.Sprintf("CREATE SUBSCRIPTION %s CONNECTION '%s' PUBLICATION %[1]s", name, dsn))
 }
 
+// SubscribeTo publishes the tables of an Appender under a name, creates them in the subscriber, and subscribes.
+// The subscriber's table appended has no key, so that a row that arrives twice stays there twice.
+func (s *Subscriber) SubscribeTo(a *Appender, name, dsn string) {
+	s.c.t.Helper()
+	s.c.Exec(s.c.Leader(), fmt.Sprintf("CREATE PUBLICATION %s FOR TABLE %s.appended, %[2]s.clients", name, a.schema))
+	s.Exec("CREATE SCHEMA IF NOT EXISTS "+a.schema, "SET search_path = "+a.schema,
+		"CREATE TABLE appended (client int, number int, at timestamptz)", "CREATE TABLE clients (client int PRIMARY KEY, last int, appended int)")
+	s.Subscribe(name, dsn)
+}
+
+// AwaitStream waits until an Appender has made further commits, and the subscriber has as many rows as were
+// acknowledged by then.
+func (s *Subscriber) AwaitStream(a *Appender) {
+	s.c.t.Helper()
+	a.AwaitProgress(s.c.t, 20, 2*time.Minute)
+	s.awaitCount("rows in the subscriber", "SELECT count(*) FROM "+a.schema+".appended", a.Acked())
+}
+
 // Differs compares each table of the subscriber with that of a region.
 func (s *Subscriber) Differs(ctx context.Context, region string) error {
 	var contents [2]map[string]string
