@@ -10,53 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
-	"quorate/replication/pgversion"
 	"quorate/test/cluster"
 )
 
-// TestFeatures runs every feature on the leader of a cluster, each in a schema named
-// after its number, and expects all regions to be equal afterwards.
+// TestFeatures runs every feature on the leader's own server, and expects all regions
+// to be equal afterwards.
 func TestFeatures(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Regions: 3})
-	for i, f := range All {
-		t.Run(strings.ReplaceAll(f.Name, "`", ""), func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-			defer cancel()
-			conn, err := pgx.Connect(ctx, c.DSN(c.Leader()))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close(ctx)
-			run := func(sql string) error {
-				_, err := conn.PgConn().Exec(ctx, sql).ReadAll()
-				return err
-			}
-			schema := fmt.Sprintf("features_%02d", i+1)
-			statements := append([]string{"CREATE SCHEMA " + schema, "SET search_path = " + schema + ", public"}, f.SQL...)
-			for major := pgversion.Oldest; major <= pgversion.Major(conn.PgConn().ParameterStatus("server_version")); major++ {
-				statements = append(statements, f.Since[major]...)
-			}
-			for _, sql := range statements {
-				if err := run(sql); err != nil {
-					t.Fatalf("%s: %v", sql, err)
-				}
-			}
-			words := f.RefusedBy
-			if words == "" {
-				words = "cannot replicate"
-			}
-			for _, sql := range f.Refused {
-				if err := run(sql); err == nil || !strings.Contains(err.Error(), words) {
-					t.Errorf("%s: got %v, want %q", sql, err, words)
-				}
-			}
-			if f.Way == Refused && len(f.Refused) == 0 {
-				t.Error("nothing is refused")
-			}
-		})
-	}
+	Run(t, func() string { return c.DSN(c.Leader()) })
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if err := c.Differences(ctx, 30*time.Second); err != nil {
