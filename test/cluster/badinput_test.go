@@ -719,6 +719,7 @@ func TestFullDiskAndLostLogOfOneRegion(t *testing.T) {
 	}
 	lost.start()
 	lost.awaitEnd("no identity in the running cluster", "drop it and create it empty")
+	lost.copies = 1
 	runOn(t, lost.server.DSN("postgres")+"?options=-csynchronous_commit%3Dlocal", "DROP DATABASE app", "CREATE DATABASE app")
 	lost.start()
 	after := lost.await("follows as a new replica", func(st standing) bool { return st.State == "following" && st.Healthy })

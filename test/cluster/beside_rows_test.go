@@ -103,6 +103,9 @@ func TestWhatTheLeaderDoesBesideRows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if lost.seeded {
+			c.AllowCopy(leader)
+		}
 		c.KillNow(leader, sandbox.Sidecar)
 		c.Exec(leader, "SET synchronous_commit = local", lost.sql)
 		c.Exec(c.Leader(c.Others(leader)...), "SELECT lo_put(7, 0, 'new')")

@@ -138,6 +138,7 @@ func TestLogIsCut(t *testing.T) {
 	// A region is down while the others cut their logs past it.
 	down := c.other(leader, "r4")
 	before := c.logs()[down]
+	c.AllowCopy(down)
 	c.KillNow(down, "")
 	write(leader, 20)
 	// One transaction larger than a fragment, and than the bound, on the way.

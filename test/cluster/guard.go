@@ -12,12 +12,14 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"testing"
 )
 
 // guard fails a test in which a region could not apply an entry or needed a new copy, unless the
 // test has allowed that. Such a region recovers by itself, after which AwaitEqual sees nothing
 // wrong. The guard reads files only, so regions may be down when the test ends.
 type guard struct {
+	t   testing.TB
 	dir string
 
 	mu        sync.Mutex
@@ -44,7 +46,7 @@ var guards sync.Map
 // watch has the test fail at its end if the guard objects. The copies that regions have taken
 // so far are their first ones, and are allowed.
 func (c *Cluster) watch() {
-	g := &guard{dir: c.Dir, unlimited: map[incidentKind]bool{}, regions: map[string]*guardedRegion{}}
+	g := &guard{t: c.t, dir: c.Dir, unlimited: map[incidentKind]bool{}, regions: map[string]*guardedRegion{}}
 	known, watched := guards.LoadOrStore(c.Dir, g)
 	c.guard = known.(*guard)
 	if watched {
@@ -149,7 +151,7 @@ func (g *guard) check() error {
 	var all []error
 	for _, name := range slices.Sorted(maps.Keys(g.regions)) {
 		r := g.regions[name]
-		incidents, err := readIncidents(r.logFile, filepath.Join(g.dir, name, "quorate"), r.wipes)
+		incidents, err := readIncidents([]string{r.logFile}, filepath.Join(g.dir, name, "quorate"), r.wipes)
 		if err != nil {
 			all = append(all, fmt.Errorf("cannot tell whether region %s stopped or needed a new copy: %w", name, err))
 		}
@@ -161,6 +163,7 @@ func (g *guard) check() error {
 			})
 			if i >= 0 {
 				unused = slices.Delete(unused, i, i+1)
+				g.t.Logf("region %s %s, as allowed: %.300s", name, found.kind, found.detail)
 			} else if !g.unlimited[found.kind] {
 				all = append(all, fmt.Errorf("region %s %s, which the test has not allowed: %s", name, found.kind, found.detail))
 			}

@@ -119,6 +119,8 @@ func everyFollowerStops(t *testing.T, c *Cluster) {
 	followers := c.without(leader)
 	AppenderSchema(c, leader)
 	c.AwaitEqual()
+	c.AllowStop(followers...)
+	c.AllowCopy(followers...)
 	for _, r := range followers {
 		c.byHand(r, "CREATE TABLE invoices (made_by text)")
 	}
@@ -168,6 +170,8 @@ func failoverBetween(t *testing.T, c *Cluster) {
 	followers := c.without(leader)
 	AppenderSchema(c, leader)
 	c.AwaitEqual()
+	c.AllowStop(followers...)
+	c.AllowCopy(followers...)
 	for _, r := range followers {
 		c.byHand(r, "CREATE TABLE receipts (made_by text)")
 	}
@@ -199,6 +203,8 @@ func stopsWithOneDown(t *testing.T, c *Cluster) {
 	AppenderSchema(c, leader)
 	c.Exec(leader, "CREATE TABLE orders (code text PRIMARY KEY, note text)")
 	c.AwaitEqual()
+	c.AllowStop(stops)
+	c.AllowCopy(stops)
 	c.byHand(stops, fmt.Sprintf("INSERT INTO orders VALUES ('%s', 'by hand')", secretKey))
 	c.KillNow(away, sandbox.Both)
 	writers := StartAppender(c, 4)
@@ -222,6 +228,7 @@ func tooLargeToSend(t *testing.T, c *Cluster) {
 	c.AwaitEqual()
 	writers := StartAppender(c, 4)
 	writers.AwaitProgress(t, 50, 20*time.Second)
+	c.AllowCopy(leader)
 	conn := c.Connect(leader)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -58,12 +58,16 @@ type evidence struct {
 	incarnations map[string]bool // incarnations has those that the log names.
 }
 
-// readIncidents returns a region's incidents in their order. wipes are the sizes that the log had
-// when the region was wiped.
-func readIncidents(logFile, dataDir string, wipes []int64) ([]incident, error) {
-	text, err := os.ReadFile(logFile)
-	if err != nil {
-		return nil, err
+// readIncidents returns a region's incidents in their order. logFiles are the parts of its sidecar's
+// log, and wipes are the sizes that the log had when the region was wiped.
+func readIncidents(logFiles []string, dataDir string, wipes []int64) ([]incident, error) {
+	var text []byte
+	for _, file := range logFiles {
+		part, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		text = append(text, part...)
 	}
 	e := evidence{stopped: map[string]bool{}, slots: map[string]bool{}, incarnations: map[string]bool{}}
 	var size int64
@@ -80,9 +84,9 @@ func readIncidents(logFile, dataDir string, wipes []int64) ([]incident, error) {
 		size += int64(len(raw))
 	}
 	if !informative {
-		return nil, fmt.Errorf("%s has no line in JSON at level INFO", logFile)
+		return nil, fmt.Errorf("%s has no line in JSON at level INFO", logFiles)
 	}
-	err = errors.Join(e.confirmStops(dataDir), e.confirmCopies(dataDir))
+	err := errors.Join(e.confirmStops(dataDir), e.confirmCopies(dataDir))
 	return e.incidents, err
 }
 

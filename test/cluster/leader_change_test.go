@@ -609,6 +609,7 @@ func lsnReuseAfterWipe(t *testing.T, c *Cluster) {
 	insert(40)
 	c.AwaitEqual()
 	before := c.replica(region)
+	c.AllowCopy(region)
 	// The log stays, with all the old commits in it.
 	c.KillNow(region, sandbox.Both)
 	for _, path := range []string{c.Region(region).DataDirs["postgres"], filepath.Join(c.Dir, region, "database-created")} {

@@ -43,6 +43,7 @@ func mendedByHand(t *testing.T, c *Cluster) {
 	c.Exec(leader, "CREATE TABLE stock (id int PRIMARY KEY, n int)", "INSERT INTO stock SELECT n, n FROM generate_series(1, 9) n")
 	c.AwaitEqual()
 
+	c.AllowStop(region)
 	c.byHand(region, "DELETE FROM stock WHERE id = 3")
 	c.Exec(leader, "UPDATE stock SET n = 30 WHERE id = 3", "UPDATE stock SET n = 40 WHERE id IN (3, 4)")
 	c.stops(region)
@@ -59,6 +60,7 @@ func mendedByHand(t *testing.T, c *Cluster) {
 	c.ctl("replay", "repair", "--region", region)
 	c.AwaitEqual()
 
+	c.AllowStop(region)
 	c.byHand(region, "CREATE TABLE sideline (made_by text)")
 	c.Exec(leader, "CREATE TABLE sideline (id int PRIMARY KEY)", "INSERT INTO stock VALUES (10, 10)")
 	slot, _ := c.stops(region)
@@ -77,6 +79,7 @@ func mendedByHand(t *testing.T, c *Cluster) {
 		t.Errorf("status does not show that the region may differ: %s", out)
 	}
 
+	c.AllowCopy(region)
 	c.ctl("replay", "seed", "--region", region)
 	c.Eventually(2*time.Minute, "the image to take the database's place", func(ctx context.Context) error {
 		if taken, err := queryIn[bool](ctx, c.DSN(region), "SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('sideline') AND attname = 'id')"); err != nil || !taken {

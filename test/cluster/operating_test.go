@@ -97,6 +97,7 @@ func historyReachesAll(t *testing.T, c *Cluster, _ *Appender) {
 
 	seeded := "SELECT oid FROM pg_database WHERE datname = current_database()"
 	before, _ := c.Psql(away, "-Atc", seeded)
+	c.AllowCopy(away)
 	c.operate(t, "replay", "seed", "--region", away, "--reason", "a test")
 	c.awaitAnswer(t, away, seeded+" AND oid = "+before, "")
 	c.awaitAnswer(t, away, query, fmt.Sprint(len(acts)+1, "|done"))

@@ -139,6 +139,7 @@ func (c *Cluster) putBack(region, copied, dir string, was uint32) {
 	c.t.Helper()
 	const told = "was restored to an earlier state"
 	before := c.logged(region, told)
+	c.AllowCopy(region)
 	c.KillNow(region, sandbox.Sidecar)
 	if err := errors.Join(os.RemoveAll(dir), os.Rename(copied, dir)); err != nil {
 		c.t.Fatal(err)
@@ -351,6 +352,7 @@ func replayStops(t *testing.T, c *Cluster) {
 	leader := c.Leader()
 	region := c.other(leader)
 	c.AwaitEqual()
+	c.AllowStop(region)
 	c.byHand(region, "CREATE TABLE clerk (made_by text)")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -788,6 +790,7 @@ func seedKilledHalfWay(t *testing.T, c *Cluster) {
 	if before.size < 4*enough {
 		t.Fatalf("the database has %d MiB only: its seeding would be over at once", before.size>>20)
 	}
+	c.AllowCopy(region)
 	c.loseSlot(region)
 	images := c.logged(region, "loading an image from region")
 	c.StartAgain(region)

@@ -133,6 +133,7 @@ func vmRollback(t *testing.T, c *Cluster) {
 	c.StartAgain(region)
 	insert()
 	for _, parts := range [][]string{{"postgres"}, {"postgres", "sidecar"}} {
+		c.AllowCopy(region)
 		before := c.replica(region)
 		c.KillNow(region, sandbox.Both)
 		for _, part := range parts {
@@ -160,6 +161,7 @@ func slotInvalidated(t *testing.T, c *Cluster) {
 	c.Exec(leader, "CREATE TABLE retained (id int PRIMARY KEY)")
 	c.AwaitEqual()
 	before := c.replica(leader).Incarnation
+	c.AllowCopy(leader)
 	c.KillNow(leader, sandbox.Sidecar)
 	// The fence is as the sidecar left it.
 	c.Exec(leader, "SET synchronous_commit = local", "INSERT INTO retained VALUES (1)")

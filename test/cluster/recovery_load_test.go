@@ -106,6 +106,7 @@ func destroyThree(t *testing.T, seed uint64) (took time.Duration, kept, lost int
 	})
 	seeded := seed%5 == 0 && len(databases) > 1
 	if seeded {
+		c.AllowCopy(databases[1])
 		c.KillNow(databases[1], sandbox.Postgres)
 	}
 	file, plan := c.planRecovery(destroyed...)

@@ -109,6 +109,7 @@ func seedWithWaiterThenDepose(t *testing.T, c *Cluster) {
 	seeded := c.other(leader)
 	majority := c.without(leader, seeded)
 	conn := c.Connect(leader)
+	c.AllowCopy(seeded)
 	c.loseSlot(seeded)
 	c.Do("partition", func(ctx context.Context) error { return c.Partition(ctx, leader, seeded) })
 	ended := make(chan error, 1)
@@ -189,6 +190,7 @@ func reseedWithTwoLosses(t *testing.T, c *Cluster) {
 		must(t, c.Connect(region), "BEGIN", "LOCK TABLE held")
 	}
 	asked := c.logged(seeded, "loading an image from region")
+	c.AllowCopy(seeded)
 	c.loseSlot(seeded)
 	c.StartAgain(seeded)
 	c.Eventually(time.Minute, seeded+" asks for an image", func(context.Context) error {
@@ -209,6 +211,7 @@ func reseedWithTwoLosses(t *testing.T, c *Cluster) {
 		before[region] = c.replica(region).ReplicaId
 	}
 	for _, region := range lost {
+		c.AllowCopy(region)
 		if out, err := c.paxosctl("dev", "wipe", region); err != nil {
 			t.Fatalf("paxosctl dev wipe: %v: %s", err, out)
 		}

@@ -232,6 +232,7 @@ func publicationChanged(t *testing.T, c *Cluster) {
 	if _, err := conn.Exec(context.Background(), "ALTER PUBLICATION quorate SET (publish = 'insert')"); sqlState(err) != "0A000" {
 		t.Errorf("a change of the publication gave %v, want 0A000", err)
 	}
+	c.AllowCopy(leader)
 	must(t, conn, "SET quorate.bookkeeping = on", "SET synchronous_commit = local", "ALTER PUBLICATION quorate SET (publish = 'insert')")
 	c.replaced(leader, was, "publication quorate was changed")
 }
@@ -240,6 +241,7 @@ func publicationChanged(t *testing.T, c *Cluster) {
 func timelineChanged(t *testing.T, c *Cluster) {
 	region := c.other(c.Leader())
 	was := c.replica(region).Incarnation
+	c.AllowCopy(region)
 	c.stopServer(region, syscall.SIGINT)
 	data := c.Region(region).DataDirs["postgres"]
 	settings := filepath.Join(data, "postgresql.auto.conf")
@@ -258,6 +260,7 @@ func timelineChanged(t *testing.T, c *Cluster) {
 func anotherServer(t *testing.T, c *Cluster) {
 	region := c.other(c.Leader())
 	was := c.replica(region).Incarnation
+	c.AllowCopy(region)
 	c.KillNow(region, sandbox.Sidecar)
 	file := filepath.Join(c.Region(region).DataDirs["sidecar"], "identity.json")
 	text, err := os.ReadFile(file)

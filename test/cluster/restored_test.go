@@ -87,6 +87,7 @@ func TestBackupOfAnotherRegion(t *testing.T) {
 	t.Parallel() // it mostly waits
 	a, b := leaderAndFollower(t)
 	awaitSame(t, a, b)
+	b.copies = 1
 	restoreBackup(t, a.server, b.server)
 	b.awaitComplaint("promote it")
 	promote(t, b.server)

@@ -238,6 +238,7 @@ func killedWhileRepaired(t *testing.T, c *Cluster) {
 func notByRows(t *testing.T, c *Cluster) {
 	c.Exec(c.Leader(), "CREATE TABLE emptied (id int PRIMARY KEY)", "CREATE TABLE keyless (v text)", "INSERT INTO emptied VALUES (1)")
 	c.AwaitEqual()
+	c.AllowCopy(c.Leader())
 	o := c.cutOff("BEGIN; INSERT INTO emptied VALUES (9); TRUNCATE emptied; CREATE TABLE divergent (id int PRIMARY KEY); INSERT INTO keyless VALUES ('divergent'); COMMIT")
 	c.Exec(o.next, "INSERT INTO emptied VALUES (2)")
 	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
@@ -391,6 +392,7 @@ func TestCommitOfShardWithoutLeader(t *testing.T) {
 	c.AwaitEqual()
 	// A region in which replay of eu has stopped does not lead it.
 	others := c.without(leader)
+	c.AllowStop(others...)
 	for _, region := range others {
 		c.byHand(region, "INSERT INTO eu.orders VALUES (1, 'by hand')")
 	}

@@ -71,6 +71,7 @@ func TestRulesOfShards(t *testing.T) {
 	scenario("seeded_beside_busy_shard", seededBesideBusyShard)
 	// A client gets past the fence. The region that has the commit must not keep it, and the
 	// shards that it leads lose nothing that was acknowledged.
+	c.AllowCopy("r1")
 	scenario("forged_second_shard", func(t *testing.T, c *Cluster) {
 		run("leader", "transfer", "--shard", "eu", "--to", "r1")
 		conn := c.Connect("r1")
@@ -189,6 +190,8 @@ func seededBesideBusyShard(t *testing.T, c *Cluster) {
 		return nil
 	})
 	before := c.replica("r2").Incarnation
+	c.AllowStop("r2")
+	c.AllowCopy("r2")
 	c.byHand("r2", "INSERT INTO shared VALUES (3000)")
 	c.Exec("r1", "INSERT INTO shared VALUES (3000)", "DELETE FROM shared WHERE id = 3000")
 	c.Eventually(time.Minute, "another database in r2", func(context.Context) error {

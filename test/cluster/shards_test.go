@@ -136,6 +136,7 @@ func TestShards(t *testing.T) {
 			}
 			return nil
 		})
+		c.AllowStop(others[1])
 		c.byHand(others[1], "DELETE FROM eu.parcels WHERE id = 7")
 		c.Exec(others[0], "UPDATE eu.parcels SET id = 7000 WHERE id = 7")
 		if _, listed := c.stops(others[1]); !strings.Contains(listed, "of shard eu") {

@@ -35,6 +35,8 @@ type site struct {
 	config map[string]any
 	asks   *tls.Config // how its admin port is asked; nil: without TLS
 
+	copies int // copies is how many new copies the test allows the region.
+
 	starts int
 	cmd    *exec.Cmd
 	ended  chan struct{}
@@ -58,6 +60,7 @@ func newSite(t testing.TB, cluster, name string, server *postgres.Server) *site 
 	together(s)
 	t.Cleanup(func() {
 		s.kill()
+		s.forbidIncidents()
 		if t.Failed() {
 			t.Logf("the last start of %s said:\n%s", name, s.said())
 		}
@@ -112,7 +115,33 @@ func freeAddress(t testing.TB) string {
 func (s *site) dataDir() string { return filepath.Join(s.dir, "data") }
 func (s *site) logDir() string  { return filepath.Join(s.dir, "log") }
 func (s *site) file() string    { return filepath.Join(s.dir, "region.yaml") }
-func (s *site) stderr() string  { return filepath.Join(s.dir, fmt.Sprintf("stderr.%d", s.starts)) }
+func (s *site) stderr() string  { return s.stderrOf(s.starts) }
+
+func (s *site) stderrOf(start int) string {
+	return filepath.Join(s.dir, fmt.Sprintf("stderr.%d", start))
+}
+
+// forbidIncidents does for a site what the guard does for the regions of a sandbox.
+func (s *site) forbidIncidents() {
+	if regions, _ := s.config["regions"].([]map[string]string); len(regions) == 1 || s.starts == 0 {
+		return // A single region replays nothing, and has no source for a copy.
+	}
+	var logs []string
+	for start := 1; start <= s.starts; start++ {
+		logs = append(logs, s.stderrOf(start))
+	}
+	incidents, err := readIncidents(logs, s.dataDir(), nil)
+	if err != nil {
+		s.t.Errorf("cannot tell whether region %s stopped or needed a new copy: %v", s.name, err)
+	}
+	for _, found := range incidents {
+		if found.kind == newCopy && s.copies > 0 {
+			s.copies--
+			continue
+		}
+		s.t.Errorf("region %s %s, which the test has not allowed: %s", s.name, found.kind, found.detail)
+	}
+}
 
 func (s *site) write() {
 	s.t.Helper()

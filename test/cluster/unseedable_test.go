@@ -15,6 +15,8 @@ func TestNoFollowerCanBeSeeded(t *testing.T) {
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()
+	c.AllowStop(c.Others(leader)...)
+	c.AllowCopy(c.Others(leader)...)
 	c.Exec(leader, "SET app.salt = 'pepper'", "CREATE TABLE member (id int PRIMARY KEY)",
 		`CREATE FUNCTION salted(id int) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 			DECLARE salt text; BEGIN EXECUTE 'SELECT current_' || 'setting(''app.salt'')' INTO salt; RETURN id || salt; END $$`,

@@ -55,6 +55,7 @@ func TestDoctorNamesOtherNumbers(t *testing.T) {
 	followers := c.Others(leader)
 	for i, region := range followers {
 		awaitNamed(followers[i:])
+		c.AllowCopy(region)
 		if out, err := paxosctl("replay", "seed", "--region", region).CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
