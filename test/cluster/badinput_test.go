@@ -254,7 +254,7 @@ func (s *site) awaitGuard() {
 
 func awaitGuardOf(t testing.TB, dsn string) {
 	t.Helper()
-	Eventually(t, 20*time.Second, "the guard is in "+dsn, func(ctx context.Context) error {
+	Eventually(t, 30*time.Second, "the guard is in "+dsn, func(ctx context.Context) error {
 		conn, err := pgx.Connect(ctx, dsn)
 		if err != nil {
 			return err

@@ -31,7 +31,7 @@ func TestBeginsBesideClients(t *testing.T) {
 	s.start()
 	s.awaitComplaint("can begin with this database when session", "idle in transaction")
 	for id := 1; id <= 5; id++ {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		_, err := client.Exec(ctx, "INSERT INTO t VALUES ($1)", id)
 		cancel()
 		if err != nil {

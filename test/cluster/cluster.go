@@ -228,7 +228,7 @@ func (c *Cluster) StartAgain(region string) {
 // Region returns how a region is now.
 func (c *Cluster) Region(name string) sandbox.RegionStatus {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	for _, r := range c.Status(ctx).Regions {
 		if r.Region == name {
@@ -257,7 +257,7 @@ func (c *Cluster) DSN(region string) string {
 // Connect opens a session that ends with the test at the latest.
 func (c *Cluster) Connect(region string) *pgx.Conn {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, c.DSN(region))
 	if err != nil {

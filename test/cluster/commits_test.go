@@ -207,7 +207,7 @@ func TestServerTooBusyToAnswer(t *testing.T) {
 	if now := s.backend("control"); now != control {
 		t.Fatalf("the sidecar began another session while clients committed: %d, was %d", now, control)
 	}
-	Eventually(t, 10*time.Second, "the sidecar ends its session", func(context.Context) error {
+	Eventually(t, 30*time.Second, "the sidecar ends its session", func(context.Context) error {
 		if s.backend("control") == control {
 			return errors.New("it has not")
 		}

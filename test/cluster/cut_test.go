@@ -23,6 +23,7 @@ type logState struct {
 	Incarn   string `json:"incarnation"`
 	Replica  uint32 `json:"replica_id"`
 	Kind     string `json:"kind"`
+	Ballot   string `json:"ballot"`
 }
 
 func (c *Cluster) logs() map[string]logState { return c.logsOf("main") }

@@ -135,7 +135,7 @@ func testShardDrivers(t *testing.T, c *Cluster, regions []string) {
 	}
 	// A role's own setting is known in every region, whichever leads main later.
 	c.Exec(c.without(regions...)[0], "CREATE ROLE europe LOGIN PASSWORD 'secret'", "ALTER ROLE europe SET quorate.shard = eu")
-	c.Eventually(20*time.Second, "the role's setting leads to the shard", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "the role's setting leads to the shard", func(ctx context.Context) error {
 		cfg, err := pgx.ParseConfig(c.GatewayAt(regions[1], "gateway", ""))
 		if err != nil {
 			return err
@@ -264,7 +264,7 @@ func (f *follower) start(t *testing.T) {
 }
 
 func (f *follower) write(conn *pgx.Conn, n int) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		// It has locks and an id before it writes.

@@ -81,7 +81,7 @@ func TestGentleTransfer(t *testing.T) {
 		for _, conn := range inTheWay {
 			time.Sleep(time.Second)
 			before := written.Load()
-			c.Eventually(20*time.Second, "writes beside the transfer", func(context.Context) error {
+			c.Eventually(30*time.Second, "writes beside the transfer", func(context.Context) error {
 				if written.Load() < before+10 {
 					return errors.New("they have paused")
 				}

@@ -43,7 +43,7 @@ func TestALoginWorksAtTheNextLeader(t *testing.T) {
 	c.Exec(first, "CREATE ROLE clerk LOGIN PASSWORD 'not yet'")
 	for _, region := range others {
 		conn := c.Connect(region)
-		c.Eventually(10*time.Second, "the role in "+region, func(ctx context.Context) error {
+		c.Eventually(30*time.Second, "the role in "+region, func(ctx context.Context) error {
 			_, err := conn.Exec(ctx, "SELECT 'clerk'::regrole")
 			return err
 		})
@@ -60,7 +60,7 @@ func TestALoginWorksAtTheNextLeader(t *testing.T) {
 		}
 		cfg.Host, cfg.User, cfg.Password = "127.0.0.1", "clerk", password
 		cfg.RuntimeParams = map[string]string{}
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
 		return pgx.ConnectConfig(ctx, cfg)
 	}

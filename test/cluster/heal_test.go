@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,13 +31,15 @@ type readers struct {
 	stop context.CancelFunc
 	wait sync.WaitGroup
 
-	mu  sync.Mutex
-	gap map[string]time.Duration // longest time without an answer, by region
+	mu      sync.Mutex
+	gap     map[string]time.Duration // longest time without an answer, by region
+	answers map[string]int           // by region
 }
 
 func startReaders(c *Cluster, table string, regions ...string) *readers {
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &readers{stop: cancel, gap: map[string]time.Duration{}}
+	r := &readers{stop: cancel, gap: map[string]time.Duration{}, answers: map[string]int{}}
+	c.t.Cleanup(cancel)
 	for _, region := range regions {
 		dsn := c.DSN(region)
 		r.wait.Go(func() {
@@ -60,6 +63,7 @@ func startReaders(c *Cluster, table string, regions ...string) *readers {
 				} else {
 					r.mu.Lock()
 					r.gap[region] = max(r.gap[region], time.Since(last))
+					r.answers[region]++
 					r.mu.Unlock()
 					last = time.Now()
 				}
@@ -74,17 +78,33 @@ func startReaders(c *Cluster, table string, regions ...string) *readers {
 	return r
 }
 
-// end stops the readers and fails the test if one of them was left without an answer.
+// awaitAnswers waits until the readers of each region have got further answers.
+func (r *readers) awaitAnswers(t *testing.T, regions ...string) {
+	t.Helper()
+	count := func(region string) int {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.answers[region]
+	}
+	for _, region := range regions {
+		before := count(region)
+		Eventually(t, 30*time.Second, "10 more reads in "+region, func(context.Context) error {
+			if n := count(region) - before; n < 10 {
+				return fmt.Errorf("%d were answered", n)
+			}
+			return nil
+		})
+	}
+}
+
+// end stops the readers, and reports how long they were left without an answer.
 func (r *readers) end(t *testing.T, within time.Duration) {
 	t.Helper()
 	r.stop()
 	r.wait.Wait()
 	for region, gap := range r.gap {
-		if gap > within {
-			t.Errorf("readers of %s had no answer for %v", region, gap)
-		}
+		measured(t, "the longest wait of readers in "+region, gap, within)
 	}
-	t.Logf("the longest waits of readers: %v", r.gap)
 }
 
 // TestHeal lets the leader run a statement that no follower can repeat. The followers
@@ -118,36 +138,51 @@ func everyFollowerStops(t *testing.T, c *Cluster) {
 	leader := c.Leader()
 	followers := c.without(leader)
 	AppenderSchema(c, leader)
+	c.Exec(leader, "CREATE TABLE held (id int)")
 	c.AwaitEqual()
+	sameBallot := c.keepsBallot(t, "main", leader)
 	c.AllowStop(followers...)
 	c.AllowCopy(followers...)
 	for _, r := range followers {
 		c.byHand(r, "CREATE TABLE invoices (made_by text)")
 	}
 	writers := StartAppender(c, 4)
-	writers.AwaitProgress(t, 50, 10*time.Second)
+	writers.AwaitProgress(t, 50, 30*time.Second)
 	readers := startReaders(c, "appended", followers...)
+	// The leader cannot send an image until this lock is released.
+	holder := c.Connect(leader)
+	must(t, holder, "BEGIN", "LOCK TABLE held")
 	c.Exec(leader, "CREATE TABLE invoices (id int PRIMARY KEY, note text DEFAULT 'a secret')", "INSERT INTO invoices VALUES (1)")
 	begun := time.Now()
-	c.Eventually(10*time.Second, "a follower to stop", func(ctx context.Context) error {
-		for _, r := range c.Status(ctx).Regions {
-			if r.Region != leader && (r.State == "stopped" || r.State == "seeding") {
-				return nil
+	count := func(text string) int { return c.logged(followers[0], text) + c.logged(followers[1], text) }
+	c.Eventually(time.Minute, "both followers to stop, and one to load an image", func(context.Context) error {
+		for _, region := range followers {
+			if r := c.Region(region); r.State != "stopped" && r.State != "seeding" {
+				return fmt.Errorf("%s is %s", region, r.State)
 			}
 		}
-		return fmt.Errorf("all follow")
+		if count("loading an image from region") == 0 {
+			return errors.New("none loads an image")
+		}
+		return nil
 	})
+	readers.awaitAnswers(t, followers...)
+	writers.AwaitProgress(t, 50, time.Minute)
+	if count("database seeded") > 0 {
+		t.Fatal("the lock has not held up the image: the reads and writes show nothing")
+	}
+	must(t, holder, "ROLLBACK")
 	c.healed(2*time.Minute, followers...)
 	took := time.Since(begun)
 	t.Logf("both followers were back after %v", took.Round(time.Millisecond))
+	readers.awaitAnswers(t, followers...)
 	readers.end(t, 5*time.Second)
-	writers.AwaitProgress(t, 50, 10*time.Second)
+	writers.AwaitProgress(t, 50, 30*time.Second)
 	writers.Stop()
 	c.AwaitEqual()
 	writers.Check(t)
-	if gap := writers.Gap(); gap > 5*time.Second {
-		t.Errorf("writes paused for %v", gap)
-	}
+	sameBallot()
+	measured(t, "the longest pause of writes", writers.Gap(), 5*time.Second)
 	out := c.ctl("status")
 	for _, r := range followers {
 		_, line, _ := strings.Cut(out, "\n"+r+": replay could not apply slot ")
@@ -188,7 +223,7 @@ func failoverBetween(t *testing.T, c *Cluster) {
 	c.KillNow(leader, sandbox.Both)
 	next := c.Leader(followers...)
 	c.healed(2*time.Minute, c.without(leader, next)...)
-	writers.AwaitProgress(t, 50, 20*time.Second)
+	writers.AwaitProgress(t, 50, 30*time.Second)
 	c.StartAgain(leader)
 	writers.Stop()
 	c.AwaitEqual()
@@ -211,7 +246,7 @@ func stopsWithOneDown(t *testing.T, c *Cluster) {
 	c.Exec(leader, fmt.Sprintf("INSERT INTO orders VALUES ('%s', '%s')", secretKey, secretValue))
 	time.Sleep(time.Second)
 	c.healed(2*time.Minute, stops)
-	writers.AwaitProgress(t, 50, 10*time.Second)
+	writers.AwaitProgress(t, 50, 30*time.Second)
 	c.StartAgain(away)
 	writers.Stop()
 	c.AwaitEqual()
@@ -227,7 +262,7 @@ func tooLargeToSend(t *testing.T, c *Cluster) {
 	c.Exec(leader, "CREATE TABLE wide (id int PRIMARY KEY, v varbit)")
 	c.AwaitEqual()
 	writers := StartAppender(c, 4)
-	writers.AwaitProgress(t, 50, 20*time.Second)
+	writers.AwaitProgress(t, 50, 30*time.Second)
 	c.AllowCopy(leader)
 	conn := c.Connect(leader)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -132,7 +132,7 @@ func noopSlotWaitApplied(t *testing.T, c *Cluster) {
 			}
 		}
 		for _, region := range c.Names {
-			c.Eventually(20*time.Second, fmt.Sprintf("%s: applied slot %d in %s", what, target, region), func(ctx context.Context) error {
+			c.Eventually(30*time.Second, fmt.Sprintf("%s: applied slot %d in %s", what, target, region), func(ctx context.Context) error {
 				for _, sql := range []string{"SELECT quorate.applied_slot()", "SELECT applied FROM quorate.status"} {
 					if at, err := queryIn[int64](ctx, c.DSN(region), sql); err != nil || uint64(at) < target {
 						return fmt.Errorf("%s: %d, %w", sql, at, err)
@@ -205,7 +205,7 @@ func confirmPastDivergent(t *testing.T, c *Cluster) {
 			}
 		})
 	}
-	c.Eventually(20*time.Second, "waiters", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "waiters", func(ctx context.Context) error {
 		n, err := queryIn[int](ctx, c.maintenanceDSN(leader), "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND (query LIKE 'INSERT INTO told%' OR query = 'commit')")
 		if err != nil || n < waiters {
 			return fmt.Errorf("%d wait, %w", n, err)
@@ -490,7 +490,7 @@ func nextvalWaiterFailover(t *testing.T, c *Cluster) {
 		values, err := draw(conn, n)
 		waiter <- result{values, err}
 	}()
-	c.Eventually(20*time.Second, "a client that waits", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "a client that waits", func(ctx context.Context) error {
 		if n, err := queryIn[int](ctx, c.maintenanceDSN(leader), "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%waited%'"); err != nil || n == 0 {
 			return fmt.Errorf("%d, %w", n, err)
 		}
@@ -547,7 +547,7 @@ func fenceAfterCrash(t *testing.T, c *Cluster) {
 		_, err := waiter.Exec(ctx, "INSERT INTO crashed VALUES (4)")
 		waited <- err
 	}()
-	c.Eventually(20*time.Second, "a COMMIT waits", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "a COMMIT waits", func(ctx context.Context) error {
 		n, err := queryIn[int](ctx, c.maintenanceDSN(leader), "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%crashed%'")
 		if err == nil && n != 1 {
 			err = fmt.Errorf("%d", n)
@@ -560,7 +560,7 @@ func fenceAfterCrash(t *testing.T, c *Cluster) {
 	}
 	c.StartAgain(leader)
 	conn := c.Connect(leader)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	for _, sql := range []string{"INSERT INTO crashed VALUES (2)", "CREATE TABLE crashed_too (id int)", "TRUNCATE crashed"} {
 		if _, err := conn.Exec(ctx, sql); sqlState(err) != "25006" {

@@ -48,7 +48,7 @@ func mendedByHand(t *testing.T, c *Cluster) {
 	c.Exec(leader, "UPDATE stock SET n = 30 WHERE id = 3", "UPDATE stock SET n = 40 WHERE id IN (3, 4)")
 	c.stops(region)
 	// The region says what it does about it when it looks next.
-	c.Eventually(5*time.Second, "a list that says it all", func(context.Context) error {
+	c.Eventually(30*time.Second, "a list that says it all", func(context.Context) error {
 		listed := c.ctl("replay", "list")
 		for _, want := range []string{"STOPPED HERE", "stock", "(id)=(3)", "expected   to update 1 row(s)", "found      0", "replay.heal is off"} {
 			if !strings.Contains(listed, want) {

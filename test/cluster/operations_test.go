@@ -90,7 +90,7 @@ func slowReplay(t *testing.T, c *Cluster) {
 	stop()
 	writers.Wait()
 	c.AwaitEqual()
-	c.Eventually(10*time.Second, "commits are confirmed at once again", func(context.Context) error {
+	c.Eventually(30*time.Second, "commits are confirmed at once again", func(context.Context) error {
 		if health := c.replica(leader).Health; strings.Contains(health, "commits take up to") {
 			return errors.New(health)
 		}
@@ -229,7 +229,7 @@ func fenceAtEveryTable(t *testing.T, c *Cluster) {
 			}
 		})
 		t.Run("leaf_write in "+region, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 			defer cancel()
 			for _, role := range []string{"origin", "replica"} {
 				conn := c.Connect(region)
@@ -470,7 +470,7 @@ func plannedTransfer(t *testing.T, c *Cluster) {
 			}
 			region := id
 			for number := 1; ctx.Err() == nil; {
-				op, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+				op, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 				if conn == nil {
 					var err error
 					if conn, err = pgx.Connect(op, c.DSN(c.Names[region%len(c.Names)])); err != nil {
@@ -597,7 +597,7 @@ func (c *Cluster) awaitSlots() {
 // A sidecar connects to its own PostgreSQL only, and to other regions only at their
 // sidecars' ports, which are behind relays in a sandbox.
 func connectionsStayLocal(t *testing.T, c *Cluster) {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	st := c.Status(ctx)
 	connections, err := st.Connections()

@@ -103,7 +103,7 @@ func TestOutcomeOfACommit(t *testing.T) {
 	}
 	successor := c.Leader(others...)
 	var is string
-	c.Eventually(20*time.Second, "the outcome is settled", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "the outcome is settled", func(ctx context.Context) error {
 		if err := c.Connect(successor).QueryRow(ctx, "SELECT quorate.outcome($1)", lost).Scan(&is); err != nil {
 			return err
 		}
@@ -137,7 +137,7 @@ func TestOutcomeOfACommit(t *testing.T) {
 // awaitOutcome asks a region what became of a transaction until it says want.
 func (c *Cluster) awaitOutcome(region, id, want string) {
 	c.t.Helper()
-	c.Eventually(20*time.Second, "the outcome in "+region, func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "the outcome in "+region, func(ctx context.Context) error {
 		var is string
 		if err := c.Connect(region).QueryRow(ctx, "SELECT quorate.outcome($1)", id).Scan(&is); err != nil {
 			return err

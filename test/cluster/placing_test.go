@@ -73,9 +73,7 @@ func TestShardCommands(t *testing.T) {
 		if out, result, code := c.migrate(t, "true"); code != 0 || result.FoldPauseMS != nil {
 			t.Errorf("exit code %d, %+v, %s", code, result, out)
 		}
-		if took := time.Since(begun); took > admin.ClaimLasts+5*time.Second {
-			t.Errorf("the next one waited for %v", took)
-		}
+		measured(t, "the wait of the next migration", time.Since(begun), admin.ClaimLasts+5*time.Second)
 		if out, err := c.paxosctl("shard", "unfold", "eu"); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}

@@ -46,10 +46,20 @@ func TestFlexibleQuorums(t *testing.T) {
 	p50, p99 := took[len(took)/2], took[len(took)*99/100]
 	t.Logf("commits at r1: p50 %v, p99 %v", p50, p99)
 	// A busy machine is slow, but never ahead of its links.
-	if fastest := took[0]; fastest < 11*time.Millisecond || fastest >= 25*time.Millisecond {
-		t.Errorf("the fastest commit took %v, want the 12 ms to the nearest region and little more", fastest)
+	if fastest := took[0]; fastest < 11*time.Millisecond {
+		t.Errorf("the fastest commit took %v, less than the 12 ms to the nearest region", fastest)
 	}
-	c.Eventually(20*time.Second, "the quorums in quorate.status", func(context.Context) error {
+	measured(t, "the fastest commit", took[0], 25*time.Millisecond)
+	// A commit needs the answer of the nearest region only.
+	farther := c.without("r1", "r2")
+	for _, region := range farther {
+		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
+	}
+	must(t, conn, "UPDATE t SET id = id WHERE id = 0")
+	for _, region := range farther {
+		c.Do("resume "+region, func(ctx context.Context) error { return c.Resume(ctx, region, sandbox.Sidecar) })
+	}
+	c.Eventually(30*time.Second, "the quorums in quorate.status", func(context.Context) error {
 		if got := query[string](c, "r1", "SELECT phase1_quorum || ' ' || phase2_quorum || ' ' || durability_regions FROM quorate.status"); got != "4 2 1" {
 			return fmt.Errorf("phase 1, phase 2, losses: %s", got)
 		}

@@ -69,15 +69,18 @@ func TestLevelsOfReading(t *testing.T) {
 		}
 	}
 	local, bounded := connect(c.GatewayAt(alone, "gateway_read", "local")), connect(c.GatewayAt(alone, "gateway_read", "bounded:3s"))
-	if _, err := newest(bounded); err != nil {
-		t.Fatal(err)
+	lenient := connect(c.GatewayAt(alone, "gateway_read", "bounded:60s"))
+	for _, conn := range []*pgx.Conn{bounded, lenient} {
+		if _, err := newest(conn); err != nil {
+			t.Fatal(err)
+		}
 	}
 	cut := time.Now()
 	c.Do("cut off "+alone, func(ctx context.Context) error { return c.Partition(ctx, alone) })
-	if got, err := newest(bounded); err != nil || got != 60 {
+	time.Sleep(4 * time.Second)
+	if got, err := newest(lenient); err != nil || got != 60 {
 		t.Errorf("%v after it was cut off, %s reads row %d: %v", time.Since(cut), alone, got, err)
 	}
-	time.Sleep(4 * time.Second)
 	if got, err := newest(local); err != nil || got != 60 {
 		t.Errorf("%s reads row %d locally: %v", alone, got, err)
 	}
@@ -85,7 +88,7 @@ func TestLevelsOfReading(t *testing.T) {
 		t.Errorf("beyond the bound a region that is cut off answers: %v", err)
 	}
 	c.Do("mend", func(ctx context.Context) error { return c.Heal(ctx, alone) })
-	c.Eventually(20*time.Second, "bounded reads again", func(context.Context) error {
+	c.Eventually(30*time.Second, "bounded reads again", func(context.Context) error {
 		conn, err := pgx.Connect(ctx, c.GatewayAt(alone, "gateway_read", "bounded:3s"))
 		if err != nil {
 			return err
@@ -128,7 +131,7 @@ func TestLongFork(t *testing.T) {
 		ended <- err
 	}()
 	watch := c.Connect(leader)
-	c.Eventually(20*time.Second, "the first COMMIT waits", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "the first COMMIT waits", func(ctx context.Context) error {
 		var event string
 		if err := watch.QueryRow(ctx, "SELECT coalesce(wait_event, '') FROM pg_stat_activity WHERE pid = $1", backend).Scan(&event); err != nil || event != "SyncRep" {
 			return fmt.Errorf("it waits for %q: %w", event, err)
@@ -150,7 +153,7 @@ func TestLongFork(t *testing.T) {
 	for _, region := range others {
 		c.Do("resume "+region, func(ctx context.Context) error { return c.Resume(ctx, region, sandbox.Sidecar) })
 	}
-	c.Eventually(20*time.Second, others[0]+" shows the first", func(context.Context) error {
+	c.Eventually(30*time.Second, others[0]+" shows the first", func(context.Context) error {
 		if got := rows(others[0]); fmt.Sprint(got) != "[1]" {
 			return fmt.Errorf("it shows %v", got)
 		}

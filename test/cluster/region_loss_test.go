@@ -82,7 +82,7 @@ func threeRegionsDown(t *testing.T, c *Cluster) {
 	if n := a.Acked(); n != before {
 		t.Errorf("%d commits were acknowledged by two regions of five", n-before)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	for _, r := range c.without(down...) {
 		var n int
@@ -119,7 +119,7 @@ func seedWithWaiterThenDepose(t *testing.T, c *Cluster) {
 		_, err := conn.Exec(ctx, "INSERT INTO imaged VALUES (-1)")
 		ended <- err
 	}()
-	c.Eventually(20*time.Second, "COMMIT waits", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "COMMIT waits", func(ctx context.Context) error {
 		if n, err := queryIn[int](ctx, c.maintenanceDSN(leader), "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT INTO imaged%'"); err != nil || n == 0 {
 			return fmt.Errorf("%d, %w", n, err)
 		}

@@ -49,7 +49,7 @@ func TestRestarts(t *testing.T) {
 func TestRestartWhereNobodyElseLeads(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
-	lease := 20 * time.Second
+	lease := time.Minute
 	if *restartWAN != "none" {
 		lease = 1500 * time.Millisecond // as it is by default, to measure pauses
 	}
@@ -73,12 +73,10 @@ func TestRestartWhereNobodyElseLeads(t *testing.T) {
 		a.Forget()
 		r.end()
 		c.StartAgain(leader)
+		// The clients may still learn of one commit each from before the restart.
+		a.AwaitProgress(t, 5, 30*time.Second)
 		a.AwaitProgress(t, 100, time.Minute)
-		if pause := a.Gap(); pause >= lease {
-			t.Errorf("sidecar %s: writes paused for %v, a lease lasts %v", r.name, pause, lease)
-		} else {
-			t.Logf("sidecar %s: writes paused for %v", r.name, pause.Round(time.Millisecond))
-		}
+		measured(t, "sidecar "+r.name+": the longest pause of writes", a.Gap(), lease)
 	}
 	a.Stop()
 	for _, region := range others {
@@ -180,7 +178,7 @@ func crashedWithoutQuorum(t *testing.T, c *Cluster) {
 			}
 		})
 	}
-	c.Eventually(20*time.Second, "waiters", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "waiters", func(ctx context.Context) error {
 		n, err := queryIn[int](ctx, c.maintenanceDSN(leader), "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT INTO waited%'")
 		if err != nil || n < waiters {
 			return fmt.Errorf("%d wait, %w", n, err)

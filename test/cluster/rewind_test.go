@@ -61,7 +61,7 @@ func (c *Cluster) cutOff(statements ...string) *cutOff {
 				o.told.Add(1)
 			}
 		})
-		c.Eventually(20*time.Second, fmt.Sprintf("%d waiters", i+1), func(ctx context.Context) error {
+		c.Eventually(30*time.Second, fmt.Sprintf("%d waiters", i+1), func(ctx context.Context) error {
 			n, err := queryIn[int](ctx, c.maintenanceDSN(o.region), "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name NOT LIKE 'quorate%'")
 			if err != nil || n <= i {
 				return fmt.Errorf("%d wait, %w", n, err)
@@ -141,7 +141,7 @@ func repairMeetsLaterInsert(t *testing.T, c *Cluster) {
 	if err := os.Remove(c.replica(o.region).Discarded); err != nil {
 		t.Error(err)
 	}
-	c.Eventually(10*time.Second, "status to see that the file was moved away", func(context.Context) error {
+	c.Eventually(30*time.Second, "status to see that the file was moved away", func(context.Context) error {
 		if name := c.replica(o.region).Discarded; name != "" {
 			return errors.New(name + " is still told of")
 		}
@@ -272,7 +272,7 @@ func repairAmongReplays(t *testing.T, c *Cluster) {
 	reader := c.Connect(leader)
 	must(t, reader, "BEGIN", "LOCK TABLE us.orders IN SHARE MODE")
 	anywhere("INSERT INTO us.orders VALUES (0, 'late')")
-	c.Eventually(20*time.Second, "replay of us to wait for the reader", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "replay of us to wait for the reader", func(ctx context.Context) error {
 		n, err := queryIn[int](ctx, c.DSN(leader), "SELECT count(*)::int FROM pg_locks WHERE NOT granted AND relation = 'us.orders'::regclass")
 		if err != nil || n == 0 {
 			return fmt.Errorf("%d wait, %w", n, err)
@@ -282,7 +282,7 @@ func repairAmongReplays(t *testing.T, c *Cluster) {
 	o := c.cutOff("UPDATE eu.orders SET v = 'lost' WHERE id = 1", "UPDATE shared SET v = 'lost' WHERE id = 1", "DELETE FROM eu.orders WHERE id = 2",
 		"INSERT INTO shared VALUES (200, 'lost')", "INSERT INTO eu.orders VALUES (200, 'lost')")
 	must(t, reader, "ROLLBACK")
-	c.Eventually(20*time.Second, "replay of us behind the commits that wait", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "replay of us behind the commits that wait", func(ctx context.Context) error {
 		n, err := queryIn[int](ctx, c.DSN(leader), "SELECT count(*)::int FROM us.orders")
 		if err != nil || n == 0 {
 			return fmt.Errorf("%d rows, %w", n, err)

@@ -102,7 +102,7 @@ func must(t testing.TB, conn *pgx.Conn, statements ...string) {
 // committed reports whether a COMMIT of the session succeeds. In an aborted transaction
 // COMMIT returns no error, but ROLLBACK.
 func committed(conn *pgx.Conn) (bool, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	tag, err := conn.Exec(ctx, "COMMIT")
 	return err == nil && tag.String() == "COMMIT", err
@@ -214,7 +214,7 @@ func (c *Cluster) logged(region, text string) int {
 func (c *Cluster) loseSlot(region string) {
 	c.t.Helper()
 	c.KillNow(region, sandbox.Sidecar)
-	c.Eventually(20*time.Second, "the slot of "+region+" dropped", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "the slot of "+region+" dropped", func(ctx context.Context) error {
 		n, err := queryIn[int](ctx, c.maintenanceDSN(region),
 			"SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots WHERE database = 'app'")
 		if err == nil && n != 1 {

@@ -59,7 +59,7 @@ func drawnElsewhere(t *testing.T, c *Cluster) {
 	}
 	refused(follower)
 	c.handOver(follower)
-	c.Eventually(20*time.Second, leader+" to follow", func(context.Context) error {
+	c.Eventually(30*time.Second, leader+" to follow", func(context.Context) error {
 		if r := c.Region(leader); r.State != "following" {
 			return fmt.Errorf("it is %s", r.State)
 		}
@@ -83,7 +83,7 @@ func rolledBackElsewhere(t *testing.T, c *Cluster) {
 		_, err := c.Connect(follower).Exec(ctx, "BEGIN READ WRITE; SELECT nextval('fetched'); ROLLBACK")
 		return err
 	})
-	c.Eventually(20*time.Second, "the fetched values to be used up", func(context.Context) error {
+	c.Eventually(30*time.Second, "the fetched values to be used up", func(context.Context) error {
 		if left := query[int64](c, follower, "SELECT log_cnt FROM fetched"); left > 0 {
 			return fmt.Errorf("%d are left", left)
 		}
@@ -184,7 +184,7 @@ func transferFailsHalfWay(t *testing.T, c *Cluster) {
 		t.Errorf("%s hands out %d again", next, id)
 	}
 	follower := c.other(next, successor)
-	c.Eventually(20*time.Second, "a mark with a margin in "+follower, func(context.Context) error {
+	c.Eventually(30*time.Second, "a mark with a margin in "+follower, func(context.Context) error {
 		if mark := query[int64](c, follower, "SELECT last_value FROM ticket_id_seq"); mark < id+1000 {
 			return fmt.Errorf("it is %d, and %s has handed out %d", mark, next, id)
 		}

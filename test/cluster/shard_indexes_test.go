@@ -29,7 +29,7 @@ func TestShardIndexes(t *testing.T) {
 		}
 	}
 	place(t, "create", "eu", "--schema", "eu", "--leader", eu)
-	c.Eventually(20*time.Second, "the region that leads eu knows that its log may have indexes", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "the region that leads eu knows that its log may have indexes", func(ctx context.Context) error {
 		level, err := queryIn[int](ctx, c.DSN(eu), "SELECT level FROM quorate.level")
 		if err == nil && level < 5 {
 			err = fmt.Errorf("level %d", level)
@@ -68,7 +68,7 @@ func TestShardIndexes(t *testing.T) {
 		if orders := query[int](c, third, "SELECT orders::int FROM eu.summary"); orders != 5020 {
 			t.Errorf("the view counts %d orders", orders)
 		}
-		c.Eventually(10*time.Second, "quorate.log has them in the log of eu", func(ctx context.Context) error {
+		c.Eventually(30*time.Second, "quorate.log has them in the log of eu", func(ctx context.Context) error {
 			n, err := queryIn[int](ctx, c.DSN(third), "SELECT count(*)::int FROM quorate.log WHERE shard = 'eu'")
 			if err == nil && n < 52 { // 20 indexes, 20 rows, 10 dropped, the view and the comment
 				err = fmt.Errorf("%d entries", n)

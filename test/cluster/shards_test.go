@@ -81,23 +81,51 @@ func TestShards(t *testing.T) {
 			}
 		}
 		forget()
-		time.Sleep(5 * time.Second)
+		if *checkSpeed {
+			time.Sleep(5 * time.Second)
+		}
 		usual := map[string]time.Duration{"public": appenders["public"].Gap(), "us": appenders["us"].Gap()}
+		defer c.keepsBallot(t, "main", leader)()
+		defer c.keepsBallot(t, "us", others[1])()
 		forget()
 		c.KillNow(others[0], sandbox.Both)
 		progress(t)
-		// The others do not wait for the election. How long that takes shows how busy this
-		// machine is.
 		election := appenders["eu"].Gap()
 		for schema, before := range usual {
-			gap := appenders[schema].Gap()
-			t.Logf("%s: no commit for %v, usually for %v, and in eu for %v", schema, gap, before, election)
-			if gap > max(2*before, election/2) {
-				t.Errorf("the writers of %s waited for %v, usually for %v, while another shard had no leader", schema, gap, before)
-			}
+			measured(t, "the longest pause of writes in "+schema, appenders[schema].Gap(), max(2*before, election/2))
 		}
 		c.StartAgain(others[0])
 		ledBy(t, "eu", others[0]) // it is handed back
+	})
+	scenario("the others do not wait for the election in one shard", func(t *testing.T) {
+		// A region in which replay of eu has stopped does not lead eu, so the test decides when the election ends.
+		c, survivors := c.in(t), []string{leader, others[1]}
+		const row = "INSERT INTO eu.clients VALUES (100, 0, 0)"
+		c.AllowStop(survivors...)
+		for _, region := range survivors {
+			c.byHand(region, row)
+		}
+		c.execAnywhere(others[:1], row)
+		for _, region := range survivors {
+			c.stops(region)
+		}
+		defer c.keepsBallot(t, "main", leader)()
+		defer c.keepsBallot(t, "us", others[1])()
+		c.KillNow(others[0], sandbox.Both)
+		before := appenders["eu"].Acked()
+		time.Sleep(3 * time.Second) // longer than a lease
+		appenders["public"].AwaitProgress(t, 20, time.Minute)
+		appenders["us"].AwaitProgress(t, 20, time.Minute)
+		// Its four clients may still learn of one commit each from before the kill.
+		if n := appenders["eu"].Acked() - before; n > 4 {
+			t.Errorf("eu has taken %d commits: it has a leader, and the others' commits show nothing", n)
+		}
+		for _, region := range survivors {
+			c.byHand(region, "DELETE FROM eu.clients WHERE client = 100")
+		}
+		progress(t)
+		c.StartAgain(others[0])
+		ledBy(t, "eu", others[0])
 	})
 	scenario("the region that leads main is killed", func(t *testing.T) {
 		c.KillNow(leader, sandbox.Both)

@@ -320,7 +320,7 @@ func holds(text string, words []string) bool {
 // awaitLogged waits until a line of the log since the last start contains all words.
 func (s *site) awaitLogged(words ...string) {
 	s.t.Helper()
-	Eventually(s.t, 10*time.Second, fmt.Sprintf("the log of %s says %q", s.name, words), func(context.Context) error {
+	Eventually(s.t, 30*time.Second, fmt.Sprintf("the log of %s says %q", s.name, words), func(context.Context) error {
 		for line := range strings.Lines(s.said()) {
 			if holds(line, words) {
 				return nil

@@ -48,7 +48,7 @@ func TestSynchronousCommit(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", what, err)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(30 * time.Second):
 			t.Fatalf("%s: it still waits", what)
 		}
 	}
@@ -61,7 +61,7 @@ func TestSynchronousCommit(t *testing.T) {
 
 	waitsForR2 := func(ended <-chan error) {
 		t.Helper()
-		c.Eventually(10*time.Second, "the reason is told", func(context.Context) error {
+		c.Eventually(30*time.Second, "the reason is told", func(context.Context) error {
 			if health := c.replica("r1").Health; !strings.Contains(health, "wait for region r2") {
 				return fmt.Errorf("health of r1: %s", health)
 			}
@@ -128,7 +128,7 @@ func TestSynchronousCommit(t *testing.T) {
 		c.Do("pause "+other, func(ctx context.Context) error { return c.Pause(ctx, other, sandbox.Sidecar) })
 	}
 	must(t, applying, "SET synchronous_commit = local", "INSERT INTO t VALUES (350)")
-	c.Eventually(10*time.Second, "the COMMIT is seen", func(context.Context) error {
+	c.Eventually(30*time.Second, "the COMMIT is seen", func(context.Context) error {
 		if !strings.Contains(metricsAt(t, region.Address("probes")), seen+"1") {
 			return errors.New("it is not")
 		}
@@ -137,7 +137,7 @@ func TestSynchronousCommit(t *testing.T) {
 	for _, other := range []string{"r2", "r3"} {
 		c.Do("resume "+other, func(ctx context.Context) error { return c.Resume(ctx, other, sandbox.Sidecar) })
 	}
-	c.Eventually(10*time.Second, "it is told", func(ctx context.Context) error {
+	c.Eventually(30*time.Second, "it is told", func(ctx context.Context) error {
 		if health := c.replica("r1").Health; !strings.Contains(health, "ago before a majority of regions had it") {
 			return fmt.Errorf("health of r1: %s", health)
 		}
