@@ -2,167 +2,34 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"go.yaml.in/yaml/v3"
 
-	"quorate/backup"
-	"quorate/backup/restore"
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
 )
 
-// archived is a cluster with backups, in which clients write in main and in the shard eu.
-type archived struct {
-	*Cluster
-	source    backup.Source
-	appenders []*Appender
-}
-
-// startArchived returns when the store has an image. An empty store is the sandbox's directory.
-func startArchived(t *testing.T, store string, settings map[string]string) *archived {
-	if store != "" {
-		settings["backup.store"] = store
-	}
-	c := Start(t, Options{Regions: 3, Backup: true, Settings: settings})
-	a := &archived{Cluster: c, source: c.BackupSource()}
-	if store != "" {
-		a.source.From = store
-	}
-	leader := c.Leader()
-	c.Exec(leader, "CREATE SCHEMA eu")
-	for _, schema := range []string{"public", "eu"} {
-		appenderIn(c, leader, schema)
-	}
-	c.ctl("shard", "create", "eu", "--schema", "eu", "--leader", c.other(leader))
-	for _, schema := range []string{"public", "eu"} {
-		a.appenders = append(a.appenders, startIn(c, 1, schema))
-	}
-	t.Cleanup(func() {
-		for _, appender := range a.appenders {
-			appender.Stop()
-		}
-	})
-	a.progress()
-	a.awaitBackups("the first image", func(v admin.BackupView) bool { return len(v.Restorable) > 0 })
-	return a
-}
-
-func (a *archived) step(t *testing.T, name string, run func(t *testing.T, a *archived)) {
-	a.scenario(t, name, func(t *testing.T, c *Cluster) {
-		in := &archived{c, a.source, a.appenders}
-		run(t, in)
-		in.progress()
-	})
-}
-
-func (a *archived) progress() {
-	a.t.Helper()
-	for _, appender := range a.appenders {
-		appender.AwaitProgress(a.t, 20, time.Minute)
-	}
-}
-
-// quietly calls f while no client writes.
-func (a *archived) quietly(f func()) { a.appenders[0].Quietly(func() { a.appenders[1].Quietly(f) }) }
-
 // insist repeats a command that is refused while leadership changes.
-func (a *archived) insist(args ...string) {
+func (a *Archived) insist(args ...string) {
 	a.t.Helper()
 	a.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-		if out, err := a.paxosctl(args...); err != nil {
+		if out, err := a.Paxosctl(args...); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
 	})
 }
 
-func (a *archived) awaitBackups(what string, holds func(admin.BackupView) bool) (v admin.BackupView) {
-	a.t.Helper()
-	a.Eventually(time.Minute, what, func(context.Context) error {
-		time.Sleep(200 * time.Millisecond)
-		v = admin.BackupView{}
-		out, err := a.paxosctl("backup", "status", "-o", "json")
-		if err != nil || json.Unmarshal([]byte(out), &v) != nil || !holds(v) {
-			return errors.New(out)
-		}
-		return nil
-	})
-	return v
-}
-
-func (a *archived) awaitProblem(text string) admin.BackupView {
-	a.t.Helper()
-	return a.awaitBackups("the problem "+text, func(v admin.BackupView) bool {
-		return slices.ContainsFunc(v.Problems, func(p admin.ProblemView) bool { return strings.Contains(p.Problem, text) })
-	})
-}
-
-func (a *archived) open() (archive *backup.Archive) {
-	a.t.Helper()
-	a.Do("open the archive", func(ctx context.Context) (err error) {
-		archive, err = a.source.Open(ctx)
-		return err
-	})
-	return archive
-}
-
-func (a *archived) images() (images []backup.Image) {
-	a.t.Helper()
-	archive := a.open()
-	a.Do("list the images", func(ctx context.Context) (err error) {
-		images, _, err = archive.Images(ctx)
-		return err
-	})
-	return images
-}
-
-// requireRestorable restores an image and all log after it, and compares that with the cluster.
-func (a *archived) requireRestorable(image backup.Image) {
-	a.t.Helper()
-	server := postgrestest.Start(a.t, nil)
-	dsn := server.DSN("restored")
-	contentOf := func(dsn string) (content map[string]string) {
-		a.Do("read the rows", func(ctx context.Context) error {
-			conn, err := pgx.Connect(ctx, dsn)
-			if err != nil {
-				return err
-			}
-			defer conn.Close(ctx)
-			content, err = Content(ctx, conn)
-			return err
-		})
-		return content
-	}
-	a.quietly(func() {
-		a.AwaitEqual()
-		a.Backup(false)
-		cfg, err := restore.Config{Archive: a.open(), Target: restore.Target{Kind: restore.Latest, Image: image.ID}}.Into(dsn)
-		if err == nil {
-			_, err = restore.Run(a.t.Context(), cfg)
-		}
-		if err != nil {
-			a.t.Fatal(err)
-		}
-		if got, want := contentOf(dsn), contentOf(a.DSN(a.Leader())); !maps.Equal(got, want) {
-			a.t.Fatalf("restored %v, the cluster has %v", got, want)
-		}
-	})
-}
-
 // setBackup changes keys of the section backup in a region's file.
-func (a *archived) setBackup(region string, keys map[string]any) {
+func (a *Archived) setBackup(region string, keys map[string]any) {
 	a.t.Helper()
 	file := a.Region(region).ConfigFile
 	var settings map[string]any
@@ -183,7 +50,7 @@ func (a *archived) setBackup(region string, keys map[string]any) {
 }
 
 // files returns the objects of a directory store whose names match a pattern.
-func (a *archived) files(pattern string) []string {
+func (a *Archived) files(pattern string) []string {
 	a.t.Helper()
 	found, err := filepath.Glob(filepath.Join(a.source.From, "*", pattern))
 	if err != nil || len(found) == 0 {
@@ -209,28 +76,28 @@ func rot(t testing.TB, file string) {
 func TestBackupsGoOn(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
-	a := startArchived(t, "", nil)
-	a.step(t, "killed leaders and transfers leave no trace", func(t *testing.T, a *archived) {
-		first, killed := a.images()[0], a.Leader()
+	a := StartArchived(t, "", nil)
+	a.Step(t, "killed leaders and transfers leave no trace", func(t *testing.T, a *Archived) {
+		first, killed := a.Images()[0], a.Leader()
 		a.KillNow(killed, sandbox.Both)
-		a.progress()
+		a.AwaitProgress()
 		a.Backup(true)
 		a.StartAgain(killed)
 		a.insist("shard", "fold", "eu")
-		a.progress()
+		a.AwaitProgress()
 		a.insist("shard", "unfold", "eu")
-		a.handOver(killed)
-		a.progress()
-		a.requireRestorable(first)
-		v := a.awaitBackups("a new archiver", func(v admin.BackupView) bool { return v.Archiver == killed })
+		a.HandOver(killed)
+		a.AwaitProgress()
+		a.RequireRestorable(first)
+		v := a.AwaitBackups("a new archiver", func(v admin.BackupView) bool { return v.Archiver == killed })
 		if len(v.Restorable) != 1 || !v.Restorable[0].From.Equal(first.Time) || v.Images < 2 || len(v.Problems) > 0 {
 			t.Errorf("after image %s: %+v", first.ID, v)
 		}
 		a.ctl("backup", "verify")
 	})
-	a.step(t, "a new region is seeded from the store", testSeedFromStore)
-	a.step(t, "a damaged image leaves seeding to the regions", testSeedDespiteStore)
-	a.step(t, "damaged and foreign objects are reported", func(t *testing.T, a *archived) {
+	a.Step(t, "a new region is seeded from the store", testSeedFromStore)
+	a.Step(t, "a damaged image leaves seeding to the regions", testSeedDespiteStore)
+	a.Step(t, "damaged and foreign objects are reported", func(t *testing.T, a *Archived) {
 		manifest, log := a.files("images/*/manifest")[0], a.files("log/*")[0]
 		stranger := filepath.Join(filepath.Dir(log), "99999999999999999999-stranger")
 		if err := os.WriteFile(stranger, []byte("not an object"), 0o600); err != nil {
@@ -238,9 +105,9 @@ func TestBackupsGoOn(t *testing.T) {
 		}
 		rot(t, manifest)
 		rot(t, log)
-		a.handOver(a.other(a.Leader())) // which must not take the stranger for the end of the log
-		a.awaitProblem(filepath.Base(filepath.Dir(manifest)))
-		a.awaitProblem("stranger")
+		a.HandOver(a.other(a.Leader())) // which must not take the stranger for the end of the log
+		a.AwaitProblem(filepath.Base(filepath.Dir(manifest)))
+		a.AwaitProblem("stranger")
 		a.Backup(false)
 		a.refuses(filepath.Base(log), "backup", "verify")
 		rot(t, manifest)
@@ -248,17 +115,17 @@ func TestBackupsGoOn(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	a.step(t, "old backups expire", func(t *testing.T, a *archived) {
-		old, firstLog := a.images(), a.files("log/*")[0]
+	a.Step(t, "old backups expire", func(t *testing.T, a *Archived) {
+		old, firstLog := a.Images(), a.files("log/*")[0]
 		for i, region := range append(a.Others(a.Leader()), a.Leader()) {
 			a.setBackup(region, map[string]any{"keep": "1s", "image_every": "5s"})
 			a.KillNow(region, sandbox.Sidecar)
 			a.StartAgain(region)
 			if i == 0 {
-				a.awaitProblem("region " + region + " has keep 1s")
+				a.AwaitProblem("region " + region + " has keep 1s")
 			}
 		}
-		a.awaitBackups("only new images and their log", func(v admin.BackupView) bool {
+		a.AwaitBackups("only new images and their log", func(v admin.BackupView) bool {
 			_, gone := os.Stat(firstLog)
 			return gone != nil && len(v.Problems) == 0 && len(v.Restorable) == 1 && v.Restorable[0].From.After(old[len(old)-1].Time)
 		})
@@ -267,21 +134,21 @@ func TestBackupsGoOn(t *testing.T) {
 }
 
 // replaceMachine gives a region a new machine, which has the key of the backups.
-func (a *archived) replaceMachine(region string) {
+func (a *Archived) replaceMachine(region string) {
 	a.t.Helper()
 	a.Do("wipe "+region, func(ctx context.Context) error { return a.Wipe(ctx, region) })
 	a.setBackup(region, map[string]any{"identity_file": a.source.IdentityFile})
 	a.StartAgain(region)
 }
 
-func (a *archived) imagesServed(regions ...string) (n int) {
+func (a *Archived) imagesServed(regions ...string) (n int) {
 	for _, region := range regions {
 		n += a.logged(region, "sending an image to another region")
 	}
 	return n
 }
 
-func testSeedFromStore(t *testing.T, a *archived) {
+func testSeedFromStore(t *testing.T, a *Archived) {
 	leader := a.Leader()
 	region := a.other(leader)
 	a.Exec(leader, "CREATE ROLE dropped LOGIN", "CREATE ROLE renamed", "CREATE TABLE audit (id serial PRIMARY KEY, tag text)",
@@ -293,7 +160,7 @@ func testSeedFromStore(t *testing.T, a *archived) {
 		"CREATE SCHEMA us", "CREATE TABLE us.t (id int PRIMARY KEY)")
 	a.insist("shard", "create", "us", "--schema", "us", "--leader", leader)
 	a.insist("shard", "fold", "eu")
-	a.progress()
+	a.AwaitProgress()
 	a.insist("shard", "unfold", "eu")
 	a.Exec(leader, "CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION audit()", "ALTER EVENT TRIGGER audit ENABLE ALWAYS")
 	served := a.imagesServed(a.Others(region)...)
@@ -308,7 +175,7 @@ func testSeedFromStore(t *testing.T, a *archived) {
 	})
 	a.KillNow(region, sandbox.Sidecar)
 	a.StartAgain(region)
-	a.quietly(func() {
+	a.Quietly(func() {
 		a.AwaitEqual()
 		a.Exec(a.Leader(), "DROP EVENT TRIGGER audit")
 		a.Do("compare the regions", func(ctx context.Context) error { return a.Differences(ctx, 30*time.Second) })
@@ -320,7 +187,7 @@ func testSeedFromStore(t *testing.T, a *archived) {
 	if got, want := query[int64](a.Cluster, region, oid), query[int64](a.Cluster, leader, oid); got != want {
 		t.Errorf("a type has OID %d, and %d on the leader", got, want)
 	}
-	a.handOver(region)
+	a.HandOver(region)
 	a.insist("shard", "set", "us", "--leader", region)
 	a.Exec(region, "INSERT INTO moods (m) VALUES ('fine')")
 	a.Eventually(time.Minute, "a write in the shard that the image lacked", func(ctx context.Context) error {
@@ -329,16 +196,16 @@ func testSeedFromStore(t *testing.T, a *archived) {
 	})
 }
 
-func testSeedDespiteStore(t *testing.T, a *archived) {
+func testSeedDespiteStore(t *testing.T, a *Archived) {
 	leader := a.Leader()
 	region := a.other(leader)
-	for _, image := range a.images() {
+	for _, image := range a.Images() {
 		part := a.files(fmt.Sprintf("images/%s/part-%d", image.ID, len(image.Parts)-1))[0]
 		rot(t, part)
 		defer rot(t, part)
 	}
 	a.replaceMachine(region)
-	a.quietly(func() {
+	a.Quietly(func() {
 		a.AwaitEqual()
 		a.Do("compare the regions", func(ctx context.Context) error { return a.Differences(ctx, 30*time.Second) })
 		for _, appender := range a.appenders {

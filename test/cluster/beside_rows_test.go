@@ -33,7 +33,7 @@ func TestWhatTheLeaderDoesBesideRows(t *testing.T) {
 	}
 	verified := func() {
 		t.Helper()
-		if out, err := c.paxosctl("verify"); err != nil {
+		if out, err := c.Paxosctl("verify"); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}

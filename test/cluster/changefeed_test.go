@@ -237,7 +237,7 @@ func TestFeedWithAWitness(t *testing.T) {
 		}
 		return nil
 	})
-	if out, _ := c.paxosctl("doctor"); strings.Contains(out, "change feed survives") {
+	if out, _ := c.Paxosctl("doctor"); strings.Contains(out, "change feed survives") {
 		t.Errorf("paxosctl doctor: %s", out)
 	}
 	c.KillNow(c.other(leader, "r3", "r4"), sandbox.Sidecar)
@@ -274,7 +274,7 @@ func TestInterruptedFeedIsReported(t *testing.T) {
 		}
 		return err
 	})
-	metrics := metricsAt(t, c.desc.Regions[0].Address("probes"))
+	metrics := MetricsAt(t, c.desc.Regions[0].Address("probes"))
 	if !strings.Contains(metrics, "\nquorate_feed_interrupted 1\n") || strings.Contains(metrics, "\nquorate_feed_lag_seconds 0\n") {
 		t.Error("the metrics do not show the interruption")
 	}

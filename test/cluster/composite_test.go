@@ -39,7 +39,7 @@ func TestTypeAndItsValuesInOneTransaction(t *testing.T) {
 			must(t, conn, slices.Concat([]string{"BEGIN"}, statements, []string{"COMMIT"})...)
 		}
 	}
-	if out, err := c.paxosctl("status"); err != nil || strings.Contains(string(out), "a COMMIT returned") {
+	if out, err := c.Paxosctl("status"); err != nil || strings.Contains(string(out), "a COMMIT returned") {
 		t.Errorf("%v: %s", err, out)
 	}
 

@@ -24,7 +24,7 @@ func TestIDsAndNotificationsGoOn(t *testing.T) {
 	must := func(args ...string) {
 		t.Helper()
 		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			if out, err := c.paxosctl(args...); err != nil {
+			if out, err := c.Paxosctl(args...); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			return nil
@@ -93,7 +93,7 @@ func TestIDsAndNotificationsGoOn(t *testing.T) {
 	heard("r2")
 
 	shown = show("r1", 30_000)
-	c.handOver("r3")
+	c.HandOver("r3")
 	above("a transfer", "r3", shown)
 	heard("r2")
 
@@ -122,7 +122,7 @@ func TestIDsAndNotificationsGoOn(t *testing.T) {
 	shown = show("r3", 30_000)
 	c.Do("wipe r2", func(ctx context.Context) error { return c.Wipe(ctx, "r2") })
 	c.StartAgain("r2")
-	c.handOver("r2")
+	c.HandOver("r2")
 	above("seeding", "r2", shown)
 }
 
@@ -138,16 +138,16 @@ func TestIDsFarBehind(t *testing.T) {
 	age("'3000000000'")
 	c.Exec(leader, "DO $$ BEGIN FOR i IN 1..160000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$")
 	c.Eventually(time.Minute, "HEALTH tells of it", func(context.Context) error {
-		if out, _ := c.paxosctl("status", "-o", "json"); !regexp.MustCompile(`caught up: 1[6-9]\d{4} to go, paused`).MatchString(out) {
+		if out, _ := c.Paxosctl("status", "-o", "json"); !regexp.MustCompile(`caught up: 1[6-9]\d{4} to go, paused`).MatchString(out) {
 			return errors.New(out)
 		}
 		return nil
 	})
-	if out, err := c.paxosctl("leader", "transfer", "--to", behind); err == nil || !strings.Contains(out, "transaction ids") {
+	if out, err := c.Paxosctl("leader", "transfer", "--to", behind); err == nil || !strings.Contains(out, "transaction ids") {
 		t.Fatalf("a transfer there: %v, %s", err, out)
 	}
 	age("(SELECT datfrozenxid FROM pg_database WHERE datname = 'template1')")
-	c.handOver(behind)
+	c.HandOver(behind)
 	var id int
 	if err := c.Connect(behind).QueryRow(t.Context(), "SELECT pg_current_xact_id()::text::int").Scan(&id); err != nil || id < 160000 {
 		t.Errorf("id %d, %v", id, err)

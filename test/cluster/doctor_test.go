@@ -21,7 +21,7 @@ func testDoctor(t *testing.T, c *Cluster) {
 	await := func(want ...string) (findings []finding) {
 		t.Helper()
 		Eventually(t, time.Minute, fmt.Sprintf("the findings %q", want), func(context.Context) error {
-			out, ended := c.paxosctl("doctor", "-o", "json")
+			out, ended := c.Paxosctl("doctor", "-o", "json")
 			var told struct{ Findings []finding }
 			if err := json.NewDecoder(strings.NewReader(out)).Decode(&told); err != nil { // after it, stderr
 				return fmt.Errorf("%w: %s", err, out)

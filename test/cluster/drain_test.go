@@ -19,7 +19,7 @@ import (
 // TestMaintenance drains regions and changes the lease, while clients write in two shards.
 func TestMaintenance(t *testing.T) {
 	c := Start(t, Options{Regions: 3})
-	c.handOver("r1")
+	c.HandOver("r1")
 	c.Exec("r1", "CREATE SCHEMA eu", "CREATE TABLE counted (id bigint PRIMARY KEY)", "GRANT ALL ON counted TO PUBLIC")
 	appenderIn(c, "r1", "public")
 	appenderIn(c, "r1", "eu")
@@ -43,7 +43,7 @@ func TestMaintenance(t *testing.T) {
 	}
 
 	run("drain_under_load", func(t *testing.T, c *Cluster) {
-		c.handOver("r1")
+		c.HandOver("r1")
 		ctx := t.Context()
 		open, idle, busy, elsewhere := c.viaGateway("r1"), c.viaGateway("r1"), c.viaGateway("r1"), c.viaGateway("r3")
 		if _, err := open.Exec(ctx, "BEGIN; INSERT INTO counted VALUES (0)"); err != nil {
@@ -199,7 +199,7 @@ func (c *Cluster) leaseLeft() (left time.Duration) {
 			Left int64 `json:"lease_left_ms"`
 		}
 	}
-	out, _ := c.paxosctl("status", "-o", "json") // it fails while a region is unwell
+	out, _ := c.Paxosctl("status", "-o", "json") // it fails while a region is unwell
 	_ = json.NewDecoder(strings.NewReader(out)).Decode(&status)
 	for _, r := range status.Regions {
 		left = max(left, time.Duration(r.Left)*time.Millisecond)

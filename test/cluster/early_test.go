@@ -174,7 +174,7 @@ func (s *earlyScene) outlastsTransfer() {
 	to := s.Others(s.leader)[0]
 	moved := make(chan error, 1)
 	go func() {
-		_, err := s.paxosctl("leader", "transfer", "--to", to)
+		_, err := s.Paxosctl("leader", "transfer", "--to", to)
 		moved <- err
 	}()
 	commits := 1
@@ -275,5 +275,5 @@ func (s *earlyScene) metrics() string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return metricsAt(s.t, r.Address("probes"))
+	return MetricsAt(s.t, r.Address("probes"))
 }

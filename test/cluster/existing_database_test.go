@@ -42,7 +42,7 @@ func Test_existing_database(t *testing.T) {
 		}
 		c.AwaitEqual()
 		// Values continue where the sequence stood, whichever region leads.
-		c.handOver(c.other(leader))
+		c.HandOver(c.other(leader))
 		if id := query[int](c, c.Leader(), "INSERT INTO used (v) VALUES ('newer') RETURNING id"); id <= 20_001 {
 			t.Errorf("the next id after 20001 is %d", id)
 		}

@@ -30,7 +30,7 @@ func TestSessionsFollowTheirShard(t *testing.T) {
 	}
 	paxosctl := func(args ...string) {
 		t.Helper()
-		out, err := c.paxosctl(args...)
+		out, err := c.Paxosctl(args...)
 		if err != nil {
 			t.Fatalf("paxosctl %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
@@ -39,7 +39,7 @@ func TestSessionsFollowTheirShard(t *testing.T) {
 	leads := func(region string) {
 		t.Helper()
 		c.Eventually(time.Minute, region+" leads eu", func(context.Context) error {
-			out, err := c.paxosctl("shard", "list", "-o", "json")
+			out, err := c.Paxosctl("shard", "list", "-o", "json")
 			if err != nil {
 				return err
 			}

@@ -2,6 +2,9 @@ package cluster
 
 import "net/url"
 
+// GatewayDSN returns a URL to the gateways of all regions.
+func (c *Cluster) GatewayDSN() string { return c.desc.GatewayDSN() }
+
 // GatewayAt returns a URL to a port of one region's gateway. level is that of reading, on
 // gateway_read.
 func (c *Cluster) GatewayAt(region, port, level string) string {

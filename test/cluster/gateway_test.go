@@ -231,7 +231,7 @@ func TestReusedSessions(t *testing.T) {
 	for range 4 {
 		progress()
 		to := c.Names[(slices.Index(c.Names, c.Leader())+1)%len(c.Names)]
-		if out, err := c.paxosctl("leader", "transfer", "--to", to); err != nil {
+		if out, err := c.Paxosctl("leader", "transfer", "--to", to); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
 	}

@@ -64,7 +64,7 @@ func TestGentleTransfer(t *testing.T) {
 		to := c.other(leader)
 		inTheWay, reader := open(leader)
 		defer reader.Close(t.Context())
-		out, err := c.paxosctl("leader", "transfer", "--to", to, "--timeout", "3s")
+		out, err := c.Paxosctl("leader", "transfer", "--to", to, "--timeout", "3s")
 		if err == nil || c.Leader() != leader || strings.Contains(out, "secret") || !strings.Contains(out, "--force") || !strings.Contains(out, `"locker"`) {
 			t.Fatalf("%v: %s", err, out)
 		}
@@ -75,7 +75,7 @@ func TestGentleTransfer(t *testing.T) {
 		}
 		ended := make(chan error, 1)
 		go func() {
-			out, err = c.paxosctl("leader", "transfer", "--to", to)
+			out, err = c.Paxosctl("leader", "transfer", "--to", to)
 			ended <- err
 		}()
 		for _, conn := range inTheWay {
@@ -138,7 +138,7 @@ func TestGentleTransfer(t *testing.T) {
 		inTheWay, _ := open(leader)
 		ended := make(chan string, 1)
 		go func() {
-			out, _ := c.paxosctl("leader", "transfer", "--to", c.other(leader), "--timeout", "2m")
+			out, _ := c.Paxosctl("leader", "transfer", "--to", c.other(leader), "--timeout", "2m")
 			ended <- out
 		}()
 		time.Sleep(33 * time.Second)

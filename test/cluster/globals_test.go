@@ -128,7 +128,7 @@ func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 	if health := c.Region("r2").Health; !strings.Contains(health, want) {
 		t.Errorf("HEALTH of r2: %s", health)
 	}
-	if out, err := c.paxosctl("doctor"); err == nil || !strings.Contains(out, want) {
+	if out, err := c.Paxosctl("doctor"); err == nil || !strings.Contains(out, want) {
 		t.Errorf("doctor: %v, %s", err, out)
 	}
 
@@ -148,7 +148,7 @@ func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 	if _, err := c.Connect("r2").Exec(t.Context(), "ALTER DATABASE "+query[string](c, "r2", "SELECT current_database()::text")+" CONNECTION LIMIT 90"); err == nil {
 		t.Error("r2 acknowledged a connection limit that it sets back")
 	}
-	c.handOver("r3")
+	c.HandOver("r3")
 	c.Eventually(time.Minute, "HEALTH of r2 to name the new leader", func(context.Context) error {
 		if health := c.Region("r2").Health; !strings.Contains(health, "connection limit of the database") || !strings.Contains(health, "Run such commands in region r3") {
 			return errors.New(health)

@@ -61,7 +61,7 @@ func stragglerAcrossTerms(t *testing.T, c *Cluster) {
 		}
 		switch how {
 		case "handed over":
-			c.handOver(next, "--force")
+			c.HandOver(next, "--force")
 		case "cut off":
 			c.Do("partition", func(ctx context.Context) error { return c.Partition(ctx, leader) })
 			next = c.Leader(c.without(leader)...)
@@ -73,7 +73,7 @@ func stragglerAcrossTerms(t *testing.T, c *Cluster) {
 			c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
 		}
 		c.AwaitEqual()
-		c.handOver(leader)
+		c.HandOver(leader)
 		if ok, err := committed(writer); ok {
 			t.Errorf("%s: a transaction that had deleted a parent before the other term committed after it", how)
 		} else {
@@ -149,7 +149,7 @@ func noopSlotWaitApplied(t *testing.T, c *Cluster) {
 	c.AwaitEqual()
 	leader := c.Leader()
 	from := c.Region(leader).Chosen
-	c.handOver(c.other(leader))
+	c.HandOver(c.other(leader))
 	reached("handed over", from)
 
 	leader = c.Leader()
@@ -626,7 +626,7 @@ func lsnReuseAfterWipe(t *testing.T, c *Cluster) {
 	if now := c.replica(region); now.Incarnation == before.Incarnation || now.ReplicaId != before.ReplicaId {
 		t.Errorf("incarnation %x of replica %d became %x of %d", before.Incarnation, before.ReplicaId, now.Incarnation, now.ReplicaId)
 	}
-	c.handOver(region)
+	c.HandOver(region)
 	insert(40)
 	at := query[int64](c, region, "SELECT (pg_current_wal_lsn() - '0/0')::bigint")
 	if at >= old {
@@ -638,7 +638,7 @@ func lsnReuseAfterWipe(t *testing.T, c *Cluster) {
 	c.KillNow(region, sandbox.Both)
 	c.StartAgain(region)
 	check("killed and started")
-	c.handOver(region)
+	c.HandOver(region)
 	insert(1)
 	check("leads again")
 	t.Logf("%s lost its server: old commits above LSN %X, new ones below %X; all %d rows in every region", region, old, at, want)

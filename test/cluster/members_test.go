@@ -25,7 +25,7 @@ var (
 // refuses fails the test unless paxosctl fails with a reason.
 func (c *Cluster) refuses(reason string, args ...string) {
 	c.t.Helper()
-	if out, err := c.paxosctl(args...); err == nil || !strings.Contains(out, reason) {
+	if out, err := c.Paxosctl(args...); err == nil || !strings.Contains(out, reason) {
 		c.t.Fatalf("paxosctl %v: %v, want %q:\n%s", args, err, reason, out)
 	}
 }
@@ -34,7 +34,7 @@ func (c *Cluster) refuses(reason string, args ...string) {
 func (c *Cluster) awaitOutput(pattern string, args ...string) {
 	c.t.Helper()
 	c.Eventually(2*time.Minute, fmt.Sprintf("paxosctl %v prints %s", args, pattern), func(context.Context) error {
-		if out, _ := c.paxosctl(args...); !regexp.MustCompile(pattern).MatchString(out) {
+		if out, _ := c.Paxosctl(args...); !regexp.MustCompile(pattern).MatchString(out) {
 			return errors.New(out)
 		}
 		return nil
@@ -166,7 +166,7 @@ func TestClusterRecord(t *testing.T) {
 	})
 	run("settings_change", func(t *testing.T, c *Cluster) {
 		c.refuses("less than three times the heartbeat_interval", "cluster", "set", "consensus.lease_duration=200ms")
-		c.handOver("r1")
+		c.HandOver("r1")
 		c.ctl("cluster", "set", "remote_apply_regions=r2", "--addr", r3)
 		c.Do("pause r2", func(ctx context.Context) error { return c.Pause(ctx, "r2", sandbox.Postgres) })
 		commit := launch(t, filepath.Join(c.Dir, "psql.log"), "", "psql", "-X", "-d", c.DSN("r1"), "-c", "SET synchronous_commit = remote_apply", "-c", "UPDATE clients SET last = 0 WHERE client = 63")
@@ -194,7 +194,7 @@ func TestClusterRecord(t *testing.T) {
 		r4.join(t, adding.tokenFor(t, "r4")).ends(t, "the token expired")
 	})
 	run("remove_beside_a_dead_region", func(t *testing.T, c *Cluster) {
-		c.handOver("r1")
+		c.HandOver("r1")
 		c.KillNow("r3", sandbox.Sidecar)
 		c.refuses("there is no answer from r3", "member", "remove", "r2", "--dry-run")
 		c.refuses("there is no answer from r3", "member", "remove", "r2")
@@ -239,7 +239,7 @@ func TestClusterRecord(t *testing.T) {
 	})
 	run("replaced_machine_returns", func(t *testing.T, c *Cluster) {
 		replace := []string{"member", "replace", "r4", "--peer", successor.Address("peer"), "--ca-dir", ca}
-		c.handOver("r1", "--addr", r1)
+		c.HandOver("r1", "--addr", r1)
 		c.refuses("still answers", replace...)
 		r4.sidecar.kill()
 		replacing := c.background(replace...)

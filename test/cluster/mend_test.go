@@ -65,7 +65,7 @@ func mendedByHand(t *testing.T, c *Cluster) {
 	c.Exec(leader, "CREATE TABLE sideline (id int PRIMARY KEY)", "INSERT INTO stock VALUES (10, 10)")
 	slot, _ := c.stops(region)
 	skip := []string{"replay", "skip", "--region", region, "--slot", strconv.FormatUint(slot, 10)}
-	if out, err := c.paxosctl(skip...); err == nil || !strings.Contains(out, "--accept-difference") {
+	if out, err := c.Paxosctl(skip...); err == nil || !strings.Contains(out, "--accept-difference") {
 		t.Errorf("to skip an entry without saying that the regions may differ: %v: %s", err, out)
 	}
 	c.ctl(append(skip, "--accept-difference")...)

@@ -21,10 +21,10 @@ import (
 func startWithShard(t *testing.T) (c *Cluster, writes func(t *testing.T)) {
 	c = Start(t, Options{Regions: 3})
 	if c.Leader() != "r1" {
-		c.handOver("r1")
+		c.HandOver("r1")
 	}
 	for range 2 { // the second time it is there
-		if out, err := c.paxosctl("dev", "up", "--shard", "eu:r2"); err != nil {
+		if out, err := c.Paxosctl("dev", "up", "--shard", "eu:r2"); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -45,7 +45,7 @@ func startWithShard(t *testing.T) (c *Cluster, writes func(t *testing.T)) {
 			})
 		}
 		c.Exec("r2", fmt.Sprintf("INSERT INTO eu.orders VALUES (%d)", orders))
-		if out, err := c.paxosctl("leader", "--shard", "eu"); err != nil || out != "r2" {
+		if out, err := c.Paxosctl("leader", "--shard", "eu"); err != nil || out != "r2" {
 			t.Errorf("leader: %v, %s", err, out)
 		}
 	}
@@ -85,7 +85,7 @@ func TestMigrateShard(t *testing.T) {
 		writes(t)
 	})
 	// The log of the shard is read like main's.
-	entries, err := c.paxosctl("log", "read", "--shard", "eu", "-o", "json")
+	entries, err := c.Paxosctl("log", "read", "--shard", "eu", "-o", "json")
 	if err != nil {
 		t.Fatalf("%v: %s", err, entries)
 	}
@@ -103,7 +103,7 @@ func TestMigrateShard(t *testing.T) {
 	if len(last.Tables) != 1 || last.Tables[0].Table != "eu.orders" {
 		t.Errorf("the last order is not in the log of eu:\n%s", entries)
 	}
-	out, err := c.paxosctl("trace", "--shard", "eu", fmt.Sprint(last.Slot))
+	out, err := c.Paxosctl("trace", "--shard", "eu", fmt.Sprint(last.Slot))
 	if err != nil || !strings.Contains(out, "transaction of region r2") || !strings.Contains(out, "COMMIT returned") {
 		t.Errorf("%v: %s", err, out)
 	}

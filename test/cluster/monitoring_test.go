@@ -18,7 +18,7 @@ func TestMonitoringNamesWhatIsExported(t *testing.T) {
 	c.Exec(c.Leader(), "CREATE TABLE t (id int PRIMARY KEY)")
 	exported := map[string]bool{}
 	for _, r := range c.desc.Regions {
-		for line := range strings.Lines(metricsAt(t, r.Address("probes"))) {
+		for line := range strings.Lines(MetricsAt(t, r.Address("probes"))) {
 			if name := regexp.MustCompile(`^quorate_\w+`).FindString(line); name != "" {
 				exported[name] = true
 			}

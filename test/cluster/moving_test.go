@@ -28,7 +28,7 @@ func TestMovingAShard(t *testing.T) {
 		done := make(chan error, 1)
 		go func() {
 			var err error
-			out, err = c.paxosctl("shard", step, "eu")
+			out, err = c.Paxosctl("shard", step, "eu")
 			done <- err
 		}()
 		return func() (string, error) { err := <-done; return out, err }

@@ -40,7 +40,7 @@ func TestOperating(t *testing.T) {
 // operate runs a command that must succeed.
 func (c *Cluster) operate(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := c.paxosctl(args...)
+	out, err := c.Paxosctl(args...)
 	if err != nil {
 		t.Fatalf("paxosctl %s: %v: %s", strings.Join(args, " "), err, out)
 	}
@@ -50,7 +50,7 @@ func (c *Cluster) operate(t *testing.T, args ...string) string {
 // refusedWith runs a command that must fail, and say why.
 func (c *Cluster) refusedWith(t *testing.T, why string, args ...string) {
 	t.Helper()
-	if out, err := c.paxosctl(args...); err == nil || !strings.Contains(fmt.Sprint(out, err), why) {
+	if out, err := c.Paxosctl(args...); err == nil || !strings.Contains(fmt.Sprint(out, err), why) {
 		t.Fatalf("paxosctl %s: %v: %s\nwant a refusal with %q", strings.Join(args, " "), err, out, why)
 	}
 }

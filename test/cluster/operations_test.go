@@ -269,7 +269,7 @@ func sessionsOfAFollower(t *testing.T, c *Cluster) {
 	if _, err := early.Exec(ctx, "SELECT * FROM t WHERE id = 1 FOR UPDATE"); err != nil { // takes a transaction id
 		t.Fatal(err)
 	}
-	c.handOver(follower)
+	c.HandOver(follower)
 	if _, err := early.Exec(ctx, "UPDATE t SET id = 10 WHERE id = 1"); err == nil {
 		if _, err = early.Exec(ctx, "COMMIT"); err == nil {
 			t.Error("a transaction that began before the region led was committed in its term")
@@ -530,7 +530,7 @@ func plannedTransfer(t *testing.T, c *Cluster) {
 	for range 3 {
 		to := c.other(c.Leader())
 		begun := time.Now()
-		said := c.handOver(to)
+		said := c.HandOver(to)
 		if !strings.Contains(said, "writes paused for") {
 			t.Errorf("the pause is not told: %q", said)
 		}

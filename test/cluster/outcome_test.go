@@ -69,7 +69,7 @@ func TestOutcomeOfACommit(t *testing.T) {
 
 	// Another region has led for less than the second after which the state is published.
 	for _, to := range []string{others[0], leader} {
-		if out, err := c.paxosctl("leader", "transfer", "--to", to); err != nil {
+		if out, err := c.Paxosctl("leader", "transfer", "--to", to); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}

@@ -34,7 +34,7 @@ func TestShardCommands(t *testing.T) {
 		c.Eventually(time.Minute, "the first one runs", func(context.Context) error { _, err := os.Stat(file); return err })
 		both.Go(func() { run() })
 		for _, step := range []string{"fold", "unfold"} {
-			if out, err := c.paxosctl("shard", step, "eu"); err == nil || !strings.Contains(out, "has been migrating it for") {
+			if out, err := c.Paxosctl("shard", step, "eu"); err == nil || !strings.Contains(out, "has been migrating it for") {
 				t.Errorf("%s during a migration: %v, %s", step, err, out)
 			}
 		}
@@ -48,13 +48,13 @@ func TestShardCommands(t *testing.T) {
 		var said [2]string
 		var both sync.WaitGroup
 		for i := range said {
-			both.Go(func() { said[i], _ = c.paxosctl("shard", "fold", "eu") })
+			both.Go(func() { said[i], _ = c.Paxosctl("shard", "fold", "eu") })
 		}
 		both.Wait()
 		if all := said[0] + said[1]; !strings.Contains(all, "shard eu is folded;") || !strings.Contains(all, "shard eu is folded already") {
 			t.Errorf("%q", said)
 		}
-		if out, err := c.paxosctl("shard", "unfold", "eu"); err != nil {
+		if out, err := c.Paxosctl("shard", "unfold", "eu"); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}
 	})
@@ -74,7 +74,7 @@ func TestShardCommands(t *testing.T) {
 			t.Errorf("exit code %d, %+v, %s", code, result, out)
 		}
 		measured(t, "the wait of the next migration", time.Since(begun), admin.ClaimLasts+5*time.Second)
-		if out, err := c.paxosctl("shard", "unfold", "eu"); err != nil {
+		if out, err := c.Paxosctl("shard", "unfold", "eu"); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}
 		writes(t)
@@ -93,20 +93,20 @@ func TestShardCommands(t *testing.T) {
 			{"fold asia", "paxosctl shard list --dir=" + c.Dir + " names them"}, {"unfold main", "main always has a log of its own"}, {"fold far", "is folded already"}, {"unfold eu", "has a log of its own already"},
 		} {
 			step, rest, _ := strings.Cut(tc.args, " ")
-			if out, err := c.paxosctl(append([]string{"shard", step}, strings.Split(rest, "|")...)...); err == nil || !strings.Contains(out, tc.says) {
+			if out, err := c.Paxosctl(append([]string{"shard", step}, strings.Split(rest, "|")...)...); err == nil || !strings.Contains(out, tc.says) {
 				t.Errorf("%s: %v, %s; want %q", tc.args, err, out, tc.says)
 			}
 		}
 		c.Exec(c.Leader(), "DROP TABLE asia.orders")
-		if out, err := c.paxosctl("shard", "unfold", "far"); err != nil {
+		if out, err := c.Paxosctl("shard", "unfold", "far"); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}
 		c.Exec("r3", `INSERT INTO "Far ""East"""."a table" VALUES (1)`)
 		c.KillNow("r3", sandbox.Both)
-		if out, err := c.paxosctl("shard", "create", "asia", "--schema", "asia", "--leader", "r3"); err == nil || !strings.Contains(out, "regions r3 do not answer") || !strings.Contains(out, "start or upgrade them first") {
+		if out, err := c.Paxosctl("shard", "create", "asia", "--schema", "asia", "--leader", "r3"); err == nil || !strings.Contains(out, "regions r3 do not answer") || !strings.Contains(out, "start or upgrade them first") {
 			t.Errorf("a region is down: %v, %s", err, out)
 		}
-		if out, err := c.paxosctl("shard", "fold", "far"); err != nil {
+		if out, err := c.Paxosctl("shard", "fold", "far"); err != nil {
 			t.Errorf("fold the shard of a region that is down: %v, %s", err, out)
 		}
 		c.StartAgain("r3")

@@ -109,7 +109,7 @@ func vmRollback(t *testing.T, c *Cluster) {
 	want := 0
 	insert := func() {
 		t.Helper()
-		c.handOver(region)
+		c.HandOver(region)
 		c.Exec(region, fmt.Sprintf("INSERT INTO put_back SELECT generate_series(%d, %d)", want+1, want+20), fmt.Sprintf("INSERT INTO put_back VALUES (%d)", want+21))
 		want += 21
 	}

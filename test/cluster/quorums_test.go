@@ -28,7 +28,7 @@ func TestFlexibleQuorums(t *testing.T) {
 	c := Start(t, Options{WAN: "global", Phase1: 4, Phase2: 2, Durability: &one})
 	refusedUnlessSaid(t, c)
 	if leader := c.Leader(); leader != "r1" {
-		c.handOver("r1")
+		c.HandOver("r1")
 	}
 	conn := c.Connect("r1")
 	must(t, conn, "CREATE TABLE t (id int PRIMARY KEY)")
@@ -124,7 +124,7 @@ func quorumsBecome(t *testing.T, c *Cluster, phase1, phase2, losses int) {
 		t.Errorf("status does not show that the file asks for something else:\n%s", out)
 	}
 	c.Eventually(30*time.Second, "the change", func(context.Context) error {
-		if out, err := c.paxosctl("member", "apply"); err != nil {
+		if out, err := c.Paxosctl("member", "apply"); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		want := fmt.Sprintf("phase 1 (electing a leader) %d, phase 2 (committing) %d; %d may be lost", phase1, phase2, losses)
@@ -135,7 +135,7 @@ func quorumsBecome(t *testing.T, c *Cluster, phase1, phase2, losses int) {
 	})
 	c.Exec(c.Leader(), fmt.Sprintf("CREATE TABLE q%d%d (id int PRIMARY KEY)", phase1, phase2))
 	if leader != "r1" {
-		c.handOver("r1")
+		c.HandOver("r1")
 	}
 }
 
@@ -162,16 +162,6 @@ func refusedUnlessSaid(t *testing.T, c *Cluster) {
 	}
 }
 
-// ctl is paxosctl for a command that must succeed.
-func (c *Cluster) ctl(args ...string) string {
-	c.t.Helper()
-	out, err := c.paxosctl(args...)
-	if err != nil {
-		c.t.Fatalf("paxosctl %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-	return out
-}
-
 // TestWitnessAndLearner: one of five voters has no database, and yet any two may be
 // lost. A sixth region has a database and no vote, and never leads.
 func TestWitnessAndLearner(t *testing.T) {
@@ -187,7 +177,7 @@ func TestWitnessAndLearner(t *testing.T) {
 		t.Errorf("the learner is %+v", l)
 	}
 	for _, region := range []string{"r5", "r6"} {
-		if out, err := c.paxosctl("leader", "transfer", "--to", region); err == nil || !strings.Contains(out, "no voter with a database") {
+		if out, err := c.Paxosctl("leader", "transfer", "--to", region); err == nil || !strings.Contains(out, "no voter with a database") {
 			t.Errorf("leadership for %s: %v, %s", region, err, out)
 		}
 	}
@@ -241,12 +231,12 @@ func membersChange(t *testing.T, c *Cluster) {
 		return true
 	})
 	// It leads, and gives leadership up in order to become one.
-	c.handOver("r4")
+	c.HandOver("r4")
 	c.Exec("r4", "INSERT INTO t SELECT generate_series(2301, 2400)")
 	before := c.logs()["r4"]
 	c.applyMembers("region r4 changes from voter to learner")
 	c.awaitMembers("r1 voter, r2 voter, r3 voter, r4 learner, r5 witness, r6 learner")
-	if out, err := c.paxosctl("leader", "transfer", "--to", "r4"); err == nil {
+	if out, err := c.Paxosctl("leader", "transfer", "--to", "r4"); err == nil {
 		t.Errorf("a learner was given leadership: %s", out)
 	}
 	c.Exec(c.Leader(), "INSERT INTO t SELECT generate_series(2101, 2200)")
@@ -271,7 +261,7 @@ func membersChange(t *testing.T, c *Cluster) {
 		return nil
 	})
 	c.KillNow("r6", "")
-	c.handOver("r4")
+	c.HandOver("r4")
 	c.Exec("r4", "INSERT INTO t SELECT generate_series(2201, 2300)")
 	c.AwaitEqual(c.without("r5", "r6")...)
 
@@ -338,7 +328,7 @@ func (c *Cluster) configure(edit func(region map[string]any) bool, leftOut ...st
 func (c *Cluster) applyMembers(changes ...string) {
 	c.t.Helper()
 	c.Eventually(30*time.Second, "the change of members", func(context.Context) error {
-		out, err := c.paxosctl("member", "apply")
+		out, err := c.Paxosctl("member", "apply")
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}

@@ -44,7 +44,7 @@ func TestLevelsOfReading(t *testing.T) {
 	own := connect(c.GatewayAt("r1", "gateway_read", "own"))
 	for id := 1; id <= 60; id++ {
 		if id%20 == 0 {
-			c.handOver(regions[id/20-1])
+			c.HandOver(regions[id/20-1])
 		}
 		if _, err := writer.Exec(ctx, "INSERT INTO t VALUES ($1)", id); err != nil {
 			t.Fatalf("row %d: %v", id, err)

@@ -147,7 +147,7 @@ func destroyThree(t *testing.T, seed uint64) (took time.Duration, kept, lost int
 		c.StartAgain(databases[1])
 	}
 	c.Eventually(time.Minute, "a fold", func(context.Context) error {
-		if out, err := c.paxosctl("shard", "fold", "eu"); err != nil && !strings.Contains(out, "folded already") {
+		if out, err := c.Paxosctl("shard", "fold", "eu"); err != nil && !strings.Contains(out, "folded already") {
 			return errors.New(out)
 		}
 		return nil

@@ -64,7 +64,7 @@ func TestRecovery(t *testing.T) {
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Witnesses: []string{"r5"}, Feed: true})
 	lost, planArgs := []string{"r1", "r2", "r3"}, []string{"recover", "plan", "--lost", "r1,r2,r3"}
-	c.handOver("r1")
+	c.HandOver("r1")
 	c.Exec("r1", "CREATE TABLE orders (id bigserial PRIMARY KEY, note text)", "CREATE PUBLICATION shop FOR TABLE orders", "INSERT INTO orders (note) VALUES ('everywhere')")
 	c.AllowSlots("copier", "--tables", "by-name")
 	consistent, _ := createSlot(t, c.replicate("copier", "r1"), "shop", "", "nothing")
@@ -201,7 +201,7 @@ func TestRecoveryInterrupted(t *testing.T) {
 	c := Start(t, Options{Regions: 3, Phase1: 3, Phase2: 1, Durability: new(0), Backup: true, OrdinaryRole: true})
 	survivors := []string{"r2", "r3"}
 	c.awaitOutput("is recorded", "cluster", "adopt")
-	c.handOver("r1")
+	c.HandOver("r1")
 	c.Exec("r1", "CREATE TABLE orders (id serial PRIMARY KEY, note text)", "INSERT INTO orders (note) VALUES ('everywhere')")
 	c.AwaitEqual()
 	c.separate("r1")
@@ -260,7 +260,7 @@ func TestRecoveryInterrupted(t *testing.T) {
 			t.Errorf("the record still has r1:\n%s", out)
 		}
 		next := c.other("r1", c.Leader(survivors...))
-		c.handOver(next)
+		c.HandOver(next)
 		if id := query[int](c, next, "INSERT INTO orders (note) VALUES ('handed over') RETURNING id"); id < 1_000_000 || id > 1_100_000 {
 			t.Errorf("the second leader hands out %d, after a margin of a million", id)
 		}

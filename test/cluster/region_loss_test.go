@@ -212,7 +212,7 @@ func reseedWithTwoLosses(t *testing.T, c *Cluster) {
 	}
 	for _, region := range lost {
 		c.AllowCopy(region)
-		if out, err := c.paxosctl("dev", "wipe", region); err != nil {
+		if out, err := c.Paxosctl("dev", "wipe", region); err != nil {
 			t.Fatalf("paxosctl dev wipe: %v: %s", err, out)
 		}
 		if st := c.Region(region); st.State != "wiped" {

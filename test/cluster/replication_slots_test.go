@@ -137,7 +137,7 @@ func TestReplicationSlots(t *testing.T) {
 		"CREATE ROLE regional LOGIN REPLICATION PASSWORD 'regional'")
 	c.AllowSlots("copier", "--tables", "by-name")
 	c.AllowSlots("counter", "--tables", "by-number")
-	if out, err := c.paxosctl("slot", "allow", "absent", "--tables", "by-name"); err == nil || !strings.Contains(out, `no role "absent"`) {
+	if out, err := c.Paxosctl("slot", "allow", "absent", "--tables", "by-name"); err == nil || !strings.Contains(out, `no role "absent"`) {
 		t.Errorf("allow a role that does not exist: %v\n%s", err, out)
 	}
 	c.Eventually(time.Minute, "the history, written by an ordinary role", func(ctx context.Context) error {
@@ -183,7 +183,7 @@ func TestReplicationSlots(t *testing.T) {
 		t.Error("the stream repeats a row of the snapshot")
 	}
 	wantCode(t, "a second consumer", startStream(t.Context(), other, "shop", 0), "55006")
-	if out, err := c.paxosctl("slot", "drop", "shop"); err == nil || !strings.Contains(out, "--force") {
+	if out, err := c.Paxosctl("slot", "drop", "shop"); err == nil || !strings.Contains(out, "--force") {
 		t.Errorf("drop a slot that is in use: %v\n%s", err, out)
 	}
 
@@ -246,7 +246,7 @@ func TestReplicationSlots(t *testing.T) {
 	c.awaitListed("by_sql: ok", "numbered: ok", "shop: ok")
 
 	// Another region continues at the recorded positions, except for a consumer that knows OIDs.
-	c.handOver(follower)
+	c.HandOver(follower)
 	c.Exec(follower, "INSERT INTO t VALUES ('after the transfer')")
 	for slot, seen := range map[string]string{"shop": "confirmed", "by_sql": "skipped"} {
 		stream = c.replicate("copier", leader)
@@ -260,14 +260,14 @@ func TestReplicationSlots(t *testing.T) {
 	wantCode(t, "by-number in another region", startStream(t.Context(), c.replicate("counter"), "numbered", 0), "57P03")
 	c.awaitListed("by_sql: ok", "numbered: waiting", "shop: ok")
 	c.ctl("slot", "drop", "shop", "--force")
-	c.handOver(leader)
+	c.HandOver(leader)
 	stream = c.replicate("counter")
 	if err := startStream(t.Context(), stream, "numbered", 0); err != nil {
 		t.Fatal(err)
 	}
 	receiveUntil(t, stream, "after the transfer")
 
-	if out, err := c.paxosctl("slot", "disallow", "copier"); err == nil || !strings.Contains(out, "by_sql") {
+	if out, err := c.Paxosctl("slot", "disallow", "copier"); err == nil || !strings.Contains(out, "by_sql") {
 		t.Errorf("disallow a role that has a slot: %v\n%s", err, out)
 	}
 	wantRow(t, sql, "SELECT pg_drop_replication_slot('by_sql')", "") // the session has moved twice

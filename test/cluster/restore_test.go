@@ -117,7 +117,7 @@ func (r restoring) wantRefusal(code int, text, into string, flags ...string) str
 
 func (r restoring) find(flags ...string) []restore.Commit {
 	r.t.Helper()
-	out, err := r.paxosctl(append([]string{"backup", "find", "-o", "json"}, flags...)...)
+	out, err := r.Paxosctl(append([]string{"backup", "find", "-o", "json"}, flags...)...)
 	var found struct{ Commits []restore.Commit }
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &found)
@@ -334,7 +334,7 @@ func restoresAcrossFolds(t *testing.T, r restoring) {
 	shard := func(args ...string) {
 		t.Helper()
 		r.Eventually(time.Minute, fmt.Sprint("shard ", args), func(context.Context) error {
-			if out, err := r.paxosctl(append([]string{"shard"}, args...)...); err != nil {
+			if out, err := r.Paxosctl(append([]string{"shard"}, args...)...); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			return nil
@@ -377,11 +377,11 @@ func restoresAcrossFolds(t *testing.T, r restoring) {
 }
 
 func verifiesByRestoring(t *testing.T, r restoring) {
-	if out, err := r.paxosctl("verify"); err != nil {
+	if out, err := r.Paxosctl("verify"); err != nil {
 		t.Fatalf("verify: %v: %s", err, out)
 	}
 	r.Backup(true)
-	out, err := r.paxosctl("backup", "verify", "--into", r.spare.DSN("postgres"))
+	out, err := r.Paxosctl("backup", "verify", "--into", r.spare.DSN("postgres"))
 	if err != nil || !strings.Contains(out, "rows are equal to the leader's") {
 		t.Fatalf("backup verify --into: %v: %s", err, out)
 	}

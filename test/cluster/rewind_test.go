@@ -135,7 +135,7 @@ func repairMeetsLaterInsert(t *testing.T, c *Cluster) {
 	if got := strings.Count(text, "COMMIT;"); got != 8 {
 		t.Errorf("the file holds %d transactions, want 8:\n%.3000s", got, text)
 	}
-	if out, err := c.paxosctl("status"); err != nil || !strings.Contains(out, c.replica(o.region).Discarded) {
+	if out, err := c.Paxosctl("status"); err != nil || !strings.Contains(out, c.replica(o.region).Discarded) {
 		t.Errorf("paxosctl status does not name the file: %v\n%s", err, out)
 	}
 	if err := os.Remove(c.replica(o.region).Discarded); err != nil {
@@ -149,7 +149,7 @@ func repairMeetsLaterInsert(t *testing.T, c *Cluster) {
 	})
 	// The repaired region works like any other: it can lead, and its commits are
 	// effective.
-	c.handOver(o.region)
+	c.HandOver(o.region)
 	c.Exec(o.region, "INSERT INTO met VALUES (400, 'later', 0, '')", "INSERT INTO met_gen (a) VALUES (5)")
 	c.AwaitEqual()
 }
@@ -179,7 +179,7 @@ func undoneAndHandedOverAgain(t *testing.T, c *Cluster) {
 	crash()
 	o.recovered()
 	o.repaired()
-	c.handOver(o.region)
+	c.HandOver(o.region)
 	c.Exec(o.region, "UPDATE again SET n = n + 1", "INSERT INTO again VALUES (200, 0)")
 	c.AwaitEqual()
 	crash()
@@ -263,7 +263,7 @@ func repairAmongReplays(t *testing.T, c *Cluster) {
 	c.Exec(leader, "CREATE ROLE watcher LOGIN", "GRANT pg_read_all_data TO watcher", "CREATE SCHEMA eu", "CREATE SCHEMA us", "CREATE TABLE shared (id int PRIMARY KEY, v text)", "CREATE TABLE eu.orders (id int PRIMARY KEY, v text)",
 		"CREATE TABLE us.orders (id int PRIMARY KEY, v text)", "INSERT INTO shared SELECT n, 'old' FROM generate_series(1, 100) n", "INSERT INTO eu.orders SELECT n, 'old' FROM generate_series(1, 100) n")
 	for shard, region := range map[string]string{"eu": leader, "us": third} {
-		if out, err := c.paxosctl("shard", "create", shard, "--schema", shard, "--leader", region); err != nil {
+		if out, err := c.Paxosctl("shard", "create", shard, "--schema", shard, "--leader", region); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -355,7 +355,7 @@ func redeliveredFromBeforeUnfold(t *testing.T, c *Cluster) {
 	run := func(args ...string) {
 		t.Helper()
 		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			out, err := c.paxosctl(args...)
+			out, err := c.Paxosctl(args...)
 			if err != nil && !strings.Contains(out, "already") { // an attempt whose answer was lost
 				return fmt.Errorf("%w: %s", err, out)
 			}
@@ -386,7 +386,7 @@ func TestCommitOfShardWithoutLeader(t *testing.T) {
 	c := Start(t, Options{Regions: 3, OrdinaryRole: true, Settings: map[string]string{"replay.heal": "false", "consensus.lease_duration": "500ms"}})
 	leader := c.Leader()
 	c.Exec(leader, "CREATE ROLE watcher LOGIN", "GRANT pg_read_all_data TO watcher", "CREATE SCHEMA eu", "CREATE TABLE eu.orders (id int PRIMARY KEY, v text)")
-	if out, err := c.paxosctl("shard", "create", "eu", "--schema", "eu", "--leader", leader); err != nil {
+	if out, err := c.Paxosctl("shard", "create", "eu", "--schema", "eu", "--leader", leader); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	c.AwaitEqual()

@@ -118,7 +118,7 @@ func TestRolesUnderFaults(t *testing.T) {
 		})
 	}
 	faults := []func(leader string){
-		func(leader string) { c.handOver(c.Others(leader)[0]) },
+		func(leader string) { c.HandOver(c.Others(leader)[0]) },
 		func(leader string) {
 			c.Do("cut off "+leader, func(ctx context.Context) error { return c.Partition(ctx, leader) })
 			c.Leader(c.Others(leader)...)

@@ -3,10 +3,8 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -19,45 +17,6 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/admin/adminpb"
 )
-
-// in returns the cluster with its failures reported to t, for subtests that share it.
-func (c *Cluster) in(t testing.TB) *Cluster {
-	d := *c
-	d.t, d.subtest = t, true
-	return &d
-}
-
-// scenario runs one scenario on a shared cluster. If one fails, the cluster may be in a
-// state in which the next ones would prove nothing, so these are skipped.
-func (c *Cluster) scenario(t *testing.T, name string, run func(t *testing.T, c *Cluster)) {
-	t.Helper()
-	if t.Failed() {
-		t.Run(name, func(t *testing.T) { t.Skip("an earlier scenario failed on this cluster") })
-		return
-	}
-	t.Run(name, func(t *testing.T) {
-		begun := time.Now()
-		run(t, c.in(t))
-		t.Logf("took %v", time.Since(begun).Round(time.Millisecond))
-	})
-}
-
-// other returns a region that is not among those given.
-func (c *Cluster) other(not ...string) string { return c.without(not...)[0] }
-
-func (c *Cluster) without(not ...string) []string {
-	var rest []string
-next:
-	for _, name := range c.Names {
-		for _, n := range not {
-			if n == name {
-				continue next
-			}
-		}
-		rest = append(rest, name)
-	}
-	return rest
-}
 
 // query returns the only value of the only row.
 func query[T any](c *Cluster, region, sql string, args ...any) T {
@@ -106,34 +65,6 @@ func committed(conn *pgx.Conn) (bool, error) {
 	defer cancel()
 	tag, err := conn.Exec(ctx, "COMMIT")
 	return err == nil && tag.String() == "COMMIT", err
-}
-
-// paxosctl runs the command on this sandbox.
-func (c *Cluster) paxosctl(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(Binaries(c.t), "paxosctl"), append(args, "--dir", c.Dir)...)
-	out, err := cmd.CombinedOutput()
-	return strings.TrimSpace(string(out)), err
-}
-
-// handOver transfers leadership to a region, trying again while that region is not
-// ready for it, and returns the output of paxosctl.
-func (c *Cluster) handOver(to string, flags ...string) string {
-	c.t.Helper()
-	var said string
-	c.Eventually(time.Minute, "leadership for "+to, func(ctx context.Context) error {
-		out, err := c.paxosctl(append([]string{"leader", "transfer", "--to", to}, flags...)...)
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		said = out
-		if leader := c.Leader(); leader != to {
-			return fmt.Errorf("%s leads", leader)
-		}
-		return nil
-	})
-	return said
 }
 
 // admin calls a region's sidecar as paxosctl does.

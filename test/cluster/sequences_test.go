@@ -58,7 +58,7 @@ func drawnElsewhere(t *testing.T, c *Cluster) {
 		t.Errorf("nextval on a follower: %v, want 25006", err)
 	}
 	refused(follower)
-	c.handOver(follower)
+	c.HandOver(follower)
 	c.Eventually(30*time.Second, leader+" to follow", func(context.Context) error {
 		if r := c.Region(leader); r.State != "following" {
 			return fmt.Errorf("it is %s", r.State)
@@ -145,7 +145,7 @@ func transferSkipsFew(t *testing.T, c *Cluster) {
 		}
 		if round < 4 {
 			leader = c.other(leader) // back to the former leader, sooner or later
-			c.handOver(leader)
+			c.HandOver(leader)
 		}
 	}
 	stop()
@@ -167,7 +167,7 @@ func transferFailsHalfWay(t *testing.T, c *Cluster) {
 	must(t, writer, "BEGIN", "INSERT INTO ticket DEFAULT VALUES")
 	failed := make(chan string, 1)
 	go func() {
-		out, _ := c.paxosctl("leader", "transfer", "--to", successor, "--force")
+		out, _ := c.Paxosctl("leader", "transfer", "--to", successor, "--force")
 		failed <- out
 	}()
 	for begun, waits := time.Now(), false; !waits; time.Sleep(2 * time.Millisecond) {

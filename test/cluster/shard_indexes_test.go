@@ -24,7 +24,7 @@ func TestShardIndexes(t *testing.T) {
 		"CREATE MATERIALIZED VIEW eu.summary AS SELECT count(*) AS orders FROM eu.orders", "CREATE UNIQUE INDEX summary_key ON eu.summary (orders)")
 	place := func(t *testing.T, args ...string) {
 		t.Helper()
-		if out, err := c.paxosctl(append([]string{"shard"}, args...)...); err != nil {
+		if out, err := c.Paxosctl(append([]string{"shard"}, args...)...); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -136,7 +136,7 @@ func TestShardIndexes(t *testing.T) {
 		c.StartAgain(third)
 		equal(t)
 	})
-	if out, err := c.paxosctl("verify"); err != nil || !strings.Contains(out, "eu.summary") {
+	if out, err := c.Paxosctl("verify"); err != nil || !strings.Contains(out, "eu.summary") {
 		t.Errorf("%v: %s", err, out)
 	}
 }

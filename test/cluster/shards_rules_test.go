@@ -23,7 +23,7 @@ func TestRulesOfShards(t *testing.T) {
 	c.Exec("r1", "CREATE TABLE shared (id int PRIMARY KEY)")
 	run := func(args ...string) {
 		t.Helper()
-		if out, err := c.paxosctl(args...); err != nil {
+		if out, err := c.Paxosctl(args...); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -101,7 +101,7 @@ func TestRulesOfShards(t *testing.T) {
 	for _, w := range writers {
 		w.Check(t)
 	}
-	if out, err := c.paxosctl("verify"); err != nil || !strings.Contains(out, "eu.appended") {
+	if out, err := c.Paxosctl("verify"); err != nil || !strings.Contains(out, "eu.appended") {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -184,7 +184,7 @@ func divergentBesideBusyShard(t *testing.T, c *Cluster) {
 // hand eu over, to replace its database.
 func seededBesideBusyShard(t *testing.T, c *Cluster) {
 	c.Eventually(time.Minute, "r2 leads eu", func(context.Context) error {
-		if out, err := c.paxosctl("leader", "transfer", "--shard", "eu", "--to", "r2"); err != nil {
+		if out, err := c.Paxosctl("leader", "transfer", "--shard", "eu", "--to", "r2"); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil

@@ -35,7 +35,7 @@ func TestShards(t *testing.T) {
 	run := func(t *testing.T, args ...string) {
 		t.Helper()
 		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			out, err := c.paxosctl(args...)
+			out, err := c.Paxosctl(args...)
 			if err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
@@ -45,7 +45,7 @@ func TestShards(t *testing.T) {
 	ledBy := func(t *testing.T, shard, region string) {
 		t.Helper()
 		c.Eventually(time.Minute, region+" leads "+shard, func(context.Context) error {
-			out, err := c.paxosctl("shard", "list", "-o", "json")
+			out, err := c.Paxosctl("shard", "list", "-o", "json")
 			if err != nil {
 				return err
 			}
@@ -202,7 +202,7 @@ func TestShards(t *testing.T) {
 		appenders[schema].Stop()
 	}
 	c.AwaitEqual()
-	verified, err := c.paxosctl("verify")
+	verified, err := c.Paxosctl("verify")
 	if err != nil {
 		t.Errorf("%v: %s", err, verified)
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -257,21 +256,7 @@ func (s *site) status(ctx context.Context) (st standing, err error) {
 // metrics returns the answer that Prometheus would get.
 func (s *site) metrics() string {
 	s.t.Helper()
-	return metricsAt(s.t, s.admin)
-}
-
-func metricsAt(t testing.TB, address string) string {
-	t.Helper()
-	res, err := http.Get("http://" + address + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer res.Body.Close()
-	text, err := io.ReadAll(res.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
+	return MetricsAt(s.t, s.admin)
 }
 
 // await waits until the sidecar has the wanted status. The process must continue to

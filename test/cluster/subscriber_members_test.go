@@ -17,7 +17,7 @@ func TestSlotsFollowTheMembers(t *testing.T) {
 	insist := func(args ...string) {
 		t.Helper()
 		c.Eventually(time.Minute, fmt.Sprint(args), func(context.Context) error {
-			if out, err := c.paxosctl(args...); err != nil {
+			if out, err := c.Paxosctl(args...); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			return nil
@@ -41,7 +41,7 @@ func TestSlotsFollowTheMembers(t *testing.T) {
 	voters := c.without(first, "r4")
 	for _, region := range append(voters, first) {
 		if region == first {
-			c.handOver(voters[0])
+			c.HandOver(voters[0])
 		}
 		c.Do("wipe", func(ctx context.Context) error { return c.Wipe(ctx, region) })
 		c.StartAgain(region)
@@ -55,7 +55,7 @@ func TestSlotsFollowTheMembers(t *testing.T) {
 	}
 	c.refuses("needs a part of the log that only r4 still has", "member", "remove", "r4", "--dry-run")
 	c.awaitListed("numbered: waiting", "shop: ok")
-	c.handOver(first)
+	c.HandOver(first)
 	c.awaitListed("numbered: lost", "shop: ok")
 	c.ctl("slot", "drop", "numbered")
 

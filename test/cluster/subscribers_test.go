@@ -29,7 +29,7 @@ type listedSlot struct {
 func (c *Cluster) awaitListed(want ...string) {
 	c.t.Helper()
 	c.Eventually(time.Minute, "the replication slots", func(context.Context) error {
-		out, err := c.paxosctl("slot", "list", "-o", "json")
+		out, err := c.Paxosctl("slot", "list", "-o", "json")
 		var v struct{ Slots []listedSlot }
 		if err = errors.Join(err, json.Unmarshal([]byte(out), &v)); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -110,7 +110,7 @@ func TestSubscriberSurvivesLeaders(t *testing.T) {
 	t.Logf("from each kill until the subscriber had new rows: %v", pauses)
 
 	next := c.Others(leader)[0]
-	c.handOver(next)
+	c.HandOver(next)
 	leader = next
 	s.awaitRows(a)
 
@@ -213,7 +213,7 @@ func TestSlotsKeepTheLog(t *testing.T) {
 	for _, region := range c.Names {
 		c.StartAgain(region)
 	}
-	c.handOver(seeded)
+	c.HandOver(seeded)
 	leader = seeded
 	if base := c.logs()[seeded].Base; base <= behind {
 		t.Fatalf("the log of the seeded region begins after slot %d, and has what follows slot %d", base, behind)
@@ -231,14 +231,14 @@ func TestSlotsKeepTheLog(t *testing.T) {
 		}
 		return nil
 	})
-	if out, _ := c.paxosctl("doctor"); !strings.Contains(out, "replication slot shop keeps more than half") {
+	if out, _ := c.Paxosctl("doctor"); !strings.Contains(out, "replication slot shop keeps more than half") {
 		t.Errorf("doctor does not warn:\n%s", out)
 	}
 	region, err := c.desc.Region(leader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(metricsAt(t, region.Address("probes")), "\nquorate_replication_slots_at_risk 1\n") {
+	if !strings.Contains(MetricsAt(t, region.Address("probes")), "\nquorate_replication_slots_at_risk 1\n") {
 		t.Error("the metric does not warn")
 	}
 	write(7)
@@ -281,7 +281,7 @@ func TestSubscriberOfAShard(t *testing.T) {
 		c.ctl("shard", step, "eu")
 		inEU.AwaitProgress(t, 20, time.Minute)
 	}
-	c.handOver(c.Others(leader)[1])
+	c.HandOver(c.Others(leader)[1])
 	s.Exec("ALTER SUBSCRIPTION eu ENABLE")
 	s.awaitRows(inEU)
 

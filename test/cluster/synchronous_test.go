@@ -20,7 +20,7 @@ func TestSynchronousCommit(t *testing.T) {
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"remote_apply_regions": "[r1, r2]"}})
 	if c.Leader() != "r1" {
-		c.handOver("r1")
+		c.HandOver("r1")
 	}
 	c.Exec("r1", "CREATE TABLE t (id int PRIMARY KEY)")
 	c.AwaitEqual()
@@ -123,13 +123,13 @@ func TestSynchronousCommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	const seen = "quorate_commits_not_waiting_seen_total "
-	mustHold(t, "the metrics of r1", metricsAt(t, region.Address("probes")), seen+"0")
+	mustHold(t, "the metrics of r1", MetricsAt(t, region.Address("probes")), seen+"0")
 	for _, other := range []string{"r2", "r3"} {
 		c.Do("pause "+other, func(ctx context.Context) error { return c.Pause(ctx, other, sandbox.Sidecar) })
 	}
 	must(t, applying, "SET synchronous_commit = local", "INSERT INTO t VALUES (350)")
 	c.Eventually(30*time.Second, "the COMMIT is seen", func(context.Context) error {
-		if !strings.Contains(metricsAt(t, region.Address("probes")), seen+"1") {
+		if !strings.Contains(MetricsAt(t, region.Address("probes")), seen+"1") {
 			return errors.New("it is not")
 		}
 		return nil
@@ -145,7 +145,7 @@ func TestSynchronousCommit(t *testing.T) {
 	})
 
 	// Wherever the leader is.
-	c.handOver("r2")
+	c.HandOver("r2")
 	conn := c.Connect("r2")
 	must(t, conn, "SET synchronous_commit = remote_apply", "INSERT INTO t VALUES (400)")
 	c.AwaitEqual()

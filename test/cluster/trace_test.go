@@ -29,7 +29,7 @@ func testTrace(t *testing.T, c *Cluster) {
 		}
 	}
 	trace := func(args ...string) (v told, err error) {
-		out, err := c.paxosctl(append([]string{"trace", "-o", "json"}, args...)...)
+		out, err := c.Paxosctl(append([]string{"trace", "-o", "json"}, args...)...)
 		if err != nil {
 			return v, fmt.Errorf("%w: %s", err, out)
 		}
@@ -59,7 +59,7 @@ func testTrace(t *testing.T, c *Cluster) {
 			t.Errorf("%s: %+v, %v", name, again, err)
 		}
 	}
-	if out, err := c.paxosctl("trace", fmt.Sprint(first.Slot+1000)); err == nil || !strings.Contains(out, "is not chosen yet") {
+	if out, err := c.Paxosctl("trace", fmt.Sprint(first.Slot+1000)); err == nil || !strings.Contains(out, "is not chosen yet") {
 		t.Errorf("a slot of the future: %v, %s", err, out)
 	}
 }

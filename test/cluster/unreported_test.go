@@ -36,7 +36,7 @@ func TestWhatNoEventReports(t *testing.T) {
 	each(c.Names, marked, "sorted_pkey")
 	c.Exec(leader, "CLUSTER sorted USING sorted_b_key")
 	next := c.Others(leader)[0]
-	if out, err := c.paxosctl("leader", "transfer", "--to", next); err != nil {
+	if out, err := c.Paxosctl("leader", "transfer", "--to", next); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	each(c.Names, marked, "sorted_b_key")
@@ -44,13 +44,13 @@ func TestWhatNoEventReports(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if out, _ := c.paxosctl("doctor", "--schema", "-o", "json"); !strings.Contains(out, `"findings"`) || strings.Contains(out, `"schema"`) || strings.Contains(out, "stand_in") {
+	if out, _ := c.Paxosctl("doctor", "--schema", "-o", "json"); !strings.Contains(out, `"findings"`) || strings.Contains(out, `"schema"`) || strings.Contains(out, "stand_in") {
 		t.Errorf("doctor, of a sound schema:\n%s", out)
 	}
 	c.Exec(c.Leader(), "CREATE FUNCTION key_of(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN a; END'",
 		"CREATE TABLE hollow (a int)", "CREATE INDEX hollow_key ON hollow (key_of(a))", "ALTER FUNCTION key_of VOLATILE")
 	c.AwaitEqual()
-	if out, err := c.paxosctl("doctor", "--schema"); err == nil || !strings.Contains(out, "no region can be seeded") || !strings.Contains(out, "INDEX hollow_key") {
+	if out, err := c.Paxosctl("doctor", "--schema"); err == nil || !strings.Contains(out, "no region can be seeded") || !strings.Contains(out, "INDEX hollow_key") {
 		t.Errorf("doctor: %v\n%s", err, out)
 	}
 	each(c.Names, "SELECT count(*) FROM pg_database WHERE datname LIKE '%quorate_try'", "0")
@@ -76,7 +76,7 @@ func TestExplainInShard(t *testing.T) {
 		table := fmt.Sprint("eu.planned_", i)
 		c.Exec(step.region, "EXPLAIN ANALYZE CREATE TABLE "+table+" AS SELECT g, 'up'::mood FROM generate_series(1, 1000) g")
 		if step.then != nil {
-			if out, err := c.paxosctl(step.then...); err != nil {
+			if out, err := c.Paxosctl(step.then...); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
 		}

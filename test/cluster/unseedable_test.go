@@ -31,7 +31,7 @@ func TestNoFollowerCanBeSeeded(t *testing.T) {
 	if !c.replica(leader).Healthy {
 		t.Error("the only region that works is not ready")
 	}
-	if out, err := c.paxosctl("doctor"); err == nil || !strings.Contains(out, alarm) || !strings.Contains(out, "member_salted") {
+	if out, err := c.Paxosctl("doctor"); err == nil || !strings.Contains(out, alarm) || !strings.Contains(out, "member_salted") {
 		t.Errorf("doctor: %v\n%s", err, out)
 	}
 	c.Exec(leader, "DROP INDEX member_salted")

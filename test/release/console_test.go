@@ -1,4 +1,4 @@
-package cluster
+package release
 
 import (
 	"bufio"
@@ -32,6 +32,7 @@ import (
 	"quorate/sidecar/history"
 	"quorate/sidecar/replicationslots/slotspb"
 	"quorate/test/browser"
+	"quorate/test/cluster"
 	"quorate/tracing/recent"
 )
 
@@ -50,21 +51,21 @@ func textOf(selector string) string {
 }
 
 // openConsole runs paxosctl console until the test ends, and returns the address that it prints.
-func (c *Cluster) openConsole() string {
-	cmd := exec.Command(filepath.Join(Binaries(c.t), "paxosctl"), "console", "--dir", c.Dir)
+func openConsole(t *testing.T, c *cluster.Cluster) string {
+	cmd := exec.Command(filepath.Join(cluster.Binaries(t), "paxosctl"), "console", "--dir", c.Dir)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err = errors.Join(err, cmd.Start()); err != nil {
-		c.t.Fatal(err)
+		t.Fatal(err)
 	}
-	c.t.Cleanup(func() {
+	t.Cleanup(func() {
 		if err := errors.Join(cmd.Process.Signal(os.Interrupt), cmd.Wait()); err != nil {
-			c.t.Errorf("paxosctl console after Ctrl-C: %v", err)
+			t.Errorf("paxosctl console after Ctrl-C: %v", err)
 		}
 	})
 	url, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
-		c.t.Fatalf("paxosctl console printed no address: %v", err)
+		t.Fatalf("paxosctl console printed no address: %v", err)
 	}
 	return strings.TrimSpace(url)
 }
@@ -72,8 +73,8 @@ func (c *Cluster) openConsole() string {
 // In a real browser the console shows the true leader and a commit's way, and follows when
 // the leader is killed, although its sidecar served the page.
 func TestConsoleFollowsAKill(t *testing.T) {
-	c := Start(t, Options{Regions: 3, WAN: sandbox.WANGlobal, Feed: true, Jaeger: true, Backup: true})
-	c.handOver("r1") // which paxosctl asks first
+	c := cluster.Start(t, cluster.Options{Regions: 3, WAN: sandbox.WANGlobal, Feed: true, Jaeger: true, Backup: true})
+	c.HandOver("r1") // which paxosctl asks first
 	const secret = "a value of a row"
 	c.Exec("r1", "CREATE TABLE notes (id serial PRIMARY KEY, body text)")
 	c.AllowSlots("copier", "--tables", "by-name")
@@ -91,7 +92,7 @@ func TestConsoleFollowsAKill(t *testing.T) {
 	defer stop()
 	writing.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-			if conn, err := pgx.Connect(ctx, c.desc.GatewayDSN()); err == nil {
+			if conn, err := pgx.Connect(ctx, c.GatewayDSN()); err == nil {
 				for ; err == nil; time.Sleep(100 * time.Millisecond) {
 					_, err = conn.Exec(ctx, "INSERT INTO notes (body) VALUES ($1)", secret)
 				}
@@ -101,7 +102,7 @@ func TestConsoleFollowsAKill(t *testing.T) {
 	})
 
 	page := browser.Start(t)
-	page.Open(c.openConsole())
+	page.Open(openConsole(t, c))
 	page.Await(textOf("#leader"), "r1")
 	page.Await(textOf("#source"), "live, as r1 sees it")
 	page.Await(textOf("#rate")+" > 0", "true")
