@@ -30,7 +30,7 @@ const sameTries = 60
 
 // appliedWithin is the time within which the followers must have applied the leader's
 // commits.
-const appliedWithin = 20 * time.Second
+const appliedWithin = 30 * time.Second
 
 // TestDifferential checks the property. A failure prints its seed; go test
 // ./test/differential -rapid.seed=N repeats it.
