@@ -20,7 +20,7 @@ func TestEarlyCommitThroughOlderGateway(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	old := programsOf(t.Context(), t, releasedLast)
 	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute) // for the cluster alone, builds may be slow
+	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	r := found(ctx, t, old)
 	r.exec("CREATE TABLE counter (n int PRIMARY KEY)", "INSERT INTO counter VALUES (0)")

@@ -20,7 +20,7 @@ import (
 func TestOldFilesStillRule(t *testing.T) {
 	old := programsOf(t.Context(), t, released)
 	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	r := found(ctx, t, old)
 	cluster.AppenderSchema(r.Cluster, r.Leader())

@@ -32,7 +32,7 @@ func TestUpgradeOfAFilledCluster(t *testing.T) {
 func upgradeFilledCluster(t *testing.T, commit string) {
 	old := programsOf(t.Context(), t, commit)
 	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute) // for the cluster alone, builds may be slow
+	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	r := found(ctx, t, old)
 	r.exec("CREATE ROLE readers", "CREATE TABLE drawn (id serial PRIMARY KEY, body text)", "GRANT SELECT ON drawn TO readers",

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"testing"
-	"time"
 
 	"quorate/test/cluster"
 )
@@ -13,7 +12,7 @@ import (
 func TestUpgradeWithRecordAndBackups(t *testing.T) {
 	old := programsOf(t.Context(), t, releasedWithRecord)
 	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	r := found(ctx, t, old, "--backup")
 	cluster.AppenderSchema(r.Cluster, r.Leader())
@@ -31,6 +30,14 @@ func TestUpgradeWithRecordAndBackups(t *testing.T) {
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)
+	r.restoresLatest(ctx)
+}
+
+// restoresLatest restores the newest state in the backup store, which must be the leader's.
+// Writers have stopped.
+func (r *rolling) restoresLatest(ctx context.Context) {
+	t := r.t
+	t.Helper()
 	r.says("restorable", "backup", "now", "--log-only")
 	want, err := cluster.StateOf(ctx, r.DSN(r.Leader()))
 	if err != nil {

@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"context"
+	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,15 +17,24 @@ import (
 // upgradeable without a pause.
 const released = "0e3dff11506164f9dc54371e41b01d7f394321f7"
 
-// programsOf returns the directory of quorate and paxosctl as of a commit.
-func programsOf(ctx context.Context, t *testing.T, released string) string {
+// releasedNewest is the commit of the newest release.
+const releasedNewest = "a1cdcca4611ea27d2675670cd26b317f459f43b9"
+
+var intermediate = flag.Bool("upgrade.release", false, "upgrade from the commits between the first and the newest release too")
+
+// programsOf returns the directory of quorate and paxosctl as of a commit. It skips the test of
+// an intermediate commit unless the flag asks for those.
+func programsOf(ctx context.Context, t *testing.T, commit string) string {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
+	if commit != released && commit != releasedNewest && !*intermediate {
+		t.Skip("run by make test-release")
+	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatalf("find a place for the released programs: %v", err)
 	}
-	dir := filepath.Join(cache, "quorate", "released-"+released[:7])
+	dir := filepath.Join(cache, "quorate", "released-"+commit[:7])
 	if _, err := os.Stat(dir); err == nil {
 		return dir
 	}
@@ -32,9 +42,9 @@ func programsOf(ctx context.Context, t *testing.T, released string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.CommandContext(ctx, "git", "-C", root, "cat-file", "-e", released+"^{commit}").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
 		t.Skipf("NOT RUN: the rolling upgrade, since this clone does not hold commit %s (git fetch --unshallow brings it): %s",
-			released[:7], strings.TrimSpace(string(out)))
+			commit[:7], strings.TrimSpace(string(out)))
 	}
 	source := t.TempDir()
 	run := func(dir, name string, args ...string) {
@@ -45,7 +55,7 @@ func programsOf(ctx context.Context, t *testing.T, released string) string {
 			t.Fatalf("build the released programs: %s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 		}
 	}
-	run(root, "git", "archive", "-o", filepath.Join(source, "released.tar"), released)
+	run(root, "git", "archive", "-o", filepath.Join(source, "released.tar"), commit)
 	run(source, "tar", "xf", "released.tar")
 	// Into place as a whole: another test run may be looking for it.
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {

@@ -23,7 +23,7 @@ const withOrigins = "5649184de39b36dae18204bed9e5672c3d81c3ef"
 func TestUpgradeWithShards(t *testing.T) {
 	old := programsOf(t.Context(), t, withOrigins)
 	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute) // for the cluster alone, builds may be slow
+	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	r := found(ctx, t, old)
 	leaders := map[string]string{"eu": "r2", "us": "r3"}
