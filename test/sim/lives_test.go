@@ -200,7 +200,7 @@ func (c *chaos) recognised(h *host, start, flushed uint64) bool {
 func TestRolledBackDisk(t *testing.T) {
 	n := 120
 	if testing.Short() {
-		n = 40
+		n = 10
 	}
 	n = min(n, *simSeeds)
 	back := 0

@@ -17,7 +17,7 @@ import (
 )
 
 func TestPlanKeepsWhatAnySurvivorAccepted(t *testing.T) {
-	from, n, total := *simFrom, 40, map[string]int{}
+	from, n, total := *simFrom, seedsOf(40), map[string]int{}
 	flag.Visit(func(f *flag.Flag) {
 		if f.Name == "sim.seeds" {
 			n = *simSeeds
@@ -45,7 +45,7 @@ func TestPlanKeepsWhatAnySurvivorAccepted(t *testing.T) {
 }
 
 func TestPlanAcrossShards(t *testing.T) {
-	n, total := runShardSeeds(t, 12, func(p *shardPlan) {
+	n, total := runShardSeeds(t, seedsOf(12), func(p *shardPlan) {
 		p.faults, p.faultEvery, p.faultLasts = []string{"link cut one way"}, 150*ms, 400*ms
 		p.stall, p.networkMax, p.queryMax, p.replayRest = 0, 25*ms, ms, 2*ms
 		p.watch = watchRecoveries(1, 15*ms)

@@ -522,7 +522,7 @@ func runShardSeeds(t *testing.T, n int, narrow func(*shardPlan)) (seeds int, tot
 
 func TestShardsInNarrowPlans(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(narrowPlans)) {
-		t.Run(name, func(t *testing.T) { runShardSeeds(t, 5, narrowPlans[name]) })
+		t.Run(name, func(t *testing.T) { runShardSeeds(t, seedsOf(5), narrowPlans[name]) })
 	}
 }
 
@@ -530,7 +530,7 @@ func TestShardsInNarrowPlans(t *testing.T) {
 func TestShardsUnderFaults(t *testing.T) {
 	n := 100
 	if testing.Short() {
-		n = 30
+		n = 10
 	}
 	n, total := runShardSeeds(t, n, nil)
 	if t.Failed() || n < 100 || !*simCover {

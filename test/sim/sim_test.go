@@ -56,7 +56,7 @@ func TestSafetyUnderFaults(t *testing.T) {
 		from, n = *simSeed, 1
 	}
 	if testing.Short() {
-		n = min(n, 150)
+		n = min(n, 40)
 	}
 	total, steps, failed, seeds, slowest := map[string]int{}, 0, 0, 0, time.Duration(0)
 	start := time.Now()
@@ -104,6 +104,14 @@ func TestSafetyUnderFaults(t *testing.T) {
 			}
 		}
 	}
+}
+
+// seedsOf returns n, or a quarter of n, rounded up, in a short run.
+func seedsOf(n int) int {
+	if testing.Short() {
+		return (n + 3) / 4
+	}
+	return n
 }
 
 // runSeeds runs n worlds, as many at a time as there are processors. It passes their
@@ -328,7 +336,7 @@ func fmtPayload(n, size int) []byte { return fmt.Appendf(nil, "%d:%0*d", n, size
 // With clocks a hundred times worse than leases allow for, two hosts may hold one and
 // reads may be stale. Even then no slot gets two chosen values.
 func TestAgreementWithAnyClock(t *testing.T) {
-	for seed := uint64(1); seed <= 40; seed++ {
+	for seed := uint64(1); seed <= uint64(seedsOf(40)); seed++ {
 		p := drawPlan(seed)
 		p.ppmMax, p.clients = 100_000, 0
 		if r := runPlan(p); r.err != nil {

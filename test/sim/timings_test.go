@@ -170,7 +170,7 @@ func TestTimingsChange(t *testing.T) {
 
 // runScenario runs the plans of some seeds, in which one of the faults must strike.
 func runScenario(t *testing.T, draw func(seed uint64) plan, faults ...string) {
-	from, n := *simFrom, 40
+	from, n := *simFrom, seedsOf(40)
 	flag.Visit(func(f *flag.Flag) {
 		if f.Name == "sim.seeds" {
 			n = *simSeeds

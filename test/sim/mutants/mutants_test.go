@@ -40,20 +40,27 @@ var tables = []string{"table_test.go", "shards_test.go", "recovery_test.go"}
 
 func variable(i int) string { return fmt.Sprintf("mutant%d", i) }
 
-// buildMutants builds the simulator with every bug of the table in it, each
-// switched on by its number in the environment.
-func buildMutants(t *testing.T, dir string) string {
+// applyMutants applies every bug of the table, and returns the changes with the declarations
+// of the bugs' switches.
+func applyMutants(t *testing.T) (o *overlay.Overlay, switches string) {
 	t.Helper()
-	o := overlay.New(t, root)
-	var switches strings.Builder
+	o = overlay.New(t, root)
 	for i, m := range table {
-		fmt.Fprintf(&switches, "\t%s = os.Getenv(\"QUORATE_MUTANT\") == \"%d\"\n", variable(i), i)
+		switches += fmt.Sprintf("\t%s = os.Getenv(\"QUORATE_MUTANT\") == \"%d\"\n", variable(i), i)
 		for _, e := range m.edits {
 			o.Apply(m.name, overlay.Edit(e), variable(i))
 		}
 	}
+	return o, switches
+}
+
+// buildMutants builds the simulator with every bug of the table in it, each
+// switched on by its number in the environment.
+func buildMutants(t *testing.T, dir string) string {
+	t.Helper()
+	o, switches := applyMutants(t)
 	binary := filepath.Join(dir, "sim.test")
-	o.Build(dir, fmt.Sprintf("import \"os\"\n\nvar (\n%s)\n", switches.String()), binary, "test", "-c", "quorate/test/sim")
+	o.Build(dir, fmt.Sprintf("import \"os\"\n\nvar (\n%s)\n", switches), binary, "test", "-c", "quorate/test/sim")
 	return binary
 }
 
@@ -85,6 +92,16 @@ func run(binary string, number int, from uint64, n int) (verdict, error) {
 		return verdict{caught: true, seed: seed, why: m[2]}, nil
 	}
 	return verdict{}, fmt.Errorf("%w\n%.2000s", err, out)
+}
+
+// TestMutantsApply checks that every bug of the table still fits the sources and, unless the run
+// is short, that the result compiles.
+func TestMutantsApply(t *testing.T) {
+	if testing.Short() {
+		applyMutants(t)
+		return
+	}
+	buildMutants(t, t.TempDir())
 }
 
 // TestMutants checks that the simulator catches every bug of the table.
