@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-kubernetes test-alerts demo demo-down bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-tpcc bench-slots test-unit test test-long long-clusters long-versions test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-kubernetes test-alerts demo demo-down bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -53,44 +53,117 @@ demo: setup build ## five regions on this machine, with a live workload
 demo-down: ## stop the demo
 	@bin/paxosctl dev down
 
-# In steps: what starts whole clusters has the machine to itself. These build the programs they run, which go's cache
-# of results does not know of.
-CLUSTER := ./test/cluster/... ./test/chaos/... ./test/features ./test/differential
-# The tests that call cluster.Long, as patterns.
-LONG = $(shell test/long.sh $(CLUSTER:/...=))
-LONG_TOOLS = $(shell test/long.sh $(TOOLS))
+# Tests are chosen by package; CONTRIBUTING.md has the table. A package that is not named here runs with -short in
+# make test, and in full in make test-long.
+PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
+# make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
+WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./tracing/recent \
+	$(addprefix ./sidecar/,admin archiver changefeed cluster compare config console control credentials diagnosis fdstore gateway/sqltext health history \
+		ledger monitor pacing pgwire placement processors recovery recovery/merge replicationslots role seeding shardlog socket sqlviews stoppage)
+ONE_SERVER := ./replication/capture ./replication/catalog ./replication/replay ./sidecar/gateway
+CORE := ./test/core
+# make test leaves these to make test-long, because each takes seconds of processor time: units, and tests of ONE_SERVER.
+SLOW_UNITS := ^Test(Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost|LogOfOverlappingWriters|FlippedByte|Choice)$$
+SLOW_ONE_SERVER := ^Test(Globals|CrowdWaitsForLeader|ReuseIsNotNoticed)$$
+# What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
+RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
+SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
+LONG = $(filter-out $(RELEASE),$(SHORT_UNITS))
+# Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
+CONSENSUS := test/consensus
+TOOLS := test/tools
 
-test-unit: ## the tests that need no PostgreSQL, with short simulations; 90 s, then only what has changed
-	go test -short -timeout 5m ./...
+# Tests that call psql or pg_dump by name get those of the servers.
+ifdef QUORATE_POSTGRES_BIN
+export PATH := $(QUORATE_POSTGRES_BIN):$(PATH)
+endif
 
-test: setup build ## units, simulations, and clusters of real servers
-	go test -timeout 10m $$(go list ./... | grep -v -e '/test/cluster' -e '/test/chaos' -e '/test/features' -e '/test/differential' -e '/test/upgrade')
-	cd $(CONSENSUS) && go test -timeout 5m ./...
-	go test -count=1 -timeout 20m -p 1 -skip '$(LONG)' $(CLUSTER)
-	@# -v: where npm is missing, they say what was not run.
-	cd $(TOOLS) && go test -count=1 -timeout 10m -v -skip '$(LONG_TOOLS)' ./...
-	@echo "passed; make test-long runs the other cluster tests, the upgrade of the last release and further versions of PostgreSQL"
+# $(call steps,ARGUMENTS) runs steps by a further make, prints the slowest tests, and ends as that make did.
+steps = rm -rf bin/results/$@ && $(MAKE) --no-print-directory RESULTS=bin/results/$@ $(1); \
+	status=$$?; bin/report summary bin/results/$@/*.json; exit $$status
+# A step keeps go test's events in a file of its name. -count=1, because go's cache of results knows nothing of the
+# servers and programs that tests start.
+RESULTS := bin/results
+STEP = bin/report run $(RESULTS)/$@.json
+GO_TEST = $(STEP) go test -json -count=1
 
-# In two lanes, because the scenarios of clusters spend much of their time waiting for leases and timeouts.
-test-long: setup build ## all tests that make test leaves out
+report:
+	@go build -o bin/ ./test/report
+
+versions: setup report
+	@bin/report versions
+
+test-unit: report ## the tests that need no PostgreSQL, with short simulations; again only what has changed
+	@go version
+	+@$(call steps,step-cached-units)
+
+step-cached-units:
+	@$(STEP) go test -json -short -timeout 5m ./...
+
+test: versions build ## units, single servers and four clusters, within five minutes
+	+@$(call steps,-j1 step-short-units step-whole-units step-one-server step-core)
+	@echo "passed; make test-long and make test-release run the other tests"
+
+step-short-units:
+	@$(GO_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(SHORT_UNITS)
+step-whole-units:
+	@$(GO_TEST) -timeout 5m $(WHOLE_UNITS)
+step-one-server:
+	@$(GO_TEST) -timeout 10m -skip '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
+step-core:
+	@$(GO_TEST) -timeout 10m -parallel 2 $(CORE)
+
+# Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
+# clusters at a time and step-others one; the steps that start none take turns in the third lane.
+test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
+	+@$(call steps,-j3 --keep-going step-cluster step-others step-slow-one-server step-paxos step-raft step-simulators step-mutants-apply step-short-tools)
+
+step-cluster:
+	@$(GO_TEST) -timeout 60m -parallel 2 ./test/cluster
+step-others:
+	@$(GO_TEST) -timeout 30m -p 1 -parallel 1 $(filter-out ./test/cluster ./paxosgroup% ./test/sim,$(LONG))
+step-slow-one-server:
+	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
+step-paxos:
+	@$(GO_TEST) -timeout 15m -p 1 $(filter ./paxosgroup%,$(LONG))
+step-raft:
+	@$(STEP) go -C $(CONSENSUS) test -json -count=1 -timeout 10m ./...
+step-simulators:
+	@nice -n 19 $(GO_TEST) -timeout 40m ./test/sim
+step-mutants-apply:
+	@nice -n 19 $(GO_TEST) -timeout 30m -run '^TestMutantsApply$$' ./test/sim/mutants
+step-short-tools:
+	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
+
+test-release: versions build ## mutants, Jaeger, SeaweedFS, the browser, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	$(MAKE) --no-print-directory -j2 long-clusters long-versions
+	+@$(call steps,-j1 --keep-going step-release step-tools step-clients step-upgrades step-versions step-many-groups step-chaos step-chaos-mutants)
 
-long-clusters:
-	go test -count=1 -timeout 60m -p 1 -run '$(LONG)' $(CLUSTER)
+step-release:
+	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
+step-tools:
+	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 30m -p 1 ./...
+step-clients:
+	@$(GO_TEST) -timeout 30m ./test/clients -clients
+step-upgrades:
+	@$(GO_TEST) -timeout 60m ./test/upgrade -upgrade.release
+step-many-groups:
+	@$(GO_TEST) -timeout 15m -run '^TestManyGroups$$' ./paxosgroup/runner -groups 1000
+step-chaos:
+	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release -chaos.members
+step-chaos-mutants:
+	@$(GO_TEST) -timeout 3h -run '^TestMutants$$' ./test/chaos -chaos.mutants
 
-long-versions:
-	@# -v: where the last release is missing in the history, it says what was not run.
-	go test -count=1 -timeout 30m -v ./test/upgrade
-	test/versions/run.sh short 18
-	cd $(TOOLS) && go test -count=1 -timeout 20m -p 1 -v -run '$(LONG_TOOLS)' ./...
+# On the newest minor release of each; see test/versions/fetch.sh. SHORT=1: the set that CI runs.
+VERSIONS ?= 16 17 18 19
+test-versions: setup build report ## SQL, replay, roles and repairs on PostgreSQL 16 to 19
+	+@$(call steps,step-versions)
 
-# Install, SQL, replay, fence and repairs on PostgreSQL 16 to 19: Debian's packages, else what micromamba installs; VERSIONS=18: one.
-test-versions: setup ## SQL, replay and repairs on PostgreSQL 16 to 19
-	test/versions/run.sh $(VERSIONS)
+step-versions:
+	@test/versions/run.sh $(RESULTS) $(if $(filter 1,$(SHORT)),short,full) $(VERSIONS)
 
-test-clients: setup build ## pgx's own tests through a follower's gateway, beside a plain server
+test-clients: versions build ## pgx's own tests through a follower's gateway, beside a plain server
 	go test -count=1 -timeout 30m -v ./test/clients -clients
 
 # What the README and docs/benchmarks.md claim, beside PostgreSQL's own; SHORT=1: in four minutes.
@@ -127,18 +200,15 @@ bench-tpcc: setup build ## TPC-C beside quorum commit, and its consistency in ev
 	go run ./test/bench -only '^tpcc$$'
 
 # Our consensus beside etcd's raft and hashicorp's, of a module of their own; SHORT=1: in four minutes, ONLY=logs: one part.
-CONSENSUS := test/consensus
 bench-consensus: ## consensus beside two Raft libraries
 	cd $(CONSENSUS) && go build -o ../../bin/bench-consensus . && exec ../../bin/bench-consensus $(if $(ONLY),-only '$(ONLY)')
 
-# Migration tools and mappers on a cluster, of a module of their own.
-TOOLS := test/tools
-
-lint: ## gofmt, vet, staticcheck, licences and go.mod
+lint: ## gofmt, vet, staticcheck, licences, Markdown and go.mod
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt -w $$unformatted" >&2; exit 1; }
 	go vet ./...
 	go tool staticcheck ./...
 	go run ./test/licences ./cmd/...
+	go run ./test/markdown
 	go mod tidy -diff
 	cd $(CONSENSUS) && go vet ./... && go mod tidy -diff
 	cd $(TOOLS) && go vet ./... && go mod tidy -diff
@@ -149,13 +219,17 @@ vulncheck: ## known vulnerabilities that the programs can reach
 	go tool govulncheck $(if $(VULNDB),-db file://$(abspath $(VULNDB))) ./cmd/...
 
 # What CI has time for: the tests without PostgreSQL, and those of the gateway and of capture. The pure packages have one goroutine.
-race: setup ## the race detector, on the packages where goroutines meet
-	go test -race -short -timeout 10m ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
-		$$(go list ./sidecar/... | grep -Ev '/(gateway|role|ledger|placement)(/|$$)')
-	go test -race -timeout 10m ./sidecar/gateway ./replication/capture
+race: versions ## the race detector, on the packages where goroutines meet
+	+@$(call steps,-j1 step-race-units step-race-servers)
 
-race-all: setup ## the race detector, on all tests of the product's packages
-	go test -race -timeout 15m ./deploy/... ./paxosgroup/... ./replication/... ./sidecar/... ./snapshot/... ./tracing/...
+step-race-units:
+	@$(GO_TEST) -race -short -timeout 10m ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
+		$$(go list ./sidecar/... | grep -Ev '/(gateway|role|ledger|placement)(/|$$)')
+step-race-servers:
+	@$(GO_TEST) -race -timeout 10m ./sidecar/gateway ./replication/capture
+
+race-all: versions ## the race detector, on all tests of the product's packages
+	go test -race -count=1 -timeout 15m ./deploy/... ./paxosgroup/... ./replication/... ./sidecar/... ./snapshot/... ./tracing/...
 
 # The simulator under seeds drawn anew; what fails prints the seed to replay.
 SEEDS ?= 1000

@@ -31,7 +31,7 @@ minor=$(sed -n 's/^go1\.\([0-9]*\).*/\1/p' <<<"$version")
 # server_bin prints the directory of the newest programs that are known.
 server_bin() {
 	local dir major best=0 best_dir=
-	for dir in "$(pg_config --bindir 2>/dev/null || true)" /usr/lib/postgresql/*/bin; do
+	for dir in "${QUORATE_POSTGRES_BIN:-/nonexistent}" "$(pg_config --bindir 2>/dev/null || true)" /usr/lib/postgresql/*/bin; do
 		for program in postgres initdb pg_dump psql pgbench; do
 			[ -x "$dir/$program" ] || continue 2
 		done

@@ -1,44 +1,58 @@
 #!/usr/bin/env bash
-# Runs the tests of install, DDL, replay and fence on each major version of PostgreSQL
-# beside the machine's own, and clusters: one runs the SQL of docs/replication.md, with what
-# the version has brought, and in one a leader that was cut off is repaired and then
-# re-seeded. run.sh [short] [MAJOR…]. What it cannot run it says at the end.
+# run.sh RESULTS short|full MAJOR… is make test-versions. On the newest minor release of each major
+# version of PostgreSQL it runs the probes of the server's internals, the tests of DDL and of the fence,
+# and clusters: one loses its leader between commands on roles, one runs the SQL of docs/replication.md
+# with what the version has brought, and in one a leader that was cut off is repaired and then seeded.
+# The full set adds replay, sequences, replication slots and the gateway. The events of go test go to the
+# directory RESULTS. What it cannot run it says at the end.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 
-packages="./replication/catalog ./replication/preflight ./replication/login ./replication/replay ./replication/sequence ./replication/timeouts ./replication/walsend ./test/typenumbers"
-only=.
-if [ "${1:-}" = short ]; then
-	shift
-	packages="./replication/catalog ./replication/preflight"
-	only='^(TestDDL|TestFence|TestWaitingCommits|TestLoginTriggersThatWrite|TestVirtualColumnsWithoutAKey)$'
+[ $# -ge 3 ] && [[ $2 =~ ^(short|full)$ ]] || {
+	echo "usage: run.sh RESULTS short|full MAJOR…" >&2
+	exit 2
+}
+results=$1 set=$2
+shift 2
+
+# Packages that run whole, and single tests of other packages.
+whole=(./replication/internals)
+parts=(./test/core ./test/cluster ./test/features ./cmd/quorate ./backup/undo)
+tests=(TestFailover TestRewind/repair_meets_later_insert TestRewind/what_rows_cannot_say TestFeatures TestOldArchives TestScriptRefuses)
+if [ "$set" = short ]; then
+	parts+=(./replication/catalog ./replication/preflight)
+	tests+=(TestDDL TestFence TestWaitingCommits TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
+else
+	whole+=(./replication/{catalog,preflight,login,replay,sequence,timeouts,walsend} ./sidecar/gateway ./test/typenumbers)
 fi
-[ $# -gt 0 ] || set -- 16 17 18 19
+pattern=$(printf '^%s$|' "${tests[@]}" | sed 's,/,$/^,g; s,|$,,')
+
+# run_on MAJOR runs both lists, with at most three clusters at a time.
+run_on() {
+	local status=0 name go_test=(go test -json -count=1 -timeout 15m -p 2 -parallel 2)
+	bin/report run "$results/$1-whole.json" "${go_test[@]}" "${whole[@]}" || status=1
+	bin/report run "$results/$1-parts.json" "${go_test[@]}" -run "$pattern" "${parts[@]}" || status=1
+	# go test succeeds if a name matches nothing.
+	for name in "${tests[@]}"; do
+		grep -qF "\"Test\":\"$name\"" "$results/$1-parts.json" || {
+			echo "$name has not run" >&2
+			status=1
+		}
+	done
+	return $status
+}
 
 missing=
 failed=
 for major in "$@"; do
 	bin=$(test/versions/fetch.sh "$major")
 	case $? in
-	0) ;;
-	3)
-		missing="$missing $major"
-		continue
-		;;
-	*)
-		failed="$failed $major"
-		continue
-		;;
+	0) (export QUORATE_POSTGRES_BIN=$bin PATH=$bin:$PATH && bin/report versions && run_on "$major") || failed="$failed $major" ;;
+	3) missing="$missing $major" ;;
+	*) failed="$failed $major" ;;
 	esac
-	"$bin/postgres" --version
-	export QUORATE_POSTGRES_BIN=$bin
-	go test -count=1 -timeout 10m -run "$only" $packages &&
-		go test -count=1 -timeout 5m -run '^(TestOldArchives|TestScriptRefuses)$' ./cmd/quorate ./backup/undo &&
-		go test -count=1 -timeout 5m -run '^TestFeatures$' ./test/features &&
-		go test -count=1 -timeout 5m -run '^TestRewind$/^(repair_meets_later_insert|what_rows_cannot_say)$' ./test/cluster ||
-		failed="$failed $major"
 done
-[ -z "$missing" ] || echo "NOT RUN: the tests on PostgreSQL$missing: no programs in /usr/lib/postgresql/MAJOR/bin, and none that micromamba can install"
+[ -z "$missing" ] || echo "NOT RUN: the tests on PostgreSQL$missing: no programs in /usr/lib/postgresql/MAJOR/bin, and none that can be fetched"
 [ -z "$failed" ] || {
 	echo "failed on PostgreSQL$failed" >&2
 	exit 1
