@@ -19,6 +19,9 @@ const (
 	FastSequences Feature = "fast_sequences"
 	Seeding       Feature = "seeding"
 	Comparison    Feature = "comparison"
+	Slots         Feature = "slots"
+	SessionMoves  Feature = "session_moves"
+	Statistics    Feature = "statistics"
 )
 
 // features has, for each feature, the consequence of its loss, as a clause.
@@ -35,6 +38,9 @@ var features = map[Feature]string{
 	UnusualValues: "replay and seeding may stop at rows that PostgreSQL has stored but does not accept again",
 	Seeding:       "this server may fail to load a copy of the database or a backup",
 	Comparison:    "paxosctl verify may report differences that do not exist",
+	Slots:         "clients of this region cannot use the replication slots of the cluster",
+	SessionMoves:  "a session that moves to another server may lose its custom settings",
+	Statistics:    "other regions may not repeat an ANALYZE of this region",
 	FastSequences: "commits are slower, because all sequences are read for each",
 }
 
