@@ -26,6 +26,8 @@ import (
 // any other for aborted, and mark its rows so for everyone.
 type Committed struct {
 	Exporter, Importer *pgx.Conn
+	// WithoutWaiting is for a server that imports no edited snapshot: Announce sends what is visible.
+	WithoutWaiting bool
 
 	overflow []string // the one of overflowForms that this server imports; nil until it is known
 }
@@ -157,8 +159,10 @@ const announceTries = 20
 
 func (c *Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, err error) {
 	defer c.rollBack(ctx)
-	if err := c.chooseForm(ctx); err != nil {
-		return 0, err
+	if !c.WithoutWaiting {
+		if err := c.chooseForm(ctx); err != nil {
+			return 0, err
+		}
 	}
 	if _, err := c.Importer.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK quorate.globals IN EXCLUSIVE MODE"); err != nil {
 		return 0, err
@@ -172,6 +176,9 @@ func (c *Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, er
 		UNION SELECT s.xid::text::bigint FROM quorate.sent_ahead s WHERE NOT pg_catalog.pg_visible_in_snapshot(s.xid, pg_catalog.pg_current_snapshot()))`).Scan(&ahead)
 	if err != nil {
 		return 0, err
+	}
+	if c.WithoutWaiting {
+		ahead = nil
 	}
 	if len(ahead) > 0 {
 		if err := c.include(ctx, ahead); err != nil {

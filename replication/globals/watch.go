@@ -22,6 +22,7 @@ type Watcher struct {
 
 	eventTriggers uint32 // files of catalogs
 	dependencies  uint32
+	ignoresDrops  bool
 
 	newest    uint64          // transaction id, by which those of the WAL get their epoch
 	unseen    uint64          // a transaction with a lower id may have written unnoticed
@@ -44,6 +45,10 @@ func NewWatcher(ctx context.Context, conn *pgx.Conn, from uint64) (*Watcher, err
 	w := &Watcher{conn: conn, reader: reader, writers: map[uint64]bool{}}
 	return w, w.locate(ctx)
 }
+
+// IgnoreDrops leaves out the commits that only remove dependencies on roles, as DROP TABLE does. It is
+// for a caller that cannot examine what is reported. REASSIGN OWNED to the bootstrap superuser is one too.
+func (w *Watcher) IgnoreDrops() { w.ignoresDrops = true }
 
 // locate looks up the files of catalogs, and suspects all transactions that have begun so far.
 func (w *Watcher) locate(ctx context.Context) error {
@@ -144,8 +149,8 @@ func (w *Watcher) Visit(r wal.Record) error {
 		return fmt.Errorf("%w: a change of a row that names no block", wal.ErrUnexpected)
 	}
 	// New objects, temporary tables too, only add their owners. REASSIGN OWNED changes them.
-	adds := r.Manager() == wal.ManagerHeap2 || op == heapInsert
-	if tablespace == globalTablespace && !(file == w.dependencies && adds) || database == w.reader.Database && file == w.eventTriggers {
+	harmless := r.Manager() == wal.ManagerHeap2 || op == heapInsert || op == heapDelete && w.ignoresDrops
+	if tablespace == globalTablespace && !(file == w.dependencies && harmless) || database == w.reader.Database && file == w.eventTriggers {
 		w.writers[xid], w.writerMax = true, max(w.writerMax, xid)
 	}
 	if len(w.writers) > writersMax {

@@ -22,6 +22,8 @@ const (
 	Slots         Feature = "slots"
 	SessionMoves  Feature = "session_moves"
 	Statistics    Feature = "statistics"
+
+	CancelWarnings Feature = "cancel_warnings"
 )
 
 // features has, for each feature, the consequence of its loss, as a clause.
@@ -42,6 +44,8 @@ var features = map[Feature]string{
 	SessionMoves:  "a session that moves to another server may lose its custom settings",
 	Statistics:    "other regions may not repeat an ANALYZE of this region",
 	FastSequences: "commits are slower, because all sequences are read for each",
+
+	CancelWarnings: "transactions that raise any warning take longer through a gateway",
 }
 
 // Consequence says what the loss of the feature means for users.

@@ -15,17 +15,19 @@ type Failure struct {
 }
 
 func (f Failure) String() string {
-	verdict := "fails"
-	if f.Untried {
-		verdict = "could not be tried"
+	switch {
+	case !f.Untried:
+		return fmt.Sprintf("%s, because probe %s fails on this PostgreSQL (%v)", f.Feature.Consequence(), f.Probe, f.Err)
+	case f.Feature == Replication || f.Feature == FastSequences: // nothing is refused for these
+		return fmt.Sprintf("probe %s could not be tried yet (%v)", f.Probe, f.Err)
 	}
-	return fmt.Sprintf("%s, because probe %s %s on this PostgreSQL (%v)", f.Feature.Consequence(), f.Probe, verdict, f.Err)
+	return fmt.Sprintf("%s, because probe %s could not be tried yet (%v)", f.Feature.Consequence(), f.Probe, f.Err)
 }
 
 // Fix says what an operator can do.
 func (f Failure) Fix() string {
 	if f.Untried {
-		return "remove the cause; the sidecar tries again by itself"
+		return "remove the cause; a running sidecar tries again by itself"
 	}
 	return "upgrade Quorate, or go back to the release of PostgreSQL that worked; see docs/internals.md"
 }
@@ -42,9 +44,9 @@ func (r Report) Lost(feature Feature) (Failure, bool) {
 	return r[i], true
 }
 
-// Failed reports whether the probe of that name did not pass.
+// Failed reports whether the probe of that name was tried, and did not pass.
 func (r Report) Failed(probe string) bool {
-	return slices.ContainsFunc(r, func(f Failure) bool { return f.Probe == probe })
+	return slices.ContainsFunc(r, func(f Failure) bool { return f.Probe == probe && !f.Untried })
 }
 
 // Final reports whether every probe has a verdict, so that trying again would change nothing.

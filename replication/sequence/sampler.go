@@ -66,6 +66,15 @@ WHERE c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_s
 
 // NewSampler prepares sampling on conn, which only the Sampler may use from now on.
 func NewSampler(ctx context.Context, conn *pgx.Conn) (*Sampler, error) {
+	return newSampler(ctx, conn, true)
+}
+
+// NewSamplerWithoutWAL is NewSampler for a server on which ProbeWAL fails. Each sample reads all sequences.
+func NewSamplerWithoutWAL(ctx context.Context, conn *pgx.Conn) (*Sampler, error) {
+	return newSampler(ctx, conn, false)
+}
+
+func newSampler(ctx context.Context, conn *pgx.Conn, readsWAL bool) (*Sampler, error) {
 	for _, setting := range []string{
 		fmt.Sprintf("SET lock_timeout = '%dms'", lockTimeout.Milliseconds()),
 		"SET synchronous_commit = off", // it must never wait for its own confirmation
@@ -80,7 +89,7 @@ func NewSampler(ctx context.Context, conn *pgx.Conn) (*Sampler, error) {
 	if err == nil {
 		_, err = s.conn.Prepare(ctx, findStatement, findQuery, nil)
 	}
-	if err == nil {
+	if err == nil && readsWAL {
 		err = s.wal.prepare(ctx)
 	}
 	if err != nil {
@@ -132,12 +141,15 @@ func (s *Sampler) Any() bool { return len(s.files) > 0 }
 func (s *Sampler) Sample(ctx context.Context) (Sample, error) {
 	// Sequences that move while they are read are in the next sample as well.
 	s.follow = false
-	if err := s.wal.begin(ctx); err != nil {
-		return Sample{}, fmt.Errorf("sample sequences: %w", err)
+	readsWAL := s.wal.reader != nil
+	if readsWAL {
+		if err := s.wal.begin(ctx); err != nil {
+			return Sample{}, fmt.Errorf("sample sequences: %w", err)
+		}
 	}
 	sample, err := s.readAll(ctx)
 	if err == nil {
-		s.follow, s.stale = true, false
+		s.follow, s.stale = readsWAL, false
 		s.bounded = slices.ContainsFunc(sample.States, func(s State) bool { return s.Locked })
 	}
 	return sample, err
