@@ -24,6 +24,7 @@ import (
 	"quorate/sidecar/gateway"
 	"quorate/sidecar/history"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/probing"
 	"quorate/sidecar/processors"
 	"quorate/sidecar/recovery"
 	"quorate/sidecar/replicationslots"
@@ -73,6 +74,7 @@ type process struct {
 	cfg       *config.Config
 	log       *slog.Logger
 	db        *pgserver.Server // nil in a witness
+	prober    *probing.Prober  // nil in a witness
 	access    *cluster.Access
 	peers     *cluster.Clients
 	member    *cluster.Member
@@ -126,6 +128,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 			return err
 		}
 		defer p.db.Close()
+		p.prober = probing.New(p.db, log)
 	}
 	if p.access, err = cluster.NewAccess(&cfg, log); err != nil {
 		return err
@@ -162,7 +165,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	// Connections of their own, so that results of queries hold up nothing else.
 	carriers := cluster.NewClients(&cfg, p.access)
 	defer carriers.Close()
-	p.gateway = gateway.New(gateway.Config{Region: &cfg, Database: p.db, Peers: carriers, Keeper: p.access.Keeper(), Registry: p.registry, Logger: log})
+	p.gateway = gateway.New(gateway.Config{Region: &cfg, Database: p.db, Prober: p.prober, Peers: carriers, Keeper: p.access.Keeper(), Registry: p.registry, Logger: log})
 	if err := p.gateway.Listen(); err != nil {
 		return err
 	}

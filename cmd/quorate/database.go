@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -15,12 +17,14 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/discreet"
+	"quorate/replication/internals"
 	"quorate/replication/login"
 	"quorate/replication/preflight"
 	"quorate/replication/timeouts"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/probing"
 )
 
 // connect opens a session that does not wait for the sidecar, which may not be running,
@@ -124,6 +128,15 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 	if err != nil {
 		return err
 	}
+	var lost internals.Report
+	if !slices.ContainsFunc(problems, func(p preflight.Problem) bool { return p.Fatal }) {
+		if lost, err = probeServer(ctx, cfg); err != nil {
+			return err
+		}
+	}
+	for _, f := range lost {
+		problems = append(problems, preflight.Problem{Name: f.Probe, Text: f.String(), Mend: f.Fix(), Fatal: f.Feature == internals.Replication})
+	}
 	fatal := 0
 	for _, p := range problems {
 		kind := "warning"
@@ -136,15 +149,30 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 	if fatal > 0 {
 		return fmt.Errorf("%w: errors: %d", errUnfit, fatal)
 	}
-	fmt.Fprintf(out, "server: PostgreSQL %d.%d, database %s: ok\n", info.Version/10000, info.Version%10000, info.Database)
+	verdict := "ok"
+	if len(lost) > 0 {
+		verdict = "usable, but without these features: " + strings.Join(slices.Sorted(maps.Keys(lost.Reasons())), ", ")
+	}
+	fmt.Fprintf(out, "server: PostgreSQL %d.%d, database %s: %s\n", info.Version/10000, info.Version%10000, info.Database, verdict)
 	return nil
+}
+
+// probeServer tries what Quorate relies on and PostgreSQL does not promise, as the sidecar does at its start.
+func probeServer(ctx context.Context, cfg config.Postgres) (internals.Report, error) {
+	db, err := pgserver.New(pgserver.Config{Postgres: cfg, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	return probing.Try(ctx, db)
 }
 
 func checkCommand() *cobra.Command {
 	return command("check", "Check the configuration and the server",
 		`Check the configuration with the files and directories that it names, then the server
-and the database. Every problem comes with its fix. Nothing is changed. Run it as the
-user of the sidecar, on its machine.`,
+and the database, and try on the server what Quorate relies on and PostgreSQL does not
+promise. Every problem comes with its fix. Nothing is changed. Run it as the user of
+the sidecar, on its machine.`,
 		`  quorate check --config /etc/quorate/region.yaml`,
 		func(cmd *cobra.Command, cfg config.Config) error {
 			out := cmd.OutOrStdout()

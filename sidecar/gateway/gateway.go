@@ -18,12 +18,14 @@ import (
 	"quorate/sidecar/fdstore"
 	"quorate/sidecar/notify"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/probing"
 )
 
 // Config says what a gateway belongs to.
 type Config struct {
 	Region   *config.Config
 	Database *pgserver.Server    // this region's; nil: a witness
+	Prober   *probing.Prober     // of that server; nil: a witness
 	Peers    *cluster.Clients    // connections to other regions, for sessions only
 	Keeper   *credentials.Keeper // nil: no TLS
 	Registry prometheus.Registerer
@@ -64,7 +66,7 @@ func New(cfg Config) *Gateway {
 	region := cfg.Region.Region
 	g := &Gateway{cfg: cfg, leaderWait: leaderWait, leaders: newLeaders(region), inDoubt: newInDoubtTransactions(), turns: make(chan struct{}, movingMax),
 		sessions: newSessions(slices.IndexFunc(cfg.Region.Regions, func(r config.Region) bool { return r.Name == region }), cfg.Region.Gateway)}
-	g.local = &localServer{db: cfg.Database, region: region, leaders: g.leaders, log: cfg.Logger, logins: make(queue, loginsMax), pool: backendPool{lasting: cfg.Region.Gateway.ReuseSessions}, told: map[string]time.Time{}, clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}}}
+	g.local = &localServer{db: cfg.Database, region: region, leaders: g.leaders, prober: cfg.Prober, log: cfg.Logger, logins: make(queue, loginsMax), pool: backendPool{lasting: cfg.Region.Gateway.ReuseSessions}, told: map[string]time.Time{}, clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}}}
 	g.local.earlyCommits = early.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger)
 	g.new = &freshness{look: func(ctx context.Context) error {
 		shards := g.leaders.joined()

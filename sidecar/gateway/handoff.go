@@ -120,6 +120,7 @@ func (s *session) changeServer(leader leadership) *backend {
 	old := s.backend
 	s.backend, s.next, s.leader = s.next, nil, leader
 	s.track.Moved()
+	s.track.SetLost(lostIn(s.backend.greeting))
 	s.backend.greeting = nil
 	if s.backend.renumbered {
 		s.renumbered = time.Now()

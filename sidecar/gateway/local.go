@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/early"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
+	"quorate/sidecar/probing"
 	"quorate/sidecar/replicationslots"
 )
 
@@ -43,6 +44,7 @@ type localServer struct {
 	region  string
 	secret  string // see pgserver.Server.Verifier
 	leaders *leaders
+	prober  *probing.Prober
 	log     *slog.Logger
 
 	earlyCommits *early.Keeper
@@ -277,6 +279,7 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 		conn.Close()
 		return nil, err
 	}
+	b.greeting = append(b.greeting, lostMarkers(a.local.prober.Report())...)
 	guard := func(conn net.Conn) net.Conn { return a.local.earlyCommits.Watch(conn, b.key.Process) }
 	if a.slots != nil {
 		b.conn, b.greeting = a.slots.Attach(conn, b.key.Process, guard), append(b.greeting, replicationslots.Marker...)

@@ -106,6 +106,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		options.Listeners = g.listenRoutines.words.Load
 	}
 	s.track = tracker.New(options)
+	s.track.SetLost(lostIn(s.backend.greeting))
 	s.host = credentials.HostOf(c.raw)
 	if role := o.parameters["user"]; writes {
 		s.last = g.writers.of(role)

@@ -30,6 +30,7 @@ const (
 	// Notes: the region works, and an operator should look.
 
 	Promoting
+	LostFeatures
 	Drained
 	TransactionIDs
 	Seeding

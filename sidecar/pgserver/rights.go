@@ -33,6 +33,7 @@ var superuserFor = map[string]string{
 	"globals":             "read password verifiers",
 	Vetting:               "read the files of the WAL, write that of a snapshot, end superusers' sessions",
 	Vetting + " snapshot": "read password verifiers",
+	Probing:               "read and write the server's files and catalogs, to try what PostgreSQL does not promise",
 	"logins":              "read password verifiers",
 	"set-up":              "create event triggers and a publication for all tables",
 	"upgrade":             "end superusers' sessions",
@@ -50,6 +51,9 @@ var superuserFor = map[string]string{
 	"recovery":            "read the progress of a replication origin",
 	"doctor":              "read all settings and the state of all sessions",
 }
+
+// Probing is the purpose of the sessions that run the probes of package internals.
+const Probing = "probes"
 
 // SuperuserDSN returns a connection string for sessions of a superuser with the
 // replicated database.

@@ -14,6 +14,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/replication/internals"
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
@@ -69,6 +70,8 @@ type connection struct {
 	session *shard.Session   // main's; nil until the connections are open
 	parts   []*shard.Session // those of all shards, main's first; mu guards it
 
+	probed internals.Report // at the beginning
+
 	ddlKey      []byte    // authenticates the database's DDL messages
 	start       time.Time // start time of the postmaster
 	publication string    // identifies the publication
@@ -120,7 +123,11 @@ func (c *connection) run(ctx context.Context) error {
 		}
 		return endOf(ctx, c.rewind(ctx, id.Rewind, id.RewindFrom))
 	}
-	sampler, err := sequence.NewSampler(ctx, c.samples)
+	newSampler := sequence.NewSampler
+	if c.probed.Failed(internals.WALSequences) {
+		newSampler = sequence.NewSamplerWithoutWAL
+	}
+	sampler, err := newSampler(ctx, c.samples)
 	if err != nil {
 		return endOf(ctx, err)
 	}
@@ -152,7 +159,7 @@ func (c *connection) serve(ctx context.Context, sampler *sequence.Sampler, names
 		Synchronous: c.synchronous,
 	}
 	for _, run := range []func(context.Context) error{
-		c.untilEnded, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze,
+		c.untilEnded, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes,
 		c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles, c.session.RunReplay,
 	} {
 		g.Go(func() error { return run(together) })

@@ -38,7 +38,7 @@ type vetter struct {
 	cfg     *config.Config
 	mu      *monitor.Monitor
 	log     *slog.Logger
-	watcher *globals.Watcher
+	watcher *globals.Watcher // nil: the WAL is not understood
 
 	suspects []uint64 // commits that may have, and are not dealt with
 	anyone   bool     // so may any commit that waits
@@ -55,12 +55,16 @@ func (c *connection) vet(ctx context.Context) error {
 	if err := catalog.LeaveRolesOut(ctx, c.committed.Exporter, !c.cfg.ReplicateRoles); err != nil {
 		return endOf(ctx, err)
 	}
-	watcher, err := globals.NewWatcher(ctx, c.committed.Exporter, uint64(c.redelivered))
+	watcher, err := c.newWatcher(ctx)
 	if err != nil {
 		return endOf(ctx, err)
 	}
 	// A commit from before the replication slot's position may still wait after a repair.
 	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true}
+	round := v.round
+	if c.rolesLost() {
+		round, c.committed.WithoutWaiting = v.roundWithoutRoles, true
+	}
 	vetting := pgserver.PeriodicCheck{What: "look for commits that change roles or settings", Within: pgserver.CheckWithin, Log: c.log}
 	for {
 		var upTo uint64
@@ -74,7 +78,7 @@ func (c *connection) vet(ctx context.Context) error {
 		c.mu.Lock()
 		upTo, c.ledger.Vetting.Reading, relaxed = c.ledger.Arrivals, c.ledger.Arrivals, !slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Proposing().IsZero() })
 		c.mu.Unlock()
-		done, err := v.round(ctx)
+		done, err := round(ctx)
 		if done {
 			c.mu.Lock()
 			c.ledger.Vetting.Vetted = upTo
@@ -136,9 +140,7 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	v.suspects = waiting // the others are visible, and in any state that is sent
-	v.mu.Lock()
-	term, follows, replicated := v.conn.sendsGlobalsIn(), v.conn.main.Settled() && v.conn.main.Proposing().IsZero(), v.conn.region.logLevel >= 2
-	v.mu.Unlock()
+	term, follows, replicated := v.standing()
 	switch {
 	case !replicated:
 		done = true
@@ -153,6 +155,14 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 	// A gateway may wait for a commit that is visible.
 	v.anyone = !done
 	return done, err
+}
+
+// standing returns the term in which roles and settings can be sent, whether the region follows
+// another one instead, and whether the log carries them at all.
+func (v *vetter) standing() (term paxosgroup.Ballot, follows, replicated bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.conn.sendsGlobalsIn(), v.conn.main.Settled() && v.conn.main.Proposing().IsZero(), v.conn.region.logLevel >= 2
 }
 
 // sendsGlobalsIn returns the term in which roles and settings can be sent; zero if there is
@@ -247,8 +257,10 @@ func (v *vetter) refresh(ctx context.Context, arrival uint64) error {
 		return nil
 	}
 	v.looked, v.lookedAt = time.Now(), arrival
-	if err := v.watcher.Relocate(ctx); err != nil {
-		return err
+	if v.watcher != nil {
+		if err := v.watcher.Relocate(ctx); err != nil {
+			return err
+		}
 	}
 	changed, err := catalog.GlobalsChanged(ctx, v.conn.committed.Exporter)
 	if err == nil && (changed || term != v.sentIn) {

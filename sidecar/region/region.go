@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/probing"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/sidecarpb"
@@ -40,6 +41,7 @@ type Region struct {
 	stoppages *stoppage.History // its own lock may be taken under mu
 	seeding   *seeding.Progress // nil: nothing is ever loaded
 	outcomes  *compare.Outcomes
+	prober    *probing.Prober
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -73,6 +75,7 @@ type Config struct {
 	Shards          shard.Config
 	Seeding         *seeding.Progress // of images for this region's database
 	Outcomes        *compare.Outcomes // receives what replay finds for paxosctl verify
+	Prober          *probing.Prober   // of this region's server; nil in a witness
 	DeadlocksBroken func() uint64     // see pgserver.Server
 }
 
@@ -82,7 +85,7 @@ func New(c Config) *Region {
 	r := &Region{
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: stoppage.Load(s.Region.DataDir, s.Logger),
-		seeding: c.Seeding, outcomes: c.Outcomes, ledger: &shard.Ledger{},
+		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, ledger: &shard.Ledger{},
 	}
 	r.shards = shard.NewSet(s, shard.Shared{Database: r, Monitor: r.mu, Ledger: r.ledger, Health: r.health, Stoppages: r.stoppages})
 	r.main = r.shards.Main()

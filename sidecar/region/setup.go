@@ -121,7 +121,8 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 		return 0, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	if _, err := db.PassLostIDs(setup, conn); err != nil {
+	started, err := db.PassLostIDs(setup, conn)
+	if err != nil {
 		return 0, err
 	}
 	st, unread := db.ReadState(setup, conn)
@@ -131,6 +132,9 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	}
 	if unread != nil {
 		return 0, unread
+	}
+	if _, err := r.probe(setup, started); err != nil {
+		return 0, err
 	}
 	id, _ := member.Current()
 	if st.Incarnation != 0 && !id.Founded {

@@ -70,6 +70,7 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	if u := r.unapplied; !u.since.IsZero() && now.Sub(u.since) > unappliedLong {
 		p.Add(health.RemoteApply, health.Of("commits with synchronous_commit = remote_apply wait for region "+u.region+", which has not applied them", health.ShowStatus))
 	}
+	r.reportLostFeatures(p)
 	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), "grep -r 'canceling wait for synchronous replication' /var/log/postgresql"))
 	leader := cmp.Or(r.main.TermRegion(), "LEADER")
 	p.Add(health.StrayRoles, health.Of(r.carried.stray.describe(leader), "psql -h HOST -c 'COMMAND'   # HOST: the server of region "+leader))

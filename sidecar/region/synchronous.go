@@ -6,8 +6,13 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/replication/internals"
+	"quorate/sidecar/gateway/tracker"
 )
 
 // proveWithin bounds the attempts to see a test commit wait.
@@ -22,7 +27,7 @@ func (c *connection) makeSynchronous(ctx context.Context) error {
 		return err
 	}
 	defer c.syncTestConn.Close(context.WithoutCancel(ctx))
-	if _, err := c.syncTestConn.Exec(ctx, "SET synchronous_commit = on"); err != nil {
+	if _, err := c.syncTestConn.Exec(ctx, "SET synchronous_commit = on; SET client_min_messages = warning"); err != nil {
 		return err
 	}
 	c.mu.Update(func() { c.region.held = true })
@@ -47,15 +52,17 @@ func (c *connection) makeSynchronous(ctx context.Context) error {
 }
 
 // proveOnce commits a bookkeeping message and reports whether the commit was seen to
-// wait. The session is then terminated: it has proved what it had to, and might need a
-// leader to return.
+// wait. The wait is then cancelled: it has proved what it had to, and might need a
+// leader to end. That also tries the warning by which gateways know a cancelled wait.
 func (c *connection) proveOnce(ctx context.Context) (waited bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pid := c.syncTestConn.PgConn().PID()
+	var recognised bool
 	released := make(chan error, 1)
 	go func() {
-		_, err := c.syncTestConn.Exec(ctx, "SELECT pg_logical_emit_message(true, $1, 'proof')", entry.LocalPrefix)
+		var err error
+		recognised, err = commitProof(ctx, c.syncTestConn.PgConn())
 		released <- err
 	}()
 	for {
@@ -66,12 +73,43 @@ func (c *connection) proveOnce(ctx context.Context) (waited bool, err error) {
 		}
 		blocked, err := catalog.Blocked(ctx, c.ctl, pid)
 		if err == nil && blocked {
-			_, err = c.ctl.Exec(ctx, "SELECT pg_terminate_backend($1::int)", pid)
+			_, err = c.ctl.Exec(ctx, "SELECT pg_cancel_backend($1::int)", pid)
 		}
-		if err != nil || blocked {
+		if err != nil {
 			cancel()
 			<-released
-			return blocked, err
+			return false, err
+		}
+		if !blocked {
+			continue
+		}
+		if err = <-released; err == nil && !recognised {
+			c.region.prober.Add(internals.Failure{Probe: internals.CancelWarning, Feature: internals.CancelWarnings,
+				Err: errors.New("a cancelled COMMIT does not warn from " + tracker.WaitingRoutine)})
+		}
+		return true, err
+	}
+}
+
+// commitProof commits the message, and reports whether the server has warned of a cancelled wait.
+func commitProof(ctx context.Context, conn *pgconn.PgConn) (warned bool, err error) {
+	conn.Frontend().SendQuery(&pgproto3.Query{String: "SELECT pg_logical_emit_message(true, '" + entry.LocalPrefix + "', 'proof')"})
+	if err := conn.Frontend().Flush(); err != nil {
+		return false, err
+	}
+	var failed error
+	for {
+		message, err := conn.ReceiveMessage(ctx)
+		if err != nil {
+			return false, err
+		}
+		switch m := message.(type) {
+		case *pgproto3.NoticeResponse:
+			warned = warned || m.Code == "01000" && m.Routine == tracker.WaitingRoutine
+		case *pgproto3.ErrorResponse:
+			failed = pgconn.ErrorResponseToPgError(m)
+		case *pgproto3.ReadyForQuery:
+			return warned, failed
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"strings"
+
+	"quorate/sidecar/gateway/sqltext"
 )
 
 const (
@@ -128,6 +130,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 // statement takes one that is prepared under a name, unless that is nil.
 func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 	text, _, _ := bytes.Cut(body, []byte{0})
+	t.refused = t.refused || t.lost.Roles && sqltext.ChangesRoles(string(text))
 	var words listenWords
 	if t.options.Listeners != nil {
 		words.routines = t.options.Listeners()

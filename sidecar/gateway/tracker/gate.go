@@ -16,7 +16,10 @@ const (
 
 // waitCancelled is in the warning with which PostgreSQL ends a wait in COMMIT that was cancelled: the
 // function that warns, in every language. After it PostgreSQL reports success.
-var waitCancelled = []byte("\x00RSyncRepWaitForLSN\x00")
+var waitCancelled = []byte("\x00R" + WaitingRoutine + "\x00")
+
+// WaitingRoutine is that function. The sidecar's test commit tries that the server names it.
+const WaitingRoutine = "SyncRepWaitForLSN"
 
 // Wait is what the gateway must wait for before a message may leave.
 type Wait struct {

@@ -130,7 +130,7 @@ func (t *Tracker) notice(body []byte) (own bool, e Event) {
 		return true, CommitCancelled
 	case code == "01000" && bytes.Contains(body, waitCancelled): // by the sidecar, a timeout or another session
 		t.gate.owe(true)
-	case code == "01000" && !bytes.HasSuffix(body, []byte{0, 0}) && (t.options.Writes || t.id != ""):
+	case code == "01000" && (t.lost.CancelWarning || !bytes.HasSuffix(body, []byte{0, 0})) && (t.options.Writes || t.id != ""):
 		// It may be that warning too: the function's name comes last, after a context of any length.
 		t.gate.owe(true)
 		return false, More

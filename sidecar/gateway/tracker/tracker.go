@@ -67,6 +67,8 @@ type Options struct {
 // Tracker follows one session. It is not safe for concurrent use.
 type Tracker struct {
 	options Options
+	lost    Lost
+	refused bool
 
 	up       inbound
 	down     outbound

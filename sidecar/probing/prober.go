@@ -1,0 +1,89 @@
+// Package probing runs the probes of package internals once for each start of this region's server
+// and of the sidecar, and keeps the result for the region and the gateway.
+package probing
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/internals"
+	"quorate/sidecar/pgserver"
+)
+
+// Prober knows which features this region's server has lost. It is safe for concurrent use, and a
+// nil Prober knows of none.
+type Prober struct {
+	db  *pgserver.Server
+	log *slog.Logger
+
+	mu     sync.Mutex
+	start  time.Time // of the server that report is about
+	report internals.Report
+}
+
+// New returns a Prober that has tried nothing yet.
+func New(db *pgserver.Server, log *slog.Logger) *Prober { return &Prober{db: db, log: log} }
+
+// Try runs all probes on a server.
+func Try(ctx context.Context, db *pgserver.Server) (internals.Report, error) {
+	return internals.Try(ctx, func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, pgserver.Probing) })
+}
+
+// Ensure runs the probes, unless each has a verdict on the server that started at this time.
+func (p *Prober) Ensure(ctx context.Context, start time.Time) (internals.Report, error) {
+	if p == nil {
+		return nil, nil
+	}
+	p.mu.Lock()
+	known, same := p.report, p.start.Equal(start)
+	p.mu.Unlock()
+	if same && known.Final() {
+		return known, nil
+	}
+	report, err := Try(ctx, p.db)
+	if err != nil {
+		return nil, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if same { // Try does not repeat this one
+		report = append(report, slices.DeleteFunc(slices.Clone(p.report), func(f internals.Failure) bool { return f.Probe != internals.CancelWarning })...)
+	}
+	for _, f := range report {
+		p.tell(f)
+	}
+	p.start, p.report = start, report
+	return report, nil
+}
+
+// Add adds the failure of a probe that the caller has run itself.
+func (p *Prober) Add(f internals.Failure) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.report.Failed(f.Probe) {
+		p.tell(f)
+		p.report = append(slices.Clone(p.report), f)
+	}
+}
+
+// tell logs a failure that is new. The caller holds mu.
+func (p *Prober) tell(f internals.Failure) {
+	if !slices.ContainsFunc(p.report, func(old internals.Failure) bool { return old.Probe == f.Probe && old.Untried == f.Untried }) {
+		p.log.Error("a feature is not available on this PostgreSQL server", "feature", f.Feature, "problem", f.String(), "fix", f.Fix())
+	}
+}
+
+// Report returns the probes that have not passed.
+func (p *Prober) Report() internals.Report {
+	if p == nil {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.report
+}

@@ -1,0 +1,84 @@
+package region
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"quorate/replication/catalog"
+	"quorate/replication/internals"
+	"quorate/sidecar/health"
+	"quorate/sidecar/pgserver"
+)
+
+// probeAgain is the pause before probes are repeated that could not be tried.
+const probeAgain = 3 * time.Second
+
+// probe tries what PostgreSQL does not promise on the server that started at this time. It returns
+// an error if the server cannot replicate at all. A probe without a verdict is no such error: what
+// stands in its way may be a COMMIT that waits for this sidecar.
+func (r *Region) probe(ctx context.Context, start time.Time) (internals.Report, error) {
+	report, err := r.prober.Ensure(ctx, start)
+	for _, f := range report {
+		if f.Feature == internals.Replication && !f.Untried {
+			return nil, errors.New(f.String() + ": " + f.Fix())
+		}
+	}
+	return report, err
+}
+
+// reportLostFeatures adds to HEALTH what the probes have found.
+func (r *Region) reportLostFeatures(p *health.Report) {
+	for _, f := range r.prober.Report() {
+		if f.Feature != internals.Replication || f.Untried { // otherwise the region is out of service, and says so
+			p.Add(health.LostFeatures, health.Of(f.String(), f.Fix()))
+		}
+	}
+}
+
+// refuseLostFeatures runs the probes, and has the database refuse the statements of the features
+// that are lost.
+func (c *connection) refuseLostFeatures(ctx context.Context) (err error) {
+	if c.probed, err = c.region.probe(ctx, c.start); err != nil {
+		return err
+	}
+	return catalog.SetLostFeatures(ctx, c.ctl, c.probed.Reasons())
+}
+
+// repeatProbes runs the probes again until each has a verdict. It ends the connection if one
+// fails, because the connection chose its ways of working before.
+func (c *connection) repeatProbes(ctx context.Context) error {
+	for settled := c.probed.Final(); !settled; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(probeAgain):
+		}
+		report, err := c.region.prober.Ensure(ctx, c.start)
+		if slices.ContainsFunc(report, func(f internals.Failure) bool {
+			return !f.Untried && f.Probe != internals.CancelWarning && !c.probed.Failed(f.Probe)
+		}) {
+			return errors.New("a probe of the server has failed")
+		}
+		if err == nil {
+			err = c.setLostFeatures(ctx, report)
+		}
+		if err != nil && ctx.Err() == nil {
+			c.log.Warn("cannot repeat the probes of the server, retrying", "err", err)
+		}
+		settled = err == nil && report.Final()
+	}
+	return nil
+}
+
+func (c *connection) setLostFeatures(ctx context.Context, report internals.Report) error {
+	ctx, cancel := context.WithTimeout(ctx, pgserver.CheckWithin)
+	defer cancel()
+	conn, err := c.server.Connect(ctx, pgserver.Probing)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	return catalog.SetLostFeatures(ctx, conn, report.Reasons())
+}

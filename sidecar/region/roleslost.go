@@ -1,0 +1,70 @@
+package region
+
+import (
+	"context"
+
+	"quorate/replication/globals"
+	"quorate/replication/internals"
+)
+
+// Where a probe of the feature internals.Roles has failed, the sidecar cannot read a waiting commit,
+// or cannot find it in the WAL. It cannot replicate a command on roles before its COMMIT returns
+// then. Gateways refuse such commands. The vetter ends the sessions that run one all the same, and
+// holds up no other commit.
+
+// rolesLost reports whether that is so.
+func (c *connection) rolesLost() bool {
+	return c.probed.Failed(internals.SnapshotFile) || c.probed.Failed(internals.WALCatalogs)
+}
+
+// newWatcher returns nil if this server's WAL is not understood.
+func (c *connection) newWatcher(ctx context.Context) (*globals.Watcher, error) {
+	if c.probed.Failed(internals.WALCatalogs) {
+		return nil, nil
+	}
+	watcher, err := globals.NewWatcher(ctx, c.committed.Exporter, uint64(c.redelivered))
+	if err == nil && c.rolesLost() {
+		watcher.IgnoreDrops()
+	}
+	return watcher, err
+}
+
+// roundWithoutRoles is round for such a server.
+func (v *vetter) roundWithoutRoles(ctx context.Context) (done bool, err error) {
+	if v.watcher != nil {
+		found, _, err := v.watcher.Commits(ctx) // where the WAL cannot be followed, the locks still tell
+		if err != nil {
+			return false, err
+		}
+		v.suspects = append(v.suspects, found...)
+	}
+	writers, err := v.conn.committed.RoleWriters(ctx)
+	if err != nil {
+		return false, err
+	}
+	if len(v.suspects) == 0 && len(writers) == 0 {
+		return true, nil
+	}
+	term, follows, replicated := v.standing()
+	if !replicated {
+		v.suspects = nil
+		return true, nil
+	}
+	if term.IsZero() && !follows {
+		return false, nil // ending a session would show its commit, of which it is not known whether it counts
+	}
+	ended, err := v.conn.committed.EndTransactions(ctx, append(writers, v.suspects...))
+	if err != nil {
+		return false, err
+	}
+	if ended > 0 {
+		v.log.Warn("terminated sessions that changed roles or settings, because this server has failed a probe: see paxosctl status", "sessions", ended)
+	}
+	if term.IsZero() {
+		v.mu.Update(func() { v.conn.region.carried.refused = true })
+	} else if done, err = v.replicate(ctx, term); !done || err != nil { // what has committed stands
+		return false, err
+	}
+	v.suspects = nil
+	return true, nil
+}

@@ -1,0 +1,146 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox"
+)
+
+// TestLostFeatures: a region whose server fails a probe says which feature is lost, refuses that
+// feature's statements, and holds up no other commit. A built-in function that has lost its name
+// stands for a release of PostgreSQL that behaves differently.
+func TestLostFeatures(t *testing.T) {
+	// With this lease, a new term can only come from a sidecar that has given up.
+	c := Start(t, Options{Regions: 3, Settings: map[string]string{"consensus.lease_duration": "5s"}})
+	c.Exec(c.Leader(), "CREATE ROLE clerk", "GRANT CREATE ON SCHEMA public TO clerk", "CREATE TABLE orders (id serial PRIMARY KEY)")
+	c.scenario(t, "no edited snapshot", func(t *testing.T, c *Cluster) {
+		rolesAreLost(t, c, "pg_export_snapshot", "snapshot_file", "GRANT TEMP ON DATABASE app TO clerk")
+	})
+	c.scenario(t, "no readable WAL", func(t *testing.T, c *Cluster) { rolesAreLost(t, c, "pg_read_binary_file", "wal_catalogs") })
+	c.scenario(t, "no replication", replicationIsLost)
+	c.scenario(t, "a probe that cannot be tried", probeIsRepeated)
+}
+
+// renameBuiltIn renames functions in a region's two databases, without the sidecar knowing, and
+// restarts the sidecar.
+func (c *Cluster) renameBuiltIn(region, from, to string) {
+	c.t.Helper()
+	c.KillNow(region, sandbox.Sidecar)
+	for _, dsn := range []string{c.DSN(region), c.maintenanceDSN(region)} {
+		runOn(c.t, dsn, asOperator, "SET synchronous_commit = local",
+			fmt.Sprintf("UPDATE pg_proc SET proname = '%s' WHERE proname = '%s' AND pronamespace = 'pg_catalog'::regnamespace", to, from))
+	}
+	c.StartAgain(region)
+}
+
+func (c *Cluster) awaitHealth(region, state, text string, has bool) {
+	c.t.Helper()
+	c.Eventually(time.Minute, fmt.Sprintf("%s is %s, with %q in HEALTH: %t", region, state, text, has), func(context.Context) error {
+		if r := c.Region(region); r.State != state || strings.Contains(r.Health, text) != has {
+			return fmt.Errorf("%s: %s", r.State, r.Health)
+		}
+		return nil
+	})
+}
+
+func (c *Cluster) quorateCheck(region string) (string, error) {
+	out, err := exec.CommandContext(c.t.Context(), Daemon(c.t), "check", "--config", c.Region(region).ConfigFile).CombinedOutput()
+	return string(out), err
+}
+
+// rolesAreLost hides a function from the region that then leads. No gateway reads the direct commands.
+func rolesAreLost(t *testing.T, c *Cluster, function, probe string, direct ...string) {
+	healthy := c.Leader()
+	broken := c.other(healthy)
+	c.renameBuiltIn(broken, function, "hidden_"+function)
+	c.awaitHealth(broken, "following", "probe "+probe+" fails", true)
+	out, err := c.quorateCheck(broken)
+	if err != nil || !strings.Contains(out, "warning: "+probe+": commands on roles") || strings.Contains(out, "database app: ok") {
+		t.Errorf("quorate check: %v\n%s", err, out)
+	}
+	c.Exec(healthy, "CREATE ROLE before_"+probe) // The region still applies what another one sends.
+	c.AwaitEqual()
+	c.HandOver(broken)
+	term := c.replica(broken).GetBallotCounter()
+
+	for _, via := range []string{broken, healthy} {
+		gateway := c.GatewayAt(via, "gateway", "")
+		if _, err := tryOn(t, gateway, "CREATE ROLE refused"); sqlState(err) != "0A000" {
+			t.Errorf("CREATE ROLE through the gateway of %s: %v, want 0A000", via, err)
+		}
+		runOn(t, gateway, "INSERT INTO orders DEFAULT VALUES", "CREATE TABLE granted ()", "GRANT SELECT ON granted TO clerk", "DROP TABLE granted",
+			"SET ROLE clerk", "CREATE TABLE owned (id serial)", "INSERT INTO owned DEFAULT VALUES", "DROP TABLE owned",
+			"CREATE TEMP TABLE passing ()", "DROP TABLE passing")
+	}
+	if query[bool](c, broken, "SELECT to_regrole('refused') IS NOT NULL") {
+		t.Error("a command that was refused has run")
+	}
+	for _, command := range append(direct, "CREATE ROLE direct_"+probe, "ALTER ROLE clerk SET work_mem = '5MB'", "CREATE ROLE beside_"+probe+"; CREATE TABLE beside_"+probe+" ()") {
+		if _, err := tryOn(t, c.DSN(broken), command); err == nil {
+			t.Errorf("%s was acknowledged before a majority had it", command)
+		}
+		c.Exec(broken, "INSERT INTO orders DEFAULT VALUES")
+	}
+	highest := query[int](c, broken, "SELECT max(nextval('orders_id_seq'))::int FROM generate_series(1, 5000)")
+	if now := c.replica(broken).GetBallotCounter(); now != term {
+		t.Errorf("the leader's term was %v and is %v", term, now)
+	}
+
+	c.KillNow(broken, sandbox.Sidecar)
+	leader := c.Leader(c.Others(broken)...)
+	if next := query[int](c, leader, "SELECT nextval('orders_id_seq')::int"); next <= highest {
+		t.Errorf("the next leader hands out %d after %d", next, highest)
+	}
+	runOn(t, c.GatewayAt(healthy, "gateway", ""), "CREATE ROLE after_"+probe)
+	c.StartAgain(broken)
+	c.awaitHealth(broken, "following", "probe "+probe+" fails", true)
+	c.renameBuiltIn(broken, "hidden_"+function, function)
+	c.awaitHealth(broken, "following", "probe", false)
+	if err := c.Differences(t.Context(), time.Minute); err != nil {
+		t.Error(err)
+	}
+}
+
+func replicationIsLost(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	broken := c.other(leader)
+	c.renameBuiltIn(broken, "age", "hidden_age")
+	c.awaitHealth(broken, "stopped", "can neither lead nor follow, because probe next_xid fails", true)
+	if out, err := c.quorateCheck(broken); err == nil || !strings.Contains(out, "error: next_xid: ") {
+		t.Errorf("quorate check: %v\n%s", err, out)
+	}
+	// The region still votes: without it there would be no majority.
+	third := c.other(leader, broken)
+	c.KillNow(third, sandbox.Sidecar)
+	c.Exec(leader, "INSERT INTO orders DEFAULT VALUES")
+	c.StartAgain(third)
+	c.renameBuiltIn(broken, "hidden_age", "age")
+	c.AwaitEqual()
+}
+
+func probeIsRepeated(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	region := c.other(leader)
+	locker, err := pgx.Connect(t.Context(), c.maintenanceDSN(region))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer locker.Close(context.Background())
+	must(t, locker, asOperator, "BEGIN", "INSERT INTO pg_description VALUES (0, 0, 0, 'the row that a probe inserts')")
+	c.KillNow(region, sandbox.Sidecar)
+	c.StartAgain(region)
+	c.awaitHealth(region, "following", "probe snapshot_file could not be tried yet", true)
+	c.Exec(leader, "INSERT INTO orders DEFAULT VALUES")
+	c.AwaitEqual()
+	must(t, locker, "ROLLBACK")
+	c.awaitHealth(region, "following", "probe", false)
+	c.HandOver(region)
+	runOn(t, c.GatewayAt(region, "gateway", ""), "CREATE ROLE tried")
+}
