@@ -50,6 +50,9 @@ const closeTables = `DO $$ DECLARE t regclass; BEGIN
 	END LOOP;
 	UPDATE pg_trigger SET tgisinternal = true WHERE tgname = 'quorate_guard' AND NOT tgisinternal; END $$`
 
+// guardFunctions finds a guard, or what is left of one.
+const guardFunctions = `SELECT FROM pg_proc WHERE proname IN ('quorate_guard', 'quorate_guard_writes') AND pronamespace = 'pg_catalog'::regnamespace`
+
 // dropGuard takes all of it out of a database.
 const dropGuard = `DELETE FROM pg_depend d USING pg_event_trigger e
 		WHERE d.classid = 'pg_event_trigger'::regclass AND d.objid = e.oid AND d.deptype = 'e' AND e.evtname IN ('quorate_guard', 'quorate_guard_rewrite');

@@ -78,12 +78,13 @@ func ReadPlaced(ctx context.Context, conn *pgx.Conn, names []string) ([]Placed, 
 	return placed, nil
 }
 
-// PlaceShards is PlaceShard in a transaction of its own, for several shards.
+// PlaceShards is PlaceShard in a transaction of its own, for several shards. Like Install it only
+// reads if the database has them so already.
 func PlaceShards(ctx context.Context, conn *pgx.Conn, shards []Placed) error {
 	if len(shards) == 0 {
 		return nil
 	}
-	return bookkeeping(ctx, conn, func(tx pgx.Tx) error {
+	return bookkeepingIfNeeded(ctx, conn, func(tx pgx.Tx) error {
 		for _, p := range shards {
 			if err := PlaceShard(ctx, tx, p); err != nil {
 				return err

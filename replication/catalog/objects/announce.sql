@@ -79,13 +79,13 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.make_tell_id() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
 BEGIN
-    EXECUTE format($create$
+    PERFORM quorate.ensure_function('quorate.tell_id()', format($create$
 CREATE OR REPLACE FUNCTION quorate.tell_id() RETURNS boolean LANGUAGE plpgsql AS $tell$
 BEGIN
     RAISE INFO USING ERRCODE = 'QU001', MESSAGE = %s;
     RETURN true;
 END
-$tell$ $create$, quorate.told_id());
+$tell$ $create$, quorate.told_id()));
 END $make$;
 
 -- leave_wait has a gateway await the running transaction's COMMIT instead of the server, if the

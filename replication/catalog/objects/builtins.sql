@@ -74,6 +74,9 @@ BEGIN
         DELETE FROM pg_init_privs WHERE classoid = 'pg_proc'::regclass AND objoid = f.oid;
         INSERT INTO pg_init_privs SELECT f.oid, 'pg_proc'::regclass, 0, 'i', f.proacl WHERE f.proacl IS NOT NULL;
     END LOOP;
+    IF NOT EXISTS (SELECT FROM pg_proc WHERE proname = 'lo_manage' AND probin IN ('$libdir/lo', 'lo')) THEN
+        RETURN;
+    END IF;
     UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'plpgsql'), probin = NULL, prosrc = $manage$-- by Quorate
 DECLARE
     was pg_catalog.oid;

@@ -37,6 +37,18 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS
 $$ SELECT current_setting('quorate.announced', true) IS NOT NULL $$;
 GRANT EXECUTE ON FUNCTION quorate.started(), quorate.announces() TO PUBLIC;
 
+-- ensure_function runs the command that creates a generated function, unless the function has the
+-- command's body already, and runs with the same rights and settings.
+CREATE OR REPLACE FUNCTION quorate.ensure_function(signature text, command text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $ensure$
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure(signature) AND strpos(command, '$' || p.prosrc || '$') > 0
+                      AND p.prosecdef = (strpos(command, 'SECURITY DEFINER') > 0) AND p.proconfig IS NULL) THEN
+        EXECUTE command;
+    END IF;
+END $ensure$;
+REVOKE ALL ON FUNCTION quorate.ensure_function(text, text) FROM PUBLIC;
+
 -- make_fence creates what a transaction has to pass before it writes: a cached plan over one
 -- row. The shard is a literal, because a parameter makes the query half as expensive again.
 -- The plan's ACCESS SHARE lock on quorate.open lasts until the end of the transaction, and
@@ -74,7 +86,7 @@ DECLARE
         RETURN NEW;
     END IF;$short$, quorate.told_id()) END;
 BEGIN
-    EXECUTE format($create$
+    PERFORM quorate.ensure_function('quorate.pass(text, oid)', format($create$
 CREATE OR REPLACE FUNCTION quorate.pass(command text, relation oid) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $pass$
 BEGIN
     %2$s
@@ -92,8 +104,8 @@ END
 $pass$ $create$, quorate.shard(), look, CASE WHEN beside THEN format(
     $beside$ELSIF pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM %1$L THEN
         PERFORM quorate.enter(%1$L, command, relation);
-    $beside$, quorate.shard()) END);
-    EXECUTE format($create$
+    $beside$, quorate.shard()) END));
+    PERFORM quorate.ensure_function('quorate_fence.fence()', format($create$
 CREATE OR REPLACE FUNCTION quorate_fence.fence() RETURNS trigger LANGUAGE plpgsql AS $fence$
 BEGIN%4$s
     IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
@@ -117,11 +129,17 @@ BEGIN%4$s
     RETURN NEW;
 END
 $fence$ $create$, quorate.shard(), look, CASE WHEN beside THEN 'true' ELSE
-        $if$pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) ''$if$ END, short);
+        $if$pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) ''$if$ END, short));
     -- The function names the sequence, so it and its triggers are to go with that.
-    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
-    VALUES ('pg_proc'::regclass, 'quorate_fence.fence()'::regprocedure, 0, 'pg_class'::regclass, 'quorate.opened'::regclass, 0, 'n');
-    PERFORM setval('quorate.opened', 1, false), quorate.note_opened(); -- an earlier version does not reset it
+    IF NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_proc'::regclass AND d.objid = 'quorate_fence.fence()'::regprocedure
+                      AND d.refclassid = 'pg_class'::regclass AND d.refobjid = 'quorate.opened'::regclass) THEN
+        INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+        VALUES ('pg_proc'::regclass, 'quorate_fence.fence()'::regprocedure, 0, 'pg_class'::regclass, 'quorate.opened'::regclass, 0, 'n');
+    END IF;
+    IF (pg_sequence_last_value('quorate.opened') IS NOT DISTINCT FROM quorate.started())
+       <> EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
+        PERFORM setval('quorate.opened', 1, false), quorate.note_opened(); -- an earlier version does not reset it
+    END IF;
 END $make$;
 
 -- note_opened sets quorate.opened if the fence is open.

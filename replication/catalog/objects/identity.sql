@@ -16,6 +16,15 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) AND a.attgenerated <> ''))
 $$;
 
+-- unidentified returns those of some tables that identify has to change, and whether each has the default.
+CREATE OR REPLACE FUNCTION quorate.unidentified(relations oid[]) RETURNS TABLE (relation oid, by_default boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT c.oid, c.relreplident = 'd' FROM pg_class c
+     WHERE c.oid = ANY (relations) AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND CASE c.relreplident WHEN 'd' THEN NOT quorate.keyed(c.oid) WHEN 'i' THEN EXISTS (
+           SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
+            WHERE i.indrelid = c.oid AND i.indisreplident AND a.attgenerated <> '') END
+$$;
+
 -- identify gives tables REPLICA IDENTITY FULL if they would identify rows by a key that they
 -- lack, or that has a generated column: without it PostgreSQL refuses UPDATE and DELETE, or the
 -- log does not name one row. Every region that creates the table does this, so the regions stay
@@ -23,11 +32,7 @@ $$;
 -- the default again once they have a key.
 CREATE OR REPLACE FUNCTION quorate.identify(relations oid[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    WITH lacking AS (
-        SELECT c.oid, c.relreplident = 'd' AS returns FROM pg_class c
-         WHERE c.oid = ANY (relations) AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND CASE c.relreplident WHEN 'd' THEN NOT quorate.keyed(c.oid) WHEN 'i' THEN EXISTS (
-               SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
-                WHERE i.indrelid = c.oid AND i.indisreplident AND a.attgenerated <> '') END),
+    WITH lacking (oid, returns) AS (SELECT * FROM quorate.unidentified(relations)),
     marked AS (UPDATE pg_trigger t SET tginitdeferred = true FROM lacking l WHERE l.returns AND t.tgrelid = l.oid AND t.tgname = 'quorate_fence' AND t.tgisinternal)
     UPDATE pg_class c SET relreplident = 'f' FROM lacking l WHERE c.oid = l.oid
 $$;
@@ -55,7 +60,9 @@ DECLARE
            AND (NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary AND i.indimmediate)
              OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '')));
 BEGIN
-    PERFORM quorate.identify(lacking);
+    IF EXISTS (SELECT FROM quorate.unidentified(lacking)) THEN
+        PERFORM quorate.identify(lacking);
+    END IF;
     RETURN cardinality(lacking);
 END $$;
 
@@ -88,4 +95,4 @@ BEGIN
     RETURN coalesce((SELECT string_agg(format(E'\n; ALTER TABLE ONLY %s REPLICA IDENTITY %s', w::regclass, CASE WHEN w = ANY (returned) THEN 'DEFAULT' ELSE 'FULL' END), '')
                        FROM unnest(whole) w WHERE quorate.keyed(w)), '');
 END $$;
-REVOKE ALL ON FUNCTION quorate.family(oid), quorate.keyed(oid), quorate.identify(oid[]), quorate.note_virtual(oid[]), quorate.identify_all(), quorate.identified(oid[], text, boolean) FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.family(oid), quorate.keyed(oid), quorate.unidentified(oid[]), quorate.identify(oid[]), quorate.note_virtual(oid[]), quorate.identify_all(), quorate.identified(oid[], text, boolean) FROM PUBLIC;

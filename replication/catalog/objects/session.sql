@@ -39,11 +39,12 @@ END $$;
 
 CREATE OR REPLACE FUNCTION quorate.attend_all() RETURNS bigint
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT count(*) FROM (
-        SELECT quorate.attend(t.tgrelid) FROM pg_trigger t
+    SELECT count(quorate.attend(s.tgrelid)) FROM (
+        SELECT t.tgrelid FROM pg_trigger t
          WHERE t.tgname = 'quorate_fence' AND t.tgisinternal AND t.tgnargs = 0
            AND (EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.tgrelid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
              OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = t.tgrelid AND a.attgenerated <> '')) OFFSET 0) s
+     WHERE quorate.computes(s.tgrelid)
 $$;
 
 -- tell_session puts the session's settings into its transaction, as far as they differ

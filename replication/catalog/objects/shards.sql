@@ -100,7 +100,7 @@ REVOKE ALL ON quorate.gate_%1$s FROM PUBLIC;
 GRANT SELECT ON quorate.gate_%1$s TO PUBLIC $create$, number);
     END IF;
     PERFORM quorate.guard_rows(format('quorate.gate_%s', number)::regclass);
-    EXECUTE format($create$
+    PERFORM quorate.ensure_function(format('quorate_fence.fence_%s()', number), format($create$
 CREATE OR REPLACE FUNCTION quorate_fence.fence_%2$s() RETURNS trigger LANGUAGE plpgsql AS $fence$
 BEGIN
     IF pg_catalog.to_regclass('quorate.gate_%2$s') IS NULL THEN
@@ -120,7 +120,8 @@ BEGIN
     END IF;
     RETURN NULL;
 END
-$fence$;
+$fence$ $create$, shard, number));
+    PERFORM quorate.ensure_function(format('quorate_fence.row_%s()', number), format($create$
 CREATE OR REPLACE FUNCTION quorate_fence.row_%2$s() RETURNS trigger LANGUAGE plpgsql AS $row$
 BEGIN
     IF pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM %1$L AND pg_catalog.to_regclass('quorate.gate_%2$s') IS NOT NULL THEN
@@ -136,7 +137,7 @@ BEGIN
     END IF;
     RETURN NEW;
 END
-$row$ $create$, shard, number);
+$row$ $create$, shard, number));
     RETURN to_regprocedure(format('quorate_fence.fence_%s()', number));
 END $make$;
 
@@ -250,9 +251,24 @@ BEGIN
 END $$;
 
 -- place_shard records a shard as the log has it. The first call makes its gate, closed. A dropped one has no schemas.
+--
+-- A call for a shard that is recorded so already only mends. It leaves main's fence on the tables that
+-- were created while the shard was folded, because their writers may wait in COMMIT for the caller.
 CREATE OR REPLACE FUNCTION quorate.place_shard(shard text, number integer, schemas text[], leader text, apart boolean, decided bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    was_apart boolean;
 BEGIN
+    SELECT s.apart INTO was_apart FROM quorate.shard s WHERE s.name = place_shard.shard AND s.decided = place_shard.decided;
+    IF FOUND THEN
+        PERFORM quorate.make_gate(shard, number), quorate.make_tell_id(), quorate.make_fence();
+        IF was_apart THEN
+            PERFORM quorate.place_fences(shard);
+        ELSE
+            PERFORM quorate.place_parts();
+        END IF;
+        RETURN;
+    END IF;
     INSERT INTO quorate.shard AS s VALUES (shard, number, coalesce(schemas, '{}'), leader, apart, decided, quorate.make_gate(shard, number))
     ON CONFLICT ON CONSTRAINT shard_pkey DO UPDATE SET schemas = excluded.schemas, leader = excluded.leader, apart = excluded.apart, decided = excluded.decided, fence = excluded.fence
      WHERE s.decided <> excluded.decided;

@@ -44,10 +44,15 @@ END $$;
 -- would look like any other. In a database that is being set up nothing is unreported.
 CREATE OR REPLACE FUNCTION quorate.note_unreported(known boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    tables oid[];
 BEGIN
     IF known THEN
-        INSERT INTO quorate.unsent SELECT c.oid FROM pg_class c
-         WHERE CASE WHEN c.oid >= 16384 AND c.relkind = 'r' AND NOT c.relhastriggers THEN quorate.is_unreported(c.oid) END ON CONFLICT DO NOTHING;
+        tables := ARRAY(SELECT c.oid FROM pg_class c
+                         WHERE CASE WHEN c.oid >= 16384 AND c.relkind = 'r' AND NOT c.relhastriggers THEN quorate.is_unreported(c.oid) END);
+        IF tables <> '{}' THEN
+            INSERT INTO quorate.unsent SELECT unnest(tables) ON CONFLICT DO NOTHING;
+        END IF;
     ELSE
         INSERT INTO quorate.reported SELECT c.oid FROM pg_class c WHERE c.relkind = 'm' ON CONFLICT DO NOTHING;
     END IF;
