@@ -12,20 +12,28 @@ import (
 	"quorate/replication/catalog"
 )
 
-// upgradeLook is how often UpgradeSchema looks for what holds it up.
+// upgradeLook is how often WatchUpgrade looks for what holds an upgrade up.
 const upgradeLook = 500 * time.Millisecond
 
 // UpgradeSchema brings what is installed in the database to this version. That needs locks which
 // transactions of clients may hold: one that has read our views, for example, and stays open.
-// Meanwhile it calls held, with a session that it opens by connect, for the client that is in the
-// way, or for nil if there is none.
+// Meanwhile it runs WatchUpgrade.
 func UpgradeSchema(ctx context.Context, conn *pgx.Conn, o catalog.Options, connect func(context.Context) (*pgx.Conn, error), held func(context.Context, *pgx.Conn, *UpgradeBlocker)) error {
-	watching, end := context.WithCancel(ctx)
-	var watcher sync.WaitGroup
-	watcher.Go(func() { watchUpgrade(watching, conn.PgConn().PID(), connect, held) })
-	defer watcher.Wait()
-	defer end()
+	defer WatchUpgrade(ctx, conn, connect, held)()
 	return catalog.Install(ctx, conn, o)
+}
+
+// WatchUpgrade calls held regularly, with a session that it opens by connect, for the client that is
+// in the way of conn, or for nil if there is none. stop returns when the last call has.
+func WatchUpgrade(ctx context.Context, conn *pgx.Conn, connect func(context.Context) (*pgx.Conn, error), held func(context.Context, *pgx.Conn, *UpgradeBlocker)) (stop func()) {
+	watching, end := context.WithCancel(ctx)
+	upgrading := conn.PgConn().PID()
+	var watcher sync.WaitGroup
+	watcher.Go(func() { watchUpgrade(watching, upgrading, connect, held) })
+	return func() {
+		end()
+		watcher.Wait()
+	}
 }
 
 func watchUpgrade(ctx context.Context, upgrading uint32, connect func(context.Context) (*pgx.Conn, error), held func(context.Context, *pgx.Conn, *UpgradeBlocker)) {
@@ -56,48 +64,69 @@ func watchUpgrade(ctx context.Context, upgrading uint32, connect func(context.Co
 	}
 }
 
-// UpgradeBlocker is a client's session that holds a lock which an upgrade needs.
+// UpgradeBlocker is a client's session that holds a lock which an upgrade needs, or which another
+// session needs that is in the way of the upgrade.
 type UpgradeBlocker struct {
-	pid                      int32
-	user, application, state string
-	commits                  bool // waits in COMMIT for other regions
-	captured                 bool // there is a replication slot with its commit
+	pid                                int32
+	database, user, application, state string
+	commits                            bool
 }
 
-// PID returns the process of the session.
-func (b *UpgradeBlocker) PID() int32 { return b.pid }
+// Commits reports whether the session waits in COMMIT for the sidecar.
+func (b *UpgradeBlocker) Commits() bool { return b.commits }
 
 // LogAttrs describes the session for a log message.
 func (b *UpgradeBlocker) LogAttrs() []any {
-	return []any{"pid", b.pid, "user", b.user, "application", b.application, "state", b.state}
+	return []any{"pid", b.pid, "database", b.database, "user", b.user, "application", b.application, "state", b.state}
 }
 
-// MayEnd reports whether the session may be terminated. overdue says that it has held up the upgrade
-// for as long as readers may.
-func (b *UpgradeBlocker) MayEnd(overdue bool) bool {
-	if b.commits {
-		return !b.captured
-	}
-	return overdue
-}
-
-// Problem says which client it is, and how to end it; both are empty if b is nil.
+// Problem says which client it is, and what to do; both are empty if b is nil.
 func (b *UpgradeBlocker) Problem() (text, fix string) {
 	if b == nil {
 		return "", ""
 	}
-	return fmt.Sprintf("the upgrade of schema quorate waits for session %d of user %s (application %q, %s), which holds a lock", b.pid, b.user, b.application, b.state),
-		fmt.Sprintf("SELECT pg_terminate_backend(%d);", b.pid)
+	state, fix := b.state, fmt.Sprintf("SELECT pg_terminate_backend(%d);", b.pid)
+	if b.commits { // ended by hand, the session would show its commit to other clients
+		state, fix = "waiting in COMMIT", "systemctl start quorate"
+	}
+	return fmt.Sprintf("the upgrade of schema quorate waits for session %d of user %s (application %q, %s), which holds a lock", b.pid, b.user, b.application, state), fix
 }
 
-// blockerOf returns the client with the oldest transaction that a session waits for, nil if
-// there is none.
+// EndBlocker terminates a session that is in the way of an upgrade, and reports whether it did.
+//
+// The commit of a session that waits in COMMIT becomes visible when the session ends, and may
+// still be lost. So the database is closed first, and the sessions of all its clients end. It
+// stays closed: the sidecar opens it when it knows what has become of such commits.
+func (db *Server) EndBlocker(ctx context.Context, conn *pgx.Conn, b *UpgradeBlocker) (ended bool, err error) {
+	if b.commits {
+		if err := db.ShutOut(ctx); err != nil {
+			return false, err
+		}
+		if b.database == db.base.Database {
+			return true, nil
+		}
+	}
+	// A session that has begun to wait in COMMIT meanwhile is left to the next look.
+	err = conn.QueryRow(ctx, `SELECT coalesce(bool_or(pg_terminate_backend(pid)), false) FROM pg_stat_activity
+		WHERE pid = $1 AND (wait_event IS NOT DISTINCT FROM 'SyncRep') = $2`, b.pid, b.commits).Scan(&ended)
+	if err != nil {
+		return false, fmt.Errorf("terminate session %d: %w", b.pid, err)
+	}
+	return ended, nil
+}
+
+// blockerOf returns a client that a session waits for, directly or through other sessions that wait
+// for locks; nil if there is none. It prefers one that waits in COMMIT, then one that is directly in
+// the way, then the oldest transaction.
 func blockerOf(ctx context.Context, conn *pgx.Conn, pid uint32) (*UpgradeBlocker, error) {
 	var b UpgradeBlocker
-	err := conn.QueryRow(ctx, `SELECT pid, coalesce(usename, ''), application_name, coalesce(state, ''), coalesce(wait_event = 'SyncRep', false),
-			EXISTS (SELECT FROM pg_replication_slots WHERE slot_name LIKE 'quorate\_%')
-		FROM pg_stat_activity WHERE pid = ANY (pg_blocking_pids($1::int4)) AND backend_type = 'client backend' AND NOT starts_with(application_name, 'quorate')
-		ORDER BY xact_start LIMIT 1`, int32(pid)).Scan(&b.pid, &b.user, &b.application, &b.state, &b.commits, &b.captured)
+	err := conn.QueryRow(ctx, `WITH RECURSIVE chain (pid, direct) AS (
+			SELECT b, true FROM unnest(pg_blocking_pids($1::int4)) b
+			UNION SELECT b, false FROM chain c, unnest(pg_blocking_pids(c.pid)) b)
+		SELECT pid, coalesce(datname, ''), coalesce(usename, ''), application_name, coalesce(state, ''), wait_event IS NOT DISTINCT FROM 'SyncRep' AS commits
+		FROM chain JOIN pg_stat_activity USING (pid)
+		WHERE (backend_type = 'client backend' OR wait_event = 'SyncRep') AND (starts_with(application_name, $2) AND usename = session_user) IS NOT TRUE
+		ORDER BY commits DESC, direct DESC, xact_start LIMIT 1`, int32(pid), catalog.ApplicationName).Scan(&b.pid, &b.database, &b.user, &b.application, &b.state, &b.commits)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}

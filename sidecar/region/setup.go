@@ -125,7 +125,9 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	if err != nil {
 		return 0, err
 	}
+	stop := r.endBlockers(setup, db, conn) // a superuser may have locked our tables
 	st, unread := db.ReadState(setup, conn)
+	stop()
 	// A region that was in service does not stop because of another database: see guard.
 	if err := db.Check(setup, conn, preflight.CheckOptions{Guarded: st.Incarnation != 0}, func(preflight.Problem) {}); err != nil {
 		return 0, err

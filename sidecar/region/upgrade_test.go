@@ -2,15 +2,19 @@ package region
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/pgservertest"
 )
 
 // TestUpgradePassesLocks: a client that has locked one of our tables and leaves its transaction
@@ -59,14 +63,15 @@ func TestUpgradePassesLocks(t *testing.T) {
 // that waits for the sidecar then holds a lock that the fence needs, and nothing would release it.
 func TestUpgradePassesCommits(t *testing.T) {
 	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "quorate"})
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "SET synchronous_commit = local", "CREATE DATABASE app")
 	db, err := pgserver.New(pgserver.Config{
-		Postgres: config.Postgres{DSN: server.DSN("postgres"), ApplicationName: "quorate"}, Shard: "main", Logger: slog.New(slog.DiscardHandler),
+		Postgres: config.Postgres{DSN: server.DSN("app"), ApplicationName: "quorate"}, Shard: "main", Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(db.Close)
-	client := postgrestest.Connect(t, server, "postgres")
+	client := postgrestest.Connect(t, server, "app")
 	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE TABLE t (id int)", "RESET synchronous_commit")
 	returned := make(chan error, 1)
 	go func() {
@@ -96,4 +101,96 @@ func TestUpgradePassesCommits(t *testing.T) {
 	if err := conn.QueryRow(t.Context(), "SELECT count(*) FROM public.t").Scan(&kept); err != nil || kept != 1 {
 		t.Errorf("%d rows are left, want 1: %v", kept, err)
 	}
+}
+
+// TestUpgradeBesideWaitingCommit: an upgrade ends a COMMIT that waits for the sidecar only if that is
+// in its way, and then no other client is left to read the commit.
+func TestUpgradeBesideWaitingCommit(t *testing.T) {
+	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "quorate", "synchronous_commit": "local"})
+	admin := postgrestest.Connect(t, server, "postgres")
+	const stale = "UPDATE quorate.version SET objects = 'stale'"
+	for _, tc := range []struct {
+		name      string
+		outdate   string // gives the upgrade something to do
+		commit    string // waits for the sidecar
+		elsewhere bool   // in another database
+		behind    string // another client's, which waits for the commit
+		closes    bool
+	}{
+		{name: "unchanged", outdate: "SELECT", commit: "CREATE TABLE made (id int)"},
+		{name: "not_in_the_way", outdate: stale, commit: "INSERT INTO t VALUES (1)"},
+		{name: "in_the_way", outdate: stale, commit: "CREATE TABLE made (id int)", closes: true},
+		{name: "through_a_chain", outdate: stale, commit: "INSERT INTO t VALUES (1)", behind: "TABLE quorate.status; INSERT INTO t VALUES (1)", closes: true},
+		{name: "from_another_database", outdate: stale, commit: "ALTER ROLE from_another_database_client CONNECTION LIMIT 9", elsewhere: true,
+			behind: "TABLE quorate.status; ALTER ROLE from_another_database_client CONNECTION LIMIT 8", closes: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			open, dsn := pgservertest.Database(t, server, tc.name)
+			db := open()
+			conn, err := db.Connect(ctx, "set-up")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close(ctx)
+			postgrestest.Exec(t, conn, "CREATE TABLE public.t (id int PRIMARY KEY)")
+			installed := catalog.Options{ClusterID: "1", Region: "r1", Level: catalog.LevelMax}
+			if err := errors.Join(catalog.Install(ctx, conn, installed), catalog.OpenFence(ctx, conn, "main", 1, 1)); err != nil {
+				t.Fatal(err)
+			}
+			postgrestest.Exec(t, conn, tc.outdate)
+			reader := postgrestest.Connect(t, server, tc.name)
+
+			// waiting returns when a new session waits for an event, with its process and its result.
+			waiting := func(database, sql, event string) (uint32, <-chan error) {
+				client, err := pgx.Connect(ctx, server.DSN(database)+"?synchronous_commit=on")
+				if err != nil {
+					t.Fatal(err)
+				}
+				pid, returned := client.PgConn().PID(), make(chan error, 1)
+				go func() {
+					defer client.Close(ctx)
+					_, err := client.Exec(ctx, sql)
+					returned <- err
+				}()
+				for !waitsFor(ctx, t, admin, pid, event) {
+					time.Sleep(5 * time.Millisecond)
+				}
+				return pid, returned
+			}
+			database := tc.name
+			if tc.elsewhere {
+				database = "postgres"
+			}
+			committer, returned := waiting(database, tc.commit, "SyncRep")
+			if tc.behind != "" {
+				waiting(tc.name, tc.behind, "transactionid")
+			}
+
+			r := newRegion(&config.Config{Replay: config.Replay{MaxReaderDelay: time.Hour}})
+			if err := r.upgrade(ctx, db, conn, installed); err != nil {
+				t.Fatalf("upgrade: %v", err)
+			}
+			entered, read := enterAs(t, dsn), reader.Ping(ctx)
+			if (entered != nil) != tc.closes || (read != nil) != tc.closes {
+				t.Errorf("a new client gets %v, and a connected one %v; want errors: %v", entered, read, tc.closes)
+			}
+			if tc.closes {
+				if err := <-returned; err == nil || ctx.Err() != nil {
+					t.Errorf("the COMMIT returned %v, want the end of its session", err)
+				}
+			} else if !waitsFor(ctx, t, admin, committer, "SyncRep") {
+				t.Error("the COMMIT waits no longer")
+			}
+		})
+	}
+}
+
+func waitsFor(ctx context.Context, t *testing.T, admin *pgx.Conn, pid uint32, event string) (waits bool) {
+	t.Helper()
+	if err := admin.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND wait_event = $2)", int32(pid), event).Scan(&waits); err != nil {
+		t.Fatalf("does session %d wait for %s: %v", pid, event, err)
+	}
+	return waits
 }
