@@ -208,6 +208,7 @@ func render(t testing.TB, bodies ...[]byte) string {
 }
 
 func TestCapture(t *testing.T) {
+	t.Parallel()
 	server := postgrestest.Start(t, map[string]string{"max_replication_slots": "20", "max_wal_senders": "20"})
 	for _, tc := range []struct {
 		name string

@@ -67,6 +67,7 @@ func decodeAll(t *testing.T, conn *pgx.Conn) (lines []string) {
 // The WAL alone decides which messages of applications an entry has: those that were written at
 // level 6 in a region that took the writes. So decoding it again later gives the same entries.
 func TestMessagesOfApplications(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
 	ctx := t.Context()

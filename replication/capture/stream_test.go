@@ -232,6 +232,7 @@ func isReleased(t testing.TB, released chan error, what string) {
 }
 
 func TestCommitWaitsForConfirm(t *testing.T) {
+	t.Parallel()
 	server := postgrestest.Start(t, nil)
 	db := newDatabase(t, server, "CREATE TABLE t(id int PRIMARY KEY)", "CREATE SEQUENCE s")
 	r := newRecorder(Propose)

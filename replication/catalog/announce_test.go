@@ -37,6 +37,7 @@ func listening(t *testing.T, s *postgres.Server, told *[]string) *pgx.Conn {
 // A session that asks for it is told the id of each transaction that writes, once and
 // before COMMIT. Nobody else is, and there what changes nothing gets no id.
 func TestAnnounce(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	postgrestest.Exec(t, own, "SET client_min_messages = warning")
@@ -82,6 +83,7 @@ func TestAnnounce(t *testing.T) {
 
 // Beside other shards the id says in which log the transaction writes.
 func TestAnnounceInShards(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	var told []string
@@ -114,6 +116,7 @@ func TestAnnounceInShards(t *testing.T) {
 
 // An earlier version had a trigger for it on each table, which goes with the upgrade.
 func TestEarlierAnnounceTriggersGo(t *testing.T) {
+	t.Parallel()
 	_, own := installed(t)
 	open(t, own, 1)
 	postgrestest.Exec(t, own, "CREATE TABLE t (id int PRIMARY KEY)", "SET quorate.bookkeeping = on", "SET session_replication_role = replica",
@@ -137,6 +140,7 @@ func TestEarlierAnnounceTriggersGo(t *testing.T) {
 // A gateway awaits a COMMIT instead of the server only if that would hold a lock on a type whose
 // values may be in the transaction.
 func TestLeaveWait(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	cfg, err := pgx.ParseConfig(s.DSN("postgres"))

@@ -10,6 +10,7 @@ import (
 // TestApproach puts the fence on tables that clients write to. Nobody has to wait for a
 // transaction that stays open, and Install waits for those who have passed.
 func TestApproach(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, long, client := sidecar(t, s), postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, client, "CREATE TABLE busy (id int)", "CREATE TABLE idle (id int)", "SET lock_timeout = '5s'")

@@ -14,6 +14,7 @@ import (
 // The scheduler of pg_cron ignores signals while it waits in COMMIT, and is not started again
 // after it was terminated. It is released, and goes on.
 func TestSchedulerOfCronIsReleased(t *testing.T) {
+	t.Parallel()
 	if conn := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres"); !query[bool](t, conn, "SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pg_cron')") {
 		t.Skip("pg_cron is not installed")
 	}

@@ -10,6 +10,7 @@ import (
 
 // A sequence that fills columns in another shard keeps that shard folded.
 func TestSequencesThatCrossShards(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)

@@ -50,6 +50,7 @@ func statements(t *testing.T, contents [][]byte) []string {
 
 // TestDDL runs the stories below on one server, each in a database of its own.
 func TestDDL(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	for name, story := range map[string]func(*testing.T, *postgres.Server){
 		"replays to the same schema":      replaysToTheSameSchema,

@@ -19,6 +19,7 @@ import (
 // another session. That must take a transaction id too: only then does its COMMIT wait,
 // and the session can be ended in turn.
 func TestNextvalAfterEndDraws(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	first, next := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
@@ -55,6 +56,7 @@ func TestNextvalAfterEndDraws(t *testing.T) {
 
 // After a nextval that was rolled back, the next one takes a transaction id again.
 func TestUseUpDrawn(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	client := postgrestest.Connect(t, s, "postgres")
@@ -76,6 +78,7 @@ func TestUseUpDrawn(t *testing.T) {
 // A region remembers the mark against a client's setval, also across a crash. The values
 // that it was seeded with count as marks.
 func TestMarkOutlastsACrash(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE SEQUENCE marked", "CREATE SEQUENCE unused", "CREATE SEQUENCE seeded", "SELECT setval('seeded', 500)")

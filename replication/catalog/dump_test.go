@@ -27,6 +27,7 @@ func run(t *testing.T, s *postgres.Server, stdin []byte, program string, args ..
 // A dump taken with -N quorate restores into a server that
 // has no Quorate, without an error, and works there as any table does.
 func TestDumpRestoresIntoAPlainServer(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	withPrograms(t, s)
 	open(t, own, 1)
@@ -75,6 +76,7 @@ func TestDumpRestoresIntoAPlainServer(t *testing.T) {
 
 // A dump that contains Quorate's state does not open a fence that has been closed since.
 func TestRestoreOpensNoFence(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	withPrograms(t, s)
 	own, client := leader(t, s, "app")
@@ -97,6 +99,7 @@ func TestRestoreOpensNoFence(t *testing.T) {
 
 // A dump of another cluster that was taken without -N leaves Quorate's own state as it is.
 func TestRestoreOfAnotherClustersState(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	withPrograms(t, s)
 	other, _ := leader(t, s, "other")
@@ -129,6 +132,7 @@ func TestRestoreOfAnotherClustersState(t *testing.T) {
 // A dump that is restored over the leader's own tables leaves everything that Quorate
 // installed in place, and later schema changes are still captured.
 func TestRestoreOverTheLeader(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	withPrograms(t, s)
 	own, client := leader(t, s, "app")

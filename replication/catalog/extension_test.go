@@ -10,6 +10,7 @@ import (
 // The commands in the script of an extension are not captured one by one. What comes before
 // and after them is, whatever a client makes of the settings that tell of a script.
 func TestScriptOfAnExtension(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "app")
 	if query[int](t, own, "SELECT count(*)::int FROM pg_available_extensions WHERE name = 'hstore'") == 0 {

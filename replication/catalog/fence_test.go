@@ -29,6 +29,7 @@ func closed(t *testing.T, own *pgx.Conn, counter int64) {
 }
 
 func TestFence(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, own, "SET quorate.bookkeeping = on")
@@ -257,6 +258,7 @@ func TestFence(t *testing.T) {
 
 // TestShortCutOfFence writes past an open fence without a look at quorate.open.
 func TestShortCutOfFence(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)
@@ -291,6 +293,7 @@ func TestShortCutOfFence(t *testing.T) {
 }
 
 func TestFenceAfterRestart(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	for _, how := range []string{"crash", "clean restart"} {
 		t.Run("fence_after_"+how, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 // A sidecar that has just started may settle a shard as apart, while main's leader in the same
 // region already takes its writes.
 func TestOwnLogLeavesMainsGateOpen(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)

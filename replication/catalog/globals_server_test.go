@@ -17,6 +17,7 @@ import (
 // TestGlobalsOfTheServer follows a leader's server and a follower's through what lies outside
 // the replicated database, and through states that overtake each other.
 func TestGlobalsOfTheServer(t *testing.T) {
+	t.Parallel()
 	one, two := postgrestest.Start(t, nil), postgrestest.Start(t, nil)
 	own, client := leader(t, one, "app")
 	follower := region(t, two, "app")

@@ -19,6 +19,7 @@ const identities = `SELECT string_agg(format('%s %s', relname, relreplident), ',
 // PostgreSQL refuses UPDATE and DELETE of a published table without a key, unless its replica
 // identity is FULL.
 func TestTablesWithoutAKey(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE DATABASE here")
 	old := postgrestest.Connect(t, s, "here")
@@ -108,6 +109,7 @@ func TestTablesWithoutAKey(t *testing.T) {
 // replica identity is FULL, so it refuses them. The statement that makes such a table
 // says so, and so does the check of the server.
 func TestVirtualColumnsWithoutAKey(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	postgrestest.Since(t, s, 18)
 	open(t, own, 1)
@@ -157,6 +159,7 @@ func TestVirtualColumnsWithoutAKey(t *testing.T) {
 }
 
 func TestUninstallReturnsIdentities(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	client := postgrestest.Connect(t, s, "postgres")

@@ -13,6 +13,7 @@ import (
 
 // A region that is being seeded has its fence closed.
 func TestKeepGlobalsBehindTheFence(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	conn := postgrestest.Connect(t, s, "postgres")
 	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c", Region: "r"}); err != nil {
@@ -26,6 +27,7 @@ func TestKeepGlobalsBehindTheFence(t *testing.T) {
 // A role that the leader has dropped while the region was being seeded is dropped with the
 // next state.
 func TestKeepGlobalsOfTheOldDatabase(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	conn := postgrestest.Connect(t, s, "postgres")
 	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c", Region: "r"}); err != nil {

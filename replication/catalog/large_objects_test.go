@@ -12,6 +12,7 @@ import (
 // The wrappers take the place of built-in functions also where a database has stored calls of
 // them, or changed their privileges. They show in no dump, and Uninstall leaves nothing of them.
 func TestBuiltinsAreWrapped(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := sidecar(t, s), postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, client, "CREATE ROLE plain", "CREATE EXTENSION lo", "CREATE TABLE letter (body oid DEFAULT lo_create(0))", "CREATE VIEW fresh AS SELECT lo_creat(-1)",

@@ -21,6 +21,7 @@ func messages(t *testing.T, own *pgx.Conn, prefix string) []string {
 // TestLevelOfTheLog: a change that older regions cannot read is refused until the level
 // rises, which every region learns from the log.
 func TestLevelOfTheLog(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "one")
 	follower := region(t, s, "two")
@@ -58,6 +59,7 @@ func TestLevelOfTheLog(t *testing.T) {
 // Released binaries refuse a database by its schema version, so that has to rise with the level
 // whose entries they would skip. Shards can still be made afterwards.
 func TestSameServerLevelRaisesTheVersion(t *testing.T) {
+	t.Parallel()
 	s, raised := installed(t)
 	if err := catalog.RaiseLevel(ctx(t), raised, catalog.LevelSameServer); err != nil {
 		t.Fatal(err)

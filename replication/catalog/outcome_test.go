@@ -63,6 +63,7 @@ func randomHistory(r *rand.Rand) history {
 
 // Whatever part of the logs a region has, an answer of quorate.outcome is right or indefinite.
 func TestOutcomeIsNeverWrong(t *testing.T) {
+	t.Parallel()
 	_, own := installed(t)
 	state := catalog.State{Shard: "main", Region: "r1", Leader: "r2", Regions: []catalog.RegionState{{Region: "r1"}, {Region: "r2"}, {Region: "r3"}}}
 	if err := catalog.Publish(ctx(t), own, state); err != nil {
@@ -114,6 +115,7 @@ func TestOutcomeAfterANewServerInAFormerVersion(t *testing.T) {
 }
 
 func TestOutcomeOfOwnTransactions(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	region := query[string](t, own, "SELECT region FROM quorate.identity")
@@ -156,6 +158,7 @@ func TestOutcomeOfOwnTransactions(t *testing.T) {
 // ROLLBACK TO lets a transaction go on in another shard. Whatever it does with savepoints, no id
 // that it has taken or announced may name another log than the one in which it commits.
 func TestIDNamesOnlyTheLogOfTheCommit(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE SCHEMA eu", "CREATE TABLE eu.t (id int)", "CREATE TABLE t (id int)")

@@ -12,6 +12,7 @@ import (
 // A command is in the log where its transaction commits. What others have committed since
 // it ran is before it there, and must not become part of what it concerns.
 func TestOverlappingTransactions(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "from_here")
 	region(t, s, "to_there")

@@ -12,6 +12,7 @@ import (
 
 // The record of a repair is of its transaction, and of one incarnation.
 func TestRepairRecord(t *testing.T) {
+	t.Parallel()
 	_, own := installed(t)
 	at := func(incarnation uint64) pglogrepl.LSN {
 		t.Helper()

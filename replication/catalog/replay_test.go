@@ -14,6 +14,7 @@ import (
 // TestReplayDDL runs the stories below on one server. Each has its own leader and
 // follower: two databases of that server, which therefore have the same roles.
 func TestReplayDDL(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	for name, story := range map[string]func(*testing.T, *regions){
 		"the leader has judged the role":            leaderHasJudged,

@@ -10,6 +10,7 @@ import (
 // Other regions repeat a schema change when it commits, so the roles that it names must have these
 // names until then.
 func TestOpenDDLKeepsRoleNames(t *testing.T) {
+	t.Parallel()
 	server := postgrestest.Start(t, nil)
 	own, client := leader(t, server, "app")
 	other := postgrestest.Connect(t, server, "app")

@@ -12,6 +12,7 @@ import (
 )
 
 func TestRunningTransactions(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	connect := func() *pgx.Conn { return postgrestest.Connect(t, s, "postgres") }
 	conn := connect()

@@ -14,6 +14,7 @@ import (
 // TestShardIndexes has a region that leads eu, and not main, change indexes of eu, and a
 // follower replay that.
 func TestShardIndexes(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	r := newRegions(t, s, "indexes of a shard")
 	postgrestest.Exec(t, r.own, "CREATE ROLE keeper", "CREATE ROLE visitor", "CREATE ROLE idle", "GRANT CREATE ON DATABASE "+r.leader+" TO keeper")

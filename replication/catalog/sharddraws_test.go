@@ -18,6 +18,7 @@ import (
 // A transaction commits if and only if it has drawn from no sequence of another log, in whatever
 // way and at whatever point.
 func TestDrawsAcrossShards(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)

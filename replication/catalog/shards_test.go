@@ -44,6 +44,7 @@ func openGate(t *testing.T, own *pgx.Conn, p catalog.Placed, counter int64, hori
 }
 
 func TestShards(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)
@@ -352,6 +353,7 @@ func TestShards(t *testing.T) {
 // A database without shards keeps the version that earlier binaries know. One with the
 // positions of shards has a newer one, which they refuse.
 func TestPositionsRaiseTheVersion(t *testing.T) {
+	t.Parallel()
 	_, own := installed(t)
 	version := func() int { return query[int](t, own, "SELECT max(version) FROM quorate.version") }
 	if got := version(); got != 8 {

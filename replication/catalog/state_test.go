@@ -9,6 +9,7 @@ import (
 )
 
 func TestSQLFaceForAnOrdinaryRole(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	postgrestest.Exec(t, own, "CREATE ROLE app", "SET default_transaction_read_only = on")
 	now := time.Now().UTC().Truncate(time.Microsecond)

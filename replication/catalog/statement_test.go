@@ -14,6 +14,7 @@ import (
 // TestStatementText lists, for each command, the text that is replicated, wherever the
 // command stands.
 func TestStatementText(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "texts")
 	postgrestest.Exec(t, client, "CREATE TABLE read (id int)",
@@ -78,6 +79,7 @@ func refuseTheUnknown(t *testing.T, client *pgx.Conn) {
 // the square or cube of it, which would mean minutes or hours with this many
 // statements.
 func TestLongQueryString(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "long")
 	postgrestest.Exec(t, client, "CREATE TABLE t (id int)")
@@ -99,6 +101,7 @@ func TestLongQueryString(t *testing.T) {
 // A schema change needs no lock on tables that it does not concern. The database is new, so the
 // planner reads its small catalogs whole.
 func TestSchemaChangesBesideALockedTable(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	_, client := leader(t, s, "beside")
 	other := postgrestest.Connect(t, s, "beside")
@@ -125,6 +128,7 @@ func TestSchemaChangesBesideALockedTable(t *testing.T) {
 // region has any more. So a renaming waits for transactions that have written, and only
 // for those.
 func TestRenamingWaitsForWriters(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	_, client := leader(t, s, "renaming")
 	writer := postgrestest.Connect(t, s, "renaming")
@@ -147,6 +151,7 @@ func TestRenamingWaitsForWriters(t *testing.T) {
 
 // The same holds for transactions that have used the name in a command.
 func TestRenamingWaitsForSchemaChanges(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	_, client := leader(t, s, "renaming")
 	other := postgrestest.Connect(t, s, "renaming")

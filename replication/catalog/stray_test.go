@@ -15,6 +15,7 @@ import (
 // What was changed on a follower's server alone is named and set back: that, and nothing
 // that the leader has changed.
 func TestGlobalsChangedHereAlone(t *testing.T) {
+	t.Parallel()
 	server := postgrestest.Start(t, nil)
 	conn := postgrestest.Connect(t, server, "postgres")
 	postgrestest.Exec(t, conn, "CREATE DATABASE app")
@@ -167,6 +168,7 @@ func TestGlobalsChangedHereAlone(t *testing.T) {
 
 // DROP OWNED is refused where only another shard is led, even if it only takes rights away.
 func TestDropOwnedWhereMainIsNotLed(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "app")
 	postgrestest.Exec(t, client, "CREATE SCHEMA eu", "CREATE TABLE eu.t (id int)", "CREATE TABLE t (id int)", "CREATE ROLE idle", "CREATE ROLE busy", "GRANT SELECT ON t TO idle", "GRANT SELECT ON eu.t TO idle",

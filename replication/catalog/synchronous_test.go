@@ -13,6 +13,7 @@ import (
 )
 
 func TestSynchronous(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)
@@ -65,6 +66,7 @@ func TestSynchronous(t *testing.T) {
 }
 
 func TestTerminateClients(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	a, b, other := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres"), sidecar(t, s)
 	postgrestest.Exec(t, b, "SET application_name = 'psql'")
@@ -81,6 +83,7 @@ func TestTerminateClients(t *testing.T) {
 }
 
 func TestReadOnlyDefault(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
 	for _, on := range []bool{true, true, false} {

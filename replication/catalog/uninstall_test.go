@@ -14,6 +14,7 @@ import (
 // The database of a re-seeded region never made commits wait, because its predecessor
 // had already changed the setting. Uninstalling releases the commits all the same.
 func TestUninstallReleasesCommitsOfASeededDatabase(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	if err := catalog.EnsureSynchronous(ctx(t), own, "quorate"); err != nil {
 		t.Fatal(err)
@@ -31,6 +32,7 @@ func TestUninstallReleasesCommitsOfASeededDatabase(t *testing.T) {
 // Without synchronous_standby_names, COMMIT would return before any other region has the
 // transaction, for as long as the sidecar takes to set it again.
 func TestUninstallBesideASidecarChangesNothing(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	if err := catalog.EnsureSynchronous(ctx(t), own, "quorate"); err != nil {
 		t.Fatal(err)
@@ -62,6 +64,7 @@ func TestUninstallBesideASidecarChangesNothing(t *testing.T) {
 
 // The sidecar was killed while its own connection limit was in force.
 func TestUninstallRestoresTheConnectionLimit(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	name := query[string](t, own, "SELECT current_database()")
 	postgrestest.Exec(t, own, "ALTER DATABASE "+name+" CONNECTION LIMIT 0", "ALTER DATABASE "+name+" SET "+catalog.LimitSetting+" = '12'")

@@ -10,6 +10,7 @@ import (
 )
 
 func TestEmptyUnlogged(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	client, reader := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)

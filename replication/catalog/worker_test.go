@@ -12,6 +12,7 @@ import (
 // its author gave it. Every server can be made to run one that applies a subscription;
 // from PostgreSQL 17 on this worker has a type of its own.
 func TestBackgroundWorkersAreEnded(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own := sidecar(t, s)
 	postgrestest.Exec(t, own, "CREATE DATABASE source", "CREATE TABLE t (a int PRIMARY KEY)",

@@ -16,6 +16,7 @@ import (
 // transactions are, and before their first write too. Those that hold locks in the other
 // shard are ended.
 func TestNeighboursWriteOn(t *testing.T) {
+	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE SCHEMA eu", "CREATE TABLE eu.orders (id int)", "CREATE TABLE shared (id int PRIMARY KEY)",

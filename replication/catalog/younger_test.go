@@ -9,6 +9,7 @@ import (
 // A transaction that keeps its snapshot can change a table that is younger. It does not see
 // the table's fence.
 func TestChangeOfYoungerTable(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "app")
 	postgrestest.Exec(t, client, "CREATE TABLE older (id int)", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")

@@ -28,6 +28,7 @@ func found(t *testing.T, s *postgres.Server) map[string]preflight.Problem {
 
 // The remedies that check prints for settings work, and at once if a reload is enough.
 func TestCheckTellsHowToMendSettings(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"max_prepared_transactions": "5"})
 	own := postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, own, "ALTER SYSTEM SET full_page_writes = off", "ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'", "SELECT pg_reload_conf()", "SELECT pg_sleep(0.2)")
@@ -53,6 +54,7 @@ func TestCheckTellsHowToMendSettings(t *testing.T) {
 
 // A database that was dumped while its writes were ended is restored with that setting.
 func TestCheckOfADatabaseThatIsReadOnly(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own := postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, own, `CREATE DATABASE "The Shop"`, `ALTER DATABASE "The Shop" SET default_transaction_read_only = on`,
@@ -86,6 +88,7 @@ func TestCheckOfADatabaseThatIsReadOnly(t *testing.T) {
 
 // Without event triggers DDL is neither captured nor fenced.
 func TestCheckOfEventTriggersThatAreOff(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	postgrestest.Since(t, s, 17)
 	own := sidecar(t, s)
@@ -106,6 +109,7 @@ func TestCheckOfEventTriggersThatAreOff(t *testing.T) {
 // If ALTER SYSTEM is forbidden, a region can lead if postgresql.conf makes commits
 // wait.
 func TestCheckWithoutAlterSystem(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	postgrestest.Since(t, s, 17)
 	s = postgrestest.Start(t, map[string]string{"allow_alter_system": "off"})
@@ -133,6 +137,7 @@ func TestCheckWithoutAlterSystem(t *testing.T) {
 // A login event trigger that writes keeps clients out of followers. The guard that the
 // warning names lets them in.
 func TestLoginTriggersThatWrite(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	postgrestest.Since(t, s, 17)
 	own := sidecar(t, s)

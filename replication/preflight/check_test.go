@@ -25,6 +25,7 @@ func problemNames(t *testing.T, problems []preflight.Problem, fatal bool) []stri
 }
 
 func TestCheck(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own := postgrestest.Connect(t, s, "postgres")
 	info, problems, err := preflight.Check(ctx(t), own, preflight.CheckOptions{ReplicationSlot: "quorate_r1"})
@@ -61,6 +62,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestCheckOfAnUnfitServer(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "replica", "fsync": "off", "full_page_writes": "off", "max_prepared_transactions": "5",
 		"max_slot_wal_keep_size": "100MB", "max_replication_slots": "0", "max_wal_senders": "1", "superuser_reserved_connections": "0", "max_connections": "20",
 		"synchronous_standby_names": "walreceiver"})
@@ -81,6 +83,7 @@ func TestCheckOfAnUnfitServer(t *testing.T) {
 // A region that runs already has its replication slot, so check need not find room for
 // another one.
 func TestCheckWhileItRuns(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical", "max_replication_slots": "2"})
 	own := postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0123', 'pgoutput')")
@@ -91,6 +94,7 @@ func TestCheckWhileItRuns(t *testing.T) {
 
 // No server of an unsupported version is at hand: this one says it is.
 func TestCheckOfAnOldServer(t *testing.T) {
+	t.Parallel()
 	own := sidecar(t, postgrestest.Start(t, nil))
 	postgrestest.Exec(t, own, "CREATE SCHEMA old", `CREATE FUNCTION old.current_setting(text) RETURNS text LANGUAGE sql AS
 		$$SELECT CASE WHEN $1 = 'server_version_num' THEN '140012' ELSE pg_catalog.current_setting($1) END$$`, "SET search_path = old, pg_catalog")
@@ -102,6 +106,7 @@ func TestCheckOfAnOldServer(t *testing.T) {
 
 // Who is set up not to wait in COMMIT is named, wherever that is set.
 func TestCheckOfSessionsThatDoNotWait(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own := postgrestest.Connect(t, s, "postgres")
 	find := func() string {
@@ -132,6 +137,7 @@ func TestCheckOfSessionsThatDoNotWait(t *testing.T) {
 
 // Clients can take the connections that an ordinary role needs, unless theirs are limited.
 func TestConnectionsLeft(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, admin := sidecar(t, s), postgrestest.Connect(t, s, "postgres")
 	for _, step := range []struct {

@@ -9,6 +9,7 @@ import (
 )
 
 func TestColumnTypes(t *testing.T) {
+	t.Parallel()
 	own := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres")
 	postgrestest.Exec(t, own, "CREATE DOMAIN op AS regoper", "CREATE TYPE call AS (o op[])", "CREATE TABLE t (a regproc, b call, c regprocedure)",
 		"CREATE TABLE child () INHERITS (t)", "CREATE UNLOGGED TABLE passing (a regproc)")

@@ -42,6 +42,7 @@ func runFix(t *testing.T, conn *pgx.Conn, p preflight.Problem) {
 
 // Each hazard is found, and gone when its fix was pasted.
 func TestHazardsAndTheirFixes(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	own := sidecar(t, s)
 	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
@@ -89,6 +90,7 @@ func TestHazardsAndTheirFixes(t *testing.T) {
 
 // Where a region does not lead, DROP INDEX is refused. REINDEX CONCURRENTLY is not, and can fail.
 func TestInvalidIndexesOfAFollower(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	own := sidecar(t, s)
 	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
@@ -98,14 +100,14 @@ func TestInvalidIndexesOfAFollower(t *testing.T) {
 	postgrestest.Exec(t, own, "CREATE TABLE t (id int PRIMARY KEY, name text)", "CREATE INDEX built ON t (name)")
 	closed(t, own, 2)
 	client := postgrestest.Connect(t, s, own.Config().Database)
-	postgrestest.Exec(t, client, "SET default_transaction_read_only = on", "SET statement_timeout = '1s'")
+	postgrestest.Exec(t, client, "SET default_transaction_read_only = on", "SET lock_timeout = '1s'")
 	reader := postgrestest.Connect(t, s, own.Config().Database)
 	postgrestest.Exec(t, reader, "BEGIN", "SELECT FROM t")
 	if _, err := client.Exec(ctx(t), "REINDEX TABLE CONCURRENTLY t"); err == nil {
 		t.Fatal("REINDEX did not wait for a reader")
 	}
 	postgrestest.Exec(t, reader, "COMMIT")
-	postgrestest.Exec(t, client, "RESET statement_timeout")
+	postgrestest.Exec(t, client, "RESET lock_timeout")
 	refused(t, client, "25006", "DROP INDEX t_pkey_ccnew")
 	problems, err := preflight.Hazards(ctx(t), own)
 	if err != nil || len(problems) != 3 { // with that of the table for long values
@@ -130,6 +132,7 @@ func TestInvalidIndexesOfAFollower(t *testing.T) {
 // The leader drops an invalid index with plain SQL, unless it belongs to a shard that another
 // region may lead.
 func TestInvalidIndexesOfTheLeader(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	own := sidecar(t, s)
 	postgrestest.Exec(t, own, "CREATE SCHEMA eu", "CREATE TABLE t (id int)", "CREATE TABLE eu.t (id int)", "CREATE INDEX t_ccnew ON t (id)", "CREATE INDEX t_ccold ON eu.t (id)",
@@ -156,6 +159,7 @@ func TestInvalidIndexesOfTheLeader(t *testing.T) {
 
 // An upgrade of the operating system can change how text is sorted.
 func TestChangedCollation(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	conn := postgrestest.Connect(t, s, "postgres")
 	if _, err := conn.Exec(ctx(t), `CREATE DATABASE "Shop 1" TEMPLATE template0 ENCODING 'UTF8' LOCALE_PROVIDER icu ICU_LOCALE 'en'`); err != nil {
@@ -208,6 +212,7 @@ func TestFixesCanBePasted(t *testing.T) {
 
 // A setting for sessions is printed with the statement that removes it.
 func TestFixOfSessionsThatDoNotWait(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own := sidecar(t, s)
 	postgrestest.Exec(t, own, "CREATE ROLE hasty", "ALTER ROLE hasty SET synchronous_commit = off", "ALTER ROLE hasty IN DATABASE postgres SET synchronous_commit = local",

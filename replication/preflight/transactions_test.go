@@ -15,6 +15,7 @@ import (
 // The result contains sessions with an open transaction. It omits idle sessions, and
 // those that wait in COMMIT, which must not be terminated.
 func TestOpenTransactions(t *testing.T) {
+	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	watch := postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, watch, "SET application_name = 'quorate test'", "CREATE TABLE t (id int)",

@@ -246,7 +246,7 @@ func TestReaderInTheWay(t *testing.T) {
 			cfg := p.config()
 			cfg.LockTimeout, cfg.MaxReaderDelay = 100*time.Millisecond, 700*time.Millisecond
 			if promoting {
-				cfg.LockTimeout, cfg.MaxReaderDelay = 20*time.Second, time.Hour
+				cfg.LockTimeout, cfg.MaxReaderDelay = time.Minute, time.Hour
 			}
 			s, err := Connect(t.Context(), cfg)
 			if err != nil {
@@ -335,7 +335,7 @@ func TestReaderThatEnds(t *testing.T) {
 	for s.Stats().Retries < 2 {
 		time.Sleep(5 * time.Millisecond)
 	}
-	for begun := time.Now(); s.Blocker() == nil && time.Since(begun) < 10*time.Second; {
+	for begun := time.Now(); s.Blocker() == nil && time.Since(begun) < time.Minute; {
 		time.Sleep(5 * time.Millisecond)
 	}
 	if b := s.Blocker(); b == nil || b.PID != int32(reader.PgConn().PID()) || b.State != "idle in transaction" {

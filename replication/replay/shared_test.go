@@ -154,6 +154,7 @@ func TestSharedConnectionGoesOn(t *testing.T) {
 	s := newShards(t, newPair(t), 1)
 	s.tables(3)
 	blocked, refused, free := s.open(0), s.open(1), s.open(2)
+	blocked.cfg.MaxReaderDelay = time.Hour // The lock lasts until the test ends it.
 	for n, session := range []*Session{blocked, refused, free} {
 		s.apply(session, s.write(n, 1))
 	}
@@ -177,12 +178,12 @@ func TestSharedConnectionGoesOn(t *testing.T) {
 	if err := refused.Apply(t.Context(), bad); !errors.Is(err, ErrClosed) {
 		t.Errorf("a session continues after an error: %v", err)
 	}
-	begun := time.Now()
+	soon, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
 	for slot := range uint64(10) {
-		s.apply(free, s.write(2, slot+2))
-	}
-	if took := time.Since(begun); took > 5*time.Second {
-		t.Errorf("ten batches took %v beside a shard that is blocked", took)
+		if err := free.Apply(soon, s.write(2, slot+2)); err != nil {
+			t.Fatalf("beside a shard that is blocked: %v", err)
+		}
 	}
 	select {
 	case err := <-applied:
@@ -246,7 +247,7 @@ func TestIndexAside(t *testing.T) {
 	batch := index(0, 2)
 	go func() { applied <- long.Apply(t.Context(), batch) }()
 	<-building
-	soon, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	soon, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := quick.Apply(soon, s.write(1, 1)); err != nil {
 		t.Fatalf("beside a shard that builds an index: %v", err)

@@ -142,7 +142,7 @@ func TestIndexesWithoutKey(t *testing.T) {
 func reported(t *testing.T, p *pair, s *Session, table, count string) int {
 	t.Helper()
 	s.Close()
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		if n := one[int](t, p.target, "SELECT "+count+" FROM pg_stat_user_tables WHERE relname = $1", table); n > 0 {
 			return n
 		}

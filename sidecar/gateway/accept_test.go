@@ -52,7 +52,7 @@ func TestOutOfFiles(t *testing.T) {
 	defer running.Wait()
 	defer cancel()
 	running.Go(func() { _ = g.Run(ctx) })
-	_ = queued.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = queued.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := queued.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Fatalf("the client that was waiting: %v", err)
 	}

@@ -14,6 +14,7 @@ import (
 // However a transaction ends whose wait the server has left to the gateway, the client is told of success
 // exactly if a majority has it by then.
 func TestEndings(t *testing.T) {
+	t.Parallel()
 	all := start(t)
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
 	postgrestest.Exec(t, admin, "CREATE TABLE sink (n int)", "CREATE TABLE written (by text)",

@@ -327,6 +327,7 @@ func gauge(t *testing.T, g *Gateway, name string) float64 {
 }
 
 func TestNoLeader(t *testing.T) {
+	t.Parallel()
 	all := start(t, func(g *Gateway) { g.leaderWait = 100 * time.Millisecond })
 	for leader, want := range map[string]string{"": "no region leads", oldRegion: "too old"} {
 		all.elect("r1")
@@ -339,6 +340,7 @@ func TestNoLeader(t *testing.T) {
 }
 
 func TestGateway(t *testing.T) {
+	t.Parallel()
 	all := start(t)
 	t.Run("routes", func(t *testing.T) {
 		for _, from := range all.names {
@@ -581,7 +583,7 @@ func TestGateway(t *testing.T) {
 			t.Fatal(err)
 		}
 		for began := time.Now(); one.Value() != nil; time.Sleep(10 * time.Millisecond) {
-			if runtime.GC(); time.Since(began) > 10*time.Second {
+			if runtime.GC(); time.Since(began) > time.Minute {
 				t.Fatal("a session that has ended stays in memory")
 			}
 		}

@@ -91,6 +91,7 @@ func (h *hearing) ends(t *testing.T, detail string) {
 }
 
 func TestListen(t *testing.T) {
+	t.Parallel()
 	var unshown atomic.Bool // replay is behind
 	all := start(t, func(g *Gateway) {
 		g.new.look = func(ctx context.Context) error {

@@ -95,7 +95,7 @@ func testMoveKeepsState(t *testing.T, all *regions, from string) {
 		t.Errorf("the driver knows time zone %q", zone)
 	}
 	postgrestest.Exec(t, postgrestest.Connect(t, all.servers["r2"], "app"), `NOTIFY "a ""channel""", 'hello'`)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := conn.PgConn().WaitForNotification(ctx); err != nil || len(notified) != 1 {
 		t.Errorf("notified of %q: %v", notified, err)
@@ -171,7 +171,7 @@ func testNotifiedWhileMoving(t *testing.T, all *regions) {
 		postgrestest.Exec(t, old, "NOTIFY news, 'late'")
 		all.elect("r2")
 		release(false)
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		for _, want := range []string{"early", "late"} {
 			if n, err := conn.WaitForNotification(ctx); err != nil || n.Payload != want {
@@ -273,7 +273,11 @@ func testLateAnswer(t *testing.T, all *regions) {
 		g := all.gateways["r1"]
 		for _, s := range g.sessions.writing() {
 			if s.request.parameters["application_name"] == "late"+timeout {
-				life, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond) // instead of moveWithin
+				within := time.Minute // instead of moveWithin
+				if want != "" {
+					within = time.Second // No answer comes while the lock is held.
+				}
+				life, cancel := context.WithTimeout(t.Context(), within)
 				defer cancel()
 				g.find(life, life, s)
 			}

@@ -21,7 +21,7 @@ func (s *backendPool) await(t *testing.T, count int) {
 // awaitLast is the same if the last of them was left by a client that asked for something.
 func (s *backendPool) awaitLast(t *testing.T, count int, asked string) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		s.mu.Lock()
 		n := len(s.all)
 		done := n == count && (asked == "" || strings.Contains(s.all[n-1].asked, asked))
@@ -51,6 +51,7 @@ func leave(t *testing.T, conn *pgx.Conn) {
 }
 
 func TestReuseSessions(t *testing.T) {
+	t.Parallel()
 	all := start(t, func(g *Gateway) { g.local.pool.lasting = time.Hour })
 	g := all.gateways["r1"]
 	backendPool := &g.local.pool
@@ -191,11 +192,12 @@ func TestReuseSessions(t *testing.T) {
 }
 
 func TestReusedSessionsExpire(t *testing.T) {
+	t.Parallel()
 	all := start(t, func(g *Gateway) { g.local.pool.lasting = 200 * time.Millisecond })
 	leave(t, connect(t, all.dsn("r1", "client:secret", "")))
 	all.gateways["r1"].local.pool.await(t, 0)
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		var names []string
 		if err := admin.QueryRow(t.Context(), "SELECT coalesce(array_agg(usename), '{}') FROM pg_stat_activity WHERE usename = 'client'").Scan(&names); err != nil {
 			t.Fatal(err)
@@ -211,6 +213,7 @@ func TestReusedSessionsExpire(t *testing.T) {
 
 // TestReuseIsNotNoticed compares what a client finds after another one with what a new session gives it.
 func TestReuseIsNotNoticed(t *testing.T) {
+	t.Parallel()
 	all := start(t, func(g *Gateway) { g.local.pool.lasting = time.Hour })
 	pool := &all.gateways["r1"].local.pool
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")

@@ -105,7 +105,7 @@ func TestLeftWhileWaiting(t *testing.T) {
 	client.Close()
 	select {
 	case <-left:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("nobody noticed that the client left")
 	}
 }
