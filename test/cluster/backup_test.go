@@ -79,6 +79,7 @@ func TestBackupsGoOn(t *testing.T) {
 	a := StartArchived(t, "", nil)
 	a.Step(t, "killed leaders and transfers leave no trace", func(t *testing.T, a *Archived) {
 		first, killed := a.Images()[0], a.Leader()
+		a.AllowCopy(killed) // Its repair may meet the fold that follows, and then gives up.
 		a.KillNow(killed, sandbox.Both)
 		a.AwaitProgress()
 		a.Backup(true)

@@ -59,6 +59,7 @@ func TestEarlyCommits(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	c.AllowCopy(s.leader) // Table sink has no key, so its rows cannot be undone one by one.
 	c.Do("partition", func(ctx context.Context) error { return c.Partition(ctx, s.leader, earlyLearner) })
 	s.fails(first, "COMMIT", "08007", id)
 	s.awaitRow("SELECT FROM secret")

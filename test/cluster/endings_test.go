@@ -54,6 +54,7 @@ func TestNoEndingSucceedsWithoutMajority(t *testing.T) {
 			clients, conns = append(clients, client), append(conns, conn)
 		}
 	}
+	c.AllowCopy(leader) // If another region leads next, rows without a key cannot be undone.
 	for _, region := range c.Others(leader) {
 		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
 	}
@@ -111,6 +112,7 @@ func TestRoutineMutesCancelledCommit(t *testing.T) {
 		defer conn.Close(context.Background())
 		conns = append(conns, conn)
 	}
+	c.AllowCopy(leader) // If another region leads next, rows without a key cannot be undone.
 	for _, region := range c.Others(leader) {
 		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
 		defer c.Do("resume "+region, func(ctx context.Context) error { return c.Resume(ctx, region, sandbox.Sidecar) })

@@ -24,6 +24,7 @@ func TestServerOfAnotherRegion(t *testing.T) {
 
 	own, before := b.config["postgres"], databaseOf(t, a.server)
 	b.kill()
+	b.copies = 1
 	identity := filepath.Join(b.dataDir(), "identity.json")
 	text, err := os.ReadFile(identity)
 	if err == nil {

@@ -120,6 +120,7 @@ func TestRolesUnderFaults(t *testing.T) {
 	faults := []func(leader string){
 		func(leader string) { c.HandOver(c.Others(leader)[0]) },
 		func(leader string) {
+			c.AllowCopy(leader) // A command in flight cannot be undone row by row.
 			c.Do("cut off "+leader, func(ctx context.Context) error { return c.Partition(ctx, leader) })
 			c.Leader(c.Others(leader)...)
 			missing(max(0, 10-missing(0)))
@@ -127,6 +128,7 @@ func TestRolesUnderFaults(t *testing.T) {
 			c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
 		},
 		func(leader string) {
+			c.AllowCopy(leader) // A command in flight cannot be undone row by row.
 			c.KillNow(leader, sandbox.Both)
 			c.Leader(c.Others(leader)...)
 			c.StartAgain(leader)

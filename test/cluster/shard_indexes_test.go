@@ -77,6 +77,7 @@ func TestShardIndexes(t *testing.T) {
 		})
 	})
 	t.Run("the index of a leader that was cut off", func(t *testing.T) {
+		c.in(t).AllowCopy(eu) // A schema change cannot be undone row by row.
 		conn := c.Connect(eu)
 		c.Do("partition", func(ctx context.Context) error { return c.Partition(ctx, eu) })
 		ended := make(chan error, 1)

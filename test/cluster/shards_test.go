@@ -128,6 +128,7 @@ func TestShards(t *testing.T) {
 		ledBy(t, "eu", others[0])
 	})
 	scenario("the region that leads main is killed", func(t *testing.T) {
+		c.AllowCopy(leader) // Its repair may meet the fold that follows, and then gives up.
 		c.KillNow(leader, sandbox.Both)
 		progress(t)
 		c.StartAgain(leader)
