@@ -36,10 +36,6 @@ const (
 	suiteSeed   = 1
 	shardsSeed  = 1008
 	roundLength = 18 * time.Second
-	// writableWithin is the longest time from the last repair of a fault to the next
-	// acknowledged write: all processes restart in it, and perhaps a region is
-	// re-seeded.
-	writableWithin = 30 * time.Second
 )
 
 // options configure a cluster that soon reaches its limits: small fragments, and small
@@ -108,9 +104,12 @@ func play(t *testing.T, s uint64, duration time.Duration) {
 		failing.settings(o.Settings)
 		drawn = append(drawn, matching(diskKinds)...)
 	}
-	c := cluster.Start(t, o)
+	if len(drawn) == 0 {
+		t.Fatalf("no kind of fault has %q in its name", *only)
+	}
+	r := startUnderFaults(t, o)
+	c := r.Cluster
 	dir = c.Dir
-	r := newRun(t, c)
 	r.disks = failing
 	defer r.report()
 	if *withMembers {
@@ -162,7 +161,7 @@ func matching(kinds []kind) (found []kind) {
 
 // round runs a plan under load, and reports whether all promises were kept.
 func (r *run) round(seed uint64, p plan) bool {
-	if err := r.eventually(context.Background(), writableWithin, r.spread); err != nil {
+	if err := r.eventually(context.Background(), *within, r.spread); err != nil {
 		r.violate("the shards cannot be led where they belong: %v", err)
 		return false
 	}
@@ -177,12 +176,9 @@ func (r *run) round(seed uint64, p plan) bool {
 	}()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	var playing sync.WaitGroup
-	for _, f := range p {
-		sleep(ctx, time.Until(begun.Add(f.at)))
-		playing.Go(func() { r.inflict(ctx, f) })
+	if !r.inflictAll(ctx, p, begun) {
+		return false
 	}
-	playing.Wait()
 	mendCtx, cancelMend := context.WithTimeout(ctx, 2*time.Minute)
 	err := r.mendAll(mendCtx)
 	cancelMend()
@@ -194,8 +190,8 @@ func (r *run) round(seed uint64, p plan) bool {
 	r.note("all is mended")
 	for _, s := range r.shards {
 		for s.lastAcknowledged().Before(mended) {
-			if time.Since(mended) > writableWithin {
-				r.violate("%s: no write was acknowledged within %v after all faults had ended: %s", s.shard, writableWithin, r.states(ctx))
+			if time.Since(mended) > *within {
+				r.violate("%s: no write was acknowledged within %v after all faults had ended: %s", s.shard, *within, r.states(ctx))
 				return false
 			}
 			sleep(ctx, 10*time.Millisecond)
@@ -211,8 +207,25 @@ func (r *run) round(seed uint64, p plan) bool {
 	return r.check(ctx)
 }
 
-// inflict does one fault of a plan.
-func (r *run) inflict(ctx context.Context, f fault) {
+// inflictAll does the faults of a plan, each at its time, and reports whether any came about.
+// A round without a fault has shown nothing, and fails.
+func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
+	var playing sync.WaitGroup
+	errs := make([]error, len(p))
+	for i, f := range p {
+		sleep(ctx, time.Until(begun.Add(f.at)))
+		playing.Go(func() { errs[i] = r.inflict(ctx, f) })
+	}
+	playing.Wait()
+	if slices.Contains(errs, nil) {
+		return true
+	}
+	r.violate("no fault came about in round %d: %v", r.rounds, errors.Join(errs...))
+	return false
+}
+
+// inflict does one fault of a plan. It returns an error if the fault did not come about.
+func (r *run) inflict(ctx context.Context, f fault) error {
 	var k kind
 	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(), clockKinds, diskKinds) {
 		if k.name == f.kind {
@@ -222,7 +235,8 @@ func (r *run) inflict(ctx context.Context, f fault) {
 	begun := time.Now()
 	mend, err := k.inject(ctx, r, f)
 	if err != nil {
-		r.note("%s (%s) did not come about: %v", f.kind, f.role, err)
+		err = fmt.Errorf("%s (%s) did not come about: %w", f.kind, f.role, err)
+		r.note("%v", err)
 	} else {
 		r.note("%s (%s)", f.kind, f.role)
 		r.mu.Lock()
@@ -230,7 +244,7 @@ func (r *run) inflict(ctx context.Context, f fault) {
 		r.mu.Unlock()
 	}
 	if mend == nil {
-		return
+		return err
 	}
 	sleep(ctx, f.hold-time.Since(begun))
 	mendCtx, cancel := context.WithTimeout(ctx, time.Minute)
@@ -240,6 +254,7 @@ func (r *run) inflict(ctx context.Context, f fault) {
 	} else {
 		r.note("%s (%s) is over", f.kind, f.role)
 	}
+	return err
 }
 
 func (r *run) states(ctx context.Context) string {
@@ -275,15 +290,16 @@ func (r *run) check(ctx context.Context) bool {
 		}
 	}
 	r.checkSubscriber(ctx)
+	r.checkCopies(ctx)
 	err := r.eventually(ctx, time.Minute, r.normal)
-	if errors.Is(err, errLogKept) && r.eventually(ctx, writableWithin, r.pushLog) == nil {
+	if errors.Is(err, errLogKept) && r.eventually(ctx, *within, r.pushLog) == nil {
 		err = r.eventually(ctx, time.Minute, r.normal)
 	}
 	if err != nil {
 		r.violate("%v", err)
 	}
 	for _, s := range r.shards {
-		if err := r.eventually(ctx, writableWithin, s.reset); err != nil {
+		if err := r.eventually(ctx, *within, s.reset); err != nil {
 			r.violate("%s: not writable after the checks: %v", s.shard, err)
 		}
 	}

@@ -29,8 +29,13 @@
 //   - rows that are hard to replay or to restore are the same in every region, and no
 //     read finds a child without its parent;
 //   - a PostgreSQL server that subscribes to the cluster has the same rows;
-//   - the cluster soon takes writes again, no process runs that should not, and the log
-//     and the WAL that replication slots retain return to their normal size.
+//   - the cluster takes writes again, no process runs that should not, and the log and
+//     the WAL that replication slots retain return to their normal size;
+//   - no region's replay has stopped, and no region has taken a new copy of the database
+//     unless the round explains it: copies_test.go lists the explanations.
+//
+// A round in which no fault came about fails. Each plan has a fault that comes about in any
+// state of the cluster, unless -chaos.only leaves no such kind.
 //
 // The seed decides the times and kinds of the faults, and the roles of the regions that
 // they hit. The processes run in real time, so that a seed repeats the plan, but not the
@@ -41,7 +46,8 @@
 //
 // The suite is itself tested. judges_test.go corrupts tables, and a healthy cluster, in
 // ways that must never happen, and expects each check to report it. table_test.go lists
-// safeguards of the product, each with the scenario or run that notices its absence. They
-// are switched off one by one in a separate binary, built from changed copies of the
-// sources.
+// safeguards of the product, each with the scenario or run that notices its absence. With
+// -chaos.mutants they are switched off one by one in a separate binary, built from changed
+// copies of the sources. Without flags the tests only check that these changes still apply;
+// -chaos.release adds the directed scenarios and the tests that build that binary.
 package chaos

@@ -241,6 +241,7 @@ func loseSlot(ctx context.Context, r *run, f fault) (func(context.Context) error
 	if err := r.Kill(ctx, region, sandbox.Sidecar); err != nil {
 		return r.startRegion(region), err
 	}
+	r.copies.expect(region, slotDropped)
 	var n int
 	var err error
 	for range 100 { // until the server has seen the end of the stream
@@ -348,11 +349,16 @@ func wipe(ctx context.Context, r *run, f fault) (func(context.Context) error, er
 		}
 	}
 	region := r.regionOf(ctx, f)
-	err := r.Wipe(ctx, region)
-	if err == nil {
-		err = os.RemoveAll(r.logDir(region)) // where it lies elsewhere
+	return r.startRegion(region), r.wipeDisks(ctx, region)
+}
+
+// wipeDisks destroys a region's data, also its log if that lies on a disk of its own.
+func (r *run) wipeDisks(ctx context.Context, region string) error {
+	r.copies.expect(region, wiped)
+	if err := r.Wipe(ctx, region); err != nil {
+		return err
 	}
-	return r.startRegion(region), err
+	return os.RemoveAll(r.logDir(region))
 }
 
 // mendAll ends all faults that may still be active.

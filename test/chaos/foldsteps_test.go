@@ -19,6 +19,7 @@ import (
 // end no acknowledged row may be lost or doubled.
 func TestKilledAtEachStepOfFold(t *testing.T) {
 	postgrestest.SkipIfShort(t)
+	needRelease(t, "builds a second sidecar")
 	killAtEachStep(t, 3, shardPoints, func(*run) {})
 }
 
@@ -29,7 +30,7 @@ func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)
 	if o.Quorate = cmp.Or(*quorate, os.Getenv(cluster.DaemonVariable)); o.Quorate == "" {
 		o.Quorate = buildOverlay(t, t.TempDir())
 	}
-	r := newRun(t, cluster.Start(t, o))
+	r := startUnderFaults(t, o)
 	defer r.report()
 	prepare(r)
 	r.split(2)
@@ -38,7 +39,7 @@ func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)
 		s.works = []workload{b}
 		r.Exec(r.Leader(), append([]string{"SET search_path = " + s.schema()}, b.schema()...)...)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	l := r.start(suiteSeed)
 	defer func() { l.stop() }()
@@ -55,19 +56,19 @@ func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)
 // killAtStep kills the sidecar that comes to a step, and starts it again when the others have
 // taken writes of all shards.
 func (r *run) killAtStep(ctx context.Context, p point) {
-	if err := r.eventually(ctx, writableWithin, r.spread); err != nil {
+	if err := r.eventually(ctx, *within, r.spread); err != nil {
 		r.violate("before %q: the shard cannot be led where it belongs: %v", p.name, err)
 		return
 	}
 	// Odd: the server runs on. Asked for is the region that leads neither.
-	mend, err := atPoint(p)(ctx, r, fault{kind: p.name, role: p.role, n: 5})
+	mend, err := atPoint(p, *within)(ctx, r, fault{kind: p.name, role: p.role, n: 5})
 	if err != nil {
 		r.violate("%q: %v", p.name, err)
 		return
 	}
 	killed := time.Now()
 	r.note("killed at %q", p.name)
-	if err := r.eventually(ctx, writableWithin, func(context.Context) error { return r.writtenSince(killed) }); err != nil {
+	if err := r.eventually(ctx, *within, func(context.Context) error { return r.writtenSince(killed) }); err != nil {
 		r.violate("killed at %q: %v: %s", p.name, err, r.states(ctx))
 		return
 	}

@@ -139,7 +139,12 @@ func TestPgbenchIsCounted(t *testing.T) {
 	r := newRun(t, nil)
 	w := newTPCB(r)
 	w.dsn = func(string) string { return server.DSN("postgres") }
+	w.length = "--transactions=200" // however long the first ones wait
 	postgrestest.Exec(t, conn, append(w.schema(), `ALTER SYSTEM SET synchronous_standby_names = 'nobody'`, `SELECT pg_reload_conf()`)...)
+	cluster.Eventually(t, time.Minute, "the setting is read", func(ctx context.Context) error {
+		return conn.QueryRow(ctx, `SELECT WHERE current_setting('synchronous_standby_names') = 'nobody'`).Scan()
+	})
+	postgrestest.Exec(t, conn, `CHECKPOINT`) // the checkpointer tells backends of the setting
 	r.leads("here")
 	done := make(chan struct{})
 	go func() {
@@ -208,7 +213,7 @@ func (r *run) canTell(ctx context.Context) error {
 	}
 	var session *pgx.Conn
 	left := filepath.Join(r.logDir(region), "left")
-	stray := exec.Command("sleep", "60")
+	stray := exec.Command("sleep", "600")
 	for _, c := range []struct {
 		want        string
 		spoil, mend func() error
@@ -225,7 +230,7 @@ func (r *run) canTell(ctx context.Context) error {
 		if err := c.spoil(); err != nil {
 			return fmt.Errorf("bring about that %q: %w", c.want, err)
 		}
-		told := r.eventually(ctx, 30*time.Second, func(ctx context.Context) error {
+		told := r.eventually(ctx, *within, func(ctx context.Context) error {
 			if err := c.check(ctx); err == nil || !strings.Contains(err.Error(), c.want) {
 				return fmt.Errorf("a check says %v, and was to say %q", err, c.want)
 			}

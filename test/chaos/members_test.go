@@ -7,7 +7,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -61,8 +60,8 @@ func pointBefore(file, source, name string) edit {
 // TestKilledAtEachStepOfMemberChange kills the sidecar that acts at each step of removing a region and
 // of adding it again, while clients write in two shards.
 func TestKilledAtEachStepOfMemberChange(t *testing.T) {
-	if !*withMembers {
-		t.Skip("NOT RUN: takes some minutes; give -chaos.members")
+	if !*withMembers && !*release {
+		t.Skip("NOT RUN: builds a second sidecar; give -chaos.release or -chaos.members")
 	}
 	steps := slices.DeleteFunc(slices.Clone(memberPoints), func(p point) bool { return !strings.Contains(p.name, *only) })
 	killAtEachStep(t, 4, steps, (*run).adopt)
@@ -176,7 +175,7 @@ func (r *run) restoreStep(ctx context.Context) error {
 // addAgain invites a removed region, with empty disks.
 func (r *run) addAgain(ctx context.Context, name string) error {
 	if r.members.used == name {
-		if err := errors.Join(r.Wipe(ctx, name), os.RemoveAll(r.logDir(name))); err != nil {
+		if err := r.wipeDisks(ctx, name); err != nil {
 			return err
 		}
 		r.members.used = ""

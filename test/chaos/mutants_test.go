@@ -19,7 +19,8 @@ import (
 
 var (
 	directed   = flag.Bool("chaos.directed", false, "play the directed scenarios")
-	within     = flag.Duration("chaos.within", 90*time.Second, "how soon all regions must hold the same after the faults: one may have to be seeded")
+	within     = flag.Duration("chaos.within", 90*time.Second, "how long to wait for the cluster to take writes, or to become equal, after the faults")
+	release    = flag.Bool("chaos.release", false, "also run the directed scenarios, and the tests that build a second sidecar")
 	withPoints = flag.Bool("chaos.points", false, "faults at chosen moments too, with a daemon built for it")
 	all        = flag.Bool("chaos.mutants", false, "switch off each safeguard of the table and want it noticed")
 	onlyMutant = flag.String("chaos.mutant", "", "with -chaos.mutants: only those whose name matches this expression")
@@ -208,12 +209,19 @@ func TestReadme(t *testing.T) {
 	}
 }
 
-// TestOverlay checks that every change of the table still fits the sources and, unless the run is
-// short, that the result compiles.
-func TestOverlay(t *testing.T) {
-	if testing.Short() {
-		changes(t)
-		return
+// needRelease skips a test that only `make test-release` and the runs of mutants have time for.
+func needRelease(t *testing.T, why string) {
+	t.Helper()
+	if !*release && !*all {
+		t.Skipf("NOT RUN: %s; give -chaos.release", why)
 	}
+}
+
+// TestOverlay checks that every change of the table still fits the sources.
+func TestOverlay(t *testing.T) { changes(t) }
+
+// TestOverlayCompiles builds a sidecar with these changes.
+func TestOverlayCompiles(t *testing.T) {
+	needRelease(t, "builds a second sidecar")
 	buildOverlay(t, t.TempDir())
 }

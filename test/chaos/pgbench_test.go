@@ -20,6 +20,7 @@ type tpcb struct {
 	run     *run
 	pgbench string
 	dsn     func(region string) string
+	length  string // length is the flag that ends one run of pgbench.
 
 	mu sync.Mutex
 	// Rows that its history has at least, and at most.
@@ -32,7 +33,7 @@ func newTPCB(r *run) *tpcb {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return &tpcb{run: r, pgbench: filepath.Join(bin, "pgbench"), dsn: r.DSN}
+	return &tpcb{run: r, pgbench: filepath.Join(bin, "pgbench"), dsn: r.DSN, length: "--time=2"}
 }
 
 // schema creates the tables of `pgbench -i` with its hundred thousand accounts, and a
@@ -81,7 +82,7 @@ func (w *tpcb) step(ctx context.Context, c *client) {
 		sleep(runCtx, 4*patience)
 		cancel()
 	})()
-	cmd := exec.CommandContext(runCtx, w.pgbench, "-n", "-b", "tpcb-like", "-c", "2", "-T", "2",
+	cmd := exec.CommandContext(runCtx, w.pgbench, "-n", "-b", "tpcb-like", "-c", "2", w.length,
 		w.dsn(region)+"?connect_timeout=2&application_name="+applicationName)
 	out, err := cmd.CombinedOutput()
 	told := processed.FindSubmatch(out)

@@ -3,6 +3,7 @@ package chaos
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 )
@@ -50,7 +51,9 @@ func (p plan) String() string {
 }
 
 // draw plans a round of about the given length. Faults follow each other, or the next
-// one begins before the last has ended, and most of them hit the leader.
+// one begins before the last has ended, and most of them hit the leader. If none of the
+// drawn faults is certain to come about, the plan ends with one that is, unless the given
+// kinds have none.
 func draw(rng *rand.Rand, length time.Duration, kinds []kind) plan {
 	total := 0
 	for _, k := range kinds {
@@ -77,5 +80,20 @@ func draw(rng *rand.Rand, length time.Duration, kinds []kind) plan {
 			at += f.hold + millis(200, 3500)
 		}
 	}
+	last := p[len(p)-1]
+	certain := slices.IndexFunc(kinds, func(k kind) bool { return isCertain(k.name) })
+	if certain >= 0 && !slices.ContainsFunc(p, func(f fault) bool { return isCertain(f.kind) }) {
+		k := kinds[certain]
+		p = append(p, fault{kind: k.name, role: k.roles[0], n: last.n, at: last.at + last.hold, hold: last.hold})
+	}
 	return p
 }
+
+// certainKinds come about in any state of the cluster, because they act from outside and need
+// no region's answer. Other kinds need, for example, a leader or a COMMIT that waits.
+var certainKinds = []string{
+	"kill sidecar", "kill PostgreSQL", "kill both", "kill two regions", "kill all",
+	"partition one", "partition two", "one-way", "one-way to one", "slow links", "lossy links",
+}
+
+func isCertain(kind string) bool { return slices.Contains(certainKinds, kind) }

@@ -101,14 +101,17 @@ func pointKinds() []kind {
 		due = append(slices.Clip(due), memberPoints...)
 	}
 	for _, p := range due {
-		out = append(out, kind{"at " + p.name, 2, []role{p.role}, atPoint(p)})
+		out = append(out, kind{"at " + p.name, 2, []role{p.role}, atPoint(p, momentWithin)})
 	}
 	return out
 }
 
-// atPoint activates a point, causes its moment and waits for it. Every other time, it
-// then kills the region's server as well.
-func atPoint(p point) injection {
+// momentWithin is how long a round waits for a moment, which other faults may keep from coming.
+const momentWithin = 10 * time.Second
+
+// atPoint activates a point, causes its moment and waits for it, at most so long. Every other
+// time, it then kills the region's server as well.
+func atPoint(p point, wait time.Duration) injection {
 	return func(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 		lead := r.regionOf(ctx, fault{role: leader, n: f.n})
 		armed := []string{lead}
@@ -183,7 +186,7 @@ func atPoint(p point) injection {
 			}
 		}
 		if region == "" {
-			region = hit(10 * time.Second)
+			region = hit(wait)
 		}
 		if region == "" {
 			return mend, errors.New("its moment did not come")

@@ -44,6 +44,7 @@ type journal struct {
 	values atomic.Int64 // every value written is another one
 
 	members members
+	copies  copies
 
 	rounds    int // that have begun
 	survivors survivors

@@ -34,12 +34,15 @@ var scenarios = []struct {
 	{"undone_and_handed_over_again", undoneAndHandedOverAgain},
 }
 
-// TestScenarios runs the scenarios. The normal test suite does not: test/cluster has
-// longer forms of most of them, and `make chaos-mutants` runs each with a safeguard
-// switched off.
+// scenarioWithin ends the clients of a scenario that hangs. A client that gave up sooner would
+// count as one that was refused.
+const scenarioWithin = 5 * time.Minute
+
+// TestScenarios runs the scenarios, in `make test-release`. Package cluster has longer
+// forms of most of them, and `make chaos-mutants` runs each with a safeguard switched off.
 func TestScenarios(t *testing.T) {
 	if !*directed {
-		t.Skip("make chaos-mutants")
+		needRelease(t, "package cluster has longer forms of most scenarios")
 	}
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
@@ -100,7 +103,7 @@ func promotedWhileBehind(t *testing.T, r *run) {
 	r.KillNow(lead, sandbox.Both)
 	next := r.Leader(r.without(lead)...)
 	conn := r.Connect(next)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var n int
 	// A write first: it is refused until this region leads.
@@ -145,7 +148,7 @@ func stragglerAcrossTerms(t *testing.T, r *run) {
 	r.AwaitEqual()
 	next := r.without(lead)[0]
 	straggler := r.Connect(lead)
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), scenarioWithin)
 	defer cancel()
 	if _, err := straggler.Exec(ctx, `BEGIN; SELECT FROM parent WHERE id = 1 FOR UPDATE`); err != nil {
 		t.Fatal(err)
@@ -178,7 +181,7 @@ func waitersOfADeposedLeader(t *testing.T, r *run) {
 	const waiters = 5
 	var told atomic.Int32
 	var waiting sync.WaitGroup
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), scenarioWithin)
 	defer cancel()
 	for i := range waiters {
 		conn := r.Connect(lead)
@@ -235,7 +238,7 @@ func synchronousSettingReset(t *testing.T, r *run) {
 	r.Exec(lead, `CREATE TABLE waited (id int PRIMARY KEY)`)
 	r.AwaitEqual()
 	conn := r.Connect(lead)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), scenarioWithin)
 	defer cancel()
 	var done bool
 	if _, err := conn.Exec(ctx, `ALTER SYSTEM RESET synchronous_standby_names`); err != nil {
@@ -244,7 +247,10 @@ func synchronousSettingReset(t *testing.T, r *run) {
 	if err := conn.QueryRow(ctx, `SELECT pg_reload_conf()`).Scan(&done); err != nil {
 		t.Fatal(err)
 	}
-	sleep(ctx, 2*time.Second) // the sidecar checks the setting twice a second
+	// If the setting does not come back, the commits below show what that costs.
+	if err := r.eventually(ctx, *within, func(ctx context.Context) error { return r.synchronous(ctx, lead) }); err != nil {
+		r.note("%v", err)
+	}
 	r.Do("partition", func(ctx context.Context) error { return r.Partition(ctx, lead) })
 	for i := range 3 {
 		opCtx, cancel := context.WithTimeout(ctx, time.Second)
@@ -263,14 +269,33 @@ func synchronousSettingReset(t *testing.T, r *run) {
 	r.same()
 }
 
+// synchronous returns nil if synchronous_standby_names is in a region's configuration files and in force.
+func (r *run) synchronous(ctx context.Context, region string) error {
+	conn, err := pgx.Connect(ctx, r.DSN(region))
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	var set bool
+	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_file_settings WHERE name = 'synchronous_standby_names' AND setting <> '')
+		AND EXISTS (SELECT FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum'))`).Scan(&set)
+	if err != nil || !set {
+		return errors.Join(errors.New("synchronous_standby_names is not in force in "+region), err)
+	}
+	// The checkpointer tells backends of the setting, and reads it before it begins a checkpoint.
+	_, err = conn.Exec(ctx, `CHECKPOINT`)
+	return err
+}
+
 // The leader's replication slot is dropped while its sidecar is down, and its server
 // commits: no sidecar captured these commits, so they must not stay.
 func slotLostOnLeader(t *testing.T, r *run) {
 	lead := r.Leader()
 	r.Exec(lead, `CREATE TABLE lost (id int PRIMARY KEY)`)
 	r.AwaitEqual()
+	r.AllowCopy(lead)
 	r.KillNow(lead, sandbox.Sidecar)
-	r.Eventually(20*time.Second, "the slot dropped", func(ctx context.Context) error {
+	r.Eventually(time.Minute, "the slot dropped", func(ctx context.Context) error {
 		var n int
 		if err := r.maintenance(ctx, lead, `SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots WHERE database = 'app'`, &n); err != nil || n != 1 {
 			return fmt.Errorf("%d slots: %w", n, err)
@@ -316,7 +341,7 @@ func nextvalOnlyFailover(t *testing.T, r *run) {
 	var mu sync.Mutex
 	highest, lowest := int64(0), int64(0)
 	draw := func(region string, id int) (first, last int64, err error) {
-		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
 		conn, err := pgx.Connect(ctx, r.DSN(region))
 		if err != nil {
@@ -346,12 +371,19 @@ func nextvalOnlyFailover(t *testing.T, r *run) {
 				}
 			})
 		}
-		sleep(context.Background(), 700*time.Millisecond)
+		r.Eventually(time.Minute, "values of "+lead, func(context.Context) error {
+			mu.Lock()
+			defer mu.Unlock()
+			if highest < lowest+20*batch {
+				return fmt.Errorf("it has handed out %d", highest-lowest)
+			}
+			return nil
+		})
 		r.KillNow(lead, sandbox.Both)
 		close(stop)
 		drawing.Wait()
 		next := r.Leader(r.without(lead)...)
-		r.Eventually(20*time.Second, "a value of the next leader", func(context.Context) (err error) {
+		r.Eventually(time.Minute, "a value of the next leader", func(context.Context) (err error) {
 			lowest, _, err = draw(next, round)
 			return err
 		})
@@ -378,7 +410,7 @@ func (r *run) repairOf(divergent string, chosen ...string) (region string, seede
 	conn := r.Connect(lead)
 	r.Do("partition", func(ctx context.Context) error { return r.Partition(ctx, lead) })
 	ended := make(chan error, 1)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), scenarioWithin)
 	go func() {
 		defer cancel()
 		_, err := conn.Exec(ctx, divergent)

@@ -1,0 +1,192 @@
+package chaos
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"quorate/test/cluster"
+)
+
+// A region that takes a new copy is equal to the others afterwards, whatever was wrong with it. Whether
+// faults make a copy necessary depends on the commits in flight, so a run cannot allow copies beforehand.
+// It judges each by the reason that the sidecar has logged.
+
+// cause is what a fault has done to a region that makes a copy necessary.
+type cause int
+
+const (
+	wiped cause = iota
+	slotDropped
+)
+
+// copies is what a run knows of the regions' databases since its last check.
+type copies struct {
+	incarnations map[string]int64 // incarnations identifies each region's database at the last check.
+	judged       map[string]int   // judged is the size of each sidecar's log at the last check.
+
+	mu     sync.Mutex
+	causes map[string][]cause
+}
+
+// expect notes that a fault makes a region take a new copy.
+func (c *copies) expect(region string, why cause) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.causes[region] = append(c.causes[region], why)
+}
+
+// startUnderFaults starts a cluster whose copies checkCopies judges. The cluster's guard forbids stops of replay.
+func startUnderFaults(t *testing.T, o cluster.Options) *run {
+	t.Helper()
+	o.AllowCopies = true
+	r := newRun(t, cluster.Start(t, o))
+	r.copies.incarnations, r.copies.judged, r.copies.causes = map[string]int64{}, map[string]int{}, map[string][]cause{}
+	r.Do("note the first databases", func(ctx context.Context) error {
+		_, err := r.readHistories(ctx)
+		return err
+	})
+	return r
+}
+
+// history is what has happened to a region's database between two checks.
+type history struct {
+	replaced bool // replaced is true if the database has another incarnation.
+	causes   []cause
+	lines    []logLine
+}
+
+// logLine has the fields of a sidecar's log line that say why a database is replaced.
+type logLine struct{ Msg, Err, Reason string }
+
+// readHistories returns each region's history since the last call.
+func (r *run) readHistories(ctx context.Context) (map[string]history, error) {
+	r.copies.mu.Lock()
+	defer r.copies.mu.Unlock()
+	histories := map[string]history{}
+	for _, region := range r.Names {
+		var incarnation int64
+		err := r.eventually(ctx, *within, func(context.Context) (err error) {
+			incarnation, err = ask[int64](r, region, `SELECT incarnation FROM quorate.identity`)
+			return err
+		})
+		log, readErr := os.ReadFile(filepath.Join(r.Region(region).LogDir, "quorate.log"))
+		if err := errors.Join(err, readErr); err != nil {
+			return nil, fmt.Errorf("%s: %w", region, err)
+		}
+		log = log[:bytes.LastIndexByte(log, '\n')+1]
+		h := history{replaced: incarnation != r.copies.incarnations[region], causes: r.copies.causes[region]}
+		for text := range bytes.Lines(log[r.copies.judged[region]:]) {
+			var line logLine
+			_ = json.Unmarshal(text, &line) // A line of plain text gives no reason.
+			h.lines = append(h.lines, line)
+		}
+		histories[region] = h
+		r.copies.incarnations[region], r.copies.judged[region] = incarnation, len(log)
+	}
+	clear(r.copies.causes)
+	return histories, nil
+}
+
+// checkCopies reports the copies since the last check that no fault explains. All regions follow or lead.
+func (r *run) checkCopies(ctx context.Context) {
+	histories, err := r.readHistories(ctx)
+	if err != nil {
+		r.violate("cannot tell which regions have taken a new copy: %v", err)
+		return
+	}
+	truncated := false
+	for _, h := range histories {
+		truncated = truncated || slices.ContainsFunc(h.lines, func(l logLine) bool { return strings.HasPrefix(l.Msg, "log truncated beyond what regions") })
+	}
+	for _, region := range r.Names {
+		explanation, err := histories[region].explain(truncated)
+		if err != nil {
+			r.violate("%s needed a new copy that no fault explains: %v", region, err)
+		} else if explanation != "" {
+			r.note("%s has taken a new copy: %s", region, explanation)
+			r.count("new copies", 1)
+		}
+	}
+}
+
+// beyondRepair matches the limits of a repair that the workloads and the faults reach on purpose: large
+// creates tables, shapes writes to twin, and shards are folded and unfolded.
+var beyondRepair = regexp.MustCompile(`the schema was changed|table \S*\btwin\b\S* has no key|shards were placed elsewhere|commits of a shard have moved to another log`)
+
+var slotGone = regexp.MustCompile(`replication slot \S+ is gone`)
+
+// explain returns why the region has taken a new copy, or "" if it has taken none. It returns an error if
+// the sidecar has given a reason that the faults do not explain, or has replaced the database without one.
+// truncated says whether some region has truncated its log at log.max_bytes.
+func (h history) explain(truncated bool) (explanation string, err error) {
+	if slices.Contains(h.causes, wiped) {
+		explanation = "it was wiped"
+	}
+	for _, line := range h.lines {
+		var explained bool
+		switch text := line.Err + line.Reason; {
+		case slotGone.MatchString(text):
+			explained = slices.Contains(h.causes, slotDropped)
+		case strings.HasPrefix(line.Msg, "cannot repair the database row by row"):
+			explained = beyondRepair.MatchString(text)
+		case strings.HasPrefix(line.Msg, "region too far behind"):
+			explained = truncated || slices.Contains(h.causes, wiped)
+		case strings.HasPrefix(line.Msg, "database must be re-seeded"):
+		default:
+			continue
+		}
+		if explanation = fmt.Sprintf("%+v", line); !explained {
+			return "", errors.New(explanation)
+		}
+	}
+	if h.replaced && explanation == "" {
+		i := slices.IndexFunc(h.lines, func(l logLine) bool { return strings.HasPrefix(l.Msg, "database does not match the log") })
+		if i < 0 {
+			return "", errors.New("its log gives no reason")
+		}
+		return "", fmt.Errorf("%+v", h.lines[i])
+	}
+	return explanation, nil
+}
+
+// TestCopiesAreJudged checks that a copy is accepted only with its explanation.
+func TestCopiesAreJudged(t *testing.T) {
+	mismatch := func(why string) logLine { return logLine{Msg: "database does not match the log", Reason: why} }
+	noRepair := func(why string) logLine {
+		return logLine{Msg: "cannot repair the database row by row: re-seeding it", Err: why}
+	}
+	divergent, slot := mismatch("1 transaction had not reached a majority"), mismatch("replication slot quorate_1 is gone")
+	behind := logLine{Msg: "region too far behind"}
+	for _, c := range []struct {
+		name                string
+		history             history
+		truncated, accepted bool
+	}{
+		{"a repair", history{false, nil, []logLine{divergent}}, false, true},
+		{"no reason", history{true, nil, nil}, true, false},
+		{"a wipe", history{true, []cause{wiped}, []logLine{behind}}, false, true},
+		{"a server that seems restored", history{true, nil, []logLine{mismatch("it was restored or replaced")}}, false, false},
+		{"a schema change", history{true, nil, []logLine{divergent, noRepair("the schema was changed")}}, false, true},
+		{"the table without a key", history{true, nil, []logLine{divergent, noRepair("table public.twin has no key")}}, false, true},
+		{"another table", history{true, nil, []logLine{divergent, noRepair("table public.account has no key")}}, false, false},
+		{"a conflict beside a wipe", history{true, []cause{wiped}, []logLine{divergent, noRepair("conflict in slot 7")}}, false, false},
+		{"a dropped slot", history{true, []cause{slotDropped}, []logLine{slot}}, false, true},
+		{"a slot that no fault has dropped", history{true, nil, []logLine{slot}}, false, false},
+		{"a log at its limit", history{true, nil, []logLine{behind}}, true, true},
+		{"a log that was truncated too soon", history{true, nil, []logLine{behind}}, false, false},
+	} {
+		if _, err := c.history.explain(c.truncated); (err == nil) != c.accepted {
+			t.Errorf("%s: got %v, want accepted = %t", c.name, err, c.accepted)
+		}
+	}
+}

@@ -1,0 +1,37 @@
+package chaos
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestRoundWithoutFaultFails plays faults that do not come about, because another combined fault lasts.
+func TestRoundWithoutFaultFails(t *testing.T) {
+	r := newRun(t, nil)
+	r.combining.Store(true)
+	if r.inflictAll(t.Context(), plan{{kind: "move unseen"}, {kind: "move around a stall"}}, time.Now()) {
+		t.Error("the round goes on")
+	}
+	if found := strings.Join(r.violations, "\n"); !strings.Contains(found, "no fault came about") || !strings.Contains(found, "another combined fault lasts") {
+		t.Errorf("found %q, want the round without a fault, and the reason", found)
+	}
+}
+
+// TestEveryPlanHasACertainFault draws plans from all kinds, of which many need luck to come about.
+func TestEveryPlanHasACertainFault(t *testing.T) {
+	for _, name := range certainKinds {
+		if !slices.ContainsFunc(kinds, func(k kind) bool { return k.name == name }) {
+			t.Errorf("no kind of fault is named %q", name)
+		}
+	}
+	every := slices.Concat(kinds, shardKinds, memberKinds, pointKinds(), clockKinds, diskKinds)
+	for seed := range uint64(2000) {
+		p := draw(rand.New(rand.NewPCG(seed, 0)), roundLength, every)
+		if !slices.ContainsFunc(p, func(f fault) bool { return isCertain(f.kind) }) {
+			t.Fatalf("seed %d: every fault of this plan may fail to come about:%v", seed, p)
+		}
+	}
+}
