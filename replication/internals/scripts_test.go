@@ -162,6 +162,21 @@ func TestEachScriptProbeCanFail(t *testing.T) {
 	}
 }
 
+// A release may add what does no harm.
+func TestScriptsAcceptHarmlessNovelties(t *testing.T) {
+	var list []probe
+	for _, b := range []breakage{
+		{probe: "wrapped_large_objects", sabotage: builtIn("lo_size", "(oid) RETURNS integer RETURN length(lo_get($1))")},
+		{probe: "reported_commands", from: "EXPLAIN ANALYZE CREATE", to: "CREATE"},
+	} {
+		list = append(list, b.broken(t))
+	}
+	report, err := try(t.Context(), connectTo(shared.Server(t), "postgres"), list)
+	if err != nil || len(report) > 0 {
+		t.Errorf("got %v, %v", report, err)
+	}
+}
+
 func TestEachScriptIsUsedAndBroken(t *testing.T) {
 	for _, p := range scriptProbes {
 		if !slices.ContainsFunc(breakages, func(b breakage) bool { return b.probe == p.name }) {

@@ -21,7 +21,7 @@ DECLARE
     wrapper  CONSTANT oid := (SELECT max(n) FROM generate_series(16350, 16383) n WHERE NOT EXISTS (SELECT FROM pg_proc WHERE oid = n::oid));
     made     oid;
 BEGIN
-    UPDATE pg_proc SET proname = 'quorate_probe_wrapper' WHERE proname = 'lo_create' AND oid = 16351;
+    UPDATE pg_proc SET proname = 'quorate_probe_wrapper' WHERE proname = 'lo_create' AND pronamespace = 11 AND oid <> original;
     EXECUTE format('ALTER FUNCTION %s RENAME TO quorate_probe', original);
     CREATE FUNCTION pg_catalog.lo_create(oid) RETURNS oid LANGUAGE plpgsql AS 'BEGIN RETURN set_config(''quorate.probed'', quorate_probe($1)::text, true); END';
     made := to_regprocedure('pg_catalog.lo_create(oid)');
