@@ -41,7 +41,7 @@ var features = map[Feature]string{
 	Seeding:       "this server may fail to load a copy of the database or a backup",
 	Comparison:    "paxosctl verify may report differences that do not exist",
 	Slots:         "clients of this region cannot use the replication slots of the cluster",
-	SessionMoves:  "a session that moves to another server may lose its custom settings",
+	SessionMoves:  "sessions end instead of moving with the leader",
 	Statistics:    "other regions may not repeat an ANALYZE of this region",
 	FastSequences: "commits are slower, because all sequences are read for each",
 

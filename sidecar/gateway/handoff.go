@@ -23,7 +23,7 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 		return nil, err
 	}
 	conn := s.askLocked(ctx)
-	b, usage := s.backend, *s.track.Usage()
+	b, usage, lost := s.backend, *s.track.Usage(), s.track.Lost()
 	q := &question{user: s.request.parameters["user"], names: slices.Concat(usage.Names, s.carried, s.request.names()), types: s.track.KnownTypes(), survey: surveys.of(b.region)}
 	q.unnamed = s.track.Unnamed()
 	q.canDefer = func(statement string) bool {
@@ -52,6 +52,8 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	conn.end(true)
 	switch setter := q.survey.setter(&usage.Words); {
 	case err != nil:
+	case lost.Moves:
+		err = &immovableError{"its server has failed a probe, so that its settings cannot be found"}
 	case usage.Lasting:
 		err = &immovableError{"it may have made settings whose names are not known"}
 	case setter != "":

@@ -11,18 +11,15 @@ import (
 // The gateway that follows a session may be another region's than the one whose server has failed
 // a probe. It learns of that from a ParameterStatus in the session's greeting.
 
-func lostMarker(feature internals.Feature) []byte {
-	return pgwire.Frame(pgwire.ParameterStatus, []byte("quorate.lost_"+string(feature)+"\x00on\x00"))
-}
+const lostPrefix = "quorate.lost_"
 
-var (
-	rolesLost         = lostMarker(internals.Roles)
-	cancelWarningLost = lostMarker(internals.CancelWarnings)
-)
+func lostMarker(feature internals.Feature) []byte {
+	return pgwire.Frame(pgwire.ParameterStatus, []byte(lostPrefix+string(feature)+"\x00on\x00"))
+}
 
 // lostMarkers returns the messages that name those of the lost features which concern a gateway.
 func lostMarkers(report internals.Report) (markers []byte) {
-	for _, feature := range []internals.Feature{internals.Roles, internals.CancelWarnings} {
+	for _, feature := range []internals.Feature{internals.Roles, internals.CancelWarnings, internals.SessionMoves} {
 		if _, lost := report.Lost(feature); lost {
 			markers = append(markers, lostMarker(feature)...)
 		}
@@ -32,7 +29,11 @@ func lostMarkers(report internals.Report) (markers []byte) {
 
 // lostIn reads these messages in a greeting.
 func lostIn(greeting []byte) tracker.Lost {
-	return tracker.Lost{Roles: bytes.Contains(greeting, rolesLost), CancelWarning: bytes.Contains(greeting, cancelWarningLost)}
+	if !bytes.Contains(greeting, []byte(lostPrefix)) {
+		return tracker.Lost{}
+	}
+	has := func(feature internals.Feature) bool { return bytes.Contains(greeting, lostMarker(feature)) }
+	return tracker.Lost{Roles: has(internals.Roles), CancelWarning: has(internals.CancelWarnings), Moves: has(internals.SessionMoves)}
 }
 
 func rolesRefused(region string) *refusal {

@@ -24,6 +24,7 @@ func TestLostFeatures(t *testing.T) {
 		rolesAreLost(t, c, "pg_export_snapshot", "snapshot_file", "GRANT TEMP ON DATABASE app TO clerk")
 	})
 	c.scenario(t, "no readable WAL", func(t *testing.T, c *Cluster) { rolesAreLost(t, c, "pg_read_binary_file", "wal_catalogs") })
+	c.scenario(t, "no large objects and no moves", othersAreLost)
 	c.scenario(t, "no replication", replicationIsLost)
 	c.scenario(t, "a probe that cannot be tried", probeIsRepeated)
 }
@@ -106,6 +107,37 @@ func rolesAreLost(t *testing.T, c *Cluster, function, probe string, direct ...st
 	if err := c.Differences(t.Context(), time.Minute); err != nil {
 		t.Error(err)
 	}
+}
+
+// othersAreLost breaks two probes in the database where they run, and nothing else.
+func othersAreLost(t *testing.T, c *Cluster) {
+	healthy := c.Leader()
+	broken := c.other(healthy)
+	rename := func(statements ...string) {
+		c.KillNow(broken, sandbox.Sidecar)
+		runOn(t, c.maintenanceDSN(broken), append([]string{asOperator}, statements...)...)
+		c.StartAgain(broken)
+	}
+	rename("UPDATE pg_proc SET proname = 'hidden_put' WHERE proname = 'lo_put'", "UPDATE pg_proc SET proname = 'hidden_setting' WHERE oid = 3294")
+	c.awaitHealth(broken, "following", "writes of large objects are refused", true)
+	c.HandOver(broken)
+	session, err := pgx.Connect(t.Context(), c.GatewayAt(healthy, "gateway", ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Close(context.Background())
+	if _, err := session.Exec(t.Context(), "SELECT lo_create(0)"); sqlState(err) != "0A000" {
+		t.Errorf("lo_create: %v, want 0A000", err)
+	}
+	must(t, session, "INSERT INTO orders DEFAULT VALUES", "CREATE ROLE unaffected")
+	c.HandOver(healthy)
+	if _, err := session.Exec(t.Context(), "SELECT 1"); sqlState(err) != "57P01" {
+		t.Errorf("a session whose settings cannot be found, after a transfer: %v, want 57P01", err)
+	}
+	rename("UPDATE pg_proc SET proname = 'lo_put' WHERE proname = 'hidden_put'", "UPDATE pg_proc SET proname = 'current_setting' WHERE oid = 3294")
+	c.awaitHealth(broken, "following", "probe", false)
+	c.HandOver(broken)
+	c.Exec(broken, "SELECT lo_create(0)")
 }
 
 func replicationIsLost(t *testing.T, c *Cluster) {
