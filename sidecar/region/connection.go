@@ -104,7 +104,7 @@ func (c *connection) run(ctx context.Context) error {
 	if err := c.connect(ctx); err != nil {
 		return endOf(ctx, err)
 	}
-	if err := c.placeShards(ctx); err != nil {
+	if err := c.pastBlockers(ctx, c.session.PlaceAll); err != nil {
 		return endOf(ctx, err)
 	}
 	names, err := catalog.ShardNames(ctx, c.ctl)

@@ -43,7 +43,7 @@ func (c *connection) refuseLostFeatures(ctx context.Context) (err error) {
 	if c.probed, err = c.region.probe(ctx, c.start); err != nil {
 		return err
 	}
-	return catalog.SetLostFeatures(ctx, c.ctl, c.probed.Reasons())
+	return c.pastBlockers(ctx, func(ctx context.Context) error { return catalog.SetLostFeatures(ctx, c.ctl, c.probed.Reasons()) })
 }
 
 // repeatProbes runs the probes again until each has a verdict. It ends the connection if one

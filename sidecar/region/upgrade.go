@@ -28,10 +28,10 @@ func (r *Region) upgrade(ctx context.Context, db *pgserver.Server, conn *pgx.Con
 	return catalog.Install(ctx, conn, o)
 }
 
-// placeShards brings the shards that the database records, and their fences, up to date.
-func (c *connection) placeShards(ctx context.Context) error {
+// pastBlockers runs a step that may write on the control connection before commits are confirmed.
+func (c *connection) pastBlockers(ctx context.Context, step func(context.Context) error) error {
 	stop := c.region.endBlockers(ctx, c.server, c.ctl)
-	err := c.session.PlaceAll(ctx)
+	err := step(ctx)
 	if closed := stop(); closed {
 		return errors.Join(errClosedForUpgrade, err)
 	}
