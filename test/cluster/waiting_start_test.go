@@ -27,7 +27,7 @@ func TestStartBesideWaitingCommit(t *testing.T) {
 		"CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION audit()", "ALTER EVENT TRIGGER audit ENABLE ALWAYS")
 	for _, args := range [][]string{{"shard", "create", "eu", "--schema", "eu", "--leader", c.Leader()}, {"shard", "fold", "eu"}} {
 		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			if out, err := c.paxosctl(args...); err != nil {
+			if out, err := c.Paxosctl(args...); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			return nil
