@@ -5,9 +5,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/test/memnet"
 )
 
 // again is the life of the next start of l's disk, with so much flushed.
@@ -61,58 +63,61 @@ func TestLifeFollows(t *testing.T) {
 // queued, also from a sender that has no messages. A peer learns it when it connects,
 // too.
 func TestPeersTellWhatTheyHaveFlushed(t *testing.T) {
-	var mu sync.Mutex
-	var flushed, heard, heardBeside, delivered uint64
-	var met []paxosgroup.ReplicaID
-	a := startNode(t, "c", 1, "127.0.0.1:0", func(c *Config) {
-		c.Flushed = func(disks []Disk) (uint64, []Disk) {
-			mu.Lock()
-			defer mu.Unlock()
-			return min(flushed, 500), append(disks, Disk{2, 0}, Disk{3, flushed})
-		}
-		c.Met = func(by paxosgroup.ReplicaID) {
-			mu.Lock()
-			defer mu.Unlock()
-			met = append(met, by)
-		}
-	})
-	b := startNode(t, "c", 2, "127.0.0.1:0", func(c *Config) {
-		c.Heard = func(from paxosgroup.ReplicaID, n uint64, disks []Disk) {
-			mu.Lock()
-			defer mu.Unlock()
-			if from == 1 {
-				heard, heardBeside = max(heard, n), max(heardBeside, disks[1].Flushed)
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		var mu sync.Mutex
+		var flushed, heard, heardBeside, delivered uint64
+		var met []paxosgroup.ReplicaID
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", func(c *Config) {
+			c.Flushed = func(disks []Disk) (uint64, []Disk) {
+				mu.Lock()
+				defer mu.Unlock()
+				return min(flushed, 500), append(disks, Disk{2, 0}, Disk{3, flushed})
 			}
-		}
-		c.Deliver = func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
-			mu.Lock()
-			defer mu.Unlock()
-			for _, m := range batch {
-				delivered = uint64(m.Message.Slot)
-				if heard < min(delivered, 500) || heardBeside < delivered {
-					t.Errorf("delivered what rests on %d, heard of %d and %d", delivered, heard, heardBeside)
+			c.Met = func(by paxosgroup.ReplicaID) {
+				mu.Lock()
+				defer mu.Unlock()
+				met = append(met, by)
+			}
+		})
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", func(c *Config) {
+			c.Heard = func(from paxosgroup.ReplicaID, n uint64, disks []Disk) {
+				mu.Lock()
+				defer mu.Unlock()
+				if from == 1 {
+					heard, heardBeside = max(heard, n), max(heardBeside, disks[1].Flushed)
 				}
 			}
+			c.Deliver = func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
+				mu.Lock()
+				defer mu.Unlock()
+				for _, m := range batch {
+					delivered = uint64(m.Message.Slot)
+					if heard < min(delivered, 500) || heardBeside < delivered {
+						t.Errorf("delivered what rests on %d, heard of %d and %d", delivered, heard, heardBeside)
+					}
+				}
+			}
+		})
+		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
+		eventually(t, "connect", time.Minute, a.connected)
+		for n := uint64(1); n <= 1000; n++ {
+			mu.Lock()
+			flushed = n
+			mu.Unlock()
+			a.Send(1, []paxosgroup.Message{message(1, 2, paxosgroup.Slot(n), nil)})
+		}
+		eventually(t, "arrive", time.Minute, func() bool { mu.Lock(); defer mu.Unlock(); return delivered == 1000 })
+		mu.Lock()
+		flushed = 2000
+		mu.Unlock()
+		eventually(t, "a link at rest to tell", 2*pingInterval, func() bool { mu.Lock(); defer mu.Unlock(); return heardBeside == 2000 })
+		mu.Lock()
+		defer mu.Unlock()
+		if len(met) == 0 || met[0] != 2 {
+			t.Errorf("met by %v", met)
 		}
 	})
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually(t, "connect", time.Minute, a.connected)
-	for n := uint64(1); n <= 1000; n++ {
-		mu.Lock()
-		flushed = n
-		mu.Unlock()
-		a.Send(1, []paxosgroup.Message{message(1, 2, paxosgroup.Slot(n), nil)})
-	}
-	eventually(t, "arrive", time.Minute, func() bool { mu.Lock(); defer mu.Unlock(); return delivered == 1000 })
-	mu.Lock()
-	flushed = 2000
-	mu.Unlock()
-	eventually(t, "a link at rest to tell", 2*pingInterval, func() bool { mu.Lock(); defer mu.Unlock(); return heardBeside == 2000 })
-	mu.Lock()
-	defer mu.Unlock()
-	if len(met) == 0 || met[0] != 2 {
-		t.Errorf("met by %v", met)
-	}
 }
 
 // TestWhoIsRefusedIsNotMet: a peer does not confirm a replica if it knows more of that

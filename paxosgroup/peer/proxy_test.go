@@ -13,9 +13,9 @@ type proxy struct {
 	swallow atomic.Bool
 }
 
-func startProxy(t testing.TB, target string) *proxy {
+func startProxy(t testing.TB, on network, target string) *proxy {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := on.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func startProxy(t testing.TB, target string) *proxy {
 				return
 			}
 			track(in)
-			out, err := net.Dial("tcp", target)
+			out, err := on.Dial(t.Context(), target)
 			if err != nil {
 				in.Close()
 				continue

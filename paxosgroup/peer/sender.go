@@ -269,7 +269,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 	cfg := &s.transport.cfg
 	conn, err := grpc.NewClient("passthrough:///"+s.address,
 		grpc.WithTransportCredentials(cfg.Credentials),
-		grpc.WithContextDialer(dial),
+		grpc.WithContextDialer(cfg.Dial),
 		grpc.WithDisableRetry(),
 		grpc.WithReadBufferSize(32<<10),
 		grpc.WithWriteBufferSize(128<<10),

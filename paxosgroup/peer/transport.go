@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -65,6 +66,9 @@ type Config struct {
 	// LeaseDuration is the lease with which this process started. A peer that does not state the
 	// durations of its grants is refused if it has another; 0: not looked at.
 	LeaseDuration time.Duration
+
+	// Dial, if set, opens the connections to peers instead of TCP.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
 
 	Credentials credentials.TransportCredentials // nil: plain text
 	// Vouch, if set, is given the context of each stream, of either direction, which holds
@@ -151,6 +155,9 @@ func New(cfg Config) (*Transport, error) {
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Dial == nil {
+		cfg.Dial = dial
 	}
 	if cfg.Credentials == nil {
 		cfg.Credentials = insecure.NewCredentials()

@@ -9,11 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
+	"quorate/test/memnet"
 )
 
 // node is a transport behind a real server on the loopback interface.
@@ -26,10 +28,28 @@ type node struct {
 	arrived chan struct{}
 }
 
+// network is TCP or, in a bubble of testing/synctest, a *memnet.Network. On TCP a busy machine may
+// end a stream, and messages are lost then.
+type network interface {
+	Listen(address string) (net.Listener, error)
+	Dial(ctx context.Context, address string) (net.Conn, error)
+}
+
+type tcp struct{}
+
+func (tcp) Listen(address string) (net.Listener, error)                { return net.Listen("tcp", address) }
+func (tcp) Dial(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, address) }
+
+// startNode starts a node on TCP.
 func startNode(t testing.TB, cluster string, self paxosgroup.ReplicaID, address string, change func(*Config)) *node {
 	t.Helper()
+	return startNodeOn(t, tcp{}, cluster, self, address, change)
+}
+
+func startNodeOn(t testing.TB, on network, cluster string, self paxosgroup.ReplicaID, address string, change func(*Config)) *node {
+	t.Helper()
 	n := &node{arrived: make(chan struct{}, 1)}
-	cfg := Config{ClusterID: cluster, Self: self, Deliver: func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
+	cfg := Config{ClusterID: cluster, Self: self, Dial: on.Dial, Deliver: func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
 		n.mu.Lock()
 		n.got = append(n.got, batch...)
 		n.mu.Unlock()
@@ -45,7 +65,7 @@ func startNode(t testing.TB, cluster string, self paxosgroup.ReplicaID, address 
 	if n.Transport, err = New(cfg); err != nil {
 		t.Fatal(err)
 	}
-	listener, err := net.Listen("tcp", address)
+	listener, err := on.Listen(address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,40 +110,46 @@ func message(from, to paxosgroup.ReplicaID, slot paxosgroup.Slot, payload []byte
 }
 
 func TestMessagesArriveInOrderAndInFewerFrames(t *testing.T) {
-	a := startNode(t, "c", 1, "127.0.0.1:0", nil)
-	b := startNode(t, "c", 2, "127.0.0.1:0", nil)
-	a.SetPeers(map[paxosgroup.ReplicaID]string{1: a.address, 2: b.address})
-	eventually(t, "connect", time.Minute, a.connected)
-	const count, together = 20_000, 100
-	for i := 0; i < count; i += together {
-		msgs := make([]paxosgroup.Message, together)
-		for k := range msgs {
-			msgs[k] = message(1, 2, paxosgroup.Slot(i+k), []byte("x"))
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
+		a.SetPeers(map[paxosgroup.ReplicaID]string{1: a.address, 2: b.address})
+		eventually(t, "connect", time.Minute, a.connected)
+		const count, together = 20_000, 100
+		for i := 0; i < count; i += together {
+			msgs := make([]paxosgroup.Message, together)
+			for k := range msgs {
+				msgs[k] = message(1, 2, paxosgroup.Slot(i+k), []byte("x"))
+			}
+			a.Send(paxosgroup.GroupID(i/together), msgs)
 		}
-		a.Send(paxosgroup.GroupID(i/together), msgs)
-	}
-	eventually(t, "all arrive", time.Minute, func() bool { return len(b.messages()) == count })
-	for i, m := range b.messages() {
-		if m.Message.Slot != paxosgroup.Slot(i) || m.Group != paxosgroup.GroupID(i/together) {
-			t.Fatalf("message %d is %+v", i, m)
+		eventually(t, "all arrive", time.Minute, func() bool { return len(b.messages()) == count })
+		for i, m := range b.messages() {
+			if m.Message.Slot != paxosgroup.Slot(i) || m.Group != paxosgroup.GroupID(i/together) {
+				t.Fatalf("message %d is %+v", i, m)
+			}
 		}
-	}
-	if p := a.Peers()[0]; p.Frames >= count/2 || p.Dropped != 0 {
-		t.Fatalf("%d messages in %d frames, %d dropped", count, p.Frames, p.Dropped)
-	}
+		if p := a.Peers()[0]; p.Frames >= count/2 || p.Dropped != 0 {
+			t.Fatalf("%d messages in %d frames, %d dropped", count, p.Frames, p.Dropped)
+		}
+	})
 }
 
 func TestMessageLargerThanAFramePasses(t *testing.T) {
-	a := startNode(t, "c", 1, "127.0.0.1:0", nil)
-	b := startNode(t, "c", 2, "127.0.0.1:0", nil)
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually(t, "connect", time.Minute, a.connected)
-	payload := make([]byte, 40<<20)
-	a.Send(1, []paxosgroup.Message{message(1, 2, 1, payload), message(1, 2, 2, nil)})
-	eventually(t, "both arrive", time.Minute, func() bool { return len(b.messages()) == 2 })
-	if got := len(b.messages()[0].Message.Entries[0].Entry.Payload); got != len(payload) {
-		t.Fatalf("%d bytes arrived", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
+		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
+		eventually(t, "connect", time.Minute, a.connected)
+		payload := make([]byte, 40<<20)
+		a.Send(1, []paxosgroup.Message{message(1, 2, 1, payload), message(1, 2, 2, nil)})
+		eventually(t, "both arrive", time.Minute, func() bool { return len(b.messages()) == 2 })
+		if got := len(b.messages()[0].Message.Entries[0].Entry.Payload); got != len(payload) {
+			t.Fatalf("%d bytes arrived", got)
+		}
+	})
 }
 
 // An earlier version counts on its own lease from others, so it is refused with another.
@@ -183,21 +209,24 @@ func TestHelloOfAnotherClusterIsRefused(t *testing.T) {
 }
 
 func TestForgedSenderEndsTheStream(t *testing.T) {
-	a := startNode(t, "c", 1, "127.0.0.1:0", nil)
-	b := startNode(t, "c", 2, "127.0.0.1:0", nil)
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually(t, "connect", time.Minute, a.connected)
-	a.Send(1, []paxosgroup.Message{message(9, 2, 1, nil)})
-	eventually(t, "the stream breaks and is opened again", time.Minute, func() bool {
-		return a.Peers()[0].Connected && a.Peers()[0].Sent == 1
-	})
-	a.Send(1, []paxosgroup.Message{message(1, 2, 7, nil)})
-	time.Sleep(10 * time.Millisecond)
-	for _, m := range b.messages() {
-		if m.Message.From != 1 {
-			t.Fatalf("delivered %+v", m)
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
+		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
+		eventually(t, "connect", time.Minute, a.connected)
+		a.Send(1, []paxosgroup.Message{message(9, 2, 1, nil)})
+		eventually(t, "the stream breaks and is opened again", time.Minute, func() bool {
+			return a.Peers()[0].Connected && a.Peers()[0].Sent == 1
+		})
+		a.Send(1, []paxosgroup.Message{message(1, 2, 7, nil)})
+		time.Sleep(10 * time.Millisecond)
+		for _, m := range b.messages() {
+			if m.Message.From != 1 {
+				t.Fatalf("delivered %+v", m)
+			}
 		}
-	}
+	})
 }
 
 func TestReconnectsWhenThePeerReturns(t *testing.T) {
@@ -219,100 +248,108 @@ func TestReconnectsWhenThePeerReturns(t *testing.T) {
 // TestSilentLinkIsGivenUp uses a listener that never answers instead of a network that
 // drops everything.
 func TestSilentLinkIsGivenUp(t *testing.T) {
-	a := startNode(t, "c", 1, "127.0.0.1:0", nil)
-	b := startNode(t, "c", 2, "127.0.0.1:0", nil)
-	proxy := startProxy(t, b.address)
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: proxy.address})
-	eventually(t, "connect", time.Minute, a.connected)
-	proxy.swallow.Store(true)
-	began := time.Now()
-	eventually(t, "notice", time.Minute, func() bool { return !a.connected() })
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("noticed after %v", took)
-	}
-	proxy.swallow.Store(false)
-	eventually(t, "reconnect after healing", time.Minute, a.connected)
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
+		proxy := startProxy(t, memory, b.address)
+		a.SetPeers(map[paxosgroup.ReplicaID]string{2: proxy.address})
+		eventually(t, "connect", time.Minute, a.connected)
+		proxy.swallow.Store(true)
+		eventually(t, "notice", deadAfter+pingInterval, func() bool { return !a.connected() })
+		proxy.swallow.Store(false)
+		eventually(t, "reconnect after healing", time.Minute, a.connected)
+	})
 }
 
 func TestSendToABlockedPeerDropsAndDoesNotBlock(t *testing.T) {
-	a := startNode(t, "c", 1, "127.0.0.1:0", func(c *Config) { c.QueueMessagesMax = 10; c.QueueBytesMax = 1 << 20 })
-	blocked := make(chan struct{})
-	var release sync.Once
-	free := func() { release.Do(func() { close(blocked) }) }
-	t.Cleanup(free)
-	b := startNode(t, "c", 2, "127.0.0.1:0", func(c *Config) {
-		c.Deliver = func(paxosgroup.ReplicaID, []GroupMessage) { <-blocked }
-	})
-	t.Cleanup(free) // before b's own cleanup, which waits for Deliver
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually(t, "connect", time.Minute, a.connected)
-	payload := make([]byte, 256<<10)
-	for i := range 400 {
-		began := time.Now()
-		a.Send(1, []paxosgroup.Message{message(1, 2, paxosgroup.Slot(i), payload)})
-		if took := time.Since(began); took > 10*time.Second {
-			t.Fatalf("Send took %v", took)
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", func(c *Config) { c.QueueMessagesMax = 10; c.QueueBytesMax = 1 << 20 })
+		blocked := make(chan struct{})
+		var release sync.Once
+		free := func() { release.Do(func() { close(blocked) }) }
+		t.Cleanup(free)
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", func(c *Config) {
+			c.Deliver = func(paxosgroup.ReplicaID, []GroupMessage) { <-blocked }
+		})
+		t.Cleanup(free) // before b's own cleanup, which waits for Deliver
+		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
+		eventually(t, "connect", time.Minute, a.connected)
+		payload := make([]byte, 256<<10)
+		for i := range 400 {
+			began := time.Now()
+			a.Send(1, []paxosgroup.Message{message(1, 2, paxosgroup.Slot(i), payload)})
+			if took := time.Since(began); took > 0 {
+				t.Fatalf("Send took %v", took)
+			}
 		}
-	}
-	p := a.Peers()[0]
-	if p.Dropped == 0 || p.Queued > 10 {
-		t.Fatalf("state %+v", p)
-	}
+		p := a.Peers()[0]
+		if p.Dropped == 0 || p.Queued > 10 {
+			t.Fatalf("state %+v", p)
+		}
+	})
 }
 
 // TestIdleLinkSendsAtOnce: when gRPC has written everything it was given, the next
 // message is sent without another goroutine.
 func TestIdleLinkSendsAtOnce(t *testing.T) {
-	a := startNode(t, "c", 1, "127.0.0.1:0", nil)
-	b := startNode(t, "c", 2, "127.0.0.1:0", nil)
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually(t, "connect", time.Minute, a.connected)
-	s := (*a.senders.Load())[2].main
-	for i, size := range []int{1, 1 << 10, 100 << 10, 1 << 20, 1} {
-		a.Send(1, []paxosgroup.Message{message(1, 2, 1, make([]byte, size))})
-		if size < inlineBytesMax && s.state().Queued != 0 {
-			t.Fatalf("message %d waits for another goroutine", i)
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
+		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
+		eventually(t, "connect", time.Minute, a.connected)
+		s := (*a.senders.Load())[2].main
+		for i, size := range []int{1, 1 << 10, 100 << 10, 1 << 20, 1} {
+			a.Send(1, []paxosgroup.Message{message(1, 2, 1, make([]byte, size))})
+			if size < inlineBytesMax && s.state().Queued != 0 {
+				t.Fatalf("message %d waits for another goroutine", i)
+			}
+			eventually(t, "arrive", time.Minute, func() bool { return len(b.messages()) == i+1 })
+			eventually(t, "nothing unwritten", time.Second, func() bool { return s.track.unwritten.Load() == 0 })
 		}
-		eventually(t, "arrive", time.Minute, func() bool { return len(b.messages()) == i+1 })
-		eventually(t, "nothing unwritten", time.Second, func() bool { return s.track.unwritten.Load() == 0 })
-	}
+	})
 }
 
 // TestBulkTakesAStreamOfItsOwn checks that a receiver which accepts no bulk messages
 // still gets all others, and that the queue is bounded.
 func TestBulkTakesAStreamOfItsOwn(t *testing.T) {
-	a := startNode(t, "c", 1, "127.0.0.1:0", func(c *Config) { c.BulkBytesMax = 4 << 20 })
-	release := make(chan struct{})
-	var once sync.Once
-	free := func() { once.Do(func() { close(release) }) }
-	t.Cleanup(free)
-	var small atomic.Int64
-	b := startNode(t, "c", 2, "127.0.0.1:0", func(c *Config) {
-		c.Deliver = func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
-			for _, m := range batch {
-				if m.Message.Kind == paxosgroup.MsgLearn {
-					<-release
-				} else {
-					small.Add(1)
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", func(c *Config) { c.BulkBytesMax = 4 << 20 })
+		release := make(chan struct{})
+		var once sync.Once
+		free := func() { once.Do(func() { close(release) }) }
+		t.Cleanup(free)
+		var small atomic.Int64
+		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", func(c *Config) {
+			c.Deliver = func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
+				for _, m := range batch {
+					if m.Message.Kind == paxosgroup.MsgLearn {
+						<-release
+					} else {
+						small.Add(1)
+					}
 				}
 			}
+		})
+		t.Cleanup(free)
+		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
+		eventually(t, "connect", time.Minute, func() bool { return a.connected() && a.Peers()[0].Bulk.Connected })
+		for i := range 100 {
+			learn := message(1, 2, 1, make([]byte, 1<<20))
+			learn.Kind = paxosgroup.MsgLearn
+			a.Send(1, []paxosgroup.Message{learn, message(1, 2, 1, nil)})
+			eventually(t, "the Accept arrives", time.Minute, func() bool { return small.Load() == int64(i+1) })
+			if p := a.Peers()[0]; p.Bulk.QueuedBytes > 4<<20 {
+				t.Fatalf("%d bytes of bulk wait", p.Bulk.QueuedBytes)
+			}
+		}
+		if p := a.Peers()[0]; p.Bulk.Dropped == 0 || p.Dropped != 0 {
+			t.Errorf("state %+v", p)
 		}
 	})
-	t.Cleanup(free)
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually(t, "connect", time.Minute, func() bool { return a.connected() && a.Peers()[0].Bulk.Connected })
-	for i := range 100 {
-		learn := message(1, 2, 1, make([]byte, 1<<20))
-		learn.Kind = paxosgroup.MsgLearn
-		a.Send(1, []paxosgroup.Message{learn, message(1, 2, 1, nil)})
-		eventually(t, "the Accept arrives", time.Minute, func() bool { return small.Load() == int64(i+1) })
-		if p := a.Peers()[0]; p.Bulk.QueuedBytes > 4<<20 {
-			t.Fatalf("%d bytes of bulk wait", p.Bulk.QueuedBytes)
-		}
-	}
-	if p := a.Peers()[0]; p.Bulk.Dropped == 0 || p.Dropped != 0 {
-		t.Errorf("state %+v", p)
-	}
 }
 
 func BenchmarkRoundTrip(b *testing.B) {
@@ -324,7 +361,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 		n.SetPeers(map[paxosgroup.ReplicaID]string{paxosgroup.ReplicaID(2 - i): nodes[1-i].address})
 	}
 	for _, n := range nodes {
-		eventually(b, "connect", 5*time.Second, n.connected)
+		eventually(b, "connect", time.Minute, n.connected)
 	}
 	payload := make([]byte, 128)
 	b.ReportAllocs()

@@ -28,7 +28,7 @@ func BenchmarkPropose(b *testing.B) {
 }
 
 func benchmarkPropose(b *testing.B, proposers, size int) {
-	c := startCluster(b, 5, 1, func(gc *GroupConfig) { gc.Core.PreferredRegion = "r1" })
+	c := startRealCluster(b, 5, 1, func(gc *GroupConfig) { gc.Core.PreferredRegion = "r1" })
 	g := c.leader(1)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

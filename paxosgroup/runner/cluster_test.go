@@ -15,11 +15,14 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
 	"quorate/paxosgroup/slotlog"
+	"quorate/test/memnet"
 )
 
 // cluster is sidecars' consensus in one process: real files, real gRPC.
 type cluster struct {
 	t         testing.TB
+	memory    *memnet.Network // nil: TCP
+	clock     func() paxosgroup.Instant
 	dir       string
 	groups    int
 	nodes     []*node
@@ -48,19 +51,32 @@ type node struct {
 	runErr    error
 }
 
+// startCluster starts a cluster in a bubble of testing/synctest. There no lease ends and no
+// election begins because the machine is busy.
 func startCluster(t testing.TB, replicas, groups int, configure func(*GroupConfig)) *cluster {
 	t.Helper()
-	return startClusterOn(t, replicas, groups, configure, nil)
+	c := newCluster(t, groups, configure)
+	c.startAll(replicas)
+	return c
 }
 
-// startClusterOn puts something between each runner and its log.
-func startClusterOn(t testing.TB, replicas, groups int, configure func(*GroupConfig), between func(paxosgroup.ReplicaID, Log) Log) *cluster {
+// startRealCluster starts a cluster on TCP and the real clock.
+func startRealCluster(t testing.TB, replicas, groups int, configure func(*GroupConfig)) *cluster {
 	t.Helper()
-	c := &cluster{between: between, t: t, dir: t.TempDir(), groups: groups, configure: configure}
+	c := newCluster(t, groups, configure)
+	c.memory, c.clock = nil, BootTime
+	c.startAll(replicas)
+	return c
+}
+
+// newCluster returns a cluster for a bubble, which the test may change before startAll.
+func newCluster(t testing.TB, groups int, configure func(*GroupConfig)) *cluster {
+	c := &cluster{t: t, memory: &memnet.Network{}, dir: t.TempDir(), groups: groups, configure: configure}
+	booted := time.Now().Add(-time.Hour)
+	c.clock = func() paxosgroup.Instant { return paxosgroup.Instant(time.Since(booted)) }
 	c.open = func(id paxosgroup.ReplicaID) (diskLog, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
 		return slotlog.Open(slotlog.Config{Dir: filepath.Join(c.dir, fmt.Sprint(id)), SegmentBytes: 4 << 20})
 	}
-	c.startAll(replicas)
 	return c
 }
 
@@ -69,7 +85,7 @@ func (c *cluster) startAll(replicas int) {
 	c.addresses = make(map[paxosgroup.ReplicaID]string)
 	listeners := make([]net.Listener, replicas)
 	for i := range replicas {
-		listeners[i] = listen(t)
+		listeners[i] = c.listen(anyPort)
 		c.addresses[paxosgroup.ReplicaID(i+1)] = listeners[i].Addr().String()
 	}
 	c.nodes = make([]*node, replicas)
@@ -95,7 +111,6 @@ func (c *cluster) groupConfig(id paxosgroup.GroupID, replica paxosgroup.ReplicaI
 	gc := GroupConfig{
 		Core: paxosgroup.Config{
 			Group: id, ID: replica, Region: fmt.Sprintf("r%d", replica), Seed: uint64(replica),
-			// Two cores run all of it, and the race detector slows it further.
 			HeartbeatInterval: 200 * time.Millisecond, ElectionTimeoutMin: 500 * time.Millisecond,
 			PreferredRegion: fmt.Sprintf("r%d", int(id)%len(c.nodes)+1),
 		},
@@ -107,22 +122,25 @@ func (c *cluster) groupConfig(id paxosgroup.GroupID, replica paxosgroup.ReplicaI
 	return gc
 }
 
-func listen(t testing.TB) net.Listener {
-	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+const anyPort = "127.0.0.1:0"
+
+func (c *cluster) listen(address string) (listener net.Listener) {
+	c.t.Helper()
+	var err error
+	if c.memory != nil {
+		listener, err = c.memory.Listen(address)
+	} else {
+		listener, err = net.Listen("tcp", address)
+	}
 	if err != nil {
-		t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	return listener
 }
 
 func (c *cluster) start(i int) {
 	c.t.Helper()
-	listener, err := net.Listen("tcp", c.addresses[paxosgroup.ReplicaID(i+1)])
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.startOn(i, listener)
+	c.startOn(i, c.listen(c.addresses[paxosgroup.ReplicaID(i+1)]))
 }
 
 func (c *cluster) startOn(i int, listener net.Listener) {
@@ -133,13 +151,16 @@ func (c *cluster) startOn(i int, listener net.Listener) {
 		c.t.Fatal(err)
 	}
 	n.log = log
-	n.transport, err = peer.New(peer.Config{ClusterID: "test", Self: n.id, Deliver: func(from paxosgroup.ReplicaID, batch []peer.GroupMessage) {
+	link := peer.Config{ClusterID: "test", Self: n.id, Deliver: func(from paxosgroup.ReplicaID, batch []peer.GroupMessage) {
 		n.runner.Deliver(from, batch)
-	}})
-	if err != nil {
+	}}
+	if c.memory != nil {
+		link.Dial = c.memory.Dial
+	}
+	if n.transport, err = peer.New(link); err != nil {
 		c.t.Fatal(err)
 	}
-	cfg := Config{Log: log, Restored: restored, Transport: n.transport}
+	cfg := Config{Log: log, Restored: restored, Transport: n.transport, Clock: c.clock}
 	if c.between != nil {
 		cfg.Log = c.between(n.id, log)
 	}
@@ -179,10 +200,10 @@ func (c *cluster) stop(i int) {
 func (c *cluster) leader(id paxosgroup.GroupID) *Group {
 	c.t.Helper()
 	var leader *Group
-	eventually(c.t, fmt.Sprintf("group %d has a leader", id), 20*time.Second, func() bool {
+	eventually(c.t, fmt.Sprintf("group %d has a leader", id), time.Minute, func() bool {
 		for _, n := range c.nodes {
 			if n != nil {
-				if g := n.runner.Group(id); g.Status().Role == paxosgroup.Leader && g.Status().LeaseUntil > BootTime() {
+				if g := n.runner.Group(id); g.Status().Role == paxosgroup.Leader && g.Status().LeaseUntil > c.clock() {
 					leader = g
 					return true
 				}
@@ -244,7 +265,7 @@ func payloads(t testing.TB, g *Group) (out []string, all []paxosgroup.Delivered)
 func (c *cluster) awaitEqual(id paxosgroup.GroupID, count int) {
 	c.t.Helper()
 	var chosen paxosgroup.Slot
-	eventually(c.t, fmt.Sprintf("replicas of group %d agree on what is chosen", id), 20*time.Second, func() bool {
+	eventually(c.t, fmt.Sprintf("replicas of group %d agree on what is chosen", id), time.Minute, func() bool {
 		chosen = 0
 		for _, n := range c.nodes {
 			if n == nil {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"quorate/paxosgroup"
@@ -20,7 +21,7 @@ import (
 // startDivided starts three replicas with a log in two directories each: groups 1
 // and 3 live in the first, 2 in the second.
 func startDivided(t *testing.T, groups int, configure func(*GroupConfig)) (*cluster, map[paxosgroup.ReplicaID]*faultyFS) {
-	c := &cluster{t: t, dir: t.TempDir(), groups: groups, configure: configure}
+	c := newCluster(t, groups, configure)
 	disks := map[paxosgroup.ReplicaID]*faultyFS{}
 	c.open = func(id paxosgroup.ReplicaID) (diskLog, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
 		disks[id] = &faultyFS{}
@@ -115,102 +116,104 @@ func ptr(s string) *string { return &s }
 
 func TestOneDirectoryFails(t *testing.T) {
 	t.Parallel()
-	c, disks := startDivided(t, 3, nil)
-	for g := paxosgroup.GroupID(1); g <= 3; g++ {
-		c.proposeMany(g, 0, 10, 5)
-		c.awaitEqual(g, 10)
-	}
-	leader := c.leader(2)
-	hit := leader.Status().ID
-	n := c.nodes[hit-1]
-	disks[hit].broken.Store(ptr("b"))
-	began := time.Now()
-	// The proposer hears of it, as one who waits and as one who comes later.
-	_, err := leader.ProposeAndWait(t.Context(), []byte("lost"))
-	for err == nil {
-		_, err = leader.ProposeAndWait(t.Context(), []byte("lost"))
-	}
-	failed, ok := errors.AsType[*FailedError](err)
-	if !ok || failed.Group != 2 || !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, syscall.EIO) {
-		t.Errorf("the one that met it: %v", err)
-	}
-	_, _, err = leader.Propose(t.Context(), []byte("x"))
-	if !errors.Is(err, failed) || !errors.Is(err, paxosgroup.ErrNotLeader) || errors.Is(err, ErrUnknownOutcome) {
-		t.Errorf("one after it: %v", err)
-	}
-	if _, err := leader.ReadIndex(t.Context()); !errors.Is(err, failed) {
-		t.Errorf("read index: %v", err)
-	}
-	if err := leader.Restart(t.Context(), paxosgroup.Base{Slot: 99, Membership: c.membership()}); !errors.Is(err, failed) {
-		t.Errorf("restart: %v", err)
-	}
-	if err := leader.Failed(); err == nil || leader.Status().Role == paxosgroup.Leader {
-		t.Errorf("failed: %v, %v", err, leader.Status().Role)
-	}
-	// Another replica leads the group, and this one continues to run the other groups.
-	eventually(t, "another leads group 2", time.Minute, func() bool {
-		for _, m := range c.nodes {
-			if m.id != hit && m.runner.Group(2).Status().Role == paxosgroup.Leader {
-				return true
+	synctest.Test(t, func(t *testing.T) {
+		c, disks := startDivided(t, 3, nil)
+		for g := paxosgroup.GroupID(1); g <= 3; g++ {
+			c.proposeMany(g, 0, 10, 5)
+			c.awaitEqual(g, 10)
+		}
+		leader := c.leader(2)
+		hit := leader.Status().ID
+		n := c.nodes[hit-1]
+		disks[hit].broken.Store(ptr("b"))
+		began := time.Now()
+		// The proposer hears of it, as one who waits and as one who comes later.
+		_, err := leader.ProposeAndWait(t.Context(), []byte("lost"))
+		for err == nil {
+			_, err = leader.ProposeAndWait(t.Context(), []byte("lost"))
+		}
+		failed, ok := errors.AsType[*FailedError](err)
+		if !ok || failed.Group != 2 || !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, syscall.EIO) {
+			t.Errorf("the one that met it: %v", err)
+		}
+		_, _, err = leader.Propose(t.Context(), []byte("x"))
+		if !errors.Is(err, failed) || !errors.Is(err, paxosgroup.ErrNotLeader) || errors.Is(err, ErrUnknownOutcome) {
+			t.Errorf("one after it: %v", err)
+		}
+		if _, err := leader.ReadIndex(t.Context()); !errors.Is(err, failed) {
+			t.Errorf("read index: %v", err)
+		}
+		if err := leader.Restart(t.Context(), paxosgroup.Base{Slot: 99, Membership: c.membership()}); !errors.Is(err, failed) {
+			t.Errorf("restart: %v", err)
+		}
+		if err := leader.Failed(); err == nil || leader.Status().Role == paxosgroup.Leader {
+			t.Errorf("failed: %v, %v", err, leader.Status().Role)
+		}
+		// Another replica leads the group, and this one continues to run the other groups.
+		eventually(t, "another leads group 2", time.Minute, func() bool {
+			for _, m := range c.nodes {
+				if m.id != hit && m.runner.Group(2).Status().Role == paxosgroup.Leader {
+					return true
+				}
+			}
+			return false
+		})
+		t.Logf("another leads %v after the disk had failed", time.Since(began))
+		c.proposeMany(2, 10, 10, 5)
+		for _, g := range []paxosgroup.GroupID{1, 3} {
+			c.proposeMany(g, 10, 10, 5)
+			c.awaitEqual(g, 20)
+			if err := n.runner.Group(g).Failed(); err != nil {
+				t.Errorf("group %d: %v", g, err)
 			}
 		}
-		return false
-	})
-	t.Logf("another leads %v after the disk had failed", time.Since(began))
-	c.proposeMany(2, 10, 10, 5)
-	for _, g := range []paxosgroup.GroupID{1, 3} {
-		c.proposeMany(g, 10, 10, 5)
-		c.awaitEqual(g, 20)
-		if err := n.runner.Group(g).Failed(); err != nil {
-			t.Errorf("group %d: %v", g, err)
+		if got, _ := payloads(t, leader); len(got) < 10 {
+			t.Errorf("%d entries can be read of the group that failed", len(got))
 		}
-	}
-	if got, _ := payloads(t, leader); len(got) < 10 {
-		t.Errorf("%d entries can be read of the group that failed", len(got))
-	}
-	// After a restart without that disk, the group is not created again.
-	c.stop(int(hit) - 1)
-	if err := os.Rename(c.dirOf(hit, "b"), c.dirOf(hit, "away")); err != nil {
-		t.Fatal(err)
-	}
-	c.start(int(hit) - 1)
-	n = c.nodes[hit-1]
-	if err, ok := errors.AsType[*slotlog.LostError](n.runner.Group(2).Failed()); !ok || err.Dir != c.dirOf(hit, "b") {
-		t.Errorf("restarted without it: %v", n.runner.Group(2).Failed())
-	}
-	if g, err := n.runner.AddGroup(t.Context(), c.groupConfig(7, hit)); err != nil || g.Failed() == nil {
-		t.Errorf("a new group is begun with a directory lost: %v", err)
-	}
-	c.proposeMany(1, 20, 10, 5)
-	c.awaitEqual(1, 30)
-	if chosen, _ := n.runner.Group(2).Chosen(); chosen != 0 {
-		t.Errorf("group 2 has learned up to slot %d without its log", chosen)
-	}
-	// And with it.
-	c.stop(int(hit) - 1)
-	if err := os.Rename(c.dirOf(hit, "away"), c.dirOf(hit, "b")); err != nil {
-		t.Fatal(err)
-	}
-	c.start(int(hit) - 1)
-	c.awaitEqual(2, 20)
-	// When all have failed, Run ends.
-	n = c.nodes[hit-1]
-	disks[hit].broken.Store(ptr("b"))
-	c.proposeMany(2, 20, 1, 1)
-	eventually(t, "group 2 fails", time.Minute, func() bool { return n.runner.Group(2).Failed() != nil })
-	disks[hit].broken.Store(ptr(fmt.Sprint(hit)))
-	c.proposeMany(1, 30, 1, 1)
-	eventually(t, "all groups fail", time.Minute, func() bool {
-		return n.runner.Group(1).Failed() != nil && n.runner.Group(3).Failed() != nil
+		// After a restart without that disk, the group is not created again.
+		c.stop(int(hit) - 1)
+		if err := os.Rename(c.dirOf(hit, "b"), c.dirOf(hit, "away")); err != nil {
+			t.Fatal(err)
+		}
+		c.start(int(hit) - 1)
+		n = c.nodes[hit-1]
+		if err, ok := errors.AsType[*slotlog.LostError](n.runner.Group(2).Failed()); !ok || err.Dir != c.dirOf(hit, "b") {
+			t.Errorf("restarted without it: %v", n.runner.Group(2).Failed())
+		}
+		if g, err := n.runner.AddGroup(t.Context(), c.groupConfig(7, hit)); err != nil || g.Failed() == nil {
+			t.Errorf("a new group is begun with a directory lost: %v", err)
+		}
+		c.proposeMany(1, 20, 10, 5)
+		c.awaitEqual(1, 30)
+		if chosen, _ := n.runner.Group(2).Chosen(); chosen != 0 {
+			t.Errorf("group 2 has learned up to slot %d without its log", chosen)
+		}
+		// And with it.
+		c.stop(int(hit) - 1)
+		if err := os.Rename(c.dirOf(hit, "away"), c.dirOf(hit, "b")); err != nil {
+			t.Fatal(err)
+		}
+		c.start(int(hit) - 1)
+		c.awaitEqual(2, 20)
+		// When all have failed, Run ends.
+		n = c.nodes[hit-1]
+		disks[hit].broken.Store(ptr("b"))
+		c.proposeMany(2, 20, 1, 1)
+		eventually(t, "group 2 fails", time.Minute, func() bool { return n.runner.Group(2).Failed() != nil })
+		disks[hit].broken.Store(ptr(fmt.Sprint(hit)))
+		c.proposeMany(1, 30, 1, 1)
+		eventually(t, "all groups fail", time.Minute, func() bool {
+			return n.runner.Group(1).Failed() != nil && n.runner.Group(3).Failed() != nil
+		})
+		eventually(t, "the runner stops", time.Minute, func() bool {
+			_, _, err := n.runner.Group(1).Propose(t.Context(), nil)
+			return errors.Is(err, ErrStopped)
+		})
+		c.stop(int(hit) - 1)
+		if !errors.Is(n.runErr, syscall.EIO) {
+			t.Errorf("Run: %v", n.runErr)
+		}
 	})
-	eventually(t, "the runner stops", time.Minute, func() bool {
-		_, _, err := n.runner.Group(1).Propose(t.Context(), nil)
-		return errors.Is(err, ErrStopped)
-	})
-	c.stop(int(hit) - 1)
-	if !errors.Is(n.runErr, syscall.EIO) {
-		t.Errorf("Run: %v", n.runErr)
-	}
 }
 
 // TestRotStopsTheGroup checks that a leader whose log returns other data than was
@@ -218,74 +221,78 @@ func TestOneDirectoryFails(t *testing.T) {
 // another replica leads.
 func TestRotStopsTheGroup(t *testing.T) {
 	t.Parallel()
-	c, _ := startDivided(t, 2, func(gc *GroupConfig) { gc.RecentEntriesMax = 5 })
-	for g := paxosgroup.GroupID(1); g <= 2; g++ {
-		c.proposeMany(g, 0, 50, 5)
-		c.awaitEqual(g, 50)
-	}
-	leader := c.leader(2)
-	hit := leader.Status().ID
-	segments, err := filepath.Glob(filepath.Join(c.dirOf(hit, "b"), "*.log"))
-	if err != nil || len(segments) != 1 {
-		t.Fatalf("%v, %v", segments, err)
-	}
-	content, err := os.ReadFile(segments[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	content[bytes.Index(content, []byte("20 xxxxx"))] = '3'
-	if err := os.WriteFile(segments[0], content, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for slot := paxosgroup.Slot(1); err == nil; slot++ {
-		_, err = leader.Read(slot, 0)
-	}
-	bad, ok := errors.AsType[*slotlog.CorruptError](err)
-	if !ok {
-		t.Fatalf("the error is %v", err)
-	}
-	eventually(t, "another leads group 2", time.Minute, func() bool {
-		return errors.Is(leader.Failed(), bad) && c.leader(2).Status().ID != hit
-	})
-	c.proposeMany(2, 50, 10, 5)
-	for _, n := range c.nodes {
-		if err := n.runner.Group(1).Failed(); err != nil {
-			t.Errorf("group 1 of replica %d: %v", n.id, err)
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := startDivided(t, 2, func(gc *GroupConfig) { gc.RecentEntriesMax = 5 })
+		for g := paxosgroup.GroupID(1); g <= 2; g++ {
+			c.proposeMany(g, 0, 50, 5)
+			c.awaitEqual(g, 50)
 		}
-	}
-	c.proposeMany(1, 50, 10, 5)
-	c.awaitEqual(1, 60)
+		leader := c.leader(2)
+		hit := leader.Status().ID
+		segments, err := filepath.Glob(filepath.Join(c.dirOf(hit, "b"), "*.log"))
+		if err != nil || len(segments) != 1 {
+			t.Fatalf("%v, %v", segments, err)
+		}
+		content, err := os.ReadFile(segments[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		content[bytes.Index(content, []byte("20 xxxxx"))] = '3'
+		if err := os.WriteFile(segments[0], content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for slot := paxosgroup.Slot(1); err == nil; slot++ {
+			_, err = leader.Read(slot, 0)
+		}
+		bad, ok := errors.AsType[*slotlog.CorruptError](err)
+		if !ok {
+			t.Fatalf("the error is %v", err)
+		}
+		eventually(t, "another leads group 2", time.Minute, func() bool {
+			return errors.Is(leader.Failed(), bad) && c.leader(2).Status().ID != hit
+		})
+		c.proposeMany(2, 50, 10, 5)
+		for _, n := range c.nodes {
+			if err := n.runner.Group(1).Failed(); err != nil {
+				t.Errorf("group 1 of replica %d: %v", n.id, err)
+			}
+		}
+		c.proposeMany(1, 50, 10, 5)
+		c.awaitEqual(1, 60)
+	})
 }
 
 func TestOneDirectoryIsFull(t *testing.T) {
 	t.Parallel()
-	c, disks := startDivided(t, 2, nil)
-	for g := paxosgroup.GroupID(1); g <= 2; g++ {
-		c.proposeMany(g, 0, 10, 5)
-		c.awaitEqual(g, 10)
-	}
-	for _, d := range disks {
-		d.full.Store(ptr("b"))
-	}
-	big := strings.Repeat("x", 64<<10)
-	eventually(t, "group 2 has no room", time.Minute, func() bool {
+	synctest.Test(t, func(t *testing.T) {
+		c, disks := startDivided(t, 2, nil)
+		for g := paxosgroup.GroupID(1); g <= 2; g++ {
+			c.proposeMany(g, 0, 10, 5)
+			c.awaitEqual(g, 10)
+		}
+		for _, d := range disks {
+			d.full.Store(ptr("b"))
+		}
+		big := strings.Repeat("x", 64<<10)
+		eventually(t, "group 2 has no room", time.Minute, func() bool {
+			for _, n := range c.nodes {
+				if _, _, err := n.runner.Group(2).Propose(t.Context(), []byte(big)); errors.Is(err, ErrFull) {
+					return true
+				}
+			}
+			return false
+		})
+		c.proposeMany(1, 10, 20, 10)
+		c.awaitEqual(1, 30)
 		for _, n := range c.nodes {
-			if _, _, err := n.runner.Group(2).Propose(t.Context(), []byte(big)); errors.Is(err, ErrFull) {
-				return true
+			if err := n.runner.Group(2).Failed(); err != nil {
+				t.Errorf("replica %d: %v", n.id, err)
 			}
 		}
-		return false
-	})
-	c.proposeMany(1, 10, 20, 10)
-	c.awaitEqual(1, 30)
-	for _, n := range c.nodes {
-		if err := n.runner.Group(2).Failed(); err != nil {
-			t.Errorf("replica %d: %v", n.id, err)
+		for _, d := range disks {
+			d.full.Store(nil)
 		}
-	}
-	for _, d := range disks {
-		d.full.Store(nil)
-	}
-	c.proposeMany(2, 10, 10, 5)
-	c.awaitEqual(2, 20)
+		c.proposeMany(2, 10, 10, 5)
+		c.awaitEqual(2, 20)
+	})
 }

@@ -183,7 +183,10 @@ func TestManyGroups(t *testing.T) {
 	}
 	addresses := map[paxosgroup.ReplicaID]string{}
 	for id := paxosgroup.ReplicaID(1); id <= 5; id++ {
-		l := listen(t)
+		l, err := net.Listen("tcp", anyPort)
+		if err != nil {
+			t.Fatal(err)
+		}
 		addresses[id] = l.Addr().String()
 		l.Close()
 	}

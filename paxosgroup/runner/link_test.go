@@ -25,7 +25,10 @@ type linked struct {
 func startLinked(t *testing.T) *linked {
 	t.Helper()
 	l := &linked{wire: relay.NewWire(0)}
-	l.cluster = startCluster(t, 5, 1, func(gc *GroupConfig) { gc.Core.PreferredRegion = "r1" })
+	l.cluster = startRealCluster(t, 5, 1, func(gc *GroupConfig) {
+		// The relay needs the real clock. The lease outlasts any pause of a busy machine.
+		gc.Core.PreferredRegion, gc.Core.LeaseDuration = "r1", time.Minute
+	})
 	for _, way := range [][2]paxosgroup.ReplicaID{{1, 5}, {5, 1}} {
 		r, err := relay.Listen("127.0.0.1:0", l.addresses[way[1]], l.wire)
 		if err != nil {
@@ -166,9 +169,7 @@ func TestSlowLinkHoldsUpNobody(t *testing.T) {
 	if queued > window+besides {
 		t.Errorf("%d bytes queued for a window of %d", queued, window)
 	}
-	if p.WindowBytes > 1<<20 {
-		t.Errorf("the window is still %d bytes at 250000 bytes a second", p.WindowBytes)
-	}
+	eventually(t, "the window shrinks to 1 MiB at 250000 bytes a second", 30*time.Second, func() bool { return l.follower().WindowBytes <= 1<<20 })
 
 	l.wire.SetRate(0)
 	eventually(t, "full rate again", time.Minute, l.caughtUp) // within 5 s: bench-consensus

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -348,11 +347,15 @@ type proposal struct {
 	done chan struct{} // gets a token when it is answered
 }
 
-var proposalPool = sync.Pool{New: func() any {
+// newProposal returns a recycled proposal, or a new one.
+func (r *Runner) newProposal() *proposal {
+	if p, ok := r.proposals.Get().(*proposal); ok {
+		return p
+	}
 	p := &proposal{done: make(chan struct{}, 1)}
 	p.Answered = func(*Proposal) { p.done <- struct{}{} }
 	return p
-}}
+}
 
 // Propose passes an entry to the leader's core, and returns its number in the leader's
 // term. It waits for room in the window, in order of arrival. The entry is proposed
@@ -360,13 +363,13 @@ var proposalPool = sync.Pool{New: func() any {
 // proposed: a *NotLeaderError, ErrBusy, ErrFull, a *FailedError, ErrStopped or the end
 // of ctx. The payload must not be changed afterwards.
 func (g *Group) Propose(ctx context.Context, payload []byte) (term paxosgroup.Ballot, number uint64, err error) {
-	p := proposalPool.Get().(*proposal)
+	p := g.runner.newProposal()
 	p.Payload, p.Only = payload, paxosgroup.Ballot{}
 	if err := g.await(ctx, p); err != nil {
 		return paxosgroup.Ballot{}, 0, err
 	}
 	term, number = p.Term, p.Number
-	p.recycle()
+	g.runner.recycle(p)
 	return term, number, nil
 }
 
@@ -388,7 +391,7 @@ func (g *Group) ProposeAll(ctx context.Context, term paxosgroup.Ballot, payloads
 	all := make([]*proposal, len(payloads))
 	calls := make([]call, len(payloads))
 	for i, payload := range payloads {
-		p := proposalPool.Get().(*proposal)
+		p := g.runner.newProposal()
 		p.Payload, p.Only = payload, term
 		if i > 0 {
 			p.After = &all[i-1].Proposal
@@ -417,7 +420,7 @@ func (g *Group) ProposeAll(ctx context.Context, term paxosgroup.Ballot, payloads
 		return proposed, number, fmt.Errorf("propose to group %d: %w", g.id, all[proposed].Err)
 	}
 	for _, p := range all {
-		p.recycle()
+		g.runner.recycle(p)
 	}
 	return proposed, number, err
 }
@@ -428,13 +431,13 @@ func (g *Group) ProposeAll(ctx context.Context, term paxosgroup.Ballot, payloads
 // other error it is not and will not be effective. The payload must not be changed
 // afterwards.
 func (g *Group) ProposeAndWait(ctx context.Context, payload []byte) (paxosgroup.Slot, error) {
-	p := proposalPool.Get().(*proposal)
+	p := g.runner.newProposal()
 	p.Payload, p.Wait = payload, true
 	if err := g.await(ctx, p); err != nil {
 		return 0, err
 	}
 	slot := p.Slot
-	p.recycle()
+	g.runner.recycle(p)
 	return slot, nil
 }
 
@@ -455,12 +458,12 @@ func (g *Group) ProposeOnce(ctx context.Context, session, sequence uint64, paylo
 	var unknown *UnknownOutcomeError // from an earlier attempt
 	for {
 		changed := g.StatusChanged()
-		p := proposalPool.Get().(*proposal)
+		p := g.runner.newProposal()
 		p.Payload, p.Wait, p.Session, p.Sequence = payload, true, session, sequence
 		err := g.await(ctx, p)
 		if err == nil {
 			slot := p.Slot
-			p.recycle()
+			g.runner.recycle(p)
 			return slot, nil
 		}
 		nl, notLeader := errors.AsType[*NotLeaderError](err)
@@ -505,13 +508,13 @@ func (g *Group) await(ctx context.Context, p *proposal) error {
 		return nil
 	}
 	err := fmt.Errorf("propose to group %d: %w", g.id, p.Err)
-	p.recycle()
+	g.runner.recycle(p)
 	return err
 }
 
 // recycle resets an answered proposal for reuse.
-func (p *proposal) recycle() {
+func (r *Runner) recycle(p *proposal) {
 	p.Payload, p.Only, p.After, p.Session, p.Sequence, p.Wait = nil, paxosgroup.Ballot{}, nil, 0, 0, false
 	p.Slot, p.Err = 0, nil
-	proposalPool.Put(p)
+	r.proposals.Put(p)
 }

@@ -77,9 +77,11 @@ func TestMissedTime(t *testing.T) {
 }
 
 func TestBootTimeGoesOn(t *testing.T) {
+	before := time.Now()
 	a := BootTime()
 	time.Sleep(2 * time.Millisecond)
-	if d := BootTime().Sub(a); d < 2*time.Millisecond || d > 10*time.Second {
-		t.Errorf("%v passed", d)
+	d := BootTime().Sub(a)
+	if around := time.Since(before); d < 2*time.Millisecond || d > around+time.Millisecond {
+		t.Errorf("%v passed within %v", d, around)
 	}
 }

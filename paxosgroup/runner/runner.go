@@ -66,7 +66,8 @@ type Runner struct {
 	wake  chan struct{} // holds a token when Run's goroutine has something to do
 	timer *time.Timer
 
-	groups atomic.Pointer[map[paxosgroup.GroupID]*Group]
+	groups    atomic.Pointer[map[paxosgroup.GroupID]*Group]
+	proposals sync.Pool // of answered ones; not global, because a channel cannot leave a bubble of testing/synctest
 
 	mu       sync.Mutex
 	released sync.Cond // busy has become false
