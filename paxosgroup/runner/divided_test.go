@@ -22,6 +22,7 @@ import (
 // and 3 live in the first, 2 in the second.
 func startDivided(t *testing.T, groups int, configure func(*GroupConfig)) (*cluster, map[paxosgroup.ReplicaID]*faultyFS) {
 	c := newCluster(t, groups, configure)
+	c.memory.Latency = time.Millisecond // so that a leader's own disk answers before its followers do
 	disks := map[paxosgroup.ReplicaID]*faultyFS{}
 	c.open = func(id paxosgroup.ReplicaID) (diskLog, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
 		disks[id] = &faultyFS{}
@@ -125,6 +126,7 @@ func TestOneDirectoryFails(t *testing.T) {
 		leader := c.leader(2)
 		hit := leader.Status().ID
 		n := c.nodes[hit-1]
+		synctest.Wait() // no earlier write meets the fault
 		disks[hit].broken.Store(ptr("b"))
 		began := time.Now()
 		// The proposer hears of it, as one who waits and as one who comes later.
