@@ -66,7 +66,8 @@ func (s *Supervisor) AwaitReady(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	ctx, stop := context.WithTimeout(ctx, readyTimeout)
+	// The limit cuts no question short: a leader that could not answer would count as none.
+	limit, stop := context.WithTimeout(ctx, readyTimeout)
 	defer stop()
 	var target paxosgroup.Slot // 0 until there is a leader; its log begins with its opening
 	said, saidAt := "", time.Now()
@@ -121,15 +122,15 @@ func (s *Supervisor) AwaitReady(ctx context.Context) error {
 			said, saidAt = line, time.Now()
 		}
 		select {
-		case <-ctx.Done():
-			if leader >= 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		case <-limit.Done():
+			if leader >= 0 && errors.Is(limit.Err(), context.DeadlineExceeded) {
 				return fmt.Errorf("%w: %s", ErrLate, waiting)
 			}
 			var tails strings.Builder
 			for _, r := range late {
 				tails.WriteString("\n" + logTail(r.sidecarLog()))
 			}
-			return fmt.Errorf("not ready: %s: %w%s", waiting, ctx.Err(), tails.String())
+			return fmt.Errorf("not ready: %s: %w%s", waiting, limit.Err(), tails.String())
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

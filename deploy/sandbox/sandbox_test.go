@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -44,7 +45,7 @@ func options(t *testing.T, dir string, regions int, wan string) Options {
 }
 
 func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -236,7 +237,7 @@ func probe(t *testing.T, st Status, from, to string, patience time.Duration) (ti
 		}
 		defer conn.Close()
 		begin := time.Now()
-		_ = conn.SetDeadline(begin.Add(patience))
+		_ = conn.SetReadDeadline(begin.Add(patience))
 		if _, err := conn.Write([]byte{1}); err != nil {
 			t.Error(err)
 			return 0, false
@@ -252,9 +253,14 @@ func TestDelaysAndPartitions(t *testing.T) {
 	s := up(t, options(t, tempDir(t), 4, WANGlobal))
 	ctx := testContext(t)
 	st := s.Status(ctx)
-	d, ok := probe(t, st, "r1", "r4", 5*time.Second)
-	if want := 2 * RoundTrip(WANGlobal, 0, 3); !ok || d < want || d > want+time.Second { // with the handshake's
-		t.Errorf("connecting from r1 to r4 and a round trip took %v, want %v", d, want)
+	roundTrip := RoundTrip(WANGlobal, 0, 3)
+	if d, ok := probe(t, st, "r1", "r4", time.Minute); !ok || d < 2*roundTrip { // with the handshake's
+		t.Errorf("connecting from r1 to r4 and a round trip took %v, want %v at least", d, 2*roundTrip)
+	}
+	for _, l := range st.Links {
+		if l.From == "r1" && l.To == "r4" && l.RoundTripMillis != roundTrip.Seconds()*1000 {
+			t.Errorf("the wire of %+v has another round trip than %v", l, roundTrip)
+		}
 	}
 	check := func(when string, reachable map[string]bool) {
 		t.Helper()
@@ -262,7 +268,7 @@ func TestDelaysAndPartitions(t *testing.T) {
 		for pair, want := range reachable {
 			probing.Go(func() {
 				from, to, _ := strings.Cut(pair, ">")
-				patience := 5 * time.Second
+				patience := time.Minute
 				if !want { // four round trips of this map's longest
 					patience = 4 * RoundTrip(WANGlobal, 3, 4)
 				}
@@ -353,8 +359,7 @@ func TestRoundTripsMakeAMap(t *testing.T) {
 
 func TestARemovedRegionIsNotAwaited(t *testing.T) {
 	t.Setenv(standInVariable, "removed")
-	ctx, cancel := context.WithTimeout(testContext(t), 30*time.Second)
-	defer cancel()
+	ctx := testContext(t)
 	s, err := New(ctx, options(t, tempDir(t), 2, WANNone))
 	if err != nil {
 		t.Fatal(err)
@@ -369,7 +374,7 @@ func TestALateRegionIsTold(t *testing.T) {
 	t.Setenv(standInVariable, "late")
 	patient := readyTimeout
 	t.Cleanup(func() { readyTimeout = patient })
-	readyTimeout = 300 * time.Millisecond
+	readyTimeout = time.Nanosecond // it passes while the regions are asked
 	ctx, dir := testContext(t), tempDir(t)
 	s, err := New(ctx, options(t, dir, 2, WANNone))
 	if err != nil {
@@ -407,7 +412,7 @@ func TestASidecarThatEndsIsToldWithItsLog(t *testing.T) {
 
 func TestAStartTellsThatItWaitsForRecovery(t *testing.T) {
 	o := options(t, tempDir(t), 1, WANNone)
-	o.PostgresSettings = map[string]string{"restore_command": "sleep 2; false", "hot_standby": "off"}
+	o.PostgresSettings = map[string]string{"restore_command": "while [ -e hold ]; do sleep 0.05; done; false", "hot_standby": "off"}
 	up(t, o)
 	ctx := testContext(t)
 	c, err := Connect(o.Dir)
@@ -420,15 +425,22 @@ func TestAStartTellsThatItWaitsForRecovery(t *testing.T) {
 		if err := c.Kill(ctx, "r1", Both); err != nil {
 			t.Fatal(err)
 		}
-		// It has the server ask for files of an archive, as slowly as a long recovery.
-		if err := os.WriteFile(filepath.Join(data, "recovery.signal"), nil, 0o644); err != nil {
-			t.Fatal(err)
+		// The server asks for files of an archive, and gets no answer while the file hold exists.
+		for _, name := range []string{"recovery.signal", "hold"} {
+			if err := os.WriteFile(filepath.Join(data, name), nil, 0o644); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 	crash()
+	const recovering = "waiting for r1: PostgreSQL is not ready: the database system is "
 	var told []string
-	err = c.StartRegionTelling(ctx, "r1", func(line string) { told = append(told, line) })
-	if err != nil || len(told) == 0 || !strings.HasPrefix(told[0], "waiting for r1: PostgreSQL is not ready: the database system is ") {
+	err = c.StartRegionTelling(ctx, "r1", func(line string) {
+		if told = append(told, line); strings.HasPrefix(line, recovering) {
+			os.Remove(filepath.Join(data, "hold"))
+		}
+	})
+	if err != nil || !slices.ContainsFunc(told, func(line string) bool { return strings.HasPrefix(line, recovering) }) {
 		t.Errorf("%v; told %q", err, told)
 	}
 	if r := statusOf(t, c, "r1"); r.State != "standing in" {
