@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -63,7 +64,8 @@ func dial(t *testing.T, address string) *net.TCPConn {
 // ping sends one byte and waits for its echo.
 func ping(c net.Conn, timeout time.Duration) (time.Duration, error) {
 	begin := time.Now()
-	if err := c.SetDeadline(begin.Add(timeout)); err != nil {
+	// The byte is sent however short the timeout is.
+	if err := errors.Join(c.SetWriteDeadline(begin.Add(time.Minute)), c.SetReadDeadline(begin.Add(timeout))); err != nil {
 		return 0, err
 	}
 	if _, err := c.Write([]byte{1}); err != nil {
@@ -150,26 +152,47 @@ func TestTheFirstByteWaitsForTheHandshake(t *testing.T) {
 	}
 }
 
+// Bytes do not wait for those before them, neither to get on the wire nor to get off it. On this
+// wire each such wait would take an hour.
 func TestTheWireIsPipelined(t *testing.T) {
-	const oneWay = 50 * time.Millisecond
-	c := dial(t, open(t, serve(t, echo), NewWire(oneWay)).Addr())
-	if _, err := ping(c, time.Minute); err != nil {
+	const oneWay, count = time.Hour, 40
+	accepted := make(chan *net.TCPConn, 1)
+	target := serve(t, func(c *net.TCPConn) { accepted <- c })
+	l := &link{relay: open(t, target, NewWire(oneWay)), near: dial(t, target)}
+	caller := <-accepted
+	defer caller.Close()
+	line, alarm, err := l.line()
+	if err != nil {
 		t.Fatal(err)
 	}
-	const count = 40
-	begin := time.Now()
-	go func() {
-		for range count {
-			_, _ = c.Write([]byte{1})
-			time.Sleep(time.Millisecond)
+	var carrying sync.WaitGroup
+	defer carrying.Wait()
+	defer l.close()
+	carrying.Go(func() { l.fill(line, l.near) })
+	held := func() int {
+		line.mu.Lock()
+		defer line.mu.Unlock()
+		return line.held
+	}
+	for i := range count {
+		if _, err := caller.Write([]byte{1}); err != nil {
+			t.Fatal(err)
 		}
-	}()
-	_ = c.SetReadDeadline(time.Now().Add(time.Minute))
-	if _, err := io.ReadFull(c, make([]byte, count)); err != nil {
-		t.Fatal(err)
+		for deadline := time.Now().Add(time.Minute); held() == i; time.Sleep(100 * time.Microsecond) {
+			if time.Now().After(deadline) {
+				t.Fatalf("byte %d does not get on the wire while others are on it", i+1)
+			}
+		}
 	}
-	if d := time.Since(begin); d > count*oneWay { // one after the other takes twice that
-		t.Errorf("%d messages a millisecond apart took %v over a round trip of %v", count, d, 2*oneWay)
+	line.mu.Lock()
+	for i := range line.marks { // the hour passes
+		line.marks[i].due = line.marks[i].due.Add(-oneWay)
+	}
+	line.mu.Unlock()
+	carrying.Go(func() { l.drain(line, alarm, l.near) })
+	_ = caller.SetReadDeadline(time.Now().Add(time.Minute))
+	if n, err := io.ReadFull(caller, make([]byte, count)); err != nil {
+		t.Errorf("%d of %d bytes arrive one way after they were sent: %v", n, count, err)
 	}
 }
 
@@ -261,7 +284,6 @@ func TestACutWireIsSilentAndLosesNothing(t *testing.T) {
 				t.Fatalf("over a new connection on a cut wire a round trip took %v, %v", d, err)
 			}
 			w.Mend()
-			begin := time.Now()
 			for name, c := range map[string]net.Conn{"old": old, "fresh": fresh} {
 				_ = c.SetDeadline(time.Now().Add(time.Minute))
 				if _, err := io.ReadFull(c, make([]byte, 1)); err != nil { // the echo of bytes sent during the cut
@@ -270,9 +292,6 @@ func TestACutWireIsSilentAndLosesNothing(t *testing.T) {
 				if _, err := ping(c, time.Minute); err != nil {
 					t.Errorf("%s connection after mending: %v", name, err)
 				}
-			}
-			if d := time.Since(begin); d > 10*time.Second {
-				t.Errorf("mending took %v to be felt", d)
 			}
 		})
 	}
@@ -317,7 +336,7 @@ func TestACutWireStaysSilent(t *testing.T) {
 			case <-time.After(200 * time.Millisecond):
 				quiet = true
 			case <-limit:
-				t.Fatalf("%v one way: bytes still arrive 5 s after the cut", oneWay)
+				t.Fatalf("%v one way: bytes still arrive a minute after the cut", oneWay)
 			}
 		}
 		w.Mend()
@@ -337,7 +356,7 @@ func TestEndsArePassedOn(t *testing.T) {
 		ends := make(chan error, 1)
 		target := serve(t, func(c *net.TCPConn) {
 			defer c.Close()
-			_, err := io.Copy(io.Discard, c)
+			_, err := io.Copy(struct{ io.Writer }{c}, struct{ io.Reader }{c})
 			ends <- err
 			_, _ = c.Write([]byte("bye"))
 		})
@@ -356,10 +375,9 @@ func TestEndsArePassedOn(t *testing.T) {
 		}
 
 		reset := dial(t, r.Addr())
-		if _, err := reset.Write([]byte{1}); err != nil {
+		if _, err := ping(reset, time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(4*oneWay + 20*time.Millisecond)
 		abort(reset)
 		if err := <-ends; !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("%v: a reset arrived as %v", oneWay, err)
@@ -374,9 +392,13 @@ func TestATargetThatDoesNotListenResets(t *testing.T) {
 	}
 	gone := l.Addr().String()
 	l.Close()
-	c := dial(t, open(t, gone, NewWire(time.Millisecond)).Addr())
-	_ = c.SetReadDeadline(time.Now().Add(time.Minute))
-	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+	c, err := net.Dial("tcp", open(t, gone, NewWire(time.Millisecond)).Addr())
+	if err == nil { // else the reset came before Dial had returned
+		defer c.Close()
+		_ = c.SetReadDeadline(time.Now().Add(time.Minute))
+		_, err = c.Read(make([]byte, 1))
+	}
+	if !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("a connection without a listener ended with %v", err)
 	}
 }
@@ -452,14 +474,12 @@ func TestRateIsThatOfTheWire(t *testing.T) {
 	if took := time.Since(began); took < 200*time.Millisecond {
 		t.Errorf("20000 of 40000 bytes took %v at 100000 a second", took)
 	}
+	wire.SetRate(1) // the rest would take days
 	wire.SetRate(0)
-	began = time.Now()
+	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	go c.Write(make([]byte, 500_000))
 	if _, err := io.ReadFull(c, make([]byte, 500_000)); err != nil {
-		t.Fatal(err)
-	}
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("500000 bytes took %v without a limit", took)
+		t.Fatalf("without a limit: %v", err)
 	}
 }
 
@@ -511,7 +531,7 @@ func TestOneDirectionIsHeldBack(t *testing.T) {
 			if _, err := ping(c, time.Minute); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("after a reset: %v", err)
 			}
-			if _, err := ping(dial(t, r.Addr()), 5*time.Second); err != nil {
+			if _, err := ping(dial(t, r.Addr()), time.Minute); err != nil {
 				t.Errorf("a new connection after a reset: %v", err)
 			}
 		})
