@@ -23,10 +23,11 @@ import (
 const (
 	defaultSandboxDir   = ".sandbox"
 	defaultAdminAddress = "127.0.0.1:7461" // the default of a sidecar's listen.admin
-	// answerWait is how long a sidecar may take to answer; a paused one accepts
-	// connections and stays silent.
-	answerWait = 2 * time.Second
 )
+
+// answerWait is how long a sidecar may take to answer; a paused one accepts
+// connections and stays silent. Tests change it.
+var answerWait = 2 * time.Second
 
 const addressingHelp = `Which cluster: with --addr, the sidecar at that address answers. Otherwise, with
 --dir or if ./.sandbox exists, all regions of that sandbox do. Otherwise the sidecar

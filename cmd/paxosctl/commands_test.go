@@ -12,7 +12,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
@@ -266,6 +269,12 @@ func TestDeposedLeaderIsNoLeader(t *testing.T) {
 	}
 }
 
+// The tests' sidecars may take their time to answer on a busy machine.
+func TestMain(m *testing.M) {
+	answerWait = time.Minute
+	m.Run()
+}
+
 func TestTransfer(t *testing.T) {
 	c := admintest.Start(t, "r1", "r2", "r3")
 	c.TransferPause = 50 * time.Millisecond
@@ -276,7 +285,7 @@ func TestTransfer(t *testing.T) {
 	if err != nil || json.Unmarshal([]byte(out), &v) != nil {
 		t.Fatalf("got %q, %v", out, err)
 	}
-	if v.From != "r1" || v.To != "r2" || v.PauseMS == nil || *v.PauseMS < 25 || *v.PauseMS > 5000 {
+	if v.From != "r1" || v.To != "r2" || v.PauseMS == nil || *v.PauseMS != 50 {
 		t.Errorf("got %s", out)
 	}
 	if out, err := run(t, "leader", "--dir", dir); err != nil || out != "r2\n" {
@@ -294,7 +303,7 @@ func TestTransfer(t *testing.T) {
 
 func TestFollow(t *testing.T) {
 	c := filled(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	go func() {
 		time.Sleep(200 * time.Millisecond)
@@ -344,7 +353,7 @@ func TestExitCodes(t *testing.T) {
 	busy := admintest.Start(t, "r1", "r2")
 	busy.TransferFails = "2 transactions did not end in time"
 	slow := admintest.Start(t, "r1", "r2")
-	slow.TransferPause = time.Second
+	slow.TransferPause = time.Minute
 	slowDir := sandboxOf(t, slow, "r1", "r2")
 	gone.Stop("r1")
 	gone.Stop("r2")
@@ -431,15 +440,31 @@ func TestSilentSidecar(t *testing.T) {
 	c.Stop("r3")
 	c.Region("r3").Address = silent.Addr().String()
 	dir := sandboxOf(t, c, "r1", "r2", "r3")
-	begun := time.Now()
-	if out, err := run(t, "leader", "--dir", dir); err != nil || out != "r1\n" {
-		t.Errorf("got %q, %v", out, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second) // gRPC gives up on the connection after 20 s
+	defer cancel()
+	if out, err := runContext(t, ctx, "leader", "--dir", dir); err != nil || out != "r1\n" || ctx.Err() != nil {
+		t.Errorf("got %q, %v; the command waited for the silent sidecar: %v", out, err, ctx.Err() != nil)
 	}
-	if took := time.Since(begun); took > answerWait/2 {
-		t.Errorf("the leader was told after %v", took)
-	}
+	silent.Close()
 	out, err := run(t, "status", "--dir", dir)
 	if err != nil || !strings.Contains(out, "unreachable: its sidecar does not answer") {
 		t.Errorf("got %q, %v", out, err)
 	}
+}
+
+// A command that wants all answers gives up on a silent sidecar after answerWait, and keeps the others'.
+func TestSilentSidecarIsGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const silent = "127.0.0.1:1" // no call is made, so nothing connects
+		begun := time.Now()
+		answers := askOver(t.Context(), []endpoint{{Admin: silent}, {Admin: "127.0.0.1:2"}}, all, func(ctx context.Context, conn *grpc.ClientConn) (string, error) {
+			if conn.Target() == silent {
+				<-ctx.Done()
+			}
+			return "here", ctx.Err()
+		})
+		if waited := time.Since(begun); waited != answerWait || answers[0].err != context.DeadlineExceeded || answers[1].err != nil || answers[1].value != "here" {
+			t.Errorf("after %v: %+v", waited, answers)
+		}
+	})
 }

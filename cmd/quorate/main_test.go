@@ -3,13 +3,13 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
@@ -24,6 +24,23 @@ func execute(t *testing.T, args ...string) (string, error) {
 	root.SetArgs(args)
 	err := root.ExecuteContext(t.Context())
 	return out.String(), err
+}
+
+// onText is an output that calls do when text has first been written to it.
+type onText struct {
+	text    string
+	do      func()
+	written strings.Builder
+	seen    bool
+}
+
+func (o *onText) Write(b []byte) (int, error) {
+	o.written.Write(b)
+	if !o.seen && strings.Contains(o.written.String(), o.text) {
+		o.seen = true
+		o.do()
+	}
+	return len(b), nil
 }
 
 // configFile writes a configuration for the server at dsn.
@@ -124,15 +141,19 @@ func TestInstallAndUninstall(t *testing.T) {
 	step("install", "schema quorate: version ")
 	client := postgrestest.Connect(t, server, "app")
 	postgrestest.Exec(t, client, "UPDATE quorate.version SET objects = ''", "BEGIN", "LOCK TABLE quorate.version IN EXCLUSIVE MODE")
-	ended := make(chan error, 1)
-	go func() {
-		_, err := client.Exec(context.Background(), "SELECT pg_sleep(3)")
-		_, after := client.Exec(context.Background(), "COMMIT")
-		ended <- errors.Join(err, after)
-	}()
-	step("install", fmt.Sprintf("waits for session %d of user postgres", client.PgConn().PID()))
-	if err := <-ended; err != nil {
-		t.Error(err)
+	// The transaction ends when the command has named it.
+	blocker := &onText{text: fmt.Sprintf("waits for session %d of user postgres", client.PgConn().PID()), do: func() {
+		if _, err := client.Exec(t.Context(), "COMMIT"); err != nil {
+			t.Error(err)
+		}
+	}}
+	install := rootCommand()
+	install.SetOut(blocker)
+	install.SetArgs([]string{"install", "--config", file})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := install.ExecuteContext(ctx); err != nil || !blocker.seen {
+		t.Fatalf("install: got %v, %s; want %s", err, &blocker.written, blocker.text)
 	}
 	step("check", "region r1, incarnation 0000000000000000")
 	step("check", " is new, but the database has been region r1's: the region will join as a new replica")

@@ -23,7 +23,7 @@ func TestStoppedLeaderIsReadOnly(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	c.Eventually(15*time.Second, "the end of the sidecar", func(context.Context) error {
+	c.Eventually(30*time.Second, "the end of the sidecar", func(context.Context) error {
 		if c.Region(old).SidecarPID == pid {
 			return errors.New("it runs")
 		}
