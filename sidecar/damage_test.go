@@ -46,7 +46,7 @@ func TestStandStill(t *testing.T) {
 		{"/metrics", http.StatusOK, []string{"quorate_log_damaged 1"}},
 	} {
 		var res *http.Response
-		for range 1000 {
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 			if res, err = http.Get("http://" + address + tc.path); err == nil {
 				break
 			}

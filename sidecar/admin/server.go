@@ -19,15 +19,16 @@ import (
 )
 
 const (
-	// shutdownWait is how long requests may continue after the server was asked to
-	// stop. Streams end at once, because their contexts derive from Run's.
-	shutdownWait = 2 * time.Second
 	// headerWait closes connections that send no request.
 	headerWait = 10 * time.Second
 	// idleWait closes connections between requests.
 	idleWait       = 5 * time.Minute
 	headerBytesMax = 64 << 10
 )
+
+// shutdownWait is how long requests may continue after the server was asked to
+// stop. Streams end at once, because their contexts derive from Run's. Tests lengthen it.
+var shutdownWait = 2 * time.Second
 
 // Config is what a Server needs.
 type Config struct {

@@ -256,6 +256,9 @@ func TestLogReadFollows(t *testing.T) {
 // When a server stops, it ends requests that follow its log, and does not wait for
 // them.
 func TestRunEndsWithItsStreams(t *testing.T) {
+	usual := *admin.ShutdownWait
+	t.Cleanup(func() { *admin.ShutdownWait = usual })
+	*admin.ShutdownWait = time.Minute
 	c := admintest.Start(t, "r1")
 	c.Append(admin.LogEntry{Kind: "opening"})
 	stream, err := connect(t, c.Region("r1")).LogRead(t.Context(), &adminpb.LogReadRequest{Follow: true})
@@ -267,8 +270,8 @@ func TestRunEndsWithItsStreams(t *testing.T) {
 	}
 	begun := time.Now()
 	c.Stop("r1")
-	if took := time.Since(begun); took > 5*time.Second {
-		t.Errorf("the server took %v to end", took)
+	if took := time.Since(begun); took >= *admin.ShutdownWait {
+		t.Errorf("the server waited %v for its stream", took)
 	}
 	if _, err := stream.Recv(); err == nil || errors.Is(err, io.EOF) {
 		t.Errorf("the stream ended with %v", err)

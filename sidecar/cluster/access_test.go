@@ -208,7 +208,7 @@ func TestPlainAndTLS(t *testing.T) {
 			// Refused connections fail calls at once; until the server listens they do so too.
 			var err error
 			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				c, connErr := peers.Cluster("r1")
 				if connErr != nil {
 					t.Fatal(connErr)

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
@@ -17,6 +19,9 @@ import (
 // Clients holds one connection to each other region's sidecar, for
 // everything that is not Paxos messages.
 type Clients struct {
+	// Dial, if set before the first use, opens the connections instead of TCP.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+
 	mu    sync.Mutex
 	conns map[string]*grpc.ClientConn
 	of    *config.Config // in force when conns were made
@@ -69,6 +74,7 @@ func (c *Clients) Conn(region string) (*grpc.ClientConn, error) {
 func (c *Clients) dial(region, address string) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(c.access.client(region)),
+		grpc.WithContextDialer(c.Dial),
 		grpc.WithNoProxy(), // HTTPS_PROXY is meant for the internet; regions have their own network
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnectBackoff, MinConnectTimeout: 2 * time.Second}),

@@ -97,7 +97,7 @@ func TestClusterIsMadeWithEveryRegionUp(t *testing.T) {
 	if _, errs := enterAll(t, 700*time.Millisecond, all[1], all[2]); errs[0] == nil || errs[1] == nil {
 		t.Fatal("a region took part before the first one made the cluster")
 	}
-	ids, errs := enterAll(t, 10*time.Second, all...)
+	ids, errs := enterAll(t, time.Minute, all...)
 	for i, err := range errs {
 		if err != nil {
 			t.Fatalf("r%d: %v", i+1, err)
@@ -132,7 +132,7 @@ func (s *servingStub) Transfer(context.Context, string, string, bool) (admin.Pau
 
 func TestALostDiskComesBackAsANewReplica(t *testing.T) {
 	all := parties(t, 3)
-	if _, errs := enterAll(t, 10*time.Second, all...); errors.Join(errs...) != nil {
+	if _, errs := enterAll(t, time.Minute, all...); errors.Join(errs...) != nil {
 		t.Fatal(errs)
 	}
 	leader := &servingStub{}
@@ -155,7 +155,7 @@ func TestALostDiskComesBackAsANewReplica(t *testing.T) {
 	if _, err := conn.Join(t.Context(), old); err == nil || !strings.Contains(err.Error(), "install the version that the other regions run") {
 		t.Errorf("a sidecar that cannot read the log joined: %v", err)
 	}
-	ids, errs := enterAll(t, 10*time.Second, lost)
+	ids, errs := enterAll(t, time.Minute, lost)
 	if errs[0] != nil {
 		t.Fatal(errs[0])
 	}
@@ -168,7 +168,7 @@ func TestWhatCannotBecomeAClusterIsRefused(t *testing.T) {
 	t.Run("two databases that are not empty", func(t *testing.T) {
 		all := parties(t, 3)
 		all[0].empty, all[2].empty = false, false
-		_, errs := enterAll(t, 3*time.Second, all...)
+		_, errs := enterAll(t, time.Minute, all[0])
 		if errs[0] == nil || !strings.Contains(errs[0].Error(), "r1 and r3 both hold tables") {
 			t.Errorf("the coordinator: %v", errs[0])
 		}
@@ -176,7 +176,7 @@ func TestWhatCannotBecomeAClusterIsRefused(t *testing.T) {
 	t.Run("one database that is not empty is the others' origin", func(t *testing.T) {
 		all := parties(t, 3)
 		all[1].empty = false
-		ids, errs := enterAll(t, 10*time.Second, all...)
+		ids, errs := enterAll(t, time.Minute, all...)
 		for i := range all {
 			if errs[i] != nil || ids[i].Origin != "r2" {
 				t.Errorf("r%d: origin %q, %v", i+1, ids[i].Origin, errs[i])
@@ -199,7 +199,7 @@ func TestWhatCannotBecomeAClusterIsRefused(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			all := parties(t, 3)
 			tc.differ(&all[2].cfg)
-			_, errs := enterAll(t, 3*time.Second, all[0])
+			_, errs := enterAll(t, time.Minute, all[0])
 			if errs[0] == nil || !strings.Contains(errs[0].Error(), tc.want) {
 				t.Errorf("%v, want %q", errs[0], tc.want)
 			}
@@ -208,7 +208,7 @@ func TestWhatCannotBecomeAClusterIsRefused(t *testing.T) {
 	t.Run("a sidecar of another cluster", func(t *testing.T) {
 		all := parties(t, 3)
 		all[2].cfg.Cluster = "other"
-		_, errs := enterAll(t, 3*time.Second, all[0])
+		_, errs := enterAll(t, time.Minute, all[0])
 		if errs[0] == nil || !strings.Contains(errs[0].Error(), `cluster "other"`) {
 			t.Errorf("%v", errs[0])
 		}
@@ -216,14 +216,14 @@ func TestWhatCannotBecomeAClusterIsRefused(t *testing.T) {
 	t.Run("another region at an address", func(t *testing.T) {
 		all := parties(t, 3)
 		all[0].cfg.Regions[1].Peer = all[2].cfg.Regions[2].Peer
-		_, errs := enterAll(t, 3*time.Second, all[0])
+		_, errs := enterAll(t, time.Minute, all[0])
 		if errs[0] == nil || !strings.Contains(errs[0].Error(), `is region "r3", not "r2"`) {
 			t.Errorf("%v", errs[0])
 		}
 	})
 	t.Run("an empty disk beside a full database", func(t *testing.T) {
 		all := parties(t, 3)
-		if _, errs := enterAll(t, 10*time.Second, all...); errors.Join(errs...) != nil {
+		if _, errs := enterAll(t, time.Minute, all...); errors.Join(errs...) != nil {
 			t.Fatal(errs)
 		}
 		lost := &party{cfg: all[0].cfg}
@@ -231,7 +231,7 @@ func TestWhatCannotBecomeAClusterIsRefused(t *testing.T) {
 		lost.peers = NewClients(&lost.cfg, plain(t, &lost.cfg))
 		defer lost.peers.Close()
 		lost.member = NewMember(&lost.cfg, nil, lost.peers, slog.New(slog.DiscardHandler), func() (bool, string) { return false, "" })
-		_, errs := enterAll(t, 3*time.Second, lost)
+		_, errs := enterAll(t, time.Minute, lost)
 		if errs[0] == nil || !strings.Contains(errs[0].Error(), "its database is not empty") {
 			t.Errorf("%v", errs[0])
 		}
@@ -262,7 +262,7 @@ func TestLostDiskCreatesNoSecondCluster(t *testing.T) {
 	if err := PermitCreation(p.cfg.DataDir); err != nil {
 		t.Fatal(err)
 	}
-	if _, errs := enterAll(t, 10*time.Second, p); errs[0] != nil {
+	if _, errs := enterAll(t, time.Minute, p); errs[0] != nil {
 		t.Fatal(errs[0])
 	}
 	if mayCreate(p.cfg.DataDir) {

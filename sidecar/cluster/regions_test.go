@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -16,36 +17,38 @@ import (
 
 // A region that hears of no leader names the one that answers it.
 func TestLeaderless(t *testing.T) {
-	r := NewRegions(&config.Config{Region: "r3", Consensus: config.Consensus{LeaseDuration: time.Second}}, nil)
-	leader := admin.RegionStatus{Name: "r1", Role: admin.RoleLeader, LeaseLeft: time.Second}
-	told := func(want string) {
-		t.Helper()
-		if got := r.Leaderless(); !strings.HasPrefix(got, want) {
-			t.Errorf("got %q, want %q", got, want)
+	synctest.Test(t, func(t *testing.T) {
+		r := NewRegions(&config.Config{Region: "r3", Consensus: config.Consensus{LeaseDuration: time.Second}}, nil)
+		leader := admin.RegionStatus{Name: "r1", Role: admin.RoleLeader, LeaseLeft: time.Second}
+		told := func(want string) {
+			t.Helper()
+			if got := r.Leaderless(); !strings.HasPrefix(got, want) {
+				t.Errorf("got %q, want %q", got, want)
+			}
 		}
-	}
-	told("no leader known: there is none")
-	r.note("r1", 1, ReplyOf(leader, time.Second), nil)
-	r.note("r2", 1, ReplyOf(admin.RegionStatus{Name: "r2", Role: admin.RoleFollower}, time.Second), nil)
-	told("no leader known, although region r1 answers that it leads: its heartbeats do not arrive")
-	r.note("r1", 1, ReplyOf(leader, 2*time.Second), nil)
-	told("no leader known, although region r1 leads: consensus.lease_duration is 2s there and 1s here")
-	reply := ReplyOf(leader, time.Second)
-	reply.Members = []string{"r1", "r2", "r3"}
-	r.note("r1", 1, reply, nil)
-	told("no leader known, although region r1 answers that it leads: its heartbeats do not arrive")
-	reply.Members = []string{"r1", "r2"}
-	r.note("r1", 1, reply, nil)
-	told("this region was removed from the cluster, which region r1 leads: stop the sidecar and run quorate uninstall")
-	r.note("r1", 1, nil, errors.New("it is down"))
-	told("no leader known: there is none")
-	r.note("r1", 1, nil, status.Error(codes.PermissionDenied, "the certificate belongs to quorate://demo/r3, which is not in the list of regions of region r1"))
-	r.note("r2", 1, nil, status.Error(codes.PermissionDenied, "the same"))
-	told("no leader known: region r1 refuses this region")
-	r.note("r2", 1, nil, errors.New("it is down"))
-	told("no leader known: region r1 refuses this region, which its region.yaml does not list")
-	r.note("r1", 1, nil, errors.New("it is down"))
-	told("no leader known: there is none")
+		told("no leader known: there is none")
+		r.note("r1", 1, ReplyOf(leader, time.Second), nil)
+		r.note("r2", 1, ReplyOf(admin.RegionStatus{Name: "r2", Role: admin.RoleFollower}, time.Second), nil)
+		told("no leader known, although region r1 answers that it leads: its heartbeats do not arrive")
+		r.note("r1", 1, ReplyOf(leader, 2*time.Second), nil)
+		told("no leader known, although region r1 leads: consensus.lease_duration is 2s there and 1s here")
+		reply := ReplyOf(leader, time.Second)
+		reply.Members = []string{"r1", "r2", "r3"}
+		r.note("r1", 1, reply, nil)
+		told("no leader known, although region r1 answers that it leads: its heartbeats do not arrive")
+		reply.Members = []string{"r1", "r2"}
+		r.note("r1", 1, reply, nil)
+		told("this region was removed from the cluster, which region r1 leads: stop the sidecar and run quorate uninstall")
+		r.note("r1", 1, nil, errors.New("it is down"))
+		told("no leader known: there is none")
+		r.note("r1", 1, nil, status.Error(codes.PermissionDenied, "the certificate belongs to quorate://demo/r3, which is not in the list of regions of region r1"))
+		r.note("r2", 1, nil, status.Error(codes.PermissionDenied, "the same"))
+		told("no leader known: region r1 refuses this region")
+		r.note("r2", 1, nil, errors.New("it is down"))
+		told("no leader known: region r1 refuses this region, which its region.yaml does not list")
+		r.note("r1", 1, nil, errors.New("it is down"))
+		told("no leader known: there is none")
+	})
 }
 
 // TestRegionReply: the other regions learn all of a region's status that they use.

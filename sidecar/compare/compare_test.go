@@ -3,9 +3,9 @@ package compare
 import (
 	"context"
 	"log/slog"
-	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/sidecarpb"
 	"quorate/sidecar/verifypb"
+	"quorate/test/memnet"
 )
 
 func TestVerifyWithoutALeader(t *testing.T) {
@@ -49,45 +50,49 @@ func TestOutcomesOfRunsAtOnce(t *testing.T) {
 // A comparison waits for a region that stops answering for some seconds, and not again in the
 // next run. One that answers is compared.
 func TestVerifyWithoutSilentRegions(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := grpc.NewServer()
-	sidecarpb.RegisterClusterServer(server, answering{})
-	verifypb.RegisterComparisonsServer(server, comparisonsServer{comparer: &Comparer{outcomes: &Outcomes{runs: []*ownOutcomes{{run: "run", done: 1}}}}})
-	go func() { _ = server.Serve(l) }()
-	defer server.Stop()
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections, and says nothing
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	cfg := &config.Config{Region: "r1", Regions: []config.Region{{Name: "r1"}, {Name: "r2", Peer: silent.Addr().String()}, {Name: "r3", Peer: l.Addr().String()}}}
-	access, err := cluster.NewAccess(cfg, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	clients := cluster.NewClients(cfg, access)
-	defer clients.Close()
-	peers := cluster.NewRegions(cfg, clients)
-	for _, tc := range []struct {
-		known  bool // when the run begins
-		within time.Duration
-	}{{false, 3 * answersWithin}, {true, answersWithin / 2}} {
-		silent, answers := &comparedRegion{name: "r2"}, &comparedRegion{name: "r3"}
-		v := &verifyRun{peers: peers, mainPeers: peers, clusterID: 1, name: "run", leader: &verify.Leader{}, regions: []*comparedRegion{silent, answers}}
-		begun := time.Now()
-		if tc.known {
-			v.leaveOutSilent(t.Context())
-		}
-		if err := v.catchUp(t.Context(), -1); err != nil { // as if one part had been sent
+	synctest.Test(t, func(t *testing.T) {
+		memory := &memnet.Network{}
+		l, err := memory.Listen("127.0.0.1:0")
+		if err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(begun); took > tc.within || !strings.HasPrefix(silent.lost, "it does not answer: ") || answers.lost != "" || answers.done != 1 {
-			t.Errorf("known before: %v: after %v the silent region is %+v, the other %+v", tc.known, took, silent, answers)
+		server := grpc.NewServer()
+		sidecarpb.RegisterClusterServer(server, answering{})
+		verifypb.RegisterComparisonsServer(server, comparisonsServer{comparer: &Comparer{outcomes: &Outcomes{runs: []*ownOutcomes{{run: "run", done: 1}}}}})
+		go func() { _ = server.Serve(l) }()
+		defer server.Stop()
+		silent, err := memory.Listen("127.0.0.1:0") // never answers
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		defer silent.Close()
+		cfg := &config.Config{Region: "r1", Regions: []config.Region{{Name: "r1"}, {Name: "r2", Peer: silent.Addr().String()}, {Name: "r3", Peer: l.Addr().String()}}}
+		access, err := cluster.NewAccess(cfg, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		clients := cluster.NewClients(cfg, access)
+		clients.Dial = memory.Dial
+		defer clients.Close()
+		peers := cluster.NewRegions(cfg, clients)
+		for _, tc := range []struct {
+			known  bool // when the run begins
+			within time.Duration
+		}{{false, 3 * answersWithin}, {true, answersWithin / 2}} {
+			silent, answers := &comparedRegion{name: "r2"}, &comparedRegion{name: "r3"}
+			v := &verifyRun{peers: peers, mainPeers: peers, clusterID: 1, name: "run", leader: &verify.Leader{}, regions: []*comparedRegion{silent, answers}}
+			begun := time.Now()
+			if tc.known {
+				v.leaveOutSilent(t.Context())
+			}
+			if err := v.catchUp(t.Context(), -1); err != nil { // as if one part had been sent
+				t.Fatal(err)
+			}
+			if took := time.Since(begun); took > tc.within || !strings.HasPrefix(silent.lost, "it does not answer: ") || answers.lost != "" || answers.done != 1 {
+				t.Errorf("known before: %v: after %v the silent region is %+v, the other %+v", tc.known, took, silent, answers)
+			}
+		}
+	})
 }
 
 // answering is a region that answers the question for its status.

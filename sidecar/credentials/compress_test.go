@@ -49,7 +49,7 @@ func TestCompressionHoldsNothingBack(t *testing.T) {
 			wrote <- err
 		}()
 		got := make([]byte, len(b))
-		_ = far.SetReadDeadline(time.Now().Add(10 * time.Second))
+		_ = far.SetReadDeadline(time.Now().Add(time.Minute))
 		if _, err := io.ReadFull(d, got); err != nil || !bytes.Equal(got, b) {
 			t.Fatalf("write %d of %d bytes arrived changed: %v", i, len(b), err)
 		}

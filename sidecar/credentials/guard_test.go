@@ -46,8 +46,8 @@ func TestGuardClosesSilentConnections(t *testing.T) {
 		c, _ := connect("")
 		silent = append(silent, c)
 	}
-	open := func(c net.Conn) bool {
-		_ = c.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+	open := func(c net.Conn, after time.Duration) bool {
+		_ = c.SetReadDeadline(time.Now().Add(after))
 		_, err := c.Read(make([]byte, 1))
 		e, ok := err.(net.Error)
 		return ok && e.Timeout()
@@ -56,7 +56,11 @@ func TestGuardClosesSilentConnections(t *testing.T) {
 		conn net.Conn
 		want bool
 	}{"known": {known, true}, "request": {request, true}, "hanging handshake": {hanging, false}, "last silent one": {silent[unprovedMax-1], true}} {
-		if got := open(tc.conn); got != tc.want {
+		after := 10 * time.Millisecond
+		if !tc.want {
+			after = time.Minute // the read ends with the connection
+		}
+		if got := open(tc.conn, after); got != tc.want {
 			t.Errorf("%s: open is %v, want %v", name, got, tc.want)
 		}
 	}

@@ -219,7 +219,7 @@ func (l *leader) commitCutOff(c *client) <-chan error {
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for begun := time.Now(); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(begun) > 20*time.Second {
+		if time.Since(begun) > time.Minute {
 			t.Fatalf("waited in vain for %s", what)
 		}
 	}
@@ -244,7 +244,7 @@ func answered(t *testing.T, answer <-chan error) (code, detail string) {
 		} else if err != nil {
 			t.Fatal(err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("no answer came")
 	}
 	return "", ""

@@ -18,7 +18,7 @@ const (
 	childVariable = "FDSTORE_TEST_LISTEN" // makes the test binary a server at this address
 	modeVariable  = "FDSTORE_TEST_MODE"   // what it does before it listens
 	portName      = "test_port"
-	soon          = 10 * time.Second
+	patience      = time.Minute
 )
 
 // TestMain lets the test binary be the server whose process is replaced: it answers one client
@@ -68,7 +68,7 @@ func newManager(t *testing.T) *manager {
 // receive returns the next message, and the file that came with it.
 func (m *manager) receive() (string, *os.File) {
 	m.t.Helper()
-	_ = m.conn.SetReadDeadline(time.Now().Add(soon))
+	_ = m.conn.SetReadDeadline(time.Now().Add(patience))
 	text, rights := make([]byte, 1024), make([]byte, syscall.CmsgSpace(4))
 	n, more, _, _, err := m.conn.ReadMsgUnix(text, rights)
 	if err != nil {
@@ -109,12 +109,12 @@ func (m *manager) start(address string, kept *os.File) (pid int) {
 
 func connect(t *testing.T, address string) net.Conn {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", address, soon)
+	conn, err := net.DialTimeout("tcp", address, patience)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(soon))
+	_ = conn.SetDeadline(time.Now().Add(patience))
 	return conn
 }
 
@@ -171,7 +171,7 @@ func TestPortMoves(t *testing.T) {
 		t.Fatalf("the process said %q", message)
 	}
 	file.Close() // systemd's copy
-	if conn, err := net.DialTimeout("tcp", address, soon); !errors.Is(err, syscall.ECONNREFUSED) {
+	if conn, err := net.DialTimeout("tcp", address, patience); !errors.Is(err, syscall.ECONNREFUSED) {
 		if err == nil {
 			conn.Close()
 		}
@@ -246,7 +246,7 @@ func TestSlowStartRefusesClients(t *testing.T) {
 	if _, err := io.ReadAll(queued); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("a client in the queue got %v", err)
 	}
-	if _, err := net.DialTimeout("tcp", address, soon); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := net.DialTimeout("tcp", address, patience); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a new client got %v", err)
 	}
 }

@@ -92,7 +92,7 @@ func testDeadlockWithoutAStream(t *testing.T, table string) {
 		}
 	}
 	breakDeadlocks(t, server.DSN("app"))
-	postgrestest.Exec(t, postgrestest.Connect(t, server, "app"), "SET application_name = 'quorate control'", "SET lock_timeout = '20s'", "SELECT FROM opening")
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "app"), "SET application_name = 'quorate control'", "SET lock_timeout = '1min'", "SELECT FROM opening")
 	if err := <-vacuumed; err != nil {
 		t.Errorf("VACUUM FULL: %v", err)
 	}

@@ -14,7 +14,10 @@ import (
 // A server that does not take a connection at once is waited for as long as its processes
 // have work, and not if it stands still.
 func TestKnockOnBusyServer(t *testing.T) {
-	server := postgrestest.Start(t, nil)
+	usual := busyWithin
+	t.Cleanup(func() { busyWithin = usual })
+	busyWithin = time.Minute
+	server := postgrestest.Start(t, map[string]string{"work_mem": "256MB"}) // the query below waits for no disk
 	cfg := &config.Config{}
 	cfg.Postgres.DSN, cfg.Postgres.ApplicationName = server.DSN("postgres"), "quorate"
 	db, err := New(Config{Postgres: cfg.Postgres, Shard: "main", Logger: slog.New(slog.DiscardHandler)})
@@ -46,6 +49,11 @@ func TestKnockOnBusyServer(t *testing.T) {
 		defer close(ended)
 		_, _ = report.Exec(working, "SELECT count(*) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b") // until it is cancelled
 	}()
+	for runs := false; !runs; time.Sleep(time.Millisecond) {
+		if err := conn.QueryRow(t.Context(), "SELECT state = 'active' FROM pg_stat_activity WHERE pid = $1", report.PgConn().PID()).Scan(&runs); err != nil {
+			t.Fatal(err)
+		}
+	}
 	resumed := time.AfterFunc(3*knockWithin, func() { signal(syscall.SIGCONT) })
 	defer resumed.Stop()
 	if err := db.Knock(t.Context()); err != nil {

@@ -3,6 +3,7 @@ package pgserver
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -56,14 +57,27 @@ func TestSwapSignalsASessionOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	await := func(what string, holds func() bool) {
+		t.Helper()
+		for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatalf("not within a minute: %s", what)
+			}
+		}
+	}
+	await("the session sleeps in open", func() bool {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		return strings.Contains(string(stat), ") S ")
+	})
 	before := postgrestest.Wakeups(t, pid)
 	swapped := make(chan error, 1)
 	go func() { swapped <- db.Swap(t.Context()) }()
+	await("the first signal", func() bool { return postgrestest.Wakeups(t, pid) > before })
 	time.Sleep(6 * time.Second) // after 5 s PostgreSQL gives up renaming a database that is in use
 	if n := postgrestest.Wakeups(t, pid) - before; n != 1 {
 		t.Errorf("the session was woken %d times, want 1", n)
 	}
-	postgrestest.Exec(t, admin, "COPY (SELECT WHERE false) TO PROGRAM 'timeout 5 tee swapped'")
+	postgrestest.Exec(t, admin, "COPY (SELECT WHERE false) TO PROGRAM 'timeout 60 tee swapped'")
 	if err := <-swapped; err != nil {
 		t.Error(err)
 	}

@@ -208,12 +208,11 @@ func IsCode(err error, code string) bool {
 	return errors.As(err, &pg) && pg.Code == code
 }
 
-// knockWithin bounds how long the server may take to accept a connection, and busyWithin the
-// same while it has work for its processors.
-const (
-	knockWithin = 500 * time.Millisecond
-	busyWithin  = 10 * time.Second
-)
+// knockWithin bounds how long the server may take to accept a connection.
+const knockWithin = 500 * time.Millisecond
+
+// busyWithin bounds the same while the server has work for its processors. Tests lengthen it.
+var busyWithin = 10 * time.Second
 
 // Knock reports whether the server accepts connections.
 func (db *Server) Knock(ctx context.Context) error {

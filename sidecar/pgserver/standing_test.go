@@ -1,8 +1,12 @@
 package pgserver
 
 import (
+	"context"
 	"log/slog"
 	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/preflight"
@@ -35,10 +39,27 @@ func TestStandingProblemsOfARunningServer(t *testing.T) {
 			}
 			t.Fatal(err)
 		}
-		postgrestest.Exec(t, conn, "SELECT pg_reload_conf()", "SELECT pg_sleep(0.2)")
+		reload(t, conn)
 		if err := check(); !Standing(err) {
 			t.Errorf("%s: led on with: %v", set, err)
 		}
-		postgrestest.Exec(t, conn, "ALTER SYSTEM RESET ALL", "SELECT pg_reload_conf()", "SELECT pg_sleep(0.2)")
+		postgrestest.Exec(t, conn, "ALTER SYSTEM RESET ALL")
+		reload(t, conn)
+	}
+}
+
+// reload returns when the session has read the configuration files again.
+func reload(t *testing.T, conn *pgx.Conn) {
+	t.Helper()
+	var before time.Time
+	if err := conn.QueryRow(t.Context(), "SELECT pg_conf_load_time() FROM pg_reload_conf()").Scan(&before); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for loaded := false; !loaded; time.Sleep(time.Millisecond) {
+		if err := conn.QueryRow(ctx, "SELECT pg_conf_load_time() > $1", before).Scan(&loaded); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

@@ -32,30 +32,39 @@ func TestUpgradePassesLocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	client := postgrestest.Connect(t, ownServers.Server(t), "upgraded")
-	postgrestest.Exec(t, client, "BEGIN", "LOCK TABLE quorate.identity")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	health := func(r *Region) string {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.health.Report("main", time.Now()).String()
+	}
 
-	r := newRegion(&config.Config{Replay: config.Replay{MaxReaderDelay: 3 * time.Second}})
+	// Within max_reader_delay the client is named and left alone.
+	postgrestest.Exec(t, client, "BEGIN", "LOCK TABLE quorate.identity")
+	r := newRegion(&config.Config{Replay: config.Replay{MaxReaderDelay: time.Hour}})
 	done := make(chan error, 1)
-	go func() { done <- r.upgrade(t.Context(), db, conn, installed) }()
-	told := false
-	for deadline := time.After(20 * time.Second); ; {
+	go func() { done <- r.upgrade(ctx, db, conn, installed) }()
+	for !strings.Contains(health(r), "idle in transaction") {
 		select {
 		case err := <-done:
-			if err != nil || !told {
-				t.Errorf("upgraded: %v; HEALTH named the session: %v", err, told)
-			}
-			if text := r.health.Report("main", time.Now()).String(); text != "ok" {
-				t.Errorf("afterwards HEALTH says: %s", text)
-			}
-			return
-		case <-deadline:
-			t.Fatal("the upgrade waits for the client")
-		case <-time.After(50 * time.Millisecond):
-			r.mu.Lock()
-			text := r.health.Report("main", time.Now()).String()
-			r.mu.Unlock()
-			told = told || strings.Contains(text, "idle in transaction")
+			t.Fatalf("the upgrade ended with %v before HEALTH named the session", err)
+		case <-time.After(10 * time.Millisecond):
 		}
+	}
+	postgrestest.Exec(t, client, "ROLLBACK")
+	if err := <-done; err != nil || health(r) != "ok" {
+		t.Fatalf("after the client's transaction: %v; HEALTH says: %s", err, health(r))
+	}
+
+	// After that time the client is ended.
+	postgrestest.Exec(t, client, "BEGIN", "LOCK TABLE quorate.identity")
+	r = newRegion(&config.Config{Replay: config.Replay{MaxReaderDelay: time.Second}})
+	if err := r.upgrade(ctx, db, conn, installed); err != nil || health(r) != "ok" {
+		t.Errorf("beside a transaction that stays open: %v; HEALTH says: %s", err, health(r))
+	}
+	if client.Ping(ctx) == nil {
+		t.Error("the client's session has outlasted the upgrade")
 	}
 }
 

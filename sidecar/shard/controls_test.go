@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
@@ -61,10 +60,10 @@ func TestShardsShareControlConnections(t *testing.T) {
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("error is %v", err)
 	}
-	time.AfterFunc(50*time.Millisecond, func() { close(over) })
 	err = se.Control(t.Context(), func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "SELECT pg_sleep(60)")
-		return err
+		sleep := conn.PgConn().Exec(ctx, "SELECT pg_sleep(60)") // it is sent when this returns
+		close(over)
+		return sleep.Close()
 	})
 	if err == nil || se.uncertain == nil {
 		t.Errorf("a step outlives the session, or its outcome counts as known: %v, %v", err, se.uncertain)

@@ -3,6 +3,7 @@ package shard
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -14,25 +15,27 @@ import (
 // TestServerWithoutRoom: when PostgreSQL finds no room on its disk, HEALTH says so and the
 // region has a reason to let another one lead, until that has not happened for a while.
 func TestServerWithoutRoom(t *testing.T) {
-	s := newMain(&config.Config{})
-	s.disk.Room = func() (full, low bool) { return false, false }
-	now := time.Now()
-	full := fmt.Errorf("append: %w", &pgconn.PgError{Code: "53100", Message: "could not extend file"})
-	for _, tc := range []struct {
-		name string
-		err  error
-		at   time.Time
-		want paxosgroup.Reason
-	}{
-		{"no error", nil, now, ""},
-		{"another error", &pgconn.PgError{Code: "57014"}, now, ""},
-		{"no room, a while ago", full, now.Add(-5 * time.Second), ""},
-		{"no room", full, now, serverFull},
-		{"room for something small", nil, now, serverFull},
-	} {
-		s.set.health.NoteWrite(tc.err, tc.at)
-		if why, says := s.fullDisk(), s.set.health.Report("main", now).String(); why != tc.want || (says != "ok") != (tc.want != "") {
-			t.Errorf("%s: gives up leadership because %q; HEALTH: %q", tc.name, why, says)
+	synctest.Test(t, func(t *testing.T) {
+		s := newMain(&config.Config{})
+		s.disk.Room = func() (full, low bool) { return false, false }
+		now := time.Now()
+		full := fmt.Errorf("append: %w", &pgconn.PgError{Code: "53100", Message: "could not extend file"})
+		for _, tc := range []struct {
+			name string
+			err  error
+			at   time.Time
+			want paxosgroup.Reason
+		}{
+			{"no error", nil, now, ""},
+			{"another error", &pgconn.PgError{Code: "57014"}, now, ""},
+			{"no room, a while ago", full, now.Add(-5 * time.Second), ""},
+			{"no room", full, now, serverFull},
+			{"room for something small", nil, now, serverFull},
+		} {
+			s.set.health.NoteWrite(tc.err, tc.at)
+			if why, says := s.fullDisk(), s.set.health.Report("main", now).String(); why != tc.want || (says != "ok") != (tc.want != "") {
+				t.Errorf("%s: gives up leadership because %q; HEALTH: %q", tc.name, why, says)
+			}
 		}
-	}
+	})
 }

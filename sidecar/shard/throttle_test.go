@@ -2,6 +2,7 @@ package shard
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"quorate/paxosgroup"
@@ -73,15 +74,17 @@ func TestPacerLagOfRestartedSidecars(t *testing.T) {
 
 // A lock that is soon released is no matter for operators.
 func TestHeldUp(t *testing.T) {
-	const limit = 10 * time.Second
-	b := &replay.Blocker{PID: 4711, User: "app", Application: "report", State: "active", Since: time.Now().Add(-limit / 2)}
-	for _, short := range []*replay.Blocker{nil, b} {
-		if text, _ := heldUp(short, limit); text != "" {
-			t.Errorf("%+v: %s", short, text)
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 10 * time.Second
+		b := &replay.Blocker{PID: 4711, User: "app", Application: "report", State: "active", Since: time.Now().Add(-limit / 2)}
+		for _, short := range []*replay.Blocker{nil, b} {
+			if text, _ := heldUp(short, limit); text != "" {
+				t.Errorf("%+v: %s", short, text)
+			}
 		}
-	}
-	b.Since = time.Now().Add(-12 * time.Second)
-	if text, fix := heldUp(b, limit); text != `replay has waited 12s for a lock of session 4711 of user app (application "report", active)` || fix != "SELECT pg_terminate_backend(4711);" {
-		t.Errorf("%s: %s", text, fix)
-	}
+		b.Since = time.Now().Add(-12 * time.Second)
+		if text, fix := heldUp(b, limit); text != `replay has waited 12s for a lock of session 4711 of user app (application "report", active)` || fix != "SELECT pg_terminate_backend(4711);" {
+			t.Errorf("%s: %s", text, fix)
+		}
+	})
 }

@@ -3,6 +3,7 @@ package shardlog
 import (
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"quorate/paxosgroup"
@@ -11,28 +12,30 @@ import (
 // TestNoImageIsBegunBelowACut checks that the log still holds the entries with which
 // the receiver of an image continues; otherwise no image is sent.
 func TestNoImageIsBegunBelowACut(t *testing.T) {
-	var s Holds
-	s.BeginTruncation(100, time.Now())
-	if _, err := s.Hold(99); err == nil {
-		t.Error("an image below a cut that is under way holds the log")
-	}
-	release, err := s.Hold(100)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := s.Limit(time.Now()); got != 100 {
-		t.Errorf("the log may be cut at %d", got)
-	}
-	if s.BeginTruncation(101, time.Now()) {
-		t.Error("the log is truncated past a hold")
-	}
-	release()
-	if got := s.Limit(time.Now().Add(heldAfterRelease - time.Second)); got != 100 {
-		t.Errorf("the receiver has had no time: cut at %d", got)
-	}
-	if got := s.Limit(time.Now().Add(heldAfterRelease + time.Second)); got != math.MaxUint64 {
-		t.Errorf("cut at %d only", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var s Holds
+		s.BeginTruncation(100, time.Now())
+		if _, err := s.Hold(99); err == nil {
+			t.Error("an image below a cut that is under way holds the log")
+		}
+		release, err := s.Hold(100)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := s.Limit(time.Now()); got != 100 {
+			t.Errorf("the log may be cut at %d", got)
+		}
+		if s.BeginTruncation(101, time.Now()) {
+			t.Error("the log is truncated past a hold")
+		}
+		release()
+		if got := s.Limit(time.Now().Add(heldAfterRelease - time.Second)); got != 100 {
+			t.Errorf("the receiver has had no time: cut at %d", got)
+		}
+		if got := s.Limit(time.Now().Add(heldAfterRelease + time.Second)); got != math.MaxUint64 {
+			t.Errorf("cut at %d only", got)
+		}
+	})
 }
 
 func TestSpansAreNotCut(t *testing.T) {

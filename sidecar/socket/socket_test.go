@@ -122,7 +122,7 @@ func TestClosed(t *testing.T) {
 			t.Errorf("read %d, %v from a connection closed at the other end", n, err)
 		}
 		var err error
-		for range 100 { // the first one may still find room
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); { // the first one may still find room
 			if _, err = other.Write(make([]byte, 1)); err != nil {
 				break
 			}

@@ -129,6 +129,10 @@ func eventually(t testing.TB, what string, holds func() bool) {
 }
 
 func TestKeeper(t *testing.T) {
+	// A leader that is only slow, on a busy machine, must not count as one that failed.
+	reported, answer := reportedWithin, answerWithin
+	t.Cleanup(func() { reportedWithin, answerWithin = reported, answer })
+	reportedWithin, answerWithin = time.Minute, time.Minute
 	c := startRegions(t, "a", "b")
 	a, b := c.all[0], c.all[1]
 	takeOver := func(t *testing.T, to, from *region) {

@@ -13,13 +13,15 @@ import (
 	"quorate/sidecar/xidfloor/xidfloorpb"
 )
 
-const (
+// Tests lengthen these.
+var (
 	// reportedWithin is how old a region's last report may be for it to be asked. That is less than a
 	// lease, so a failover waits for no answer of the leader that failed.
 	reportedWithin = time.Second
 	answerWithin   = time.Second
-	redialAfter    = 500 * time.Millisecond
 )
+
+const redialAfter = 500 * time.Millisecond
 
 // report is the last one of a region that leads.
 type report struct {
