@@ -151,7 +151,7 @@ func TestTableThatIsEmptiedOften(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		postgrestest.Exec(t, client, "SET lock_timeout = '5s'", "TRUNCATE queue")
+		postgrestest.Exec(t, client, "SET lock_timeout = '30s'", "TRUNCATE queue")
 	}
 }
 

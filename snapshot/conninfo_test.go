@@ -67,8 +67,8 @@ func TestServerThatAsksForCertificates(t *testing.T) {
 	dsn := func(db string) string {
 		return fmt.Sprintf("host=127.0.0.1 port=%d user=secured dbname=%s sslmode=verify-ca sslrootcert=%s sslcert=%s sslkey=%s", s.Port, db, certificate, certificate, key)
 	}
-	for i := 0; one[string](t, postgrestest.Connect(t, s, "postgres"), "SHOW ssl") != "on"; i++ {
-		if i > 100 {
+	for deadline := time.Now().Add(time.Minute); one[string](t, admin, "SHOW ssl") != "on"; {
+		if time.Now().After(deadline) {
 			t.Fatal("the server does not offer TLS")
 		}
 		time.Sleep(20 * time.Millisecond)

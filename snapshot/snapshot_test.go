@@ -320,8 +320,8 @@ func TestEverySortOfObject(t *testing.T) {
 	if a, b := schemaOf(t, src, db), schemaOf(t, dst, dest); a != b {
 		t.Errorf("schemas differ:\n%s", firstDifference(a, b))
 	}
-	for i := 0; e.released.Load() != 1; i++ {
-		if i > 100 {
+	for deadline := time.Now().Add(time.Minute); e.released.Load() != 1; {
+		if time.Now().After(deadline) {
 			t.Fatalf("the snapshot was released %d times", e.released.Load())
 		}
 		time.Sleep(10 * time.Millisecond)

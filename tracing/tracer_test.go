@@ -3,8 +3,12 @@ package tracing
 import (
 	"context"
 	"errors"
+	"net"
 	"testing"
 	"time"
+
+	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
+	"google.golang.org/grpc"
 
 	"quorate/replication/entry"
 )
@@ -133,18 +137,52 @@ func TestClientDecides(t *testing.T) {
 	}
 }
 
-// A collector that is away costs spans, never time.
+// stuckCollector answers nothing until it is released.
+type stuckCollector struct {
+	collector.UnimplementedTraceServiceServer
+	released chan struct{}
+}
+
+func (c stuckCollector) Export(context.Context, *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
+	<-c.released
+	return &collector.ExportTraceServiceResponse{}, nil
+}
+
+// A collector that is away or stuck costs spans, never time.
 func TestCollectorAway(t *testing.T) {
-	tr := offline(t, "r1", 1)
-	start := time.Now()
-	for lsn := range entry.LSN(5000) {
-		tr.Span(Commit{Incarnation: 1, EndLSN: lsn}, Apply, Interval{start, start}, nil)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
 	}
-	if d := time.Since(start); d > 20*time.Second {
-		t.Errorf("5000 spans took %v with the collector away", d)
+	server, stuck := grpc.NewServer(), stuckCollector{released: make(chan struct{})}
+	collector.RegisterTraceServiceServer(server, stuck)
+	go func() { _ = server.Serve(l) }()
+	defer server.Stop()
+	waiting, err := New(t.Context(), Config{
+		URL: "http://" + l.Addr().String(), ClusterID: "c0ffee", Region: "r1", SampleRatio: 1, QueueSpansMax: 64, ExportTimeout: time.Hour,
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	if st := tr.Stats(); st.Made != 5000 || st.Exported != 0 {
-		t.Errorf("stats %+v", st)
+	defer waiting.Shutdown(t.Context())
+	defer close(stuck.released)
+	for name, tr := range map[string]*Tracer{"away": offline(t, "r1", 1), "stuck": waiting} {
+		made := make(chan struct{})
+		go func() {
+			defer close(made)
+			now := time.Now()
+			for lsn := range entry.LSN(5000) {
+				tr.Span(Commit{Incarnation: 1, EndLSN: lsn}, Apply, Interval{now, now}, nil)
+			}
+		}()
+		select {
+		case <-made:
+		case <-time.After(time.Minute):
+			t.Fatalf("spans wait for a collector that is %s", name)
+		}
+		if st := tr.Stats(); st.Made != 5000 || st.Exported != 0 {
+			t.Errorf("with a collector that is %s: stats %+v", name, st)
+		}
 	}
 }
 

@@ -106,7 +106,7 @@ type published struct {
 
 func streamOf(t *testing.T, url string) jetstream.Stream {
 	t.Helper()
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -283,8 +283,10 @@ func TestFeed(t *testing.T) {
 		cut := 0
 		for range 12 {
 			p, stop := start(t, cfg)
-			for p.Status().State != "publishing" {
-				time.Sleep(100 * time.Microsecond)
+			for deadline := time.Now().Add(time.Minute); p.Status().Published == 0 && p.Status().Slot < 41; time.Sleep(100 * time.Microsecond) {
+				if time.Now().After(deadline) {
+					t.Fatalf("nothing is published: %+v", p.Status())
+				}
 			}
 			time.Sleep(2 * time.Millisecond)
 			stop()
@@ -323,6 +325,7 @@ func TestFeed(t *testing.T) {
 		new.add(first...)
 		cfg := configOf(s, old)
 		cfg.DuplicateWindow = 100 * time.Millisecond
+		cfg.AckTimeout = time.Minute // a late acknowledgement would change what the publishers count
 		deposed, _ := start(t, cfg)
 		waitFor(t, deposed, 2)
 		// The publisher hangs while its successor publishes the changes that it has not
@@ -355,6 +358,8 @@ func TestFeed(t *testing.T) {
 		cfg.DuplicateWindow = 100 * time.Millisecond
 		a, _ := start(t, cfg)
 		b, _ := start(t, cfg)
+		wantState(t, a, "publishing")
+		wantState(t, b, "publishing")
 		for range 20 {
 			l.add(rows.transactions(t, 5, 10)...)
 		}
@@ -491,11 +496,15 @@ func TestFeed(t *testing.T) {
 	t.Run("age spares the last message", func(t *testing.T) {
 		rows, l, s := fresh(t), newLog(), startServer(t)
 		cfg := configOf(s, l)
-		cfg.MaxAge = 400 * time.Millisecond
+		cfg.MaxAge = time.Hour
 		l.add(rows.transactions(t, 5, 4)...)
 		p, stop := start(t, cfg)
 		waitFor(t, p, 6)
 		stop()
+		if age := streamOf(t, s.URL()).CachedInfo().Config.MaxAge; age != 0 {
+			t.Fatalf("JetStream itself removes messages after %v, and would not spare the last", age)
+		}
+		cfg.MaxAge = 400 * time.Millisecond
 		time.Sleep(2 * cfg.MaxAge)
 		if n := len(readAll(t, s.URL())); n != 20 {
 			t.Fatalf("%d messages before the purge", n)

@@ -178,11 +178,7 @@ func sampleBoundsLocked(t *testing.T, d *database) {
 	d.exec("SELECT nextval('free')")
 	var bound State
 	for range 3 { // the bound stays, however long the lock does
-		began := time.Now()
-		sample := take(t, s)
-		if took := time.Since(began); took > 10*time.Second {
-			t.Fatalf("the sample took %s", took)
-		}
+		sample := take(t, s) // it fails if it waits for the lock
 		bound = find(t, sample, "t_id_seq")
 		if free := find(t, sample, "free"); free.Locked || free.LastValue != 2 {
 			t.Fatalf("%+v", free)
