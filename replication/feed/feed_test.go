@@ -246,6 +246,38 @@ func (c *counter) transactions(t *testing.T, n, rows int) []entry.Payload {
 	return c.db.exec(t, statements...)
 }
 
+// halting is a Source that yields half of the transaction in one slot, and then waits until the
+// publisher is stopped.
+type halting struct {
+	Source
+	slot   uint64
+	halted chan struct{}
+}
+
+func (h *halting) Read(ctx context.Context, from uint64) (Batch, error) {
+	batch, err := h.Source.Read(ctx, from)
+	for i := range batch.Items {
+		item := &batch.Items[i]
+		if item.Slot != h.slot {
+			continue
+		}
+		half := item.Payload.Body[:len(item.Payload.Body)/2]
+		item.Payload.Type, item.Payload.Body, item.Payload.Fragment = entry.TypeCommit, nil, 2
+		item.Fragments = func(yield func([]byte) error) error {
+			if err := yield(half); err != nil {
+				return err
+			}
+			select {
+			case h.halted <- struct{}{}:
+			case <-ctx.Done():
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		}
+	}
+	return batch, err
+}
+
 // TestFeed runs its scenarios on one shared PostgreSQL server; each has its own log and
 // NATS server.
 func TestFeed(t *testing.T) {
@@ -280,22 +312,20 @@ func TestFeed(t *testing.T) {
 		l.add(rows.transactions(t, 40, 100)...)
 		cfg := configOf(s, l)
 		cfg.PendingMax = 8
-		cut := 0
-		for range 12 {
-			p, stop := start(t, cfg)
-			for deadline := time.Now().Add(time.Minute); p.Status().Published == 0 && p.Status().Slot < 41; time.Sleep(100 * time.Microsecond) {
-				if time.Now().After(deadline) {
-					t.Fatalf("nothing is published: %+v", p.Status())
-				}
+		for round := range 12 {
+			source := &halting{Source: l, slot: uint64(3*round + 1), halted: make(chan struct{})}
+			halts := cfg
+			halts.Source = source
+			_, stop := start(t, halts)
+			select {
+			case <-source.halted:
+			case <-time.After(time.Minute):
+				t.Fatalf("the publisher does not reach slot %d", source.slot)
 			}
-			time.Sleep(2 * time.Millisecond)
-			stop()
-			if all := readAll(t, s.URL()); len(all) > 0 && !all[len(all)-1].Last {
-				cut++
+			stop() // with messages in flight
+			if all := readAll(t, s.URL()); len(all) == 0 || all[len(all)-1].Last {
+				t.Fatalf("the stop in slot %d fell between transactions: the test tests nothing", source.slot)
 			}
-		}
-		if cut == 0 {
-			t.Error("no stop fell within a transaction: the test tests nothing")
 		}
 		p, _ := start(t, cfg)
 		waitFor(t, p, 41)
