@@ -60,11 +60,15 @@ PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./tracing/recent \
 	$(addprefix ./sidecar/,admin archiver changefeed cluster compare config console control credentials diagnosis fdstore gateway/sqltext health history \
 		ledger monitor pacing pgwire placement processors recovery recovery/merge replicationslots role seeding shardlog socket sqlviews stoppage)
-ONE_SERVER := ./replication/capture ./replication/catalog ./replication/replay ./sidecar/gateway
+ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
 # make test leaves these to make test-long, because each takes seconds of processor time: units, and tests of ONE_SERVER.
 SLOW_UNITS := ^Test(Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost|LogOfOverlappingWriters|FlippedByte|Choice)$$
-SLOW_ONE_SERVER := ^Test(Globals|CrowdWaitsForLeader|ReuseIsNotNoticed)$$
+SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|ReuseIsNotNoticed)$$
+# Each of these takes minutes of processor time, so make test runs only their central tests.
+SAMPLED := ./replication/catalog ./replication/replay
+CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|OutcomeOfOwnTransactions|Identity|SecondInstallOnlyReads|LostFeatures
+REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
 # What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
 RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
@@ -109,6 +113,10 @@ step-short-units:
 step-whole-units:
 	@$(GO_TEST) -timeout 5m $(WHOLE_UNITS)
 step-one-server:
+	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples
+step-samples:
+	@$(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
+step-whole-servers:
 	@$(GO_TEST) -timeout 10m -skip '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-core:
 	@$(GO_TEST) -timeout 10m -parallel 2 $(CORE)
@@ -116,12 +124,14 @@ step-core:
 # Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
 # clusters at a time and step-others one; the steps that start none take turns in the third lane.
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
-	+@$(call steps,-j3 --keep-going step-cluster step-others step-slow-one-server step-paxos step-raft step-simulators step-mutants-apply step-short-tools)
+	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-paxos step-raft step-simulators step-mutants-apply step-short-tools)
 
 step-cluster:
 	@$(GO_TEST) -timeout 60m -parallel 2 ./test/cluster
 step-others:
-	@$(GO_TEST) -timeout 30m -p 1 -parallel 1 $(filter-out ./test/cluster ./paxosgroup% ./test/sim,$(LONG))
+	@$(GO_TEST) -timeout 30m -p 1 -parallel 1 $(filter-out ./test/cluster ./paxosgroup% ./test/sim $(SAMPLED),$(LONG))
+step-sampled:
+	@$(GO_TEST) -timeout 30m -p 1 $(SAMPLED)
 step-slow-one-server:
 	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-paxos:

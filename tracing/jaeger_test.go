@@ -20,7 +20,7 @@ import (
 )
 
 // startJaeger runs a real Jaeger until the test ends. Without one the test fails,
-// after an attempt to build it; `make test` has it built before.
+// after an attempt to build it. `make test-release` runs these tests.
 func startJaeger(t *testing.T) (collector, query string) {
 	t.Helper()
 	if testing.Short() {
