@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"net"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -124,6 +123,7 @@ func past(ctx context.Context, cfg *pgconn.Config, connect func() (*pgconn.PgCon
 			servers.Store(server, versionOf(conn))
 			return fireAgain(ctx, conn)
 		}
+		// If these codes have another cause than the setting, the next attempt fails with that.
 		switch refusal(err) {
 		case codeUnknown:
 		case codeNotPermitted: // not a superuser: the caller reports that
@@ -170,11 +170,11 @@ func fireAgain(ctx context.Context, conn *pgconn.PgConn) error {
 	return nil
 }
 
-// refusal returns the SQLSTATE with which the server refused the setting; "" if the
-// error has another cause.
+// refusal returns the SQLSTATE with which the server refused a connection; "" if the
+// error is not the server's.
 func refusal(err error) string {
 	var pg *pgconn.PgError
-	if errors.As(err, &pg) && strings.Contains(pg.Message, setting) {
+	if errors.As(err, &pg) {
 		return pg.Code
 	}
 	return ""
