@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -83,6 +84,7 @@ func checkSettings(settings map[string]serverSetting, add addProblem) {
 			add(true, want.name, fmt.Sprintf("%s is %s (%s)", want.name, have.value, want.why), mend(settings, want.name, want.value))
 		}
 	}
+	checkOutputPlugins(settings, add)
 	if systemCanBeAltered(settings) {
 		return
 	}
@@ -94,6 +96,30 @@ func checkSettings(settings map[string]serverSetting, add addProblem) {
 	}
 	add(false, "allow_alter_system", "allow_alter_system is off: postgres.default_read_only has no effect, and nextval is not refused where the region does not lead",
 		"call nextval on the leader only, or allow ALTER SYSTEM")
+}
+
+// checkOutputPlugins finds a server that does not allow pgoutput for logical decoding. The setting
+// exists from 15.19 on, and from the other minor releases of that date.
+func checkOutputPlugins(settings map[string]serverSetting, add addProblem) {
+	const name, needed = "output_plugin_libraries", "pgoutput"
+	have, ok := settings[name]
+	if !ok {
+		return
+	}
+	var plugins []string
+	for plugin := range strings.SplitSeq(have.value, ",") {
+		if plugin = strings.Trim(strings.TrimSpace(plugin), `"`); plugin != "" {
+			plugins = append(plugins, plugin)
+		}
+	}
+	if slices.Contains(plugins, needed) {
+		return
+	}
+	value := literal(strings.Join(append(plugins, needed), ", "))
+	if systemCanBeAltered(settings) { // ALTER SYSTEM takes one literal for one name
+		value = strings.ReplaceAll(value, ", ", "', '")
+	}
+	add(true, name, fmt.Sprintf("%s is %s and lacks %s (logical decoding needs it)", name, literal(have.value), needed), mend(settings, name, value))
 }
 
 // given is who gives sessions a value of a setting, in words, and how to end that.
@@ -122,7 +148,8 @@ func (g givers) mend() string {
 // startsWith returns whose sessions in this database begin with one of the given values
 // of a setting, although this session has another one.
 func startsWith(ctx context.Context, conn *pgx.Conn, name string, values ...string) (givers, error) {
-	// No view shows the command line, but a file in the data directory does.
+	// No view shows the command line, but a file in the data directory does. pg_settings does not
+	// serve: it shows the value that this session has set, and hides the one beneath.
 	rows, err := conn.Query(ctx, `WITH given (place, who, value, reset) AS (
 			SELECT 1, 'the server', setting, CASE WHEN sourcefile LIKE '%postgresql.auto.conf' THEN format('ALTER SYSTEM RESET %s', $1::text)
 				ELSE format('remove %s from %s', $1::text, sourcefile) END || ', then SELECT pg_reload_conf()' FROM pg_file_settings WHERE name = $1 AND applied
@@ -144,6 +171,17 @@ func startsWith(ctx context.Context, conn *pgx.Conn, name string, values ...stri
 	})
 }
 
+// checkCommandLine warns if startsWith cannot see the server's command line.
+func checkCommandLine(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+	var recorded bool
+	err := conn.QueryRow(ctx, "SELECT coalesce((pg_stat_file('postmaster.opts', true)).size, 0) > 0").Scan(&recorded)
+	if err == nil && !recorded {
+		add(false, "command_line", "the data directory has no postmaster.opts: it is not known whether the server's command line turns synchronous_commit or event_triggers off",
+			"restart the server, which writes that file")
+	}
+	return err
+}
+
 const readOnlyDefault = "default_transaction_read_only"
 
 // ProblemNotWaiting names the warning that some sessions are configured not to wait in
@@ -154,6 +192,9 @@ const ProblemNotWaiting = "synchronous_commit"
 // COMMIT returns before any other region has the transaction. What a session sets for
 // itself is invisible to others.
 func checkWaiting(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+	if err := checkCommandLine(ctx, conn, add); err != nil {
+		return err
+	}
 	who, err := startsWith(ctx, conn, "synchronous_commit", "local", "off", "false", "no", "0")
 	if err != nil || len(who) == 0 {
 		return err

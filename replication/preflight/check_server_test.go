@@ -1,0 +1,62 @@
+package preflight_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+)
+
+func TestCheckWithoutTheCommandLine(t *testing.T) {
+	s := postgrestest.Start(t, nil)
+	if err := os.Remove(filepath.Join(s.DataDir(), "postmaster.opts")); err != nil {
+		t.Fatal(err)
+	}
+	if p, ok := found(t, s)["command_line"]; !ok || p.Fatal {
+		t.Errorf("%+v, want a warning", p)
+	}
+}
+
+// The check agrees with the server on whether pgoutput may be used, and its remedy works. A minor
+// release without the setting allows every plugin.
+func TestCheckOfOutputPlugins(t *testing.T) {
+	const name = "output_plugin_libraries"
+	s := postgrestest.Start(t, nil)
+	own := postgrestest.Connect(t, s, "postgres")
+	show := func() (value *string) {
+		t.Helper()
+		if err := own.QueryRow(t.Context(), "SELECT current_setting($1, true)", name).Scan(&value); err != nil {
+			t.Fatal(err)
+		}
+		return value
+	}
+	apply := func(alter, want string) {
+		t.Helper()
+		postgrestest.Exec(t, own, alter, "SELECT pg_reload_conf()")
+		for deadline := time.Now().Add(time.Minute); *show() != want; time.Sleep(5 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatalf("after %s the setting is %s, want %s", alter, *show(), want)
+			}
+		}
+	}
+	expect := func(allowed bool) (mend string) {
+		t.Helper()
+		_, err := own.Exec(t.Context(), "SELECT pg_drop_replication_slot(slot_name) FROM pg_create_logical_replication_slot('tried', 'pgoutput', true)")
+		problem := found(t, s)[name]
+		if (err == nil) != allowed || problem.Fatal == allowed {
+			t.Fatalf("allowed %v: the server says %v, and the check %+v", allowed, err, problem)
+		}
+		return problem.Mend
+	}
+	expect(true)
+	if show() == nil {
+		return
+	}
+	apply("ALTER SYSTEM SET "+name+" = test_decoding, 'Not pgoutput'", `test_decoding, "Not pgoutput"`)
+	alter, _, _ := strings.Cut(expect(false), ", then ")
+	apply(alter, `test_decoding, "Not pgoutput", pgoutput`)
+	expect(true)
+}
