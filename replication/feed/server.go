@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -49,6 +50,11 @@ type ServerConfig struct {
 	StoreBytesMax int64 // of all streams on this server. 0: no limit except the disk
 
 	TLS *TLS // nil: any client that reaches the server may do anything
+
+	// MayConvert is asked before the store of a server that was alone is made fit for a cluster, or
+	// the other way round. After an error the server does not start, and the store is as it was.
+	// See ProbeStore. nil: it may.
+	MayConvert func() error
 
 	Logger *slog.Logger // nil: slog.Default()
 
@@ -164,7 +170,7 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 	}
 	// The server would end the process after some failures to listen.
 	for _, addr := range []string{cfg.ListenAddr, cfg.ClusterListen} {
-		if addr == "" {
+		if addr == "" || cfg.inProcess {
 			continue
 		}
 		l, err := net.Listen("tcp", addr)
@@ -173,6 +179,11 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 		}
 		if err := l.Close(); err != nil {
 			return nil, fmt.Errorf("NATS server: %w", err)
+		}
+	}
+	if cfg.MayConvert != nil && converts(cfg.StoreDir, cfg.ClusterListen != "") {
+		if err := cfg.MayConvert(); err != nil {
+			return nil, fmt.Errorf("NATS server: %w: its store is unchanged; to go on without the streams and their consumers, move %s away", err, cfg.StoreDir)
 		}
 	}
 	if err := prepareStore(cfg.StoreDir, cfg.ClusterListen != ""); err != nil {
@@ -201,6 +212,10 @@ func StartServer(cfg ServerConfig) (*Server, error) {
 	}
 	s := &Server{server: ns, cfg: cfg, clustered: cfg.ClusterListen != "", carrying: newCarrying(cfg), systemToken: admit.systemToken}
 	s.options.Store(o)
+	if s.clustered && !WasClustered(cfg.StoreDir) { // the next start would take the store for that of a server alone
+		s.Close()
+		return nil, fmt.Errorf("NATS server: JetStream does not keep the state of its cluster in %s", filepath.Join(cfg.StoreDir, raftDir, metaGroup))
+	}
 	return s, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/minio/highwayhash"
@@ -38,6 +39,15 @@ func exists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
+// converts reports whether a server that starts in a cluster, or alone, finds a store of the other kind.
+// It does not look for streams: they may be where this package does not expect them.
+func converts(dir string, clustered bool) bool {
+	if clustered {
+		return !WasClustered(dir) && exists(filepath.Join(dir, liveDir))
+	}
+	return WasClustered(dir) || exists(filepath.Join(dir, aloneDir, liveDir))
+}
+
 // prepareStore makes a store fit for a server that starts in a cluster, or alone. After a crash it is repeated.
 func prepareStore(dir string, clustered bool) error {
 	live, alone := filepath.Join(dir, liveDir), filepath.Join(dir, aloneDir)
@@ -60,7 +70,7 @@ func prepareStore(dir string, clustered bool) error {
 		}
 		return discard(dir, aloneDir)
 	case WasClustered(dir):
-		if err := dropReplicas(dir); err != nil {
+		if err := setReplicas(dir, 1, 0); err != nil { // with 0 a consumer has as many as its stream
 			return err
 		}
 		return discard(dir, raftDir)
@@ -101,49 +111,90 @@ func streamsIn(dir string) (names []string, _ error) {
 	return names, err
 }
 
-// dropReplicas gives all streams and consumers of a store one replica. The cluster cannot be asked for
-// that: it may have no majority left.
-func dropReplicas(dir string) error {
+// setReplicas gives all streams and consumers of a store a number of replicas. The cluster cannot be asked
+// for that: it may have no majority left. Nothing is written unless all descriptions are understood.
+func setReplicas(dir string, ofStreams, ofConsumers int) error {
 	streams, err := streamsIn(dir)
 	if err != nil {
 		return err
 	}
+	var all []description
 	for _, name := range streams {
 		stream := filepath.Join(dir, streamsDir, name)
-		if err := setReplicas(stream, name, "1"); err != nil {
-			return err
-		}
+		all = append(all, description{dir: stream, name: name, replicas: ofStreams})
 		consumers, err := os.ReadDir(filepath.Join(stream, "obs"))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		for _, c := range consumers {
-			if err := setReplicas(filepath.Join(stream, "obs", c.Name()), name+"/"+c.Name(), "0"); err != nil { // as its stream
-				return err
-			}
+			all = append(all, description{dir: filepath.Join(stream, "obs", c.Name()), name: name + "/" + c.Name(), replicas: ofConsumers})
+		}
+	}
+	var understood []description
+	for _, d := range all {
+		if err := d.read(); err == nil {
+			understood = append(understood, d)
+		} else if holdsData(d.dir) { // a crash can leave the empty directory of a stream or consumer
+			return fmt.Errorf("the description of %s is not understood: %w: to go on without that stream or consumer, move %s out of the store", d.name, err, d.dir)
+		}
+	}
+	for _, d := range understood {
+		if err := d.write(); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// setReplicas rewrites the description of a stream or consumer, and its checksum, which is keyed by name.
-func setReplicas(dir, name, replicas string) error {
-	text, err := os.ReadFile(filepath.Join(dir, server.JetStreamMetaFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+// holdsData reports whether a directory has a file that is not empty, or cannot be read.
+func holdsData(dir string) bool {
+	return filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		if info, err := entry.Info(); err != nil || info.Size() == 0 {
+			return err
+		}
+		return fs.ErrExist
+	}) != nil
+}
+
+// description is the file in which JetStream keeps the configuration of a stream or consumer.
+type description struct {
+	dir      string
+	name     string // STREAM or STREAM/CONSUMER, which is the key of the checksum
+	replicas int    // to be written
+	fields   map[string]json.RawMessage
+}
+
+const replicasField = "num_replicas"
+
+// read does not verify the checksum: a crash during write leaves one that does not match.
+func (d *description) read() error {
+	text, err := os.ReadFile(filepath.Join(d.dir, server.JetStreamMetaFile))
+	if err != nil {
 		return err
 	}
-	var fields map[string]json.RawMessage
-	if json.Unmarshal(text, &fields) != nil || fields == nil {
-		return nil // the server reports it
+	if err := json.Unmarshal(text, &d.fields); err != nil {
+		return err
 	}
-	fields["num_replicas"] = json.RawMessage(replicas)
-	if text, err = json.Marshal(fields); err != nil {
+	if _, ok := d.fields[replicasField]; !ok {
+		return errors.New("it has no field " + replicasField)
+	}
+	return nil
+}
+
+// write replaces the file and its checksum.
+func (d *description) write() error {
+	d.fields[replicasField] = json.RawMessage(strconv.Itoa(d.replicas))
+	text, err := json.Marshal(d.fields)
+	if err != nil {
 		return err
 	}
 	write := func(file string, text []byte) error {
-		return durable.WriteFile(filepath.Join(dir, file), func(w io.Writer) error { _, err := w.Write(text); return err })
+		return durable.WriteFile(filepath.Join(d.dir, file), func(w io.Writer) error { _, err := w.Write(text); return err })
 	}
-	key := sha256.Sum256([]byte(name))
+	key := sha256.Sum256([]byte(d.name))
 	sum, err := highwayhash.New64(key[:])
 	if err != nil {
 		return err

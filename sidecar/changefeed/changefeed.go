@@ -40,6 +40,7 @@ type Feed struct {
 	clusterID uint64
 	shards    Shards
 	log       *slog.Logger
+	store     storeProbe
 
 	mu         sync.Mutex // a leaf
 	server     serverState
@@ -55,6 +56,7 @@ type serverState struct {
 // New returns a feed that does not run yet, and registers its metrics.
 func New(cfg *config.Config, clusterID uint64, shards Shards, reg prometheus.Registerer) *Feed {
 	f := &Feed{cfg: cfg, clusterID: clusterID, shards: shards, log: shards.Main().Logger(), publishers: make(map[string]*feed.Publisher)}
+	f.store.try = feed.ProbeStore
 	f.exportMetrics(reg)
 	return f
 }
@@ -111,6 +113,11 @@ func (f *Feed) Consumed(shard string) paxosgroup.Slot {
 // changes of each shard whose group this region leads. The feed reads from the log after
 // everything else has, and none of its errors delays a commit.
 func (f *Feed) Run(ctx context.Context) error {
+	if f.cfg.Feed.ExternalURL == "" {
+		var probing sync.WaitGroup
+		defer probing.Wait()
+		probing.Go(func() { f.store.run(ctx, f.log) })
+	}
 	for {
 		err := whileSame(ctx, f.cfg, f.part, f.runOnce)
 		if ctx.Err() != nil {
@@ -235,6 +242,7 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 	if cfg.URL == "" {
 		server := feed.ServerConfig{
 			ServerName: f.serverName(f.cfg.Region), StoreDir: f.storeDir(), ListenAddr: f.cfg.Listen.NATS, Logger: f.log,
+			MayConvert: func() error { return f.store.check(ctx) },
 		}
 		if keeper := f.shards.Main().Peers().Keeper(); keeper != nil {
 			server.TLS = tlsAccess(keeper, f.cfg.TLS.AllowPlain)

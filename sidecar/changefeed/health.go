@@ -1,6 +1,7 @@
 package changefeed
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,6 +29,9 @@ func (f *Feed) ReportHealth(shard string, now time.Time, r *health.Report) {
 		return
 	}
 	server, statuses := f.state()
+	if failure := f.store.failure(); failure != nil && !errors.Is(server.err, feed.ErrNoConversion) {
+		r.Add(health.Feed, health.Of(failure.Error(), showFeedLog))
+	}
 	if server.err != nil {
 		r.Add(health.Feed, health.Of("the change feed does not run in this region: "+server.err.Error(), showFeedLog))
 		return
