@@ -88,7 +88,18 @@ func (a *archive) list(ctx context.Context, section string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("pg_restore --list: %w", err)
 	}
-	return out, nil
+	return out, checkList(out)
+}
+
+// checkList returns an error unless each line of a table of contents is an entry, a comment or empty.
+// An entry in another form would escape what is excluded and what is created out of turn.
+func checkList(list []byte) error {
+	for line := range bytes.Lines(list) {
+		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != ';' && !listed.Match(line) {
+			return fmt.Errorf("%w: pg_restore --list writes the line %.200q", ErrPrograms, line)
+		}
+	}
+	return nil
 }
 
 // ofSchema matches a schema's line in an archive's table of contents.
@@ -107,8 +118,8 @@ func split(list []byte, matches func(line []byte) bool) (matching, rest []byte) 
 }
 
 // listed matches a line of an archive's table of contents: its number in the archive,
-// then the catalog and the oid of the object.
-var listed = regexp.MustCompile(`^\d+; (\d+) (\d+) `)
+// then the catalog and the oid of the object, then its kind and its names.
+var listed = regexp.MustCompile(`^\d+; (\d+) (\d+) (\pL.*)`)
 
 // listsAny returns whether a line of an archive's table of contents is about one of these.
 func listsAny(entries []*snapshotpb.CatalogEntry) func(line []byte) bool {

@@ -3,10 +3,13 @@ package snapshot
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -20,6 +23,9 @@ import (
 // later, they stand elsewhere. Their order counts for values of the table's row type and
 // for statements that name no columns. The mode of pg_dump for pg_upgrade keeps it, so
 // these tables come in archives of their own.
+
+// keepOrder is the option for that mode.
+const keepOrder = "--binary-upgrade"
 
 // orderedMax is how many tables one such archive has: their names are arguments.
 const orderedMax = 500
@@ -64,7 +70,7 @@ func (s *survey) tablesInOrder(ctx context.Context) error {
 // dumpInOrder returns archives of these tables.
 func (s *Server) dumpInOrder(ctx context.Context, img *image, tables []*snapshotpb.Name) (archives [][]byte, err error) {
 	for some := range slices.Chunk(tables, orderedMax) {
-		args := []string{"--binary-upgrade"}
+		args := []string{keepOrder}
 		for _, t := range some {
 			args = append(args, "--table="+quoted(t))
 		}
@@ -118,6 +124,7 @@ func (l *loader) restoreRest(ctx context.Context, a *archive) error {
 			before = append(before, line...)
 			continue
 		}
+		delete(ordered, tableOf(line))
 		if err := restore(); err != nil {
 			return err
 		}
@@ -127,6 +134,9 @@ func (l *loader) restoreRest(ctx context.Context, a *archive) error {
 			}
 		}
 	}
+	if len(ordered) > 0 {
+		return fmt.Errorf("%w: pg_restore --list does not show %d of the tables that inherit", ErrPrograms, len(ordered))
+	}
 	return restore()
 }
 
@@ -135,55 +145,108 @@ func (l *loader) restoreRest(ctx context.Context, a *archive) error {
 func (l *loader) inOrder(ctx context.Context) (map[string][]string, error) {
 	scripts := map[string][]string{}
 	for _, content := range l.m.Ordered {
-		file, one := filepath.Join(l.cfg.Dir, "ordered.dump"), filepath.Join(l.cfg.Dir, "one")
-		if err := os.WriteFile(file, content, 0o600); err != nil {
-			return nil, err
-		}
-		read := func(args ...string) ([]byte, error) {
-			p, err := newProgram(ctx, l.cfg.BinDir, "pg_restore", l.cfg.ConnString, nil, append(args, file)...)
-			if err != nil {
-				return nil, err
-			}
-			out, err := p.output()
-			if err != nil {
-				return nil, fmt.Errorf("pg_restore of tables that inherit: %w", err)
-			}
-			return out, nil
-		}
-		list, err := read("--list")
+		some, err := tableScripts(ctx, l.cfg, content)
 		if err != nil {
 			return nil, err
 		}
-		for line := range bytes.Lines(list) {
-			table := tableOf(line)
-			if table == "" {
-				continue
+		for table, script := range some {
+			// A table that gets its parents afterwards was created with all its columns.
+			if !slices.ContainsFunc(script, addsParent.MatchString) {
+				return nil, fmt.Errorf("%w: pg_dump --binary-upgrade does not add the parents of table %s by ALTER TABLE", ErrPrograms, table)
 			}
-			if err := os.WriteFile(one, line, 0o600); err != nil {
-				return nil, err
+			if !slices.ContainsFunc(l.m.Excluded, func(e *snapshotpb.CatalogEntry) bool { return e.Catalog == pgClass && fmt.Sprint(e.Oid) == table }) {
+				scripts[table] = script
 			}
-			script, err := read("--use-list="+one, "--no-tablespaces", "--file=-")
-			if err != nil {
-				return nil, err
-			}
-			scripts[table] = slices.DeleteFunc(statements(string(script)), ofUpgrade)
 		}
 	}
 	return scripts, nil
 }
 
-// tableOf returns the catalog and the oid of a table's line in an archive's table of
-// contents, and "" of any other line.
+var (
+	createsTable = regexp.MustCompile(`^CREATE (?:UNLOGGED |FOREIGN )?TABLE `)
+	addsParent   = regexp.MustCompile(`(?s)^ALTER .* INHERIT `)
+	// harmless matches the statements of such a script that may run outside pg_upgrade.
+	harmless = regexp.MustCompile(`^(?:SET|CREATE|ALTER|SELECT pg_catalog\.set_config|UPDATE pg_catalog\.pg_(?:attribute|constraint))\b`)
+)
+
+// tableScripts returns the statements that create each table of an archive of pg_dump --binary-upgrade,
+// by what tableOf returns. It needs the programs, the connection string and the directory of cfg.
+func tableScripts(ctx context.Context, cfg *LoadConfig, content []byte) (map[string][]string, error) {
+	file, one := filepath.Join(cfg.Dir, "ordered.dump"), filepath.Join(cfg.Dir, "one")
+	if err := os.WriteFile(file, content, 0o600); err != nil {
+		return nil, err
+	}
+	read := func(args ...string) ([]byte, error) {
+		p, err := newProgram(ctx, cfg.BinDir, "pg_restore", cfg.ConnString, nil, append(args, file)...)
+		if err != nil {
+			return nil, err
+		}
+		out, err := p.output()
+		if err != nil {
+			return nil, fmt.Errorf("pg_restore of tables that inherit: %w", err)
+		}
+		return out, nil
+	}
+	list, err := read("--list")
+	if err != nil {
+		return nil, err
+	}
+	if err := checkList(list); err != nil {
+		return nil, err
+	}
+	scripts := map[string][]string{}
+	for line := range bytes.Lines(list) {
+		table := tableOf(line)
+		if table == "" {
+			continue
+		}
+		if err := os.WriteFile(one, line, 0o600); err != nil {
+			return nil, err
+		}
+		script, err := read("--use-list="+one, "--no-tablespaces", "--file=-")
+		if err != nil {
+			return nil, err
+		}
+		if scripts[table], err = creation(string(script)); err != nil {
+			return nil, fmt.Errorf("%w: the script of pg_dump --binary-upgrade for table %s %w", ErrPrograms, table, err)
+		}
+	}
+	if len(scripts) == 0 {
+		return nil, fmt.Errorf("%w: pg_restore --list shows no table in an archive of tables", ErrPrograms)
+	}
+	return scripts, nil
+}
+
+// creation returns the statements of a table's script, without those that are only for pg_upgrade.
+func creation(script string) ([]string, error) {
+	all, unended := statements(script)
+	if unended != "" {
+		return nil, errors.New("ends within a statement")
+	}
+	all = slices.DeleteFunc(all, ofUpgrade)
+	for _, statement := range all {
+		if !harmless.MatchString(statement) {
+			return nil, fmt.Errorf("has an unknown statement that begins with %.50q", statement)
+		}
+	}
+	if !slices.ContainsFunc(all, createsTable.MatchString) {
+		return nil, errors.New("creates no table")
+	}
+	return all, nil
+}
+
+// pgClass is the oid of the catalog of tables.
+const pgClass = 1259
+
+// tableOf returns the oid of a table's line in an archive's table of contents, and "" of any
+// other line. The entries TABLE DATA and TABLE ATTACH name no catalog, which tells them from a
+// table in a schema with the name DATA or ATTACH.
 func tableOf(line []byte) string {
 	m := listed.FindSubmatch(line)
-	if m == nil {
+	if m == nil || string(m[1]) != strconv.Itoa(pgClass) || !bytes.HasPrefix(m[3], []byte("TABLE ")) && !bytes.HasPrefix(m[3], []byte("FOREIGN TABLE ")) {
 		return ""
 	}
-	if kind := line[len(m[0]):]; !bytes.HasPrefix(kind, []byte("TABLE ")) && !bytes.HasPrefix(kind, []byte("FOREIGN TABLE ")) ||
-		bytes.HasPrefix(kind, []byte("TABLE ATTACH ")) || bytes.HasPrefix(kind, []byte("TABLE DATA ")) {
-		return ""
-	}
-	return string(m[1]) + " " + string(m[2])
+	return string(m[2])
 }
 
 // ofUpgrade reports whether a statement gives a table the oid, the files or the age that
@@ -193,7 +256,8 @@ func ofUpgrade(statement string) bool {
 }
 
 // statements splits a script of pg_restore, without its comments and commands for psql.
-func statements(script string) (all []string) {
+// unended is what follows the last whole statement.
+func statements(script string) (all []string, unended string) {
 	var now strings.Builder
 	for i := 0; i < len(script); {
 		rest := script[i:]
@@ -217,7 +281,7 @@ func statements(script string) (all []string) {
 		now.WriteString(rest[:n])
 		i += n
 	}
-	return all
+	return all, now.String()
 }
 
 // quotedLength returns the length of the literal or the name in quotes with which s begins.

@@ -262,12 +262,17 @@ func (s *Server) writeSchema(ctx context.Context, img *image, w io.Writer) error
 
 // dump prepares pg_dump to write an archive of the image's schema.
 func (s *Server) dump(ctx context.Context, img *image, args ...string) (*program, error) {
+	return newDump(ctx, cmp.Or(img.exported.BinDir, s.cfg.BinDir), img.exported.ConnString, int(img.manifest.ServerVersionNum), append(args, "--snapshot="+img.exported.SnapshotName)...)
+}
+
+// newDump prepares pg_dump to write an archive of a database's schema.
+func newDump(ctx context.Context, binDir, connString string, serverVersionNum int, args ...string) (*program, error) {
 	settings := readSettings()
-	if img.manifest.ServerVersionNum >= 170000 {
+	if serverVersionNum >= 170000 {
 		settings["event_triggers"] = "off" // otherwise a login event trigger that writes would refuse pg_dump on a follower
 	}
-	return newProgram(ctx, cmp.Or(img.exported.BinDir, s.cfg.BinDir), "pg_dump", img.exported.ConnString, settings, append([]string{
-		"--lock-wait-timeout=" + lockWithin, "--format=custom", "--compress=0", "--schema-only", "--snapshot=" + img.exported.SnapshotName,
+	return newProgram(ctx, binDir, "pg_dump", connString, settings, append([]string{
+		"--lock-wait-timeout=" + lockWithin, "--format=custom", "--compress=0", "--schema-only",
 		"--exclude-schema=" + entry.LocalSchema, "--exclude-schema=" + entry.FenceSchema, "--no-subscriptions", "--no-tablespaces", "--encoding=UTF8"}, args...)...)
 }
 
