@@ -2,9 +2,11 @@ package pgserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -12,17 +14,30 @@ import (
 	"quorate/sidecar/config"
 )
 
-// BinDir returns the directory of PostgreSQL's programs for the server's version.
-func (db *Server) BinDir(ctx context.Context) (dir string, err error) {
-	err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {
-		dir, err = Programs(ctx, conn, db.cfg.Postgres)
-		return err
-	})
-	return dir, err
+// verdictWithin bounds the wait of BinDir for the probe of the programs. Replay may wait for its caller.
+const verdictWithin = time.Second
+
+// BinDir returns the directory of PostgreSQL's programs for the server's version. It returns a
+// *ProgramsError if they are missing or have failed their probe. A probe that has no verdict yet
+// refuses nothing: package snapshot also checks what the programs write whenever it reads that.
+func (db *Server) BinDir(ctx context.Context) (string, error) {
+	probe, err := db.probePrograms(ctx)
+	if err != nil {
+		return "", err
+	}
+	select {
+	case <-probe.done:
+		if failed, ok := errors.AsType[*ProgramsError](probe.err); ok {
+			return "", failed
+		}
+	case <-time.After(verdictWithin):
+	case <-ctx.Done():
+	}
+	return probe.dir, nil
 }
 
-// ProgramsError: this machine has no pg_dump for the server, and without one the region can
-// neither be seeded nor seed others.
+// ProgramsError: this machine has no pg_dump and pg_restore that serve for the server, and without
+// them the region can neither be seeded nor seed others.
 type ProgramsError struct {
 	Problem string
 	Major   int // of the server
