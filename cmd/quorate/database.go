@@ -17,6 +17,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/discreet"
+	"quorate/replication/feed"
 	"quorate/replication/internals"
 	"quorate/replication/login"
 	"quorate/replication/preflight"
@@ -191,6 +192,7 @@ the sidecar, on its machine.`,
 				return &usageError{err}
 			}
 			fmt.Fprintf(out, "configuration: region %s of cluster %s, %d regions: ok\n", cfg.Region, cfg.Cluster, len(cfg.Regions))
+			checkFeedStore(cmd.Context(), cfg, out)
 			if !cfg.Own().HasDatabase() {
 				fmt.Fprintln(out, "a witness has no database: nothing else to check")
 				return nil
@@ -199,12 +201,8 @@ the sidecar, on its machine.`,
 				if err := checkServer(cmd.Context(), conn, cfg.Postgres, out); err != nil {
 					return err
 				}
-				if _, err := pgserver.Programs(cmd.Context(), conn, cfg.Postgres); err != nil {
-					lacking, ok := errors.AsType[*pgserver.ProgramsError](err)
-					if !ok {
-						return err
-					}
-					fmt.Fprintf(out, "warning: programs: the region can neither be seeded nor seed others: %s\n  fix: %s\n", lacking.Problem, lacking.Fix())
+				if err := checkPrograms(cmd.Context(), cfg, out); err != nil {
+					return err
 				}
 				id, err := catalog.ReadIdentity(cmd.Context(), conn)
 				if errors.Is(err, catalog.ErrNotInstalled) {
@@ -244,6 +242,32 @@ the sidecar, on its machine.`,
 				return nil
 			})
 		})
+}
+
+// checkFeedStore prints what is lost if the embedded NATS server fails its probe.
+func checkFeedStore(ctx context.Context, cfg config.Config, out io.Writer) {
+	if !cfg.Feed.Enabled || cfg.Feed.ExternalURL != "" {
+		return
+	}
+	if err := feed.ProbeStore(ctx); err != nil {
+		fmt.Fprintf(out, "warning: feed: %v\n  fix: make room in the directory for temporary files, or use a released build of Quorate; see docs/internals.md\n", err)
+	}
+}
+
+// checkPrograms prints what is lost if pg_dump and pg_restore are missing or fail their probe.
+func checkPrograms(ctx context.Context, cfg config.Config, out io.Writer) error {
+	db, err := pgserver.New(pgserver.Config{Postgres: cfg.Postgres, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	err = db.TryPrograms(ctx)
+	if lacking, ok := errors.AsType[*pgserver.ProgramsError](err); ok {
+		fmt.Fprintf(out, "warning: programs: the region can neither be seeded nor seed others: %s\n  fix: %s\n", lacking.Problem, lacking.Fix())
+	} else if err != nil {
+		fmt.Fprintf(out, "warning: programs: pg_dump and pg_restore could not be tried: %v\n  fix: remove the cause, and check again\n", err)
+	}
+	return nil
 }
 
 // tellNewDataDir says what becomes of a region whose database has been in a cluster, and whose
