@@ -3,7 +3,10 @@ package replay
 import (
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/replication/entry"
+	"quorate/replication/pgversion"
 )
 
 // The server sends capture what replay has written, row by row, and no later commit before it is through:
@@ -26,6 +29,14 @@ const unpublishSQL = `UPDATE pg_catalog.pg_publication SET pubinsert = false, pu
 	WHERE oid = (SELECT oid FROM pg_catalog.pg_publication WHERE pubname = $1 AND pubinsert AND pubupdate AND pubdelete FOR UPDATE SKIP LOCKED)
 	  AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE database = current_database() AND NOT starts_with(slot_name::text, 'quorate_'))`
 
+// canUnpublish reports whether the server's pgoutput forgets what it publishes of each table when a row of
+// pg_publication is updated. From version 18 on only ALTER PUBLICATION makes it forget. A table that it first
+// meets in a large batch would stay unpublished, and later commits in it would reach no other region.
+func canUnpublish(conn *pgx.Conn) bool {
+	major := pgversion.Major(conn.PgConn().ParameterStatus("server_version"))
+	return major > 0 && major < 18
+}
+
 // unpublishing is how far a batch has come with that.
 type unpublishing struct {
 	wanted bool
@@ -47,6 +58,10 @@ func isLarge(batch []Transaction) bool {
 func (a *applier) unpublish(schema string) error {
 	u := &a.unpublishing
 	if !u.wanted || u.done {
+		return nil
+	}
+	if u.rows == 0 && !canUnpublish(a.s.conn) {
+		u.wanted = false
 		return nil
 	}
 	due := u.rows%unpublishEvery == 0
