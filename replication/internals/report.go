@@ -44,6 +44,22 @@ func (r Report) Lost(feature Feature) (Failure, bool) {
 	return r[i], true
 }
 
+// Unfit returns the first failure that keeps the server from replicating at all.
+func (r Report) Unfit() (Failure, bool) {
+	return slices.DeleteFunc(slices.Clone(r), func(f Failure) bool { return f.Untried }).Lost(Replication)
+}
+
+// Brief returns the first failure of each feature, and the first probe that could not be tried.
+// One cause, such as a full disk, can be in the way of all probes.
+func (r Report) Brief() (brief Report) {
+	for _, f := range r {
+		if !slices.ContainsFunc(brief, func(told Failure) bool { return told.Untried == f.Untried && (f.Untried || told.Feature == f.Feature) }) {
+			brief = append(brief, f)
+		}
+	}
+	return brief
+}
+
 // Failed reports whether the probe of that name was tried, and did not pass.
 func (r Report) Failed(probe string) bool {
 	return slices.ContainsFunc(r, func(f Failure) bool { return f.Probe == probe && !f.Untried })

@@ -50,6 +50,14 @@ func (db *Server) doorway(ctx context.Context, by interface {
 	return d, nil
 }
 
+// Closed reports whether the replicated database refuses even superusers.
+func (db *Server) Closed(ctx context.Context) (closed bool, err error) {
+	err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1 AND NOT datallowconn)", db.base.Database).Scan(&closed)
+	})
+	return closed, err
+}
+
 // atDoor changes the access to the database in one transaction.
 func (db *Server) atDoor(ctx context.Context, f func(tx pgx.Tx, found doorway) error) error {
 	return db.withMaintenance(ctx, func(conn *pgx.Conn) error {

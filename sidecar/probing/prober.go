@@ -24,7 +24,12 @@ type Prober struct {
 	mu     sync.Mutex
 	start  time.Time // of the server that report is about
 	report internals.Report
+	tried  time.Time
 }
+
+// againAfter is the least time between two runs on one server. The probes are repeated while one
+// has no verdict, and while the server is unfit, because an operator may remove the cause.
+const againAfter = 2 * time.Second
 
 // New returns a Prober that has tried nothing yet.
 func New(db *pgserver.Server, log *slog.Logger) *Prober { return &Prober{db: db, log: log} }
@@ -34,15 +39,15 @@ func Try(ctx context.Context, db *pgserver.Server) (internals.Report, error) {
 	return internals.Try(ctx, func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, pgserver.Probing) })
 }
 
-// Ensure runs the probes, unless each has a verdict on the server that started at this time.
+// Ensure runs the probes, unless their result is known for the server that started at this time.
 func (p *Prober) Ensure(ctx context.Context, start time.Time) (internals.Report, error) {
 	if p == nil {
 		return nil, nil
 	}
 	p.mu.Lock()
-	known, same := p.report, p.start.Equal(start)
+	known, same, recent := p.report, p.start.Equal(start), time.Since(p.tried) < againAfter
 	p.mu.Unlock()
-	if same && known.Final() {
+	if _, unfit := known.Unfit(); same && (recent || known.Final() && !unfit) {
 		return known, nil
 	}
 	report, err := Try(ctx, p.db)
@@ -57,7 +62,7 @@ func (p *Prober) Ensure(ctx context.Context, start time.Time) (internals.Report,
 	for _, f := range report {
 		p.tell(f)
 	}
-	p.start, p.report = start, report
+	p.start, p.report, p.tried = start, report, time.Now()
 	return report, nil
 }
 

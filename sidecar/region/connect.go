@@ -20,7 +20,7 @@ import (
 func (c *connection) connect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	shut, err := c.server.OpenForSession(ctx)
+	shut, err := c.region.openForSession(ctx, c.server)
 	if err != nil {
 		return err
 	}

@@ -20,20 +20,46 @@ const probeAgain = 3 * time.Second
 // stands in its way may be a COMMIT that waits for this sidecar.
 func (r *Region) probe(ctx context.Context, start time.Time) (internals.Report, error) {
 	report, err := r.prober.Ensure(ctx, start)
-	for _, f := range report {
-		if f.Feature == internals.Replication && !f.Untried {
-			return nil, errors.New(f.String() + ": " + f.Fix())
-		}
+	if f, unfit := report.Unfit(); unfit {
+		return nil, errors.New(f.String() + ": " + f.Fix())
 	}
 	return report, err
 }
 
+// openForSession opens a closed database for the sidecar's own sessions. Superusers can enter
+// until it is closed again, so the probes, which need only the maintenance database, run before.
+func (r *Region) openForSession(ctx context.Context, db *pgserver.Server) (shut bool, err error) {
+	closed, err := db.Closed(ctx)
+	if err == nil && closed {
+		err = r.probeClosed(ctx, db)
+	}
+	if err != nil {
+		return false, err
+	}
+	return db.OpenForSession(ctx)
+}
+
+func (r *Region) probeClosed(ctx context.Context, db *pgserver.Server) error {
+	conn, err := db.ConnectToServer(ctx, pgserver.Probing)
+	if err != nil {
+		return err
+	}
+	start, err := db.PassLostIDs(ctx, conn) // before the probes take ids
+	conn.Close(ctx)
+	if err == nil {
+		_, err = r.prober.Ensure(ctx, start)
+	}
+	return err
+}
+
 // reportLostFeatures adds to HEALTH what the probes have found.
 func (r *Region) reportLostFeatures(p *health.Report) {
-	for _, f := range r.prober.Report() {
-		if f.Feature != internals.Replication || f.Untried { // otherwise the region is out of service, and says so
-			p.Add(health.LostFeatures, health.Of(f.String(), f.Fix()))
-		}
+	report := r.prober.Report()
+	if _, unfit := report.Unfit(); unfit {
+		return // the region is out of service, and says why
+	}
+	for _, f := range report.Brief() {
+		p.Add(health.LostFeatures, health.Of(f.String(), f.Fix()))
 	}
 }
 

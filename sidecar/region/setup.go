@@ -104,7 +104,7 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 			return 0, err
 		}
 	}
-	shut, err := db.OpenForSession(setup)
+	shut, err := r.openForSession(setup, db)
 	if err != nil {
 		return 0, err
 	}

@@ -118,7 +118,8 @@ func othersAreLost(t *testing.T, c *Cluster) {
 		runOn(t, c.maintenanceDSN(broken), append([]string{asOperator}, statements...)...)
 		c.StartAgain(broken)
 	}
-	rename("UPDATE pg_proc SET proname = 'hidden_put' WHERE proname = 'lo_put'", "UPDATE pg_proc SET proname = 'hidden_setting' WHERE oid = 3294")
+	rename("UPDATE pg_proc SET proname = 'hidden_put' WHERE proname = 'lo_put'", "ALTER FUNCTION current_setting(text) RENAME TO hidden_setting",
+		"CREATE FUNCTION pg_catalog.current_setting(text) RETURNS text RETURN hidden_setting($1)")
 	c.awaitHealth(broken, "following", "writes of large objects are refused", true)
 	c.HandOver(broken)
 	session, err := pgx.Connect(t.Context(), c.GatewayAt(healthy, "gateway", ""))
@@ -134,7 +135,8 @@ func othersAreLost(t *testing.T, c *Cluster) {
 	if _, err := session.Exec(t.Context(), "SELECT 1"); sqlState(err) != "57P01" {
 		t.Errorf("a session whose settings cannot be found, after a transfer: %v, want 57P01", err)
 	}
-	rename("UPDATE pg_proc SET proname = 'lo_put' WHERE proname = 'hidden_put'", "UPDATE pg_proc SET proname = 'current_setting' WHERE oid = 3294")
+	rename("UPDATE pg_proc SET proname = 'lo_put' WHERE proname = 'hidden_put'", "DROP FUNCTION pg_catalog.current_setting(text)",
+		"ALTER FUNCTION hidden_setting(text) RENAME TO current_setting")
 	c.awaitHealth(broken, "following", "probe", false)
 	c.HandOver(broken)
 	c.Exec(broken, "SELECT lo_create(0)")
