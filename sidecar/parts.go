@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/compare"
 	"quorate/sidecar/config"
 	"quorate/sidecar/control"
+	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/region"
 	"quorate/sidecar/replicationslots"
@@ -87,6 +88,12 @@ func (p *parts) register(server *grpc.Server) {
 func (p *parts) run(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.region.Run(ctx, db, member) })
+	if db != nil {
+		g.Go(func() error {
+			db.WatchPrograms(ctx, func(text, fix string) { p.region.Health().Set(health.Programs, health.Of(text, fix)) })
+			return nil
+		})
+	}
 	p.region.Shards().ForEach(ctx, g, func(ctx context.Context, s *shard.Shard) error {
 		if s.IsMain() {
 			return p.members.AdmitLearners(ctx)

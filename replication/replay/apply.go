@@ -166,7 +166,7 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 	}
 	a := &applier{s: s, ctx: ctx, rowByRow: s.fallbacks.rowByRow, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}}
 	defer a.pl.copied() // after an error
-	a.unpublishing.wanted = s.cfg.Publication != "" && isLarge(batch)
+	a.unpublishing.wanted = s.cfg.Publication != "" && isLarge(batch) && s.cfg.MayUnpublish()
 	for _, t := range s.plans.targets {
 		t.run.reset() // nothing of an earlier batch may be left
 		t.judged = false

@@ -3,16 +3,16 @@ package replay
 import (
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
-
 	"quorate/replication/entry"
-	"quorate/replication/pgversion"
 )
 
 // The server sends capture what replay has written, row by row, and no later commit before it is through:
 // their COMMITs wait for as long. So a large batch turns off inserts, updates and deletes in capture's
 // publication, and turns them on again before it commits. Decoding reads the catalogs as each transaction
 // saw them, so it passes over the rows of this one and of no other.
+//
+// That does not hold on every server. On PostgreSQL 18 a table that pgoutput first meets in such a batch stays
+// unpublished, and later commits in it would reach no other region. See Config.MayUnpublish.
 
 const (
 	// A batch is large from so many changes or bytes on.
@@ -28,14 +28,6 @@ const (
 const unpublishSQL = `UPDATE pg_catalog.pg_publication SET pubinsert = false, pubupdate = false, pubdelete = false
 	WHERE oid = (SELECT oid FROM pg_catalog.pg_publication WHERE pubname = $1 AND pubinsert AND pubupdate AND pubdelete FOR UPDATE SKIP LOCKED)
 	  AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE database = current_database() AND NOT starts_with(slot_name::text, 'quorate_'))`
-
-// canUnpublish reports whether the server's pgoutput forgets what it publishes of each table when a row of
-// pg_publication is updated. From version 18 on only ALTER PUBLICATION makes it forget. A table that it first
-// meets in a large batch would stay unpublished, and later commits in it would reach no other region.
-func canUnpublish(conn *pgx.Conn) bool {
-	major := pgversion.Major(conn.PgConn().ParameterStatus("server_version"))
-	return major > 0 && major < 18
-}
 
 // unpublishing is how far a batch has come with that.
 type unpublishing struct {
@@ -58,10 +50,6 @@ func isLarge(batch []Transaction) bool {
 func (a *applier) unpublish(schema string) error {
 	u := &a.unpublishing
 	if !u.wanted || u.done {
-		return nil
-	}
-	if u.rows == 0 && !canUnpublish(a.s.conn) {
-		u.wanted = false
 		return nil
 	}
 	due := u.rows%unpublishEvery == 0

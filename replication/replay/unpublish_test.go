@@ -11,6 +11,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/capture"
 	"quorate/replication/entry"
+	"quorate/replication/internals"
 )
 
 // captured is a pair whose replica has a publication and a replication slot, as a region does.
@@ -20,6 +21,7 @@ type captured struct {
 	session  *Session
 	during   func() // runs at each schema change that is replayed
 	rows     int    // of each table so far
+	hides    bool   // the server has passed the probe, so that large batches are not published
 }
 
 func newCaptured(t *testing.T) *captured {
@@ -28,6 +30,13 @@ func newCaptured(t *testing.T) *captured {
 	c.both("CREATE SCHEMA eu", "CREATE TABLE eu.t (id int PRIMARY KEY, n int)")
 	postgrestest.Exec(t, c.target, "CREATE PUBLICATION quorate FOR ALL TABLES")
 	c.makeSlot(c.slotName)
+	var err error
+	c.hides, err = internals.TryUnpublishing(t.Context(), func(ctx context.Context) (*pgx.Conn, error) {
+		return pgx.Connect(ctx, c.server.DSN("postgres"))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	c.session = c.connectAs(c.origin)
 	return c
 }
@@ -39,6 +48,7 @@ func (c *captured) makeSlot(name string) {
 func (c *captured) connectAs(origin string) *Session {
 	cfg := c.config()
 	cfg.Origin, cfg.Publication = origin, "quorate"
+	cfg.MayUnpublish = func() bool { return c.hides }
 	cfg.DDL = func(context.Context, *pgx.Conn, []byte) error { c.during(); return nil }
 	s, err := Connect(c.t.Context(), cfg)
 	if err != nil {
@@ -63,6 +73,14 @@ func (c *captured) sent(slot string) int {
 	postgrestest.Exec(c.t, c.target, "SELECT pg_logical_emit_message(true, 'flush', '')") // replay does not
 	return one[int](c.t, c.target, `SELECT count(*) FROM pg_logical_slot_get_binary_changes($1, NULL, NULL, 'proto_version', '1', 'publication_names', 'quorate')
 		WHERE chr(get_byte(data, 0)) IN ('I', 'U', 'D')`, slot)
+}
+
+// unhidden returns how many rows the server sends of a large batch that has the publication to itself.
+func (c *captured) unhidden() int {
+	if c.hides {
+		return 0
+	}
+	return largeChanges + 2
 }
 
 // counter is a capture.Handler that notes how many changes each local commit has.
@@ -110,8 +128,8 @@ func TestLargeBatchIsNotPublished(t *testing.T) {
 	if !slices.Equal(replayed, []string{"eu"}) {
 		t.Errorf("replay is seen to have written in schemas %q, want eu", replayed)
 	}
-	if n := c.sent(c.slotName); n != 18 {
-		t.Errorf("the server sends %d rows, and local commits have 18", n)
+	if n := c.sent(c.slotName); n != 18+c.unhidden() {
+		t.Errorf("the server sends %d rows, want the 18 of local commits and %d of the batch", n, c.unhidden())
 	}
 }
 
@@ -137,7 +155,7 @@ func TestTwoLargeBatchesAtOnce(t *testing.T) {
 	}
 	c.apply(c.session, first)
 	c.same("eu.t")
-	if n := c.sent(c.slotName); n != largeChanges+2 || other.retries.Load() > 0 {
+	if n := c.sent(c.slotName); n != largeChanges+2+c.unhidden() || other.retries.Load() > 0 {
 		t.Errorf("the server sends %d rows, want the %d of the second batch, which was repeated %d times", n, largeChanges+2, other.retries.Load())
 	}
 }

@@ -31,6 +31,7 @@ const (
 
 	Promoting
 	LostFeatures
+	Programs
 	Drained
 	TransactionIDs
 	Seeding

@@ -25,6 +25,8 @@ type Prober struct {
 	start  time.Time // of the server that report is about
 	report internals.Report
 	tried  time.Time
+
+	unpublishing verdict
 }
 
 // againAfter is the least time between two runs on one server. The probes are repeated while one
@@ -36,7 +38,11 @@ func New(db *pgserver.Server, log *slog.Logger) *Prober { return &Prober{db: db,
 
 // Try runs all probes on a server.
 func Try(ctx context.Context, db *pgserver.Server) (internals.Report, error) {
-	return internals.Try(ctx, func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, pgserver.Probing) })
+	return internals.Try(ctx, connectTo(db))
+}
+
+func connectTo(db *pgserver.Server) internals.Connect {
+	return func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, pgserver.Probing) }
 }
 
 // Ensure runs the probes, unless their result is known for the server that started at this time.

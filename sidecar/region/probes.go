@@ -98,6 +98,12 @@ func (c *connection) repeatProbes(ctx context.Context) error {
 	return nil
 }
 
+// proveUnpublishing lets replay keep large batches out of the publication, once that is shown to be safe.
+func (c *connection) proveUnpublishing(ctx context.Context) error {
+	c.mayUnpublish.Store(c.region.prober.ProveUnpublishing(ctx, c.start))
+	return nil
+}
+
 func (c *connection) setLostFeatures(ctx context.Context, report internals.Report) error {
 	ctx, cancel := context.WithTimeout(ctx, pgserver.CheckWithin)
 	defer cancel()

@@ -20,10 +20,11 @@ whole=(./replication/internals)
 parts=(./test/core ./test/cluster ./test/features ./cmd/quorate ./backup/undo)
 tests=(TestFailover TestRewind/repair_meets_later_insert TestRewind/what_rows_cannot_say TestFeatures TestOldArchives TestScriptRefuses)
 if [ "$set" = short ]; then
-	parts+=(./replication/catalog ./replication/preflight)
+	parts+=(./replication/catalog ./replication/preflight ./replication/replay ./snapshot)
+	tests+=(TestLargeBatchIsNotPublished TestTableFirstMetInALargeBatchIsPublishedAfterwards TestRenamedSchemas TestProbePrograms)
 	tests+=(TestDDL TestFence TestWaitingCommits TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
 else
-	whole+=(./replication/{catalog,preflight,login,replay,sequence,timeouts,walsend} ./sidecar/gateway ./test/typenumbers)
+	whole+=(./replication/{catalog,preflight,login,replay,sequence,timeouts,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
 fi
 pattern=$(printf '^%s$|' "${tests[@]}" | sed 's,/,$/^,g; s,|$,,')
 
