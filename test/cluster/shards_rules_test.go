@@ -131,6 +131,7 @@ func (c *Cluster) loggedSince(region string, since time.Time, words ...string) (
 // discarded with it.
 func divergentBesideBusyShard(t *testing.T, c *Cluster) {
 	const first = 10_000
+	c.AllowCopy("r2") // Replay of main may write after the forged commit, which rules out a repair of rows.
 	before := c.replica("r2").Discarded
 	busy, forged := c.Connect("r2"), c.Connect("r2")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
