@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"slices"
 	"strings"
 
@@ -136,7 +135,7 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 		}
 	}
 	for _, f := range lost {
-		problems = append(problems, preflight.Problem{Name: f.Probe, Text: f.String(), Mend: f.Fix(), Fatal: f.Feature == internals.Replication})
+		problems = append(problems, preflight.Problem{Name: f.Probe, Text: f.String(), Mend: f.Fix(), Fatal: f.Feature == internals.Replication && !f.Untried})
 	}
 	fatal := 0
 	for _, p := range problems {
@@ -152,7 +151,7 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 	}
 	verdict := "ok"
 	if len(lost) > 0 {
-		verdict = "usable, but without these features: " + strings.Join(slices.Sorted(maps.Keys(lost.Reasons())), ", ")
+		verdict = "not all probes have passed, so these features are lost or in doubt: " + strings.Join(lost.Features(), ", ")
 	}
 	fmt.Fprintf(out, "server: PostgreSQL %d.%d, database %s: %s\n", info.Version/10000, info.Version%10000, info.Database, verdict)
 	return nil

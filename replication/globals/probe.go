@@ -31,6 +31,7 @@ func ProbeWatcher(ctx context.Context, reader, writer *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
+	w.OnlyCertain() // which reads more of the records than the usual way
 	var top uint64
 	var below []uint32
 	err = pgx.BeginFunc(ctx, writer, func(tx pgx.Tx) error {
@@ -55,7 +56,7 @@ func ProbeWatcher(ctx context.Context, reader, writer *pgx.Conn) error {
 		return err
 	}
 	if w.unseen > top {
-		return nil // other sessions have written these catalogs so often that every commit is reported
+		return nil // other sessions have written these catalogs so often that the Watcher has forgotten the writers
 	}
 	for i, xid := range below {
 		if !w.writers[top+uint64(xid-uint32(top))] {

@@ -22,7 +22,7 @@ type Watcher struct {
 
 	eventTriggers uint32 // files of catalogs
 	dependencies  uint32
-	ignoresDrops  bool
+	exact         bool
 
 	newest    uint64          // transaction id, by which those of the WAL get their epoch
 	unseen    uint64          // a transaction with a lower id may have written unnoticed
@@ -46,9 +46,10 @@ func NewWatcher(ctx context.Context, conn *pgx.Conn, from uint64) (*Watcher, err
 	return w, w.locate(ctx)
 }
 
-// IgnoreDrops leaves out the commits that only remove dependencies on roles, as DROP TABLE does. It is
-// for a caller that cannot examine what is reported. REASSIGN OWNED to the bootstrap superuser is one too.
-func (w *Watcher) IgnoreDrops() { w.ignoresDrops = true }
+// OnlyCertain makes the Watcher err to the other side, for a caller that cannot examine what is
+// reported: it reports only the commits that it has seen write such a catalog. pg_shdepend does not
+// count, because DROP TABLE and CREATE TYPE write it as REASSIGN OWNED does.
+func (w *Watcher) OnlyCertain() { w.exact = true }
 
 // locate looks up the files of catalogs, and suspects all transactions that have begun so far.
 func (w *Watcher) locate(ctx context.Context) error {
@@ -101,6 +102,7 @@ const (
 	xactCommit      = 0x00
 	xactAbort       = 0x20
 	xactHasInfo     = 0x80
+	xactHasDatabase = 1 << 0
 	xactHasSubxacts = 1 << 1
 
 	heapInsert       = 0x00
@@ -123,6 +125,8 @@ const (
 func (w *Watcher) Wants(header wal.Record) uint64 {
 	op := header.Info() & operation
 	switch manager := header.Manager(); {
+	case manager == wal.ManagerXact && op == xactCommit && w.exact:
+		return wal.PrefixBytesMax // for its subtransactions
 	case manager == wal.ManagerXact && (op == xactCommit || op == xactAbort),
 		manager == wal.ManagerHeap && (op == heapInsert || op == heapDelete || op == heapUpdate || op == heapHotUpdate),
 		manager == wal.ManagerHeap2 && op == heap2MultiInsert:
@@ -137,8 +141,7 @@ func (w *Watcher) Visit(r wal.Record) error {
 	w.newest = max(w.newest, xid)
 	op := r.Info() & operation
 	if r.Manager() == wal.ManagerXact {
-		// A subtransaction has a higher id than its transaction.
-		if op == xactCommit && (xid < w.unseen || w.writers[xid] || xid < w.writerMax && hasSubtransactions(r)) {
+		if op == xactCommit && w.wrote(xid, r) {
 			w.committed = append(w.committed, xid)
 		}
 		delete(w.writers, xid)
@@ -149,7 +152,7 @@ func (w *Watcher) Visit(r wal.Record) error {
 		return fmt.Errorf("%w: a change of a row that names no block", wal.ErrUnexpected)
 	}
 	// New objects, temporary tables too, only add their owners. REASSIGN OWNED changes them.
-	harmless := r.Manager() == wal.ManagerHeap2 || op == heapInsert || op == heapDelete && w.ignoresDrops
+	harmless := r.Manager() == wal.ManagerHeap2 || op == heapInsert || w.exact
 	if tablespace == globalTablespace && !(file == w.dependencies && harmless) || database == w.reader.Database && file == w.eventTriggers {
 		w.writers[xid], w.writerMax = true, max(w.writerMax, xid)
 	}
@@ -158,6 +161,21 @@ func (w *Watcher) Visit(r wal.Record) error {
 		clear(w.writers)
 	}
 	return nil
+}
+
+// wrote reports whether the transaction of a commit record counts as having written such a catalog.
+func (w *Watcher) wrote(xid uint64, r wal.Record) bool {
+	if w.writers[xid] || xid < w.unseen && !w.exact {
+		return true
+	}
+	if xid >= w.writerMax { // a subtransaction has a higher id than its transaction
+		return false
+	}
+	below, whole := subtransactions(r)
+	if !w.exact || !whole {
+		return len(below) > 0 || !whole
+	}
+	return slices.ContainsFunc(below, func(sub uint32) bool { return w.writers[xid+uint64(sub-uint32(xid))] })
 }
 
 // firstBlock returns the file of the first block that a record changes.
@@ -179,10 +197,10 @@ func firstBlock(r wal.Record) (tablespace, database, file uint32, ok bool) {
 	return binary.LittleEndian.Uint32(b[at:]), binary.LittleEndian.Uint32(b[at+4:]), binary.LittleEndian.Uint32(b[at+8:]), true
 }
 
-// hasSubtransactions reports whether a commit record may list any.
-func hasSubtransactions(r wal.Record) bool {
+// subtransactions returns those that a commit record lists. whole is false if there may be others.
+func subtransactions(r wal.Record) (xids []uint32, whole bool) {
 	if r.Info()&xactHasInfo == 0 {
-		return false
+		return nil, true
 	}
 	// Headers of the origin, the top transaction, and the long and short form of the data.
 	ids, lengths := []byte{253, 252, 254, 255}, []int{3, 5, 5, 2}
@@ -193,8 +211,27 @@ func hasSubtransactions(r wal.Record) bool {
 			break
 		}
 		if b = b[lengths[i]:]; ids[i] >= 254 {
-			return binary.LittleEndian.Uint32(b[flagsAt:])&xactHasSubxacts != 0
+			return listedAfter(b[flagsAt:])
 		}
 	}
-	return true
+	return nil, false
+}
+
+// listedAfter is subtransactions for the part of a commit record that begins with its flags.
+func listedAfter(b []byte) (xids []uint32, whole bool) {
+	flags, at := binary.LittleEndian.Uint32(b), 4
+	if flags&xactHasSubxacts == 0 {
+		return nil, true
+	}
+	if flags&xactHasDatabase != 0 {
+		at += 8
+	}
+	if len(b) < at+4 {
+		return nil, false
+	}
+	count := int(binary.LittleEndian.Uint32(b[at:]))
+	for b = b[at+4:]; len(xids) < count && len(b) >= 4; b = b[4:] {
+		xids = append(xids, binary.LittleEndian.Uint32(b))
+	}
+	return xids, len(xids) == count
 }

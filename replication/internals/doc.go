@@ -5,7 +5,7 @@
 //
 //   - A probe leaves nothing behind. It works in the maintenance database, on objects of its own,
 //     in transactions that are rolled back. It needs nothing of Quorate to be installed.
-//   - No probe waits for a synchronous standby or locks a table of an application, and each ends
-//     within probeWithin.
-//   - A probe that fails costs one Feature. So does one that could not be tried, until it has been.
+//   - No probe waits for a synchronous standby or locks a table of an application, and together
+//     they end within twice probeWithin, whichever locks other sessions hold.
+//   - A probe that fails costs one Feature. One that could not be tried leaves its feature in doubt.
 package internals

@@ -15,13 +15,10 @@ type Failure struct {
 }
 
 func (f Failure) String() string {
-	switch {
-	case !f.Untried:
-		return fmt.Sprintf("%s, because probe %s fails on this PostgreSQL (%v)", f.Feature.Consequence(), f.Probe, f.Err)
-	case f.Feature == Replication || f.Feature == FastSequences: // nothing is refused for these
-		return fmt.Sprintf("probe %s could not be tried yet (%v)", f.Probe, f.Err)
+	if f.Untried {
+		return fmt.Sprintf("probe %s could not be tried yet, and statements that depend on it may be refused (%v)", f.Probe, f.Err)
 	}
-	return fmt.Sprintf("%s, because probe %s could not be tried yet (%v)", f.Feature.Consequence(), f.Probe, f.Err)
+	return fmt.Sprintf("%s, because probe %s fails on this PostgreSQL (%v)", f.Feature.Consequence(), f.Probe, f.Err)
 }
 
 // Fix says what an operator can do.
@@ -35,9 +32,9 @@ func (f Failure) Fix() string {
 // Report lists the probes that did not pass. The zero value says that all did.
 type Report []Failure
 
-// Lost returns the first failure that costs a feature.
+// Lost returns the first probe of a feature that was tried, and did not pass.
 func (r Report) Lost(feature Feature) (Failure, bool) {
-	i := slices.IndexFunc(r, func(f Failure) bool { return f.Feature == feature })
+	i := slices.IndexFunc(r, func(f Failure) bool { return f.Feature == feature && !f.Untried })
 	if i < 0 {
 		return Failure{}, false
 	}
@@ -46,7 +43,7 @@ func (r Report) Lost(feature Feature) (Failure, bool) {
 
 // Unfit returns the first failure that keeps the server from replicating at all.
 func (r Report) Unfit() (Failure, bool) {
-	return slices.DeleteFunc(slices.Clone(r), func(f Failure) bool { return f.Untried }).Lost(Replication)
+	return r.Lost(Replication)
 }
 
 // Brief returns the first failure of each feature, and the first probe that could not be tried.
@@ -70,11 +67,27 @@ func (r Report) Final() bool {
 	return !slices.ContainsFunc(r, func(f Failure) bool { return f.Untried })
 }
 
-// Reasons returns, by the name of each lost feature, why it is lost.
+// Features returns the names of the features that are lost or in doubt, sorted.
+func (r Report) Features() []string {
+	names := make([]string, len(r))
+	for i, f := range r {
+		names[i] = string(f.Feature)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Reasons returns, by the name of each of these features, why the database refuses its statements.
+// A feature that is only in doubt has the key untried_NAME too: see catalog.SetLostFeatures.
 func (r Report) Reasons() map[string]string {
 	reasons := map[string]string{}
-	for _, f := range slices.Backward(r) {
-		reasons[string(f.Feature)] = f.String()
+	for _, f := range r {
+		name := string(f.Feature)
+		if failed, lost := r.Lost(f.Feature); lost {
+			reasons[name] = failed.String()
+		} else if reasons[name] == "" {
+			reasons[name], reasons["untried_"+name] = f.String(), f.Probe
+		}
 	}
 	return reasons
 }

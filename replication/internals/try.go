@@ -28,18 +28,34 @@ func (s *sessions) all() []*pgx.Conn { return []*pgx.Conn{s.first, s.second, s.t
 type Connect func(context.Context) (*pgx.Conn, error)
 
 const (
-	// probeWithin bounds each statement of a probe. It is long because the machine may be busy.
-	probeWithin = 20 * time.Second
-	// lockWithin bounds the wait for a lock on a catalog, which a COMMIT may hold that waits for the caller.
-	lockWithin = time.Second
-	// turnLock keeps a sidecar and quorate check from changing the same rows of a catalog at once.
-	turnLock = 0x71756f72617466
+	// probeWithin bounds each statement of a probe, and the time in which probes are begun. It is long
+	// because the machine may be busy.
+	probeWithin = 10 * time.Second
+	// lockWithin bounds the wait for a lock on a catalog, which a COMMIT may hold that waits for the
+	// caller. After one probe has waited in vain, the others wait for lockAgainWithin.
+	lockWithin      = time.Second
+	lockAgainWithin = 5 * time.Millisecond
+	// turnLock lets a sidecar and quorate check take turns, so that their probes do not wait for each
+	// other's rows. Any role can take that lock, so the probes run without it after turnWithin.
+	turnLock   = 0x71756f72617466
+	turnWithin = 2 * time.Second
 )
+
+// errOutOfTime is why a probe was not begun.
+var errOutOfTime = errors.New("the probes before it took too long")
 
 func probes() []probe { return slices.Concat(sessionProbes, scriptProbes) }
 
 // Try runs all probes. It returns an error only if the server cannot be reached.
 func Try(ctx context.Context, connect Connect) (Report, error) { return try(ctx, connect, probes()) }
+
+// TryAgain is Try for the probes of an earlier report about the same server.
+func TryAgain(ctx context.Context, connect Connect, earlier Report) (Report, error) {
+	list := slices.DeleteFunc(probes(), func(p probe) bool {
+		return !slices.ContainsFunc(earlier, func(f Failure) bool { return f.Probe == p.name })
+	})
+	return try(ctx, connect, list)
+}
 
 func try(ctx context.Context, connect Connect, list []probe) (report Report, err error) {
 	var s sessions
@@ -52,12 +68,21 @@ func try(ctx context.Context, connect Connect, list []probe) (report Report, err
 			return nil, fmt.Errorf("probe the server: %w", err)
 		}
 	}
-	if _, err := s.first.Exec(ctx, fmt.Sprintf("SET LOCAL lock_timeout = 0; SELECT pg_advisory_lock(%d)", turnLock)); err != nil {
+	begun := time.Now()
+	_, err = s.first.Exec(ctx, fmt.Sprintf("SET LOCAL lock_timeout = %d; SELECT pg_advisory_lock(%d)", turnWithin.Milliseconds(), turnLock))
+	if err != nil && !givesNoVerdict(err) {
 		return nil, fmt.Errorf("wait for another program that probes the server: %w", err)
 	}
 	for _, p := range list {
-		failed := p.try(ctx, &s)
-		if err := s.rollBack(ctx); err != nil {
+		failed := errOutOfTime
+		if time.Since(begun) < probeWithin {
+			failed = p.try(ctx, &s)
+		}
+		err := s.rollBack(ctx)
+		if err == nil && givesNoVerdict(failed) && report.Final() {
+			err = s.stopWaitingForLocks(ctx)
+		}
+		if err != nil {
 			return nil, fmt.Errorf("probe %s: %w", p.name, errors.Join(failed, err))
 		}
 		if failed != nil {
@@ -67,12 +92,22 @@ func try(ctx context.Context, connect Connect, list []probe) (report Report, err
 	return report, nil
 }
 
+func (s *sessions) stopWaitingForLocks(ctx context.Context) error {
+	for _, conn := range s.all() {
+		if _, err := conn.Exec(ctx, fmt.Sprintf("SET lock_timeout = %d", lockAgainWithin.Milliseconds())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // configure gives a session the settings that probes may take for granted.
 func configure(ctx context.Context, conn *pgx.Conn) error {
 	_, err := conn.Exec(ctx, fmt.Sprintf(`SET search_path = pg_catalog, pg_temp; SET synchronous_commit = local; SET default_transaction_read_only = off;
 		SET default_transaction_isolation = 'read committed'; SET lc_messages = 'C'; SET client_min_messages = warning; SET jit = off;
 		SET default_tablespace = ''; SET temp_tablespaces = ''; SET default_table_access_method = heap; SET standard_conforming_strings = on;
-		SET statement_timeout = %d; SET lock_timeout = %d`, probeWithin.Milliseconds(), lockWithin.Milliseconds()))
+		SET statement_timeout = %d; SET lock_timeout = %d; SET idle_in_transaction_session_timeout = %d`,
+		probeWithin.Milliseconds(), lockWithin.Milliseconds(), 3*probeWithin.Milliseconds()))
 	return err
 }
 
@@ -102,5 +137,5 @@ func (s *sessions) rollBack(ctx context.Context) error {
 // a conflict with another session, a lack of resources, a timeout or a failing disk.
 func givesNoVerdict(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (slices.Contains([]string{"40", "53", "57"}, pg.Code[:2]) || pg.Code == "55P03" || pg.Code == "58030")
+	return errors.Is(err, errOutOfTime) || ok && (slices.Contains([]string{"40", "53", "57"}, pg.Code[:2]) || pg.Code == "55P03" || pg.Code == "58030")
 }

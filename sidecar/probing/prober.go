@@ -56,16 +56,22 @@ func (p *Prober) Ensure(ctx context.Context, start time.Time) (internals.Report,
 	if _, unfit := known.Unfit(); same && (recent || known.Final() && !unfit) {
 		return known, nil
 	}
-	report, err := Try(ctx, p.db)
+	var report internals.Report
+	var err error
+	if same {
+		report, err = internals.TryAgain(ctx, connectTo(p.db), known)
+	} else {
+		report, err = Try(ctx, p.db)
+	}
 	if err != nil {
 		return nil, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if same { // Try does not repeat this one
+	if same { // TryAgain does not repeat this one
 		report = append(report, slices.DeleteFunc(slices.Clone(p.report), func(f internals.Failure) bool { return f.Probe != internals.CancelWarning })...)
 	}
-	for _, f := range report {
+	for _, f := range report.Brief() {
 		p.tell(f)
 	}
 	p.start, p.report, p.tried = start, report, time.Now()
@@ -85,7 +91,7 @@ func (p *Prober) Add(f internals.Failure) {
 // tell logs a failure that is new. The caller holds mu.
 func (p *Prober) tell(f internals.Failure) {
 	if !slices.ContainsFunc(p.report, func(old internals.Failure) bool { return old.Probe == f.Probe && old.Untried == f.Untried }) {
-		p.log.Error("a feature is not available on this PostgreSQL server", "feature", f.Feature, "problem", f.String(), "fix", f.Fix())
+		p.log.Warn("a probe of the PostgreSQL server has not passed", "feature", f.Feature, "problem", f.String(), "fix", f.Fix())
 	}
 }
 

@@ -24,7 +24,7 @@ func (c *connection) newWatcher(ctx context.Context) (*globals.Watcher, error) {
 	}
 	watcher, err := globals.NewWatcher(ctx, c.committed.Exporter, uint64(c.redelivered))
 	if err == nil && c.rolesLost() {
-		watcher.IgnoreDrops()
+		watcher.OnlyCertain()
 	}
 	return watcher, err
 }

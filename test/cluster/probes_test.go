@@ -21,7 +21,8 @@ func TestLostFeatures(t *testing.T) {
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"consensus.lease_duration": "5s"}})
 	c.Exec(c.Leader(), "CREATE ROLE clerk", "GRANT CREATE ON SCHEMA public TO clerk", "CREATE TABLE orders (id serial PRIMARY KEY)")
 	c.scenario(t, "no edited snapshot", func(t *testing.T, c *Cluster) {
-		rolesAreLost(t, c, "pg_export_snapshot", "snapshot_file", "GRANT TEMP ON DATABASE app TO clerk")
+		rolesAreLost(t, c, "pg_export_snapshot", "snapshot_file", "GRANT TEMP ON DATABASE app TO clerk",
+			"DO $$ BEGIN GRANT CREATE ON DATABASE app TO clerk; EXCEPTION WHEN division_by_zero THEN END $$")
 	})
 	c.scenario(t, "no readable WAL", func(t *testing.T, c *Cluster) { rolesAreLost(t, c, "pg_read_binary_file", "wal_catalogs") })
 	c.scenario(t, "no large objects and no moves", othersAreLost)
@@ -78,17 +79,21 @@ func rolesAreLost(t *testing.T, c *Cluster, function, probe string, direct ...st
 		}
 		runOn(t, gateway, "INSERT INTO orders DEFAULT VALUES", "CREATE TABLE granted ()", "GRANT SELECT ON granted TO clerk", "DROP TABLE granted",
 			"SET ROLE clerk", "CREATE TABLE owned (id serial)", "INSERT INTO owned DEFAULT VALUES", "DROP TABLE owned",
-			"CREATE TEMP TABLE passing ()", "DROP TABLE passing")
+			"CREATE TYPE owned AS ENUM ()", "DROP TYPE owned", "CREATE TEMP TABLE passing ()", "DROP TABLE passing")
 	}
 	if query[bool](c, broken, "SELECT to_regrole('refused') IS NOT NULL") {
 		t.Error("a command that was refused has run")
 	}
+	// This transaction is older than the commands below, and has a subtransaction as some of them have.
+	bystander := c.Connect(broken)
+	must(t, bystander, "BEGIN", "INSERT INTO orders DEFAULT VALUES", "SAVEPOINT s", "INSERT INTO orders DEFAULT VALUES")
 	for _, command := range append(direct, "CREATE ROLE direct_"+probe, "ALTER ROLE clerk SET work_mem = '5MB'", "CREATE ROLE beside_"+probe+"; CREATE TABLE beside_"+probe+" ()") {
 		if _, err := tryOn(t, c.DSN(broken), command); err == nil {
 			t.Errorf("%s was acknowledged before a majority had it", command)
 		}
 		c.Exec(broken, "INSERT INTO orders DEFAULT VALUES")
 	}
+	must(t, bystander, "COMMIT")
 	highest := query[int](c, broken, "SELECT max(nextval('orders_id_seq'))::int FROM generate_series(1, 5000)")
 	if now := c.replica(broken).GetBallotCounter(); now != term {
 		t.Errorf("the leader's term was %v and is %v", term, now)
@@ -167,11 +172,12 @@ func probeIsRepeated(t *testing.T, c *Cluster) {
 		t.Fatal(err)
 	}
 	defer locker.Close(context.Background())
-	must(t, locker, asOperator, "BEGIN", "INSERT INTO pg_description VALUES (0, 0, 0, 'the row that a probe inserts')")
+	// Every script probe waits for the first lock. The second is the one by which programs take turns.
+	must(t, locker, asOperator, "BEGIN", "LOCK pg_event_trigger IN SHARE MODE", "SELECT pg_advisory_xact_lock(x'71756f72617466'::bigint)")
 	c.KillNow(region, sandbox.Sidecar)
 	c.StartAgain(region)
-	c.awaitHealth(region, "following", "probe snapshot_file could not be tried yet", true)
-	c.Exec(leader, "INSERT INTO orders DEFAULT VALUES")
+	c.awaitHealth(region, "following", "could not be tried yet", true)
+	c.Exec(leader, "CREATE TABLE meanwhile AS SELECT 1 AS id", "SELECT lo_create(0)") // The guard would notice a stop of replay.
 	c.AwaitEqual()
 	must(t, locker, "ROLLBACK")
 	c.awaitHealth(region, "following", "probe", false)

@@ -2,7 +2,9 @@
 -- not do: see docs/internals.md. The names of the features are those of package internals.
 --
 -- Replay is refused too, because it would not give the leader's result. Only roles are exempt:
--- their loss keeps a region from sending changes, not from applying them.
+-- their loss keeps a region from sending changes, not from applying them. So is a feature whose
+-- probe could not be tried yet, which the key untried_FEATURE says: a refused entry would cost the
+-- region a new copy of the database, for a lock that is gone a moment later.
 
 -- make_lost_features creates lost_features, which returns by the name of each lost feature why it
 -- is lost. The result is a constant, so a caller's plan holds it and reads no table.
@@ -18,7 +20,7 @@ SELECT quorate.make_lost_features('{}') WHERE pg_catalog.to_regprocedure('quorat
 CREATE OR REPLACE FUNCTION quorate.require(feature text) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF quorate.lost_features() ? feature THEN
+    IF quorate.lost_features() ? feature AND NOT (quorate.lost_features() ? ('untried_' || feature) AND quorate.is_replay()) THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = quorate.lost_features()->>feature,
             DETAIL = format('This region has lost the feature %s.', feature),
             HINT = 'quorate check on this region''s machine says what to do. Other statements are not affected.';

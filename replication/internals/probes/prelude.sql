@@ -10,6 +10,15 @@ SELECT set_config(s.name, s.value, true) FROM (VALUES
     ('max_parallel_workers_per_gather', '0'), ('max_parallel_maintenance_workers', '0'), ('restrict_nonsystem_relation_kind', '')) s (name, value)
  WHERE s.name LIKE '%.%' OR current_setting(s.name, true) IS NOT NULL;
 
+-- An operator may have taken these from the maintenance database.
+CREATE EXTENSION IF NOT EXISTS plpgsql;
+DO $$
+BEGIN
+    IF NOT has_schema_privilege('public', 'pg_catalog', 'USAGE') THEN
+        GRANT USAGE ON SCHEMA pg_catalog TO PUBLIC;
+    END IF;
+END $$;
+
 -- expect fails the probe with a sentence, unless an assumption holds.
 CREATE FUNCTION pg_temp.expect(holds boolean, otherwise text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
