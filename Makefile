@@ -116,6 +116,8 @@ step-one-server:
 	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples
 step-samples:
 	@$(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
+	@for name in $(subst |, ,$(CATALOG_SAMPLE)|$(REPLAY_SAMPLE)); do \
+		grep -qF "\"Test\":\"Test$$name\"" $(RESULTS)/$@.json || { echo "Test$$name has not run" >&2; exit 1; }; done
 step-whole-servers:
 	@$(GO_TEST) -timeout 10m -skip '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-core:
@@ -148,7 +150,7 @@ step-short-tools:
 test-release: versions build ## mutants, Jaeger, SeaweedFS, the browser, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-release step-tools step-clients step-upgrades step-versions step-many-groups step-chaos step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-release step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
 
 step-release:
 	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
@@ -160,6 +162,8 @@ step-upgrades:
 	@$(GO_TEST) -timeout 60m ./test/upgrade -upgrade.release
 step-many-groups:
 	@$(GO_TEST) -timeout 15m -run '^TestManyGroups$$' ./paxosgroup/runner -groups 1000
+step-speed:
+	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed
 step-chaos:
 	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release -chaos.members
 step-chaos-mutants:

@@ -87,8 +87,8 @@ type Postgres struct {
 	// need it. Empty: the role in dsn is a superuser.
 	Superuser string `yaml:"superuser"`
 	// BinDir is the directory of the client programs (pg_dump) for the server's major
-	// version. Empty: /usr/lib/postgresql/MAJOR/bin if that exists, else the server's own
-	// if it is on this machine, else PATH.
+	// version. Empty: the server's own if it is on this machine, else
+	// /usr/lib/postgresql/MAJOR/bin if that exists, else PATH.
 	BinDir string `yaml:"bin_dir"`
 	// ApplicationName is the name of the sidecar's replication connection, which
 	// synchronous_standby_names will list. It must begin with quorate, because the

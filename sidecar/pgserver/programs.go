@@ -52,8 +52,9 @@ func (e *ProgramsError) Fix() string {
 
 // Programs returns the directory of PostgreSQL's programs for the version of conn's server: a
 // newer pg_dump writes settings that an older server refuses, and an older one refuses the
-// server. Where region.yaml names no directory, and Debian's does not exist, the server's own
-// comes before the PATH, which may still lead to the version before an upgrade.
+// server. Where region.yaml names no directory, the server's own comes first, because even an older
+// minor release may write what others refuse: 15.18 dumps the column option pg_attver of 15.20.
+// Then comes Debian's, and last the PATH, which may still lead to the version before an upgrade.
 func Programs(ctx context.Context, conn *pgx.Conn, p config.Postgres) (string, error) {
 	var number int
 	var own string
@@ -63,8 +64,9 @@ func Programs(ctx context.Context, conn *pgx.Conn, p config.Postgres) (string, e
 	}
 	major := number / 10000
 	name := p.Binary("pg_dump", major)
-	if beside := filepath.Join(own, "pg_dump"); !filepath.IsAbs(name) && filepath.IsAbs(own) {
-		if _, err := exec.LookPath(beside); err == nil {
+	if beside := filepath.Join(own, "pg_dump"); p.BinDir == "" && filepath.IsAbs(own) {
+		// The server may be another machine's, whose directory holds another version here.
+		if version, err := versionOf(ctx, beside); err == nil && (pgversion.Major(version) == major || !filepath.IsAbs(name)) {
 			name = beside
 		}
 	}
@@ -72,13 +74,22 @@ func Programs(ctx context.Context, conn *pgx.Conn, p config.Postgres) (string, e
 	if err != nil {
 		return "", &ProgramsError{fmt.Sprintf("%s of PostgreSQL %d not found", name, major), major}
 	}
+	version, err := versionOf(ctx, program)
+	if err != nil {
+		return "", err
+	}
+	if version != "" && pgversion.Major(version) < major {
+		return "", &ProgramsError{fmt.Sprintf("%s has version %s, and refuses a server of PostgreSQL %d", program, version, major), major}
+	}
+	return filepath.Dir(program), nil
+}
+
+// versionOf returns the version of a pg_dump; empty if it does not tell it in the usual words.
+func versionOf(ctx context.Context, program string) (version string, err error) {
 	out, err := exec.CommandContext(ctx, program, "--version").Output()
 	if err != nil {
 		return "", fmt.Errorf("%s --version: %w", program, err)
 	}
-	var version string
-	if _, err := fmt.Sscanf(string(out), "pg_dump (PostgreSQL) %s", &version); err == nil && pgversion.Major(version) < major {
-		return "", &ProgramsError{fmt.Sprintf("%s has version %s, and refuses a server of PostgreSQL %d", program, version, major), major}
-	}
-	return filepath.Dir(program), nil
+	_, _ = fmt.Sscanf(string(out), "pg_dump (PostgreSQL) %s", &version)
+	return version, nil
 }

@@ -57,26 +57,6 @@ func newerPostgres(ctx context.Context, t *testing.T) (bin string, major int) {
 	return strings.TrimSpace(string(dir)), major
 }
 
-// besideDefaultPrograms returns the directory of the server whose pg_dump a sidecar without
-// postgres.bin_dir takes: Debian's installed one, even if the tests use another minor release of
-// that version. The pg_dump of 15.18 writes a column option of 15.20 that other servers refuse.
-func besideDefaultPrograms(t *testing.T) string {
-	t.Helper()
-	bin, err := postgres.BinDir()
-	if err != nil {
-		t.Fatal(err)
-	}
-	version, err := exec.CommandContext(t.Context(), filepath.Join(bin, "postgres"), "--version").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	debian := fmt.Sprintf("/usr/lib/postgresql/%d/bin", pgversion.Major(strings.TrimPrefix(string(version), "postgres (PostgreSQL) ")))
-	if _, err := os.Stat(filepath.Join(debian, "initdb")); err == nil {
-		return debian
-	}
-	return bin
-}
-
 // The servers of a cluster are replaced by those of a newer major version, region by region and
 // the leader last, as docs/operations.md says, while clients write. In every mix of versions the
 // regions are equal, also by what paxosctl verify compares, and hold each acknowledged commit.
@@ -86,7 +66,7 @@ func TestUpgradePostgres(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	// The directory of one version's programs would be wrong for the other.
-	c := cluster.Start(t, cluster.Options{Regions: 3, PostgresBin: besideDefaultPrograms(t), Settings: map[string]string{"postgres.bin_dir": `""`}})
+	c := cluster.Start(t, cluster.Options{Regions: 3, Settings: map[string]string{"postgres.bin_dir": `""`}})
 	paxosctl := func(args ...string) {
 		t.Helper()
 		if out, err := exec.CommandContext(ctx, filepath.Join(programs, "paxosctl"), append(args, "--dir", c.Dir)...).CombinedOutput(); err != nil {
