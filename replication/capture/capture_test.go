@@ -207,8 +207,8 @@ func render(t testing.TB, bodies ...[]byte) string {
 	return out.String()
 }
 
+// TestCapture does not run in parallel, because one of its cases measures the heap of the process.
 func TestCapture(t *testing.T) {
-	t.Parallel()
 	server := postgrestest.Start(t, map[string]string{"max_replication_slots": "20", "max_wal_senders": "20"})
 	for _, tc := range []struct {
 		name string

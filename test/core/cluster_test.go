@@ -44,7 +44,7 @@ func start(t *testing.T, lease string, o cluster.Options) *testCluster {
 // most of the processors' time to the test.
 func (c *testCluster) startLoad(schema string) {
 	c.t.Helper()
-	load := cluster.Load{Clients: len(c.Names), Schema: schema, Gateway: true, Pause: 50 * time.Millisecond}
+	load := cluster.Load{Clients: len(c.Names), Schema: schema, Gateway: true, Pause: 200 * time.Millisecond}
 	c.loads = append(c.loads, cluster.StartLoad(c.Cluster, load))
 	c.awaitCommits()
 }
@@ -53,7 +53,7 @@ func (c *testCluster) startLoad(schema string) {
 func (c *testCluster) awaitCommits() {
 	c.t.Helper()
 	for _, load := range c.loads {
-		load.AwaitProgress(c.t, 10, patience)
+		load.AwaitProgress(c.t, 2*len(c.Names), patience)
 	}
 }
 
