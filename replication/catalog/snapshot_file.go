@@ -13,8 +13,8 @@ import (
 
 // overflowForms are the ways in which releases of PostgreSQL say, in the file of an exported
 // snapshot, that its list of subtransactions has overflowed. Each release refuses the form of
-// the others: 15.18 imports the first, and 15.20 the second.
-var overflowForms = [][]string{{"sof:1"}, {"sof:1", "sxcnt:0"}}
+// the others: 15.20 imports the first, and 15.18 the second. The server logs an error for each wrong one.
+var overflowForms = [][]string{{"sof:1", "sxcnt:0"}, {"sof:1"}}
 
 // ErrSnapshotFile means that the server does not import a snapshot whose file the sidecar has written.
 var ErrSnapshotFile = errors.New("the server does not import an edited snapshot")

@@ -50,7 +50,7 @@ func (c *connection) AdmitClients(ctx context.Context, s *shard.Shard) error {
 func (c *connection) SetReadOnlyDefault(ctx context.Context, se *shard.Session, on bool) (err error) {
 	c.readOnly.mu.Lock()
 	defer c.readOnly.mu.Unlock()
-	if on && len(se.Shard().Neighbours()) > 0 {
+	if on && se.Shard().LeadsAnother() {
 		return nil // clients write in another shard here
 	}
 	if !se.Shard().IsMain() && c.readOnly.set && c.readOnly.on == on {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -130,6 +131,16 @@ func (s *Shard) Neighbours() []uint32 {
 		}
 	}
 	return groups
+}
+
+// LeadsAnother reports whether this region leads another shard, or is about to go on leading one
+// as soon as the stream has started over.
+func (s *Shard) LeadsAnother() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.set.running, func(other *Shard) bool {
+		return other != s && !(other.role.proposing.IsZero() && other.role.restart.IsZero())
+	})
 }
 
 // CloseAll closes the fences of all shards.

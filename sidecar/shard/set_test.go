@@ -111,3 +111,17 @@ func TestMakeRequiresALevel(t *testing.T) {
 		t.Errorf("a shard is made: %v", err)
 	}
 }
+
+// A shard that has resumed its term takes writes before its stream has started over. Another shard
+// that settles meanwhile must not make the server read-only.
+func TestResumedShardCountsAsLed(t *testing.T) {
+	main, eu := withShard()
+	if main.LeadsAnother() {
+		t.Error("eu counts as led before it has a term")
+	}
+	eu.account.Unproposed = true
+	eu.ResumeTerm(paxosgroup.Ballot{Counter: 2, Replica: 1})
+	if !eu.role.proposing.IsZero() || !main.LeadsAnother() {
+		t.Error("eu does not count as led while it waits for the stream")
+	}
+}
