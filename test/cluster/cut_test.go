@@ -173,7 +173,8 @@ func TestLogIsCut(t *testing.T) {
 
 	step("all restarted")
 
-	// The leader is lost, and comes back.
+	// The leader is lost, and comes back. About log.max_bytes are written meanwhile, so it may be too late.
+	c.AllowCopy(leader)
 	c.KillNow(leader, "")
 	second := c.Leader(c.without(leader)...)
 	write(second, 20)

@@ -131,6 +131,8 @@ func TestPgUpgradeOfTheOnlyDatabase(t *testing.T) {
 		return nil
 	})
 	c.Exec("r1", "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots") // refused by pg_upgrade of 17 and newer
+	// PostgreSQL 15.20 keeps this option on every column, and releases that appeared before it refuse to take it over.
+	c.Exec("r1", "SET synchronous_commit = local", "UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '{pg_attver=%}'")
 	replaceServer(ctx, t, c, "r1", bin, func(server *postgres.Server, old string) error {
 		installed, err := postgres.BinDir()
 		if err == nil && major == 18 { // the first whose initdb turns them on
