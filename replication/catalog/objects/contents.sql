@@ -243,9 +243,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE pg_relation_size(c.oid) > 0
        AND (c.reasons & 1 <> 0 -- SET LOGGED: the rows were never in the log; SET UNLOGGED: they leave it
             OR c.reasons & 4 <> 0 AND (quorate.varying_using(statement) OR quorate.has_time_word(statement) OR statement ~* '\mpg_temp\M' OR quorate.varying_conversions())
-            -- A column without a default has that of its domain.
+            -- A column without a default has that of its domain. PostgreSQL 15.20 writes the rows of all
+            -- columns when one changes its type, so a new column is also told by its new default, and a
+            -- new identity column by the reason for the rewrite.
             OR EXISTS (SELECT FROM quorate.new_columns(c.oid) a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-                        WHERE a.attidentity <> '' OR a.attgenerated = '' AND quorate.varying(coalesce(d.adbin, t.typdefaultbin))))
+                        WHERE a.attidentity <> '' AND c.reasons & 2 <> 0
+                           OR a.attgenerated = '' AND quorate.varying(coalesce(d.adbin, t.typdefaultbin))
+                              AND (d.oid IS NULL OR age(d.xmin) <= 0)))
 $$;
 
 -- emptied_first returns those of refills that other regions empty before they run the

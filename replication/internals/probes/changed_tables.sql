@@ -12,6 +12,9 @@ SELECT pg_temp.expect(array_agg(attname::text) @> '{retyped,added}', 'a column t
   FROM pg_attribute WHERE attrelid = 'quorate_probe.t'::regclass AND attnum > 0 AND age(xmin) < 0;
 SELECT pg_temp.expect(bit_or(reason) & 5 = 4, 'the reason for a rewrite does not have bit 4 for a column''s new type') FROM pg_temp.reasons;
 DELETE FROM pg_temp.reasons;
+ALTER TABLE quorate_probe.t ADD counted integer GENERATED ALWAYS AS IDENTITY;
+SELECT pg_temp.expect(bit_or(reason) & 2 = 2, 'the reason for a rewrite does not have bit 2 for a new identity column') FROM pg_temp.reasons;
+DELETE FROM pg_temp.reasons;
 ALTER TABLE quorate_probe.t SET UNLOGGED;
 SELECT pg_temp.expect(bit_or(reason) & 1 = 1, 'the reason for a rewrite does not have bit 1 for SET UNLOGGED') FROM pg_temp.reasons;
 
