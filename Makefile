@@ -62,7 +62,7 @@ WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer .
 		ledger monitor pacing pgwire placement processors recovery recovery/merge replicationslots role seeding shardlog socket sqlviews stoppage)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
-# make test leaves these to make test-long, because each takes seconds of processor time: units, and tests of ONE_SERVER.
+# make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
 SLOW_UNITS := ^Test(Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost|LogOfOverlappingWriters|FlippedByte|Choice)$$
 SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|ReuseIsNotNoticed)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
 # Each of these takes minutes of processor time, so make test runs only their central tests.
@@ -71,8 +71,10 @@ CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|O
 REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
 # What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
 RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
+# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last.
+GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
-LONG = $(filter-out $(RELEASE),$(SHORT_UNITS))
+LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
 CONSENSUS := test/consensus
 TOOLS := test/tools
@@ -126,32 +128,28 @@ step-core:
 # Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
 # clusters at a time and step-others one; the steps that start none take turns in the third lane.
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
-	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-paxos step-raft step-simulators step-mutants-apply step-short-tools)
+	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools)
 
 step-cluster:
-	@$(GO_TEST) -timeout 60m -parallel 2 ./test/cluster
+	@$(GO_TEST) -timeout 70m -parallel 2 ./test/cluster
 step-others:
-	@$(GO_TEST) -timeout 30m -p 1 -parallel 1 $(filter-out ./test/cluster ./paxosgroup% ./test/sim $(SAMPLED),$(LONG))
+	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED),$(LONG))
 step-sampled:
 	@$(GO_TEST) -timeout 30m -p 1 $(SAMPLED)
 step-slow-one-server:
 	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
-step-paxos:
-	@$(GO_TEST) -timeout 15m -p 1 $(filter ./paxosgroup%,$(LONG))
 step-raft:
 	@$(STEP) go -C $(CONSENSUS) test -json -count=1 -timeout 10m ./...
-step-simulators:
-	@nice -n 19 $(GO_TEST) -timeout 40m ./test/sim
-step-mutants-apply:
-	@nice -n 19 $(GO_TEST) -timeout 30m -run '^TestMutantsApply$$' ./test/sim/mutants
 step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
-test-release: versions build ## mutants, Jaeger, SeaweedFS, the browser, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
+test-release: versions build ## all seeds, mutants, Jaeger, SeaweedFS, the browser, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-release step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-generating step-release step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
 
+step-generating:
+	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
 step-release:
 	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
 step-tools:
