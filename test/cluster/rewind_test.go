@@ -414,7 +414,8 @@ func TestCommitOfShardWithoutLeader(t *testing.T) {
 		}
 	})
 	c.Leader(others...)
-	follows(c, leader)
+	// It is healthy only for the two seconds in which it hears the others, which a slow promotion can use up.
+	c.awaitHealth(leader, "following", "", true)
 	time.Sleep(time.Second) // for the watcher
 	for _, region := range others {
 		c.byHand(region, "DELETE FROM eu.orders WHERE id = 1")
