@@ -88,6 +88,8 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	leader = "r2"
 	r.check("an upgraded leader, and r1 behind it as released")
+	// The released program cannot update a table without a key. Its replay goes on after the upgrade, without a new copy.
+	r.AllowStop("r1")
 	r.exec("UPDATE keyless SET v = 2 WHERE v IS NULL", "CREATE TABLE keyless_too (v int)", "INSERT INTO keyless_too VALUES (1)", "DELETE FROM keyless_too")
 	r.levels("r2", 1) // r1 could not read more
 	var refused *pgconn.PgError
