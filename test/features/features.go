@@ -151,7 +151,10 @@ var All = []Feature{
 		"CREATE TABLE by_name (f regproc)", "ALTER TABLE handler ADD operators regoper[]",
 	}},
 	{Name: "Long values in indexes", Way: Replicated, SQL: []string{
-		"CREATE TABLE long_key (v text PRIMARY KEY)", "SET default_toast_compression = lz4", "INSERT INTO long_key VALUES (repeat('lz4 ', 5000))",
+		"CREATE TABLE long_key (v text PRIMARY KEY)",
+		// Some builds of PostgreSQL have no lz4.
+		"SELECT set_config(name, 'lz4', false) FROM pg_settings WHERE name = 'default_toast_compression' AND 'lz4' = ANY (enumvals)",
+		"INSERT INTO long_key VALUES (repeat('lz4 ', 5000))",
 		"RESET default_toast_compression", "INSERT INTO long_key VALUES (repeat('pglz ', 5000))",
 	}},
 	{Name: "A primary key with a generated column", Way: Replicated, SQL: []string{
