@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
@@ -339,9 +340,19 @@ func testGeneratedListeners(t *testing.T, all *regions) {
 			return err
 		})
 	}
+	overdue := time.After(2 * time.Minute)
 	for i := range transfers {
 		time.Sleep(150 * time.Millisecond)
+		moved := all.moved(t)
 		all.transfer(t, all.names[i%2], all.names[1-i%2], false)
+		// A listener that is overtaken by the next transfer may miss notifications, and is ended.
+		for all.moved(t) < moved+len(all.names) && ctx.Err() == nil {
+			select {
+			case <-overdue:
+				t.Fatal("the listeners on listen.postgres do not move")
+			case <-time.After(5 * time.Millisecond):
+			}
+		}
 	}
 	time.Sleep(150 * time.Millisecond)
 	over.Store(true)
@@ -366,4 +377,21 @@ func testGeneratedListeners(t *testing.T, all *regions) {
 			}
 		}
 	}
+}
+
+// moved returns how many sessions the gateways have moved so far.
+func (r *regions) moved(t *testing.T) (n int) {
+	t.Helper()
+	for _, g := range r.gateways {
+		families, err := g.cfg.Registry.(prometheus.Gatherer).Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, family := range families {
+			if family.GetName() == "quorate_gateway_moved_total" {
+				n += int(family.GetMetric()[0].GetCounter().GetValue())
+			}
+		}
+	}
+	return n
 }
