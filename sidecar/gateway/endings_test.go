@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/tracker"
@@ -20,6 +22,7 @@ func TestEndings(t *testing.T) {
 	postgrestest.Exec(t, admin, "CREATE TABLE sink (n int)", "CREATE TABLE written (by text)",
 		"CREATE FUNCTION leave() RETURNS int LANGUAGE plpgsql AS $$BEGIN RAISE INFO 'on' USING ERRCODE = '"+tracker.LeftWaiting+"'; RETURN 1; END$$")
 	checker := postgrestest.Connect(t, all.servers["r1"], "app")
+	var checking sync.Mutex // The session of the last ending may still be waiting when the next one begins.
 	for prefix, majority := range map[string]bool{"led": true, "cut": false} {
 		var names []string
 		ways := endings.All(prefix, func(suffix string) []string {
@@ -31,8 +34,10 @@ func TestEndings(t *testing.T) {
 			covered := make(chan struct{}, 1)
 			all.set(func() {
 				all.confirmed = func(ctx context.Context) error {
+					checking.Lock()
+					defer checking.Unlock()
 					var committed bool
-					if err := checker.QueryRow(ctx, "SELECT EXISTS (SELECT FROM written WHERE by = $1)", names[i]).Scan(&committed); err != nil || !committed {
+					if err := checker.QueryRow(context.WithoutCancel(ctx), "SELECT EXISTS (SELECT FROM written WHERE by = $1)", names[i]).Scan(&committed); err != nil || !committed {
 						return err
 					}
 					if !majority {
@@ -51,6 +56,9 @@ func TestEndings(t *testing.T) {
 				t.Fatal(err)
 			}
 			conn := connect(t, all.dsn(all.names[i%2], "postgres:secret", "")).PgConn().Conn()
+			if err := conn.SetDeadline(time.Now().Add(time.Minute)); err != nil {
+				t.Fatal(err)
+			}
 			client, err := e.Open(conn, function)
 			if err != nil {
 				t.Fatalf("%s: %v", e.Name, err)
