@@ -55,7 +55,7 @@ func TestEndings(t *testing.T) {
 			if err := admin.QueryRow(t.Context(), "SELECT coalesce(to_regproc(nullif($1, ''))::oid, 0)", e.Function).Scan(&function); err != nil {
 				t.Fatal(err)
 			}
-			conn := connect(t, all.dsn(all.names[i%2], "postgres:secret", "")).PgConn().Conn()
+			conn := postgrestest.Socket(t, connect(t, all.dsn(all.names[i%2], "postgres:secret", "")))
 			if err := conn.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 				t.Fatal(err)
 			}

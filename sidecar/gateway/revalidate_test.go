@@ -88,7 +88,7 @@ func testDeferredStatements(t *testing.T, all *regions) {
 		}
 	}
 	for i := range conns {
-		conns[i] = [2]net.Conn{connect(t, all.dsn(all.names[i%2], "postgres:secret", "")).PgConn().Conn(), postgrestest.Connect(t, all.servers["r1"], "app").PgConn().Conn()}
+		conns[i] = [2]net.Conn{postgrestest.Socket(t, connect(t, all.dsn(all.names[i%2], "postgres:secret", ""))), postgrestest.Socket(t, postgrestest.Connect(t, all.servers["r1"], "app"))}
 		both(i, query("SET search_path = a"))
 		for _, name := range names {
 			both(i, messages{&pgproto3.Parse{Name: name, Query: "SELECT name FROM items WHERE $1 > 0"}, &pgproto3.Describe{ObjectType: 'S', Name: name}, &pgproto3.Sync{}})

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/endings"
 )
 
@@ -47,7 +48,7 @@ func TestNoEndingSucceedsWithoutMajority(t *testing.T) {
 			}
 			defer conn.PgConn().Conn().Close()
 			e.Name = kind + ", " + e.Name
-			client, err := e.Open(conn.PgConn().Conn(), function)
+			client, err := e.Open(postgrestest.Socket(t, conn), function)
 			if err != nil {
 				t.Fatalf("%s: %v", e.Name, err)
 			}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"strings"
 	"sync"
@@ -181,4 +182,14 @@ func Wakeups(t testing.TB, pid uint32) int {
 		t.Fatalf("%s: %v", status, err)
 	}
 	return n
+}
+
+// Socket returns the socket of a session, for a test that speaks the protocol itself. After a slow
+// write pgx goes on reading in the background, and would take the next answer away.
+func Socket(t testing.TB, conn *pgx.Conn) net.Conn {
+	t.Helper()
+	if err := conn.PgConn().SyncConn(t.Context()); err != nil {
+		t.Error(err)
+	}
+	return conn.PgConn().Conn()
 }
