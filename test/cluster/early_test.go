@@ -13,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/endings"
 )
 
@@ -204,7 +203,7 @@ func (s *earlyScene) openEndings() (clients []*endings.Client) {
 		conn := s.open([...]string{s.leader, earlyLearner}[i%2], "gateway", "", "early")
 		s.beginEarly(conn, "INSERT INTO sink VALUES (0)")
 		must(s.t, conn, "ROLLBACK")
-		client, err := e.Open(postgrestest.Socket(s.t, conn), function)
+		client, err := e.Open(conn.PgConn().Conn(), function)
 		if err != nil {
 			s.t.Fatalf("%s: %v", e.Name, err)
 		}
@@ -244,7 +243,7 @@ func (s *earlyScene) hearNothing(listeners, readers []*pgx.Conn) {
 	}
 	for seed, conn := range readers {
 		s.running.Go(func() {
-			talk := endings.Converse(postgrestest.Socket(s.t, conn), uint64(seed))
+			talk := endings.Converse(conn.PgConn().Conn(), uint64(seed))
 			for told, err := false, error(nil); err == nil && !told; {
 				_, err = talk.Step(func(m pgproto3.BackendMessage) {
 					if !told {
