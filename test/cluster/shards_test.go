@@ -125,6 +125,8 @@ func TestShards(t *testing.T) {
 		}
 		progress(t)
 		c.StartAgain(others[0])
+		// The region has now lost eu twice soon after it began to lead, so a hand-back may be put off for 64 leases.
+		run(t, "leader", "transfer", "--shard", "eu", "--to", others[0])
 		ledBy(t, "eu", others[0])
 	})
 	scenario("the region that leads main is killed", func(t *testing.T) {
