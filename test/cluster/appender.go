@@ -39,7 +39,16 @@ type Load struct {
 	Schema  string        // of the tables; empty: public
 	Gateway bool          // the clients connect to the regions' gateways instead of their servers
 	Pause   time.Duration // of each client after each commit
+	// Yielding makes each client rest after each attempt for twice as long as the attempt took. A third of
+	// the clients are then in a transaction on any machine, and the regions keep processor time for their work.
+	Yielding bool
 }
+
+// restMax bounds the rest of a yielding client, so that a commit that has waited for a leader does not idle it.
+const restMax = 100 * time.Millisecond
+
+// fullSpeed keeps the clients of StartAppender from yielding. The flag -speed sets it.
+var fullSpeed bool
 
 // AppenderSchema creates the tables, after dropping existing ones.
 func AppenderSchema(c *Cluster, leader string) { appenderIn(c, leader, "public") }
@@ -68,7 +77,7 @@ func StartAppender(c *Cluster, clients int) *Appender { return startIn(c, client
 
 // startIn runs clients that write in a schema, wherever that is possible.
 func startIn(c *Cluster, clients int, schema string) *Appender {
-	return startClients(c, Load{Clients: clients, Schema: schema})
+	return startClients(c, Load{Clients: clients, Schema: schema, Yielding: !fullSpeed})
 }
 
 func startClients(c *Cluster, load Load) *Appender {
@@ -90,6 +99,7 @@ func (a *Appender) client(ctx context.Context, id int) {
 	region := id
 	number := 0
 	for ctx.Err() == nil {
+		begun := time.Now()
 		if conn == nil || conn.IsClosed() {
 			region++
 			dialCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -98,7 +108,7 @@ func (a *Appender) client(ctx context.Context, id int) {
 			cancel()
 			if err != nil {
 				conn = nil
-				sleep(ctx, 20*time.Millisecond)
+				a.rest(ctx, begun, 20*time.Millisecond)
 				continue
 			}
 		}
@@ -116,7 +126,7 @@ func (a *Appender) client(ctx context.Context, id int) {
 		if err != nil {
 			conn.Close(context.Background())
 			conn = nil
-			sleep(ctx, 10*time.Millisecond)
+			a.rest(ctx, begun, 10*time.Millisecond)
 			continue
 		}
 		a.mu.Lock()
@@ -125,9 +135,17 @@ func (a *Appender) client(ctx context.Context, id int) {
 		a.gap = max(a.gap, now.Sub(a.lastAck))
 		a.lastAck = now
 		a.mu.Unlock()
-		if a.load.Pause > 0 {
-			sleep(ctx, a.load.Pause)
-		}
+		a.rest(ctx, begun, a.load.Pause)
+	}
+}
+
+// rest pauses a client after an attempt that began at the given time.
+func (a *Appender) rest(ctx context.Context, begun time.Time, least time.Duration) {
+	if a.load.Yielding {
+		least = max(least, min(2*time.Since(begun), restMax))
+	}
+	if least > 0 {
+		sleep(ctx, least)
 	}
 }
 

@@ -320,6 +320,7 @@ func Eventually(t testing.TB, within time.Duration, what string, f func(context.
 	defer cancel()
 	var last error
 	for {
+		begun := time.Now()
 		err := f(ctx)
 		if err == nil {
 			return
@@ -330,7 +331,8 @@ func Eventually(t testing.TB, within time.Duration, what string, f func(context.
 		select {
 		case <-ctx.Done():
 			t.Fatalf("%s: not within %v: %v", what, within, cmp.Or(last, err))
-		case <-time.After(50 * time.Millisecond):
+		// A costly question is asked less often, so that it does not delay what it waits for.
+		case <-time.After(min(max(50*time.Millisecond, 3*time.Since(begun)), 500*time.Millisecond)):
 		}
 	}
 }

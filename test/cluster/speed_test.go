@@ -6,7 +6,11 @@ import (
 	"time"
 )
 
-var checkSpeed = flag.Bool("speed", false, "also check upper bounds on real time, which hold on an idle machine only")
+var checkSpeed = &fullSpeed
+
+func init() {
+	flag.BoolVar(checkSpeed, "speed", false, "write at full speed, and also check upper bounds on real time, which hold on an idle machine only")
+}
 
 // measured logs how long something took. With -speed it fails the test if that exceeds the bound.
 func measured(t testing.TB, what string, took, bound time.Duration) {
