@@ -129,8 +129,9 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 		return err
 	}
 	var lost internals.Report
+	var untried error
 	if !slices.ContainsFunc(problems, func(p preflight.Problem) bool { return p.Fatal }) {
-		if lost, err = probeServer(ctx, cfg); err != nil {
+		if lost, untried, err = probeServer(ctx, cfg); err != nil {
 			return err
 		}
 	}
@@ -149,6 +150,9 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 	if fatal > 0 {
 		return fmt.Errorf("%w: errors: %d", errUnfit, fatal)
 	}
+	if untried != nil {
+		fmt.Fprintf(out, "note: the probes of logical decoding could not be tried now, and the sidecar tries them after its start (%v)\n", untried)
+	}
 	verdict := "ok"
 	if len(lost) > 0 {
 		verdict = "not all probes have passed, so these features are lost or in doubt: " + strings.Join(lost.Features(), ", ")
@@ -158,13 +162,13 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 }
 
 // probeServer tries what Quorate relies on and PostgreSQL does not promise, as the sidecar does at its start.
-func probeServer(ctx context.Context, cfg config.Postgres) (internals.Report, error) {
+func probeServer(ctx context.Context, cfg config.Postgres) (lost internals.Report, untried, err error) {
 	db, err := pgserver.New(pgserver.Config{Postgres: cfg, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer db.Close()
-	return probing.Try(ctx, db)
+	return probing.Check(ctx, db)
 }
 
 func checkCommand() *cobra.Command {

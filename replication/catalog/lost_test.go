@@ -81,7 +81,8 @@ func statementsOfLostFeatures(t *testing.T, r *regions) {
 		"ALTER TYPE mood ADD VALUE 'glad'":                       "schema_changes types",
 		"CREATE EXTENSION lo":                                    "schema_changes table_changes types",
 		"ALTER TABLE t OWNER TO plain":                           "schema_changes table_changes roles",
-		"DO $$ BEGIN ALTER SCHEMA public OWNER TO plain; END $$": "schema_changes roles",
+		"DO $$ BEGIN ALTER SCHEMA public OWNER TO plain; END $$": "schema_changes schema_renames roles",
+		"ALTER SCHEMA public RENAME TO other":                    "schema_changes schema_renames",
 		"CREATE PUBLICATION p FOR TABLE t":                       "schema_changes publications",
 		"DROP OWNED BY plain":                                    "schema_changes roles",
 		"SELECT lo_create(0)":                                    "large_objects",
@@ -94,7 +95,7 @@ func statementsOfLostFeatures(t *testing.T, r *regions) {
 	// Only a session without a temporary schema is refused before the command runs.
 	withTemporary := postgrestest.Connect(t, r.server, r.leader)
 	postgrestest.Exec(t, withTemporary, "CREATE TEMP TABLE kept ()")
-	for _, feature := range []string{"schema_changes", "table_changes", "types", "owners_code", "roles", "large_objects", "messages", "publications", "fast_sequences", ""} {
+	for _, feature := range []string{"schema_changes", "schema_renames", "table_changes", "types", "owners_code", "roles", "large_objects", "messages", "publications", "fast_sequences", ""} {
 		lose(t, r.own, strings.Fields(feature)...)
 		for sql, needed := range needs {
 			for _, client := range []*pgx.Conn{r.client, withTemporary} {

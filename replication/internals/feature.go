@@ -9,6 +9,7 @@ const (
 	Replication   Feature = "replication"
 	Roles         Feature = "roles"
 	SchemaChanges Feature = "schema_changes"
+	SchemaRenames Feature = "schema_renames"
 	TableChanges  Feature = "table_changes"
 	Types         Feature = "types"
 	LargeObjects  Feature = "large_objects"
@@ -31,6 +32,7 @@ var features = map[Feature]string{
 	Replication:   "this server can neither lead nor follow",
 	Roles:         "commands on roles, owners, event triggers and the database's settings are refused",
 	SchemaChanges: "schema changes are refused",
+	SchemaRenames: "ALTER SCHEMA is refused",
 	TableChanges:  "ALTER TABLE, ALTER DOMAIN, DROP INDEX, commands that fill a relation from a query, and those that create or alter extensions are refused",
 	Types:         "CREATE TYPE, ALTER TYPE, CREATE DOMAIN and commands that create or alter extensions are refused",
 	LargeObjects:  "writes of large objects are refused",

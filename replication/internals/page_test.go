@@ -33,6 +33,9 @@ func TestPageIsComplete(t *testing.T) {
 	for _, p := range probes() {
 		want("probe", p.name)
 	}
+	for _, name := range laterProbes {
+		want("probe", name)
+	}
 	for feature := range features {
 		want("feature", string(feature))
 	}

@@ -21,6 +21,9 @@ func (f Failure) String() string {
 	return fmt.Sprintf("%s, because probe %s fails on this PostgreSQL (%v)", f.Feature.Consequence(), f.Probe, f.Err)
 }
 
+// Later reports whether the probe is one that neither Try nor TryAgain runs.
+func (f Failure) Later() bool { return slices.Contains(laterProbes, f.Probe) }
+
 // Fix says what an operator can do.
 func (f Failure) Fix() string {
 	if f.Untried {

@@ -16,9 +16,17 @@ const (
 	SnapshotFile = "snapshot_file"
 	WALCatalogs  = "wal_catalogs"
 	WALSequences = "wal_sequences"
-	// CancelWarning needs a COMMIT that waits, so only the sidecar's test commit can try it.
-	CancelWarning = "cancel_warning"
 )
+
+// The probes that Try does not run. The first two need a COMMIT that waits, which only the sidecar can
+// bring about. TryDecoding runs the third.
+const (
+	CancelWarning  = "cancel_warning"
+	WaitingCommit  = "waiting_commit"
+	RenamedSchemas = "renamed_schemas"
+)
+
+var laterProbes = []string{CancelWarning, WaitingCommit, RenamedSchemas}
 
 // sessionProbes are those that need several sessions, or the sidecar's own code.
 var sessionProbes = []probe{

@@ -137,5 +137,5 @@ func (s *sessions) rollBack(ctx context.Context) error {
 // a conflict with another session, a lack of resources, a timeout or a failing disk.
 func givesNoVerdict(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return errors.Is(err, errOutOfTime) || ok && (slices.Contains([]string{"40", "53", "57"}, pg.Code[:2]) || pg.Code == "55P03" || pg.Code == "58030")
+	return errors.Is(err, errOutOfTime) || errors.Is(err, errNoWait) || ok && (slices.Contains([]string{"40", "53", "57"}, pg.Code[:2]) || pg.Code == "55P03" || pg.Code == "58030")
 }

@@ -32,7 +32,7 @@ type Config struct {
 	ApplicationName string        // default "quorate replay"; backends with this name are assumed to belong to an earlier process
 	Shard           string        // whose log it replays
 	Publication     string        // capture's, out of which large batches are kept; empty: none
-	MayUnpublish    func() bool   // whether the server has passed internals.TryUnpublishing; needed with Publication
+	MayUnpublish    func() bool   // whether the server has passed internals.TryDecoding; needed with Publication
 	LockTimeout     time.Duration // for one statement, default 1 s; if it is longer, readers queue up behind the waiting change
 	MaxReaderDelay  time.Duration // default 30 s: how long other sessions may block a batch before they are terminated
 	ConnectTimeout  time.Duration // default 20 s: how long to wait for the origin

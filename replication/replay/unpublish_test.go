@@ -30,13 +30,13 @@ func newCaptured(t *testing.T) *captured {
 	c.both("CREATE SCHEMA eu", "CREATE TABLE eu.t (id int PRIMARY KEY, n int)")
 	postgrestest.Exec(t, c.target, "CREATE PUBLICATION quorate FOR ALL TABLES")
 	c.makeSlot(c.slotName)
-	var err error
-	c.hides, err = internals.TryUnpublishing(t.Context(), func(ctx context.Context) (*pgx.Conn, error) {
+	decoding, err := internals.TryDecoding(t.Context(), func(ctx context.Context) (*pgx.Conn, error) {
 		return pgx.Connect(ctx, c.server.DSN("postgres"))
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.hides = decoding.Unpublishes
 	c.session = c.connectAs(c.origin)
 	return c
 }

@@ -26,7 +26,9 @@ type Prober struct {
 	report internals.Report
 	tried  time.Time
 
-	unpublishing verdict
+	// The later probes have their verdicts about the servers that started at these times.
+	decodingOn, waitingOn time.Time
+	decoding              internals.Decoding
 }
 
 // againAfter is the least time between two runs on one server. The probes are repeated while one
@@ -36,9 +38,14 @@ const againAfter = 2 * time.Second
 // New returns a Prober that has tried nothing yet.
 func New(db *pgserver.Server, log *slog.Logger) *Prober { return &Prober{db: db, log: log} }
 
-// Try runs all probes on a server.
-func Try(ctx context.Context, db *pgserver.Server) (internals.Report, error) {
-	return internals.Try(ctx, connectTo(db))
+// Check runs all probes that need no sidecar. It gives those of logical decoding one attempt, and
+// returns in untried why that gave no verdict.
+func Check(ctx context.Context, db *pgserver.Server) (report internals.Report, untried, err error) {
+	if report, err = internals.Try(ctx, connectTo(db)); err != nil {
+		return nil, nil, err
+	}
+	decoding, untried := internals.TryDecoding(ctx, connectTo(db))
+	return append(report, decoding.Report...), untried, nil
 }
 
 func connectTo(db *pgserver.Server) internals.Connect {
@@ -61,15 +68,15 @@ func (p *Prober) Ensure(ctx context.Context, start time.Time) (internals.Report,
 	if same {
 		report, err = internals.TryAgain(ctx, connectTo(p.db), known)
 	} else {
-		report, err = Try(ctx, p.db)
+		report, err = internals.Try(ctx, connectTo(p.db))
 	}
 	if err != nil {
 		return nil, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if same { // TryAgain does not repeat this one
-		report = append(report, slices.DeleteFunc(slices.Clone(p.report), func(f internals.Failure) bool { return f.Probe != internals.CancelWarning })...)
+	if same { // TryAgain does not repeat these
+		report = append(report, slices.DeleteFunc(slices.Clone(p.report), func(f internals.Failure) bool { return !f.Later() })...)
 	}
 	for _, f := range report.Brief() {
 		p.tell(f)

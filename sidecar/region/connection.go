@@ -71,7 +71,7 @@ type connection struct {
 	parts   []*shard.Session // those of all shards, main's first; mu guards it
 
 	probed       internals.Report // at the beginning
-	mayUnpublish atomic.Bool      // see proveUnpublishing
+	mayUnpublish atomic.Bool      // see proveDecoding
 
 	ddlKey      []byte    // authenticates the database's DDL messages
 	start       time.Time // start time of the postmaster
@@ -160,7 +160,7 @@ func (c *connection) serve(ctx context.Context, sampler *sequence.Sampler, names
 		Synchronous: c.synchronous,
 	}
 	for _, run := range []func(context.Context) error{
-		c.untilEnded, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveUnpublishing,
+		c.untilEnded, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
 		c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles, c.session.RunReplay,
 	} {
 		g.Go(func() error { return run(together) })

@@ -15,6 +15,9 @@ import (
 // probeAgain is the pause before probes are repeated that could not be tried.
 const probeAgain = 3 * time.Second
 
+// errProbeFailed ends a connection, which chose its ways of working before the probe had its verdict.
+var errProbeFailed = errors.New("a probe of the server has failed")
+
 // probe tries what PostgreSQL does not promise on the server that started at this time. It returns
 // an error if the server cannot replicate at all. A probe without a verdict is no such error: what
 // stands in its way may be a COMMIT that waits for this sidecar.
@@ -72,8 +75,7 @@ func (c *connection) refuseLostFeatures(ctx context.Context) (err error) {
 	return c.pastBlockers(ctx, func(ctx context.Context) error { return catalog.SetLostFeatures(ctx, c.ctl, c.probed.Reasons()) })
 }
 
-// repeatProbes runs the probes again until each has a verdict. It ends the connection if one
-// fails, because the connection chose its ways of working before.
+// repeatProbes runs the probes again until each has a verdict. It ends the connection if one fails.
 func (c *connection) repeatProbes(ctx context.Context) error {
 	for settled := c.probed.Final(); !settled; {
 		select {
@@ -83,9 +85,9 @@ func (c *connection) repeatProbes(ctx context.Context) error {
 		}
 		report, err := c.region.prober.Ensure(ctx, c.start)
 		if slices.ContainsFunc(report, func(f internals.Failure) bool {
-			return !f.Untried && f.Probe != internals.CancelWarning && !c.probed.Failed(f.Probe)
+			return !f.Untried && !f.Later() && !c.probed.Failed(f.Probe)
 		}) {
-			return errors.New("a probe of the server has failed")
+			return errProbeFailed
 		}
 		if err == nil {
 			err = c.setLostFeatures(ctx, report)
@@ -98,9 +100,14 @@ func (c *connection) repeatProbes(ctx context.Context) error {
 	return nil
 }
 
-// proveUnpublishing lets replay keep large batches out of the publication, once that is shown to be safe.
-func (c *connection) proveUnpublishing(ctx context.Context) error {
-	c.mayUnpublish.Store(c.region.prober.ProveUnpublishing(ctx, c.start))
+// proveDecoding lets replay keep large batches out of the publication, once that is shown to be safe,
+// and has the database refuse what the server does not decode as expected.
+func (c *connection) proveDecoding(ctx context.Context) error {
+	found := c.region.prober.ProveDecoding(ctx, c.start)
+	c.mayUnpublish.Store(found.Unpublishes)
+	if len(found.Report) > 0 && c.setLostFeatures(ctx, c.region.prober.Report()) != nil {
+		return errProbeFailed // the next connection refuses them from its start
+	}
 	return nil
 }
 

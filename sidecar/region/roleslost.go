@@ -14,7 +14,7 @@ import (
 
 // rolesLost reports whether that is so.
 func (c *connection) rolesLost() bool {
-	return c.probed.Failed(internals.SnapshotFile) || c.probed.Failed(internals.WALCatalogs)
+	return c.probed.Failed(internals.SnapshotFile) || c.probed.Failed(internals.WALCatalogs) || c.probed.Failed(internals.WaitingCommit)
 }
 
 // newWatcher returns nil if this server's WAL is not understood.

@@ -44,6 +44,9 @@ func (c *connection) makeSynchronous(ctx context.Context) error {
 			break
 		}
 	}
+	if err == nil && !c.rolesLost() && c.region.prober.ProveWaitingCommit(ctx, c.start) {
+		err = errProbeFailed
+	}
 	c.mu.Update(func() { c.region.held, c.region.database.synchronous = false, err == nil })
 	if err != nil {
 		return fmt.Errorf("test that COMMIT waits: %w", err)

@@ -40,6 +40,9 @@ BEGIN
     IF tag IN ('CREATE TYPE', 'ALTER TYPE', 'CREATE DOMAIN', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
         PERFORM quorate.require('types');
     END IF;
+    IF tag = 'ALTER SCHEMA' THEN
+        PERFORM quorate.require('schema_renames');
+    END IF;
     IF tag IN ('CREATE PUBLICATION', 'ALTER PUBLICATION') THEN
         PERFORM quorate.require('publications');
     END IF;
