@@ -3,7 +3,6 @@ package feed
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,12 +19,7 @@ func TestStreamOutlastsItsServers(t *testing.T) {
 	t.Parallel()
 	l, dir, addrs := newLog(), t.TempDir(), map[string]string{}
 	for _, name := range []string{"r1", "r2"} {
-		free, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addrs[name] = free.Addr().String()
-		free.Close()
+		addrs[name] = reservedAddress(t)
 	}
 	launch := func(name, other string) *Server {
 		cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, Logger: quiet()}

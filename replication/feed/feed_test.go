@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -487,7 +486,7 @@ func TestFeed(t *testing.T) {
 			}
 			return s
 		}
-		s := launch("127.0.0.1:0")
+		s := launch(reservedAddress(t))
 		defer func() { s.Close() }()
 		cfg := configOf(s, l)
 		cfg.Server, cfg.URL = nil, s.URL()
@@ -614,12 +613,7 @@ func testCluster(t *testing.T, rows *counter) {
 	dir := t.TempDir()
 	addrs := make([]string, n)
 	for i := range addrs {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addrs[i] = l.Addr().String()
-		l.Close()
+		addrs[i] = reservedAddress(t)
 	}
 	servers := make([]*Server, n)
 	launch := func(i int) {

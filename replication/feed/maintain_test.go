@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -106,7 +105,7 @@ func TestStreamUpkeep(t *testing.T) {
 			t.Cleanup(s.Close)
 			return s
 		}
-		s := launch("127.0.0.1:0")
+		s := launch(reservedAddress(t))
 		cfg := configOf(nil, newLog())
 		cfg.URL = s.URL()
 		p, _ := start(t, cfg)
@@ -205,12 +204,7 @@ func TestServersComeAndGo(t *testing.T) {
 	rows, l, dir := &counter{db: db}, newLog(), t.TempDir()
 	addrs := map[string]string{}
 	for _, name := range []string{"r1", "r2", "r3", "r4"} {
-		free, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addrs[name] = free.Addr().String()
-		free.Close()
+		addrs[name] = reservedAddress(t)
 	}
 	launch := func(name string, others ...string) *Server {
 		cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, ClusterName: "test", ClusterListen: addrs[name], Logger: quiet()}
