@@ -158,6 +158,10 @@ func (g *guard) check() error {
 		// An incident uses the allowance that ends first.
 		unused := slices.SortedStableFunc(slices.Values(r.allowances), func(a, b *allowance) int { return cmp.Compare(a.until, b.until) })
 		for _, found := range incidents {
+			if found.overtaken {
+				g.t.Logf("former leader %s %s: %.300s", name, found.kind, found.detail)
+				continue
+			}
 			i := slices.IndexFunc(unused, func(a *allowance) bool {
 				return a.kind == found.kind && a.from <= found.offset && found.offset < a.until
 			})

@@ -86,6 +86,9 @@ func TestGuardReadsEvidence(t *testing.T) {
 		started  = `{"level":"INFO","msg":"started"}` + "\n"
 		stopped  = `{"level":"ERROR","msg":"replay stopped: cannot apply an entry to this database","shard":"main","slot":7}` + "\n"
 		mismatch = `{"level":"ERROR","msg":"database does not match the log: repairing it"}` + "\n"
+		lost     = `{"level":"ERROR","msg":"database does not match the log","reason":"1 transaction committed here had not reached a majority when another region took over"}` + "\n"
+		byLog    = `{"level":"WARN","msg":"cannot repair the database row by row","err":"repair to slot 9: at slot 8: cannot be repaired row by row: the schema was changed"}` + "\n"
+		byOwn    = `{"level":"WARN","msg":"cannot repair the database row by row","err":"repair to slot 9: transaction 7: at slot 0: cannot be repaired row by row: the schema was changed"}` + "\n"
 		loading  = `{"level":"INFO","msg":"seeding","step":"loading an image from region r2"}` + "\n"
 		seeded   = `{"level":"INFO","msg":"database seeded","incarnation":"0000000000000009"}` + "\n"
 	)
@@ -96,6 +99,9 @@ func TestGuardReadsEvidence(t *testing.T) {
 	}{
 		{name: "healthy", log: started},
 		{name: "repaired rows", log: started + mismatch},
+		{name: "former leader overtaken by a schema change", log: lost + byLog + loading + seeded},
+		{name: "former leader with a lost schema change", log: lost + byOwn + loading + seeded, want: "needed a new copy"},
+		{name: "follower that differs", log: mismatch + byLog + loading + seeded, want: "needed a new copy"},
 		{name: "one stop reported twice", log: started + stopped + started + stopped, allowed: replayStop},
 		{name: "one copy in two attempts", log: loading + loading + seeded, allowed: newCopy},
 		{name: "second copy", log: loading + seeded + loading + seeded, allowed: newCopy, want: "needed a new copy"},

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -29,7 +30,16 @@ type incident struct {
 	kind   incidentKind
 	offset int64 // offset is where the incident begins in the sidecar's log.
 	detail string
+	// overtaken is true for the copy of a former leader whose lost commits could have been undone, had the
+	// next leader not changed the schema or moved a shard first. Which of the two is earlier is chance.
+	overtaken bool
 }
+
+// The texts by which a sidecar says that it has lost commits, and that an entry of the log keeps it from undoing them.
+var (
+	saysLostCommits = regexp.MustCompile(`committed here had not reached a majority when another region took over`)
+	saysOvertaken   = regexp.MustCompile(`repair to slot \d+: at slot [1-9]\d*: cannot be repaired row by row: (the schema was changed|shards were placed elsewhere)`)
+)
 
 // logLine has the fields of a sidecar's log line that describe an incident.
 type logLine struct {
@@ -104,16 +114,18 @@ func (e *evidence) read(line logLine, offset int64, raw string) {
 		// A sidecar reports the same stop again after a restart, and when the error changes.
 		if entry := line.Shard + " " + line.Slot.String(); !e.stopped[entry] {
 			e.stopped[entry], e.slots[line.Slot.String()] = true, true
-			e.incidents = append(e.incidents, incident{replayStop, offset, raw})
+			e.incidents = append(e.incidents, incident{kind: replayStop, offset: offset, detail: raw})
 		}
 	case begins("database does not match the log"): // A repair of rows may be enough.
-		e.mismatch = &incident{newCopy, offset, raw}
+		e.mismatch = &incident{kind: newCopy, offset: offset, detail: raw}
 	case placed, strings.HasPrefix(line.Step, "loading an image"), slices.ContainsFunc(saysCopyNeeded, begins):
 		if !e.copying {
+			found := incident{kind: newCopy, offset: offset, detail: raw}
 			if e.mismatch != nil {
-				raw += "\nafter " + e.mismatch.detail
+				found.detail += "\nafter " + e.mismatch.detail
+				found.overtaken = saysLostCommits.MatchString(e.mismatch.detail) && saysOvertaken.MatchString(raw)
 			}
-			e.copying, e.incidents = true, append(e.incidents, incident{newCopy, offset, raw})
+			e.copying, e.incidents = true, append(e.incidents, found)
 		}
 		if placed {
 			e.beginDatabase()
@@ -159,7 +171,7 @@ func (e *evidence) confirmCopies(dataDir string) error {
 	// The mark outlasts the end of a copy for a moment.
 	copied := slices.ContainsFunc(e.incidents, func(i incident) bool { return i.kind == newCopy })
 	if id.Replace != "" && !e.copying && (e.mismatch != nil || !copied) {
-		e.incidents = append(e.incidents, *cmp.Or(e.mismatch, &incident{newCopy, 0, id.Replace}))
+		e.incidents = append(e.incidents, *cmp.Or(e.mismatch, &incident{kind: newCopy, detail: id.Replace}))
 	}
 	return nil
 }
