@@ -73,6 +73,9 @@ REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtThe
 RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
 # These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last.
 GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential
+# make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
+# clients, or much data, and another test of a cluster covers each one's feature.
+HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|SlotsFollowTheMembers|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(large_transaction|seed_killed_half_way)$$
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
 LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
@@ -129,9 +132,10 @@ step-core:
 # clusters at a time and step-others one; the steps that start none take turns in the third lane.
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools)
+	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
 
 step-cluster:
-	@$(GO_TEST) -timeout 70m -parallel 2 ./test/cluster
+	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)' ./test/cluster
 step-others:
 	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED),$(LONG))
 step-sampled:
@@ -143,10 +147,10 @@ step-raft:
 step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
-test-release: versions build ## all seeds, mutants, Jaeger, SeaweedFS, the browser, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
+test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-generating step-release step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-generating step-race-units step-race-servers step-release step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
 
 step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
@@ -230,7 +234,7 @@ lint: ## gofmt, vet, staticcheck, licences, Markdown and go.mod
 vulncheck: ## known vulnerabilities that the programs can reach
 	go tool govulncheck $(if $(VULNDB),-db file://$(abspath $(VULNDB))) ./cmd/...
 
-# What CI has time for: the tests without PostgreSQL, and those of the gateway and of capture. The pure packages have one goroutine.
+# The tests without PostgreSQL, and those of the gateway and of capture. The pure packages have one goroutine.
 race: versions ## the race detector, on the packages where goroutines meet
 	+@$(call steps,-j1 step-race-units step-race-servers)
 
