@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -129,12 +128,8 @@ func (l *Loaded) makePlain(ctx context.Context) error {
 	if err := raiseSequences(ctx, conn, l.Plan.marks); err != nil {
 		return err
 	}
-	leftOut, err := sequence.AdvancePastColumns(ctx, conn, sequence.Schemas{})
-	if err != nil {
+	if err := sequence.Restore(ctx, conn, sequence.Schemas{}); err != nil {
 		return err
-	}
-	if len(leftOut) > 0 {
-		l.Notes = append(l.Notes, "these columns are too slow to search, so their sequences rest on the log's marks alone: "+strings.Join(leftOut, ", "))
 	}
 	lost, err := dependents(ctx, conn)
 	if err != nil {
@@ -168,7 +163,7 @@ func raiseSequences(ctx context.Context, conn *pgx.Conn, marks []entry.Mark) err
 	if err != nil {
 		return fmt.Errorf("compare sequences with their later marks: %w", err)
 	}
-	return sequence.Apply(ctx, conn, due)
+	return sequence.Raise(ctx, conn, due)
 }
 
 // dependents returns the application's objects that go when schema quorate is dropped.

@@ -96,7 +96,7 @@ func TestMarkOutlastsACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	own = postgrestest.Connect(t, s, "postgres")
-	if _, err := sequence.AdvancePastColumns(ctx(t), own, sequence.Schemas{}); err != nil {
+	if err := sequence.Restore(ctx(t), own, sequence.Schemas{}); err != nil {
 		t.Fatal(err)
 	}
 	if next := query[string](t, own, "SELECT concat_ws(' ', nextval('marked'), nextval('seeded'), nextval('unused'))"); next != "1001 501 1" {

@@ -55,6 +55,7 @@ var objectFiles = []string{
 	"slots",
 	"outcome",
 	"draws",
+	"marks",
 	"unlogged",
 	"announce",
 	"globals",

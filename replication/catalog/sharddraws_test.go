@@ -90,7 +90,7 @@ func TestDrawsAcrossShards(t *testing.T) {
 		postgrestest.Exec(t, client, "SELECT setval('us.s', 1, false), setval('us.cached', 1), setval('eu.s', 1)")
 		leads := func(want string) {
 			t.Helper()
-			if _, err := sequence.AdvancePastColumns(ctx(t), own, sequence.Schemas{Only: us.Schemas}); err != nil {
+			if err := sequence.Restore(ctx(t), own, sequence.Schemas{Only: us.Schemas}); err != nil {
 				t.Fatal(err)
 			}
 			if got := query[string](t, client, "SELECT concat_ws(' ', nextval('us.s'), nextval('us.cached'), nextval('eu.s'))"); got != want {

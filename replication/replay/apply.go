@@ -284,6 +284,7 @@ type applier struct {
 	slot     uint64
 	dirty    []*target // tables with an unsent run, in the order of their first change
 	marks    []entry.Mark
+	stored   map[sequenceName]farthest
 	params   [][]byte
 	key      []byte
 	buf      []byte
@@ -318,7 +319,7 @@ func (a *applier) transaction(t *Transaction) error {
 	case 0, entry.TypeFragment: // a fragment changes nothing before its commit
 		return nil
 	case entry.TypeMarks:
-		a.marks = append(a.marks, t.Payload.Marks...)
+		a.noteMarks(t.Payload.Marks)
 		return nil
 	case entry.TypePlacement:
 		return a.place(t.Payload.Placement)

@@ -30,6 +30,7 @@ func (a *applier) change(c *entry.Change) error {
 		if err := a.unpublish(c.Relation.Schema); err != nil {
 			return err
 		}
+		a.noteSerials(p, c)
 		if a.touched != nil {
 			if over, err := a.passOver(p, c); over || err != nil {
 				return err
@@ -336,6 +337,9 @@ func (a *applier) truncate(c *entry.Change) error {
 	sql := "TRUNCATE " + strings.Join(tables, ", ")
 	if c.Restart {
 		sql += " RESTART IDENTITY"
+		for _, t := range targets {
+			a.forgetSerials(t)
+		}
 	}
 	if c.Cascade {
 		// The list has every published table that was emptied. It can lack only tables

@@ -102,9 +102,10 @@ func (a *applier) settle() error {
 	return a.pl.drain()
 }
 
+// sendMarks sets sequences to their marks, and then moves them past the values that these do not cover.
 func (a *applier) sendMarks() error {
 	if len(a.marks) == 0 {
-		return nil
+		return a.sendStored()
 	}
 	if err := a.pl.drain(); err != nil {
 		return err
@@ -116,20 +117,19 @@ func (a *applier) sendMarks() error {
 		return fmt.Errorf("sequence marks up to slot %d: %w", a.slot, err)
 	}
 	a.marks = a.marks[:0]
-	return nil
+	return a.sendStored()
 }
 
 // latest keeps the last mark of each sequence.
 func latest(marks []entry.Mark) []entry.Mark {
-	type name struct{ schema, name string }
-	at := make(map[name]int, len(marks))
+	at := make(map[sequenceName]int, len(marks))
 	var out []entry.Mark
 	for _, m := range marks {
-		if i, ok := at[name{m.Schema, m.Name}]; ok {
+		if i, ok := at[sequenceName{m.Schema, m.Name}]; ok {
 			out[i] = m
 			continue
 		}
-		at[name{m.Schema, m.Name}] = len(out)
+		at[sequenceName{m.Schema, m.Name}] = len(out)
 		out = append(out, m)
 	}
 	return out

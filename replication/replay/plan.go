@@ -14,11 +14,12 @@ import (
 
 // plan is how the changes of a replicated relation are applied to its table here.
 type plan struct {
-	rel    *entry.Relation
-	target *target
-	cols   []planColumn // the relation's columns that are written here, in its order
-	key    []int        // indexes into cols: what identifies a row
-	rest   []int        // indexes into cols: all others
+	rel     *entry.Relation
+	target  *target
+	cols    []planColumn // the relation's columns that are written here, in its order
+	key     []int        // indexes into cols: what identifies a row
+	rest    []int        // indexes into cols: all others
+	serials []planSerial
 	// operators are those of the index on the key, in the order of key; "" where there is
 	// none.
 	operators []string
@@ -101,7 +102,7 @@ func (c *planCache) load(ctx context.Context, conn *pgx.Conn, rel *entry.Relatio
 }
 
 func newPlan(rel *entry.Relation, t *target) (*plan, error) {
-	p := &plan{rel: rel, target: t, others: make(map[string]*statement)}
+	p := &plan{rel: rel, target: t, serials: serialsOf(rel, t), others: make(map[string]*statement)}
 	for i := range rel.Columns {
 		c := t.column(rel.Columns[i].Name)
 		if c == nil {

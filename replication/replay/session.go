@@ -19,6 +19,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/login"
+	"quorate/replication/sequence"
 	"quorate/replication/textform"
 	"quorate/replication/timeouts"
 )
@@ -50,6 +51,8 @@ type Config struct {
 	// Marks applies sequence marks within the batch's transaction, at its end or before
 	// the next schema change.
 	Marks func(ctx context.Context, conn *pgx.Conn, marks []entry.Mark) error
+	// Stored is called after Marks, with the farthest values that rows have in columns that own a sequence.
+	Stored func(ctx context.Context, conn *pgx.Conn, stored []sequence.Stored) error
 
 	// Omitted has the oids of local tables whose rows are not wanted: their changes are passed over.
 	Omitted map[uint32]bool

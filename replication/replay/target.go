@@ -18,6 +18,7 @@ type target struct {
 	partitioned bool
 	columns     []targetColumn
 	indexes     []targetIndex
+	serials     []serial
 	fires       bool // it has triggers or rules that would also fire in replay
 	trees       bool // it has a column of pg_node_tree
 	casts       bool // users have redefined the cast of text to the type of a column, which statements for many rows need
@@ -150,6 +151,9 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		if err := t.loadRoot(ctx, conn); err != nil {
 			return nil, err
 		}
+	}
+	if err := t.loadSerials(ctx, conn); err != nil {
+		return nil, err
 	}
 	if err := t.loadOwner(ctx, conn); err != nil {
 		return nil, err

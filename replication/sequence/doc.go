@@ -25,7 +25,7 @@
 // after another session's transaction fetched them, but before that one's
 // commit was confirmed, does not wait for it. Marks are therefore logged well
 // ahead and before they are used up. A sequence that a transaction creates is
-// not visible to a sample before its commit is released; AdvancePastColumns
-// mends those at promotion, as far as their values were stored. Unlogged sequences
+// not visible to a sample before its commit is released; NoteStored
+// covers those, as far as their values were stored. Unlogged sequences
 // write no WAL and are marked at the beginning of a term and at a planned transfer only.
 package sequence

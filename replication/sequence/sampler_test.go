@@ -30,7 +30,7 @@ func TestOnPostgres(t *testing.T) {
 		{"a million nextval in a loop stay before the marks", millionNextval},
 		{"values handed out without WAL are covered", unloggedValues},
 		{"marks are applied and tolerate what is gone", applyMarks},
-		{"sequences are moved past their columns", advance},
+		{"the marks of a former leader set nothing back", raiseMarks},
 		{"sequences skip values, and keep most of a short range", skipValues},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -313,32 +313,15 @@ func applyMarks(t *testing.T, d *database) {
 	}
 }
 
-func advance(t *testing.T, d *database) {
-	d.exec(`CREATE TABLE "T"("Id" serial PRIMARY KEY, v text)`, `INSERT INTO "T" VALUES (70), (60)`,
-		"CREATE TABLE ahead(id bigint GENERATED ALWAYS AS IDENTITY)", "INSERT INTO ahead SELECT FROM generate_series(1, 100)", "DELETE FROM ahead WHERE id > 50",
-		"CREATE TABLE down(id int)", "CREATE SEQUENCE d INCREMENT -1 OWNED BY down.id", "INSERT INTO down VALUES (-9), (-3)",
-		"CREATE TABLE edge(id serial)", "INSERT INTO edge VALUES (5), (2147483647)",
-		"CREATE TABLE one(id serial)", "INSERT INTO one VALUES (1)",
-		"CREATE TABLE two(id serial)", "INSERT INTO two VALUES (2)",
-		"CREATE TABLE empty(id serial)", "CREATE TABLE txt(id serial)", "ALTER TABLE txt ALTER id DROP DEFAULT", "ALTER TABLE txt ALTER id TYPE text", "INSERT INTO txt VALUES ('x')",
-		"CREATE TABLE part(id serial, k int) PARTITION BY LIST (k)", "CREATE TABLE part1 PARTITION OF part FOR VALUES IN (1)", "INSERT INTO part VALUES (33, 1)")
-	if err := Rehearse(context.Background(), d.conn); err != nil {
+func raiseMarks(t *testing.T, d *database) {
+	d.exec("CREATE SEQUENCE behind", "CREATE SEQUENCE ahead", "CREATE SEQUENCE falling INCREMENT -1", "SELECT setval('ahead', 900), setval('falling', -900)")
+	marks := []entry.Mark{{Schema: "public", Name: "behind", Value: 500}, {Schema: "public", Name: "ahead", Value: 500}, {Schema: "public", Name: "falling", Value: -500}}
+	if err := Raise(t.Context(), d.conn, marks); err != nil {
 		t.Fatal(err)
 	}
-	if n := d.number(`SELECT last_value FROM "T_Id_seq"`); n != 1 {
-		t.Errorf("a rehearsal moves a sequence to %d", n)
-	}
-	for range 2 {
-		if leftOut, err := AdvancePastColumns(context.Background(), d.conn, Schemas{}); err != nil || len(leftOut) != 0 {
-			t.Fatal(err)
-		}
-	}
-	for _, tc := range []struct {
-		sequence string
-		next     int64
-	}{{`"T_Id_seq"`, 71}, {"ahead_id_seq", 101}, {"d", -10}, {"edge_id_seq", 1}, {"one_id_seq", 2}, {"two_id_seq", 3}, {"empty_id_seq", 1}, {"part_id_seq", 34}} {
-		if got := d.number("SELECT nextval('" + tc.sequence + "')"); got != tc.next {
-			t.Errorf("%s goes on with %d, want %d", tc.sequence, got, tc.next)
+	for name, want := range map[string]int64{"behind": 501, "ahead": 901, "falling": -901} {
+		if got := d.number("SELECT nextval('" + name + "')"); got != want {
+			t.Errorf("%s goes on with %d, want %d", name, got, want)
 		}
 	}
 }

@@ -12,7 +12,7 @@ const (
 	CloseGate                        // and wait for the transactions that have passed it, or end them
 	Drain                            // until all commits so far are effective and confirmed
 	ReleaseSequences                 // stop handing out values, and wait for the last mark
-	AdvanceSequences                 // past the values in their columns, as in a promotion
+	AdvanceSequences                 // past their marks and stored values, as in a promotion
 	Propose                          // the entry that moves the shard, and wait until it is effective
 )
 

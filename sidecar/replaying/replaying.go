@@ -33,7 +33,7 @@ type Handlers struct {
 // Config returns cfg with the functions that apply schema changes, sequence marks and messages.
 func Config(cfg replay.Config, h Handlers) replay.Config {
 	cfg.DDL = applyDDL
-	cfg.Marks = sequence.Apply
+	cfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored
 	cfg.Commands = map[string]Handler{verify.Command: h.Compare}
 	cfg.States = map[string]Handler{"level": h.Level, "globals": h.Globals}
 	return cfg

@@ -99,7 +99,7 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	return se.openTerm(ctx, o)
 }
 
-// moveSequences moves the sequences past the values in their columns, and returns the
+// moveSequences moves the sequences past their marks and stored values, and returns the
 // last slot that replay had applied before. Replay waits meanwhile: a mark set between
 // reading a sequence and moving it would be lost, and the sequence would repeat values.
 func (se *Session) moveSequences(ctx context.Context) (last uint64, err error) {
@@ -108,22 +108,7 @@ func (se *Session) moveSequences(ctx context.Context) (last uint64, err error) {
 	}
 	defer se.shard.UnlockApplying()
 	last = se.replay.Applied()
-	var leftOut []string
-	err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		leftOut, err = sequence.AdvancePastColumns(ctx, conn, se.schemas())
-		return err
-	})
-	if err != nil {
-		return 0, err
-	}
-	se.shard.warnUnchecked(leftOut)
-	return last, nil
-}
-
-func (s *Shard) warnUnchecked(columns []string) {
-	if len(columns) > 0 {
-		s.log.Warn("columns not checked for values that their sequences may hand out again: the tables are too large to scan; create an index on each column", "columns", columns)
-	}
+	return last, se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return sequence.Restore(ctx, conn, se.schemas()) })
 }
 
 // openTerm opens the fence in a term for which the database is ready.

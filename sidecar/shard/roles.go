@@ -241,8 +241,7 @@ func (se *Session) rehearse(ctx context.Context) {
 	if !se.shard.IsMain() {
 		return
 	}
-	err := errors.Join(sequence.Rehearse(ctx, se.ctl), catalog.RehearseOpening(ctx, se.ctl, se.shard.name))
-	if err != nil {
+	if err := catalog.RehearseOpening(ctx, se.ctl, se.shard.name); err != nil {
 		se.log.Debug("promotion rehearsal failed", "err", err)
 	}
 }

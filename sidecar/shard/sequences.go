@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -18,16 +19,17 @@ type Scope = placement.Scope[*Shard]
 // Tenure is a shard that this region leads, and in which term.
 type Tenure = placement.Tenure[*Shard]
 
+// marksPerEntry keeps an entry within the lock table of a follower, which locks each sequence that it sets.
+const marksPerEntry = 500
+
 // ProposeMarks proposes marks in the logs that this region leads.
 func ProposeMarks(ctx context.Context, led []Tenure, marks map[*Shard][]entry.Mark) error {
 	for _, t := range led {
-		own := marks[t.Log]
-		if len(own) == 0 {
-			continue
-		}
-		p := entry.Payload{Type: entry.TypeMarks, Marks: own}
-		if _, err := t.Log.group.ProposeIn(ctx, t.Term, p.Append(nil)); err != nil {
-			return err
+		for part := range slices.Chunk(marks[t.Log], marksPerEntry) {
+			p := entry.Payload{Type: entry.TypeMarks, Marks: part}
+			if _, err := t.Log.group.ProposeIn(ctx, t.Term, p.Append(nil)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -43,7 +45,7 @@ func (se *Session) followMarks(ctx context.Context) error {
 	marks := se.set.Directory().LastMarks(se.shard)
 	se.mu.Unlock()
 	if len(marks) > 0 {
-		err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return sequence.Apply(ctx, conn, marks) })
+		err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return sequence.Raise(ctx, conn, marks) })
 		if err != nil {
 			return err
 		}

@@ -68,10 +68,10 @@ var mutantsOfOneLog = []mutant{
 	},
 	{
 		name:   "sequence move off",
-		breaks: "followers do not set their sequences to the marks, and promotion does not move them past their columns",
+		breaks: "followers do not set their sequences to the marks, nor move them past the values that they store",
 		edits: []edit{
-			{"sidecar/replaying/replaying.go", "\tcfg.Marks = sequence.Apply\n", "\tcfg.Marks = sequence.Apply\n\tif ON {\n\t\tcfg.Marks = func(context.Context, *pgx.Conn, []entry.Mark) error { return nil }\n\t}\n"},
-			{"sidecar/shard/promote.go", "\t\tleftOut, err = sequence.AdvancePastColumns(ctx, conn, se.schemas())\n", "\t\tif !ON {\n\t\t\tleftOut, err = sequence.AdvancePastColumns(ctx, conn, se.schemas())\n\t\t}\n"},
+			{"sidecar/replaying/replaying.go", "\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n",
+				"\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n\tif ON {\n\t\tcfg.Marks, cfg.Stored = func(context.Context, *pgx.Conn, []entry.Mark) error { return nil }, nil\n\t}\n"},
 		},
 		faults: "kill both",
 	},

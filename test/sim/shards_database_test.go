@@ -239,7 +239,7 @@ func (db *database) applyMarks(marks []entry.Mark) {
 	}
 }
 
-// advanceSequences is sequence.AdvancePastColumns.
+// advanceSequences is sequence.Restore, after replay has called sequence.NoteStored.
 func (db *database) advanceSequences(in sequence.Schemas) {
 	for shard, head := range db.head {
 		if !selects(in, shard) {

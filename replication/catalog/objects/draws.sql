@@ -143,36 +143,3 @@ BEGIN
         ALTER TABLE quorate.commit_check ENABLE ALWAYS TRIGGER check_draws;
     END IF;
 END $$;
-
--- last_mark holds the mark to which each sequence was last set here. A client's setval may set it
--- back where the region does not lead, and neither an error nor the end of the session undoes that.
-CREATE TABLE IF NOT EXISTS quorate.last_mark (
-    sequence oid PRIMARY KEY,
-    file     oid NOT NULL, -- RESTART and new limits give the sequence another one
-    value    bigint NOT NULL
-);
-ALTER TABLE quorate.last_mark SET LOGGED; -- earlier versions made it unlogged
-REVOKE ALL ON quorate.last_mark FROM PUBLIC;
-SELECT quorate.guard_by('quorate.last_mark', 'quorate.admit_ours()');
-
-CREATE OR REPLACE FUNCTION quorate.note_marks(sequences oid[], marks bigint[]) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    INSERT INTO quorate.last_mark SELECT DISTINCT ON (c.oid) c.oid, c.relfilenode, m.value FROM unnest(sequences, marks) m (sequence, value) JOIN pg_class c ON c.oid = m.sequence
-        ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value
-$$;
-
--- restore_marks sets sequences that are behind their marks to these, before the region hands out
--- their values. It forgets the marks: from then on clients may set the sequences back.
-CREATE OR REPLACE FUNCTION quorate.restore_marks(schemas text[], other_schemas text[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    mark record;
-BEGIN
-    FOR mark IN DELETE FROM quorate.last_mark m WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-                     WHERE c.oid = m.sequence AND (n.nspname = ANY (other_schemas) OR cardinality(schemas) > 0 AND n.nspname <> ALL (schemas))) RETURNING m.* LOOP
-        PERFORM setval(mark.sequence::regclass, mark.value) FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
-          WHERE c.oid = mark.sequence AND CASE WHEN c.relfilenode = mark.file AND mark.value BETWEEN q.seqmin AND q.seqmax
-                THEN coalesce((mark.value::numeric - pg_sequence_last_value(q.seqrelid)) * q.seqincrement > 0, true) END;
-    END LOOP;
-END $$;
-REVOKE ALL ON FUNCTION quorate.note_marks(oid[], bigint[]), quorate.restore_marks(text[], text[]) FROM PUBLIC;

@@ -51,6 +51,7 @@ BEGIN
     END IF;
     IF marks IS NOT NULL THEN
         PERFORM quorate.resume_marks(marks);
+        PERFORM quorate.follow_sequences((settings->>'quorate.sequences')::jsonb);
     END IF;
 
     PERFORM set_config(c.key, c.value, true) FROM jsonb_each_text(changed) c;

@@ -66,4 +66,12 @@ BEGIN
     END LOOP;
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.altered_sequences(text), quorate.suspend_marks(jsonb), quorate.resume_marks(jsonb) FROM PUBLIC;
+-- follow_sequences moves sequences that are behind the values that altered_sequences returned. A
+-- command that creates a sequence may have numbered the rows of a table with it, in the leader only.
+CREATE OR REPLACE FUNCTION quorate.follow_sequences(states jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM quorate.raise_sequence(to_regclass(l.name), l.value) FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean) WHERE l.called;
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.follow_sequences(jsonb), quorate.altered_sequences(text), quorate.suspend_marks(jsonb), quorate.resume_marks(jsonb) FROM PUBLIC;

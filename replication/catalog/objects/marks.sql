@@ -1,0 +1,100 @@
+-- A region that does not lead remembers how far each sequence must be when it begins to lead. So a
+-- promotion reads no table of the application. See docs/decisions/0034-sequences-from-wal.md.
+
+-- last_mark holds the mark to which each sequence was last set here. A client's setval may set it
+-- back where the region does not lead, and neither an error nor the end of the session undoes that.
+CREATE TABLE IF NOT EXISTS quorate.last_mark (
+    sequence oid PRIMARY KEY,
+    file     oid NOT NULL, -- RESTART and new limits give the sequence another one
+    value    bigint NOT NULL
+);
+ALTER TABLE quorate.last_mark SET LOGGED; -- earlier versions made it unlogged
+SELECT quorate.guard_by('quorate.last_mark', 'quorate.admit_ours()');
+
+-- unmarked holds the farthest value that replay has stored in the column of a sequence, until a mark
+-- covers it. The log may have a transaction before the mark for its values, or without that mark.
+CREATE TABLE IF NOT EXISTS quorate.unmarked (
+    sequence oid PRIMARY KEY,
+    file     oid NOT NULL,
+    value    bigint NOT NULL
+);
+SELECT quorate.guard_by('quorate.unmarked', 'quorate.admit_ours()');
+REVOKE ALL ON quorate.last_mark, quorate.unmarked FROM PUBLIC;
+
+CREATE OR REPLACE FUNCTION quorate.note_marks(sequences oid[], marks bigint[]) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO quorate.last_mark SELECT DISTINCT ON (c.oid) c.oid, c.relfilenode, m.value FROM unnest(sequences, marks) m (sequence, value) JOIN pg_class c ON c.oid = m.sequence
+        ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value;
+    DELETE FROM quorate.unmarked u WHERE u.sequence = ANY (sequences) AND EXISTS (
+        SELECT FROM quorate.last_mark m JOIN pg_sequence q ON q.seqrelid = m.sequence
+         WHERE m.sequence = u.sequence AND (m.file <> u.file OR (m.value::numeric - u.value) * q.seqincrement >= 0));
+$$;
+
+-- raise_sequence makes a sequence go on behind a value, and never sets it back. No other session may
+-- draw from the sequence meanwhile.
+CREATE OR REPLACE FUNCTION quorate.raise_sequence(sequence regclass, value bigint) RETURNS void
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    present bigint;
+    called  boolean;
+    step    bigint := (SELECT q.seqincrement FROM pg_sequence q WHERE q.seqrelid = sequence AND value BETWEEN q.seqmin AND q.seqmax);
+BEGIN
+    IF step IS NULL THEN
+        RETURN;
+    END IF;
+    EXECUTE format('SELECT last_value, is_called FROM %s', sequence) INTO present, called;
+    IF (value::numeric - present) * step > 0 OR value = present AND NOT called THEN
+        PERFORM setval(sequence, value, true);
+    END IF;
+END $$;
+
+-- note_stored takes the farthest values that replay has stored in columns of sequences, each with one
+-- of the tables that have the column. It leaves alone a sequence that another log orders, because
+-- this region may be handing out its values.
+CREATE OR REPLACE FUNCTION quorate.note_stored(sequences oid[], tables oid[], stored bigint[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    item record;
+BEGIN
+    FOR i IN 1 .. cardinality(sequences) LOOP
+        SELECT c.relfilenode AS file, q.seqincrement AS step INTO item FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
+         WHERE c.oid = sequences[i] AND NOT EXISTS (
+               SELECT FROM quorate.last_mark m WHERE m.sequence = sequences[i] AND m.file = c.relfilenode AND (m.value::numeric - stored[i]) * q.seqincrement >= 0);
+        CONTINUE WHEN NOT FOUND;
+        CONTINUE WHEN quorate.log_of(quorate.shard_of(sequences[i])) <> quorate.log_of(quorate.shard_of(tables[i]));
+        INSERT INTO quorate.unmarked AS u VALUES (sequences[i], item.file, stored[i])
+            ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value
+            WHERE u.file <> excluded.file OR (excluded.value::numeric - u.value) * item.step > 0;
+        PERFORM quorate.raise_sequence(sequences[i], stored[i]); -- for a copy that is taken of this database
+    END LOOP;
+END $$;
+
+-- remembered_sequences returns the sequences of which something is remembered: those in schemas, or
+-- in any if that is empty, but not in other_schemas. It includes those that were dropped.
+CREATE OR REPLACE FUNCTION quorate.remembered_sequences(schemas text[], other_schemas text[]) RETURNS oid[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ARRAY(SELECT r.sequence FROM (SELECT sequence FROM quorate.last_mark UNION SELECT sequence FROM quorate.unmarked) r
+                  WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = r.sequence
+                                       AND (n.nspname = ANY (other_schemas) OR cardinality(schemas) > 0 AND n.nspname <> ALL (schemas))))
+$$;
+
+-- restore_marks moves sequences that are behind what is remembered of them, before the region hands
+-- out their values. It forgets what was remembered: from then on clients may set the sequences back.
+DROP FUNCTION IF EXISTS quorate.restore_marks(text[], text[]);
+CREATE OR REPLACE FUNCTION quorate.restore_marks(sequences oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    mark record;
+BEGIN
+    FOR mark IN DELETE FROM quorate.last_mark m WHERE m.sequence = ANY (sequences) RETURNING m.* LOOP
+        PERFORM setval(mark.sequence::regclass, mark.value) FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
+          WHERE c.oid = mark.sequence AND CASE WHEN c.relfilenode = mark.file AND mark.value BETWEEN q.seqmin AND q.seqmax
+                THEN coalesce((mark.value::numeric - pg_sequence_last_value(q.seqrelid)) * q.seqincrement > 0, true) END;
+    END LOOP;
+    FOR mark IN DELETE FROM quorate.unmarked u WHERE u.sequence = ANY (sequences) RETURNING u.* LOOP
+        PERFORM quorate.raise_sequence(c.oid, mark.value) FROM pg_class c WHERE c.oid = mark.sequence AND c.relfilenode = mark.file;
+    END LOOP;
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.note_marks(oid[], bigint[]), quorate.raise_sequence(regclass, bigint), quorate.note_stored(oid[], oid[], bigint[]),
+    quorate.remembered_sequences(text[], text[]), quorate.restore_marks(oid[]) FROM PUBLIC;
