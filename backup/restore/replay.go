@@ -170,7 +170,7 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 		r.sessions[b.group] = session
 	}
 	err = session.Apply(ctx, b.work)
-	if err == nil || ctx.Err() != nil || !stoppage.Refused(err) {
+	if err == nil || ctx.Err() != nil || !stoppage.Refused(err) && !replay.OutOfLocks(err) {
 		return discreet.Error(err)
 	}
 	if len(b.work) > 1 { // find the first one that is refused

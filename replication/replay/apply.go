@@ -116,7 +116,7 @@ func (s *Session) reconnect(ctx context.Context) error {
 	return nil
 }
 
-// Reopen reopens a session that was closed by a *ConflictError. Nothing of that batch
+// Reopen reopens a session that was closed by a *ConflictError, or as OutOfLocks. Nothing of that batch
 // was applied, and it may be passed to Apply again.
 func (s *Session) Reopen(ctx context.Context) error {
 	s.mu.Lock()

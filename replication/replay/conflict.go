@@ -62,6 +62,11 @@ func isRefusal(err error) bool {
 	return errors.As(err, &pg)
 }
 
+// OutOfLocks reports whether a batch has filled the server's lock table, which is the usual reason for
+// "out of shared memory". The region that wrote its transactions held their locks one at a time, so
+// a part of the batch may succeed.
+func OutOfLocks(err error) bool { return isCode(err, "53200") }
+
 // isLockConflict reports whether another session was in the way, so that the same batch
 // may succeed later.
 func isLockConflict(err error) bool {

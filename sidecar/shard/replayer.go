@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -246,15 +247,22 @@ func (r *replayer) awaitOther(ctx context.Context, d paxosgroup.Delivered) error
 }
 
 // flush applies the batch. If the database refuses it, flush retries until the session
-// ends, because someone may fix the cause.
+// ends, because someone may fix the cause. A batch that needs too many locks is applied in parts.
 func (r *replayer) flush(ctx context.Context) error {
-	for len(r.work) > 0 {
+	for most := len(r.work); len(r.work) > 0; {
 		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.role.halt.replaced }); err != nil {
 			return err
 		}
-		err := r.session.apply(ctx, r.work, r.incarnations)
+		n := min(most, len(r.work))
+		err := r.session.apply(ctx, r.work[:n], r.incarnations[:n])
 		switch {
 		case errors.Is(err, ErrNotSettled):
+			continue
+		case errors.Is(err, errTooManyLocks):
+			most = n / 2
+			continue
+		case err == nil && n < len(r.work):
+			r.work, r.incarnations = r.work[n:], r.incarnations[n:]
 			continue
 		case err == nil:
 			r.work, r.incarnations = nil, nil
@@ -288,6 +296,9 @@ func (r *replayer) leaveOut() {
 	}
 }
 
+// errTooManyLocks says that a batch of several transactions has filled the lock table, and was rolled back.
+var errTooManyLocks = errors.New("the batch needs too many locks")
+
 // apply commits a batch to the database.
 func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarnations []paxosgroup.Incarnation) error {
 	begun := time.Now()
@@ -306,6 +317,10 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 	if err := se.replay.Apply(ctx, work); err != nil {
 		if ctx.Err() != nil {
 			return err
+		}
+		if replay.OutOfLocks(err) && len(work) > 1 {
+			se.log.Info("a batch of replay has filled the lock table, applying it in parts", "slot", work[0].Slot, "transactions", len(work))
+			return cmp.Or(se.replay.Reopen(ctx), errTooManyLocks)
 		}
 		se.shard.stopAt(err, paxosgroup.Slot(work[0].Slot))
 		if stoppage.Refused(err) {
