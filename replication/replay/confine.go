@@ -14,7 +14,7 @@ import (
 )
 
 // The owner of a table chooses functions that the server calls when a row is written:
-// in indexes, constraints, generated columns and types. In a superuser's session they
+// in indexes, statistics, constraints, generated columns and types. In a superuser's session they
 // could make their owner a superuser. So rows of such a table are written with its
 // owner's rights, by quorate.confine.
 
@@ -36,6 +36,7 @@ func (t *target) loadOwner(ctx context.Context, conn *pgx.Conn) error {
 		expressions (text) AS (
 			SELECT conbin::text FROM pg_constraint WHERE conrelid IN (SELECT oid FROM tree) OR contypid IN (SELECT oid FROM types)
 			UNION ALL SELECT concat(indexprs::text, indpred::text) FROM pg_index WHERE indrelid IN (SELECT oid FROM tree)
+			UNION ALL SELECT stxexprs::text FROM pg_statistic_ext WHERE stxrelid IN (SELECT oid FROM tree)
 			UNION ALL SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid IN (SELECT oid FROM tree)
 			UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
 			           WHERE a.attgenerated <> '' AND d.adrelid IN (SELECT oid FROM tree)),
@@ -71,8 +72,12 @@ func (pl *pipeline) confine(st *statement, params [][]byte, want expectation) er
 	}
 	pl.confined = true
 	want.confined = true
+	var rows []byte // NULL stands for any number
+	if !want.anyRows {
+		rows = strconv.AppendInt(nil, want.rows, 10)
+	}
 	return pl.send(call, [][]byte{
-		strconv.AppendUint(nil, uint64(t.owner), 10), []byte(pl.plans.searchPath()), withValues(st.sql, params), strconv.AppendInt(nil, want.rows, 10),
+		strconv.AppendUint(nil, uint64(t.owner), 10), []byte(pl.plans.searchPath()), withValues(st.sql, params), rows,
 	}, want)
 }
 

@@ -97,6 +97,21 @@ func TestOwnersGainNoRights(t *testing.T) {
 	}
 }
 
+// TestStatisticsOfOwners: the planner evaluates the expressions of statistics for each UPDATE and DELETE.
+func TestStatisticsOfOwners(t *testing.T) {
+	p, s := newInstalledPair(t)
+	owner := "owner_" + p.sourceDB
+	p.do("CREATE ROLE "+owner, "CREATE SCHEMA own AUTHORIZATION "+owner, "SET ROLE "+owner, "SET search_path = own",
+		`CREATE FUNCTION is_super() RETURNS boolean LANGUAGE sql AS 'SELECT rolsuper FROM pg_roles WHERE rolname = current_user'`,
+		`CREATE FUNCTION ordinary() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN IF is_super() THEN RAISE 'run by a superuser'; END IF; RETURN 0; END $$`,
+		"CREATE TABLE t (id int PRIMARY KEY, v int)", "CREATE STATISTICS s ON (v + ordinary()), id FROM t",
+		"INSERT INTO t VALUES (1, 1), (2, 2)", "UPDATE t SET v = 3", "DELETE FROM t WHERE id = 1")
+	defer p.do("RESET ROLE")
+	p.apply(s, p.transactions())
+	postgrestest.Exec(t, p.target, "SET ROLE "+owner, "SET search_path = own")
+	p.same("own.t")
+}
+
 // TestOwnersWithoutRights: rows arrive in tables whose owner may not write to them, or
 // not call what writing calls.
 func TestOwnersWithoutRights(t *testing.T) {

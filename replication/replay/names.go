@@ -62,7 +62,7 @@ func (a *applier) restoreSession() error {
 	return a.session([]byte(told))
 }
 
-// loadPath finds the schemas in which functions of the table's indexes and generated
+// loadPath finds the schemas in which functions of the table's indexes, statistics and generated
 // columns may look for names. Many such functions use names without a schema, and found
 // them through the search_path of the session that wrote the row. That path is not
 // adopted, because any user could use it to make replay run a function of theirs.
@@ -73,6 +73,7 @@ func (t *target) loadPath(ctx context.Context, conn *pgx.Conn) error {
 		WITH called AS (
 			SELECT DISTINCT p.pronamespace, p.proowner FROM (
 				SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum WHERE d.adrelid = $1 AND a.attgenerated <> ''
+				UNION ALL SELECT stxexprs::text FROM pg_statistic_ext WHERE stxrelid = $1
 				UNION ALL SELECT concat(indexprs::text, indpred::text) FROM pg_index WHERE indrelid = $1) e (expression),
 				regexp_matches(e.expression, ':(?:funcid|opfuncid) (\d+)', 'g') f JOIN pg_proc p ON p.oid = f[1]::oid JOIN pg_language l ON l.oid = p.prolang
 			 WHERE l.lanname NOT IN ('internal', 'c')),

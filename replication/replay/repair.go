@@ -170,7 +170,7 @@ func (a *applier) restore(r *Repair, t *touchedTable) (int64, error) {
 			sent, fetchErr = r.Rows(a.ctx, q, pw)
 			pw.CloseWithError(fetchErr)
 		}()
-		tag, err := a.pl.copyFrom(pr, t.plan.copyIn)
+		inserted, err := a.load(t.plan, pr)
 		pr.CloseWithError(errors.New("the rows are no longer needed"))
 		<-fetched
 		if isCode(err, "57014") && fetchErr != nil {
@@ -179,8 +179,8 @@ func (a *applier) restore(r *Repair, t *touchedTable) (int64, error) {
 		if err != nil {
 			return restored, err
 		}
-		if tag.RowsAffected() != sent {
-			return restored, fmt.Errorf("%d rows were inserted, %d were sent", tag.RowsAffected(), sent)
+		if inserted != sent {
+			return restored, fmt.Errorf("%d rows were inserted, %d were sent", inserted, sent)
 		}
 		restored += sent
 	}

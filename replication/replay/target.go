@@ -77,7 +77,7 @@ func (t *target) only() string {
 // does not exist.
 func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*target, error) {
 	var partition bool
-	var computes bool // of values: for a generated column, or in an index
+	var computes bool // of values: for a generated column, or in an index or statistics
 	t := &target{shown: schema + "." + name, name: pgx.Identifier{schema, name}.Sanitize()}
 	err := queryRow(ctx, conn, `
 		SELECT c.oid, c.relkind = 'p', c.relispartition,
@@ -86,6 +86,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		                  AND f.pronamespace NOT IN (SELECT oid FROM pg_namespace WHERE nspname IN ($3, $4)))
 		    OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = c.oid AND r.ev_enabled IN ('A', 'R')),
 		       EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
+		    OR EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = c.oid AND s.stxexprs IS NOT NULL)
 		    OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> ''),
 		       EXISTS (SELECT FROM pg_cast k JOIN pg_type y ON k.casttarget IN (y.oid, y.typbasetype) JOIN pg_attribute a ON a.atttypid = y.oid
 		                WHERE a.attrelid = c.oid AND k.castsource = 'text'::regtype AND k.castfunc >= 16384)
