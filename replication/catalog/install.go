@@ -45,6 +45,7 @@ var objectFiles = []string{
 	"ddl_end",
 	"confine",
 	"replay",
+	"owners",
 	"large_objects",
 	"messages",
 	"builtins",

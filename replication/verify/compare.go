@@ -79,7 +79,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, all []Difference, out
 		for i, v := range d.Key {
 			conditions[i] = fmt.Sprintf("t.%s = %s::%s", pgx.Identifier{p.Table.Key[i]}.Sanitize(), literal(v), p.Table.Types[i])
 		}
-		if err := p.write(ctx, conn, "DELETE FROM "+p.Table.from()+" t WHERE "+strings.Join(conditions, " AND ")); err != nil {
+		if err := write(ctx, conn, p.Table, "DELETE FROM "+p.Table.from()+" t WHERE "+strings.Join(conditions, " AND ")); err != nil {
 			return fmt.Errorf("delete a row of %s: %w", p.Table, discreet.Error(err))
 		}
 		out.Repaired++
@@ -101,7 +101,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, all []Difference, out
 			names, places = append(names, pgx.Identifier{name}.Sanitize()), append(places, value)
 		}
 		sql := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s)", p.Table.quoted(), strings.Join(names, ", "), strings.Join(places, ", "))
-		if err := p.write(ctx, conn, sql); err != nil {
+		if err := write(ctx, conn, p.Table, sql); err != nil {
 			return fmt.Errorf("insert a row of %s: %w", p.Table, discreet.Error(err))
 		}
 		if d.What == Missing {
@@ -109,13 +109,6 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, all []Difference, out
 		}
 	}
 	return nil
-}
-
-// write runs a statement with the rights of the table's owner, whose functions it may
-// call.
-func (p *Part) write(ctx context.Context, conn *pgx.Conn, sql string) error {
-	_, err := conn.Exec(ctx, "SELECT quorate.run_as_owner($1::text::regclass, $2)", p.Table.quoted(), sql)
-	return err
 }
 
 // columnTypes returns the types of the columns to write, by name.

@@ -47,12 +47,10 @@ func (t *Table) eachKey(before, after string) string {
 	return strings.Join(columns, ", ")
 }
 
-// bounds returns the condition of a range, and its arguments. These include the mode in
-// which the server reads each value as the type of its column; in others it would cast
-// it from text, and such a cast can be one of the table's owner.
-func (p *Part) bounds() (where string, args []any) {
+// bounds returns the condition of a range. The server reads each literal as the type of its column. It
+// would cast a text, and such a cast can be one of the table's owner.
+func (p *Part) bounds() (where string) {
 	where = "true"
-	args = []any{pgx.QueryExecModeDescribeExec}
 	for _, b := range []struct {
 		operator string
 		key      []string
@@ -62,12 +60,11 @@ func (p *Part) bounds() (where string, args []any) {
 		}
 		values := make([]string, len(b.key))
 		for i, v := range b.key {
-			args = append(args, v)
-			values[i] = fmt.Sprintf("$%d::%s", len(args)-1, p.Table.Types[i])
+			values[i] = literal(v) + "::" + p.Table.Types[i]
 		}
 		where += fmt.Sprintf(" AND (%s) %s (%s)", p.Table.keyColumns(), b.operator, strings.Join(values, ", "))
 	}
-	return where, args
+	return where
 }
 
 // rowDigest returns SQL for the digest of one row: of all columns in the order of their
@@ -88,27 +85,31 @@ func digest(ctx context.Context, conn *pgx.Conn, p *Part) (count int64, sum stri
 	if err != nil {
 		return 0, "", err
 	}
-	where, args := p.bounds()
-	err = conn.QueryRow(ctx, fmt.Sprintf("SELECT count(*), coalesce(sum(%s::numeric), 0)::text FROM %s t WHERE %s", row, p.Table.from(), where), args...).Scan(&count, &sum)
+	type total struct {
+		Count int64
+		Sum   string
+	}
+	totals, err := read[total](ctx, conn, p.Table, fmt.Sprintf("SELECT count(*), coalesce(sum(%s::numeric), 0)::text AS sum FROM %s t WHERE %s", row, p.Table.from(), p.bounds()))
+	if err == nil && len(totals) != 1 {
+		err = fmt.Errorf("the query has given %d rows", len(totals))
+	}
 	if err != nil {
 		return 0, "", fmt.Errorf("compute the digest of %s: %w", p.Table, err)
 	}
-	return count, sum, nil
+	return totals[0].Count, totals[0].Sum, nil
 }
 
 // each returns the rows of a part's range, or the objects of the schema, by key.
 func each(ctx context.Context, conn *pgx.Conn, p *Part) ([]Row, error) {
-	query, args := schemaQuery, []any(nil)
 	if p.Kind != Objects {
 		row, err := rowDigest(ctx, conn, p.Table)
 		if err != nil {
 			return nil, err
 		}
-		where, bounds := p.bounds()
-		query = fmt.Sprintf("SELECT ARRAY[%s], %s::text, '' FROM %s t WHERE %s ORDER BY %s", p.Table.keyTexts(), row, p.Table.from(), where, p.Table.keyColumns())
-		args = bounds
+		return read[Row](ctx, conn, p.Table, fmt.Sprintf("SELECT ARRAY[%s]::text[] AS key, %s::text AS digest FROM %s t WHERE %s ORDER BY %s",
+			p.Table.keyTexts(), row, p.Table.from(), p.bounds(), p.Table.keyColumns()))
 	}
-	rows, err := conn.Query(ctx, query, args...)
+	rows, err := conn.Query(ctx, schemaQuery)
 	if err != nil {
 		return nil, err
 	}

@@ -4,17 +4,16 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 func TestLargeObjects(t *testing.T) {
 	p := newTwo(t)
-	var view string
-	if err := p.there.QueryRow(t.Context(), "SELECT pg_get_viewdef('quorate.large_objects')").Scan(&view); err != nil {
-		t.Fatal(err)
+	for _, conn := range []*pgx.Conn{p.here, p.there} {
+		postgrestest.Exec(t, conn, "SELECT quorate_lo_from_bytea(n, repeat('page', 2000)::bytea) FROM generate_series(1, 3) n")
 	}
-	postgrestest.Exec(t, p.here, "CREATE VIEW quorate.large_objects AS "+view, "SELECT lo_from_bytea(n, repeat('page', 2000)::bytea) FROM generate_series(1, 3) n")
-	postgrestest.Exec(t, p.there, "SELECT quorate_lo_from_bytea(n, repeat('page', 2000)::bytea) FROM generate_series(1, 3) n")
 	check := func(want ...bool) {
 		t.Helper()
 		p.walk(p.table("large_objects"))

@@ -115,17 +115,12 @@ func (l *Leader) rows(ctx context.Context, p *Part, rowsMax int, end []string) (
 func (l *Leader) through(ctx context.Context, p *Part, rowsMax int, end []string) ([]string, error) {
 	within := *p
 	within.Through = end
-	where, args := within.bounds()
-	rows, err := l.conn.Query(ctx, fmt.Sprintf("SELECT ARRAY[%s] FROM %s t WHERE %s ORDER BY %s OFFSET %d LIMIT 1",
-		p.Table.keyTexts(), p.Table.from(), where, p.Table.keyColumns(), rowsMax-1), args...)
-	if err != nil {
-		return nil, err
+	last, err := read[Row](ctx, l.conn, p.Table, fmt.Sprintf("SELECT ARRAY[%s] AS key FROM %s t WHERE %s ORDER BY %s OFFSET %d LIMIT 1",
+		p.Table.keyTexts(), p.Table.from(), within.bounds(), p.Table.keyColumns(), rowsMax-1))
+	if err != nil || len(last) == 0 {
+		return end, err
 	}
-	key, err := pgx.CollectOneRow(rows, pgx.RowTo[[]string])
-	if errors.Is(err, pgx.ErrNoRows) {
-		return end, nil
-	}
-	return key, err
+	return last[0].Key, nil
 }
 
 // values adds the rows' values.
@@ -142,23 +137,16 @@ func (l *Leader) values(ctx context.Context, p *Part) error {
 		column := pgx.Identifier{name}.Sanitize()
 		pairs += fmt.Sprintf("%s, CASE WHEN t.%s IS DISTINCT FROM NULL THEN format('%%s', t.%s) END", literal(name), column, column)
 	}
-	where, args := p.bounds()
-	rows, err := l.conn.Query(ctx, fmt.Sprintf("SELECT json_build_object(%s)::text FROM %s t WHERE %s ORDER BY %s",
-		pairs, p.Table.from(), where, p.Table.keyColumns()), args...)
+	rows, err := read[Row](ctx, l.conn, p.Table, fmt.Sprintf(`SELECT json_build_object(%s) AS "values" FROM %s t WHERE %s ORDER BY %s`,
+		pairs, p.Table.from(), p.bounds(), p.Table.keyColumns()))
 	if err != nil {
 		return err
 	}
-	texts, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		return err
+	if len(rows) != len(p.Each) {
+		return fmt.Errorf("%d rows of %s were read, %d before", len(rows), p.Table, len(p.Each))
 	}
-	if len(texts) != len(p.Each) {
-		return fmt.Errorf("%d rows of %s were read, %d before", len(texts), p.Table, len(p.Each))
-	}
-	for i, text := range texts {
-		if err := json.Unmarshal([]byte(text), &p.Each[i].Values); err != nil {
-			return err
-		}
+	for i, row := range rows {
+		p.Each[i].Values = row.Values
 	}
 	return nil
 }

@@ -35,16 +35,14 @@ func newTwo(t *testing.T, both ...string) *two {
 	name := strings.ToLower(strings.NewReplacer("/", "_").Replace(t.Name()))
 	postgrestest.Exec(t, admin, "CREATE DATABASE "+name+"_l", "CREATE DATABASE "+name+"_f")
 	p := &two{t: t, here: postgrestest.Connect(t, server, name+"_l"), there: postgrestest.Connect(t, server, name+"_f")}
-	postgrestest.Exec(t, p.here, "CREATE SCHEMA quorate", "CREATE SCHEMA quorate_fence", "CREATE TABLE quorate.sent (n serial, content text)",
-		"CREATE FUNCTION quorate.send(text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO quorate.sent (content) VALUES (content)'",
-		"CREATE VIEW quorate.level AS SELECT 6 AS level",
-		// One shard.
-		"CREATE FUNCTION quorate.shard() RETURNS text LANGUAGE sql AS $$ SELECT 'main' $$",
-		"CREATE VIEW quorate.spanning AS SELECT c.oid AS relation FROM pg_class c WHERE false",
-		"CREATE FUNCTION quorate.shard_of(regclass) RETURNS text LANGUAGE sql AS $$ SELECT 'main' $$", "CREATE FUNCTION quorate.log_of(text) RETURNS text LANGUAGE sql AS $$ SELECT $1 $$")
-	if err := catalog.Prepare(t.Context(), p.there); err != nil {
-		t.Fatal(err)
+	for _, conn := range []*pgx.Conn{p.here, p.there} {
+		if err := catalog.Prepare(t.Context(), conn); err != nil {
+			t.Fatal(err)
+		}
 	}
+	postgrestest.Exec(t, p.here, "CREATE TABLE quorate.sent (n serial, content text)", "ALTER FUNCTION quorate.send(text, text) RENAME TO send_to_log",
+		"CREATE FUNCTION quorate.send(text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO quorate.sent (content) VALUES (content)'",
+		"UPDATE quorate.level SET level = 6", "CREATE OR REPLACE FUNCTION quorate.shard() RETURNS text LANGUAGE sql AS $$ SELECT 'main' $$")
 	postgrestest.Exec(t, p.here, both...)
 	postgrestest.Exec(t, p.there, both...)
 	var err error
@@ -292,7 +290,7 @@ func TestSchemaOfAnotherMajorVersion(t *testing.T) {
 func TestTableThatCannotBeRead(t *testing.T) {
 	p := newTwo(t, "CREATE SCHEMA a", "CREATE FUNCTION a.one() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 1'",
 		"CREATE FUNCTION two(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT a.one() + $1'",
-		"CREATE TABLE broken (id int PRIMARY KEY)", "CREATE INDEX ON broken (two(id))", "CREATE TABLE sound (id int PRIMARY KEY)", "ALTER SCHEMA a RENAME TO b")
+		"CREATE TABLE broken (id int PRIMARY KEY)", "CREATE INDEX ON broken ((id + two(0)))", "CREATE TABLE sound (id int PRIMARY KEY)", "ALTER SCHEMA a RENAME TO b")
 	tables, err := p.leader.Tables(t.Context(), "main")
 	if err != nil {
 		t.Fatal(err)

@@ -150,22 +150,6 @@ BEGIN
     RETURN coalesce(repay, '{}');
 END $$;
 
--- run_as_owner runs a statement that writes to a table with the rights of its owner.
-CREATE OR REPLACE FUNCTION quorate.run_as_owner(relation regclass, statement text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    owner    oid;
-    is_super boolean;
-BEGIN
-    SELECT r.oid, r.rolsuper INTO owner, is_super FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner WHERE c.oid = relation;
-    IF is_super THEN
-        EXECUTE statement;
-    ELSE
-        PERFORM quorate.run_with_loans(owner, 'pg_catalog', statement, NULL);
-        PERFORM quorate.end_confinement();
-    END IF;
-END $$;
-
 -- silence_event_triggers keeps the application's event triggers from firing until
 -- wake_event_triggers, in this transaction only: the log already holds what they did on
 -- the leader. session_replication_role = replica would still fire those that are ENABLE
@@ -191,4 +175,4 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.replay(text, boolean, jsonb, text), quorate.replay_own(text, jsonb, text), quorate.run(text, text), quorate.run_with_loans(oid, text, text, bigint),
-    quorate.lend(oid, text, text), quorate.run_as_owner(regclass, text), quorate.silence_event_triggers(), quorate.wake_event_triggers(jsonb) FROM PUBLIC;
+    quorate.lend(oid, text, text), quorate.silence_event_triggers(), quorate.wake_event_triggers(jsonb) FROM PUBLIC;
