@@ -11,6 +11,8 @@ DECLARE
     updated bool;
     wrong bigint;
     examples text;
+    paths text[] := '{}'; -- statements that take the search_path from functions again
+    statement text;
     -- Counts the rows of a FROM clause, and shows the first of them.
     report CONSTANT text := 'WITH found AS (SELECT left((r.*)::text, 200) AS shown FROM %s)
         SELECT count(*), (SELECT string_agg(shown, E''\n'') FROM (SELECT shown FROM found LIMIT 10) first) FROM found';
@@ -20,6 +22,16 @@ DECLARE
                                WHERE number IN (SELECT number FROM pg_temp.undo_row GROUP BY number HAVING count(*) > 100));
     advice CONSTANT text := 'Nothing was changed. Delete the lines of these rows from the script to leave them as they are.';
 BEGIN
+    -- Functions in the indexes of these tables, and of those that foreign keys join to them, may use names without a schema.
+    IF to_regprocedure('quorate.give_paths(regclass)') IS NOT NULL THEN
+        FOR u IN WITH changed AS (SELECT a.relid FROM pg_temp.undo_table t,
+                                  LATERAL (SELECT t.name::regclass UNION SELECT relid FROM pg_partition_ancestors(t.name::regclass)) a (relid))
+                 SELECT name::regclass::oid AS relation FROM pg_temp.undo_table
+                 UNION SELECT unnest(ARRAY[k.conrelid, k.confrelid]) FROM pg_constraint k JOIN changed ON changed.relid IN (k.conrelid, k.confrelid) WHERE k.contype = 'f' LOOP
+            paths := paths || quorate.give_paths(u.relation);
+        END LOOP;
+        PERFORM; -- EXECUTE plans before it looks at what the last command has written
+    END IF;
     IF refresh IS NOT NULL THEN
         EXECUTE refresh;
     END IF;
@@ -156,6 +168,9 @@ BEGIN
     LOOP
         EXECUTE format('SELECT setval($1, used) FROM (SELECT %s(%I) AS used FROM ONLY %s) t WHERE $2 * used::numeric >= $2 * coalesce(pg_sequence_last_value($1), $3)::numeric',
             CASE c.direction WHEN 1 THEN 'max' ELSE 'min' END, c.attname, c.name) USING c.sequence, c.direction, c.seqstart;
+    END LOOP;
+    FOREACH statement IN ARRAY paths LOOP
+        EXECUTE statement;
     END LOOP;
 END
 $undo$;

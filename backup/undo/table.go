@@ -62,6 +62,17 @@ func (t *table) rows() string {
 	return fmt.Sprintf(`SELECT ROW(%s)::text COLLATE "C" AS key, (t.*)::text COLLATE "C" AS content FROM ONLY %s t`, t.pairBy, t.name)
 }
 
+// givePaths lets the functions in the tables' indexes find names without a schema. The database is
+// dropped afterwards, so they may keep their paths.
+func givePaths(ctx context.Context, conn *pgx.Conn, tables []*table) error {
+	for _, t := range tables {
+		if _, err := conn.Exec(ctx, "SELECT quorate.give_paths(to_regclass($1))", t.name); err != nil {
+			return fmt.Errorf("prepare the functions of %s: %w", t.name, err)
+		}
+	}
+	return nil
+}
+
 func copyTables(ctx context.Context, conn *pgx.Conn, tables []*table) error {
 	_, err := conn.PgConn().Exec(ctx, "DROP TABLE IF EXISTS "+copies+"; CREATE TABLE "+copies+` (number int, key text COLLATE "C", content text COLLATE "C");
 		CREATE INDEX ON `+copies+" USING brin (number)").ReadAll()
