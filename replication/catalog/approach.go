@@ -82,16 +82,19 @@ BEGIN
 END
 $fence$`
 
-// protectSome gives a fence to those of some tables whose lock it gets.
+// protectSome gives a fence to those of some tables whose lock it gets. The first lock stops no
+// writer while it waits for a VACUUM, and waiting for deadlock_timeout cancels autovacuum.
 const protectSome = `DO $$ DECLARE
     relation regclass;
 BEGIN
     SET LOCAL lock_timeout = %[1]d;
+    SET LOCAL deadlock_timeout = 50;
     FOR relation IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY ('{%[2]s}'::oid[]) LOOP
         BEGIN
+            EXECUTE format('LOCK TABLE ONLY %%s IN SHARE UPDATE EXCLUSIVE MODE %[3]s', relation);
             EXECUTE format('LOCK TABLE ONLY %%s IN SHARE ROW EXCLUSIVE MODE %[3]s', relation);
             PERFORM quorate.protect(relation);
-        EXCEPTION WHEN lock_not_available OR undefined_table THEN
+        EXCEPTION WHEN lock_not_available OR deadlock_detected OR undefined_table THEN
             NULL;
         END;
     END LOOP;

@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"testing"
+	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
@@ -48,4 +49,27 @@ func TestApproach(t *testing.T) {
 		t.Fatal(err)
 	}
 	refused(t, client, "25006", "INSERT INTO idle VALUES (7)")
+}
+
+// TestApproachCancelsAutovacuum: a vacuum that would take hours does not keep its table from being fenced.
+func TestApproachCancelsAutovacuum(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, map[string]string{"autovacuum": "on", "autovacuum_naptime": "1s"})
+	client := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, client, "CREATE TABLE slow (pad text) WITH (autovacuum_vacuum_cost_limit = 1, autovacuum_vacuum_cost_delay = 100)",
+		"INSERT INTO slow SELECT repeat('x', 1000) FROM generate_series(1, 20000)", "SELECT pg_stat_force_next_flush()")
+	waiting := ctx(t)
+	for !query[bool](t, client, "SELECT EXISTS (SELECT FROM pg_stat_progress_vacuum WHERE relid = 'slow'::regclass)") {
+		if waiting.Err() != nil {
+			t.Fatal("autovacuum does not begin")
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+	// A worker on a busy machine may need longer to end than one attempt waits.
+	for own, left := sidecar(t, s), 1; left > 0; {
+		var err error
+		if left, err = catalog.Approach(waiting, own); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
