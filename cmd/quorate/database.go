@@ -344,14 +344,15 @@ func uninstallCommand() *cobra.Command {
 		`Remove everything that Quorate installed in the database and on the server:
 triggers, schemas, publication, replication slots and origins, and the settings it
 changed. User data stays. Stop the sidecar first; from then on COMMIT no longer
-waits, and writes are not replicated. It can be repeated.`,
+waits, and writes are not replicated. Clients may go on reading and writing.
+If it fails or is interrupted, run it again: until then the server may refuse writes.`,
 		`  systemctl stop quorate && quorate uninstall --config /etc/quorate/region.yaml`,
 		func(cmd *cobra.Command, cfg config.Config) error {
 			ctx := cmd.Context()
 			return whileOpen(ctx, cfg, cmd.OutOrStdout(), func() error {
 				return withDatabase(ctx, cfg, func(conn *pgx.Conn) error {
 					if err := catalog.Uninstall(ctx, conn, catalog.UninstallOptions{}); err != nil {
-						return err
+						return fmt.Errorf("%w\nRemove the cause, and run this command again: it goes on where it has stopped", err)
 					}
 					fmt.Fprintf(cmd.OutOrStdout(), "uninstalled from database %s\n"+
 						"If the region leaves for good, remove %s as well. If it will be re-seeded, keep that directory: the region still votes with it.\n", conn.Config().Database, cfg.DataDir)

@@ -34,6 +34,9 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 	if err := restoreLimit(ctx, conn); err != nil {
 		return err
 	}
+	if err := disarm(ctx, conn, o); err != nil {
+		return err
+	}
 	rows, err := conn.Query(ctx, `SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'quorate%' AND database = current_database()`)
 	if err != nil {
 		return fmt.Errorf("list replication slots: %w", err)
@@ -47,52 +50,13 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 			return fmt.Errorf("drop replication slot %s (stop the sidecar first): %w", slot, err)
 		}
 	}
-	if err := Remove(ctx, conn, o); err != nil {
-		return err
-	}
 	if err := commitLocally(ctx, conn, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname LIKE 'quorate%'"); err != nil {
 		return fmt.Errorf("drop the replication origins: %w", err)
 	}
-	return releaseNeighbours(ctx, conn)
-}
-
-// Remove is the part of Uninstall that concerns this database alone.
-func Remove(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
-	if o.Publication == "" {
-		o.Publication = DefaultPublication
+	if err := releaseNeighbours(ctx, conn); err != nil {
+		return err
 	}
-	return bookkeeping(ctx, conn, func(tx pgx.Tx) error {
-		if err := dropEventTriggers(ctx, tx); err != nil {
-			return err
-		}
-		var refused bool
-		if err := tx.QueryRow(ctx, "SELECT to_regprocedure('quorate.allow_large_objects()') IS NOT NULL").Scan(&refused); err != nil {
-			return fmt.Errorf("check whether large objects are refused: %w", err)
-		}
-		if refused {
-			if _, err := tx.Exec(ctx, "SELECT quorate.allow_large_objects()"); err != nil {
-				return fmt.Errorf("allow large objects again: %w", err)
-			}
-		}
-		if err := releasePublication(ctx, tx, o.Publication); err != nil {
-			return err
-		}
-		for _, drop := range []string{
-			// The marks of quorate.identify: before the installation, these had the default.
-			`UPDATE pg_class c SET relreplident = 'd' FROM pg_trigger t
-				WHERE c.relreplident = 'f' AND t.tgrelid = c.oid AND t.tgname = 'quorate_fence' AND t.tgisinternal AND t.tginitdeferred`,
-			"DROP PUBLICATION IF EXISTS " + pgx.Identifier{o.Publication}.Sanitize(),
-			"DROP SCHEMA IF EXISTS quorate_fence CASCADE", // including the triggers on user tables
-			"DROP SCHEMA IF EXISTS " + SlotSchema + " CASCADE",
-			"DROP SCHEMA IF EXISTS quorate CASCADE",
-			"DROP FUNCTION IF EXISTS pg_catalog.quorate_number_types()",
-		} {
-			if _, err := tx.Exec(ctx, drop); err != nil {
-				return fmt.Errorf("%s: %w", drop, err)
-			}
-		}
-		return nil
-	})
+	return removeRemnants(ctx, conn) // last, because it may have to wait for clients
 }
 
 // slotFreeWithin is how long the server may take to notice that a sidecar was killed.
