@@ -134,6 +134,11 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 		if lost, untried, err = probeServer(ctx, cfg); err != nil {
 			return err
 		}
+		changes, err := preflight.Adoption(ctx, conn)
+		if err != nil {
+			return err
+		}
+		problems = append(problems, changes...)
 	}
 	for _, f := range lost {
 		problems = append(problems, preflight.Problem{Name: f.Probe, Text: f.String(), Mend: f.Fix(), Fatal: f.Feature == internals.Replication && !f.Untried})
