@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"quorate/test/awkward"
 	"quorate/test/cluster"
 )
 
@@ -13,12 +14,12 @@ func TestBackupAndWipe(t *testing.T) {
 	c := start(t, steadyLease, cluster.Options{Backup: true})
 	leader := c.Leader()
 	wiped := c.Others(leader)[1]
-	c.session(c.gateway(leader), "CREATE ROLE shop LOGIN PASSWORD 'secret'",
+	c.session(c.gateway(leader), awkward.Schema, "CREATE ROLE shop LOGIN PASSWORD 'secret'",
 		"CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, note text)", "ALTER TABLE orders OWNER TO shop",
 		"INSERT INTO orders (note) SELECT md5(n::text) FROM generate_series(1, 2000) n")
 	c.awaitFollowing(wiped)
 	c.Backup(true)
-	c.session(c.gateway(leader), "ALTER TABLE orders ADD placed timestamptz DEFAULT now()", "DELETE FROM orders WHERE id % 7 = 0",
+	c.session(c.gateway(leader), awkward.Upkeep, "ALTER TABLE orders ADD placed timestamptz DEFAULT now()", "DELETE FROM orders WHERE id % 7 = 0",
 		"CREATE TABLE keyless AS SELECT n % 3 AS n FROM generate_series(1, 10) n")
 
 	incarnation := c.incarnation(wiped)
@@ -44,4 +45,5 @@ func TestBackupAndWipe(t *testing.T) {
 		}
 		return want.Differences(ctx, restored, true)
 	})
+	c.session(restored, awkward.Upkeep)
 }

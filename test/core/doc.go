@@ -6,6 +6,8 @@
 //   - TestFeaturesAndSubscriber runs the table of package features, and changes the leader under a subscriber.
 //   - TestBackupAndWipe restores a backup, and has a region rejoin that has lost its disks.
 //
+// The first and the last have the database of package awkward beside their own tables.
+//
 // Each test ends by looking for every acknowledged commit in every region. The tests assert order
 // and outcome; their time limits only end a test that hangs. They build Quorate's own commands and
 // nothing else. Package cluster has the longer forms of these scenarios.

@@ -14,15 +14,18 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/awkward"
 	"quorate/test/cluster"
 )
 
 // TestFailover loses two leaders, each with a commit that no majority has acknowledged.
 func TestFailover(t *testing.T) {
 	c := start(t, failoverLease, cluster.Options{})
-	c.session(c.gateway(c.Names[1]), "CREATE TABLE note (id int PRIMARY KEY, body text)", "INSERT INTO note VALUES (1, 'first'), (2, 'first')")
+	c.session(c.gateway(c.Names[1]), awkward.Schema, "CREATE TABLE note (id int PRIMARY KEY, body text)", "INSERT INTO note VALUES (1, 'first'), (2, 'first')")
 	killLeader(c)
+	c.session(c.gateway(c.Leader()), awkward.Upkeep)
 	cutOffLeader(c)
+	c.session(c.gateway(c.Leader()), awkward.Upkeep)
 	c.finish()
 	c.compareRegions()
 }
