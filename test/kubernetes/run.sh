@@ -66,7 +66,7 @@ for n in 1 2 3; do
 	kubectl -n "$space-$n" create secret generic postgres --from-literal=password=secret >/dev/null
 	kubectl -n "$space-$n" create service clusterip quorate-peers --tcp=7460 --save-config >/dev/null
 	address=$(kubectl -n "$space-$n" get service quorate-peers -o jsonpath='{.spec.clusterIP}')
-	echo "s/r$n.example.com/$address/; s/type: LoadBalancer/type: ClusterIP/; s/\(postgres\|quorate\):18/\1:$version/" >>"$work/edit"
+	echo "s/r$n.example.com/$address/; s/\(postgres\|quorate\):18/\1:$version/" >>"$work/edit"
 	[ -z "${VOLUMES:-}" ] || volumes $n
 done
 for n in 1 2 3; do
