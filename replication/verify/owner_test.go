@@ -11,7 +11,7 @@ import (
 func TestFunctionsOfOwners(t *testing.T) {
 	postgrestest.Exec(t, postgrestest.Connect(t, shared.Server(t), "postgres"), "DROP ROLE IF EXISTS tenant", "CREATE ROLE tenant")
 	p := newTwo(t, "CREATE EXTENSION cube", "CREATE EXTENSION earthdistance", "CREATE EXTENSION unaccent",
-		"CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower(unaccent($1))'",
+		"CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN lower(unaccent($1)); END'",
 		"CREATE TABLE shops (id int PRIMARY KEY, v int, name text DEFAULT 'Café', lat float8 DEFAULT 60)",
 		"CREATE INDEX ON shops USING gist (ll_to_earth(lat, 10))", "CREATE INDEX ON shops (folded(name))",
 		"CREATE SCHEMA own AUTHORIZATION tenant", "SET ROLE tenant",

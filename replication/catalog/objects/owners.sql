@@ -2,21 +2,35 @@
 -- statistics and partition keys. The functions here run a statement on a table with no more than
 -- the owner's rights, and so that the owner's functions find the names that they use.
 
+-- planned_expressions returns the stored form of these expressions, for a table and its descendants.
+CREATE OR REPLACE FUNCTION quorate.planned_expressions(relation regclass) RETURNS SETOF text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT e.text FROM unnest(quorate.family(relation)) member, LATERAL (
+        SELECT concat(indexprs::text, indpred::text) FROM pg_index WHERE indrelid = member
+        UNION ALL SELECT stxexprs::text FROM pg_statistic_ext WHERE stxrelid = member
+        UNION ALL SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = member
+        UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+                   WHERE d.adrelid = member AND a.attgenerated <> '') e (text)
+$$;
+
+-- reading_runs_code reports whether a SELECT on a table may run code that a user has written: by one of
+-- these expressions, or by the type of a key to which it compares literals.
+CREATE OR REPLACE FUNCTION quorate.reading_runs_code(relation regclass) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM quorate.planned_expressions(relation) e, regexp_matches(e, ':(funcid|opfuncid|opno|resulttype|consttype) (\d+)', 'g') f
+                    WHERE f[2]::oid >= 16384 OR f[1] IN ('funcid', 'opfuncid') AND (SELECT p.provolatile <> 'i' FROM pg_proc p WHERE p.oid = f[2]::oid))
+        OR EXISTS (SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey)
+                    WHERE i.indrelid = relation AND i.indisprimary AND a.atttypid >= 16384)
+$$;
+
 -- give_paths gives a search_path to each function in these expressions that has none, and returns the
 -- statements that undo that. The statement on the table keeps the path pg_catalog, so it means and
 -- prints the same in each region. The schemas are those that replay chooses for the table.
 CREATE OR REPLACE FUNCTION quorate.give_paths(relation regclass) RETURNS text[]
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    WITH expressions (text) AS (
-        SELECT e.text FROM unnest(quorate.family(relation)) member, LATERAL (
-            SELECT concat(indexprs::text, indpred::text) FROM pg_index WHERE indrelid = member
-            UNION ALL SELECT stxexprs::text FROM pg_statistic_ext WHERE stxrelid = member
-            UNION ALL SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = member
-            UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-                       WHERE d.adrelid = member AND a.attgenerated <> '') e (text)),
-    called AS (
+    WITH called AS (
         SELECT p.oid, p.pronamespace, p.proowner, p.proconfig FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
-         WHERE p.oid = ANY (ARRAY(SELECT f[1]::oid FROM expressions, regexp_matches(text, ':(?:funcid|opfuncid) (\d+)', 'g') f))
+         WHERE p.oid = ANY (ARRAY(SELECT f[1]::oid FROM quorate.planned_expressions(relation) e, regexp_matches(e, ':(?:funcid|opfuncid) (\d+)', 'g') f))
            AND p.oid >= 16384 AND l.lanname NOT IN ('internal', 'c') AND NOT EXISTS (SELECT FROM unnest(p.proconfig) s WHERE s LIKE 'search\_path=%')),
     given AS (
         UPDATE pg_proc p SET proconfig = f.proconfig || (
@@ -34,7 +48,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.ordinary_owner(relation regclass) RETURNS oid
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT c.relowner FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner
-     WHERE c.oid = ANY (quorate.family(relation)) AND NOT r.rolsuper AND (c.oid = relation
+     WHERE c.oid = ANY (relation::oid || ARRAY(SELECT p.relid::oid FROM pg_partition_tree(relation) p)) AND NOT r.rolsuper AND (c.oid = relation
         OR EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
                       AND NOT EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = i.indexrelid))
         OR EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = c.oid AND s.stxexprs IS NOT NULL)
@@ -64,10 +78,17 @@ BEGIN
 END $$;
 
 -- read_as_owner is run_as_owner for a query of one text. An exception carries that text out of the
--- confinement, and rolls back whatever the owner's code has written.
+-- confinement, and rolls back whatever the owner's code has written. Confinement takes turns with the
+-- replay of other shards, so a query that runs no such code does without it.
 CREATE OR REPLACE FUNCTION quorate.read_as_owner(relation regclass, query text) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion = off SET row_security = off AS $$
+DECLARE
+    answer text;
 BEGIN
+    IF NOT quorate.reading_runs_code(relation) THEN
+        EXECUTE query INTO answer;
+        RETURN answer;
+    END IF;
     PERFORM quorate.run_as_owner(relation, format('SELECT quorate.answer((%s))', query));
     RAISE EXCEPTION 'the query on % has given no answer', relation;
 EXCEPTION WHEN SQLSTATE 'P0Q02' THEN
@@ -81,4 +102,5 @@ BEGIN
 END $$;
 
 GRANT EXECUTE ON FUNCTION quorate.answer(text) TO PUBLIC;
-REVOKE ALL ON FUNCTION quorate.give_paths(regclass), quorate.ordinary_owner(regclass), quorate.run_as_owner(regclass, text), quorate.read_as_owner(regclass, text) FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.planned_expressions(regclass), quorate.reading_runs_code(regclass), quorate.give_paths(regclass),
+    quorate.ordinary_owner(regclass), quorate.run_as_owner(regclass, text), quorate.read_as_owner(regclass, text) FROM PUBLIC;
