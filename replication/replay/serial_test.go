@@ -49,6 +49,9 @@ func (f follower) next(name string) int64 {
 	if err := sequence.Restore(f.t.Context(), f.target, sequence.Schemas{}); err != nil {
 		f.t.Fatal(err)
 	}
+	if err := sequence.ForgetStored(f.t.Context(), f.target, sequence.Schemas{}); err != nil {
+		f.t.Fatal(err)
+	}
 	var next int64
 	err := f.target.QueryRow(f.t.Context(), "SELECT last_value + is_called::int * seqincrement FROM "+name+", pg_sequence WHERE seqrelid = $1::text::regclass", name).Scan(&next)
 	if err != nil {
@@ -76,6 +79,10 @@ func TestSequencesFollowStoredValues(t *testing.T) {
 		{"CREATE TABLE heir () INHERITS (empty); INSERT INTO heir VALUES (8)", "empty_id_seq", 9},
 		{"CREATE TABLE renamed (id serial); INSERT INTO renamed VALUES (7); ALTER SEQUENCE renamed_id_seq RENAME TO other", "other", 8},
 		{"CREATE TABLE grown AS SELECT generate_series(1, 40) n; ALTER TABLE grown ADD id serial", "grown_id_seq", 41},
+		{"CREATE TABLE old AS SELECT generate_series(1, 30) id", "grown_id_seq", 41},
+		{"ALTER TABLE old ALTER id SET NOT NULL, ALTER id ADD GENERATED ALWAYS AS IDENTITY; SELECT setval('old_id_seq', 30)", "old_id_seq", 31},
+		{"CREATE TABLE slip (id serial); INSERT INTO slip VALUES (2147483646); DELETE FROM slip", "slip_id_seq", 1},
+		{"CREATE TABLE small (id smallserial); INSERT INTO small SELECT FROM generate_series(1, 20000)", "small_id_seq", 20001},
 	} {
 		f.do(tc.sql)
 		f.apply(f.session, f.transactions())
@@ -137,6 +144,21 @@ func TestMarkSetsBackWhatAMarkHasCovered(t *testing.T) {
 		if got := f.next("t_id_seq"); got != 21 {
 			t.Errorf("in one batch: %t; the sequence goes on with %d, want 21", together, got)
 		}
+	}
+}
+
+// TestLateMarkUndoesNoStoredValue: a mark that was sampled before a transaction arrives after it, in the
+// middle of a promotion. A copy of the database must not show the mark either.
+func TestLateMarkUndoesNoStoredValue(t *testing.T) {
+	f := newFollower(t)
+	f.do("CREATE TABLE t (id serial PRIMARY KEY)", "INSERT INTO t SELECT FROM generate_series(1, 5000)")
+	f.apply(f.session, f.transactions())
+	if err := sequence.Restore(t.Context(), f.target, sequence.Schemas{}); err != nil {
+		t.Fatal(err)
+	}
+	f.apply(f.session, []Transaction{f.logMark("t_id_seq", 1025)})
+	if shown, next := one[int64](t, f.target, "SELECT last_value FROM t_id_seq"), f.next("t_id_seq"); shown != 5000 || next != 5001 {
+		t.Errorf("the sequence shows %d and goes on with %d, want 5000 and 5001", shown, next)
 	}
 }
 

@@ -32,6 +32,11 @@ func NoteStored(ctx context.Context, conn *pgx.Conn, stored []Stored) error {
 // Schemas selects sequences; the zero value selects all.
 type Schemas struct{ Only, Except []string }
 
+// arguments returns the two lists for quorate.is_selected, which takes no NULL.
+func (in Schemas) arguments() []any {
+	return []any{append([]string{}, in.Only...), append([]string{}, in.Except...)}
+}
+
 // Restore moves each sequence that is behind its last mark, or behind a value that NoteStored has
 // remembered, before the region hands out its values. It reads no table of the application. Nothing
 // else may set these sequences meanwhile, not even Apply.
@@ -40,7 +45,8 @@ type Schemas struct{ Only, Except []string }
 // second call goes on where the first one was interrupted.
 func Restore(ctx context.Context, conn *pgx.Conn, in Schemas) error {
 	var remembered []uint32
-	err := conn.QueryRow(ctx, "SELECT quorate.remembered_sequences($1, $2)", append([]string{}, in.Only...), append([]string{}, in.Except...)).Scan(&remembered)
+	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT r.sequence FROM (SELECT sequence FROM quorate.last_mark UNION SELECT sequence FROM quorate.unmarked) r
+		WHERE quorate.is_selected(r.sequence, $1, $2))`, in.arguments()...).Scan(&remembered)
 	if err != nil {
 		return fmt.Errorf("list the sequences that have marks: %w", err)
 	}
@@ -48,6 +54,15 @@ func Restore(ctx context.Context, conn *pgx.Conn, in Schemas) error {
 		if _, err := conn.Exec(ctx, "SELECT quorate.restore_marks($1)", part); err != nil {
 			return fmt.Errorf("set sequences to their last marks: %w", err)
 		}
+	}
+	return nil
+}
+
+// ForgetStored follows Restore, when no further mark of another region can arrive. From then on clients
+// may set the sequences back.
+func ForgetStored(ctx context.Context, conn *pgx.Conn, in Schemas) error {
+	if _, err := conn.Exec(ctx, "DELETE FROM quorate.unmarked u WHERE quorate.is_selected(u.sequence, $1, $2)", in.arguments()...); err != nil {
+		return fmt.Errorf("forget the stored values of sequences: %w", err)
 	}
 	return nil
 }

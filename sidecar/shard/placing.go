@@ -277,7 +277,10 @@ func (se *Session) fold(ctx context.Context, x *Shard, ballot paxosgroup.Ballot)
 			if err := se.skipLostValuesOf(ctx, x, sequences); err != nil {
 				return err
 			}
-			return sequence.Restore(ctx, se.ctl, sequences)
+			if err := sequence.Restore(ctx, se.ctl, sequences); err != nil {
+				return err
+			}
+			return sequence.ForgetStored(ctx, se.ctl, sequences)
 		case placement.Propose:
 			p := entry.Placement{Shard: x.name, Number: uint32(x.groupID), Step: entry.Folded, After: uint64(after)}
 			return se.placeIn(ctx, ballot, &p, func() bool { return !x.placed.Apart })

@@ -77,6 +77,9 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	slot := se.view.term.slot
 	se.mu.Unlock()
 	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := sequence.ForgetStored(ctx, conn, se.schemas()); err != nil {
+			return err
+		}
 		return catalog.PublishApplied(ctx, conn, se.shard.name, uint64(slot))
 	})
 	if err != nil {

@@ -125,7 +125,11 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 		undo[i] = commits[i].Transaction()
 	}
 	last := commits[len(commits)-1].Header.EndLSN
-	// The repair applies the next leader's marks. followMarks would set them back to this region's own.
+	// One of these commits may have set a sequence back. The region's own marks mend that, before the
+	// repair applies those of the next leader.
+	if err := se.raiseToLastMarks(ctx); err != nil {
+		return replay.Repaired{}, err
+	}
 	se.mu.Update(func() { se.set.Directory().EndTenure(se.shard, true) })
 	done, err := se.replay.Repair(ctx, replay.Repair{
 		Undo: undo, Slot: uint64(slot), RowsMax: se.cfg.Rewind.RowsMax,

@@ -105,7 +105,10 @@ func TestSequencesAreMovedBetweenBatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close(context.Background())
-	postgrestest.Exec(t, conn, "CREATE TABLE public.t (id serial PRIMARY KEY)", "INSERT INTO public.t VALUES (30000)")
+	if err := catalog.Prepare(t.Context(), conn); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, conn, "CREATE TABLE public.t (id serial PRIMARY KEY)", "SELECT quorate.note_marks(ARRAY['public.t_id_seq'::regclass::oid], '{30000}')")
 	se := newMain(&config.Config{}).NewSession(SessionConfig{Control: conn})
 	se.replay = &replay.Session{}
 	if err := se.shard.LockApplying(t.Context()); err != nil {

@@ -39,22 +39,26 @@ func ProposeMarks(ctx context.Context, led []Tenure, marks map[*Shard][]entry.Ma
 // the other regions have them. Otherwise sessions could draw up to 32 values of each
 // that PostgreSQL hands out without a WAL record, and so without a COMMIT that could be
 // refused. Replay waits meanwhile. The tracker has only marks of the tenure that has just
-// ended, because an older one would set its sequence back.
+// ended, because an older one could undo a later setval.
 func (se *Session) followMarks(ctx context.Context) error {
-	se.mu.Lock()
-	marks := se.set.Directory().LastMarks(se.shard)
-	se.mu.Unlock()
-	if len(marks) > 0 {
-		err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return sequence.Raise(ctx, conn, marks) })
-		if err != nil {
-			return err
-		}
+	if err := se.raiseToLastMarks(ctx); err != nil {
+		return err
 	}
 	se.mu.Lock()
 	se.set.Directory().EndTenure(se.shard, se.set.MustStartOver())
 	se.set.ledger.Coverage.Needed = true
 	se.mu.Unlock()
 	return nil
+}
+
+func (se *Session) raiseToLastMarks(ctx context.Context) error {
+	se.mu.Lock()
+	marks := se.set.Directory().LastMarks(se.shard)
+	se.mu.Unlock()
+	if len(marks) == 0 {
+		return nil
+	}
+	return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return sequence.Raise(ctx, conn, marks) })
 }
 
 // releaseSequences stops handing out values of a shard's sequences in a term, before the entry

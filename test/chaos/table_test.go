@@ -573,6 +573,7 @@ var mutantsOfOneLog = []mutant{
 		breaks: "a repaired region sets its sequences back to the marks of its own term",
 		edits: []edit{
 			{"sidecar/shard/repair.go", "\tse.mu.Update(func() { se.set.Directory().EndTenure(se.shard, true) })\n", "\tif !ON {\n\t\tse.mu.Update(func() { se.set.Directory().EndTenure(se.shard, true) })\n\t}\n"},
+			{"replication/sequence/apply.go", "apply(ctx, conn, part, true)", "apply(ctx, conn, part, !ON)"},
 		},
 		tests: []string{"test/cluster TestRepairKeepsNewerMarks"},
 	},

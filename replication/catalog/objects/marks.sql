@@ -21,15 +21,6 @@ CREATE TABLE IF NOT EXISTS quorate.unmarked (
 SELECT quorate.guard_by('quorate.unmarked', 'quorate.admit_ours()');
 REVOKE ALL ON quorate.last_mark, quorate.unmarked FROM PUBLIC;
 
-CREATE OR REPLACE FUNCTION quorate.note_marks(sequences oid[], marks bigint[]) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    INSERT INTO quorate.last_mark SELECT DISTINCT ON (c.oid) c.oid, c.relfilenode, m.value FROM unnest(sequences, marks) m (sequence, value) JOIN pg_class c ON c.oid = m.sequence
-        ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value;
-    DELETE FROM quorate.unmarked u WHERE u.sequence = ANY (sequences) AND EXISTS (
-        SELECT FROM quorate.last_mark m JOIN pg_sequence q ON q.seqrelid = m.sequence
-         WHERE m.sequence = u.sequence AND (m.file <> u.file OR (m.value::numeric - u.value) * q.seqincrement >= 0));
-$$;
-
 -- raise_sequence makes a sequence go on behind a value, and never sets it back. No other session may
 -- draw from the sequence meanwhile.
 CREATE OR REPLACE FUNCTION quorate.raise_sequence(sequence regclass, value bigint) RETURNS void
@@ -48,20 +39,37 @@ BEGIN
     END IF;
 END $$;
 
+-- note_marks follows setting sequences to their marks. A mark may have been sampled before a transaction
+-- that precedes it in the log, so it does not undo a stored value that it leaves uncovered.
+CREATE OR REPLACE FUNCTION quorate.note_marks(sequences oid[], marks bigint[]) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO quorate.last_mark SELECT DISTINCT ON (c.oid) c.oid, c.relfilenode, m.value FROM unnest(sequences, marks) m (sequence, value) JOIN pg_class c ON c.oid = m.sequence
+        ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value;
+    DELETE FROM quorate.unmarked u WHERE u.sequence = ANY (sequences) AND EXISTS (
+        SELECT FROM quorate.last_mark m JOIN pg_sequence q ON q.seqrelid = m.sequence
+         WHERE m.sequence = u.sequence AND (m.file <> u.file OR (m.value::numeric - u.value) * q.seqincrement >= 0));
+    SELECT count(quorate.raise_sequence(u.sequence, u.value)) FROM quorate.unmarked u WHERE u.sequence = ANY (sequences);
+$$;
+
 -- note_stored takes the farthest values that replay has stored in columns of sequences, each with one
 -- of the tables that have the column. It leaves alone a sequence that another log orders, because
--- this region may be handing out its values.
+-- this region may be handing out its values. It also ignores a value that is millions of steps ahead
+-- and would use up most of what is left: a user has chosen that one, and may delete it again.
 CREATE OR REPLACE FUNCTION quorate.note_stored(sequences oid[], tables oid[], stored bigint[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    item record;
+    item    record;
+    present numeric;
 BEGIN
     FOR i IN 1 .. cardinality(sequences) LOOP
-        SELECT c.relfilenode AS file, q.seqincrement AS step INTO item FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
+        SELECT c.relfilenode AS file, q.seqincrement AS step, q.seqstart AS start, CASE WHEN q.seqincrement > 0 THEN q.seqmax ELSE q.seqmin END AS last
+          INTO item FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
          WHERE c.oid = sequences[i] AND NOT EXISTS (
                SELECT FROM quorate.last_mark m WHERE m.sequence = sequences[i] AND m.file = c.relfilenode AND (m.value::numeric - stored[i]) * q.seqincrement >= 0);
         CONTINUE WHEN NOT FOUND;
         CONTINUE WHEN quorate.log_of(quorate.shard_of(sequences[i])) <> quorate.log_of(quorate.shard_of(tables[i]));
+        present := coalesce(pg_sequence_last_value(sequences[i]), item.start);
+        CONTINUE WHEN (stored[i] - present) / item.step > greatest((item.last - present) / item.step / 2, 4e6);
         INSERT INTO quorate.unmarked AS u VALUES (sequences[i], item.file, stored[i])
             ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value
             WHERE u.file <> excluded.file OR (excluded.value::numeric - u.value) * item.step > 0;
@@ -69,17 +77,17 @@ BEGIN
     END LOOP;
 END $$;
 
--- remembered_sequences returns the sequences of which something is remembered: those in schemas, or
--- in any if that is empty, but not in other_schemas. It includes those that were dropped.
-CREATE OR REPLACE FUNCTION quorate.remembered_sequences(schemas text[], other_schemas text[]) RETURNS oid[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT ARRAY(SELECT r.sequence FROM (SELECT sequence FROM quorate.last_mark UNION SELECT sequence FROM quorate.unmarked) r
-                  WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = r.sequence
-                                       AND (n.nspname = ANY (other_schemas) OR cardinality(schemas) > 0 AND n.nspname <> ALL (schemas))))
-$$;
+-- is_selected reports whether a sequence is in one of schemas, or in any if that is empty, but not in
+-- other_schemas. One that was dropped is always selected.
+CREATE OR REPLACE FUNCTION quorate.is_selected(sequence oid, schemas text[], other_schemas text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN schemas = '{}' AND other_schemas = '{}' OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE c.oid = sequence AND (n.nspname = ANY (other_schemas) OR cardinality(schemas) > 0 AND n.nspname <> ALL (schemas)));
+END $$;
 
 -- restore_marks moves sequences that are behind what is remembered of them, before the region hands
--- out their values. It forgets what was remembered: from then on clients may set the sequences back.
+-- out their values. It forgets the marks: from then on clients may set the sequences back.
 DROP FUNCTION IF EXISTS quorate.restore_marks(text[], text[]);
 CREATE OR REPLACE FUNCTION quorate.restore_marks(sequences oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -91,10 +99,9 @@ BEGIN
           WHERE c.oid = mark.sequence AND CASE WHEN c.relfilenode = mark.file AND mark.value BETWEEN q.seqmin AND q.seqmax
                 THEN coalesce((mark.value::numeric - pg_sequence_last_value(q.seqrelid)) * q.seqincrement > 0, true) END;
     END LOOP;
-    FOR mark IN DELETE FROM quorate.unmarked u WHERE u.sequence = ANY (sequences) RETURNING u.* LOOP
-        PERFORM quorate.raise_sequence(c.oid, mark.value) FROM pg_class c WHERE c.oid = mark.sequence AND c.relfilenode = mark.file;
-    END LOOP;
+    PERFORM quorate.raise_sequence(u.sequence, u.value) FROM quorate.unmarked u
+      WHERE u.sequence = ANY (sequences) AND u.file = (SELECT c.relfilenode FROM pg_class c WHERE c.oid = u.sequence);
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.note_marks(oid[], bigint[]), quorate.raise_sequence(regclass, bigint), quorate.note_stored(oid[], oid[], bigint[]),
-    quorate.remembered_sequences(text[], text[]), quorate.restore_marks(oid[]) FROM PUBLIC;
+    quorate.is_selected(oid, text[], text[]), quorate.restore_marks(oid[]) FROM PUBLIC;

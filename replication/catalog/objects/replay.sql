@@ -51,12 +51,14 @@ BEGIN
     END IF;
     IF marks IS NOT NULL THEN
         PERFORM quorate.resume_marks(marks);
-        PERFORM quorate.follow_sequences((settings->>'quorate.sequences')::jsonb);
     END IF;
 
     PERFORM set_config(c.key, c.value, true) FROM jsonb_each_text(changed) c;
     IF superuser AND NOT is_super THEN
         UPDATE pg_authid SET rolsuper = false WHERE oid = runs_as;
+    END IF;
+    IF marks IS NOT NULL THEN
+        PERFORM quorate.follow_sequences((settings->>'quorate.sequences')::jsonb);
     END IF;
     PERFORM quorate.wake_event_triggers(silenced);
     RETURN true;

@@ -68,10 +68,34 @@ END $$;
 
 -- follow_sequences moves sequences that are behind the values that altered_sequences returned. A
 -- command that creates a sequence may have numbered the rows of a table with it, in the leader only.
+--
+-- The same transaction may go on with setval, usually to the highest key of a table that has rows.
+-- No mark shows that until the COMMIT has returned, so such a sequence is moved past its column too.
+-- That is left out where it would mean reading much, and it cannot make replay stop.
 CREATE OR REPLACE FUNCTION quorate.follow_sequences(states jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    owned    record;
+    farthest bigint;
 BEGIN
     PERFORM quorate.raise_sequence(to_regclass(l.name), l.value) FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean) WHERE l.called;
+    FOR owned IN
+        SELECT q.seqrelid, a.attrelid::regclass AS relation, a.attnum, a.attname, CASE WHEN q.seqincrement > 0 THEN 'max' ELSE 'min' END AS aggregate
+          FROM jsonb_to_recordset(states) l (name text) JOIN pg_sequence q ON q.seqrelid = to_regclass(l.name)
+          JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = q.seqrelid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
+          JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+    LOOP
+        CONTINUE WHEN (SELECT sum(pg_relation_size(member)) FROM unnest(quorate.family(owned.relation)) member) NOT BETWEEN 1 AND CASE WHEN EXISTS (
+            SELECT FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am m ON m.oid = x.relam
+             WHERE i.indrelid = owned.relation AND i.indkey[0] = owned.attnum AND i.indisvalid AND i.indpred IS NULL AND m.amname = 'btree') THEN 'Infinity'::numeric ELSE 32e6 END;
+        BEGIN
+            farthest := quorate.read_as_owner(owned.relation, format('SELECT coalesce(%s(%I)::text, %L) FROM %s', owned.aggregate, owned.attname, 'none', owned.relation));
+        EXCEPTION
+            WHEN lock_not_available THEN RAISE; -- replay tries again
+            WHEN OTHERS THEN CONTINUE; -- the table has no rows, or a function of its owner fails
+        END;
+        PERFORM quorate.note_stored(ARRAY[owned.seqrelid], ARRAY[owned.relation::oid], ARRAY[farthest]);
+    END LOOP;
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.follow_sequences(jsonb), quorate.altered_sequences(text), quorate.suspend_marks(jsonb), quorate.resume_marks(jsonb) FROM PUBLIC;
