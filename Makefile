@@ -74,7 +74,7 @@ RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
 # These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last.
 GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
-# clients, or much data, and another test of a cluster covers each one's feature.
+# clients, or much data.
 HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|SlotsFollowTheMembers|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(large_transaction|seed_killed_half_way)$$
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
 LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
