@@ -40,7 +40,7 @@ spec:
     - {name: postgres, port: 5432, targetPort: 7464}
     - {name: postgres-read, port: 5433, targetPort: 7465}
 ---
-# For the sidecars of the other regions, also before this one is ready. Without TLS, whoever reaches this port can read
+# For the sidecars of the other regions, also before this one is ready. Without TLS, anyone who reaches this port can read
 # and change everything. Add section tls above before you publish it with type LoadBalancer.
 apiVersion: v1
 kind: Service
