@@ -80,8 +80,9 @@ type bare struct {
 	oid          uint32
 	online       bool
 	kind         string
-	owner        uint32 // see target.owner
-	was          string // the flags as JSON
+	owner        uint32   // see target.owner
+	was          string   // the flags as JSON
+	paths        []string // statements that undo quorate.give_paths
 }
 
 func (b *bare) quoted() string { return pgx.Identifier{b.schema, b.name}.Sanitize() }
@@ -99,6 +100,9 @@ func (a *applier) strip(schema, name string, online bool) (*bare, error) {
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look for %s: %w", b.quoted(), err)
+	}
+	if err := a.s.conn.QueryRow(a.ctx, "SELECT quorate.give_paths($1::oid)", b.oid).Scan(&b.paths); err != nil {
+		return nil, fmt.Errorf("prepare the functions of %s: %w", b.quoted(), err)
 	}
 	lock := "LOCK TABLE ONLY " + b.quoted() + " IN ACCESS EXCLUSIVE MODE"
 	if b.kind == "m" {
@@ -156,7 +160,7 @@ func (b *bare) empty(a *applier) error {
 	if b.online {
 		sql = "DELETE FROM ONLY " + b.quoted()
 	}
-	if _, err := a.s.conn.PgConn().Exec(a.ctx, sql).ReadAll(); err != nil {
+	if _, err := a.s.conn.Exec(a.ctx, "SELECT quorate.plan_as_owner($1::oid, $2)", b.oid, sql); err != nil {
 		return fmt.Errorf("empty %s: %w", b.quoted(), err)
 	}
 	return nil
@@ -205,7 +209,11 @@ func (b *bare) dress(a *applier, filled bool) error {
 			relchecks = w.relchecks, relispartition = w.relispartition, relrowsecurity = w.relrowsecurity,
 			relforcerowsecurity = w.relforcerowsecurity, relreplident = w.relreplident
 		FROM jsonb_populate_record(NULL::pg_class, $4::jsonb) w WHERE c.oid = $1`
-	if _, err := a.s.conn.Exec(a.ctx, sql, b.oid, b.kind, filled, b.was); err != nil {
+	_, err := a.s.conn.Exec(a.ctx, sql, b.oid, b.kind, filled, b.was)
+	if err == nil && len(b.paths) > 0 {
+		_, err = a.s.conn.PgConn().Exec(a.ctx, strings.Join(b.paths, "; ")).ReadAll()
+	}
+	if err != nil {
 		return fmt.Errorf("end the filling of %s: %w", b.quoted(), err)
 	}
 	return nil

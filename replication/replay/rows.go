@@ -4,13 +4,15 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"quorate/replication/login"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/asowner"
 	"quorate/replication/entry"
+	"quorate/replication/login"
 )
 
 // RowsQuery selects rows of one table by their keys.
@@ -40,7 +42,7 @@ func ConnectRows(ctx context.Context, connString, snapshotName string) (*RowRead
 	}
 	_, err = conn.PgConn().Exec(ctx, planningOff()).ReadAll()
 	if err == nil {
-		_, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+		_, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ WRITE") // for asowner; it never commits
 	}
 	if err == nil {
 		_, err = conn.Exec(ctx, "SET TRANSACTION SNAPSHOT '"+strings.ReplaceAll(snapshotName, "'", "''")+"'")
@@ -75,7 +77,20 @@ func (r *RowReader) Copy(ctx context.Context, q RowsQuery, w io.Writer) (rows in
 		columns[i] = "t." + p.cols[i].name
 	}
 	sql := "SELECT " + strings.Join(columns, ", ") + " FROM " + p.target.only() + p.target.name + " AS t, " + p.unnest(p.key) + " WHERE " + p.whereMany()
-	rr := r.conn.PgConn().ExecParams(ctx, withNumbers(sql), keys.arrays(), nil, nil, nil)
+	sql = strings.ReplaceAll(sql, parameterMark+"::", parameterMark+"::pg_catalog.text::")
+	query := asowner.Query{Table: p.target.oid, SQL: string(withValues(sql, keys.arrays())), Path: strings.Join(append([]string{"pg_catalog"}, p.target.path...), ", ")}
+	err = asowner.Read(ctx, r.conn, query, func(sql string) (err error) {
+		rows, err = copyResult(r.conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil), w)
+		return err
+	})
+	if err != nil {
+		return fail(err)
+	}
+	return rows, nil
+}
+
+// copyResult writes rows in COPY's text format, and returns their number.
+func copyResult(rr *pgconn.ResultReader, w io.Writer) (rows int64, err error) {
 	var line []byte
 	for rr.NextRow() {
 		line = line[:0]
@@ -91,14 +106,12 @@ func (r *RowReader) Copy(ctx context.Context, q RowsQuery, w io.Writer) (rows in
 		}
 		if _, err := w.Write(append(line, '\n')); err != nil {
 			_, _ = rr.Close() // the first error is the one to return
-			return fail(err)
+			return rows, err
 		}
 		rows++
 	}
-	if _, err := rr.Close(); err != nil {
-		return fail(err)
-	}
-	return rows, nil
+	_, err = rr.Close()
+	return rows, err
 }
 
 func (r *RowReader) plan(ctx context.Context, q *RowsQuery) (*plan, error) {

@@ -28,6 +28,7 @@ DECLARE
     chunk  CONSTANT integer := 262144;
     header jsonb;
     names  text;
+    rows   refcursor := 'quorate_contents';
     line   text;
     lines  text[] := '{}';
     size   integer := 0;
@@ -44,7 +45,10 @@ BEGIN
                       FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '') l
      WHERE c.oid = relation;
     IF filled AND NOT unlogged THEN
-        FOR line IN EXECUTE format('SELECT ROW(%s)::text FROM ONLY %s', names, relation::regclass) LOOP
+        PERFORM quorate.plan_as_owner(relation, format('DECLARE %I NO SCROLL CURSOR FOR SELECT ROW(%s)::text FROM ONLY %s', rows, names, relation::regclass));
+        LOOP
+            FETCH rows INTO line;
+            EXIT WHEN NOT FOUND;
             IF size > 0 AND size + length(line) > chunk THEN
                 PERFORM quorate.send('quorate.ddl.contents', (header || jsonb_build_object('first', first))::text || E'\n' || array_to_string(lines, ''));
                 lines := '{}';
@@ -54,6 +58,7 @@ BEGIN
             lines := lines || line;
             size := size + length(line);
         END LOOP;
+        CLOSE rows;
     END IF;
     PERFORM quorate.send('quorate.ddl.contents',
         (header || jsonb_build_object('first', first, 'last', true, 'filled', filled))::text || E'\n' || array_to_string(lines, ''));

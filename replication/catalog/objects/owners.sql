@@ -77,6 +77,19 @@ BEGIN
     END LOOP;
 END $$;
 
+-- plan_as_owner is run_as_owner for a statement that stores no values, so that only its plan can run a user's
+-- code. Most tables have none, and do without confinement. A transaction that keeps its snapshot may not see
+-- all indexes that the planner does.
+CREATE OR REPLACE FUNCTION quorate.plan_as_owner(relation regclass, statement text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion = off AS $$
+BEGIN
+    IF current_setting('transaction_isolation') <> 'read committed' OR quorate.reading_runs_code(relation) THEN
+        PERFORM quorate.run_as_owner(relation, statement);
+    ELSE
+        EXECUTE statement;
+    END IF;
+END $$;
+
 -- read_as_owner is run_as_owner for a query of one text. An exception carries that text out of the
 -- confinement, and rolls back whatever the owner's code has written. Confinement takes turns with the
 -- replay of other shards, so a query that runs no such code does without it.
@@ -103,4 +116,4 @@ END $$;
 
 GRANT EXECUTE ON FUNCTION quorate.answer(text) TO PUBLIC;
 REVOKE ALL ON FUNCTION quorate.planned_expressions(regclass), quorate.reading_runs_code(regclass), quorate.give_paths(regclass),
-    quorate.ordinary_owner(regclass), quorate.run_as_owner(regclass, text), quorate.read_as_owner(regclass, text) FROM PUBLIC;
+    quorate.ordinary_owner(regclass), quorate.run_as_owner(regclass, text), quorate.plan_as_owner(regclass, text), quorate.read_as_owner(regclass, text) FROM PUBLIC;

@@ -71,11 +71,12 @@ END $$;
 --
 -- The same transaction may go on with setval, usually to the highest key of a table that has rows.
 -- No mark shows that until the COMMIT has returned, so such a sequence is moved past its column too.
--- That is left out where it would mean reading much, and it cannot make replay stop.
+-- That is left out where it would mean reading much, or where a function of the table's owner fails.
 CREATE OR REPLACE FUNCTION quorate.follow_sequences(states jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     owned    record;
+    member   regclass;
     farthest bigint;
 BEGIN
     PERFORM quorate.raise_sequence(to_regclass(l.name), l.value) FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean) WHERE l.called;
@@ -85,16 +86,23 @@ BEGIN
           JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = q.seqrelid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
           JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
     LOOP
-        CONTINUE WHEN (SELECT sum(pg_relation_size(member)) FROM unnest(quorate.family(owned.relation)) member) NOT BETWEEN 1 AND CASE WHEN EXISTS (
+        CONTINUE WHEN (SELECT sum(pg_relation_size(m)) FROM unnest(quorate.family(owned.relation)) m) NOT BETWEEN 1 AND CASE WHEN EXISTS (
             SELECT FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am m ON m.oid = x.relam
              WHERE i.indrelid = owned.relation AND i.indkey[0] = owned.attnum AND i.indisvalid AND i.indpred IS NULL AND m.amname = 'btree') THEN 'Infinity'::numeric ELSE 32e6 END;
-        BEGIN
-            farthest := quorate.read_as_owner(owned.relation, format('SELECT coalesce(%s(%I)::text, %L) FROM %s', owned.aggregate, owned.attname, 'none', owned.relation));
-        EXCEPTION
-            WHEN lock_not_available THEN RAISE; -- replay tries again
-            WHEN OTHERS THEN CONTINUE; -- the table has no rows, or a function of its owner fails
-        END;
-        PERFORM quorate.note_stored(ARRAY[owned.seqrelid], ARRAY[owned.relation::oid], ARRAY[farthest]);
+        -- Each partition and each child may have another owner.
+        FOR member IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (quorate.family(owned.relation)) AND c.relkind = 'r' AND pg_relation_size(c.oid) > 0 LOOP
+            BEGIN
+                farthest := nullif(quorate.read_as_owner(member, format('SELECT coalesce(%s(%I)::text, %L) FROM ONLY %s', owned.aggregate, owned.attname, '', member)), '');
+            EXCEPTION
+                WHEN lock_not_available OR transaction_rollback OR insufficient_resources OR system_error THEN RAISE; -- replay tries again
+                WHEN OTHERS THEN
+                    RAISE LOG 'sequence % does not follow table %, because a function of that table fails with SQLSTATE %', owned.seqrelid::regclass, member, SQLSTATE;
+                    CONTINUE;
+            END;
+            IF farthest IS NOT NULL THEN
+                PERFORM quorate.note_stored(ARRAY[owned.seqrelid], ARRAY[member::oid], ARRAY[farthest]);
+            END IF;
+        END LOOP;
     END LOOP;
 END $$;
 

@@ -27,10 +27,10 @@ BEGIN
             EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE NOWAIT', t.relation);
             EXECUTE 'SELECT ' || void INTO is_void;
             IF is_void THEN
-                EXECUTE format('TRUNCATE ONLY %s', t.relation);
+                PERFORM quorate.plan_as_owner(t.relation, format('TRUNCATE ONLY %s', t.relation));
             END IF;
         EXCEPTION WHEN lock_not_available THEN
-            EXECUTE format('DELETE FROM ONLY %s WHERE (SELECT %s)', t.relation, void);
+            PERFORM quorate.plan_as_owner(t.relation, format('DELETE FROM ONLY %s WHERE (SELECT %s)', t.relation, void));
         END;
         UPDATE pg_class c SET relhastriggers = t.relhastriggers, relhasrules = t.relhasrules WHERE c.oid = t.relation;
         emptied := emptied + 1;
