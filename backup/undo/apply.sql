@@ -1,5 +1,5 @@
 -- The rest is the same in every script: check the rows, change them, check the constraints.
-ANALYZE pg_temp.undo_row;
+CREATE TEMPORARY TABLE undo_found (wrong bigint, examples text) ON COMMIT DROP;
 DO $undo$
 DECLARE
     u record;            -- a table
@@ -13,17 +13,23 @@ DECLARE
     examples text;
     paths text[] := '{}'; -- statements that take the search_path from functions again
     statement text;
+    runner regclass;     -- the table whose owner runs a statement on two tables
+    owners bigint;
+    -- Functions of a table's owner run in each statement on the table, and must not get a superuser's rights.
+    installed CONSTANT bool := to_regprocedure('quorate.run_as_owner(regclass, text)') IS NOT NULL;
+    as_owner CONSTANT text := CASE WHEN installed THEN 'SELECT quorate.run_as_owner(%L, %L)' ELSE '%2$s' END;
     -- Counts the rows of a FROM clause, and shows the first of them.
-    report CONSTANT text := 'WITH found AS (SELECT left((r.*)::text, 200) AS shown FROM %s)
-        SELECT count(*), (SELECT string_agg(shown, E''\n'') FROM (SELECT shown FROM found LIMIT 10) first) FROM found';
-    of_table CONSTANT text := '(SELECT * FROM pg_temp.undo_row WHERE number = %s AND %I IS NOT NULL) x CROSS JOIN CAST(x.%2$I AS %s) r';
+    report CONSTANT text := 'WITH found AS (SELECT left(concat(r.*), 200) AS shown FROM %s)
+        INSERT INTO pg_temp.undo_found SELECT count(*), (SELECT string_agg(shown, E''\n'') FROM (SELECT shown FROM found LIMIT 10) first) FROM found';
+    outcome CONSTANT text := 'WITH told AS (DELETE FROM pg_temp.undo_found RETURNING *) SELECT * FROM told ORDER BY wrong DESC NULLS LAST';
+    of_table CONSTANT text := '(SELECT * FROM pg_temp.undo_row_%s WHERE %I IS NOT NULL) x CROSS JOIN CAST(x.%2$s_row AS %s) r';
     -- With the statistics of a table that was emptied, the joins below would take quadratic time.
     refresh CONSTANT text := (SELECT 'ANALYZE ' || string_agg(name, ', ') FROM pg_temp.undo_table
                                WHERE number IN (SELECT number FROM pg_temp.undo_row GROUP BY number HAVING count(*) > 100));
     advice CONSTANT text := 'Nothing was changed. Delete the lines of these rows from the script to leave them as they are.';
 BEGIN
     -- Functions in the indexes of these tables, and of those that foreign keys join to them, may use names without a schema.
-    IF to_regprocedure('quorate.give_paths(regclass)') IS NOT NULL THEN
+    IF installed THEN
         FOR u IN WITH changed AS (SELECT a.relid FROM pg_temp.undo_table t,
                                   LATERAL (SELECT t.name::regclass UNION SELECT relid FROM pg_partition_ancestors(t.name::regclass)) a (relid))
                  SELECT name::regclass::oid AS relation FROM pg_temp.undo_table
@@ -32,6 +38,7 @@ BEGIN
         END LOOP;
         PERFORM; -- EXECUTE plans before it looks at what the last command has written
     END IF;
+    UPDATE pg_class SET relacl = ARRAY[makeaclitem(0, relowner, 'INSERT', false)] WHERE oid = 'pg_temp.undo_found'::regclass;
     IF refresh IS NOT NULL THEN
         EXECUTE refresh;
     END IF;
@@ -54,6 +61,21 @@ BEGIN
             RAISE 'triggers or rules of % would fire: %', u.name, examples USING HINT = 'They are enabled for replicas. Disable them for the time of this script.';
         END IF;
 
+        IF NOT installed AND NOT (SELECT r.rolsuper FROM pg_class t JOIN pg_roles r ON r.oid = t.relowner WHERE t.oid = u.relation) THEN
+            RAISE 'functions of the owner of % would run as a superuser', u.name USING HINT = 'Run this script in a cluster of the version that has written it.';
+        END IF;
+        -- The first write of a transaction queues a deferred trigger where there are shards, which an owner's statement cannot.
+        IF installed THEN
+            PERFORM quorate.enter(quorate.shard_of(u.relation), 'UPDATE', u.relation) WHERE EXISTS (SELECT FROM quorate.shard);
+        END IF;
+        -- An owner may read only the lines about its own table.
+        EXECUTE format('CREATE TEMPORARY TABLE undo_row_%s (before text, after text, equal_rows bigint, before_row %s, after_row %2$s) ON COMMIT DROP', u.number, u.name);
+        EXECUTE format('INSERT INTO pg_temp.undo_row_%s (before, after, equal_rows) SELECT before, after, equal_rows FROM pg_temp.undo_row WHERE number = %1$s', u.number);
+        UPDATE pg_class l SET relacl = ARRAY[makeaclitem(t.relowner, l.relowner, 'SELECT', false), makeaclitem(t.relowner, l.relowner, 'UPDATE', false)]
+          FROM pg_class t WHERE t.oid = u.relation AND l.oid = format('pg_temp.undo_row_%s', u.number)::regclass;
+        EXECUTE format(as_owner, u.name, format('UPDATE pg_temp.undo_row_%s SET before_row = before::%s, after_row = after::%2$s', u.number, u.name));
+        EXECUTE format('ANALYZE pg_temp.undo_row_%s (before, after)', u.number);
+
         rows_before := format(of_table, u.number, 'before', u.name);
         rows_after := format(of_table, u.number, 'after', u.name);
         SELECT string_agg(quote_ident(attname), ', '), string_agg(format('%I = r.%1$I', attname), ', ') FILTER (WHERE attidentity <> 'a') INTO stored, settable
@@ -61,43 +83,47 @@ BEGIN
         updated := false;
 
         IF u.same_key = '' THEN
-            EXECUTE format(report, format('(SELECT DISTINCT coalesce(before, after) AS content, equal_rows FROM pg_temp.undo_row WHERE number = %s) x
+            EXECUTE format(as_owner, u.name, format(report, format('(SELECT DISTINCT ON (coalesce(before, after))
+                       CASE WHEN before IS NULL THEN after_row ELSE before_row END AS content, equal_rows FROM pg_temp.undo_row_%s) x
                 CROSS JOIN CAST(x.content AS %s) r
-                LEFT JOIN (SELECT (t.*)::text AS content, count(*) AS n FROM ONLY %2$s t GROUP BY 1) present ON present.content = (r.*)::text
-                WHERE coalesce(present.n, 0) <> x.equal_rows', u.number, u.name)) INTO wrong, examples;
+                LEFT JOIN (SELECT concat(t.*) AS content, count(*) AS n FROM ONLY %2$s t GROUP BY 1) present ON present.content = concat(r.*)
+                WHERE coalesce(present.n, 0) <> x.equal_rows', u.number, u.name)));
+            EXECUTE outcome INTO wrong, examples;
         ELSE
-            EXECUTE format(report, format('%s WHERE NOT EXISTS (SELECT FROM ONLY %s t WHERE %s AND (t.*)::text = (r.*)::text)',
-                rows_after, u.name, u.same_key)) INTO wrong, examples;
+            EXECUTE format(as_owner, u.name, format(report, format('%s WHERE NOT EXISTS (SELECT FROM ONLY %s t WHERE %s AND concat(t.*) = concat(r.*))',
+                rows_after, u.name, u.same_key)));
+            EXECUTE outcome INTO wrong, examples;
         END IF;
         IF wrong > 0 THEN
             RAISE '% rows of % have changed since', wrong, u.name USING DETAIL = examples, HINT = advice;
         END IF;
 
         IF u.same_key = '' THEN
-            EXECUTE format('DELETE FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT place FROM (
+            EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT place FROM (
                 SELECT t.ctid AS place, surplus.n, row_number() OVER (PARTITION BY surplus.content) AS i
-                  FROM ONLY %1$s t JOIN (SELECT (r.*)::text AS content, count(*) AS n FROM %s GROUP BY 1) surplus ON surplus.content = (t.*)::text) equal
-                 WHERE i <= n))', u.name, rows_after);
+                  FROM ONLY %1$s t JOIN (SELECT concat(r.*) AS content, count(*) AS n FROM %s GROUP BY 1) surplus ON surplus.content = concat(t.*)) equal
+                 WHERE i <= n))', u.name, rows_after));
         ELSE
-            EXECUTE format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NULL AND %s', u.name, rows_after, u.same_key);
+            EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NULL AND %s', u.name, rows_after, u.same_key));
             BEGIN
                 IF settable IS NOT NULL THEN
-                    EXECUTE format('UPDATE ONLY %s t SET %s FROM %s WHERE x.after IS NOT NULL AND %s', u.name, settable, rows_before, u.same_key);
+                    EXECUTE format(as_owner, u.name, format('UPDATE ONLY %s t SET %s FROM %s WHERE x.after IS NOT NULL AND %s', u.name, settable, rows_before, u.same_key));
                     updated := true;
                 END IF;
             EXCEPTION WHEN unique_violation OR exclusion_violation THEN
                 NULL; -- rows that have traded values: delete them all first
             END;
             IF NOT updated THEN
-                EXECUTE format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NOT NULL AND %s', u.name, rows_after, u.same_key);
+                EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NOT NULL AND %s', u.name, rows_after, u.same_key));
             END IF;
-            EXECUTE format(report, format('%s WHERE x.after IS NULL AND EXISTS (SELECT FROM ONLY %s t WHERE %s)', rows_before, u.name, u.same_key)) INTO wrong, examples;
+            EXECUTE format(as_owner, u.name, format(report, format('%s WHERE x.after IS NULL AND EXISTS (SELECT FROM ONLY %s t WHERE %s)', rows_before, u.name, u.same_key)));
+            EXECUTE outcome INTO wrong, examples;
             IF wrong > 0 THEN
                 RAISE '% rows of % have changed since: their keys are in use again', wrong, u.name USING DETAIL = examples, HINT = advice;
             END IF;
         END IF;
-        EXECUTE format('INSERT INTO %s %s OVERRIDING SYSTEM VALUE SELECT %s FROM (SELECT r.* FROM %s WHERE x.after IS NULL OR NOT %L) missing',
-            u.name, '(' || stored || ')', stored, rows_before, updated);
+        EXECUTE format(as_owner, u.name, format('INSERT INTO %s %s OVERRIDING SYSTEM VALUE SELECT %s FROM (SELECT r.* FROM %s WHERE x.after IS NULL OR NOT %L) missing',
+            u.name, '(' || stored || ')', stored, rows_before, updated));
     END LOOP;
     IF refresh IS NOT NULL THEN
         EXECUTE refresh;
@@ -108,7 +134,7 @@ BEGIN
         rows_before := format(of_table, u.number, 'before', u.name);
         rows_after := format(of_table, u.number, 'after', u.name);
         FOR c IN
-            SELECT k.conname, k.conrelid = ANY (family) AS refers, k.confrelid = ANY (family) AS is_referred, to_jsonb(k) ->> 'conperiod' = 'true' AS temporal,
+            SELECT k.conname, k.conrelid, k.confrelid, k.conrelid = ANY (family) AS refers, k.confrelid = ANY (family) AS is_referred, to_jsonb(k) ->> 'conperiod' = 'true' AS temporal,
                    (SELECT CASE relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || oid::regclass FROM pg_class WHERE oid = k.conrelid) AS child,
                    (SELECT CASE relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || oid::regclass FROM pg_class WHERE oid = k.confrelid) AS parent, pairs.*
               FROM (SELECT u.relation::oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(u.relation)) AS family) tables, pg_constraint k,
@@ -124,16 +150,31 @@ BEGIN
             IF c.temporal THEN
                 RAISE 'foreign key % has a PERIOD, which this script cannot check', c.conname USING HINT = 'Drop it for the time of this script.';
             END IF;
+            -- A plan runs code of the table's owner, if it has any. The first check reads the parent, the second both tables.
+            runner := NULL;
+            IF installed THEN
+                SELECT min(t::oid), count(DISTINCT quorate.ordinary_owner(t)) INTO runner, owners
+                  FROM unnest(ARRAY[c.confrelid, CASE WHEN c.is_referred THEN c.conrelid END]::regclass[]) t
+                 WHERE quorate.ordinary_owner(t) IS NOT NULL AND quorate.reading_runs_code(t);
+                IF owners > 1 THEN
+                    RAISE 'foreign key % joins tables with functions of different owners, so this script cannot check it', c.conname USING HINT = 'Drop it for the time of this script.';
+                END IF;
+                UPDATE pg_class l SET relacl = l.relacl || makeaclitem(quorate.ordinary_owner(runner), l.relowner, 'SELECT', false)
+                 WHERE runner IS NOT NULL AND l.oid = format('pg_temp.undo_row_%s', u.number)::regclass;
+            END IF;
+            statement := CASE WHEN runner IS NULL THEN '%2$s' ELSE as_owner END;
             IF c.refers THEN
-                EXECUTE format(report, format('%s WHERE num_nulls(%s) = 0 AND NOT EXISTS (SELECT FROM %s p WHERE %s FOR KEY SHARE)',
-                    rows_before, c.referring, c.parent, c.parent_of_row)) INTO wrong, examples;
+                EXECUTE format(statement, runner, format(report, format('%s WHERE num_nulls(%s) = 0 AND NOT EXISTS (SELECT FROM %s p WHERE %s FOR KEY SHARE)',
+                    rows_before, c.referring, c.parent, c.parent_of_row)));
+                EXECUTE outcome INTO wrong, examples;
                 IF wrong > 0 THEN
                     RAISE '% rows of % would refer to rows that are gone, against foreign key %', wrong, u.name, c.conname USING DETAIL = examples, HINT = advice;
                 END IF;
             END IF;
             IF c.is_referred THEN
-                EXECUTE format(report, format('%s WHERE EXISTS (SELECT FROM %s f WHERE %s AND NOT EXISTS (SELECT FROM %s p WHERE %s))',
-                    rows_after, c.child, c.child_of_row, c.parent, c.parent_of_child)) INTO wrong, examples;
+                EXECUTE format(statement, runner, format(report, format('%s WHERE EXISTS (SELECT FROM %s f WHERE %s AND NOT EXISTS (SELECT FROM %s p WHERE %s))',
+                    rows_after, c.child, c.child_of_row, c.parent, c.parent_of_child)));
+                EXECUTE outcome INTO wrong, examples;
                 IF wrong > 0 THEN
                     RAISE '% rows of % are referred to since, by foreign key %', wrong, u.name, c.conname USING DETAIL = examples, HINT = advice;
                 END IF;
@@ -149,8 +190,9 @@ BEGIN
             IF c.indisexclusion THEN
                 RAISE 'exclusion constraint % is deferrable, so this script cannot check it', c.conname USING HINT = 'Drop it for the time of this script.';
             END IF;
-            EXECUTE format(report, format('(SELECT %s FROM ONLY %s WHERE %L OR num_nulls(%1$s) = 0 GROUP BY %1$s HAVING count(*) > 1) r',
-                c.key, u.name, c.indnullsnotdistinct)) INTO wrong, examples;
+            EXECUTE format(as_owner, u.name, format(report, format('(SELECT %s FROM ONLY %s WHERE %L OR num_nulls(%1$s) = 0 GROUP BY %1$s HAVING count(*) > 1) r',
+                c.key, u.name, c.indnullsnotdistinct)));
+            EXECUTE outcome INTO wrong, examples;
             IF wrong > 0 THEN
                 RAISE '% values of % are in use again, against constraint %', wrong, u.name, c.conname USING DETAIL = examples, HINT = advice;
             END IF;
@@ -166,8 +208,9 @@ BEGIN
           JOIN pg_sequence s ON s.seqrelid = d.objid
          WHERE t.restarted
     LOOP
-        EXECUTE format('SELECT setval($1, used) FROM (SELECT %s(%I) AS used FROM ONLY %s) t WHERE $2 * used::numeric >= $2 * coalesce(pg_sequence_last_value($1), $3)::numeric',
-            CASE c.direction WHEN 1 THEN 'max' ELSE 'min' END, c.attname, c.name) USING c.sequence, c.direction, c.seqstart;
+        EXECUTE format(as_owner, c.name, format('SELECT setval(%L, used) FROM (SELECT %s(%I) AS used FROM ONLY %s) t
+             WHERE %s * used::numeric >= %5$s * coalesce(pg_sequence_last_value(%1$L), %6$s)::numeric',
+            c.sequence, CASE c.direction WHEN 1 THEN 'max' ELSE 'min' END, c.attname, c.name, c.direction, c.seqstart));
     END LOOP;
     FOREACH statement IN ARRAY paths LOOP
         EXECUTE statement;

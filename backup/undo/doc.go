@@ -11,4 +11,5 @@
 //     each key that the transaction freed is still free.
 //   - Nothing happens twice: no trigger, rule or cascade fires, because what they did is among the
 //     rows. The constraints that PostgreSQL checks by triggers are checked by the script.
+//   - No rights are lent: each statement on a table goes through quorate.run_as_owner.
 package undo

@@ -32,6 +32,7 @@ const preamble = `-- Takes back slot %d of shard %s, which committed in region %
 BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL session_replication_role = replica; -- what triggers did is among the rows below
 SET LOCAL row_security = off;
+SET LOCAL constraint_exclusion = off;
 `
 
 const tables = `

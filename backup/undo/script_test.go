@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 	"quorate/replication/textform"
 )
 
@@ -25,7 +26,7 @@ type database struct {
 }
 
 var schema = []string{
-	"CREATE SCHEMA quorate", "CREATE EXTENSION ltree",
+	"CREATE EXTENSION ltree", "CREATE ROLE tenant", "GRANT CREATE ON SCHEMA public TO tenant", "SET ROLE tenant",
 	"CREATE TABLE parent (id int PRIMARY KEY, place int UNIQUE, r text, twice int GENERATED ALWAYS AS (id * 2) STORED, serial int GENERATED ALWAYS AS IDENTITY)",
 	"CREATE TABLE child (id int, parent int REFERENCES parent ON DELETE CASCADE ON UPDATE CASCADE, t float8, x json, PRIMARY KEY (id)) PARTITION BY RANGE (id)",
 	"CREATE TABLE low PARTITION OF child FOR VALUES FROM (MINVALUE) TO (5)", "CREATE TABLE high PARTITION OF child DEFAULT",
@@ -34,6 +35,10 @@ var schema = []string{
 	"CREATE TABLE audit (what text)", "CREATE TABLE numbered (id serial PRIMARY KEY)", "CREATE TABLE bare ()",
 	"CREATE FUNCTION noted() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.audit VALUES (TG_OP); RETURN NULL; END $$",
 	"CREATE TRIGGER noted AFTER INSERT OR DELETE ON parent FOR EACH ROW EXECUTE FUNCTION noted()",
+	// Each of these fails a superuser.
+	`CREATE FUNCTION modest(int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN ASSERT current_user = 'tenant', current_query(); RETURN 0; END $$`,
+	"CREATE INDEX ON child ((id + modest(0)))", "CREATE STATISTICS uneven ON (id + modest(0)), r FROM parent", "ALTER TABLE audit ADD CHECK (modest(length(what)) = 0)",
+	"CREATE FUNCTION shown(audit) RETURNS text LANGUAGE sql RETURN 'a row'", "CREATE CAST (audit AS text) WITH FUNCTION shown(audit)",
 	"SET timezone = 'Asia/Kolkata'", "SET extra_float_digits = -3",
 }
 
@@ -44,6 +49,9 @@ var leaves = []string{"parent", "low", "high", odd, "audit", "numbered", "bare"}
 func newDatabase(t *testing.T) *database {
 	d := &database{T: t, server: postgrestest.Start(t, map[string]string{"fsync": "off"})}
 	d.conn, d.own = postgrestest.Connect(t, d.server, "postgres"), postgrestest.Connect(t, d.server, "postgres")
+	if err := catalog.Prepare(t.Context(), d.own); err != nil {
+		t.Fatal(err)
+	}
 	postgrestest.Exec(t, d.conn, schema...)
 	for name, value := range textform.Settings() {
 		postgrestest.Exec(t, d.own, fmt.Sprintf("SET %s = '%s'", name, value))
@@ -80,8 +88,10 @@ type rows map[string]int
 
 func (d *database) rows() rows {
 	all := rows{}
+	postgrestest.Exec(d, d.conn, "BEGIN", "SET LOCAL extra_float_digits = 3")
+	defer postgrestest.Exec(d, d.conn, "COMMIT")
 	for _, name := range leaves {
-		found, _ := d.own.Query(d.Context(), "SELECT (t.*)::text FROM public."+name+" t")
+		found, _ := d.conn.Query(d.Context(), "SELECT concat(t.*) FROM public."+name+" t")
 		var text string
 		if _, err := pgx.ForEachRow(found, []any{&text}, func() error { all[name+text]++; return nil }); err != nil {
 			d.Fatal(err)
@@ -215,7 +225,7 @@ func TestScriptAfterRestartIdentity(t *testing.T) {
 	postgrestest.Exec(t, d.conn, "INSERT INTO numbered DEFAULT VALUES")
 
 	// As autovacuum leaves a table that was emptied. A nested loop would take many minutes.
-	postgrestest.Exec(t, d.conn, "UPDATE pg_class SET reltuples = 1 WHERE relname = 'numbered'", "ALTER DATABASE postgres SET statement_timeout = '2min'")
+	postgrestest.Exec(t, d.own, "UPDATE pg_class SET reltuples = 1 WHERE relname = 'numbered'", "ALTER DATABASE postgres SET statement_timeout = '2min'")
 	if out, _ := d.run(script); !strings.Contains(out, "60000 rows of public.numbered have changed since") {
 		t.Errorf("a second run: %s", out)
 	}

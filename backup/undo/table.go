@@ -10,9 +10,6 @@ import (
 	"quorate/replication/discreet"
 )
 
-// copies holds the rows of all tables as they were before the transaction, as text.
-const copies = "quorate.undo_before"
-
 // table is one that the transaction has changed.
 type table struct {
 	id        uint32 // in the log
@@ -57,49 +54,55 @@ func (t *table) checkPartitioning(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// rows is the query for the key and the text of each row.
-func (t *table) rows() string {
-	return fmt.Sprintf(`SELECT ROW(%s)::text COLLATE "C" AS key, (t.*)::text COLLATE "C" AS content FROM ONLY %s t`, t.pairBy, t.name)
+// copies names the table that holds the rows as text, from before and after the transaction. Each table has
+// its own, because the table's owner may write to it.
+func (t *table) copies() string { return fmt.Sprint("quorate.undo_rows_", t.number) }
+
+// copyRows adds the present rows to the copies. A cast to text could be one that the owner has defined.
+func (t *table) copyRows(ctx context.Context, conn *pgx.Conn, old bool) error {
+	statement := fmt.Sprintf(`INSERT INTO %s SELECT ROW(%s)::text, format('%%s', t.*), %t FROM ONLY %s t`, t.copies(), t.pairBy, old, t.name)
+	_, err := conn.Exec(ctx, "SELECT quorate.run_as_owner($1::text::regclass, $2)", t.name, statement)
+	return err
 }
 
-// givePaths lets the functions in the tables' indexes find names without a schema. The database is
-// dropped afterwards, so they may keep their paths.
-func givePaths(ctx context.Context, conn *pgx.Conn, tables []*table) error {
-	for _, t := range tables {
-		if _, err := conn.Exec(ctx, "SELECT quorate.give_paths(to_regclass($1))", t.name); err != nil {
-			return fmt.Errorf("prepare the functions of %s: %w", t.name, err)
-		}
+// createCopies creates that table.
+func (t *table) createCopies(ctx context.Context, conn *pgx.Conn) error {
+	var owner string
+	if err := conn.QueryRow(ctx, "SELECT relowner::regrole::text FROM pg_class WHERE oid = $1::text::regclass", t.name).Scan(&owner); err != nil {
+		return err
 	}
-	return nil
+	_, err := conn.PgConn().Exec(ctx, fmt.Sprintf(`DROP TABLE IF EXISTS %[1]s; CREATE UNLOGGED TABLE %[1]s (key text COLLATE "C", content text COLLATE "C", old bool);
+		GRANT INSERT ON %[1]s TO %[2]s`, t.copies(), owner)).ReadAll()
+	return err
 }
 
 func copyTables(ctx context.Context, conn *pgx.Conn, tables []*table) error {
-	_, err := conn.PgConn().Exec(ctx, "DROP TABLE IF EXISTS "+copies+"; CREATE TABLE "+copies+` (number int, key text COLLATE "C", content text COLLATE "C");
-		CREATE INDEX ON `+copies+" USING brin (number)").ReadAll()
-	if err != nil {
-		return fmt.Errorf("create the table for the old rows: %w", err)
-	}
 	for _, t := range tables {
-		if err = t.checkPartitioning(ctx, conn); err == nil {
+		err := t.checkPartitioning(ctx, conn)
+		if err == nil {
 			err = t.describe(ctx, conn)
 		}
 		if err == nil {
-			_, err = conn.Exec(ctx, fmt.Sprintf("INSERT INTO %s SELECT %d, * FROM (%s) old", copies, t.number, t.rows()))
+			err = t.createCopies(ctx, conn)
+		}
+		if err == nil {
+			err = t.copyRows(ctx, conn, true)
 		}
 		if err != nil {
 			return fmt.Errorf("copy the old rows of %s: %w", t.name, discreet.Error(err))
 		}
 	}
-	_, err = conn.Exec(ctx, "SELECT brin_summarize_new_values(indexrelid) FROM pg_index WHERE indrelid = '"+copies+"'::regclass")
-	return err
+	return nil
 }
 
 // differences calls f with the literals for each row that the transaction has changed: as it was,
 // as it was left, and, without a key, how many such rows were left.
 func (t *table) differences(ctx context.Context, conn *pgx.Conn, f func(before, after, equal string) error) error {
+	if err := t.copyRows(ctx, conn, false); err != nil {
+		return fmt.Errorf("copy the new rows of %s: %w", t.name, discreet.Error(err))
+	}
 	changed := fmt.Sprintf(`(SELECT key, content, count(*) FILTER (WHERE old) AS before, count(*) FILTER (WHERE NOT old) AS after
-		FROM (SELECT key, content, true AS old FROM %s WHERE number = %d UNION ALL SELECT *, false FROM (%s) new) every
-		GROUP BY key, content HAVING count(*) FILTER (WHERE old) <> count(*) FILTER (WHERE NOT old)) changed`, copies, t.number, t.rows())
+		FROM %s GROUP BY key, content HAVING count(*) FILTER (WHERE old) <> count(*) FILTER (WHERE NOT old)) changed`, t.copies())
 	query := `SELECT quote_nullable(max(content) FILTER (WHERE before > 0)), quote_nullable(max(content) FILTER (WHERE after > 0)), 'NULL'
 		FROM ` + changed + " GROUP BY key ORDER BY length(key), key"
 	if t.sameKey == "" {

@@ -63,9 +63,6 @@ func Write(ctx context.Context, cfg restore.Config, w io.Writer) (Result, error)
 				return err
 			}
 			defer login.Close(conn)
-			if err := givePaths(ctx, conn, tx.tables); err != nil {
-				return err
-			}
 			return f(conn)
 		}
 		target := plan.Target
