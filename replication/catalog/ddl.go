@@ -130,16 +130,17 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	if d.Types != nil && d.Settings != nil {
 		d.Settings["quorate.type_numbers"] = string(d.Types)
 	}
-	settings, err := json.Marshal(d.Settings)
-	if err != nil {
-		return err
-	}
-	var known bool
-	if d.Schema != "" {
-		err = db.QueryRow(ctx, "SELECT quorate.replay_own($1, $2, $3)", d.Owned, string(settings), d.Statement).Scan(&known)
-	} else {
-		err = db.QueryRow(ctx, "SELECT quorate.replay($1, $2, $3, $4)", d.Role, d.Superuser, string(settings), d.Statement).Scan(&known)
-	}
+	known := true
+	err = d.inUsableTablespaces(ctx, db, func() error {
+		settings, err := json.Marshal(d.Settings)
+		if err != nil {
+			return err
+		}
+		if d.Schema != "" {
+			return db.QueryRow(ctx, "SELECT quorate.replay_own($1, $2, $3)", d.Owned, string(settings), d.Statement).Scan(&known)
+		}
+		return db.QueryRow(ctx, "SELECT quorate.replay($1, $2, $3, $4)", d.Role, d.Superuser, string(settings), d.Statement).Scan(&known)
+	})
 	if err != nil {
 		return fmt.Errorf("replay %s as %s: %s: %w", d.Tag, d.Role, Shown(content), err)
 	}

@@ -24,6 +24,8 @@ func TestReplayDDL(t *testing.T) {
 		"event triggers of the application":         applicationsEventTriggers,
 		"a body that names a temporary table":       bodyWithTemporaryTable,
 		"what this server lacks is done without":    doneWithout,
+		"tablespaces that this server lacks":        withoutTablespaces,
+		"an extension that cannot work is refused":  unworkableExtension,
 		"triggers switched off and on by the owner": triggersSwitchedByOwner,
 		"versions of collations are this server's":  versionsOfCollations,
 	} {
@@ -249,5 +251,30 @@ func versionsOfCollations(t *testing.T, r *regions) {
 	postgrestest.Exec(t, r.visiting, "SELECT quorate.refresh_collation('german')")
 	if got := query[string](t, r.visiting, version); got != now {
 		t.Errorf("refreshed here, it is version %s, want %s", got, now)
+	}
+}
+
+// The leader's tablespaces are gone, or forbidden to the role, by the time of replay.
+func withoutTablespaces(t *testing.T, r *regions) {
+	postgrestest.Exec(t, r.own, "SET allow_in_place_tablespaces = on", "CREATE TABLESPACE fast LOCATION ''", `CREATE TABLESPACE "Slow ""one" LOCATION ''`,
+		"CREATE TABLESPACE private LOCATION ''", "CREATE ROLE archivist", "GRANT CREATE ON TABLESPACE private TO archivist")
+	postgrestest.Exec(t, r.client,
+		`CREATE TABLE a (tablespace text DEFAULT 'tablespace fast', "tablespace fast" int PRIMARY KEY USING INDEX TABLESPACE "Slow ""one") TABLESPACE /* ! */ FAST`,
+		"CREATE INDEX ON a (tablespace) TABLESPACE fast WHERE tablespace <> $$ tablespace fast$$", "CREATE TABLE b (id int) PARTITION BY LIST (id) TABLESPACE fast",
+		"CREATE TABLE b1 PARTITION OF b DEFAULT", `ALTER TABLE b1 SET TABLESPACE "Slow ""one", SET (fillfactor = 50)`, "ALTER TABLE b SET TABLESPACE pg_default",
+		"GRANT CREATE ON SCHEMA public TO archivist", "SET ROLE archivist", "CREATE TABLE c () TABLESPACE private",
+		"SET default_tablespace = private", "CREATE TABLE d ()", "RESET default_tablespace", "RESET ROLE")
+	for _, from := range []string{"fast", `"Slow ""one"`, "private"} {
+		postgrestest.Exec(t, r.client, "ALTER TABLE ALL IN TABLESPACE "+from+" SET TABLESPACE pg_default", "ALTER INDEX ALL IN TABLESPACE "+from+" SET TABLESPACE pg_default")
+	}
+	postgrestest.Exec(t, r.own, "DROP TABLESPACE fast", `DROP TABLESPACE "Slow ""one"`, "REVOKE ALL ON TABLESPACE private FROM archivist")
+	r.sameSchema(t)
+}
+
+// The test's servers lack TimescaleDB, so another extension gets its name.
+func unworkableExtension(t *testing.T, r *regions) {
+	_, err := r.client.Exec(ctx(t), "CREATE EXTENSION lo; UPDATE pg_extension SET extname = 'timescaledb' WHERE extname = 'lo'; CREATE EXTENSION tcn")
+	if err == nil || !strings.Contains(err.Error(), "cannot replicate extension timescaledb") {
+		t.Errorf("got %v, want a refusal that names the extension", err)
 	}
 }

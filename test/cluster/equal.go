@@ -145,7 +145,7 @@ func sortGrants(dump string) string {
 
 // stateOf returns everything that must be equal, by name.
 func stateOf(ctx context.Context, dsn string) (map[string]string, error) {
-	dump := exec.CommandContext(ctx, "pg_dump", "-s", "-N", "quorate", "-N", "quorate_fence", "--no-publications", dsn)
+	dump := exec.CommandContext(ctx, "pg_dump", "-s", "-N", "quorate", "-N", "quorate_fence", "--no-publications", "--no-tablespaces", dsn)
 	schema, err := dump.Output()
 	if err != nil {
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
