@@ -40,6 +40,7 @@ var objectFiles = []string{
 	"sequences",
 	"custom_settings",
 	"column_types",
+	"extensions",
 	"ddl",
 	"type_numbers",
 	"ddl_end",
@@ -183,6 +184,9 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 			return err
 		}
 		if err := publishGenerated(ctx, tx, o.Publication); err != nil {
+			return err
+		}
+		if err := hideOwnTables(ctx, tx, o.Publication); err != nil {
 			return err
 		}
 		if _, err := tx.Exec(ctx, `SELECT quorate.make_tell_id(), quorate.note_reached(quorate.applied_slot(quorate.shard()))`); err != nil {

@@ -34,6 +34,9 @@ func KeepPositions(ctx context.Context, conn *pgx.Conn) error {
 		if _, err := tx.Exec(ctx, steps[versionWithoutShards]); err != nil {
 			return fmt.Errorf("create the positions of shards: %w", err)
 		}
+		if err := hideOwnTables(ctx, tx, DefaultPublication); err != nil {
+			return err
+		}
 		_, err := tx.Exec(ctx, "INSERT INTO quorate.version (version, objects) SELECT $1 + 1, objects FROM quorate.version WHERE version = $1", versionWithoutShards)
 		return err
 	})

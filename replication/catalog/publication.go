@@ -76,3 +76,16 @@ func publishGenerated(ctx context.Context, tx pgx.Tx, name string) error {
 	}
 	return nil
 }
+
+// hideOwnTables keeps the changes of schema quorate from the subscribers of publications for all tables, which
+// lack these tables and would stop at them. Logical decoding passes over a table that is marked as the
+// transient copy of another one. A database without such a publication stays as it is.
+func hideOwnTables(ctx context.Context, tx pgx.Tx, ours string) error {
+	const shown = `SELECT r.oid FROM pg_class c JOIN pg_class r ON r.oid IN (c.oid, c.reltoastrelid)
+		WHERE c.relnamespace = 'quorate'::regnamespace AND c.relkind = 'r' AND c.relpersistence = 'p' AND r.relrewrite = 0
+		  AND EXISTS (SELECT FROM pg_publication WHERE puballtables AND pubname <> $1)`
+	if err := execIf(ctx, tx, shown, "UPDATE pg_class SET relrewrite = oid WHERE oid IN ("+shown+")", ours); err != nil {
+		return fmt.Errorf("keep schema %s from the subscribers of all tables: %w", Schema, err)
+	}
+	return nil
+}

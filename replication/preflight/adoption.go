@@ -36,8 +36,8 @@ var changes = []change{
 	{
 		name:  "publications",
 		query: "SELECT quote_ident(pubname) FROM pg_publication WHERE puballtables AND pubname <> '" + catalog.DefaultPublication + "'",
-		text:  "publications FOR ALL TABLES will include the tables of schema quorate, and their subscribers will stop at these",
-		mend:  "CREATE PUBLICATION … FOR TABLES IN SCHEMA with your schemas, and let the subscribers use that",
+		text:  "subscribers of publications FOR ALL TABLES will go on, but cannot be created or refreshed on the server's own port, because they lack the tables of schema quorate",
+		mend:  "after the adoption, move the subscribers to replication slots of the cluster, which also outlast a failover: see docs/subscribers.md",
 	},
 	{
 		name:  "replica_identity",
@@ -60,14 +60,14 @@ var changes = []change{
 	{
 		name:  "tablespaces",
 		query: "SELECT quote_ident(spcname) FROM pg_tablespace WHERE oid >= 16384",
-		text:  "tablespaces are not replicated: a copy of the database puts all tables in the default one, and a region that lacks one stops at a command that names it",
+		text:  "tablespaces are not replicated: a copy of the database puts all tables in the default one, and so does a region that lacks the one that a command names",
 		mend:  "CREATE TABLESPACE with the same name on the server of every region",
 	},
 	{
 		name:  "transaction_ids",
-		query: "SELECT round(next / 1e6) || ' million' FROM pg_snapshot_xmax(pg_current_snapshot()) x, LATERAL (SELECT x::text::numeric) n (next) WHERE next > 1e8",
-		text:  "no other region can lead until it has used up as many transaction ids as this server, which takes about two hours for each billion",
-		mend:  "allow for that time, or set postgres.advance_transaction_ids: false if no application stores transaction ids",
+		query: "SELECT '--transaction-id ' || next FROM pg_snapshot_xmax(pg_current_snapshot()) x, LATERAL (SELECT x::text::numeric) n (next) WHERE next > 1e7",
+		text:  "no other region can lead until its server has reached this one's transaction id, which takes about two hours for each billion transaction ids unless it is given",
+		mend:  "give that option to quorate init --start, or to quorate set-counter, on each new server; quorate join needs none",
 	},
 }
 

@@ -195,6 +195,8 @@ BEGIN
     END IF;
     IF tag IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION') THEN
         PERFORM quorate.refuse_subscription(tag);
+    ELSIF tag = 'CREATE EXTENSION' THEN
+        PERFORM quorate.refuse_unworkable_extensions();
     END IF;
     RETURN true;
 END $$;
