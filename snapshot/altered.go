@@ -89,7 +89,7 @@ func (img *image) checkTypes(ctx context.Context) error {
 	if len(img.types) == 0 {
 		return nil
 	}
-	conn, err := img.connect(ctx)
+	conn, err := img.connect(ctx, pgx.ReadOnly)
 	if err != nil {
 		return err
 	}

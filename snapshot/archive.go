@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 
 	"quorate/snapshot/snapshotpb"
 )
@@ -76,17 +75,41 @@ func (l *loader) fetchArchive(ctx context.Context, a *archive) error {
 		os.WriteFile(a.after, after, 0o600))
 }
 
+// leaveOut takes objects from the lists of what to restore.
+func (a *archive) leaveOut(entries []*snapshotpb.CatalogEntry) error {
+	for _, file := range []string{a.before, a.after} {
+		list, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		_, list = split(list, listsAny(entries))
+		if err := os.WriteFile(file, list, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readArchive returns what pg_restore prints of an archive. It needs no server.
+func readArchive(ctx context.Context, cfg *LoadConfig, file string, args ...string) ([]byte, error) {
+	p, err := newProgram(ctx, cfg.BinDir, "pg_restore", cfg.ConnString, nil, append(args, file)...)
+	if err != nil {
+		return nil, err
+	}
+	out, err := p.output()
+	if err != nil {
+		return nil, fmt.Errorf("pg_restore %s: %w", args[0], err)
+	}
+	return out, nil
+}
+
 // list returns the table of contents of a section. Comments and grants belong to that of
 // the entry before them, which pg_restore finds only in a complete archive: with
 // --use-list it would leave out those at the beginning of the list.
 func (a *archive) list(ctx context.Context, section string) ([]byte, error) {
-	list, err := newProgram(ctx, a.cfg.BinDir, "pg_restore", a.cfg.ConnString, nil, "--list", "--section="+section, a.file())
+	out, err := readArchive(ctx, a.cfg, a.file(), "--list", "--section="+section)
 	if err != nil {
 		return nil, err
-	}
-	out, err := list.output()
-	if err != nil {
-		return nil, fmt.Errorf("pg_restore --list: %w", err)
 	}
 	return out, checkList(out)
 }
@@ -128,13 +151,11 @@ func listsAny(entries []*snapshotpb.CatalogEntry) func(line []byte) bool {
 		among[[2]uint64{uint64(e.Catalog), uint64(e.Oid)}] = true
 	}
 	return func(line []byte) bool {
-		m := listed.FindSubmatch(line)
-		if m == nil {
+		if !listed.Match(line) {
 			return false
 		}
-		catalog, _ := strconv.ParseUint(string(m[1]), 10, 32)
-		oid, _ := strconv.ParseUint(string(m[2]), 10, 32)
-		return among[[2]uint64{catalog, oid}]
+		e := entryOf(line)
+		return among[[2]uint64{uint64(e.Catalog), uint64(e.Oid)}]
 	}
 }
 

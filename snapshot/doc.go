@@ -23,12 +23,13 @@
 //   - Not judged again: rows are taken as they are at the source, with generated
 //     columns. While they come in, the catalogs hide constraints, triggers, partition
 //     bounds and indexes; see judgement.
+//   - No rights are lent: no function of an ordinary role runs as a superuser, at either end.
 //
 // A part is a table or materialized view, or a range of pages of a large one, in COPY's
 // binary format, or in text where the binary form is missing, unreadable or an oid. The schema is
 // pg_dump's custom archive, restored as a whole before the rows; indexes are filled after.
 // Tables that inherit come in archives of their own if that would change the order of
-// their columns. Types get the oids that they have at the source, except the row types of relations.
+// their columns, and so do tables that were added to an extension. Types get the oids that they have at the source, except the row types of relations.
 //
 // What is a region's own is not shipped: the schemas of package catalog, triggers
 // and event triggers that call their functions, the publication, subscriptions. The caller

@@ -176,18 +176,7 @@ func tableScripts(ctx context.Context, cfg *LoadConfig, content []byte) (map[str
 	if err := os.WriteFile(file, content, 0o600); err != nil {
 		return nil, err
 	}
-	read := func(args ...string) ([]byte, error) {
-		p, err := newProgram(ctx, cfg.BinDir, "pg_restore", cfg.ConnString, nil, append(args, file)...)
-		if err != nil {
-			return nil, err
-		}
-		out, err := p.output()
-		if err != nil {
-			return nil, fmt.Errorf("pg_restore of tables that inherit: %w", err)
-		}
-		return out, nil
-	}
-	list, err := read("--list")
+	list, err := readArchive(ctx, cfg, file, "--list")
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +192,7 @@ func tableScripts(ctx context.Context, cfg *LoadConfig, content []byte) (map[str
 		if err := os.WriteFile(one, line, 0o600); err != nil {
 			return nil, err
 		}
-		script, err := read("--use-list="+one, "--no-tablespaces", "--file=-")
+		script, err := readArchive(ctx, cfg, file, "--use-list="+one, "--no-tablespaces", "--file=-")
 		if err != nil {
 			return nil, err
 		}

@@ -36,8 +36,8 @@ func (s *survey) largeObjects(ctx context.Context) ([]partQuery, error) {
 	}
 	s.m.Parts = append(s.m.Parts, &snapshotpb.Part{Table: uint32(len(s.m.Tables))})
 	s.m.Tables = append(s.m.Tables, &snapshotpb.Table{Name: &snapshotpb.Name{Schema: "pg_catalog", Name: largeObjectMetadata}, RowsEstimate: objects, Text: true})
-	metadata := partQuery{table: s.m.Tables[len(s.m.Tables)-1].Name, path: "pg_catalog", last: true, copy: `COPY (SELECT m.oid, m.lomowner::regrole, m.lomacl, d.description FROM pg_largeobject_metadata m
-		LEFT JOIN pg_description d ON d.objoid = m.oid AND d.classoid = 'pg_largeobject'::regclass) TO STDOUT`}
+	metadata := partQuery{table: s.m.Tables[len(s.m.Tables)-1], last: true, query: `SELECT m.oid, m.lomowner::regrole, m.lomacl, d.description FROM pg_largeobject_metadata m
+		LEFT JOIN pg_description d ON d.objoid = m.oid AND d.classoid = 'pg_largeobject'::regclass`}
 	contents := &snapshotpb.Table{Name: &snapshotpb.Name{Schema: "pg_catalog", Name: "pg_largeobject"}, Columns: []string{"loid", "pageno", "data"}, Bytes: bytes}
 	return append([]partQuery{metadata}, s.add(tableShape{table: contents, pages: pages})...), nil
 }

@@ -287,13 +287,24 @@ func (l *loader) schema(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 	if err := l.makeExtensions(ctx); err != nil {
 		return err
 	}
-	if err := l.restoreRest(ctx, archive); err != nil {
+	late, err := l.findLateMembers(ctx, conn)
+	if err != nil {
+		return err
+	}
+	defer late.close()
+	if err := archive.leaveOut(late.entries); err != nil { // it has the sequences of their serial columns too
+		return err
+	}
+	if err := late.around(ctx, late.before, func() error { return l.restoreRest(ctx, archive) }); err != nil {
 		return err
 	}
 	if err := endTypeNumbers(ctx, conn); err != nil {
 		return err
 	}
-	if err := archive.restore(ctx, archive.after); err != nil {
+	if err := late.around(ctx, late.after, func() error { return archive.restore(ctx, archive.after) }); err != nil {
+		return err
+	}
+	if err := l.checkTablesExist(ctx, conn); err != nil {
 		return err
 	}
 	if err := judge.suspendEventTriggers(ctx); err != nil {
@@ -334,6 +345,9 @@ func (l *loader) content(ctx context.Context, conn *pgx.Conn, judge *judgement) 
 	}
 	l.completed.Store(true)
 	l.release()
+	if err := releaseFunctions(ctx, conn); err != nil {
+		return err
+	}
 	return judge.resume(ctx)
 }
 

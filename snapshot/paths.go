@@ -40,9 +40,9 @@ func (l *loader) givePaths(ctx context.Context, conn *pgx.Conn) error {
 				WHERE c.classid = 'pg_proc'::regclass AND p.oid = c.objid AND n.oid = p.pronamespace AND l.oid = p.prolang
 					AND p.prokind = 'f' AND p.prosqlbody IS NULL AND l.lanname NOT IN ('c', 'internal')
 					AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
-					AND (own.setting IS NULL OR own.setting LIKE '%, ` + pathSchema + `');
+					AND (own.setting IS NULL OR own.setting LIKE '%, ` + pathSchema + `');` + confineDefinitions + `
 			END $$`,
-			`CREATE EVENT TRIGGER ` + pathTrigger + ` ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION', 'ALTER FUNCTION') EXECUTE FUNCTION ` + pathSchema + `.give()`,
+			`CREATE EVENT TRIGGER ` + pathTrigger + ` ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'CREATE DOMAIN', 'ALTER DOMAIN') EXECUTE FUNCTION ` + pathSchema + `.give()`,
 			`ALTER EVENT TRIGGER ` + pathTrigger + ` ENABLE ALWAYS`,
 		} {
 			if _, err := tx.Exec(ctx, sql); err != nil {

@@ -188,6 +188,9 @@ func (s *Server) survey(ctx context.Context, img *image) error {
 	if err == nil {
 		img.manifest.Ordered, err = s.dumpInOrder(ctx, img, look.ordered)
 	}
+	if err == nil {
+		img.manifest.MemberArchive, err = s.dumpMembers(ctx, img, look.extensions)
+	}
 	if err != nil {
 		login.Close(conn)
 		return err
@@ -228,16 +231,10 @@ func (s *Server) Fetch(req *snapshotpb.FetchRequest, stream grpc.ServerStreaming
 		}
 		return nil
 	}
-	conn, err := img.conn(ctx)
+	rows, err := img.read(ctx, img.queries[req.Part-1], w)
 	if err != nil {
-		return statusOf(err)
-	}
-	rows, err := img.queries[req.Part-1].read(ctx, conn, w)
-	if err != nil {
-		login.Close(conn)
 		return statusOf(fmt.Errorf("read part %d: %w", req.Part, err))
 	}
-	img.put(conn)
 	return w.close(rows)
 }
 
@@ -322,7 +319,12 @@ func (img *image) conn(ctx context.Context) (*pgx.Conn, error) {
 		return conn, nil
 	}
 	img.mu.Unlock()
-	conn, err := img.connect(ctx)
+	return img.adopt(ctx, pgx.ReadOnly)
+}
+
+// adopt returns a new connection in a transaction that sees the image.
+func (img *image) adopt(ctx context.Context, mode pgx.TxAccessMode) (*pgx.Conn, error) {
+	conn, err := img.connect(ctx, mode)
 	if err != nil {
 		return nil, err
 	}
@@ -340,7 +342,7 @@ func unlock(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // connect returns a new connection in a transaction that has no snapshot yet.
-func (img *image) connect(ctx context.Context) (*pgx.Conn, error) {
+func (img *image) connect(ctx context.Context, mode pgx.TxAccessMode) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(img.exported.ConnString)
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", err)
@@ -354,7 +356,7 @@ func (img *image) connect(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}
-	if _, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"); err != nil {
+	if _, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ "+string(mode)); err != nil {
 		login.Close(conn)
 		return nil, fmt.Errorf("begin to read the local database: %w", err)
 	}

@@ -42,8 +42,9 @@ type survey struct {
 	m    *snapshotpb.Manifest // of the level that the destination can load
 	cfg  *ServerConfig
 
-	schemas []string           // of users' objects, quoted
-	ordered []*snapshotpb.Name // tables that need an archive of their own; see tablesInOrder
+	schemas    []string           // of users' objects, quoted
+	ordered    []*snapshotpb.Name // tables that need an archive of their own; see tablesInOrder
+	extensions []string           // that have tables or sequences; see members
 }
 
 // userSchema is the condition for schemas whose objects are copied.
@@ -54,7 +55,7 @@ func (s *survey) run(ctx context.Context) ([]partQuery, error) {
 	if s.m.Level == 0 {
 		steps = append(steps, s.viewsToFill)
 	} else {
-		steps = append(steps, s.searchPaths, s.globals, s.tablesInOrder, s.typeNumbers)
+		steps = append(steps, s.searchPaths, s.globals, s.tablesInOrder, s.members, s.typeNumbers)
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {

@@ -1,43 +1,13 @@
 package snapshot
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/snapshot/snapshotpb"
 )
-
-// partQuery is how a part is read.
-type partQuery struct {
-	table *snapshotpb.Name
-	copy  string // the statement
-	path  string // the search_path for it
-	last  bool   // of the table's parts
-}
-
-// read writes the rows of the part, and returns their number. A schema change waits only until
-// the table's last part is read.
-func (q partQuery) read(ctx context.Context, conn *pgx.Conn, w io.Writer) (uint64, error) {
-	const setPath = "SELECT pg_catalog.set_config('search_path', $1, true)"
-	if _, err := conn.Exec(ctx, setPath, q.path); err != nil {
-		return 0, err
-	}
-	tag, err := conn.PgConn().CopyTo(ctx, w, q.copy)
-	if err == nil {
-		_, err = conn.Exec(ctx, setPath, "pg_catalog")
-	}
-	if err == nil {
-		err = checkTables(ctx, conn, q.table)
-	}
-	if err == nil && q.last {
-		err = unlock(ctx, conn)
-	}
-	return uint64(tag.RowsAffected()), err
-}
 
 // tableShape is a table, with the properties that determine how its rows are read.
 type tableShape struct {
@@ -49,6 +19,7 @@ type tableShape struct {
 	// and generated columns.
 	selected bool
 	owner    string
+	ordinary bool // the owner is no superuser
 	// planned: the planner calls functions of the database, because it uses indexes and
 	// statistics.
 	planned bool
@@ -87,10 +58,9 @@ func (s *survey) add(sh tableShape) (queries []partQuery) {
 		return nil // a table without pages has no rows in any snapshot of its file
 	}
 	parts := max(1, (sh.pages+s.cfg.partPages-1)/s.cfg.partPages)
-	path := cmp.Or(sh.table.SearchPath, "pg_catalog")
 	for n := range parts {
 		s.m.Parts = append(s.m.Parts, &snapshotpb.Part{Table: index, BytesEstimate: sh.table.Bytes / uint64(parts)})
-		queries = append(queries, partQuery{table: sh.table.Name, copy: copyOut(sh, n, parts, s.cfg.partPages), path: path, last: n == parts-1})
+		queries = append(queries, partOf(sh, n, parts, s.cfg.partPages))
 	}
 	return queries
 }
@@ -106,7 +76,8 @@ func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
 		SELECT c.oid, n.nspname::text, c.relname::text, greatest(c.reltuples, 0)::int8, pg_table_size(c.oid), pg_relation_size(c.oid) / current_setting('block_size')::int,
 		       EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'), c.relkind = 'm',
 		       c.relkind = 'm' OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated = 's' AND a.attgenerated::text = ANY ($2)),
-		       pg_get_userbyid(c.relowner)::text, EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL))
+		       pg_get_userbyid(c.relowner)::text, NOT (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = c.relowner),
+		       EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL))
 		       OR EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = c.oid AND stxexprs IS NOT NULL),
 		       ARRAY (SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum),
 		       ARRAY (SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum)
@@ -119,7 +90,7 @@ func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
 		sh := tableShape{table: &snapshotpb.Table{Name: &snapshotpb.Name{}}}
 		t := sh.table
 		var size, pages *int64 // nil if the snapshot still has the table, and the server not
-		err := row.Scan(&sh.oid, &t.Name.Schema, &t.Name.Name, &t.RowsEstimate, &size, &pages, &t.OfExtension, &t.MaterializedView, &sh.selected, &sh.owner, &sh.planned, &t.Columns, &sh.types)
+		err := row.Scan(&sh.oid, &t.Name.Schema, &t.Name.Name, &t.RowsEstimate, &size, &pages, &t.OfExtension, &t.MaterializedView, &sh.selected, &sh.owner, &sh.ordinary, &sh.planned, &t.Columns, &sh.types)
 		switch {
 		case err != nil:
 			return sh, err
@@ -207,32 +178,4 @@ func (s *survey) routers(ctx context.Context, types map[uint32]typeTraits) (map[
 		return nil, fmt.Errorf("list partitions: %w", err)
 	}
 	return routers, nil
-}
-
-// copyFormat returns the format in which the rows of a table are sent.
-func copyFormat(t *snapshotpb.Table) string {
-	if t.Text {
-		return " (FORMAT text)"
-	}
-	return " (FORMAT binary)"
-}
-
-// copyOut reads pages [n·pages, (n+1)·pages) of a table. The last part has no upper
-// limit, because the table may have grown. The search_path may lead to other users'
-// operators first.
-func copyOut(sh tableShape, n, parts, pages int64) string {
-	t := sh.table
-	into := " TO STDOUT" + copyFormat(t)
-	list, plain := selectList(sh)
-	if parts == 1 && len(t.Columns) > 0 && !sh.selected && plain {
-		return "COPY " + quoted(t.Name) + " (" + quotedList(t.Columns) + ")" + into
-	}
-	where := ""
-	if n > 0 {
-		where = fmt.Sprintf(" WHERE ctid OPERATOR(pg_catalog.>=) '(%d,0)'", n*pages)
-	}
-	if n < parts-1 {
-		where += fmt.Sprintf("%s ctid OPERATOR(pg_catalog.<) '(%d,0)'", map[bool]string{true: " AND", false: " WHERE"}[n > 0], (n+1)*pages)
-	}
-	return "COPY (SELECT " + list + " FROM ONLY " + quoted(t.Name) + where + ")" + into
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/replication/login"
 	"quorate/snapshot/snapshotpb"
 )
@@ -20,7 +22,7 @@ func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
 			login.Close(conn)
 		}
 	}()
-	exporter, err := img.connect(ctx)
+	exporter, err := img.connect(ctx, pgx.ReadOnly)
 	if err != nil {
 		return err
 	}

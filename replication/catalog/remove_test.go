@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/awkward"
 )
 
 var removeTables = flag.Int("remove.tables", 600, "how many tables TestUninstallBesideClients has")
@@ -26,6 +27,7 @@ func TestUninstallBesideClients(t *testing.T) {
 	own, report, client := sidecar(t, s), postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, client, "CREATE TABLE history (id int)", "CREATE TABLE busy (id int)", "SET synchronous_commit = off",
 		fmt.Sprintf("DO $$ BEGIN FOR i IN 1..%d LOOP EXECUTE format('CREATE TABLE t%%s (id int)', i); COMMIT; END LOOP; END $$", *removeTables))
+	awkward.Load(t, client, awkward.Few)
 	if _, err := catalog.Approach(t.Context(), own); err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +45,7 @@ func TestUninstallBesideClients(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Fatal(err)
 	}
-	postgrestest.Exec(t, report, "INSERT INTO history VALUES (1)", "COMMIT")
+	postgrestest.Exec(t, report, "INSERT INTO history VALUES (1)", "COMMIT", awkward.Upkeep)
 	if n := query[int](t, client, remnants); n != 0 {
 		t.Errorf("%d objects are left", n)
 	}

@@ -166,6 +166,8 @@ type Manifest struct {
 	BeforeOrdered []*CatalogEntry `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"` // sequences that defaults in ordered name
 	Shards        []byte          `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                    // where the logs of other shards go on; only passed on
 	Types         []*TypeNumbers  `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`                                      // older callers let their server choose
+	Members       []*Member       `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                  // the tables and sequences of extensions
+	MemberArchive []byte          `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"` // of pg_dump --binary-upgrade, with the definitions of these
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,6 +391,72 @@ func (x *Manifest) GetTypes() []*TypeNumbers {
 	return nil
 }
 
+func (x *Manifest) GetMembers() []*Member {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *Manifest) GetMemberArchive() []byte {
+	if x != nil {
+		return x.MemberArchive
+	}
+	return nil
+}
+
+type Member struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          *Name                  `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Oid           uint32                 `protobuf:"varint,2,opt,name=oid,proto3" json:"oid,omitempty"` // at the source
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Member) Reset() {
+	*x = Member{}
+	mi := &file_snapshot_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Member) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Member) ProtoMessage() {}
+
+func (x *Member) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshot_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Member.ProtoReflect.Descriptor instead.
+func (*Member) Descriptor() ([]byte, []int) {
+	return file_snapshot_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Member) GetName() *Name {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Member) GetOid() uint32 {
+	if x != nil {
+		return x.Oid
+	}
+	return 0
+}
+
 // TypeNumbers are the oids of a type, its array, its multirange and the array of that; 0 for
 // one that does not exist.
 type TypeNumbers struct {
@@ -401,7 +469,7 @@ type TypeNumbers struct {
 
 func (x *TypeNumbers) Reset() {
 	*x = TypeNumbers{}
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -413,7 +481,7 @@ func (x *TypeNumbers) String() string {
 func (*TypeNumbers) ProtoMessage() {}
 
 func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -426,7 +494,7 @@ func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TypeNumbers.ProtoReflect.Descriptor instead.
 func (*TypeNumbers) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{2}
+	return file_snapshot_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *TypeNumbers) GetName() *Name {
@@ -456,7 +524,7 @@ type Locale struct {
 
 func (x *Locale) Reset() {
 	*x = Locale{}
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -468,7 +536,7 @@ func (x *Locale) String() string {
 func (*Locale) ProtoMessage() {}
 
 func (x *Locale) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -481,7 +549,7 @@ func (x *Locale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locale.ProtoReflect.Descriptor instead.
 func (*Locale) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{3}
+	return file_snapshot_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Locale) GetProvider() string {
@@ -522,7 +590,7 @@ type SearchPath struct {
 
 func (x *SearchPath) Reset() {
 	*x = SearchPath{}
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +602,7 @@ func (x *SearchPath) String() string {
 func (*SearchPath) ProtoMessage() {}
 
 func (x *SearchPath) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +615,7 @@ func (x *SearchPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchPath.ProtoReflect.Descriptor instead.
 func (*SearchPath) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SearchPath) GetRole() string {
@@ -574,7 +642,7 @@ type Name struct {
 
 func (x *Name) Reset() {
 	*x = Name{}
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +654,7 @@ func (x *Name) String() string {
 func (*Name) ProtoMessage() {}
 
 func (x *Name) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +667,7 @@ func (x *Name) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Name.ProtoReflect.Descriptor instead.
 func (*Name) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Name) GetSchema() string {
@@ -626,7 +694,7 @@ type Collation struct {
 
 func (x *Collation) Reset() {
 	*x = Collation{}
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -638,7 +706,7 @@ func (x *Collation) String() string {
 func (*Collation) ProtoMessage() {}
 
 func (x *Collation) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -651,7 +719,7 @@ func (x *Collation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collation.ProtoReflect.Descriptor instead.
 func (*Collation) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Collation) GetName() *Name {
@@ -680,7 +748,7 @@ type Extension struct {
 
 func (x *Extension) Reset() {
 	*x = Extension{}
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +760,7 @@ func (x *Extension) String() string {
 func (*Extension) ProtoMessage() {}
 
 func (x *Extension) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +773,7 @@ func (x *Extension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extension.ProtoReflect.Descriptor instead.
 func (*Extension) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Extension) GetName() string {
@@ -753,7 +821,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -765,7 +833,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -778,7 +846,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Table) GetName() *Name {
@@ -854,7 +922,7 @@ type Part struct {
 
 func (x *Part) Reset() {
 	*x = Part{}
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +934,7 @@ func (x *Part) String() string {
 func (*Part) ProtoMessage() {}
 
 func (x *Part) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +947,7 @@ func (x *Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Part.ProtoReflect.Descriptor instead.
 func (*Part) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Part) GetTable() uint32 {
@@ -907,7 +975,7 @@ type Sequence struct {
 
 func (x *Sequence) Reset() {
 	*x = Sequence{}
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +987,7 @@ func (x *Sequence) String() string {
 func (*Sequence) ProtoMessage() {}
 
 func (x *Sequence) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1000,7 @@ func (x *Sequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sequence.ProtoReflect.Descriptor instead.
 func (*Sequence) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Sequence) GetName() *Name {
@@ -966,7 +1034,7 @@ type CatalogEntry struct {
 
 func (x *CatalogEntry) Reset() {
 	*x = CatalogEntry{}
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1046,7 @@ func (x *CatalogEntry) String() string {
 func (*CatalogEntry) ProtoMessage() {}
 
 func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1059,7 @@ func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogEntry.ProtoReflect.Descriptor instead.
 func (*CatalogEntry) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CatalogEntry) GetCatalog() uint32 {
@@ -1018,7 +1086,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1098,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1111,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FetchRequest) GetImage() uint64 {
@@ -1076,7 +1144,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1088,7 +1156,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1101,7 +1169,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Chunk) GetIndex() uint64 {
@@ -1169,7 +1237,7 @@ type CompleteRequest struct {
 
 func (x *CompleteRequest) Reset() {
 	*x = CompleteRequest{}
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1249,7 @@ func (x *CompleteRequest) String() string {
 func (*CompleteRequest) ProtoMessage() {}
 
 func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1262,7 @@ func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteRequest.ProtoReflect.Descriptor instead.
 func (*CompleteRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CompleteRequest) GetImage() uint64 {
@@ -1212,7 +1280,7 @@ type CompleteResponse struct {
 
 func (x *CompleteResponse) Reset() {
 	*x = CompleteResponse{}
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1292,7 @@ func (x *CompleteResponse) String() string {
 func (*CompleteResponse) ProtoMessage() {}
 
 func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1305,7 @@ func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteResponse.ProtoReflect.Descriptor instead.
 func (*CompleteResponse) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 type RowsRequest struct {
@@ -1254,7 +1322,7 @@ type RowsRequest struct {
 
 func (x *RowsRequest) Reset() {
 	*x = RowsRequest{}
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1266,7 +1334,7 @@ func (x *RowsRequest) String() string {
 func (*RowsRequest) ProtoMessage() {}
 
 func (x *RowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1279,7 +1347,7 @@ func (x *RowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsRequest.ProtoReflect.Descriptor instead.
 func (*RowsRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RowsRequest) GetClusterId() string {
@@ -1338,7 +1406,7 @@ type RowsReply struct {
 
 func (x *RowsReply) Reset() {
 	*x = RowsReply{}
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1418,7 @@ func (x *RowsReply) String() string {
 func (*RowsReply) ProtoMessage() {}
 
 func (x *RowsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1431,7 @@ func (x *RowsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsReply.ProtoReflect.Descriptor instead.
 func (*RowsReply) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RowsReply) GetSlot() uint64 {
@@ -1417,7 +1485,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xe4\b\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xc2\t\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\x04R\x05image\x12\x1d\n" +
@@ -1451,7 +1519,12 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aordered\x18\x18 \x03(\fR\aordered\x12H\n" +
 	"\x0ebefore_ordered\x18\x1b \x03(\v2!.quorate.snapshot.v1.CatalogEntryR\rbeforeOrdered\x12\x16\n" +
 	"\x06shards\x18\x1a \x01(\fR\x06shards\x126\n" +
-	"\x05types\x18\x1c \x03(\v2 .quorate.snapshot.v1.TypeNumbersR\x05types\"P\n" +
+	"\x05types\x18\x1c \x03(\v2 .quorate.snapshot.v1.TypeNumbersR\x05types\x125\n" +
+	"\amembers\x18\x1d \x03(\v2\x1b.quorate.snapshot.v1.MemberR\amembers\x12%\n" +
+	"\x0emember_archive\x18\x1e \x01(\fR\rmemberArchive\"I\n" +
+	"\x06Member\x12-\n" +
+	"\x04name\x18\x01 \x01(\v2\x19.quorate.snapshot.v1.NameR\x04name\x12\x10\n" +
+	"\x03oid\x18\x02 \x01(\rR\x03oid\"P\n" +
 	"\vTypeNumbers\x12-\n" +
 	"\x04name\x18\x01 \x01(\v2\x19.quorate.snapshot.v1.NameR\x04name\x12\x12\n" +
 	"\x04oids\x18\x02 \x03(\rR\x04oids\"\x82\x01\n" +
@@ -1551,60 +1624,63 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_snapshot_proto_goTypes = []any{
 	(Codec)(0),               // 0: quorate.snapshot.v1.Codec
 	(*OpenRequest)(nil),      // 1: quorate.snapshot.v1.OpenRequest
 	(*Manifest)(nil),         // 2: quorate.snapshot.v1.Manifest
-	(*TypeNumbers)(nil),      // 3: quorate.snapshot.v1.TypeNumbers
-	(*Locale)(nil),           // 4: quorate.snapshot.v1.Locale
-	(*SearchPath)(nil),       // 5: quorate.snapshot.v1.SearchPath
-	(*Name)(nil),             // 6: quorate.snapshot.v1.Name
-	(*Collation)(nil),        // 7: quorate.snapshot.v1.Collation
-	(*Extension)(nil),        // 8: quorate.snapshot.v1.Extension
-	(*Table)(nil),            // 9: quorate.snapshot.v1.Table
-	(*Part)(nil),             // 10: quorate.snapshot.v1.Part
-	(*Sequence)(nil),         // 11: quorate.snapshot.v1.Sequence
-	(*CatalogEntry)(nil),     // 12: quorate.snapshot.v1.CatalogEntry
-	(*FetchRequest)(nil),     // 13: quorate.snapshot.v1.FetchRequest
-	(*Chunk)(nil),            // 14: quorate.snapshot.v1.Chunk
-	(*CompleteRequest)(nil),  // 15: quorate.snapshot.v1.CompleteRequest
-	(*CompleteResponse)(nil), // 16: quorate.snapshot.v1.CompleteResponse
-	(*RowsRequest)(nil),      // 17: quorate.snapshot.v1.RowsRequest
-	(*RowsReply)(nil),        // 18: quorate.snapshot.v1.RowsReply
+	(*Member)(nil),           // 3: quorate.snapshot.v1.Member
+	(*TypeNumbers)(nil),      // 4: quorate.snapshot.v1.TypeNumbers
+	(*Locale)(nil),           // 5: quorate.snapshot.v1.Locale
+	(*SearchPath)(nil),       // 6: quorate.snapshot.v1.SearchPath
+	(*Name)(nil),             // 7: quorate.snapshot.v1.Name
+	(*Collation)(nil),        // 8: quorate.snapshot.v1.Collation
+	(*Extension)(nil),        // 9: quorate.snapshot.v1.Extension
+	(*Table)(nil),            // 10: quorate.snapshot.v1.Table
+	(*Part)(nil),             // 11: quorate.snapshot.v1.Part
+	(*Sequence)(nil),         // 12: quorate.snapshot.v1.Sequence
+	(*CatalogEntry)(nil),     // 13: quorate.snapshot.v1.CatalogEntry
+	(*FetchRequest)(nil),     // 14: quorate.snapshot.v1.FetchRequest
+	(*Chunk)(nil),            // 15: quorate.snapshot.v1.Chunk
+	(*CompleteRequest)(nil),  // 16: quorate.snapshot.v1.CompleteRequest
+	(*CompleteResponse)(nil), // 17: quorate.snapshot.v1.CompleteResponse
+	(*RowsRequest)(nil),      // 18: quorate.snapshot.v1.RowsRequest
+	(*RowsReply)(nil),        // 19: quorate.snapshot.v1.RowsReply
 }
 var file_snapshot_proto_depIdxs = []int32{
-	7,  // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
-	8,  // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
-	9,  // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
-	10, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
-	11, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
-	6,  // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
-	12, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
-	4,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
-	5,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
-	12, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
-	3,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
-	6,  // 11: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
-	6,  // 12: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
-	6,  // 13: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
-	6,  // 14: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
-	6,  // 15: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
-	0,  // 16: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
-	6,  // 17: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
-	1,  // 18: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
-	13, // 19: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
-	15, // 20: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
-	17, // 21: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
-	2,  // 22: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
-	14, // 23: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
-	16, // 24: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
-	18, // 25: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
-	22, // [22:26] is the sub-list for method output_type
-	18, // [18:22] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	8,  // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
+	9,  // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
+	10, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
+	11, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
+	12, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
+	7,  // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
+	13, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
+	5,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
+	6,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
+	13, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
+	4,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
+	3,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
+	7,  // 12: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 13: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 14: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 15: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 16: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
+	7,  // 17: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
+	0,  // 18: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
+	7,  // 19: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
+	1,  // 20: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
+	14, // 21: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
+	16, // 22: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
+	18, // 23: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
+	2,  // 24: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
+	15, // 25: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
+	17, // 26: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
+	19, // 27: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
+	24, // [24:28] is the sub-list for method output_type
+	20, // [20:24] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1618,7 +1694,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

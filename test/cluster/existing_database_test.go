@@ -14,6 +14,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/awkward"
 )
 
 // Test_existing_database creates a cluster from one region with a database in use and
@@ -24,6 +25,7 @@ func Test_existing_database(t *testing.T) {
 	t.Parallel() // it mostly waits
 	t.Run("one region has it", func(t *testing.T) {
 		c := startOver(t, "r2")
+		awkward.WatchLogs(t, filepath.Join(c.Dir, "*", "postgres", "postgres.log"))
 		c.AwaitEqual()
 		for _, region := range c.Names {
 			if n := query[int](c, region, "SELECT count(*)::int FROM used"); n != 20_000 {
@@ -46,6 +48,7 @@ func Test_existing_database(t *testing.T) {
 		if id := query[int](c, c.Leader(), "INSERT INTO used (v) VALUES ('newer') RETURNING id"); id <= 20_001 {
 			t.Errorf("the next id after 20001 is %d", id)
 		}
+		c.Exec(c.Leader(), awkward.Upkeep, "INSERT INTO small.t250 DEFAULT VALUES")
 		c.AwaitEqual()
 	})
 	t.Run("two regions have it", func(t *testing.T) {
@@ -162,6 +165,10 @@ func prepare(t *testing.T, inUse ...string) (dir string, s *sandbox.Supervisor) 
 		fill(t, ctx, server.DSN("postgres"), "CREATE DATABASE app")
 		fill(t, ctx, r.DSN(), "CREATE TABLE used (id serial PRIMARY KEY, v text)", "CREATE INDEX ON used (v)",
 			"INSERT INTO used (v) SELECT 'row ' || n FROM generate_series(1, 20000) n", "CREATE VIEW few AS SELECT * FROM used WHERE id < 10")
+		if len(inUse) == 1 {
+			// So many sequences are not read at a promotion.
+			awkward.Load(t, postgrestest.Connect(t, server, "app"), 250)
+		}
 		if err := server.Stop(ctx, syscall.SIGINT); err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,8 @@ func TestBackupAndWipe(t *testing.T) {
 	c := start(t, steadyLease, cluster.Options{Backup: true})
 	leader := c.Leader()
 	wiped := c.Others(leader)[1]
-	c.session(c.gateway(leader), awkward.Schema, "CREATE ROLE shop LOGIN PASSWORD 'secret'",
+	c.LoadAwkward(c.gateway(leader), awkward.Few)
+	c.session(c.gateway(leader), "CREATE ROLE shop LOGIN PASSWORD 'secret'",
 		"CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, note text)", "ALTER TABLE orders OWNER TO shop",
 		"INSERT INTO orders (note) SELECT md5(n::text) FROM generate_series(1, 2000) n")
 	c.awaitFollowing(wiped)
@@ -34,7 +35,9 @@ func TestBackupAndWipe(t *testing.T) {
 	c.compareRegions()
 
 	c.Backup(false)
-	restored := cluster.Spare(t).DSN("restored")
+	spare := cluster.Spare(t)
+	awkward.WatchLogs(t, spare.LogFile())
+	restored := spare.DSN("restored")
 	if _, err := c.Restore(restored, "--latest", "--roles"); err != nil {
 		t.Fatal(err)
 	}

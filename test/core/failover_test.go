@@ -21,11 +21,13 @@ import (
 // TestFailover loses two leaders, each with a commit that no majority has acknowledged.
 func TestFailover(t *testing.T) {
 	c := start(t, failoverLease, cluster.Options{})
-	c.session(c.gateway(c.Names[1]), awkward.Schema, "CREATE TABLE note (id int PRIMARY KEY, body text)", "INSERT INTO note VALUES (1, 'first'), (2, 'first')")
+	c.LoadAwkward(c.gateway(c.Names[1]), awkward.Few)
+	c.session(c.gateway(c.Names[1]), "CREATE TABLE note (id int PRIMARY KEY, body text)", "INSERT INTO note VALUES (1, 'first'), (2, 'first')")
 	killLeader(c)
 	c.session(c.gateway(c.Leader()), awkward.Upkeep)
 	cutOffLeader(c)
 	c.session(c.gateway(c.Leader()), awkward.Upkeep)
+	c.paxosctl("verify")
 	c.finish()
 	c.compareRegions()
 }
@@ -73,7 +75,7 @@ func cutOffLeader(c *testCluster) {
 	old := c.Leader()
 	incarnation := c.incarnation(old)
 	writer := c.session(c.gateway(old), "BEGIN", "UPDATE note SET body = 'divergent' WHERE id = 1", "DELETE FROM note WHERE id = 2",
-		"INSERT INTO note VALUES (4, 'divergent'), (5, 'divergent')")
+		"INSERT INTO note VALUES (4, 'divergent'), (5, 'divergent')", awkward.Rows)
 	answer := c.commitThatWaits(old, writer, func(ctx context.Context) error { return c.Partition(ctx, old) })
 
 	next := c.Leader(c.Others(old)...)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"quorate/test/awkward"
 	"quorate/test/cluster"
 )
 
@@ -12,7 +13,7 @@ import (
 // region by region. The subscriber gets each row once, whichever version serves the slot, and an
 // image of the released programs is restored with the log of both versions.
 //
-// The test runs no command on roles, which the released programs cannot confirm on PostgreSQL 15.20.
+// The released programs get no command on roles, which they cannot confirm on PostgreSQL 15.20.
 func TestUpgradeOfTheNewestRelease(t *testing.T) {
 	old := programsOf(t.Context(), t, releasedNewest)
 	cluster.Binaries(t)
@@ -40,6 +41,7 @@ func TestUpgradeOfTheNewestRelease(t *testing.T) {
 		r.check(region + " upgraded")
 		r.writers.Quietly(subscriber.AwaitEqual)
 	}
+	r.LoadAwkward(r.DSN(r.Leader()), awkward.Few) // the released programs cannot fail over with it
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)

@@ -1,0 +1,33 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A superuser loads the schema, and the server evaluates parts of it on the way: calls with constant
+// arguments in generated columns, constraints and partition keys, and the constraints of domains in
+// literals. So until the rows are loaded, each function of an ordinary role runs with that role's rights,
+// and domains have no constraints. Afterwards the server builds indexes and statistics as each table's owner.
+
+// wasInvoker is a setting that marks the functions which are SECURITY DEFINER only for the load.
+const wasInvoker = "quorate_seeding.invoker=on"
+
+// confineDefinitions is the part of the event trigger of givePaths that does this. pg_restore gives a
+// function to its owner right after it has created it. judgement.resume puts the constraints back.
+const confineDefinitions = `
+	UPDATE pg_proc p SET prosecdef = true, proconfig = proconfig || '` + wasInvoker + `'::text FROM pg_event_trigger_ddl_commands() c, pg_roles r
+	 WHERE c.classid = 'pg_proc'::regclass AND p.oid = c.objid AND r.oid = p.proowner AND NOT r.rolsuper AND NOT p.prosecdef AND p.prokind = 'f';
+	UPDATE pg_constraint k SET contype = '-' FROM pg_event_trigger_ddl_commands() c
+	 WHERE c.classid = 'pg_type'::regclass AND k.contypid = c.objid AND k.contype = 'c';`
+
+// releaseFunctions lets the functions run with the rights of their callers again.
+func releaseFunctions(ctx context.Context, conn *pgx.Conn) error {
+	_, err := conn.Exec(ctx, "UPDATE pg_proc SET prosecdef = false, proconfig = nullif(array_remove(proconfig, $1::text), '{}') WHERE $1::text = ANY (proconfig)", wasInvoker)
+	if err != nil {
+		return fmt.Errorf("let functions run with the rights of their callers: %w", err)
+	}
+	return nil
+}
