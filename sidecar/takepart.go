@@ -123,7 +123,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 			p.recovery.Register(server)
 			parts.register(server)
 			sidecarpb.RegisterRecordsServer(server, p.back.records())
-			sidecarpb.RegisterEnrollmentServer(server, &cluster.Enrollment{Records: parts.records, Database: p.back.Gateway().Database})
+			sidecarpb.RegisterEnrollmentServer(server, &cluster.Enrollment{Records: parts.records, Database: p.back.Gateway().Database, TransactionID: p.transactionIDToReach})
 			p.gateway.Register(server)
 			if p.ids != nil {
 				p.ids.Register(server)

@@ -56,3 +56,11 @@ func (p *process) transactionIDs() shard.TransactionIDs {
 	}
 	return p.ids
 }
+
+// transactionIDToReach returns the id that a new server must reach before it can lead. A witness does not know it.
+func (p *process) transactionIDToReach() uint64 {
+	if p.ids == nil {
+		return 0
+	}
+	return p.ids.Floor()
+}

@@ -50,6 +50,7 @@ replicated; otherwise --dsn must name one.
 	f.StringArrayVar(&in.peers, "peer", nil, "a region and where its sidecar is reached: `NAME=HOST:PORT`; repeat it for each")
 	f.StringVar(&in.out, "out", "", "`file` to write, which must not exist; default: stdout")
 	f.StringVar(&caDir, "ca-dir", "", "`directory` of the cluster's CA, which is made if it is missing: certificates for this region and for paxosctl are written beside --out")
+	f.Uint64Var(&in.transactionID, "transaction-id", 0, "on a new server beside an old one: the transaction `id` that quorate check prints there")
 	in.addFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		in.founds = true

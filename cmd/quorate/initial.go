@@ -34,6 +34,7 @@ type initial struct {
 	tls                           credentials.Files // zero: no TLS
 	inherited                     []byte            // further settings, as YAML
 	founds                        bool              // the file creates a cluster
+	transactionID                 uint64            // that the server must reach before the region can lead; 0: not known
 
 	out   string // empty: stdout
 	start bool
@@ -93,10 +94,15 @@ func (in *initial) certificateFiles() credentials.Files {
 // examine finds the database to replicate, and returns what the server lacks. With start it
 // mends what it can. database is the name that the other regions use, if there are any.
 func (in *initial) examine(ctx context.Context, log io.Writer, database string) (lacking []preflight.Problem, err error) {
-	if !in.start {
-		return in.ask(ctx, log, database)
+	if in.start {
+		lacking, err = in.prepareServer(ctx, log, database)
+	} else {
+		lacking, err = in.ask(ctx, log, database)
 	}
-	return in.prepareServer(ctx, log, database)
+	if err != nil {
+		return nil, err
+	}
+	return lacking, in.reachCounter(ctx, log)
 }
 
 // ask finds the database to replicate, and what the server lacks.

@@ -185,6 +185,7 @@ func (j *joiner) learn(reply *sidecarpb.EnrollReply) error {
 		return fmt.Errorf("the cluster's answer cannot be read: install the version that it runs (%v)", err)
 	}
 	j.cluster, j.inherited, j.routes = reply.Cluster, reply.Settings, map[string]string{}
+	j.transactionID = reply.TransactionId
 	j.kind, j.address = record.Region(j.region).Kind, record.Region(j.region).Peer
 	for _, r := range record.Definition().Regions {
 		// The file gives no other region a kind, so that no setting has to fit it.

@@ -97,7 +97,7 @@ the transactions in the same order.
 		SilenceErrors: true,
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &usageError{err} })
-	root.AddCommand(initCommand(), joinCommand(), runCommand(), checkCommand(), installCommand(), uninstallCommand(), restoreCommand(), undoCommand(), versionCommand(), manual.Command())
+	root.AddCommand(initCommand(), joinCommand(), setCounterCommand(), runCommand(), checkCommand(), installCommand(), uninstallCommand(), restoreCommand(), undoCommand(), versionCommand(), manual.Command())
 	return root
 }
 

@@ -22,6 +22,8 @@ type Enrollment struct {
 	sidecarpb.UnimplementedEnrollmentServer
 	Records  *Records
 	Database string // name of the replicated one; empty in a witness
+	// TransactionID returns the id that a server must reach before it can lead; 0 if that is not known.
+	TransactionID func() uint64
 }
 
 // enrollWithin bounds one call.
@@ -55,6 +57,9 @@ func (e *Enrollment) Enroll(ctx context.Context, req *sidecarpb.EnrollRequest) (
 	}
 	cfg := e.Records.members.cfg
 	reply := &sidecarpb.EnrollReply{Cluster: cfg.Cluster, Record: record.Encode(), Database: e.Database, Settings: cfg.Inherited()}
+	if e.TransactionID != nil {
+		reply.TransactionId = e.TransactionID()
+	}
 	if a.key != "" {
 		reply.Certificate, err = base64.StdEncoding.DecodeString(record.Region(a.name).Invitation.Certificate)
 	}

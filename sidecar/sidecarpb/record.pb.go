@@ -449,9 +449,10 @@ type EnrollReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Record        string                 `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
-	Certificate   []byte                 `protobuf:"bytes,3,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER; empty until the operator has signed
-	Database      string                 `protobuf:"bytes,4,opt,name=database,proto3" json:"database,omitempty"`       // name of the replicated one; empty from a witness
-	Settings      []byte                 `protobuf:"bytes,5,opt,name=settings,proto3" json:"settings,omitempty"`       // YAML: what is not in the record, but should be the same in all regions
+	Certificate   []byte                 `protobuf:"bytes,3,opt,name=certificate,proto3" json:"certificate,omitempty"`                           // DER; empty until the operator has signed
+	Database      string                 `protobuf:"bytes,4,opt,name=database,proto3" json:"database,omitempty"`                                 // name of the replicated one; empty from a witness
+	Settings      []byte                 `protobuf:"bytes,5,opt,name=settings,proto3" json:"settings,omitempty"`                                 // YAML: what is not in the record, but should be the same in all regions
+	TransactionId uint64                 `protobuf:"varint,6,opt,name=transaction_id,json=transactionId,proto3" json:"transaction_id,omitempty"` // that the region's server must reach before it can lead; 0: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -521,6 +522,13 @@ func (x *EnrollReply) GetSettings() []byte {
 	return nil
 }
 
+func (x *EnrollReply) GetTransactionId() uint64 {
+	if x != nil {
+		return x.TransactionId
+	}
+	return 0
+}
+
 var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
@@ -558,13 +566,14 @@ const file_record_proto_rawDesc = "" +
 	"\rEnrollRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"public_key\x18\x02 \x01(\fR\tpublicKey\"\x99\x01\n" +
+	"public_key\x18\x02 \x01(\fR\tpublicKey\"\xc0\x01\n" +
 	"\vEnrollReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\tR\x06record\x12 \n" +
 	"\vcertificate\x18\x03 \x01(\fR\vcertificate\x12\x1a\n" +
 	"\bdatabase\x18\x04 \x01(\tR\bdatabase\x12\x1a\n" +
-	"\bsettings\x18\x05 \x01(\fR\bsettings2\xb9\x02\n" +
+	"\bsettings\x18\x05 \x01(\fR\bsettings\x12%\n" +
+	"\x0etransaction_id\x18\x06 \x01(\x04R\rtransactionId2\xb9\x02\n" +
 	"\aRecords\x12L\n" +
 	"\x04Read\x12\".quorate.sidecar.ReadRecordRequest\x1a .quorate.sidecar.ReadRecordReply\x12P\n" +
 	"\aPropose\x12%.quorate.sidecar.ProposeRecordRequest\x1a\x1e.quorate.sidecar.RecordChanges\x12F\n" +

@@ -106,6 +106,13 @@ func (k *Keeper) Committed(id uint64) {
 	k.floor = max(k.floor, id+1)
 }
 
+// Floor returns the id that a region's counter must reach.
+func (k *Keeper) Floor() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.floor
+}
+
 // Run follows the other regions until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
