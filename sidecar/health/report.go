@@ -32,6 +32,7 @@ const (
 	Promoting
 	LostFeatures
 	Programs
+	Schema
 	Drained
 	TransactionIDs
 	Seeding

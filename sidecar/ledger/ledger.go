@@ -30,6 +30,7 @@ type Coverage struct {
 	Wanted   uint64   // arrivals up to here must be covered even if nothing waits for them
 	Sampling uint64   // the running sample covers arrivals up to here
 	DDL      []uint64 // captured commits with DDL that may not be visible yet: about one per session at most
+	DDLCount uint64   // how many such commits there have been
 }
 
 // Vetting records up to which arrival no commit has changed roles or settings without a
@@ -217,6 +218,7 @@ func (l *Ledger[N]) Drained(of *Account, end entry.LSN) bool {
 // NoteDDL records a commit that may have created a sequence.
 func (l *Ledger[N]) NoteDDL(xid uint64) {
 	l.Coverage.Needed, l.Coverage.DDL = true, append(l.Coverage.DDL, xid)
+	l.Coverage.DDLCount++
 }
 
 // WantSample asks for a sample of the sequences although no position may wait for one. That

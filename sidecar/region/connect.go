@@ -166,13 +166,13 @@ func (c *connection) joinAll(ctx context.Context) error {
 }
 
 func (c *connection) replayConfig(se *shard.Session, origin string) replay.Config {
-	return replaying.Config(replay.Config{
+	return c.region.countingDDL(replaying.Config(replay.Config{
 		ConnString: c.server.SuperuserDSN(), Origin: origin, ApplicationName: c.server.SessionName("replay"), Shard: se.Shard().Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
 		MayUnpublish: c.mayUnpublish.Load, Place: se.ReplayPlacement, Logger: se.Shard().Logger(),
 		// Only where the region leads another shard does a COMMIT wait while replay runs.
 		SpareCommits: func() bool { return len(se.Shard().Neighbours()) > 0 },
-	}, replaying.Handlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: c.applyGlobals})
+	}, replaying.Handlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: c.applyGlobals}))
 }
 
 // recognise checks whether the database is still the one whose mark was saved. If no

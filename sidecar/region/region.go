@@ -65,6 +65,7 @@ type Region struct {
 	notWaiting  notWaiting // commits that did not wait
 	discarded   discardedFiles
 	endedDraws  atomic.Uint64 // sessions that called nextval where the region does not lead
+	replayedDDL atomic.Uint64 // schema changes
 	rewindTries int           // interrupted repairs; only connections use it
 	cameBack    time.Time     // when a leader last reconnected to a server that had lost its sessions; only comeBack uses it
 	crowded     time.Time     // since when clients have left no connection to the sidecar; only makeRoom uses it

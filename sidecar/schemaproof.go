@@ -1,0 +1,33 @@
+package sidecar
+
+import (
+	"context"
+
+	"quorate/sidecar/admin"
+	"quorate/sidecar/config"
+	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/health"
+	"quorate/sidecar/schemaproof"
+)
+
+// proveSchema tries the schema whenever it has changed, until ctx ends.
+func (p *process) proveSchema(ctx context.Context, parts *parts) error {
+	if p.db == nil {
+		return nil
+	}
+	prover := &schemaproof.Prover{Interval: schemaproof.Interval, Changes: parts.region.SchemaChanges, Logger: p.log,
+		Due: func() bool {
+			state, alone := parts.RegionStatus().State, len(p.cfg.Names(config.Region.HasDatabase)) == 1
+			return state == admin.StateFollowing || state == admin.StateLeading && alone
+		},
+		Try: func(ctx context.Context) error {
+			p.diagnose.trying.Lock()
+			defer p.diagnose.trying.Unlock()
+			ctx, cancel := context.WithTimeout(ctx, diagnosis.TrySchemaWithin)
+			defer cancel()
+			return p.db.TrySchema(ctx)
+		},
+		Report: func(problem health.Problem) { parts.region.Health().Set(health.Schema, problem) },
+	}
+	return prover.Run(ctx)
+}
