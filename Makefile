@@ -59,7 +59,7 @@ PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
 WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./tracing/recent \
 	$(addprefix ./sidecar/,admin archiver changefeed cluster compare config console control credentials diagnosis fdstore gateway/sqltext health history \
-		ledger monitor pacing pgwire placement processors recovery recovery/merge replicationslots role seeding shardlog socket sqlviews stoppage)
+		ledger monitor pacing pgwire placement processors recovery recovery/merge replicationslots role schemaproof seeding shardlog socket sqlviews stoppage)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
@@ -187,10 +187,10 @@ bench: setup build ## the figures of docs/benchmarks.md
 	go run ./test/bench
 
 # A leader killed 50 times, leadership handed over, throughput meanwhile as a plot, and the repair of a divergent
-# region beside pg_rewind; about 10 minutes. SHORT=1: in four, with 5 kills, and the plot goes to bin/.
+# region beside pg_rewind, and a failover with 10 000 tables; about 20 minutes. SHORT=1: in four, with 5 kills, and the plot goes to bin/.
 KILLS ?= $(if $(filter 1,$(SHORT)),5,50)
 bench-failover: setup build ## failover, transfer and repair times
-	go run ./test/bench -only '^(failover|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
+	go run ./test/bench -only '^(failover|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
 
 # How fast a follower applies a backlog, beside native logical replication.
 bench-replay: setup build ## replay beside native logical replication

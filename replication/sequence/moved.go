@@ -38,17 +38,24 @@ const findQuery = listQuery + ` AND c.oid IN (SELECT pg_catalog.pg_filenode_rela
 // catalogs may describe sequences differently than before. If the WAL does not show
 // what moved, all are read.
 func (s *Sampler) Moved(ctx context.Context, changed bool) (Sample, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.moved(ctx, changed)
+}
+
+func (s *Sampler) moved(ctx context.Context, changed bool) (Sample, error) {
 	if len(s.waiting) > waitingMax {
 		s.follow, s.waiting = false, make(map[file]move)
 	}
-	if !s.follow || !s.Any() { // quick if there are none
-		return s.Sample(ctx)
+	if !s.follow || len(s.files) == 0 { // quick if there are none
+		return s.sample(ctx)
 	}
-	sample := Sample{At: time.Now()}
+	sample := s.unreported
+	sample.At, s.unreported = time.Now(), Sample{}
 	s.stale = s.stale || changed
 	moves, err := s.wal.moved(ctx, nearBytes+uint64(len(s.files))*bytesEach)
 	if errors.Is(err, errWAL) {
-		return s.Sample(ctx)
+		return s.sample(ctx)
 	}
 	if err == nil {
 		err = s.place(ctx, moves, &sample)

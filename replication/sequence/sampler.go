@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,9 +24,10 @@ const (
 	chunk = 200
 )
 
-// Sampler reads the sequences of a database, over a connection that only it uses. It is
-// not safe for concurrent use.
+// Sampler reads the sequences of a database, over a connection that only it uses. One goroutine
+// takes the samples, and others may call ForgetUnmoved.
 type Sampler struct {
+	mu      sync.Mutex // guards all fields
 	conn    *pgconn.PgConn
 	known   []definition
 	reads   []string         // names of prepared statements, a chunk of known each
@@ -33,14 +35,15 @@ type Sampler struct {
 	last    map[uint32]State // last known state of each that was read or moved, by OID
 
 	// For samples of the sequences that moved.
-	wal     wal
-	follow  bool // wal continues where the last sample ended
-	files   map[file]*definition
-	current map[uint32]file // by OID: a rewritten sequence has another file
-	stale   bool            // the files may differ from those in the catalogs
-	waiting map[file]move   // moves of sequences that the catalogs do not show yet
-	looked  time.Time       // when waiting and locked ones were last checked
-	bounded bool            // a sequence was locked when it should have been read
+	wal        wal
+	follow     bool // wal continues where the last sample ended
+	files      map[file]*definition
+	current    map[uint32]file // by OID: a rewritten sequence has another file
+	stale      bool            // the files may differ from those in the catalogs
+	waiting    map[file]move   // moves of sequences that the catalogs do not show yet
+	looked     time.Time       // when waiting and locked ones were last checked
+	bounded    bool            // a sequence was locked when it should have been read
+	unreported Sample          // moves that ForgetUnmoved has seen, for the next sample
 }
 
 // definition is a sequence's definition in the catalogs.
@@ -51,6 +54,7 @@ type definition struct {
 	Start        int64
 	Increment    int64
 	Min, Max     int64
+	Unlogged     bool
 }
 
 const listStatement = "quorate_sequences"
@@ -58,7 +62,7 @@ const listStatement = "quorate_sequences"
 // System sequences and our own give no values to users, and temporary ones end with
 // their session.
 const listQuery = `SELECT c.oid, n.nspname, c.relname, s.seqstart, s.seqincrement, s.seqmin, s.seqmax, c.relfilenode,
-	coalesce(nullif(c.reltablespace, 0), (SELECT dattablespace FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()))
+	coalesce(nullif(c.reltablespace, 0), (SELECT dattablespace FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())), c.relpersistence = 'u'
 FROM pg_catalog.pg_sequence s
 JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid
 JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -105,10 +109,16 @@ func newSampler(ctx context.Context, conn *pgx.Conn, readsWAL bool) (*Sampler, e
 
 // IsClosed reports whether the connection is broken. If it is not, an error of another
 // method concerns only that call, which may be repeated.
-func (s *Sampler) IsClosed() bool { return s.conn.IsClosed() }
+func (s *Sampler) IsClosed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.conn.IsClosed()
+}
 
 // Visible returns those of the transactions that are visible or were aborted.
 func (s *Sampler) Visible(ctx context.Context, xids []uint64) ([]uint64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	const query = `SELECT x FROM pg_catalog.unnest($1::pg_catalog.xid8[]) AS x
 		WHERE pg_catalog.pg_visible_in_snapshot(x, pg_catalog.pg_current_snapshot())`
 	list := []byte{'{'}
@@ -134,13 +144,23 @@ func (s *Sampler) Visible(ctx context.Context, xids []uint64) ([]uint64, error) 
 }
 
 // Any reports whether there were sequences at the last sample.
-func (s *Sampler) Any() bool { return len(s.files) > 0 }
+func (s *Sampler) Any() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.files) > 0
+}
 
 // Sample reads every sequence, in one round trip if no sequence was created or dropped.
 // It includes everything that was handed out before the call began.
 func (s *Sampler) Sample(ctx context.Context) (Sample, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sample(ctx)
+}
+
+func (s *Sampler) sample(ctx context.Context) (Sample, error) {
 	// Sequences that move while they are read are in the next sample as well.
-	s.follow = false
+	s.follow, s.unreported = false, Sample{}
 	readsWAL := s.wal.reader != nil
 	if readsWAL {
 		if err := s.wal.begin(ctx); err != nil {
@@ -418,7 +438,7 @@ func definitions(r *pgconn.Result) ([]definition, error) {
 }
 
 func parseDefinition(row [][]byte) (definition, error) {
-	d := definition{Schema: string(row[1]), Name: string(row[2])}
+	d := definition{Schema: string(row[1]), Name: string(row[2]), Unlogged: string(row[9]) == "t"}
 	oid, err := strconv.ParseUint(string(row[0]), 10, 32)
 	errs := []error{err}
 	d.OID = uint32(oid)

@@ -57,6 +57,7 @@ type connection struct {
 	controls     *shard.Controls   // the same for secondary shards
 	watch        *pgx.Conn         // watchdog
 	samples      *pgx.Conn         // sequence samples
+	sampler      *sequence.Sampler // the user of samples
 	nextvalConn  *pgx.Conn         // terminates sessions that call nextval where the region does not lead
 	viewsConn    *pgx.Conn         // publishes the SQL views
 	position     *pgx.Conn         // reads the replication slot's position
@@ -128,8 +129,7 @@ func (c *connection) run(ctx context.Context) error {
 	if c.probed.Failed(internals.WALSequences) {
 		newSampler = sequence.NewSamplerWithoutWAL
 	}
-	sampler, err := newSampler(ctx, c.samples)
-	if err != nil {
+	if c.sampler, err = newSampler(ctx, c.samples); err != nil {
 		return endOf(ctx, err)
 	}
 	c.mu.Update(func() {
@@ -141,7 +141,7 @@ func (c *connection) run(ctx context.Context) error {
 			return endOf(ctx, err)
 		}
 	}
-	err = c.serve(ctx, sampler, names, applied)
+	err = c.serve(ctx, names, applied)
 	if errors.Is(err, errRewind) && ctx.Err() == nil {
 		// Use the existing connections: opening others would require opening the database.
 		id, _ := c.member.Current()
@@ -152,7 +152,7 @@ func (c *connection) run(ctx context.Context) error {
 
 // serve runs the connection's goroutines until the first fails. names are the shards that the
 // database had at the slot applied of main's log.
-func (c *connection) serve(ctx context.Context, sampler *sequence.Sampler, names []string, applied paxosgroup.Slot) error {
+func (c *connection) serve(ctx context.Context, names []string, applied paxosgroup.Slot) error {
 	g, together := errgroup.WithContext(ctx)
 	c.controls.CancelOn(together.Done())
 	views := &sqlviews.Publisher{
@@ -166,7 +166,7 @@ func (c *connection) serve(ctx context.Context, sampler *sequence.Sampler, names
 		g.Go(func() error { return run(together) })
 	}
 	g.Go(func() error { return c.captureToTheEnd(ctx, together) })
-	g.Go(func() error { return c.region.sampleSequences(together, sampler, c.nextvalConn) })
+	g.Go(func() error { return c.region.sampleSequences(together, c.sampler, c.nextvalConn) })
 	g.Go(func() error { return c.region.recogniseShards(together, names, applied) })
 	g.Go(func() error { return c.confirmApplied(together) })
 	c.shards.ForEach(together, g, func(ctx context.Context, s *shard.Shard) (err error) {

@@ -94,7 +94,13 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 			continue
 		}
 		// Earlier samples left out what was not in their scope.
-		sample, visible, err := sampleBehind(ctx, sampler, ddl, told == nil || !sc.Same(*told))
+		var all func(context.Context) (sequence.Sample, error)
+		if told != nil && len(told.Led) == 0 && len(led) > 0 {
+			all = sampler.Recall // the first commit of the term waits for it
+		} else if told == nil || !sc.Same(*told) {
+			all = sampler.Sample
+		}
+		sample, visible, err := sampleBehind(ctx, sampler, ddl, all)
 		sampled = time.Now()
 		if ended := sampling.Outcome(sampler, err); ended != nil {
 			return endOf(ctx, ended)
@@ -185,21 +191,29 @@ func (r *Region) useUpStrays(ctx context.Context, conn *pgx.Conn, sample sequenc
 	return err
 }
 
-// sampleBehind samples all sequences, or those that have moved. It also returns which
+// sampleBehind samples with all, or if that is nil the sequences that have moved. It also returns which
 // of the transactions that changed the schema have a known outcome, because a new or
 // renamed sequence is visible only after its COMMIT is released.
-func sampleBehind(ctx context.Context, sampler *sequence.Sampler, ddl []uint64, all bool) (sample sequence.Sample, visible []uint64, err error) {
+func sampleBehind(ctx context.Context, sampler *sequence.Sampler, ddl []uint64, all func(context.Context) (sequence.Sample, error)) (sample sequence.Sample, visible []uint64, err error) {
 	if len(ddl) > 0 {
 		if visible, err = sampler.Visible(ctx, ddl); err != nil {
 			return sample, nil, err
 		}
 	}
-	if all {
-		sample, err = sampler.Sample(ctx)
+	if all != nil {
+		sample, err = all(ctx)
 	} else {
 		sample, err = sampler.Moved(ctx, len(visible) > 0)
 	}
 	return sample, visible, err
+}
+
+// RestoreSequences implements shard.Connection.
+func (c *connection) RestoreSequences(ctx context.Context, conn *pgx.Conn, in sequence.Schemas) error {
+	if err := c.sampler.ForgetUnmoved(ctx, conn, in); err != nil {
+		return err
+	}
+	return sequence.Restore(ctx, conn, in)
 }
 
 func (r *Region) cover(upTo uint64) {

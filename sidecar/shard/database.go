@@ -8,6 +8,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/sequence"
 )
 
 // Database is the region's database as its shards see it. The caller of each method holds the
@@ -41,6 +42,8 @@ type Connection interface {
 	AdmitClients(context.Context, *Shard) error
 	// SetReadOnlyDefault sets whether clients' transactions are read-only by default.
 	SetReadOnlyDefault(ctx context.Context, se *Session, on bool) error
+	// RestoreSequences is sequence.Restore, for the sequences that are not known to be at their marks.
+	RestoreSequences(context.Context, *pgx.Conn, sequence.Schemas) error
 	// Intact reports whether the server still has all effective commits of this incarnation. The
 	// caller holds the monitor.
 	Intact() bool

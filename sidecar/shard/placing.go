@@ -277,7 +277,7 @@ func (se *Session) fold(ctx context.Context, x *Shard, ballot paxosgroup.Ballot)
 			if err := se.skipLostValuesOf(ctx, x, sequences); err != nil {
 				return err
 			}
-			if err := sequence.Restore(ctx, se.ctl, sequences); err != nil {
+			if err := se.conn.RestoreSequences(ctx, se.ctl, sequences); err != nil {
 				return err
 			}
 			return sequence.ForgetStored(ctx, se.ctl, sequences)

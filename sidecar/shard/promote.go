@@ -111,7 +111,9 @@ func (se *Session) moveSequences(ctx context.Context) (last uint64, err error) {
 	}
 	defer se.shard.UnlockApplying()
 	last = se.replay.Applied()
-	return last, se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return sequence.Restore(ctx, conn, se.schemas()) })
+	return last, se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return se.conn.RestoreSequences(ctx, conn, se.schemas())
+	})
 }
 
 // openTerm opens the fence in a term for which the database is ready.

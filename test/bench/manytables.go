@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"quorate/deploy/sandbox"
+)
+
+// manyTables measures a failover with ten tables that have a serial key and a row each, and then in the
+// same cluster with 10 000. It has three regions, because each must create all tables.
+func (b *bench) manyTables(ctx context.Context) error {
+	const few, perCommit = 10, 100
+	many, kills := 10_000, min(b.kills, 7)
+	if b.short {
+		many, kills = 1000, min(kills, 3)
+	}
+	b.progress("manytables: starting quorate")
+	c, err := b.startQuorate(ctx, filepath.Join(b.dir, "manytables"), sandbox.WANGlobal, 3)
+	if err != nil {
+		return err
+	}
+	defer c.stop()
+	if err := createBeat(ctx, c); err != nil {
+		return err
+	}
+	made := 0
+	measure := func(tables int) (float64, error) {
+		if err := c.leadFirst(ctx); err != nil {
+			return 0, err
+		}
+		for ; made < tables; made = min(made+perCommit, tables) {
+			err := exec1(ctx, c.dsn(), fmt.Sprintf(`DO $$ BEGIN FOR i IN %d..%d LOOP
+				EXECUTE format('CREATE TABLE t%%s (id serial PRIMARY KEY)', i); EXECUTE format('INSERT INTO t%%s DEFAULT VALUES', i); END LOOP; END $$`, made+1, min(made+perCommit, tables)))
+			if err != nil {
+				return 0, err
+			}
+		}
+		if err := c.decoded(ctx); err != nil {
+			return 0, err
+		}
+		var all []float64
+		for range kills {
+			took, err := b.kill(ctx, c)
+			if err != nil {
+				return 0, err
+			}
+			all = append(all, took.Seconds())
+		}
+		b.report.note("leader killed with %d tables, seconds to the first acknowledged write: %.2f", tables, all)
+		return median(all), nil
+	}
+	withFew, err := measure(few)
+	if err != nil {
+		return err
+	}
+	withMany, err := measure(many)
+	if err != nil {
+		return err
+	}
+	b.report.add(figure{name: fmt.Sprintf("failover_%d_tables", many), quorate: withMany, peer: withFew, target: "<=1.25", unit: "s",
+		peerIs: fmt.Sprintf("the same cluster with %d tables; medians of %d kills", few, kills)})
+	return nil
+}
