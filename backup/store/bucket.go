@@ -1,39 +1,39 @@
 package store
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
 	"os"
 	"slices"
 	"strings"
-	"time"
+	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
-const (
-	// uploadBytes is how much of an object is in memory. S3 allows 10 000 such parts of an object.
-	uploadBytes = 16 << 20
-	// instanceRole is the value of the parameter credentials that asks the machine's metadata service.
-	instanceRole = "instance"
-)
+// instanceRole is the value of the parameter credentials that asks the machine's metadata service.
+const instanceRole = "instance"
+
+var parameters = []string{"endpoint", "region", "credentials", "addressing", "encryption", "kms_key"}
 
 // bucket is a store on an S3 server. The client's optional checksums stay off, because not
 // every server knows them.
 type bucket struct {
-	location string
-	client   *minio.Client
-	name     string
-	prefix   string // empty, or ends with a slash
-	unusable error  // why no request can be made
+	location   string
+	client     *minio.Core
+	requests   *requester
+	bucketName string
+	prefix     string             // empty, or ends with a slash
+	encryption encrypt.ServerSide // nil: the bucket's default
+	unusable   error              // why no request can be made
+
+	unconditional atomic.Bool // the server takes no condition on a write
 }
 
 func openBucket(location string) (*bucket, error) {
@@ -50,15 +50,15 @@ func openBucket(location string) (*bucket, error) {
 		return nil, fmt.Errorf("parameters of the store: %w", err)
 	}
 	for key := range query {
-		if !slices.Contains([]string{"endpoint", "region", "credentials"}, key) {
-			return nil, fmt.Errorf("unknown parameter %q of the store: use endpoint, region and credentials", key)
+		if !slices.Contains(parameters, key) {
+			return nil, fmt.Errorf("unknown parameter %q of the store: use %s", key, strings.Join(parameters, ", "))
 		}
 	}
 	endpoint, err := url.Parse(cmp.Or(query.Get("endpoint"), "https://s3.amazonaws.com"))
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" || endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
 		return nil, errors.New("write the store's endpoint as https://HOST:PORT or http://HOST:PORT")
 	}
-	b := &bucket{location: location, name: u.Host}
+	b := &bucket{location: location, bucketName: u.Host}
 	if prefix := strings.Trim(u.Path, "/"); prefix != "" {
 		if err := checkName(prefix); err != nil {
 			return nil, err
@@ -79,8 +79,22 @@ func openBucket(location string) (*bucket, error) {
 			b.unusable = fmt.Errorf("no credentials for %s: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add the parameter credentials=FILE or credentials=%s", location, instanceRole)
 		}
 	}
-	b.client, err = minio.New(endpoint.Host, &minio.Options{
-		Creds: credentials.New(keys), Secure: endpoint.Scheme == "https", Region: query.Get("region"), MaxRetries: 4,
+	lookup, known := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "host": minio.BucketLookupDNS, "path": minio.BucketLookupPath}[query.Get("addressing")]
+	if !known {
+		return nil, errors.New("the store's addressing must be host or path")
+	}
+	if b.encryption, err = serverSide(query.Get("encryption"), query.Get("kms_key")); err != nil {
+		return nil, err
+	}
+	// Google Cloud Storage has conditions on writes only in headers that cannot be mixed with those of S3.
+	b.unconditional.Store(s3utils.IsGoogleEndpoint(*endpoint))
+	secure := endpoint.Scheme == "https"
+	b.requests = &requester{silence: requestSilence, patience: requestPatience}
+	if b.requests.transport, err = minio.DefaultTransport(secure); err != nil {
+		return nil, err
+	}
+	b.client, err = minio.NewCore(endpoint.Host, &minio.Options{
+		Creds: credentials.New(keys), Secure: secure, Region: query.Get("region"), BucketLookup: lookup, Transport: b.requests, MaxRetries: 1,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the store's endpoint: %w", err)
@@ -88,92 +102,33 @@ func openBucket(location string) (*bucket, error) {
 	return b, nil
 }
 
+// serverSide returns the encryption that the server is asked for; nil: none.
+func serverSide(kind, key string) (encrypt.ServerSide, error) {
+	switch {
+	case kind == "aws:kms":
+		return encrypt.NewSSEKMS(key, nil)
+	case key != "":
+		return nil, errors.New("the store's kms_key needs encryption=aws:kms")
+	case kind == "AES256":
+		return encrypt.NewSSE(), nil
+	case kind != "":
+		return nil, errors.New("the store's encryption must be AES256 or aws:kms")
+	}
+	return nil, nil
+}
+
 func (b *bucket) String() string { return b.location }
 
 func (b *bucket) wrap(name string, err error) error {
-	switch response := minio.ToErrorResponse(err); {
+	switch {
 	case err == nil:
 		return nil
-	case response.Code == minio.NoSuchKey:
+	case minio.ToErrorResponse(err).Code == minio.NoSuchKey: // a bare 404 does not get here: see requester
 		err = ErrNotFound
-	case response.StatusCode == http.StatusPreconditionFailed:
+	case nameTaken(err):
 		err = ErrExists
 	}
-	return fmt.Errorf("s3://%s/%s%s: %w", b.name, b.prefix, name, err)
-}
-
-func (b *bucket) Put(ctx context.Context, name string, content io.Reader) error {
-	if err := cmp.Or(b.unusable, checkName(name)); err != nil {
-		return err
-	}
-	// Most objects are small, and then take one request instead of three.
-	var head bytes.Buffer
-	if _, err := head.ReadFrom(io.LimitReader(content, uploadBytes)); err != nil {
-		return err
-	}
-	options := minio.PutObjectOptions{ContentType: "application/octet-stream", PartSize: uploadBytes, SendContentMd5: true, DisableContentSha256: true}
-	exclusive := options
-	exclusive.SetMatchETagExcept("*")
-	if head.Len() == uploadBytes {
-		// Servers differ in whether they check the condition of a multipart upload.
-		if _, err := b.client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{}); err == nil {
-			return b.wrap(name, ErrExists)
-		}
-		_, err := b.client.PutObject(ctx, b.name, b.prefix+name, wholeReader{io.MultiReader(&head, content)}, -1, options)
-		return b.wrap(name, err)
-	}
-	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(head.Bytes()), int64(head.Len()), exclusive)
-	if minio.ToErrorResponse(err).StatusCode == http.StatusNotImplemented {
-		_, err = b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(head.Bytes()), int64(head.Len()), options)
-	}
-	return b.wrap(name, err)
-}
-
-// wholeReader hides io.ErrUnexpectedEOF, which the client would take for the end of the object.
-type wholeReader struct{ io.Reader }
-
-func (r wholeReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	if err != nil && err != io.EOF {
-		err = errors.New(err.Error())
-	}
-	return n, err
-}
-
-func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	if err := cmp.Or(b.unusable, checkName(name)); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	body, _, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
-	if err != nil {
-		cancel()
-		return nil, b.wrap(name, err)
-	}
-	return &download{body: body, cancel: cancel}, nil
-}
-
-// download gives up on a server that falls silent.
-type download struct {
-	body   io.ReadCloser
-	cancel context.CancelFunc
-}
-
-func (d *download) Read(p []byte) (int, error) {
-	silence := time.AfterFunc(silenceMax, d.cancel)
-	n, err := d.body.Read(p)
-	switch {
-	case !silence.Stop():
-		err = fmt.Errorf("the S3 server has sent nothing for %v", silenceMax)
-	case err != nil && err != io.EOF: // a broken connection must not look like a short object
-		err = fmt.Errorf("download from the S3 server: %v", err)
-	}
-	return n, err
-}
-
-func (d *download) Close() error {
-	defer d.cancel()
-	return d.body.Close()
+	return fmt.Errorf("s3://%s/%s%s: %w", b.bucketName, b.prefix, name, err)
 }
 
 func (b *bucket) list(ctx context.Context, dir string, recursive bool) (objects []Object, err error) {
@@ -183,14 +138,32 @@ func (b *bucket) list(ctx context.Context, dir string, recursive bool) (objects 
 	if dir != "" {
 		dir += "/"
 	}
-	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + dir, Recursive: recursive}) {
-		if o.Err != nil {
-			return nil, b.wrap(dir, o.Err)
+	options := minio.ListObjectsOptions{Prefix: b.prefix + dir, Recursive: recursive, FetchOwner: new(false)}
+	for done := false; !done; { // each turn has got further
+		err := b.requests.do(ctx, func(bool) error {
+			if !recursive { // objects and directories do not come in one order, so there is no place to go on from
+				objects, options.StartAfter = nil, ""
+			}
+			before := len(objects)
+			for o := range b.client.ListObjectsIter(ctx, b.bucketName, options) {
+				if o.Err != nil && recursive && len(objects) > before {
+					return nil
+				}
+				if o.Err != nil {
+					return o.Err
+				}
+				objects = append(objects, Object{Name: strings.TrimPrefix(o.Key, b.prefix), Bytes: o.Size, Modified: o.LastModified})
+				options.StartAfter = o.Key
+			}
+			done = true
+			return ctx.Err() // the iterator just ends with ctx
+		})
+		if err != nil {
+			return nil, b.wrap(dir, err)
 		}
-		objects = append(objects, Object{Name: strings.TrimPrefix(o.Key, b.prefix), Bytes: o.Size, Modified: o.LastModified})
 	}
 	slices.SortFunc(objects, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
-	return objects, context.Cause(ctx) // the iterator just ends with ctx
+	return objects, nil
 }
 
 func (b *bucket) List(ctx context.Context, dir string) ([]Object, error) {
@@ -212,7 +185,9 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	if err := cmp.Or(b.unusable, checkName(name)); err != nil {
 		return err
 	}
-	err := b.wrap(name, b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}))
+	err := b.wrap(name, b.requests.do(ctx, func(bool) error {
+		return b.client.RemoveObject(ctx, b.bucketName, b.prefix+name, minio.RemoveObjectOptions{})
+	}))
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}

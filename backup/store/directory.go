@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"quorate/replication/durable"
@@ -19,6 +20,9 @@ import (
 
 // callsMax bounds the calls in flight, and so the threads that a hung file system can keep.
 const callsMax = 64
+
+// silenceMax is how long a file system may give nothing to a reader.
+const silenceMax = 2 * time.Minute
 
 // Unfinished is part of the name of a file that Put is writing, or that a crash has left behind.
 const Unfinished = ".unfinished-"
@@ -107,11 +111,36 @@ func (d *directory) makeParents(name string) error {
 		at = filepath.Join(at, step)
 		err := os.Mkdir(at, 0o700)
 		if err == nil {
-			err = durable.SyncDir(parent)
+			err = errors.Join(d.giveAway(at), durable.SyncDir(parent))
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
+	}
+	return nil
+}
+
+// giveAway gives a new file or directory to the owner of the directory that it is in, so that the
+// sidecars can read what root has written. What lies directly in the store stays with its maker.
+func (d *directory) giveAway(name string) error {
+	parent := filepath.Dir(name)
+	if os.Geteuid() != 0 || parent == d.root {
+		return nil
+	}
+	above, err := os.Stat(parent)
+	if err != nil {
+		return err
+	}
+	made, err := os.Lstat(name)
+	if err != nil {
+		return err
+	}
+	owner := above.Sys().(*syscall.Stat_t)
+	if made.Sys().(*syscall.Stat_t).Uid == owner.Uid {
+		return nil
+	}
+	if err := os.Lchown(name, int(owner.Uid), int(owner.Gid)); err != nil {
+		return errors.Join(fmt.Errorf("%w: run the command as the owner of %s", err, parent), os.Remove(name))
 	}
 	return nil
 }
@@ -135,7 +164,10 @@ func (d *directory) put(ctx context.Context, name string, content io.Reader) err
 		return err
 	}
 	defer os.Remove(draft)
-	if _, err = io.Copy(f, content); err == nil {
+	if err = d.giveAway(draft); err == nil {
+		_, err = io.Copy(f, content)
+	}
+	if err == nil {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close(), ctx.Err()); err != nil {
@@ -163,6 +195,9 @@ func (d *directory) Get(ctx context.Context, name string) (io.ReadCloser, error)
 			if err = d.checkRoot(); err == nil {
 				err = fmt.Errorf("%s: %w", d.path(name), ErrNotFound)
 			}
+		}
+		if errors.Is(err, fs.ErrPermission) {
+			err = fmt.Errorf("%w: %w", ErrUnreadable, err)
 		}
 		return f, err
 	}, func(f *os.File) { f.Close() })
@@ -207,6 +242,9 @@ func (d *directory) List(ctx context.Context, dir string) ([]Object, error) {
 			}
 			if err == nil || errors.Is(err, fs.ErrNotExist) { // never written, or deleted meanwhile
 				return ctx.Err()
+			}
+			if errors.Is(err, fs.ErrPermission) {
+				return fmt.Errorf("%s: %w: all of the archive must belong to the sidecars' user, and only that user and root can read it", d.root, err)
 			}
 			return fmt.Errorf("%s: %w", d.root, err)
 		})

@@ -4,8 +4,11 @@
 //
 //   - Whole: an object is visible completely or not at all, and is durable when Put returns.
 //   - Immutable: Put never replaces an object.
-//   - Cancellable: every call returns when its context ends, even if the store hangs. All but Put
-//     also give up on a store that is silent for minutes.
+//   - Cancellable: every call returns when its context ends, even if the store hangs. All but a
+//     directory's Put also give up on a store that is silent for minutes.
+//   - Patient: a request to an S3 server that fails costs that request, which is repeated; see
+//     requester. A network file system does that by itself.
+//   - Only the store itself can say that an object does not exist, not a proxy before it.
 //   - No store asks a metadata service for credentials unless its location says so.
 package store
 
@@ -24,7 +27,7 @@ import (
 type Store interface {
 	// Put stores what it reads from content. If the name is taken, it returns ErrExists.
 	Put(ctx context.Context, name string, content io.Reader) error
-	// Get returns the content of an object, or ErrNotFound. Reading ends with ctx.
+	// Get returns the content of an object, or ErrNotFound or ErrUnreadable. Reading ends with ctx.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List returns the objects below a directory, in the order of their names. "" lists all.
 	List(ctx context.Context, dir string) ([]Object, error)
@@ -35,9 +38,6 @@ type Store interface {
 	// String returns the location, which holds no secret.
 	String() string
 }
-
-// silenceMax is how long a store may give nothing to a reader.
-const silenceMax = 2 * time.Minute
 
 // Object describes a stored object.
 type Object struct {
@@ -50,10 +50,12 @@ type Object struct {
 var (
 	ErrExists   = errors.New("the object exists already")
 	ErrNotFound = errors.New("no such object")
+	// ErrUnreadable: the store answers, but does not hand out this object.
+	ErrUnreadable = errors.New("the store refuses to read it")
 )
 
 // Open returns the store at a location: a directory, or
-// s3://BUCKET/PREFIX?endpoint=URL&region=NAME&credentials=FILE. It touches neither disk nor network.
+// s3://BUCKET/PREFIX with parameters such as ?endpoint=URL. It touches neither disk nor network.
 func Open(location string) (Store, error) {
 	switch {
 	case location == "":

@@ -164,10 +164,29 @@ func TestUnmountedDirectoryIsNotEmpty(t *testing.T) {
 	}
 }
 
+func TestRootWritesForTheOwner(t *testing.T) {
+	root := t.TempDir()
+	s, owner := open(t, root), os.Geteuid()
+	put(t, s, "cluster/log/first", nil)
+	if owner == 0 { // any other user can only keep what it writes
+		owner = 12345
+	}
+	if err := os.Chown(filepath.Join(root, "cluster"), owner, -1); err != nil {
+		t.Fatal(err)
+	}
+	put(t, s, "cluster/notes/verified", nil)
+	for _, name := range []string{"cluster/notes", "cluster/notes/verified"} {
+		if info, err := os.Stat(filepath.Join(root, name)); err != nil || int(info.Sys().(*syscall.Stat_t).Uid) != owner {
+			t.Errorf("%s does not belong to user %d: %v", name, owner, err)
+		}
+	}
+}
+
 func TestBadLocations(t *testing.T) {
 	for _, location := range []string{
 		"", "ftp://127.0.0.1/x", "s3://", "s3://key:hush@backups/x", "s3://backups?secret=hush", "s3://backups/../x",
 		"s3://backups?endpoint=127.0.0.1", "s3://backups?endpoint=http://key:hush@127.0.0.1", "s3://backups?credentials=hush",
+		"s3://backups?addressing=hush", "s3://backups?encryption=hush", "s3://backups?kms_key=hush",
 	} {
 		if _, err := Open(location); err == nil || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%s: %v", location, err)
