@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,9 +34,9 @@ type Problem struct {
 
 func (p Problem) String() string { return p.Name + ": " + p.Err.Error() }
 
-// unusable reports whether an error is about an object's content, and not about reaching the store.
+// unusable reports whether an error is about one object, and not about reaching the store.
 func unusable(err error) bool {
-	return errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) || errors.Is(err, ErrFormat)
+	return errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) || errors.Is(err, ErrFormat) || errors.Is(err, store.ErrUnreadable)
 }
 
 func damaged(format string, args ...any) error {
@@ -101,9 +102,9 @@ const nameTime = "20060102T150405.000000Z"
 // readersMax bounds the small objects that are read at the same time.
 const readersMax = 16
 
-// readAll calls read for each object, and returns the results in order. Objects that were
-// deleted since they were listed are left out.
-func readAll[T any](ctx context.Context, objects []store.Object, read func(context.Context, store.Object) (T, error)) ([]T, []Problem, error) {
+// readAll calls read for each object of one directory, and returns the results in order. Objects
+// that were deleted since they were listed are left out.
+func readAll[T any](ctx context.Context, a *Archive, objects []store.Object, read func(context.Context, store.Object) (T, error)) ([]T, []Problem, error) {
 	values, errs := make([]T, len(objects)), make([]error, len(objects))
 	g, reading := errgroup.WithContext(ctx)
 	g.SetLimit(readersMax)
@@ -124,6 +125,9 @@ func readAll[T any](ctx context.Context, objects []store.Object, read func(conte
 	if ctx.Err() != nil {
 		return nil, nil, context.Cause(ctx)
 	}
+	if err := a.confirmDeleted(ctx, objects, errs); err != nil {
+		return nil, nil, err
+	}
 	var good []T
 	var problems []Problem
 	for i, err := range errs {
@@ -134,4 +138,20 @@ func readAll[T any](ctx context.Context, objects []store.Object, read func(conte
 		}
 	}
 	return good, problems, nil
+}
+
+// confirmDeleted replaces the errors of objects that were not found, although the store still lists them.
+func (a *Archive) confirmDeleted(ctx context.Context, objects []store.Object, errs []error) error {
+	missing := func(err error) bool { return errors.Is(err, store.ErrNotFound) }
+	first := slices.IndexFunc(errs, missing)
+	if first < 0 {
+		return nil
+	}
+	listed, err := a.list(ctx, strings.Split(objects[first].Name, "/")[1])
+	for i, o := range objects {
+		if _, still := slices.BinarySearchFunc(listed, o, func(a, b store.Object) int { return strings.Compare(a.Name, b.Name) }); still && missing(errs[i]) {
+			errs[i] = fmt.Errorf("%w: it is listed, but not found", store.ErrUnreadable)
+		}
+	}
+	return err
 }

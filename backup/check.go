@@ -18,6 +18,8 @@ type Report struct {
 	LogObjects int
 	Bytes      int64
 	Decoded    bool      // the log was decrypted, and compared where objects overlap
+	OtherKeys  int       // objects of the log that were not, because they are encrypted for other keys
+	Abandoned  error     // see Notes.Abandoned
 	Problems   []Problem // objects that cannot be used
 	Breaks     []Break   // ahead of some image
 	Lost       []Break   // gaps among them that no region has recorded: the store has lost objects
@@ -25,7 +27,7 @@ type Report struct {
 	Ranges     []Range
 }
 
-// Check reads the whole archive, and checks checksums, signatures and continuity. If it has the
+// Check reads the whole archive, and checks checksums, signatures, continuity and links. If it has the
 // private key, or needs none, it also decodes the log and compares objects that overlap.
 func (a *Archive) Check(ctx context.Context) (Report, error) {
 	var r Report
@@ -49,11 +51,12 @@ func (a *Archive) Check(ctx context.Context) (Report, error) {
 		return r, err
 	}
 	r.Problems = append(r.Problems, problems...)
-	l, err := a.checkLog(ctx, &r)
+	l, disputed, err := a.checkLog(ctx, &r, images)
 	if err != nil {
 		return r, err
 	}
 	r.Images, r.LogObjects = len(images), len(l.Objects)
+	r.Abandoned = notes.Abandoned(l)
 	if len(images) == 0 {
 		return r, nil
 	}
@@ -72,7 +75,7 @@ func (a *Archive) Check(ctx context.Context) (Report, error) {
 			r.Lost = append(r.Lost, gap)
 		}
 	}
-	for _, b := range notes.Breaks {
+	for _, b := range slices.Concat(notes.Breaks, disputed) {
 		if b.Kind == Hole && b.Ahead(lowest) {
 			r.Breaks = append(r.Breaks, b)
 		}
@@ -107,24 +110,24 @@ func (a *Archive) checkParts(ctx context.Context, img Image) (problems []Problem
 	return problems, nil
 }
 
-// checkLog returns the log without its damaged objects.
-func (a *Archive) checkLog(ctx context.Context, r *Report) (*Log, error) {
+// checkLog returns the log without its damaged objects, and the pieces that are of two histories.
+func (a *Archive) checkLog(ctx context.Context, r *Report, images []Image) (_ *Log, disputed []Break, _ error) {
 	l, err := a.Log(ctx, nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	r.Decoded = len(a.keys.Identities) > 0 || !slices.ContainsFunc(l.Objects, func(o LogObject) bool { return o.Encrypted })
 	listed, byName := make([]store.Object, len(l.Objects)), make(map[string]LogObject, len(l.Objects))
 	for i, o := range l.Objects {
 		listed[i].Name, byName[o.Name] = o.Name, o
 	}
-	intact, problems, err := readAll(ctx, listed, func(ctx context.Context, listed store.Object) (LogObject, error) {
+	intact, problems, err := readAll(ctx, a, listed, func(ctx context.Context, listed store.Object) (LogObject, error) {
 		o := byName[listed.Name]
 		_, err := a.read(ctx, o.Name, o.hash, false)
 		return o, err
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	r.Problems = slices.Concat(r.Problems, l.Problems, problems)
 	for _, o := range intact {
@@ -134,18 +137,33 @@ func (a *Archive) checkLog(ctx context.Context, r *Report) (*Log, error) {
 	end, shards := l.end, l.shards
 	l = a.newLog(intact, nil)
 	l.end, l.shards = end, shards
-	if !r.Decoded {
-		return l, nil
-	}
+	l.Continue(images...)
 	for i := range l.Objects {
 		o := &l.Objects[i]
-		if err := l.compare(ctx, o); unusable(err) {
+		var err error
+		for j := 0; j < len(o.Pieces) && err == nil; j++ {
+			p := &o.Pieces[j]
+			err = l.checkLinks(ctx, o, p, r.Decoded)
+			if _, two := errors.AsType[*HistoriesError](err); two && p.Last > p.After {
+				disputed = append(disputed, Break{
+					Kind: Hole, Group: p.Group, Shard: p.Shard, After: p.After, Last: p.Last, Reason: "the archive holds two histories",
+					Time: l.completeWhile(func(q Piece) bool { return q.Group != p.Group || q.Last <= p.After }),
+				})
+			}
+		}
+		if err == nil && r.Decoded {
+			err = l.compare(ctx, o)
+		}
+		switch {
+		case unusable(err):
 			r.Problems = append(r.Problems, Problem{o.Name, err})
-		} else if err != nil {
-			return nil, err
+		case errors.Is(err, ErrNoIdentity) && i < len(l.Objects)-1: // a key that does not fit the last one is a wrong one
+			r.OtherKeys++
+		case err != nil:
+			return nil, nil, err
 		}
 	}
-	return l, nil
+	return l, disputed, nil
 }
 
 // compare checks that an object has the entries that a reader of the log gets for its slots.

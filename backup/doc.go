@@ -5,7 +5,7 @@
 //	CLUSTER_ID/log/POSITION-TIME-HASH   the next piece of every shard's log
 //	CLUSTER_ID/images/ID/part-N         a part of an image, as package snapshot sends it
 //	CLUSTER_ID/images/ID/manifest
-//	CLUSTER_ID/notes/KIND-TIME-HASH     a gap, a hole, or a verified restore
+//	CLUSTER_ID/notes/KIND-TIME-HASH     a gap, a hole, a parting, or a verified restore
 //
 // POSITION is the sum of the last slots of all logs, and HASH the beginning of the header's SHA-256.
 //
@@ -13,6 +13,8 @@
 //
 //   - Only chosen entries are archived, and no object is replaced. So two writers need no lock:
 //     where their objects overlap, they agree.
+//   - One history: pieces and images state the Link of their slots, and a Log returns no entry of a
+//     piece that contradicts one. Objects of earlier releases have no links, and contradict nothing.
 //   - An image's manifest is written last, after its source has confirmed the image. Parts without
 //     a manifest are not an image.
 //   - Nothing is returned that was not checked: a header against its checksum, its name, its cluster

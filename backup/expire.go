@@ -60,11 +60,12 @@ func (a *Archive) PlanExpiry(ctx context.Context, keep time.Duration) (*Expiry, 
 	if older > 0 {
 		kept = images[older-1:]
 	}
-	if older > 1 { // the older ones are the way out if this one has rotted
+	// The older ones are the way out if this one has rotted, also those that cannot be read at present.
+	if older > 1 || older == 1 && slices.ContainsFunc(problems, func(p Problem) bool { return p.Name < a.manifestName(kept[0].ID) }) {
 		if bad, err := a.checkParts(ctx, kept[0]); err != nil {
 			return nil, err
 		} else if len(bad) > 0 {
-			return nil, fmt.Errorf("nothing expires, because the oldest image to keep cannot be restored: %v; delete its manifest", bad[0])
+			return nil, fmt.Errorf("nothing expires, because the oldest image to keep cannot be restored: %v; make it readable, or give it up by deleting its manifest", bad[0])
 		}
 	}
 	e := &Expiry{}
@@ -145,7 +146,7 @@ func (a *Archive) expireLog(ctx context.Context, e *Expiry, kept []Image, now ti
 			candidates = append(candidates, o)
 		}
 	}
-	objects, problems, err := readAll(ctx, candidates, a.readLogHeader)
+	objects, problems, err := readAll(ctx, a, candidates, a.readLogHeader)
 	if err != nil {
 		return err
 	}
@@ -172,7 +173,7 @@ func (a *Archive) expireNotes(ctx context.Context, e *Expiry, kept []Image) erro
 		return err
 	}
 	for _, n := range notes {
-		if n.Break != nil && coveredByAll(kept, Cut{n.Break.Group: n.Break.Last}) ||
+		if n.Break != nil && coveredByAll(kept, Cut{n.Break.Group: n.Break.Last}) || n.Parted != nil && n.Written.Before(kept[0].Time) ||
 			n.Verified != nil && slices.ContainsFunc(notes, func(m note) bool { return m.Verified != nil && m.Verified.Time.After(n.Verified.Time) }) {
 			e.add(n.Object)
 		}

@@ -30,7 +30,7 @@ func TestExpiryKeepsLastImage(t *testing.T) {
 	f.log(6, 9)
 	last := f.image(8)
 	f.log(9, 12)
-	if _, err := f.WriteImage(t.Context(), r1, &source{completed: errors.New("void")}); err == nil {
+	if _, err := f.WriteImage(t.Context(), r1, &source{completed: errors.New("void")}, nil); err == nil {
 		t.Fatal("an image without confirmation was stored")
 	}
 	f.clock = f.clock.Add(30 * 24 * time.Hour) // of failed images

@@ -99,7 +99,7 @@ func (f *fixture) log(after, last paxosgroup.Slot) LogObject {
 // image stores an image a second later.
 func (f *fixture) image(slot paxosgroup.Slot) Image {
 	f.clock = f.clock.Add(time.Second)
-	return must(f.WriteImage(f.t.Context(), r1, &source{slot: slot}))
+	return must(f.WriteImage(f.t.Context(), r1, &source{slot: slot}, nil))
 }
 
 // source sends an image of a schema and two parts, as a snapshot.Server does.

@@ -18,22 +18,24 @@ import (
 type Image struct {
 	ID string
 	Writer
-	Time          time.Time // when its snapshot existed: every commit in it is older
+	Time          time.Time // when its snapshot existed: no commit in it is later
 	Finished      time.Time
 	Logs          []ImageLog
 	ServerVersion uint32 // server_version_num of its source
 	Bytes         int64  // as stored
 	Parts         []Body // the schema is first
 
-	hash string
+	hash       string
+	recipients string
 }
 
 // ImageLog is where an image stands in one log.
 type ImageLog struct {
 	Group paxosgroup.GroupID `json:"group"`
 	Shard string             `json:"shard"`
-	Slot  paxosgroup.Slot    `json:"slot"` // the image holds exactly the slots up to here
-	Base  []byte             `json:"base"` // at Slot, see paxosgroup.EncodeBase
+	Slot  paxosgroup.Slot    `json:"slot"`          // the image holds exactly the slots up to here
+	Base  []byte             `json:"base"`          // at Slot, see paxosgroup.EncodeBase
+	Link  Link               `json:"link,omitzero"` // at Slot
 }
 
 type imageHeader struct {
@@ -42,6 +44,7 @@ type imageHeader struct {
 	Logs          []ImageLog `json:"logs"`
 	ServerVersion uint32     `json:"server_version_num"`
 	Parts         []Body     `json:"parts"`
+	Recipients    string     `json:"recipients,omitempty"` // see Keys.fingerprint
 }
 
 // Cut returns the slots that the image holds.
@@ -56,7 +59,7 @@ func (i *Image) Cut() Cut {
 func imageOf(h *header, manifestBytes int64) Image {
 	img := Image{
 		ID: h.Image.ID, Writer: Writer{h.Cluster, h.Region}, Time: h.Image.Time, Finished: h.Written, Logs: h.Image.Logs,
-		ServerVersion: h.Image.ServerVersion, Bytes: manifestBytes, Parts: h.Image.Parts, hash: h.hash,
+		ServerVersion: h.Image.ServerVersion, Bytes: manifestBytes, Parts: h.Image.Parts, hash: h.hash, recipients: h.Image.Recipients,
 	}
 	for _, p := range img.Parts {
 		img.Bytes += p.Bytes
@@ -85,7 +88,7 @@ func (a *Archive) Images(ctx context.Context) ([]Image, []Problem, error) {
 	for _, o := range listed {
 		sizes[o.Name] = o.Bytes
 	}
-	images, problems, err := readAll(ctx, manifests, func(ctx context.Context, o store.Object) (Image, error) {
+	images, problems, err := readAll(ctx, a, manifests, func(ctx context.Context, o store.Object) (Image, error) {
 		h, rest, err := a.open(ctx, o.Name)
 		if err != nil {
 			return Image{}, err
@@ -103,6 +106,11 @@ func (a *Archive) Images(ctx context.Context) ([]Image, []Problem, error) {
 	})
 	slices.SortStableFunc(images, func(a, b Image) int { return a.Time.Compare(b.Time) })
 	return images, problems, err
+}
+
+// ForOtherRecipients reports whether an image is known to be encrypted otherwise than what is written now.
+func (a *Archive) ForOtherRecipients(img *Image) bool {
+	return img.recipients != "" && img.recipients != a.keys.fingerprint()
 }
 
 // Manifest returns the description of an image's tables and parts.

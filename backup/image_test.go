@@ -78,7 +78,7 @@ func TestNoManifestForHalfAnImage(t *testing.T) {
 					tc.store.Store = f.store
 					f.store = tc.store
 				}
-				img, err := f.WriteImage(t.Context(), r1, tc.source)
+				img, err := f.WriteImage(t.Context(), r1, tc.source, nil)
 				if !errors.Is(err, tc.want) {
 					t.Errorf("got %v, want %v", err, tc.want)
 				}

@@ -42,8 +42,8 @@ func (s sender[T]) Context() context.Context { return s.ctx }
 func (s sender[T]) Send(m *T) error          { return s.send(m) }
 
 // WriteImage stores an image of source, one part at a time. If it fails before the manifest, it
-// returns the id for Abandon.
-func (a *Archive) WriteImage(ctx context.Context, by Writer, source snapshotpb.SnapshotServer) (Image, error) {
+// returns the id for Abandon. logs are those of the source's region, and give the image its links.
+func (a *Archive) WriteImage(ctx context.Context, by Writer, source snapshotpb.SnapshotServer, logs map[paxosgroup.GroupID]GroupLog) (Image, error) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -60,7 +60,7 @@ func (a *Archive) WriteImage(ctx context.Context, by Writer, source snapshotpb.S
 	var err error
 	select {
 	case m := <-opened:
-		img, err = a.writeImage(ctx, by, source, m, func() { cancel(errStalled) })
+		img, err = a.writeImage(ctx, by, source, logs, m, func() { cancel(errStalled) })
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
@@ -70,13 +70,21 @@ func (a *Archive) WriteImage(ctx context.Context, by Writer, source snapshotpb.S
 	return img, err
 }
 
-func (a *Archive) writeImage(ctx context.Context, by Writer, source snapshotpb.SnapshotServer, m *snapshotpb.Manifest, stalled func()) (Image, error) {
-	now := a.now().UTC()
-	h := &header{Image: &imageHeader{ID: now.Format(nameTime) + "-" + rand.Text()[:8], Time: now, ServerVersion: m.ServerVersionNum}}
-	var err error
-	if h.Image.Logs, err = logsOf(m); err != nil {
+func (a *Archive) writeImage(ctx context.Context, by Writer, source snapshotpb.SnapshotServer, logs map[paxosgroup.GroupID]GroupLog, m *snapshotpb.Manifest, stalled func()) (Image, error) {
+	stands, err := logsOf(m)
+	if err != nil {
 		return Image{}, err
 	}
+	now := a.now().UTC()
+	for i, in := range stands {
+		var committed time.Time
+		if stands[i].Link, committed = logs[in.Group].linkAt(in.Slot); committed.After(now) { // by the leader's clock, which targets go by
+			now = committed
+		}
+	}
+	h := &header{Image: &imageHeader{
+		ID: now.Format(nameTime) + "-" + rand.Text()[:8], Time: now, Logs: stands, ServerVersion: m.ServerVersionNum, Recipients: a.keys.fingerprint(),
+	}}
 	for part := range len(m.Parts) + 1 {
 		body, err := a.writePart(ctx, a.partName(h.Image.ID, part), stalled, func(ctx context.Context, send func(*snapshotpb.Chunk) error) error {
 			return source.Fetch(&snapshotpb.FetchRequest{Image: m.Image, Part: uint32(part)}, sender[snapshotpb.Chunk]{ctx: ctx, send: send})

@@ -12,6 +12,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -30,6 +31,7 @@ type Keys struct {
 
 	Certificate func() *tls.Certificate // of the region that writes; nil: headers are not signed
 	Roots       func() *x509.CertPool   // the cluster's CAs; nil: no signer is known
+	Former      func() *x509.CertPool   // CAs that the cluster has had; may be nil
 	Unsigned    bool                    // accept objects without a signature and, without Roots, of any signer
 }
 
@@ -77,7 +79,22 @@ func ParseRecipients(keys []string) ([]age.Recipient, error) {
 		}
 		recipients = append(recipients, parsed...)
 	}
+	if len(recipients) > 0 {
+		if _, err := age.Encrypt(io.Discard, recipients...); err != nil {
+			return nil, fmt.Errorf("age cannot encrypt for these keys: %w", err)
+		}
+	}
 	return recipients, nil
+}
+
+// fingerprint stands for the set of recipients, which may be empty.
+func (k Keys) fingerprint() string {
+	var keys []string
+	for _, r := range k.Recipients {
+		keys = append(keys, fmt.Sprint(r))
+	}
+	slices.Sort(keys)
+	return nameHash([]byte(strings.Join(slices.Compact(keys), " ")))
 }
 
 // signature proves which region wrote a header.
@@ -122,10 +139,30 @@ func (k Keys) check(h *header, message, encoded []byte) error {
 	case len(encoded) == 0:
 		return fmt.Errorf("%w, or without TLS: it is not signed (--unsigned accepts that)", ErrForeign)
 	}
-	if err := verifySignature(k.Roots(), h, message, encoded); err != nil {
+	if err := k.verify(h, message, encoded); err != nil {
+		if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
+			return errUnknownCA{}
+		}
 		return fmt.Errorf("%w: %w", ErrForeign, err)
 	}
 	return nil
+}
+
+// errUnknownCA is an ErrForeign that is most likely the cluster's own object.
+type errUnknownCA struct{}
+
+func (errUnknownCA) Unwrap() error { return ErrForeign }
+
+func (errUnknownCA) Error() string {
+	return "signed under a CA that is not known here: if the cluster's CA was replaced, add the former one to the file of --ca, or to " + FormerCAsFile + " in a region's data_dir"
+}
+
+func (k Keys) verify(h *header, message, encoded []byte) error {
+	err := verifySignature(k.Roots(), h, message, encoded)
+	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown && k.Former != nil {
+		return verifySignature(k.Former(), h, message, encoded)
+	}
+	return err
 }
 
 func verifySignature(roots *x509.CertPool, h *header, message, encoded []byte) error {

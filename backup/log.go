@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,7 +27,9 @@ type Log struct {
 	Problems []Problem   // objects whose headers cannot be used
 
 	archive *Archive
-	spans   map[paxosgroup.GroupID][]span // by their first slots
+	spans   map[paxosgroup.GroupID][]span  // by their first slots
+	claims  map[paxosgroup.GroupID][]claim // by their slots
+	earlier []store.Object                 // listed before Objects, and not read
 	end     Cut
 	shards  map[paxosgroup.GroupID]string
 
@@ -53,36 +57,81 @@ func (e *GapError) Error() string { return e.Break.String() }
 
 // Log reads the headers that describe the logs after a cut, and perhaps more. nil: all of them.
 func (a *Archive) Log(ctx context.Context, after Cut) (*Log, error) {
-	listed, err := a.list(ctx, "log")
+	l, err := a.unreadLog(ctx)
+	for err == nil && l.HasEarlier() && (after == nil || len(l.Objects) == 0 || !after.Covers(l.Objects[0].End()) || len(l.Gaps(after)) > 0) {
+		l, err = l.Earlier(ctx)
+	}
+	return l, err
+}
+
+// LogSince reads the headers of the objects that hold the commits from a time on, and of a few more.
+func (a *Archive) LogSince(ctx context.Context, since time.Time) (*Log, error) {
+	l, err := a.unreadLog(ctx)
 	if err != nil {
 		return nil, err
 	}
-	l := a.newLog(nil, nil)
-	for batch := 64; len(listed) > 0; batch *= 2 {
-		rest := max(0, len(listed)-batch)
-		objects, problems, err := readAll(ctx, listed[rest:], a.readLogHeader)
-		if err != nil {
-			return nil, err
-		}
-		l, listed = a.newLog(append(objects, l.Objects...), append(problems, l.Problems...)), listed[:rest]
-		if after != nil && len(l.Objects) > 0 && after.Covers(l.Objects[0].End()) && len(l.Gaps(after)) == 0 {
-			break
-		}
+	first := slices.IndexFunc(l.earlier, func(o store.Object) bool {
+		_, rest, _ := strings.Cut(path.Base(o.Name), "-")
+		written, named := timeIn(rest)
+		return named && !written.Before(since)
+	})
+	if first < 0 {
+		first = len(l.earlier)
 	}
-	return l, nil
+	// The names have the archiver's time. The clock of a shard's leader may be ahead of it.
+	const margin = 16
+	recent := func(o LogObject) bool {
+		return slices.ContainsFunc(o.Pieces, func(p Piece) bool { return !p.Latest.IsZero() && !p.Latest.Before(since) })
+	}
+	l, err = l.withEarlier(ctx, len(l.earlier)-first+margin)
+	for err == nil && l.HasEarlier() && slices.ContainsFunc(l.Objects[:min(margin, len(l.Objects))], recent) {
+		l, err = l.Earlier(ctx)
+	}
+	return l, err
+}
+
+func (a *Archive) unreadLog(ctx context.Context) (l *Log, err error) {
+	l = a.newLog(nil, nil)
+	l.earlier, err = a.list(ctx, "log")
+	return l, err
+}
+
+// HasEarlier reports whether the store has objects before those whose headers were read.
+func (l *Log) HasEarlier() bool { return len(l.earlier) > 0 }
+
+// Earlier returns the log with about twice as many objects.
+func (l *Log) Earlier(ctx context.Context) (*Log, error) {
+	return l.withEarlier(ctx, 64+len(l.Objects)+len(l.Problems))
+}
+
+func (l *Log) withEarlier(ctx context.Context, count int) (*Log, error) {
+	a, rest := l.archive, max(0, len(l.earlier)-count)
+	objects, problems, err := readAll(ctx, a, l.earlier[rest:], a.readLogHeader)
+	if err != nil {
+		return nil, err
+	}
+	longer := a.newLog(append(objects, l.Objects...), append(problems, l.Problems...))
+	longer.earlier = l.earlier[:rest]
+	return longer, nil
 }
 
 func (a *Archive) newLog(objects []LogObject, problems []Problem) *Log {
-	l := &Log{Objects: objects, Problems: problems, archive: a, spans: map[paxosgroup.GroupID][]span{}, end: Cut{}, shards: map[paxosgroup.GroupID]string{}}
+	l := &Log{
+		Objects: objects, Problems: problems, archive: a, end: Cut{},
+		spans: map[paxosgroup.GroupID][]span{}, claims: map[paxosgroup.GroupID][]claim{}, shards: map[paxosgroup.GroupID]string{},
+	}
 	for i := range objects {
 		for j := range objects[i].Pieces {
 			p := &objects[i].Pieces[j]
 			l.end[p.Group], l.shards[p.Group] = max(l.end[p.Group], p.Last), p.Shard
+			l.claim(p.Group, claim{p.After, p.Follows, objects[i].Name})
+			l.claim(p.Group, claim{p.Last, p.Link, objects[i].Name})
 			if p.Last > p.After {
 				l.spans[p.Group] = append(l.spans[p.Group], span{Piece: p, object: &objects[i]})
 			}
 		}
 	}
+	l.sortClaims()
 	for _, spans := range l.spans {
 		slices.SortStableFunc(spans, func(a, b span) int { return cmp.Compare(a.After, b.After) })
 		var highest paxosgroup.Slot
@@ -151,12 +200,16 @@ func (l *Log) completeWhile(within func(Piece) bool) (complete time.Time) {
 }
 
 // Read returns consecutive entries of a log from a slot on: at least one, beyond it up to maxBytes of
-// payload, and none past the end. What it returns is shared and must not be changed.
+// payload, and none past the end. What it returns is shared and must not be changed. Where the
+// archive has two histories, it returns a *HistoriesError.
 func (l *Log) Read(ctx context.Context, group paxosgroup.GroupID, from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error) {
 	if from > l.end[group] {
 		return nil, nil
 	}
 	s, entries, err := l.find(ctx, group, from)
+	if err == nil {
+		err = l.checkUndisputed(ctx, s)
+	}
 	if err != nil {
 		return nil, err
 	}

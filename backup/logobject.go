@@ -10,7 +10,6 @@ import (
 
 	"quorate/backup/store"
 	"quorate/paxosgroup"
-	"quorate/replication/entry"
 )
 
 // LogObject describes an object with the next piece of every shard's log.
@@ -42,6 +41,8 @@ type Piece struct {
 	Base     []byte             `json:"base,omitempty"`    // at After, see paxosgroup.EncodeBase; nil in an empty piece
 	Earliest time.Time          `json:"earliest,omitzero"` // of the times of its commits
 	Latest   time.Time          `json:"latest,omitzero"`
+	Follows  Link               `json:"follows,omitzero"` // at After; zero in an empty piece
+	Link     Link               `json:"link,omitzero"`    // at Last
 }
 
 // End returns the last slots of the pieces.
@@ -58,13 +59,14 @@ type Run struct {
 	Group   paxosgroup.GroupID
 	Shard   string
 	Base    paxosgroup.Base // at the slot before the first entry; without entries only that slot counts
+	Follows Link            // at that slot
 	Entries []paxosgroup.Delivered
 }
 
 func (r *Run) piece() (Piece, error) {
-	p := Piece{Group: r.Group, Shard: r.Shard, After: r.Base.Slot, Last: r.Base.Slot}
+	p := Piece{Group: r.Group, Shard: r.Shard, After: r.Base.Slot, Last: r.Base.Slot, Link: r.Follows.Extended(r.Entries)}
 	if len(r.Entries) > 0 {
-		p.Base = paxosgroup.EncodeBase(r.Base)
+		p.Base, p.Follows = paxosgroup.EncodeBase(r.Base), r.Follows
 	}
 	for _, d := range r.Entries {
 		if p.Last++; d.Slot != p.Last {
@@ -79,17 +81,6 @@ func (r *Run) piece() (Piece, error) {
 		}
 	}
 	return p, nil
-}
-
-// CommitTime returns when the transaction that an entry completes has committed; zero for other entries.
-func CommitTime(d paxosgroup.Delivered) time.Time {
-	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData {
-		return time.Time{}
-	}
-	if p, err := entry.Decode(d.Entry.Payload); err == nil && (p.Type == entry.TypeTransaction || p.Type == entry.TypeCommit) {
-		return p.Header.CommitTime.UTC()
-	}
-	return time.Time{}
 }
 
 // WriteLog stores one object. It needs a run for every log that the archive has ever had.
@@ -160,7 +151,7 @@ func (a *Archive) Head(ctx context.Context) (*LogObject, []Problem, error) {
 	var problems []Problem
 	for batch := 1; len(listed) > 0; batch = min(2*batch, 256) {
 		rest := max(0, len(listed)-batch)
-		objects, bad, err := readAll(ctx, listed[rest:], func(ctx context.Context, listed store.Object) (LogObject, error) {
+		objects, bad, err := readAll(ctx, a, listed[rest:], func(ctx context.Context, listed store.Object) (LogObject, error) {
 			o, err := a.readLogHeader(ctx, listed)
 			if err == nil {
 				_, err = a.read(ctx, o.Name, o.hash, false)
@@ -170,19 +161,40 @@ func (a *Archive) Head(ctx context.Context) (*LogObject, []Problem, error) {
 		if err != nil {
 			return nil, nil, err
 		}
+		var head *LogObject
 		if problems = append(bad, problems...); len(objects) > 0 {
-			head := &objects[len(objects)-1]
-			return head, slices.DeleteFunc(problems, func(p Problem) bool { return p.Name < head.Name }), nil
+			head = &objects[len(objects)-1]
+			problems = slices.DeleteFunc(problems, func(p Problem) bool { return p.Name < head.Name })
+		}
+		// Such an object may be intact, and then the log ends there.
+		if i := slices.IndexFunc(problems, func(p Problem) bool { return errors.Is(p.Err, store.ErrUnreadable) }); i >= 0 {
+			return nil, nil, problems[i].Err
+		}
+		if head != nil {
+			return head, problems, nil
 		}
 		listed = listed[:rest]
 	}
 	return nil, problems, nil
 }
 
+// Others returns the last few intact objects of the log that a writer does not know, among those
+// whose names come after a given one.
+func (a *Archive) Others(ctx context.Context, after string, known map[string]bool) ([]LogObject, error) {
+	const othersMax = 8
+	listed, err := a.list(ctx, "log")
+	if err != nil {
+		return nil, err
+	}
+	listed = slices.DeleteFunc(listed, func(o store.Object) bool { return o.Name <= after || known[o.Name] })
+	others, _, err := readAll(ctx, a, listed[max(0, len(listed)-othersMax):], a.readLogHeader)
+	return others, err
+}
+
 // Has reports whether the store has an object of this cluster by that name.
 func (a *Archive) Has(ctx context.Context, name string) (bool, error) {
 	_, err := a.header(ctx, name)
-	if unusable(err) || errors.Is(err, store.ErrNotFound) {
+	if unusable(err) && !errors.Is(err, store.ErrUnreadable) || errors.Is(err, store.ErrNotFound) {
 		return false, nil
 	}
 	return err == nil, err

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"strings"
@@ -60,10 +61,33 @@ type Verification struct {
 	Digests int       `json:"digests"` // that were compared
 }
 
+// Parting records that a cluster with the archive's id has another history than the log, and
+// has stopped archiving: its disks were set back, or it is a copy.
+type Parting struct {
+	Head string `json:"head"` // the last object of the log at that time
+}
+
 // Notes are what the archive says about itself.
 type Notes struct {
 	Breaks   []Break
 	Verified *Verification // the last one; nil: none
+	Partings []Parting
+}
+
+// Abandoned returns an error if a cluster has refused to continue a log, and no other one has
+// continued it since. The end of that log is not the present of any cluster.
+func (n Notes) Abandoned(l *Log) error {
+	for _, p := range n.Partings {
+		if len(l.Objects) > 0 && l.Objects[len(l.Objects)-1].Name == p.Head {
+			return errors.New("the cluster has gone on with another history than the archive's, as after its disks were set back, and has stopped archiving")
+		}
+	}
+	return nil
+}
+
+// RecordParting stores a note about a log that a cluster does not continue.
+func (a *Archive) RecordParting(ctx context.Context, by Writer, p Parting) error {
+	return a.writeNote(ctx, by, "parted", &header{Parted: &p})
 }
 
 // RecordBreak stores a note about a gap or a hole.
@@ -106,9 +130,9 @@ func (a *Archive) readNotes(ctx context.Context) ([]note, []Problem, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return readAll(ctx, listed, func(ctx context.Context, o store.Object) (note, error) {
+	return readAll(ctx, a, listed, func(ctx context.Context, o store.Object) (note, error) {
 		h, err := a.header(ctx, o.Name)
-		if err == nil && (h.Break == nil) == (h.Verified == nil) {
+		if err == nil && (h.Break == nil) == (h.Verified == nil) && h.Parted == nil {
 			err = damaged("it is not a note")
 		}
 		return note{o, h}, err
@@ -121,6 +145,8 @@ func (a *Archive) Notes(ctx context.Context) (n Notes, _ []Problem, _ error) {
 	for _, one := range all {
 		if one.Break != nil {
 			n.Breaks = append(n.Breaks, *one.Break)
+		} else if one.Parted != nil {
+			n.Partings = append(n.Partings, *one.Parted)
 		} else if n.Verified == nil || one.Verified.Time.After(n.Verified.Time) {
 			n.Verified = one.Verified
 		}

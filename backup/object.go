@@ -25,7 +25,7 @@ const (
 	bodyBytesMax      = 512 << 20
 )
 
-// header is the part of an object that is signed and not encrypted. Exactly one of its last four
+// header is the part of an object that is signed and not encrypted. Exactly one of its last five
 // fields is set.
 type header struct {
 	ClusterID string    `json:"cluster_id"`
@@ -38,6 +38,7 @@ type header struct {
 	Image    *imageHeader  `json:"image,omitempty"`
 	Break    *Break        `json:"break,omitempty"`
 	Verified *Verification `json:"verified,omitempty"`
+	Parted   *Parting      `json:"parted,omitempty"`
 
 	hash string // as in the object's name
 }
@@ -153,7 +154,7 @@ func (a *Archive) readHeader(r io.Reader) (*header, error) {
 		return nil, fmt.Errorf("%w, but by cluster %q", ErrForeign, h.ClusterID)
 	}
 	// An operator records a verification, and has no certificate of a region. It affects no restore.
-	if h.Verified != nil && h.Log == nil && h.Image == nil && h.Break == nil {
+	if h.Verified != nil && h.Log == nil && h.Image == nil && h.Break == nil && h.Parted == nil {
 		return h, nil
 	}
 	return h, a.keys.check(h, message, signed)

@@ -15,11 +15,12 @@ import (
 
 // Source is an archive as a command line names it.
 type Source struct {
-	From         string // the store
-	ClusterID    string // needed if the store has several
-	IdentityFile string
-	CAFile       string
-	Unsigned     bool
+	From              string // the store
+	ClusterID         string // needed if the store has several
+	IdentityFile      string
+	MoreIdentityFiles []string
+	CAFile            string
+	Unsigned          bool
 }
 
 // AddFlags adds the flags that fill s, except those that f has already.
@@ -27,10 +28,22 @@ func (s *Source) AddFlags(f *pflag.FlagSet) {
 	var own pflag.FlagSet
 	own.StringVar(&s.From, "from", "", "the `store`: a directory, or s3://BUCKET/PREFIX")
 	own.StringVar(&s.ClusterID, "cluster-id", "", "`id` of the cluster, if the store has the archives of several")
-	own.StringVar(&s.IdentityFile, "identity", "", "`file` with the private key of one of backup.recipients")
+	s.AddIdentityFlag(&own)
 	own.StringVar(&s.CAFile, "ca", "", "the CA of the cluster's certificates, a PEM `file`")
 	own.BoolVar(&s.Unsigned, "unsigned", false, "accept objects without a signature, as a cluster without TLS writes them")
 	f.AddFlagSet(&own)
+}
+
+// AddIdentityFlag adds --identity.
+func (s *Source) AddIdentityFlag(f *pflag.FlagSet) {
+	f.Func("identity", "`file` with the private key of one of backup.recipients; may be repeated", func(file string) error {
+		if s.IdentityFile == "" {
+			s.IdentityFile = file
+		} else {
+			s.MoreIdentityFiles = append(s.MoreIdentityFiles, file)
+		}
+		return nil
+	})
 }
 
 // Open reads the keys, and finds the cluster in the store.
@@ -40,10 +53,15 @@ func (s Source) Open(ctx context.Context) (*Archive, error) {
 		return nil, err
 	}
 	keys := Keys{Unsigned: s.Unsigned}
-	if s.IdentityFile != "" {
-		if keys.Identities, err = ReadIdentities(s.IdentityFile); err != nil {
+	for _, file := range append([]string{s.IdentityFile}, s.MoreIdentityFiles...) {
+		if file == "" {
+			continue
+		}
+		identities, err := ReadIdentities(file)
+		if err != nil {
 			return nil, err
 		}
+		keys.Identities = append(keys.Identities, identities...)
 	}
 	if s.CAFile != "" {
 		text, err := os.ReadFile(s.CAFile)

@@ -12,7 +12,7 @@ func TestSuccessors(t *testing.T) {
 		f.clock = f.clock.Add(time.Second)
 		other := f.with(f.keys)
 		other.clusterID = id
-		must(other.WriteImage(t.Context(), Writer{Cluster: cluster, Region: "r1"}, &source{slot: 1}))
+		must(other.WriteImage(t.Context(), Writer{Cluster: cluster, Region: "r1"}, &source{slot: 1}, nil))
 	}
 	imageOf("00000000000000a0", "shop") // its predecessor
 	f.log(0, 5)

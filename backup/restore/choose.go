@@ -23,11 +23,12 @@ const readBytes = 1 << 20
 
 // history is what an archive holds after an image.
 type history struct {
-	image    backup.Image
-	objects  []backup.LogObject // by position
-	problems []backup.Problem   // objects that are left out
-	breaks   []backup.Break
-	read     func(group paxosgroup.GroupID, from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error)
+	image     backup.Image
+	objects   []backup.LogObject // by position
+	problems  []backup.Problem   // objects that are left out
+	breaks    []backup.Break
+	abandoned error // see backup.Notes.Abandoned
+	read      func(group paxosgroup.GroupID, from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error)
 }
 
 // shards returns the names of all logs.
@@ -192,7 +193,7 @@ func (s *survey) read(group paxosgroup.GroupID, from paxosgroup.Slot) ([]paxosgr
 // lasting reports whether an error is in the archive, and not on the way to it.
 func lasting(err error) bool {
 	_, gap := errors.AsType[*backup.GapError](err)
-	return gap || slices.ContainsFunc([]error{errEnd, backup.ErrDamaged, backup.ErrForeign, backup.ErrFormat, store.ErrNotFound}, func(kind error) bool { return errors.Is(err, kind) })
+	return gap || slices.ContainsFunc([]error{errEnd, backup.ErrDamaged, backup.ErrForeign, backup.ErrFormat, store.ErrNotFound, store.ErrUnreadable}, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 func (s *survey) walk() error {
@@ -322,7 +323,7 @@ func (s *survey) missed() error {
 				return fmt.Errorf("the archive goes on in %s: %w", p.Name, p.Err)
 			}
 		}
-		return nil
+		return s.h.abandoned
 	}
 	switch {
 	case !open || timeIsCovered:

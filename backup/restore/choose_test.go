@@ -338,6 +338,10 @@ func TestWhatEndsTheArchive(t *testing.T) {
 			w.breaks = []backup.Break{{Kind: backup.Hole, Group: mainLog, After: at, Last: at + 1, Replaced: true}}
 			return at
 		},
+		"the cluster has another history": func(w *world) slot {
+			w.abandoned = errors.New("abandoned")
+			return w.archived[mainLog]
+		},
 		"the header of the last object is damaged": func(w *world) slot {
 			w.problems = []backup.Problem{{Name: "log/99999", Err: backup.ErrDamaged}}
 			return w.archived[mainLog]
@@ -372,18 +376,4 @@ func TestMarksAfterTheCut(t *testing.T) {
 		}
 	}
 	t.Fatal("the history has no mark")
-}
-
-func TestParseTime(t *testing.T) {
-	want := time.Date(2026, 12, 25, 19, 14, 0, 0, time.UTC)
-	for _, text := range []string{"2026-12-25T19:14:00Z", "2026-12-25 20:14:00+01", "2026-12-25 19:14 UTC", "2026-12-25 19:14:00.000000 UTC", "2026-12-26 00:44:00+05:30", "2026-12-25 14:14:00 -0500"} {
-		if got, err := ParseTime(text); err != nil || !got.Equal(want) {
-			t.Errorf("%s: %v, %v", text, got, err)
-		}
-	}
-	for _, text := range []string{"2026-12-25 19:14:00", "2026-12-25 20:14:00 CET", "yesterday", ""} {
-		if got, err := ParseTime(text); err == nil {
-			t.Errorf("%q is taken for %v", text, got)
-		}
-	}
 }

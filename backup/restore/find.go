@@ -52,7 +52,7 @@ type TableChanges struct {
 
 // Find returns the commits that match, oldest first, and why parts of the archive could not be searched.
 func Find(ctx context.Context, a *backup.Archive, f Filter) (found []Commit, unread []error, err error) {
-	log, err := a.Log(ctx, nil)
+	log, err := a.LogSince(ctx, f.Since)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -67,6 +67,7 @@ func Find(ctx context.Context, a *backup.Archive, f Filter) (found []Commit, unr
 	s := &search{Filter: f, log: log, reader: entry.NewReader(entry.NewRelationCache())}
 	type span struct{ after, last paxosgroup.Slot }
 	searched := make(map[paxosgroup.GroupID][]span) // objects may overlap, but only with their neighbours
+	keyFits := false                                // the later objects; earlier ones may be for other recipients
 	for _, o := range slices.Backward(log.Objects) {
 		for _, p := range o.Pieces {
 			if p.Latest.IsZero() || p.Latest.Before(f.Since) || !f.Until.IsZero() && p.Earliest.After(f.Until) || f.Shard != "" && p.Shard != f.Shard ||
@@ -77,11 +78,17 @@ func Find(ctx context.Context, a *backup.Archive, f Filter) (found []Commit, unr
 			more, err := s.piece(ctx, p, func(slot paxosgroup.Slot) bool {
 				return slices.ContainsFunc(earlier, func(x span) bool { return x.after < slot && slot <= x.last })
 			})
-			if err != nil && !lasting(err) {
-				return nil, nil, err
-			}
-			if err != nil {
+			switch {
+			case err == nil:
+				keyFits = true
+			case errors.Is(err, backup.ErrNoIdentity) && keyFits:
+				if !slices.ContainsFunc(unread, func(why error) bool { return errors.Is(why, backup.ErrNoIdentity) }) {
+					unread = append(unread, fmt.Errorf("objects up to %w", err))
+				}
+			case lasting(err):
 				unread = append(unread, err)
+			default:
+				return nil, nil, err
 			}
 			if spans := searched[p.Group]; len(spans) > 0 && spans[len(spans)-1].after == p.Last {
 				spans[len(spans)-1].after = p.After
@@ -122,7 +129,7 @@ func (s *search) piece(ctx context.Context, p backup.Piece, seen func(paxosgroup
 			if d.Slot > p.Last || seen(d.Slot) {
 				continue
 			}
-			c, ok, err := s.describe(log, d)
+			c, ok, err := s.describeWhole(ctx, p.Group, d)
 			if err != nil {
 				return found, fmt.Errorf("slot %d of shard %s: %w", d.Slot, p.Shard, err)
 			}
@@ -133,6 +140,21 @@ func (s *search) piece(ctx context.Context, p backup.Piece, seen func(paxosgroup
 		}
 	}
 	return found, nil
+}
+
+// describeWhole is describe for a transaction whose fragments may lie before the objects that were read.
+func (s *search) describeWhole(ctx context.Context, group paxosgroup.GroupID, d paxosgroup.Delivered) (Commit, bool, error) {
+	for {
+		c, ok, err := s.describe(s.log.Group(ctx, group), d)
+		if _, gap := errors.AsType[*backup.GapError](err); !gap || !s.log.HasEarlier() {
+			return c, ok, err
+		}
+		longer, err := s.log.Earlier(ctx)
+		if err != nil {
+			return c, false, err
+		}
+		s.log = longer
+	}
 }
 
 // describe counts the changes of an entry, if it is a commit whose header matches.

@@ -41,6 +41,7 @@ func chooseAvoiding(ctx context.Context, a *backup.Archive, t Target, damaged []
 		}
 		return nil, &UnreachableError{Why: why}
 	}
+	var unfit error
 	for _, image := range slices.Backward(images) {
 		if t.Kind == AtTime && image.Time.After(t.Time) || t.pinned() && image.Cut()[t.group] > t.last() {
 			continue // without reading any header
@@ -49,8 +50,9 @@ func chooseAvoiding(ctx context.Context, a *backup.Archive, t Target, damaged []
 		if err != nil {
 			return nil, err
 		}
+		log.Continue(image)
 		plan, err := choose(history{
-			image: image, objects: log.Objects, problems: log.Problems, breaks: notes.Breaks,
+			image: image, objects: log.Objects, problems: log.Problems, breaks: notes.Breaks, abandoned: notes.Abandoned(log),
 			read: func(group paxosgroup.GroupID, from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error) {
 				return log.Read(ctx, group, from, maxBytes)
 			},
@@ -67,11 +69,21 @@ func chooseAvoiding(ctx context.Context, a *backup.Archive, t Target, damaged []
 				Nearest: Target{Kind: ImageOnly, Image: image.ID},
 			}
 		}
+		// Without this a plan that needs no entry would not show whether the key fits.
+		if _, err := a.Manifest(ctx, image); lasting(err) {
+			badImages, unfit = append(badImages, backup.Problem{Name: "image " + image.ID, Err: err}), err
+			continue
+		} else if err != nil {
+			return nil, err
+		}
 		plan.log = log
 		for _, p := range slices.Concat(badImages, badNotes, log.Problems) {
 			plan.Notes = append(plan.Notes, fmt.Sprintf("%s is left out: %v", p.Name, p.Err))
 		}
 		return plan, nil
+	}
+	if unfit != nil {
+		return nil, &UnreachableError{Why: unfit}
 	}
 	first := images[0]
 	return nil, &UnreachableError{

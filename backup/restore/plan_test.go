@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/spf13/pflag"
+
 	"quorate/backup"
 )
 
@@ -35,6 +37,31 @@ func TestDamagedNoteOfAHoleStopsReplay(t *testing.T) {
 			if _, err := Choose(t.Context(), a, unreachable.Nearest); err != nil {
 				t.Errorf("the target that it offers: %v", err)
 			}
+		}
+	}
+}
+
+func TestPlanNeedsTheKey(t *testing.T) {
+	const fixture = "../testdata/format1/"
+	source, wrong := backup.Source{From: fixture + "backup", CAFile: fixture + "ca.crt"}, filepath.Join(t.TempDir(), "wrong.key")
+	if _, err := backup.NewKey(wrong); err != nil {
+		t.Fatal(err)
+	}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	source.AddIdentityFlag(flags)
+	for _, tc := range []struct {
+		key  string
+		want error
+	}{{wrong, backup.ErrNoIdentity}, {fixture + "backup.key", nil}, {wrong, nil}} { // each is added to the ones before
+		if err := flags.Set("identity", tc.key); err != nil {
+			t.Fatal(err)
+		}
+		a, err := source.Open(t.Context())
+		if err == nil {
+			_, err = Choose(t.Context(), a, Target{Kind: ImageOnly})
+		}
+		if !errors.Is(err, tc.want) {
+			t.Errorf("with %s: %v, want %v", tc.key, err, tc.want)
 		}
 	}
 }

@@ -70,7 +70,8 @@ func Rehearse(ctx context.Context, cfg Config) (*Rehearsal, error) {
 	return r, nil
 }
 
-// rehearsalTarget starts from the last image if a known break lies between it and the one before.
+// rehearsalTarget starts from the last image if a known break lies between it and the one before,
+// or if that one is encrypted for another key.
 func rehearsalTarget(ctx context.Context, a *backup.Archive) (Target, error) {
 	images, _, err := a.Images(ctx)
 	if err != nil || len(images) == 0 {
@@ -81,7 +82,8 @@ func rehearsalTarget(ctx context.Context, a *backup.Archive) (Target, error) {
 		return Target{}, err
 	}
 	from := images[max(0, len(images)-2)]
-	if slices.ContainsFunc(notes.Breaks, func(b backup.Break) bool { return b.Ahead(from.Cut()) }) {
+	_, err = a.Manifest(ctx, from)
+	if errors.Is(err, backup.ErrNoIdentity) || slices.ContainsFunc(notes.Breaks, func(b backup.Break) bool { return b.Ahead(from.Cut()) }) {
 		from = images[len(images)-1]
 	}
 	return Target{Kind: Latest, Image: from.ID}, nil

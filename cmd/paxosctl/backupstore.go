@@ -31,7 +31,7 @@ func addStoreFlags(cmd *cobra.Command, a *addressing) *storeFlags {
 	f := cmd.Flags() // --ca belongs to a
 	f.StringVar(&s.source.From, "from", "", "the `store`: a directory, or s3://BUCKET/PREFIX")
 	f.StringVar(&s.source.ClusterID, "cluster-id", "", "`id` of the cluster, if the store has the archives of several")
-	f.StringVar(&s.source.IdentityFile, "identity", "", "`file` with the private key of one of backup.recipients")
+	s.source.AddIdentityFlag(f)
 	f.BoolVar(&s.source.Unsigned, "unsigned", false, "accept objects without a signature, as a cluster without TLS writes them")
 	return s
 }

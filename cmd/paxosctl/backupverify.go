@@ -18,7 +18,7 @@ func backupVerifyCommand(a *addressing) *cobra.Command {
 		Use:   "verify",
 		Short: "Check the backups in the store",
 		Long: `Read every object of the archive, and check checksums, signatures, and that the log has no
-gap. That needs no private key. With --identity it also decodes the log, and compares
+gap and is of one history. That needs no private key. With --identity it also decodes the log, and compares
 objects that overlap.
 
 With --into it then restores the last image but one up to the end of the archive, compares
@@ -57,17 +57,21 @@ func printChecked(w io.Writer, f format, r backup.Report, restored *rehearsalVie
 		LogObjects int                `json:"log_objects"`
 		Bytes      int64              `json:"bytes"`
 		Decoded    bool               `json:"decoded"`
+		OtherKeys  int                `json:"for_other_keys"`
 		Unusable   []string           `json:"unusable"`
 		Breaks     []string           `json:"breaks"`
 		Restorable []admin.PeriodView `json:"restorable"`
 		Restored   *rehearsalView     `json:"restored,omitempty"`
-	}{r.Images, r.LogObjects, r.Bytes, r.Decoded, textsOf(r.Problems), textsOf(r.Breaks), periodsOf(r.Ranges), restored}
+	}{r.Images, r.LogObjects, r.Bytes, r.Decoded, r.OtherKeys, textsOf(r.Problems), textsOf(r.Breaks), periodsOf(r.Ranges), restored}
 	if f == formatJSON {
 		err = printJSON(w, v)
 	} else {
 		lines := []string{fmt.Sprintf("%s and %s of the log are intact, %s", diagnosis.Counted(v.Images, "image"), diagnosis.Counted(v.LogObjects, "object"), inUnits(v.Bytes))}
 		if !v.Decoded {
 			lines[0] += "; without --identity the log was not decoded"
+		}
+		if v.OtherKeys > 0 {
+			lines[0] += fmt.Sprintf("; %d of these are encrypted for other keys, and were not decoded", v.OtherKeys)
 		}
 		for _, text := range v.Unusable {
 			lines = append(lines, "UNUSABLE "+text)
@@ -79,6 +83,8 @@ func printChecked(w io.Writer, f format, r backup.Report, restored *rehearsalVie
 	switch {
 	case err != nil:
 		return err
+	case r.Abandoned != nil:
+		return coded(exitDamaged, "%w: see paxosctl backup status", r.Abandoned)
 	case !r.Current || len(r.Ranges) == 0:
 		return coded(exitDamaged, "the latest commits cannot be restored: take an image with paxosctl backup now")
 	case len(r.Problems) > 0:

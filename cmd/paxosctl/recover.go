@@ -48,7 +48,8 @@ func addRecoverFlags(cmd *cobra.Command, a *addressing) *recoverFlags {
 
 func (f *recoverFlags) addStoreFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.store.From, "from", "", "the backup `store`, if this machine reaches it under another name than the regions")
-	cmd.Flags().StringVar(&f.store.IdentityFile, "identity", "", "`file` with the private key of one of backup.recipients; needed if the store has entries that no survivor has")
+	f.store.AddIdentityFlag(cmd.Flags())
+	cmd.Flag("identity").Usage += "; needed if the store has entries that no survivor has"
 	cmd.Flags().BoolVar(&f.store.Unsigned, "unsigned", false, "accept objects without a signature, as a cluster without TLS writes them")
 }
 

@@ -35,9 +35,10 @@ type Config struct {
 
 // Archiver is this region's part in the backups. A region without a section backup only lends its log.
 type Archiver struct {
-	cfg     Config
-	archive *backup.Archive // nil: no backups are configured
-	gaps    prometheus.Counter
+	cfg       Config
+	archive   *backup.Archive // nil: no backups are configured
+	formerCAs *backup.FormerCAs
+	gaps      prometheus.Counter
 
 	mu    sync.Mutex
 	term  *term // nil unless this region leads
@@ -52,6 +53,9 @@ type heard struct {
 	view     admin.BackupView
 }
 
+// rememberEvery is the interval at which the region's CAs are added to its former ones.
+const rememberEvery = 10 * time.Second
+
 var errNotConfigured = errors.New("backups are off: region.yaml has no backup.store")
 
 // New returns an archiver. It does not touch the store.
@@ -60,10 +64,13 @@ func New(c Config) (*Archiver, error) {
 	if !c.Region.Backup.Enabled() {
 		return a, nil
 	}
-	var err error
-	if a.archive, err = c.Region.Backup.Open(c.Shards.Main().Peers().Keeper(), c.ClusterID); err != nil {
+	archive, err := c.Region.Backup.Open(c.Shards.Main().Peers().Keeper(), c.ClusterID)
+	if err != nil {
 		return nil, err
 	}
+	a.formerCAs = backup.NewFormerCAs(c.Region.DataDir)
+	a.archive = archive.Knowing(a.formerCAs)
+	_ = a.rememberCAs() // Run tries again, and reports it
 	a.heard.view = a.describe(facts{}, time.Now())
 	a.exportMetrics(c.Registry)
 	return a, nil
@@ -102,8 +109,31 @@ func (a *Archiver) leading() *term {
 	return a.term
 }
 
+func (a *Archiver) rememberCAs() error {
+	keeper := a.cfg.Shards.Main().Peers().Keeper()
+	if keeper == nil {
+		return nil
+	}
+	return a.formerCAs.Add(keeper.RootsPEM())
+}
+
+// keepCAs remembers every CA that the region comes to trust.
+func (a *Archiver) keepCAs(ctx context.Context) {
+	var before error
+	every(ctx, rememberEvery, func() {
+		err := a.rememberCAs()
+		if err != nil && before == nil {
+			a.cfg.Logger.Warn("cannot keep the CA for the backups, retrying", "err", err)
+		}
+		before = err
+	})
+}
+
 // Run archives whenever this region leads main, until ctx ends.
 func (a *Archiver) Run(ctx context.Context) error {
+	var keeping sync.WaitGroup
+	defer keeping.Wait()
+	keeping.Go(func() { a.keepCAs(ctx) })
 	group := a.cfg.Shards.Main().Group()
 	await := func(holds func(paxosgroup.Status) bool) (paxosgroup.Status, bool) {
 		for {

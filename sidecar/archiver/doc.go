@@ -7,6 +7,8 @@
 //     own, and nothing that it does fails the sidecar.
 //   - It has no state but the store. A new leader continues after the last object there; a deposed
 //     one may still add objects, which repeat what its successor writes.
+//   - It continues only its own history. If the last object ends beyond the cluster's logs, or with
+//     another link than theirs, it stores a note and nothing else, and deletes nothing.
 //   - Every region keeps its logs until the leader says that they are archived, up to log.max_bytes.
 //     Entries that no region has any more are a gap. Its note is stored before the object that skips it.
 //   - An object claims to be complete up to a time only if it reaches the read index, taken after

@@ -11,16 +11,17 @@ import (
 type facts struct {
 	archiver string // the region
 
-	head     *backup.LogObject // nil: the log is empty, or not read yet
+	head     *backup.LogObject // nil: the log is empty, not read yet, or of another history
 	skipped  []backup.Problem  // unusable objects of the log
 	caughtUp time.Time         // every commit acknowledged before is in the store
 	logErr   error
 
-	surveyed time.Time // when the next three were read; zero: they must be read
-	images   []backup.Image
-	unusable []backup.Problem // manifests and notes
-	notes    backup.Notes
-	recorded []backup.Break // since then
+	surveyed  time.Time // when the next three were read; zero: they must be read
+	images    []backup.Image
+	unusable  []backup.Problem // manifests and notes
+	notes     backup.Notes
+	recorded  []backup.Break // since then
+	otherKeys bool           // the newest image is for other recipients than this region's
 
 	regions      map[string]regionFacts // that have answered, and this one
 	imaging      string                 // the region that is storing an image
@@ -67,6 +68,8 @@ func (f *facts) imageDue(every time.Duration, now time.Time) string {
 		return f.breaksAhead(newest)[0].String()
 	case f.regions[f.archiver].major > newest.ServerVersion/10000: // its DDL may not run on the older version
 		return "the leader has a newer major version of PostgreSQL than the last image"
+	case f.otherKeys:
+		return "backup.recipients has changed"
 	case now.Sub(newest.Time) >= every:
 		return "backup.image_every has passed"
 	}

@@ -39,6 +39,7 @@ func TestImageDue(t *testing.T) {
 		"a hole within the image":  {func(f *facts) { f.notes.Breaks = []backup.Break{holeAt(10)} }, ""},
 		"a hole after it":          {func(f *facts) { f.notes.Breaks = []backup.Break{holeAt(11)} }, "slot 11"},
 		"one that was just stored": {func(f *facts) { f.recorded = []backup.Break{holeAt(11)} }, "slot 11"},
+		"other recipients":         {func(f *facts) { f.otherKeys = true }, "recipients"},
 		"the leader was upgraded":  {func(f *facts) { f.archiver = "r2" }, "major version"},
 	} {
 		f := healthy()
@@ -57,6 +58,7 @@ func TestProblems(t *testing.T) {
 		"all is well":              {func(*facts) {}, ""},
 		"one round failed":         {func(f *facts) { f.logErr = errors.New("timed out") }, ""},
 		"the store is full":        {func(f *facts) { f.caughtUp, f.logErr = noon.Add(-time.Minute), errors.New("no space") }, "1m0s behind: no space"},
+		"another history":          {func(f *facts) { f.logErr = errOtherHistory }, "nothing is backed up"},
 		"the store hangs":          {func(f *facts) { f.caughtUp = noon.Add(-time.Minute) }, "does not answer"},
 		"an image failed just now": {func(f *facts) { f.imageErr, f.imageFailing = errors.New("x"), noon }, ""},
 		"images keep failing":      {func(f *facts) { f.imageErr, f.imageFailing = errors.New("no pg_dump"), noon.Add(-time.Hour) }, "no pg_dump"},

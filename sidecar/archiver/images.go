@@ -210,14 +210,16 @@ func (a *Archiver) storeImage(ctx context.Context, request *archiverpb.TakeImage
 	} else if !has {
 		return "", fmt.Errorf("%s is not the leader's store: all regions need the same", a.archive.Location())
 	}
+	logs := map[paxosgroup.GroupID]backup.GroupLog{}
 	for _, s := range a.cfg.Shards.All() {
+		logs[s.GroupID()] = s.Group().Read
 		slot := paxosgroup.Slot(request.Applied[uint32(s.GroupID())])
 		// Main's log leads past the end of a folded shard's.
 		if poll(preparing, func() bool { return !s.IsMain() && !s.Snapshot().Apart || s.RegionStatus().Applied >= slot }) != nil {
 			return "", fmt.Errorf("its database has not applied slot %d of shard %s", slot, s.Name())
 		}
 	}
-	img, err := a.archive.WriteImage(ctx, a.writer(), yielding{a.cfg.Images, a.cfg.Busy})
+	img, err := a.archive.WriteImage(ctx, a.writer(), yielding{a.cfg.Images, a.cfg.Busy}, logs)
 	if err != nil {
 		if img.ID != "" && a.cfg.Region.Backup.Keep > 0 { // its parts may be what fills the store
 			cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonWithin)

@@ -51,6 +51,9 @@ type logWriter struct {
 	onBreak func(b backup.Break, expected bool)
 
 	resumed   bool
+	continues bool   // head is known to be of this cluster's history
+	parted    string // the head about which a note says that it is not
+	watch     watch
 	head      *backup.LogObject // nil: the archive is empty
 	skipped   []backup.Problem  // unusable objects that claim to follow head
 	unsettled bool              // head.Complete was not taken for the entries of head
@@ -59,12 +62,18 @@ type logWriter struct {
 // round stores what is chosen, and returns a time before which every acknowledged commit is in the
 // store. With force the store records that time even if nothing has happened.
 func (w *logWriter) round(ctx context.Context, force bool) (time.Time, error) {
-	begun := time.Now()
-	extents, incomplete := w.logs.extents(ctx)
 	if force && len(w.skipped) > 0 { // an operator may have deleted them
 		w.resumed = false
 	}
+	if err := w.look(ctx, force); err != nil {
+		return time.Time{}, err
+	}
 	if err := w.resume(ctx); err != nil {
+		return time.Time{}, err
+	}
+	begun := time.Now()
+	extents, incomplete := w.logs.extents(ctx)
+	if err := w.requireOwnHistory(ctx, extents, incomplete); err != nil {
 		return time.Time{}, err
 	}
 	if err := w.recordDiscontinuity(ctx, extents); err != nil {
@@ -103,8 +112,8 @@ func (w *logWriter) resume(ctx context.Context) (err error) {
 	if w.head, w.skipped, err = w.archive.Head(ctx); err != nil {
 		return err
 	}
-	w.resumed, w.unsettled = true, true
-	w.onHead(w.head, w.skipped)
+	w.resumed, w.continues, w.unsettled = true, false, true
+	w.beginWatch()
 	return nil
 }
 
@@ -163,6 +172,11 @@ func (w *logWriter) writeObject(ctx context.Context, extents []extent, complete 
 		reached = reached && run.Base.Slot+paxosgroup.Slot(len(run.Entries)) >= e.last
 		runs = append(runs, run)
 	}
+	for _, p := range previous.Pieces {
+		if i := slices.IndexFunc(runs, func(r backup.Run) bool { return r.Group == p.Group && r.Base.Slot == p.Last }); i >= 0 {
+			runs[i].Follows = p.Link
+		}
+	}
 	slices.SortFunc(runs, func(a, b backup.Run) int { return cmp.Compare(a.Group, b.Group) })
 	settled := reached && !complete.IsZero()
 	if !settled {
@@ -172,7 +186,7 @@ func (w *logWriter) writeObject(ctx context.Context, extents []extent, complete 
 	if err != nil {
 		return false, err
 	}
-	w.head, w.unsettled = &o, !settled
+	w.head, w.unsettled, w.watch.own[o.Name] = &o, !settled, true
 	// Those that it has passed are written again. The others' names come later.
 	for len(w.skipped) > 0 && w.skipped[0].Name < o.Name {
 		w.skipped = w.skipped[1:]

@@ -18,6 +18,7 @@ import (
 	"quorate/backup"
 	"quorate/backup/store"
 	"quorate/paxosgroup"
+	"quorate/replication/entry"
 	"quorate/sidecar/discontinuity"
 )
 
@@ -37,8 +38,9 @@ type world struct {
 	archive *backup.Archive
 
 	logs      []extent
-	payload   int   // bytes of each entry
-	noQuorum  error // the logs here may lack acknowledged commits
+	payload   int        // bytes of each entry
+	noQuorum  error      // the logs here may lack acknowledged commits
+	parted    backup.Cut // in a copy: the slots that it shares with the original
 	requests  atomic.Int64
 	beforePut func() error // may be nil
 	afterPut  error        // the object is stored, and the writer is not told
@@ -72,7 +74,12 @@ func (w *world) extents(context.Context) ([]extent, error) {
 }
 
 func (w *world) entry(group paxosgroup.GroupID, slot paxosgroup.Slot) paxosgroup.Delivered {
-	payload := append(fmt.Appendf(nil, "%d %d", group, slot), make([]byte, w.payload)...)
+	p := entry.Payload{Type: entry.TypeTransaction, Header: entry.Header{Xid: uint64(slot), CommitTime: time.Unix(int64(slot), 0)}}
+	if w.parted != nil && slot > w.parted[group] {
+		p.Header.CommitTime = p.Header.CommitTime.Add(time.Microsecond)
+	}
+	p.Body = append(fmt.Appendf(nil, "%d %d", group, slot), make([]byte, w.payload)...)
+	payload := p.Append(nil)
 	return paxosgroup.Delivered{Slot: slot, Verdict: paxosgroup.Effective, Entry: paxosgroup.Entry{Kind: paxosgroup.KindData, Number: uint64(slot), Payload: payload}}
 }
 

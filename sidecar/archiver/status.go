@@ -2,6 +2,7 @@ package archiver
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -45,10 +46,14 @@ func (f *facts) describe(cfg config.Backup, now time.Time) admin.BackupView {
 	problem := func(fix, format string, args ...any) {
 		v.Problems = append(v.Problems, admin.ProblemView{Problem: fmt.Sprintf(format, args...), Fix: fix})
 	}
+	parted := errors.Is(f.logErr, errOtherHistory)
+	if parted {
+		problem("paxosctl backup list", "nothing is backed up: %v. If the disks were set back, move the archive to another place; if this is a copy of a cluster, give it another backup.store", f.logErr)
+	}
 	if !f.caughtUp.IsZero() {
 		lag := now.Sub(f.caughtUp)
 		switch v.LagSeconds = lag.Seconds(); {
-		case lag < lagLong(cfg):
+		case lag < lagLong(cfg) || parted:
 		case f.logErr != nil:
 			problem(showLog, "the archive is %v behind: %v", lag.Round(time.Second), f.logErr)
 		default:

@@ -2,6 +2,7 @@ package archiver
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -131,6 +132,8 @@ func (t *term) storeLog(ctx context.Context, force bool) error {
 		}
 	})
 	switch {
+	case errors.Is(err, errOtherHistory) && !errors.Is(before, errOtherHistory):
+		t.cfg.Logger.Error("archiving has stopped: see paxosctl backup status", "err", err)
 	case err != nil && before == nil:
 		t.cfg.Logger.Warn("cannot archive the log, retrying", "err", err)
 	case err == nil && before != nil:
@@ -175,7 +178,9 @@ func (t *term) survey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	otherKeys := len(images) > 0 && t.archiver.archive.ForOtherRecipients(&images[len(images)-1])
 	t.learn(func(f *facts) {
+		f.otherKeys = otherKeys
 		f.images, f.unusable, f.notes, f.recorded, f.surveyed = images, append(problems, badNotes...), notes, f.recorded[stored:], time.Now()
 	})
 	return nil

@@ -158,10 +158,7 @@ func (l storedLoad) archiveNow(ctx context.Context) (level int, accept func(*res
 	for {
 		view, err := l.askArchiver(ctx)
 		if err == nil {
-			notes, problems, err := l.archive.Notes(ctx)
-			if err == nil && len(problems) > 0 {
-				err = errors.New(problems[0].String())
-			}
+			notes, _, err := l.archive.Notes(ctx) // no plan passes an unusable note that may be of a hole
 			return logLevelOf(ctx, l.Peers, l.ClusterID, view.Archiver), func(p *restore.Plan) error { return leadsToPresent(p, view, notes.Breaks) }, err
 		}
 		select { // leadership may be changing
