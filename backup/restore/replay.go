@@ -118,6 +118,7 @@ type replayer struct {
 	cfg      replay.Config
 	sessions map[paxosgroup.GroupID]*replay.Session
 	schema   sync.Mutex // see prefetch
+	source   sourceName
 }
 
 func (l *Loaded) newReplayer(roles *roleKeeper) (r *replayer, err error) {
@@ -133,7 +134,7 @@ func (l *Loaded) newReplayer(roles *roleKeeper) (r *replayer, err error) {
 			return err
 		},
 	})
-	r.cfg.DDL = roles.around(l.withoutOmitted(r.cfg.DDL))
+	r.cfg.DDL = roles.around(l.withoutOmitted(r.source.around(r.cfg.DDL)))
 	for _, oid := range l.omitted {
 		r.cfg.Omitted[oid] = true
 	}
@@ -182,6 +183,12 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 			return err
 		}
 		return r.apply(ctx, batch{group: b.group, work: b.work[half:]})
+	}
+	if r.source.learn(b.work[0].Slot, err) {
+		if err := session.Reopen(ctx); err != nil {
+			return err
+		}
+		return r.apply(ctx, b)
 	}
 	slot, shard := paxosgroup.Slot(b.work[0].Slot), r.plan.Shards[b.group]
 	return &UnreachableError{

@@ -85,21 +85,6 @@ func ParseCommit(kind Kind, text, shard string) (Target, error) {
 	return Target{Kind: kind, Shard: shard, Slot: paxosgroup.Slot(slot)}, nil
 }
 
-// ParseTime reads a time as RFC 3339, psql or paxosctl write it. It must name its zone, because
-// the operator's machine and the server often differ in theirs.
-func ParseTime(text string) (time.Time, error) {
-	for _, day := range []string{"2006-01-02T", "2006-01-02 "} {
-		for _, clock := range []string{"15:04:05", "15:04"} {
-			for _, zone := range []string{"Z07:00", "Z07", "Z0700", " Z07:00", " Z0700", " UTC"} {
-				if t, err := time.Parse(day+clock+zone, text); err == nil {
-					return t.UTC(), nil
-				}
-			}
-		}
-	}
-	return time.Time{}, fmt.Errorf("%q is no time with a zone: write it as '2026-12-25 20:14:07+01' or '2026-12-25 19:14:07 UTC'", text)
-}
-
 // UnreachableError says why a target cannot be restored.
 type UnreachableError struct {
 	Why     error

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -95,7 +96,7 @@ same command again: it goes on. If the target cannot be reached, the error names
 ` + exitCodesHelp,
 		Example: `  quorate restore --from /mnt/backups/shop --identity backup.key --ca ca.crt --into 'host=spare dbname=shop' --latest --roles
   quorate restore … --time '2026-12-25 20:14:00+01'
-  quorate restore … --before 88412 --table public.orders`,
+  quorate restore … --before 88412 --table public.orders --copy-to "$DSN"`,
 		Args: noArgs,
 	}
 	a, f := addArchiveFlags(cmd), cmd.Flags()
@@ -108,12 +109,15 @@ same command again: it goes on. If the target cannot be reached, the error names
 	f.StringArrayVar(&a.cfg.Tables, "table", nil, "only the rows of this `SCHEMA.TABLE` are needed; may be repeated")
 	f.BoolVar(&a.cfg.Roles, "roles", false, "give the server the cluster's roles, with their passwords and settings")
 	into := f.String("into", "", "connection string (`DSN`) of the database to create")
+	copyTo := f.String("copy-to", "", "then create the tables of --table, with their partitions, in the database of this connection string (`DSN`)")
 	dryRun := f.Bool("dry-run", false, "only check that the archive reaches the target; needs no --into")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if a.cfg.Target, err = to.target(a.shard); err != nil {
 			return err
 		}
 		switch {
+		case *copyTo != "" && len(a.cfg.Tables) == 0:
+			err = errors.New("--copy-to needs --table")
 		case *into != "":
 			a.cfg, err = a.cfg.Into(*into)
 		case !*dryRun:
@@ -140,10 +144,28 @@ same command again: it goes on. If the target cannot be reached, the error names
 			return err
 		}
 		warn(cmd.ErrOrStderr(), l.Notes)
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "restored database %s up to %s\n", cfg.Name, l.Plan.Reaches())
-		return err
+		if _, err := fmt.Fprintf(cmd.OutOrStdout(), "restored database %s up to %s\n", cfg.Name, l.Plan.Reaches()); err != nil || *copyTo == "" {
+			return err
+		}
+		copied, err := l.CopyTables(cmd.Context(), cfg.Tables, *copyTo)
+		if err != nil {
+			return err
+		}
+		return printCopied(cmd.OutOrStdout(), copied, cfg.Name)
 	}
 	return cmd
+}
+
+func printCopied(w io.Writer, c restore.Copied, database string) error {
+	lines := []string{"copied " + strings.Join(c.Tables, ", ")}
+	if len(c.LeftOut) > 0 {
+		lines = append(lines, "Not copied, and gone if the tables were dropped; database "+database+" has their definitions:")
+	}
+	for _, object := range c.LeftOut {
+		lines = append(lines, "  "+object)
+	}
+	_, err := fmt.Fprintln(w, strings.Join(lines, "\n"))
+	return err
 }
 
 func warn(w io.Writer, notes []string) {
