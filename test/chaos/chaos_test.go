@@ -83,6 +83,7 @@ func play(t *testing.T, s uint64, duration time.Duration) {
 	})
 	o := options()
 	o.Backup, o.Settings["backup.image_every"] = true, imageEvery.String()
+	o.Settings["backup.store"] = flakyStore(t, s)
 	if *withPoints {
 		drawn = append(drawn, matching(slices.Concat(pointKinds(), clockKinds))...)
 		if o.Quorate == "" {

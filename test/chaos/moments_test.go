@@ -7,15 +7,18 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/test/cluster"
+	"quorate/test/flakys3"
 )
 
 var (
@@ -131,6 +134,20 @@ func contentOf(ctx context.Context, conn *pgx.Conn, schema string) (map[string]s
 		return nil
 	})
 	return content, err
+}
+
+// flakyStore returns a backup store at which one request in ten fails, also during the restores. All
+// these failures pass, so that no restore may fail.
+func flakyStore(t *testing.T, seed uint64) string {
+	server, rng := flakys3.Start(t), rand.New(rand.NewPCG(seed, 1))
+	server.StallFor = time.Second
+	server.Fail(func(*http.Request) flakys3.Fault {
+		if rng.IntN(10) > 0 {
+			return flakys3.None
+		}
+		return 1 + flakys3.Fault(rng.IntN(int(flakys3.Stall)))
+	})
+	return server.Location()
 }
 
 // restoreMoments restores random moments of the run from the store alone, and compares them.

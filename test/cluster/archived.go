@@ -32,9 +32,6 @@ func StartArchived(t *testing.T, store string, settings map[string]string) *Arch
 	}
 	c := Start(t, Options{Regions: 3, Backup: true, Settings: settings})
 	a := &Archived{Cluster: c, source: c.BackupSource()}
-	if store != "" {
-		a.source.From = store
-	}
 	leader := c.Leader()
 	c.Exec(leader, "CREATE SCHEMA eu")
 	for _, schema := range []string{"public", "eu"} {

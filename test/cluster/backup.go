@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os/exec"
@@ -11,7 +12,11 @@ import (
 )
 
 // BackupSource names the store and the keys of a cluster with Options.Backup.
-func (c *Cluster) BackupSource() backup.Source { return c.desc.BackupSource(c.Dir) }
+func (c *Cluster) BackupSource() backup.Source {
+	source := c.desc.BackupSource(c.Dir)
+	source.From = cmp.Or(c.desc.Settings["backup.store"], source.From)
+	return source
+}
 
 // Archive opens the cluster's archive, as soon as it has one.
 func (c *Cluster) Archive() (a *backup.Archive) {

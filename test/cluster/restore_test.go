@@ -20,6 +20,7 @@ import (
 	"quorate/backup/restore"
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
+	"quorate/sidecar/admin"
 )
 
 // restoring is a cluster with backups, and a server to restore into.
@@ -56,6 +57,7 @@ func TestRestore(t *testing.T) {
 	scenario("undo", undoesMassDelete)
 	scenario("left out", mindsWhatIsLeftOut)
 	scenario("refused", goesOnFromTheNextImage)
+	scenario("dropped table", bringsBackDroppedTable)
 	scenario("shards", restoresAcrossFolds)
 	scenario("verify", verifiesByRestoring)
 	scenario("new cluster", foundsNewCluster)
@@ -191,6 +193,32 @@ func goesOnFromTheNextImage(t *testing.T, r restoring) {
 	r.restore("refused", "--latest")
 	r.wantTrue("refused", "SELECT m = 1 FROM fussy")
 	r.Exec(leader, "DROP TABLE fussy", "DROP FUNCTION picky")
+}
+
+// bringsBackDroppedTable runs the manual's command. The log before the drop names the database, as dbt
+// does, and the server has another database of that name.
+func bringsBackDroppedTable(t *testing.T, r restoring) {
+	leader := r.Leader()
+	fill(t, t.Context(), r.spare.DSN("postgres"), "CREATE DATABASE app")
+	r.Exec(leader, `CREATE TABLE "Sales" (id serial, year int, twice int GENERATED ALWAYS AS (2 * id) STORED, PRIMARY KEY (id, year)) PARTITION BY LIST (year)`,
+		`CREATE TABLE app.public.sales_old PARTITION OF "Sales" FOR VALUES IN (2025) PARTITION BY HASH (id)`,
+		"CREATE TABLE sales_old_0 PARTITION OF sales_old FOR VALUES WITH (MODULUS 1, REMAINDER 0)",
+		`CREATE TABLE eu.sales_new PARTITION OF "Sales" DEFAULT`, `INSERT INTO "Sales" (year) SELECT 2025 + n % 2 FROM generate_series(1, 1000) n`,
+		`CREATE TABLE items (id int DEFAULT nextval('app.public."Sales_id_seq"'), year int, CONSTRAINT sold FOREIGN KEY (id, year) REFERENCES "Sales")`,
+		`CREATE VIEW "app"."public"."totals" AS SELECT count(*) FROM "app"."public"."Sales"`, "CREATE VIEW report AS TABLE totals", `DROP TABLE "Sales" CASCADE`)
+	r.Backup(false)
+	drop := r.find("--op", "ddl", "--table", "Sales", "--since", "1h", "--limit", "1")[0]
+	out := r.restore("dropped", "--before", fmt.Sprint(drop.Slot), "--table", "Sales", "--copy-to", r.DSN(leader))
+	_, lost, _ := strings.Cut(out, "has their definitions:\n")
+	if want := "  constraint sold on table public.items\n  default value for column id of table public.items\n  view public.report\n  view public.totals\n"; lost != want {
+		t.Errorf("what CASCADE took is not named as\n%sin:\n%s", want, out)
+	}
+	r.Exec(leader, `INSERT INTO "Sales" (year) VALUES (2025)`)
+	if n := query[int](r.Cluster, leader, `SELECT count(DISTINCT twice) FROM "Sales"`); n != 1001 {
+		t.Errorf("the cluster has %d rows", n)
+	}
+	r.wantTrue("app", "SELECT to_regclass('totals') IS NULL")
+	r.AwaitEqual()
 }
 
 // resumesAfterKill kills a restore at each phase that it announces. An open transaction that creates
@@ -391,16 +419,26 @@ func verifiesByRestoring(t *testing.T, r restoring) {
 	r.wantTrue("postgres", "SELECT NOT EXISTS (SELECT FROM pg_database WHERE datname ~ 'quorate')")
 }
 
-// foundsNewCluster loses all regions, and goes on from the store alone.
+// foundsNewCluster takes the steps of docs/backup.md, "A new cluster". The first region has lost its
+// machine, so the restore has only the store; the others keep their servers.
 func foundsNewCluster(t *testing.T, r restoring) {
 	want := r.commit(r.Leader(), "INSERT INTO customers (name) VALUES ('last')")
 	r.Backup(false)
-	for _, region := range r.Names {
-		r.KillNow(region, sandbox.Both)
+	c, former := r.Cluster, r.Archive()
+	for _, region := range c.Names {
+		c.KillNow(region, sandbox.Sidecar)
 	}
-	dir, s := prepare(t)
-	c := &Cluster{t: t, Dir: dir, Supervisor: s}
-	c.describe()
+	c.Do("wipe r1", func(ctx context.Context) error { return c.Wipe(ctx, "r1") })
+	c.AllowCopy(c.Others("r1")...)
+	for _, region := range c.Others("r1") {
+		if out, err := exec.Command(Daemon(t), "uninstall", "--config", c.Region(region).ConfigFile).CombinedOutput(); err != nil {
+			t.Fatalf("uninstall in %s: %v: %s", region, err, out)
+		}
+		if err := os.RemoveAll(filepath.Join(c.Dir, region, "quorate")); err != nil {
+			t.Fatal(err)
+		}
+		fill(t, t.Context(), c.maintenanceDSN(region), "DROP DATABASE app WITH (FORCE)", "CREATE DATABASE app")
+	}
 	first := &postgres.Server{BinDir: r.spare.BinDir, Dir: filepath.Join(c.desc.PostgresRoot, "r1", "postgres"), Port: c.desc.Regions[0].Ports["postgres"]}
 	c.Do("initdb", first.Init)
 	c.Do("start the first server", func(ctx context.Context) error {
@@ -412,13 +450,26 @@ func foundsNewCluster(t *testing.T, r restoring) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Do("start the new cluster", s.Start)
+	for _, region := range c.Names {
+		c.StartAgain(region)
+	}
 	c.AwaitEqual()
-	c.watch()
 	c.Eventually(time.Minute, "the old state in a new region", func(ctx context.Context) error {
 		got, err := StateOf(ctx, c.DSN("r3"))
 		return errors.Join(err, compareStates(want.state, got))
 	})
 	c.Exec(c.Leader(), "INSERT INTO customers (name) VALUES ('new')", "INSERT INTO eu.visits (n) VALUES (0)", "DELETE FROM keyless")
 	c.AwaitEqual()
+
+	c.Backup(true)
+	var status admin.BackupView
+	if err := json.Unmarshal([]byte(c.ctl("backup", "status", "-o", "json")), &status); err != nil || len(status.Problems) > 0 || status.ClusterID == former.ClusterID() {
+		t.Fatalf("the backups of the new cluster: %+v, %v", status, err)
+	}
+	want = r.commit(c.Leader(), "INSERT INTO customers (name) VALUES ('archived')")
+	c.Backup(false)
+	r.wantRefusal(1, "choose with --cluster-id", r.spare.DSN("successor"), "--latest")
+	r.restore("successor", "--latest", "--cluster-id", status.ClusterID)
+	r.wantState("successor", want.state)
+	c.ctl("backup", "verify", "--cluster-id", former.ClusterID())
 }
