@@ -105,6 +105,8 @@ func (p *parts) run(ctx context.Context, db *pgserver.Server, member *cluster.Me
 	}
 	g.Go(func() error { return p.slots.Run(ctx) })
 	g.Go(func() error { return p.records.Run(ctx) })
+	greeter := &cluster.Greeter{Member: member, Main: cluster.ShardGroup{Group: p.main.Group(), Peers: p.main.Peers(), Log: p.main.Logger()}, Health: p.region.Health()}
+	g.Go(func() error { return greeter.Run(ctx) })
 	if p.cfg.Feed.Enabled {
 		g.Go(func() error { return p.feed.Run(ctx) })
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -30,11 +31,12 @@ type Access struct {
 	keeper  *credentials.Keeper // nil: TLS is off
 	log     *slog.Logger
 	members atomic.Pointer[[]paxosgroup.Member]
+	callers *Callers
 }
 
 // NewAccess reads the files that the configuration names.
 func NewAccess(cfg *config.Config, log *slog.Logger) (*Access, error) {
-	a := &Access{cfg: cfg, log: log}
+	a := &Access{cfg: cfg, log: log, callers: newCallers(cfg)}
 	a.members.Store(new([]paxosgroup.Member))
 	if !cfg.TLS.Enabled() {
 		return a, nil
@@ -120,6 +122,9 @@ func (a *Access) other(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	if _, listed := Configured(a.cfg, id.Region); !listed {
+		if id.Region != "" {
+			a.callers.note(call{region: id.Region, at: time.Now()})
+		}
 		return "", status.Errorf(codes.PermissionDenied, "the certificate belongs to %s, which is not in the list of regions of region %s", id, a.cfg.Region)
 	}
 	if err := CheckCertified(a.cfg, id.Region, credentials.CertificateOf(ctx)); err != nil {
@@ -169,9 +174,10 @@ func (a *Access) checkCall(ctx context.Context, req any, _ *grpc.UnaryServerInfo
 			return handler(ctx, req) // all other calls refuse a token, which names no region
 		}
 	}
-	if _, asks := req.(*recoverypb.SuccessorRequest); asks {
+	switch req.(type) {
+	case *recoverypb.SuccessorRequest, *sidecarpb.Greeting:
 		if id, _ := credentials.Of(ctx); id.Region != "" {
-			return handler(ctx, req) // a region that a recovery has left out must learn of it
+			return handler(ctx, req) // these are how a region that is out of date learns of it
 		}
 	}
 	region, err := a.other(ctx)

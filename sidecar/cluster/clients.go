@@ -89,6 +89,9 @@ func (c *Clients) dial(region, address string) (*grpc.ClientConn, error) {
 // Keeper has this region's certificate; nil: TLS is off.
 func (c *Clients) Keeper() *credentials.Keeper { return c.access.keeper }
 
+// Callers returns the regions whose calls show that this one may be out of date.
+func (c *Clients) Callers() *Callers { return c.access.callers }
+
 func (c *Clients) Cluster(region string) (sidecarpb.ClusterClient, error) {
 	conn, err := c.Conn(region)
 	if err != nil {

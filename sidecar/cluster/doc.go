@@ -17,6 +17,7 @@
 //     consensus messages
 //   - access.go: the credentials of all gRPC connections between regions, and the checks of
 //     what callers claim against their certificates
+//   - callers.go: what the calls of unknown regions reveal; greeter.go: the calls to regions that seem cut off
 //   - regions.go: asking the other regions for their status, and their last answers
 //
 // It knows nothing of the content of PostgreSQL, and reaches the running shard through

@@ -52,6 +52,7 @@ func regionKinds(cfg *config.Config) []string {
 // await returns this sidecar's identity once it is a member or is joining. It creates
 // or joins the cluster if necessary, and reports through say what it is waiting for.
 func (m *Member) await(ctx context.Context, say func(string)) (Identity, error) {
+	m.listening = time.Now()
 	for {
 		id, changed := m.Current()
 		if id != nil && (id.Life == sidecarpb.Life_LIFE_MEMBER && id.Superseded == "" || id.Life == sidecarpb.Life_LIFE_JOINING) {
@@ -142,8 +143,10 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 	if m.cfg.Regions[0].Name != m.cfg.Region {
 		return "waiting for region " + m.cfg.Regions[0].Name + " to create the cluster", nil
 	}
-	if id == nil && m.cfg.ClusterRecord && !mayCreate(m.dataDir) {
-		return notPermitted(m.cfg), nil
+	if id == nil {
+		if why := m.mayNotCreate(); why != "" {
+			return why, nil
+		}
 	}
 	return m.found(ctx, id, probes)
 }
@@ -268,10 +271,14 @@ func (m *Member) joinRunning(ctx context.Context) (string, error) {
 			if now != nil && now.Superseded == "" {
 				return nil, nil // prepared in the meantime: the cluster was not running after all
 			}
-			return &Identity{
+			joining := &Identity{
 				Cluster: m.cfg.Cluster, ClusterID: reply.ClusterId, Region: m.cfg.Region, ReplicaID: paxosgroup.ReplicaID(reply.ReplicaId),
 				Life: sidecarpb.Life_LIFE_JOINING, Membership: reply.Membership, Founded: true, ReadOnlyDefault: reply.ReadOnlyDefault,
-			}, nil
+			}
+			for _, p := range reply.Predecessors {
+				joining.Predecessors = append(joining.Predecessors, Predecessor{ClusterID: p.ClusterId, ReplicasBelow: paxosgroup.ReplicaID(p.ReplicasBelow)})
+			}
+			return joining, nil
 		})
 	}
 	return fmt.Sprintf("asking to join the running cluster: %s", status.Convert(last).Message()), nil

@@ -74,6 +74,8 @@ type Identity struct {
 
 	// Recovered is nil unless this replica has survived the loss of a majority.
 	Recovered *Recovered `json:"recovered,omitempty"`
+	// Predecessors are also known to replicas that joined later, so that they can retire a lost region.
+	Predecessors []Predecessor `json:"predecessors,omitempty"`
 
 	// Server identifies the server and its database.
 	Server *pgserver.Mark `json:"server,omitempty"`

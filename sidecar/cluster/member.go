@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"sync"
+	"time"
 
 	"quorate/replication/entry"
 	"quorate/sidecar/config"
@@ -25,7 +26,9 @@ type Member struct {
 	peers   *Clients
 	// Directory gets the record that a joining sidecar is told of. Set it before Enter.
 	Directory *Directory
-	process   uint64 // tells this sidecar from another machine with its name
+	process   uint64    // tells this sidecar from another machine with its name
+	listening time.Time // since when await has run
+	outgrown  string    // the members of an existing cluster that have called meanwhile
 
 	// dbState is called as long as the sidecar belongs to no cluster.
 	dbState func() (empty bool, problem string)

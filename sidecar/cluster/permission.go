@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"quorate/sidecar/config"
 )
@@ -42,6 +43,34 @@ func usePermission(dataDir string) error {
 		return err
 	}
 	return nil
+}
+
+// listenFor is how long a region waits for calls before it creates a cluster with a record. The members of a
+// cluster that has outgrown the region's file call its address every second.
+const listenFor = 3 * time.Second
+
+// mayNotCreate says why a region without an identity does not create a cluster yet; empty if it may.
+func (m *Member) mayNotCreate() string {
+	if !m.cfg.ClusterRecord {
+		return ""
+	}
+	callers := m.peers.Callers().members()
+	if len(callers) > 0 { // the cluster goes on if its calls cease
+		m.outgrown = strings.Join(callers, ", ")
+		if err := usePermission(m.dataDir); err != nil {
+			return err.Error()
+		}
+	}
+	switch permitted := mayCreate(m.dataDir); {
+	case !permitted && m.outgrown != "":
+		return fmt.Sprintf("cluster %s exists already, so this region creates no cluster: its address was called by %s. If it has lost its disk, "+
+			"add a member to regions in region.yaml and restart the sidecar", m.cfg.Cluster, m.outgrown)
+	case !permitted:
+		return notPermitted(m.cfg)
+	case time.Since(m.listening) < listenFor:
+		return "listening for regions of an existing cluster, before a new one is created"
+	}
+	return ""
 }
 
 func notPermitted(cfg *config.Config) string {

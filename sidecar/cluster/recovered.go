@@ -34,6 +34,47 @@ func (r *Recovered) FormerIDs() (ids []string) {
 	return ids
 }
 
+// gaveUp reports whether a recovery has called a region lost. r may be nil.
+func (r *Recovered) gaveUp(region string) bool {
+	return r != nil && (slices.Contains(r.Lost, region) || slices.Contains(r.Hidden, region))
+}
+
+// Predecessor is a cluster that a recovery has replaced by this one, directly or not.
+type Predecessor struct {
+	ClusterID uint64 `json:"cluster_id"`
+	// ReplicasBelow bounds the ids of the replicas that the recovery knew; 0: an older version has not kept that.
+	ReplicasBelow paxosgroup.ReplicaID `json:"replicas_below"`
+}
+
+// Retires reports whether the recovery has given up a replica that took no part in it. A replica that joined
+// without the survivors' knowledge was never called lost, and may belong to a majority that works.
+func (p Predecessor) Retires(replica paxosgroup.ReplicaID) bool {
+	return p.ReplicasBelow == 0 || replica < p.ReplicasBelow
+}
+
+// AllPredecessors includes those of recoveries by older versions.
+func (id *Identity) AllPredecessors() []Predecessor {
+	all := slices.Clone(id.Predecessors)
+	if id.Recovered != nil {
+		for _, former := range id.Recovered.Former {
+			if !slices.ContainsFunc(all, func(p Predecessor) bool { return p.ClusterID == former }) {
+				all = append(all, Predecessor{ClusterID: former})
+			}
+		}
+	}
+	return all
+}
+
+// Predecessor returns the one with a cluster id, and whether there is one.
+func (id *Identity) Predecessor(clusterID uint64) (Predecessor, bool) {
+	for _, p := range id.AllPredecessors() {
+		if p.ClusterID == clusterID {
+			return p, true
+		}
+	}
+	return Predecessor{}, false
+}
+
 // BeginAnew gives a sidecar that does not run its identity in a recovered cluster. The logs are new,
 // so what was known about the earlier starts of replicas goes.
 func BeginAnew(dataDir string, id *Identity) error {

@@ -12,6 +12,7 @@ import (
 	"quorate/paxosgroup/peer"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/sidecarpb"
 )
 
 // handshakeWait is how long a caller may take to show a certificate and begin HTTP/2.
@@ -20,6 +21,7 @@ const handshakeWait = 10 * time.Second
 // Serve answers other sidecars at listen.peer until ctx ends.
 func Serve(ctx context.Context, cfg *config.Config, access *Access, register func(*grpc.Server)) error {
 	server := grpc.NewServer(append(append(peer.ServerOptions(), grpc.ConnectionTimeout(handshakeWait)), access.server()...)...)
+	sidecarpb.RegisterGreetingsServer(server, access.callers)
 	register(server)
 	listener, err := net.Listen("tcp", cfg.Listen.Peer)
 	if err != nil {

@@ -141,9 +141,13 @@ func (m *Member) Join(ctx context.Context, req *sidecarpb.JoinRequest) (*sidecar
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	return &sidecarpb.JoinReply{
+	reply := &sidecarpb.JoinReply{
 		ClusterId: id.ClusterID, ReplicaId: uint32(replica), Membership: paxosgroup.EncodeMembership(members), ReadOnlyDefault: id.ReadOnlyDefault,
-	}, nil
+	}
+	for _, p := range id.AllPredecessors() {
+		reply.Predecessors = append(reply.Predecessors, &sidecarpb.Predecessor{ClusterId: p.ClusterID, ReplicasBelow: uint32(p.ReplicasBelow)})
+	}
+	return reply, nil
 }
 
 // checkJoiner refuses a region that is not listed. With a record it also refuses a machine that

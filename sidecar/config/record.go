@@ -179,6 +179,9 @@ func (r *Record) Stays(name string) bool {
 	return region != nil && !region.Leaving
 }
 
+// HasHad reports whether a region with a name is known to have been in the record at some time.
+func (r *Record) HasHad(name string) bool { return r != nil && r.firstAddress(name).Name != "" }
+
 // Drained reports whether a region is drained. Without a record none is.
 func (r *Record) Drained(name string) bool {
 	region := r.Region(name)

@@ -44,6 +44,9 @@ const scheme = "quorate"
 
 var namePattern = regexp.MustCompile(`^[a-z0-9_-]{1,32}$`) // of clusters and regions, as in region.yaml
 
+// ValidName reports whether a cluster or a region can have a name.
+func ValidName(name string) bool { return namePattern.MatchString(name) }
+
 // URI returns the identity as certificates carry it.
 func (i Identity) URI() *url.URL {
 	u := &url.URL{Scheme: scheme, Host: i.Cluster}

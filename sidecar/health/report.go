@@ -11,7 +11,8 @@ type Kind int
 
 // Alarms: the cluster is in danger, although this region works and must go on getting clients.
 const (
-	NoFollowerLeft Kind = iota
+	SecondCluster Kind = iota
+	NoFollowerLeft
 
 	// Faults keep the region from working.
 
@@ -29,6 +30,8 @@ const (
 
 	// Notes: the region works, and an operator should look.
 
+	Stale
+	NoSuccessor
 	Promoting
 	LostFeatures
 	Programs
@@ -55,7 +58,7 @@ const (
 	Membership
 
 	firstFault = OutOfService
-	firstNote  = Promoting
+	firstNote  = Stale
 )
 
 // Commands that show more, where no command fixes a problem.

@@ -2,7 +2,7 @@
 // Coordinator runs in paxosctl, Region in each sidecar, and package merge decides what stays.
 //
 //	running ─Freeze─► frozen ─Prepare, Append, Seal─► prepared ─Switch─► switching ─► running, new id
-//	running, frozen or prepared ─hears of a successor that it is no part of─► retired
+//	running, frozen or prepared ─hears of a successor that has given it up─► retired
 //	frozen or prepared ─Cancel─► running
 //
 // Invariants:
@@ -16,5 +16,7 @@
 //   - An attempt is not cancelled if a region that it calls lost may have switched in an earlier one.
 //   - Each step is in recovery.json before it is answered. A switch that a crash has interrupted is
 //     completed at the next start, before the log is opened.
+//   - A replica retires only if the plan knew it. No plan is made while a survivor is called by a
+//     region that knows later members.
 //   - A retired region never takes part again, and keeps its database closed.
 package recovery

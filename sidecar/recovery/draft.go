@@ -145,6 +145,10 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 	next.ClusterID, next.Membership, next.Shards = d.ClusterID, paxosgroup.EncodeMembership(d.Members), nil
 	next.Recovered = &cluster.Recovered{Lost: d.Lost, Hidden: d.Lost, Ends: map[string]paxosgroup.Slot{}, SequenceMargin: d.SequenceMargin}
 	next.Recovered.Former = append(slices.Clone(abandoned), id.ClusterID)
+	next.Predecessors = id.AllPredecessors()
+	for _, former := range next.Recovered.Former {
+		next.Predecessors = append(next.Predecessors, cluster.Predecessor{ClusterID: former, ReplicasBelow: d.Members.NextID})
+	}
 	if before := id.Recovered; before != nil {
 		next.Recovered.Former = slices.Concat(before.Former, next.Recovered.Former)
 		next.Recovered.Hidden = slices.Concat(before.Hidden, d.Lost)

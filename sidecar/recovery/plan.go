@@ -79,6 +79,9 @@ func checkSurvivors(lost []string, reports []*report) error {
 			return fmt.Errorf("region %s is no member of the cluster: use --addr with one of %s", r.Name, strings.Join(members, ", "))
 		}
 	}
+	if err := checkCallers(reports); err != nil {
+		return err
+	}
 	for _, name := range lost {
 		if !slices.Contains(members, name) {
 			return fmt.Errorf("--lost names %s, which is no member: the cluster has %s", name, strings.Join(members, ", "))
@@ -99,6 +102,18 @@ func checkSurvivors(lost []string, reports []*report) error {
 		}
 	}
 	return fmt.Errorf("%s are a quorum, so nothing is lost and no recovery is needed: remove or replace %s with paxosctl member", strings.Join(namesOf(reports), ", "), strings.Join(lost, ", "))
+}
+
+// checkCallers refuses a recovery while a survivor is called by a region of which the plan knows nothing.
+func checkCallers(reports []*report) error {
+	for _, r := range reports {
+		callers := slices.DeleteFunc(slices.Concat(r.Ahead, r.Rivals), func(name string) bool { return slices.Contains(namesOf(reports), name) })
+		if len(callers) > 0 {
+			return fmt.Errorf("region %s is out of date, and the cluster may be alive without it: it is called by %s. Run paxosctl status there and, if no region leads, recover there; or stop these sidecars for good",
+				r.Name, strings.Join(callers, ", "))
+		}
+	}
+	return nil
 }
 
 func (c *Coordinator) plan(ctx context.Context, o Options, reports []*report) (*plan, error) {

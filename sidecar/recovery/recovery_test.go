@@ -156,23 +156,52 @@ func TestOnlyTheLastAttemptIsObeyed(t *testing.T) {
 	s.must(s.switchTo(target(2)))
 	s.start()
 	// r4 may have switched in the first attempt.
-	if old, first := s.successorOf(oldID), s.successorOf(newID); old != newID+1 || first != newID+1 || s.successorOf(newID+1) != 0 {
+	if old, first := s.successorOf(oldID).clusterID, s.successorOf(newID).clusterID; old != newID+1 || first != newID+1 || s.successorOf(newID+1).clusterID != 0 {
 		t.Errorf("successors %x and %x", old, first)
 	}
 }
 
 func TestFollowsOnlyTheClusterThatItIsPreparedFor(t *testing.T) {
-	for successor, want := range map[uint64]string{newID: "", newID + 1: "retired"} {
+	for next, want := range map[uint64]string{newID: "", newID + 1: "retired"} {
 		s := newSurvivor(t, 1)
 		s.must(s.freezeFor(1, "r1", "r2"))
 		s.prepareAs(1, newID)
 		s.must(s.freezeFor(2, "r1", "r2")) // too late: another survivor has switched
-		s.must(s.follow("r4", successor))
+		s.must(s.follow("r4", successor{clusterID: next}))
 		s.start()
-		if is, _, _ := strings.Cut(s.Apart(), ":"); is != want || s.successorOf(oldID) != successor {
-			t.Errorf("after the news of %x: %q", successor, s.Apart())
+		if is, _, _ := strings.Cut(s.Apart(), ":"); is != want || s.successorOf(oldID).clusterID != next {
+			t.Errorf("after the news of %x: %q", next, s.Apart())
 		}
 	}
+}
+
+// Replica 3 retires if the recovery knew it, and passes on which replicas that knew.
+func TestOnlyAReplicaThatThePlanKnewRetires(t *testing.T) {
+	for below, retires := range map[paxosgroup.ReplicaID]bool{0: true, 3: false, 4: true} {
+		s, next := newSurvivor(t, 1), successor{newID, below}
+		s.must(s.follow("r1", next))
+		s.start()
+		if (s.Apart() != "") != retires || (s.successorOf(oldID) == next) != retires {
+			t.Errorf("a plan that knew the replicas below %d: %q, successor %v", below, s.Apart(), s.successorOf(oldID))
+		}
+	}
+	s := newSurvivor(t, 1)
+	s.must(s.freezeFor(1, "r1", "r2"))
+	s.prepareAs(1, newID)
+	s.must(s.switchTo(target(1)))
+	s.start()
+	if got := s.successorOf(oldID); got != (successor{newID, 4}) {
+		t.Errorf("a survivor names the successor %v", got)
+	}
+}
+
+func TestCallerThatThePlanLacksStopsIt(t *testing.T) {
+	stale := &report{Holder: merge.Holder{Name: "r3"}, Ahead: []string{"r4", "r5"}}
+	wantError(t, checkCallers([]*report{stale, {Holder: merge.Holder{Name: "r4"}}}), "it is called by r5.")
+	if err := checkCallers([]*report{stale, {Holder: merge.Holder{Name: "r4"}}, {Holder: merge.Holder{Name: "r5"}}}); err != nil {
+		t.Errorf("all callers take part: %v", err)
+	}
+	wantError(t, checkCallers([]*report{{Holder: merge.Holder{Name: "r3"}, Rivals: []string{"r1"}}}), "it is called by r1.")
 }
 
 func TestSurvivorIsLostThatMayHaveSwitched(t *testing.T) {
@@ -190,7 +219,7 @@ func TestSurvivorIsLostThatMayHaveSwitched(t *testing.T) {
 	wantError(t, cancellable(), "r4 may have switched")
 	s.must(cancellable(&report{})) // one was never prepared
 	// r4 comes back, and had switched.
-	s.must(s.follow("r4", newID))
+	s.must(s.follow("r4", successor{clusterID: newID}))
 	s.must(s.switchTo(target(4)))
 }
 

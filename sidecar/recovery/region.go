@@ -67,7 +67,7 @@ func (r *Region) Apart() string {
 	case !r.apart:
 		return ""
 	case s.Phase == retired:
-		return "retired: the cluster was recovered without this region. Its database is closed, and may hold commits that the cluster lost. To use the machine again, move data_dir and the log away, empty the database, and add it as a new region"
+		return "retired: the cluster was recovered without this region. Its database is closed, and may hold commits that the cluster lost. Take it out of the applications' lists of hosts. To use the machine again, move region.yaml, data_dir and the log away, empty the database, and add it as a new region"
 	default:
 		return fmt.Sprintf("frozen for a recovery from the loss of %s: repeat paxosctl recover apply, or run paxosctl recover cancel", strings.Join(s.Lost, ", "))
 	}
@@ -133,8 +133,14 @@ func (r *Region) close() {
 	r.log = nil
 }
 
+// successor is the cluster that a recovery has made of another. It is zero if there is none.
+type successor struct {
+	clusterID     uint64
+	replicasBelow paxosgroup.ReplicaID // as in cluster.Predecessor
+}
+
 // askSuccessor calls each region at once, and passes the results to each, one at a time.
-func (r *Region) askSuccessor(ctx context.Context, regions []string, each func(region string, successor uint64, err error)) {
+func (r *Region) askSuccessor(ctx context.Context, regions []string, each func(region string, next successor, err error)) {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
 	id, _ := r.cfg.Member.Current()
@@ -149,7 +155,7 @@ func (r *Region) askSuccessor(ctx context.Context, regions []string, each func(r
 			reply, err := recoverypb.NewRecoveryClient(conn).Successor(ctx, &recoverypb.SuccessorRequest{ClusterId: id.ClusterID})
 			one.Lock()
 			defer one.Unlock()
-			each(name, reply.GetClusterId(), err)
+			each(name, successor{reply.GetClusterId(), paxosgroup.ReplicaID(reply.GetReplicasBelow())}, err)
 		})
 	}
 	asking.Wait()
@@ -157,32 +163,35 @@ func (r *Region) askSuccessor(ctx context.Context, regions []string, each func(r
 
 func (r *Region) followSuccessor(ctx context.Context) (failed error) {
 	// Regions that are down must not delay the news.
-	r.askSuccessor(ctx, r.cfg.Region.Names(nil), func(region string, successor uint64, _ error) {
-		if successor != 0 {
-			failed = errors.Join(failed, r.follow(region, successor))
+	r.askSuccessor(ctx, r.cfg.Region.Names(nil), func(region string, next successor, _ error) {
+		if next.clusterID != 0 {
+			failed = errors.Join(failed, r.follow(region, next))
 		}
 	})
 	return failed
 }
 
-// follow switches to a successor if this region is prepared for it, and otherwise retires.
-func (r *Region) follow(heardFrom string, successor uint64) error {
+// follow switches to a successor if this region is prepared for it, and retires if the recovery has given it up.
+func (r *Region) follow(heardFrom string, next successor) error {
 	r.working.Lock()
 	defer r.working.Unlock()
 	s, _ := r.now()
 	switch {
 	case s.Phase == retired || s.Phase == switching:
 		return nil
-	case s.Phase == prepared && s.Next.ClusterID == successor:
+	case s.Phase == prepared && s.Next.ClusterID == next.clusterID:
 		return r.switchOver(s)
-	case slices.Contains(s.Abandoned, successor):
+	case slices.Contains(s.Abandoned, next.clusterID):
 		return nil // a later attempt calls that cluster's regions lost, and may need this one's database
 	}
 	id, _ := r.cfg.Member.Current()
-	if err := r.set(state{Phase: retired, ClusterID: id.ClusterID, Successor: successor}); err != nil {
+	if !(cluster.Predecessor{ReplicasBelow: next.replicasBelow}).Retires(id.ReplicaID) {
+		return nil // HEALTH reports the second cluster
+	}
+	if err := r.set(state{Phase: retired, ClusterID: id.ClusterID, Successor: next.clusterID, ReplicasBelow: next.replicasBelow}); err != nil {
 		return err
 	}
-	r.cfg.Logger.Error("region retired: the cluster was recovered without it", "peer_region", heardFrom, "cluster_id", idText(successor))
+	r.cfg.Logger.Error("region retired: the cluster was recovered without it", "peer_region", heardFrom, "cluster_id", idText(next.clusterID))
 	r.cfg.Restart()
 	return nil
 }
@@ -197,17 +206,19 @@ func (r *Region) switchOver(s state) error {
 	return nil
 }
 
-// successorOf returns the cluster that has replaced one, as far as this region knows; 0 if none has.
-func (r *Region) successorOf(clusterID uint64) uint64 {
+// successorOf returns the cluster that has replaced one, as far as this region knows.
+func (r *Region) successorOf(clusterID uint64) successor {
 	id, _ := r.cfg.Member.Current()
-	switch s, _ := r.now(); {
-	case id == nil:
-	case s.Phase == retired && s.ClusterID == clusterID:
-		return s.Successor
-	case id.Recovered != nil && slices.Contains(id.Recovered.Former, clusterID):
-		return id.ClusterID
+	if id == nil {
+		return successor{}
 	}
-	return 0
+	if s, _ := r.now(); s.Phase == retired && s.ClusterID == clusterID {
+		return successor{s.Successor, s.ReplicasBelow}
+	}
+	if former, ok := id.Predecessor(clusterID); ok {
+		return successor{id.ClusterID, former.ReplicasBelow}
+	}
+	return successor{}
 }
 
 func idText(clusterID uint64) string { return fmt.Sprintf("%016x", clusterID) }

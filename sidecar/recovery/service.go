@@ -99,5 +99,6 @@ func (s *service) Cancel(ctx context.Context, t *recoverypb.Target) (*recoverypb
 }
 
 func (s *service) Successor(_ context.Context, req *recoverypb.SuccessorRequest) (*recoverypb.SuccessorReply, error) {
-	return &recoverypb.SuccessorReply{ClusterId: s.region.successorOf(req.ClusterId)}, nil
+	next := s.region.successorOf(req.ClusterId)
+	return &recoverypb.SuccessorReply{ClusterId: next.clusterID, ReplicasBelow: uint32(next.replicasBelow)}, nil
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"quorate/paxosgroup"
 	"quorate/replication/durable"
 	"quorate/sidecar/cluster"
 )
@@ -41,6 +42,8 @@ type state struct {
 	MaySwitch []string `json:"may_switch,omitempty"`
 	// Successor is the cluster that goes on without this retired region.
 	Successor uint64 `json:"successor,omitempty"`
+	// ReplicasBelow is as in cluster.Predecessor, for the regions that hear of the successor from this one.
+	ReplicasBelow paxosgroup.ReplicaID `json:"replicas_below,omitempty"`
 }
 
 func loadState(dataDir string) (s state, err error) {

@@ -38,6 +38,8 @@ type report struct {
 	Shards    map[paxosgroup.GroupID]string
 	Unfit     string   // why its database cannot go on
 	Answering []string // of the regions that were called lost
+	Ahead     []string // see cluster.Evidence
+	Rivals    []string
 }
 
 var errStarting = status.Error(codes.Unavailable, "its sidecar is starting, or has not joined the cluster")
@@ -54,7 +56,7 @@ func (r *Region) survey(ctx context.Context, logs bool, lost []string) (*report,
 		Store: cfg.Backup.Store, Recovered: id.Recovered, Phase: s.Phase, Apart: r.apart, Attempt: s.Attempt, Lost: s.Lost, MaySwitch: s.MaySwitch,
 		Shards: map[paxosgroup.GroupID]string{merge.Main: mainShard},
 	}
-	r.askSuccessor(ctx, lost, func(region string, _ uint64, err error) {
+	r.askSuccessor(ctx, lost, func(region string, _ successor, err error) {
 		if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
 			rep.Answering = append(rep.Answering, region)
 		}
@@ -74,8 +76,12 @@ func (r *Region) survey(ctx context.Context, logs bool, lost []string) (*report,
 		rep.Database = err == nil
 	}
 	var err error
-	rep.Logs, err = r.scan()
-	return rep, err
+	if rep.Logs, err = r.scan(); err != nil {
+		return nil, err
+	}
+	calls := r.cfg.Peers.Callers().Evidence(id, merge.Newest(merge.Main, []merge.Holder{rep.Holder}).Epoch)
+	rep.Ahead, rep.Rivals = calls.Ahead, calls.Rivals
+	return rep, nil
 }
 
 const mainShard = "main"

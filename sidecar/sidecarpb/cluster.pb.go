@@ -185,6 +185,7 @@ type ProbeReply struct {
 	LogLevelMax     uint32                 `protobuf:"varint,7,opt,name=log_level_max,json=logLevelMax,proto3" json:"log_level_max,omitempty"`          // as in RegionReply
 	Membership      []byte                 `protobuf:"bytes,8,opt,name=membership,proto3" json:"membership,omitempty"`                                  // from a member of a cluster with a record: the newest one
 	Process         uint64                 `protobuf:"fixed64,9,opt,name=process,proto3" json:"process,omitempty"`                                      // a random number of this run of the sidecar
+	Database        string                 `protobuf:"bytes,10,opt,name=database,proto3" json:"database,omitempty"`                                     // name of the replicated one; empty from a witness, and from older sidecars
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -280,6 +281,13 @@ func (x *ProbeReply) GetProcess() uint64 {
 		return x.Process
 	}
 	return 0
+}
+
+func (x *ProbeReply) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
 }
 
 type PrepareRequest struct {
@@ -565,7 +573,8 @@ type JoinReply struct {
 	Membership []byte                 `protobuf:"bytes,3,opt,name=membership,proto3" json:"membership,omitempty"` // as of the entry that added the replica
 	// What the cluster was founded with: transactions are read-only by default where a
 	// region does not lead.
-	ReadOnlyDefault bool `protobuf:"varint,4,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"`
+	ReadOnlyDefault bool           `protobuf:"varint,4,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"`
+	Predecessors    []*Predecessor `protobuf:"bytes,5,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -628,6 +637,66 @@ func (x *JoinReply) GetReadOnlyDefault() bool {
 	return false
 }
 
+func (x *JoinReply) GetPredecessors() []*Predecessor {
+	if x != nil {
+		return x.Predecessors
+	}
+	return nil
+}
+
+// Predecessor is a cluster that a recovery has replaced.
+type Predecessor struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ReplicasBelow uint32                 `protobuf:"varint,2,opt,name=replicas_below,json=replicasBelow,proto3" json:"replicas_below,omitempty"` // the recovery knew the replicas with lower ids; 0: not known
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Predecessor) Reset() {
+	*x = Predecessor{}
+	mi := &file_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Predecessor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Predecessor) ProtoMessage() {}
+
+func (x *Predecessor) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Predecessor.ProtoReflect.Descriptor instead.
+func (*Predecessor) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Predecessor) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *Predecessor) GetReplicasBelow() uint32 {
+	if x != nil {
+		return x.ReplicasBelow
+	}
+	return 0
+}
+
 type RegionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -637,7 +706,7 @@ type RegionRequest struct {
 
 func (x *RegionRequest) Reset() {
 	*x = RegionRequest{}
-	mi := &file_cluster_proto_msgTypes[8]
+	mi := &file_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -649,7 +718,7 @@ func (x *RegionRequest) String() string {
 func (*RegionRequest) ProtoMessage() {}
 
 func (x *RegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[8]
+	mi := &file_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -662,7 +731,7 @@ func (x *RegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionRequest.ProtoReflect.Descriptor instead.
 func (*RegionRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{8}
+	return file_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RegionRequest) GetClusterId() uint64 {
@@ -708,7 +777,7 @@ type RegionReply struct {
 
 func (x *RegionReply) Reset() {
 	*x = RegionReply{}
-	mi := &file_cluster_proto_msgTypes[9]
+	mi := &file_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +789,7 @@ func (x *RegionReply) String() string {
 func (*RegionReply) ProtoMessage() {}
 
 func (x *RegionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[9]
+	mi := &file_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +802,7 @@ func (x *RegionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionReply.ProtoReflect.Descriptor instead.
 func (*RegionReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{9}
+	return file_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RegionReply) GetRegion() string {
@@ -944,7 +1013,7 @@ type TransferRequest struct {
 
 func (x *TransferRequest) Reset() {
 	*x = TransferRequest{}
-	mi := &file_cluster_proto_msgTypes[10]
+	mi := &file_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1025,7 @@ func (x *TransferRequest) String() string {
 func (*TransferRequest) ProtoMessage() {}
 
 func (x *TransferRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[10]
+	mi := &file_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1038,7 @@ func (x *TransferRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRequest.ProtoReflect.Descriptor instead.
 func (*TransferRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{10}
+	return file_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TransferRequest) GetClusterId() uint64 {
@@ -1011,7 +1080,7 @@ type TransferReply struct {
 
 func (x *TransferReply) Reset() {
 	*x = TransferReply{}
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1092,7 @@ func (x *TransferReply) String() string {
 func (*TransferReply) ProtoMessage() {}
 
 func (x *TransferReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1105,7 @@ func (x *TransferReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferReply.ProtoReflect.Descriptor instead.
 func (*TransferReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{11}
+	return file_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TransferReply) GetPauseNs() int64 {
@@ -1069,7 +1138,7 @@ type BaseRequest struct {
 
 func (x *BaseRequest) Reset() {
 	*x = BaseRequest{}
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1150,7 @@ func (x *BaseRequest) String() string {
 func (*BaseRequest) ProtoMessage() {}
 
 func (x *BaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1163,7 @@ func (x *BaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseRequest.ProtoReflect.Descriptor instead.
 func (*BaseRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{12}
+	return file_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BaseRequest) GetClusterId() uint64 {
@@ -1113,7 +1182,7 @@ type BaseReply struct {
 
 func (x *BaseReply) Reset() {
 	*x = BaseReply{}
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1194,7 @@ func (x *BaseReply) String() string {
 func (*BaseReply) ProtoMessage() {}
 
 func (x *BaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1207,7 @@ func (x *BaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseReply.ProtoReflect.Descriptor instead.
 func (*BaseReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{13}
+	return file_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BaseReply) GetBase() []byte {
@@ -1158,7 +1227,7 @@ type ApplyMembersRequest struct {
 
 func (x *ApplyMembersRequest) Reset() {
 	*x = ApplyMembersRequest{}
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1239,7 @@ func (x *ApplyMembersRequest) String() string {
 func (*ApplyMembersRequest) ProtoMessage() {}
 
 func (x *ApplyMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1252,7 @@ func (x *ApplyMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyMembersRequest.ProtoReflect.Descriptor instead.
 func (*ApplyMembersRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{14}
+	return file_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ApplyMembersRequest) GetClusterId() uint64 {
@@ -1209,7 +1278,7 @@ type ApplyMembersReply struct {
 
 func (x *ApplyMembersReply) Reset() {
 	*x = ApplyMembersReply{}
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1290,7 @@ func (x *ApplyMembersReply) String() string {
 func (*ApplyMembersReply) ProtoMessage() {}
 
 func (x *ApplyMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1303,7 @@ func (x *ApplyMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyMembersReply.ProtoReflect.Descriptor instead.
 func (*ApplyMembersReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{15}
+	return file_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ApplyMembersReply) GetChanges() []string {
@@ -1256,7 +1325,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x05kinds\x18\x04 \x03(\tR\x05kinds\x12#\n" +
 	"\rphase1_quorum\x18\x05 \x01(\rR\fphase1Quorum\x12#\n" +
 	"\rphase2_quorum\x18\x06 \x01(\rR\fphase2Quorum\x12*\n" +
-	"\x11lease_duration_ns\x18\a \x01(\x03R\x0fleaseDurationNs\"\xbd\x02\n" +
+	"\x11lease_duration_ns\x18\a \x01(\x03R\x0fleaseDurationNs\"\xd9\x02\n" +
 	"\n" +
 	"ProbeReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12)\n" +
@@ -1271,7 +1340,9 @@ const file_cluster_proto_rawDesc = "" +
 	"\n" +
 	"membership\x18\b \x01(\fR\n" +
 	"membership\x12\x18\n" +
-	"\aprocess\x18\t \x01(\x06R\aprocess\"\xe9\x01\n" +
+	"\aprocess\x18\t \x01(\x06R\aprocess\x12\x1a\n" +
+	"\bdatabase\x18\n" +
+	" \x01(\tR\bdatabase\"\xe9\x01\n" +
 	"\x0ePrepareRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -1293,7 +1364,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\"\n" +
 	"\rlog_level_max\x18\x03 \x01(\rR\vlogLevelMax\x12\x18\n" +
-	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\x95\x01\n" +
+	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xd7\x01\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1d\n" +
@@ -1302,7 +1373,12 @@ const file_cluster_proto_rawDesc = "" +
 	"\n" +
 	"membership\x18\x03 \x01(\fR\n" +
 	"membership\x12*\n" +
-	"\x11read_only_default\x18\x04 \x01(\bR\x0freadOnlyDefault\".\n" +
+	"\x11read_only_default\x18\x04 \x01(\bR\x0freadOnlyDefault\x12@\n" +
+	"\fpredecessors\x18\x05 \x03(\v2\x1c.quorate.sidecar.PredecessorR\fpredecessors\"S\n" +
+	"\vPredecessor\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12%\n" +
+	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xad\x06\n" +
@@ -1388,7 +1464,7 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_cluster_proto_goTypes = []any{
 	(Life)(0),                   // 0: quorate.sidecar.Life
 	(*ProbeRequest)(nil),        // 1: quorate.sidecar.ProbeRequest
@@ -1399,38 +1475,40 @@ var file_cluster_proto_goTypes = []any{
 	(*ActivateReply)(nil),       // 6: quorate.sidecar.ActivateReply
 	(*JoinRequest)(nil),         // 7: quorate.sidecar.JoinRequest
 	(*JoinReply)(nil),           // 8: quorate.sidecar.JoinReply
-	(*RegionRequest)(nil),       // 9: quorate.sidecar.RegionRequest
-	(*RegionReply)(nil),         // 10: quorate.sidecar.RegionReply
-	(*TransferRequest)(nil),     // 11: quorate.sidecar.TransferRequest
-	(*TransferReply)(nil),       // 12: quorate.sidecar.TransferReply
-	(*BaseRequest)(nil),         // 13: quorate.sidecar.BaseRequest
-	(*BaseReply)(nil),           // 14: quorate.sidecar.BaseReply
-	(*ApplyMembersRequest)(nil), // 15: quorate.sidecar.ApplyMembersRequest
-	(*ApplyMembersReply)(nil),   // 16: quorate.sidecar.ApplyMembersReply
+	(*Predecessor)(nil),         // 9: quorate.sidecar.Predecessor
+	(*RegionRequest)(nil),       // 10: quorate.sidecar.RegionRequest
+	(*RegionReply)(nil),         // 11: quorate.sidecar.RegionReply
+	(*TransferRequest)(nil),     // 12: quorate.sidecar.TransferRequest
+	(*TransferReply)(nil),       // 13: quorate.sidecar.TransferReply
+	(*BaseRequest)(nil),         // 14: quorate.sidecar.BaseRequest
+	(*BaseReply)(nil),           // 15: quorate.sidecar.BaseReply
+	(*ApplyMembersRequest)(nil), // 16: quorate.sidecar.ApplyMembersRequest
+	(*ApplyMembersReply)(nil),   // 17: quorate.sidecar.ApplyMembersReply
 }
 var file_cluster_proto_depIdxs = []int32{
 	0,  // 0: quorate.sidecar.ProbeReply.life:type_name -> quorate.sidecar.Life
-	1,  // 1: quorate.sidecar.Cluster.Probe:input_type -> quorate.sidecar.ProbeRequest
-	3,  // 2: quorate.sidecar.Cluster.Prepare:input_type -> quorate.sidecar.PrepareRequest
-	5,  // 3: quorate.sidecar.Cluster.Activate:input_type -> quorate.sidecar.ActivateRequest
-	7,  // 4: quorate.sidecar.Cluster.Join:input_type -> quorate.sidecar.JoinRequest
-	9,  // 5: quorate.sidecar.Cluster.Region:input_type -> quorate.sidecar.RegionRequest
-	11, // 6: quorate.sidecar.Cluster.Transfer:input_type -> quorate.sidecar.TransferRequest
-	13, // 7: quorate.sidecar.Cluster.Base:input_type -> quorate.sidecar.BaseRequest
-	15, // 8: quorate.sidecar.Cluster.ApplyMembers:input_type -> quorate.sidecar.ApplyMembersRequest
-	2,  // 9: quorate.sidecar.Cluster.Probe:output_type -> quorate.sidecar.ProbeReply
-	4,  // 10: quorate.sidecar.Cluster.Prepare:output_type -> quorate.sidecar.PrepareReply
-	6,  // 11: quorate.sidecar.Cluster.Activate:output_type -> quorate.sidecar.ActivateReply
-	8,  // 12: quorate.sidecar.Cluster.Join:output_type -> quorate.sidecar.JoinReply
-	10, // 13: quorate.sidecar.Cluster.Region:output_type -> quorate.sidecar.RegionReply
-	12, // 14: quorate.sidecar.Cluster.Transfer:output_type -> quorate.sidecar.TransferReply
-	14, // 15: quorate.sidecar.Cluster.Base:output_type -> quorate.sidecar.BaseReply
-	16, // 16: quorate.sidecar.Cluster.ApplyMembers:output_type -> quorate.sidecar.ApplyMembersReply
-	9,  // [9:17] is the sub-list for method output_type
-	1,  // [1:9] is the sub-list for method input_type
-	1,  // [1:1] is the sub-list for extension type_name
-	1,  // [1:1] is the sub-list for extension extendee
-	0,  // [0:1] is the sub-list for field type_name
+	9,  // 1: quorate.sidecar.JoinReply.predecessors:type_name -> quorate.sidecar.Predecessor
+	1,  // 2: quorate.sidecar.Cluster.Probe:input_type -> quorate.sidecar.ProbeRequest
+	3,  // 3: quorate.sidecar.Cluster.Prepare:input_type -> quorate.sidecar.PrepareRequest
+	5,  // 4: quorate.sidecar.Cluster.Activate:input_type -> quorate.sidecar.ActivateRequest
+	7,  // 5: quorate.sidecar.Cluster.Join:input_type -> quorate.sidecar.JoinRequest
+	10, // 6: quorate.sidecar.Cluster.Region:input_type -> quorate.sidecar.RegionRequest
+	12, // 7: quorate.sidecar.Cluster.Transfer:input_type -> quorate.sidecar.TransferRequest
+	14, // 8: quorate.sidecar.Cluster.Base:input_type -> quorate.sidecar.BaseRequest
+	16, // 9: quorate.sidecar.Cluster.ApplyMembers:input_type -> quorate.sidecar.ApplyMembersRequest
+	2,  // 10: quorate.sidecar.Cluster.Probe:output_type -> quorate.sidecar.ProbeReply
+	4,  // 11: quorate.sidecar.Cluster.Prepare:output_type -> quorate.sidecar.PrepareReply
+	6,  // 12: quorate.sidecar.Cluster.Activate:output_type -> quorate.sidecar.ActivateReply
+	8,  // 13: quorate.sidecar.Cluster.Join:output_type -> quorate.sidecar.JoinReply
+	11, // 14: quorate.sidecar.Cluster.Region:output_type -> quorate.sidecar.RegionReply
+	13, // 15: quorate.sidecar.Cluster.Transfer:output_type -> quorate.sidecar.TransferReply
+	15, // 16: quorate.sidecar.Cluster.Base:output_type -> quorate.sidecar.BaseReply
+	17, // 17: quorate.sidecar.Cluster.ApplyMembers:output_type -> quorate.sidecar.ApplyMembersReply
+	10, // [10:18] is the sub-list for method output_type
+	2,  // [2:10] is the sub-list for method input_type
+	2,  // [2:2] is the sub-list for extension type_name
+	2,  // [2:2] is the sub-list for extension extendee
+	0,  // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -1444,7 +1522,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -605,7 +605,8 @@ func (x *SuccessorRequest) GetClusterId() uint64 {
 
 type SuccessorReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 0: none is known
+	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`            // 0: none is known
+	ReplicasBelow uint32                 `protobuf:"varint,2,opt,name=replicas_below,json=replicasBelow,proto3" json:"replicas_below,omitempty"` // the recovery knew the replicas with lower ids; 0: an older version does not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -643,6 +644,13 @@ func (*SuccessorReply) Descriptor() ([]byte, []int) {
 func (x *SuccessorReply) GetClusterId() uint64 {
 	if x != nil {
 		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *SuccessorReply) GetReplicasBelow() uint32 {
+	if x != nil {
+		return x.ReplicasBelow
 	}
 	return 0
 }
@@ -690,10 +698,11 @@ const file_recovery_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\"1\n" +
 	"\x10SuccessorRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"/\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"V\n" +
 	"\x0eSuccessorReply\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId2\xf0\x04\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12%\n" +
+	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow2\xf0\x04\n" +
 	"\bRecovery\x12H\n" +
 	"\x06Survey\x12\x1f.quorate.recovery.SurveyRequest\x1a\x1d.quorate.recovery.SurveyReply\x12B\n" +
 	"\x04Read\x12\x1d.quorate.recovery.ReadRequest\x1a\x1b.quorate.recovery.ReadReply\x12A\n" +

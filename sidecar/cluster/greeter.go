@@ -1,0 +1,91 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/admin"
+	"quorate/sidecar/health"
+	"quorate/sidecar/sidecarpb"
+)
+
+// greetEvery is the interval between greetings, and between looks at the callers.
+const greetEvery = time.Second
+
+// Greeter greets the regions that seem cut off, and acts on the greetings of others.
+type Greeter struct {
+	Member *Member
+	Main   ShardGroup
+	Health *health.Board
+}
+
+// Run greets until ctx ends.
+func (g *Greeter) Run(ctx context.Context) error {
+	tick := time.NewTicker(greetEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		id, _ := g.Member.Current()
+		st := g.Main.Group.Status()
+		g.heed(id, st)
+		g.greet(ctx, id, st.Membership)
+	}
+}
+
+// heed takes a newer record from a caller while no leader can bring it, and reports the callers.
+func (g *Greeter) heed(id *Identity, st paxosgroup.Status) {
+	e := g.Member.peers.Callers().Evidence(id, st.Membership.Epoch)
+	if _, led := st.Membership.Member(st.Leader); led {
+		e.Ahead = nil
+	} else if err := g.Member.Directory.Take(id.ClusterID, e.newest); err != nil {
+		g.Main.Log.Warn("cannot take the cluster record of a region that has called", "err", err)
+	}
+	g.Health.Set(health.Stale, health.Of(e.stale(), "paxosctl status # on one of these regions' machines"))
+	if before := g.Health.Set(health.SecondCluster, health.Of(e.rivalry(), "systemctl disable --now quorate postgresql # on the machines of the cluster that is given up")); len(e.Rivals) > 0 && (len(before) == 0 || before[0].Text == "") {
+		g.Main.Log.Error("regions of a second cluster with this name are calling", "peer_regions", e.Rivals)
+	}
+}
+
+func (e Evidence) stale() string {
+	if len(e.Ahead) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("this region may have missed a change of the members: it is called by %s. The cluster may be alive there, so do not recover here", strings.Join(e.Ahead, ", "))
+}
+
+func (e Evidence) rivalry() string {
+	if len(e.Rivals) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("there are two clusters of this name, and neither gets the writes of the other: the second one has %s. Stop the one that is to be given up", strings.Join(e.Rivals, ", "))
+}
+
+func (g *Greeter) greet(ctx context.Context, id *Identity, members paxosgroup.Membership) {
+	ctx, cancel := context.WithTimeout(ctx, 2*greetEvery)
+	defer cancel()
+	var greeting sync.WaitGroup
+	for _, r := range g.Main.Peers.Latest(admin.RegionStatus{}, members).Regions {
+		if r.Name == "" || r.Reachable && r.Leader != "" {
+			continue
+		}
+		conn, err := g.Main.Peers.Conn(r.Name)
+		if err != nil {
+			continue // a newer record has removed the region
+		}
+		greeting.Go(func() {
+			// The status reports a region that does not answer.
+			_, _ = sidecarpb.NewGreetingsClient(conn).Greet(ctx, &sidecarpb.Greeting{
+				Cluster: id.Cluster, Region: id.Region, ClusterId: id.ClusterID, ReplicaId: uint32(id.ReplicaID), Membership: paxosgroup.EncodeMembership(members),
+			})
+		})
+	}
+	greeting.Wait()
+}
