@@ -32,7 +32,7 @@ import (
 // default.
 func connect(ctx context.Context, cfg config.Config) (*pgx.Conn, error) {
 	if !cfg.Own().HasDatabase() {
-		return nil, fmt.Errorf("region %s is a witness: it has no database", cfg.Region)
+		return nil, errNoDatabase(cfg)
 	}
 	parsed, err := pgx.ParseConfig(cfg.Postgres.DSN)
 	if err != nil {
@@ -59,6 +59,10 @@ func connect(ctx context.Context, cfg config.Config) (*pgx.Conn, error) {
 		return nil, err
 	}
 	return conn, nil
+}
+
+func errNoDatabase(cfg config.Config) error {
+	return fmt.Errorf("region %s is a witness: it has no database", cfg.Region)
 }
 
 // lackingToTakeOn returns what the role that logs in lacks, if it cannot take on the
@@ -101,25 +105,6 @@ func withDatabase(ctx context.Context, cfg config.Config, f func(*pgx.Conn) erro
 	}
 	err = f(conn)
 	return errors.Join(err, conn.Close(context.WithoutCancel(ctx)))
-}
-
-// whileOpen runs f, which leaves the database without a sidecar, and opens the database if the
-// sidecar had closed it: nobody else would.
-func whileOpen(ctx context.Context, cfg config.Config, out io.Writer, f func() error) error {
-	if !cfg.Own().HasDatabase() {
-		return f()
-	}
-	db, err := pgserver.New(pgserver.Config{Postgres: cfg.Postgres, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	shut, _ := db.OpenForSession(ctx) // f tells what is wrong with the server
-	if err := f(); err != nil || !shut {
-		return err
-	}
-	fmt.Fprintln(out, "the database was closed, because it was to be repaired or replaced, and is open again: it may hold transactions that the other regions do not have")
-	return db.AllowConnections(ctx)
 }
 
 // checkServer prints what is wrong with the server and how to fix it.
@@ -340,29 +325,6 @@ when it creates or joins the cluster.`,
 				}
 				fmt.Fprintf(out, "schema quorate: version %d, was %d\n", after.Version, before.Version)
 				return nil
-			})
-		})
-}
-
-func uninstallCommand() *cobra.Command {
-	return command("uninstall", "Remove everything that Quorate installed in the database",
-		`Remove everything that Quorate installed in the database and on the server:
-triggers, schemas, publication, replication slots and origins, and the settings it
-changed. User data stays. Stop the sidecar first; from then on COMMIT no longer
-waits, and writes are not replicated. Clients may go on reading and writing.
-If it fails or is interrupted, run it again: until then the server may refuse writes.`,
-		`  systemctl stop quorate && quorate uninstall --config /etc/quorate/region.yaml`,
-		func(cmd *cobra.Command, cfg config.Config) error {
-			ctx := cmd.Context()
-			return whileOpen(ctx, cfg, cmd.OutOrStdout(), func() error {
-				return withDatabase(ctx, cfg, func(conn *pgx.Conn) error {
-					if err := catalog.Uninstall(ctx, conn, catalog.UninstallOptions{}); err != nil {
-						return fmt.Errorf("%w\nRemove the cause, and run this command again: it goes on where it has stopped", err)
-					}
-					fmt.Fprintf(cmd.OutOrStdout(), "uninstalled from database %s\n"+
-						"If the region leaves for good, remove %s as well. If it will be re-seeded, keep that directory: the region still votes with it.\n", conn.Config().Database, cfg.DataDir)
-					return nil
-				})
 			})
 		})
 }

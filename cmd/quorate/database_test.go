@@ -1,14 +1,19 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 )
 
 // quorate check prints the statements that give an ordinary role what it lacks: after
@@ -68,5 +73,65 @@ func TestUninstallOfAClosedDatabase(t *testing.T) {
 	var open bool
 	if err := admin.QueryRow(t.Context(), "SELECT datallowconn AND datconnlimit = 7 FROM pg_database WHERE datname = 'app'").Scan(&open); err != nil || !open {
 		t.Errorf("open with the operator's limit: %v, %v", open, err)
+	}
+}
+
+// TestUninstallBesideALivingCluster: the commits that wait are not acknowledged, and drivers find no writer, until the
+// operator says that this copy goes on. The only region of a cluster goes on at once.
+func TestUninstallBesideALivingCluster(t *testing.T) {
+	server := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
+	admin := postgrestest.Connect(t, server, "postgres")
+	postgrestest.Exec(t, admin, "CREATE DATABASE app")
+	own := postgrestest.Connect(t, server, "app")
+	postgrestest.Exec(t, own, "CREATE TABLE t (id int)", "SET synchronous_commit = local", "SET application_name = '"+catalog.ApplicationName+" test'")
+	// waitingCommits makes the server a leader whose sidecar is gone, and returns the outcomes of two commits that wait there.
+	waitingCommits := func(role string) <-chan error {
+		postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput')",
+			"ALTER SYSTEM SET synchronous_standby_names = '"+catalog.ApplicationName+"'", "SELECT pg_reload_conf()", "CHECKPOINT")
+		outcomes := make(chan error, 2)
+		for database, statement := range map[string]string{"app": "INSERT INTO t VALUES (1)", "template1": "CREATE ROLE " + role} {
+			client := postgrestest.Connect(t, server, database)
+			go func() { _, err := client.Exec(t.Context(), statement); outcomes <- err }()
+		}
+		for waiting := 0; waiting < 2; time.Sleep(5 * time.Millisecond) {
+			err := admin.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'").Scan(&waiting)
+			if err != nil || len(outcomes) > 0 {
+				t.Fatalf("a commit does not wait: %v", err)
+			}
+		}
+		return outcomes
+	}
+	uninstall := func(regions string, wantWriter bool, flags ...string) {
+		t.Helper()
+		file := filepath.Join(t.TempDir(), "region.yaml")
+		text := fmt.Sprintf(`{cluster: c, region: r1, data_dir: /tmp/none, postgres: {dsn: "%s"}, regions: [%s]}`, server.DSN("app"), regions)
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if told, err := execute(t, append([]string{"uninstall", "--config", file}, flags...)...); err != nil || strings.Contains(told, "--writable") == wantWriter {
+			t.Fatalf("%v, %s", err, told)
+		}
+		conn, err := pgx.Connect(t.Context(), server.DSN("app")+"?target_session_attrs=read-write")
+		if err == nil {
+			conn.Close(t.Context())
+		}
+		if (err == nil) != wantWriter || err != nil && !strings.Contains(err.Error(), "read only") {
+			t.Fatalf("a driver that looks for a writer: %v", err)
+		}
+	}
+	const one, three = `{name: r1, peer: "h:1"}`, `{name: r1, peer: "h:1"}, {name: r2, peer: "h:2"}, {name: r3, peer: "h:3"}`
+
+	outcomes := waitingCommits("lost")
+	uninstall(three, false)
+	if first, second := <-outcomes, <-outcomes; first == nil || second == nil {
+		t.Errorf("a commit that the cluster never got is acknowledged: %v, %v", first, second)
+	}
+	uninstall(three, false)
+	uninstall(three, true, "--writable")
+
+	outcomes = waitingCommits("kept")
+	uninstall(one, true)
+	if err := errors.Join(<-outcomes, <-outcomes); err != nil {
+		t.Errorf("in the only region: %v", err)
 	}
 }

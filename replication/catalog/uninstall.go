@@ -21,7 +21,7 @@ type UninstallOptions struct {
 // must have stopped: if a replication slot is in use, nothing is changed, because COMMIT would
 // return before any other region has the transaction. It can be repeated.
 func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
-	if err := awaitNoSidecar(ctx, conn); err != nil {
+	if err := AwaitNoSidecar(ctx, conn); err != nil {
 		return err
 	}
 	// First, because a COMMIT that waits for a sidecar would block everything else.
@@ -62,8 +62,8 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 // slotFreeWithin is how long the server may take to notice that a sidecar was killed.
 const slotFreeWithin = 2 * time.Second
 
-// awaitNoSidecar returns an error if a sidecar uses one of its replication slots.
-func awaitNoSidecar(ctx context.Context, conn *pgx.Conn) error {
+// AwaitNoSidecar returns an error if a sidecar uses one of its replication slots.
+func AwaitNoSidecar(ctx context.Context, conn *pgx.Conn) error {
 	for until := time.Now().Add(slotFreeWithin); ; {
 		var slot string
 		var pid int

@@ -170,6 +170,14 @@ func (r *Regions) Heard(region string) admin.RegionStatus {
 	return r.last[region]
 }
 
+// Supplanted reports whether the cluster seems to go on without this region, which hears of no leader in the group.
+func (r *Regions) Supplanted() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	record := r.cfg.Record()
+	return record != nil && !record.Stays(r.cfg.Region) || r.unlisted != "" || time.Since(r.lead.at) <= leadingFor
+}
+
 // Leaderless says why this region, which hears of no leader in the group, may hear of none.
 func (r *Regions) Leaderless() string {
 	r.mu.Lock()

@@ -25,6 +25,9 @@ func TestLeaderless(t *testing.T) {
 			if got := r.Leaderless(); !strings.HasPrefix(got, want) {
 				t.Errorf("got %q, want %q", got, want)
 			}
+			if got := r.Supplanted(); got == (want == "no leader known: there is none") {
+				t.Errorf("%s: supplanted is %v", want, got)
+			}
 		}
 		told("no leader known: there is none")
 		r.note("r1", 1, ReplyOf(leader, time.Second), nil)

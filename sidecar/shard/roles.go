@@ -29,6 +29,9 @@ const (
 // are shut out because of them.
 const suspenseLook = 200 * time.Millisecond
 
+// supplantedLook is how often a former leader that hears of no leader looks whether the cluster goes on without it.
+const supplantedLook = 500 * time.Millisecond
+
 // ErrDivergent ends RunRoles: the database must be repaired or replaced.
 var ErrDivergent = errors.New("the database does not match the log")
 
@@ -47,6 +50,7 @@ func (se *Session) RunRoles(ctx context.Context) error {
 		}
 	}
 	electable := false
+	withdrawn := false // the server tells drivers that it takes no writes, although no other region's term is known
 	var seen stance
 	// Main's shard also looks after folded ones.
 	turns := se.mu.Watch(func() bool { return se.shard.IsMain() || se.stance() != seen })
@@ -83,7 +87,16 @@ func (se *Session) RunRoles(ctx context.Context) error {
 				err = se.foldClosed(ctx, in.Ballot)
 				again = time.After(closedLook)
 			}
+		case role.Wait:
+			// A former leader that the others have removed or replaced never learns their term, and so never settles.
+			if in.Lineage && status.Leader == 0 && !withdrawn && se.shard.others != nil {
+				if withdrawn = se.shard.others.Supplanted(); withdrawn {
+					err = se.conn.SetReadOnlyDefault(ctx, se, true)
+				}
+				again = time.After(supplantedLook)
+			}
 		case role.Resume:
+			withdrawn = false
 			err = se.renew(ctx, in.Ballot)
 		case role.Diverge:
 			se.mu.Update(func() {
@@ -328,11 +341,9 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 		if err := se.skipLostValues(ctx, ballot, true); err != nil {
 			return err
 		}
-		// After a restart, another shard may have settled while this one did not lead yet.
-		if len(se.set.All()) > 1 {
-			if err := se.conn.SetReadOnlyDefault(ctx, se, false); err != nil {
-				return err
-			}
+		// While this shard did not lead, another one may have settled, or the region may have seemed supplanted.
+		if err := se.conn.SetReadOnlyDefault(ctx, se, false); err != nil {
+			return err
 		}
 		se.logLeadingAgain(ballot, begun)
 		return se.openMissing(ctx, ballot)

@@ -1,0 +1,60 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// leftSetting is on for a database that has left a cluster which may go on. It outlasts Uninstall, and tells
+// the read-only default that MarkLeft has made from one of the operator's.
+const leftSetting = "quorate.left_cluster"
+
+// HasLeft reports whether MarkLeft was called for this database, and ClearLeft not since.
+func HasLeft(ctx context.Context, conn *pgx.Conn) (left bool, err error) {
+	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
+		WHERE d.datname = current_database() AND s.setrole = 0 AND $1 = ANY (s.setconfig))`, leftSetting+"=on").Scan(&left)
+	if err != nil {
+		return false, fmt.Errorf("find out whether the database has left a cluster: %w", err)
+	}
+	return left, nil
+}
+
+// MarkLeft makes transactions read-only by default in new sessions of this database. It also ends the sessions of
+// all databases whose COMMIT waits, because Uninstall would acknowledge these commits, which no cluster has.
+// The caller has closed the database, and ended its sessions.
+func MarkLeft(ctx context.Context, conn *pgx.Conn) error {
+	if err := alterOwnDatabase(ctx, conn, "SET "+readOnlyDefault+" = on", "SET "+leftSetting+" = on"); err != nil {
+		return fmt.Errorf("make the database read-only: %w", err)
+	}
+	const waits = "a.wait_event = 'SyncRep'"
+	var databases []string
+	err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT a.datname::text FROM pg_stat_activity a WHERE a.backend_type = 'client backend' AND "+waits+")").Scan(&databases)
+	for _, database := range databases {
+		if err == nil {
+			_, err = endSessions(ctx, conn, database, "a.backend_type = 'client backend' AND "+waits)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("end the sessions that wait in COMMIT: %w", err)
+	}
+	return nil
+}
+
+// ClearLeft undoes MarkLeft for new sessions.
+func ClearLeft(ctx context.Context, conn *pgx.Conn) error {
+	if err := alterOwnDatabase(ctx, conn, "RESET "+readOnlyDefault, "RESET "+leftSetting); err != nil {
+		return fmt.Errorf("make the database writable: %w", err)
+	}
+	return nil
+}
+
+// alterOwnDatabase runs actions of ALTER DATABASE in one transaction.
+func alterOwnDatabase(ctx context.Context, conn *pgx.Conn, actions ...string) error {
+	statements := &pgx.Batch{}
+	for _, action := range actions {
+		statements.Queue("ALTER DATABASE " + pgx.Identifier{conn.Config().Database}.Sanitize() + " " + action)
+	}
+	return commitAllLocally(ctx, conn, statements)
+}
