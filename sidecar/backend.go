@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/compare"
 	"quorate/sidecar/config"
+	"quorate/sidecar/console"
 	"quorate/sidecar/control"
 	"quorate/sidecar/control/controlpb"
 	"quorate/sidecar/pgserver"
@@ -39,10 +40,12 @@ type backend struct {
 
 	stopped bool // permanently, and note says why
 	seeding *seeding.Progress
+	events  *console.Events
 
-	mu    sync.Mutex
-	parts *parts
-	note  string // what the sidecar is waiting for before it joins
+	mu       sync.Mutex
+	parts    *parts
+	note     string // what the sidecar is waiting for before it joins
+	standing string // meanwhile; see admin.RegionStatus
 }
 
 // say records what the sidecar is waiting for, and logs it if it is new.
@@ -54,6 +57,12 @@ func (b *backend) say(note string) {
 	if news {
 		b.log.Info("not taking part in the cluster yet", "reason", note)
 	}
+}
+
+func (b *backend) stand(standing string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.standing = standing
 }
 
 func (b *backend) run(s *parts) {
@@ -86,17 +95,24 @@ func (b *backend) Version() admin.VersionInfo {
 
 // Status implements admin.Backend.
 func (b *backend) Status(ctx context.Context, all bool) (admin.ClusterStatus, error) {
-	s, note := b.running()
-	if s != nil {
+	if s, _ := b.running(); s != nil {
 		return s.main.Status(ctx, all), nil
 	}
-	own := admin.RegionStatus{Name: b.cfg.Region, Reachable: true, State: admin.StateStarting, Role: admin.RoleFollower, Health: note}
+	return b.regions.Status(ctx, b.outside(), 0, paxosgroup.Membership{}, all), nil
+}
+
+// outside returns the status of this region while it has no parts.
+func (b *backend) outside() admin.RegionStatus {
+	_, note := b.running()
+	b.mu.Lock()
+	own := admin.RegionStatus{Name: b.cfg.Region, Reachable: true, State: admin.StateStarting, Role: admin.RoleFollower, Health: note, Standing: b.standing}
+	b.mu.Unlock()
 	if b.stopped {
 		own.State = admin.StateStopped
 	} else if loading := cmp.Or(b.seeding.Problem(), b.seeding.String()); loading != "" {
 		own.State, own.Health = admin.StateSeeding, loading
 	}
-	return b.regions.Status(ctx, own, 0, paxosgroup.Membership{}, all), nil
+	return own
 }
 
 // ShardStatus implements admin.Backend.

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"golang.org/x/sys/unix"
 
 	"quorate/replication/catalog"
 	"quorate/replication/preflight"
@@ -68,7 +67,7 @@ func (b *backend) examine(ctx context.Context) *diagnosispb.Report {
 	if b.db != nil {
 		well := !slices.ContainsFunc(known.Findings, func(f *diagnosispb.Finding) bool { return f.GetSeverity() == diagnosis.SeverityError })
 		connected = e.server(ctx, b.db, known.ReplicationSlot, well)
-		e.Postgres = b.db.ServerVersion()
+		e.Postgres, e.Database = b.db.ServerVersion(), b.db.DatabaseName()
 	}
 	for _, f := range known.Findings {
 		if !e.tells(f.Problem) && (connected || !strings.Contains(f.Problem, "connect to PostgreSQL")) {
@@ -95,6 +94,12 @@ func reconnection(err error) string {
 	}
 	if pgserver.IsCode(err, "28P01") || pgserver.IsCode(err, "28000") { // the server runs, and refuses the role
 		return "correct postgres.dsn in /etc/quorate/region.yaml, then run systemctl restart quorate"
+	}
+	if pgserver.IsCode(err, "58P01") || pgserver.IsCode(err, "XX000") && strings.Contains(err.Error(), "could not load library") {
+		return "systemctl restart postgresql # if its package was upgraded while it ran"
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return "systemctl status postgresql; top # it does not answer in time"
 	}
 	if pgserver.Crowded(err) {
 		return "SELECT usename, application_name, state, count(*) FROM pg_stat_activity GROUP BY 1, 2, 3; -- then use a pool, or raise max_connections"
@@ -196,12 +201,12 @@ const fullAt = 0.05
 // disk examines the disk that a directory is on. More bytes will be needed there; why
 // says what for.
 func (e *examination) disk(whose, dir string, more int64, why string) {
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
+	disk, err := diskOf(dir)
+	if err != nil {
 		e.add(diagnosis.SeverityWarning, "disk", fmt.Sprintf("the free space of %s, in %s, is unknown: %v", whose, dir, err), showDisk+dir)
 		return
 	}
-	e.space(whose, dir, int64(st.Bavail)*int64(st.Bsize), int64(st.Blocks)*int64(st.Bsize), more, why)
+	e.space(whose, dir, disk.Free, disk.Size, more, why)
 }
 
 const showDisk = "df -h "

@@ -18,6 +18,7 @@ func (p *process) openRecovery(restart func()) (err error) {
 	p.recovery, err = recovery.Open(recovery.Config{Region: p.cfg, Member: p.member, Peers: p.peers, Database: p.db, Logger: p.log, Restart: restart})
 	if err == nil && p.recovery.Apart() != "" {
 		p.back.stopped = true
+		p.back.stand(p.recovery.Standing())
 		p.back.say(p.recovery.Apart())
 	}
 	return err

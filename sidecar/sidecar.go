@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/console"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/fdstore"
 	"quorate/sidecar/gateway"
@@ -135,12 +136,12 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	}
 	p.peers = cluster.NewClients(&cfg, p.access)
 	defer p.peers.Close()
-	p.back = &backend{cfg: &cfg, regions: cluster.NewRegions(&cfg, p.peers), db: p.db, log: log, note: "starting", seeding: &seeding.Progress{}}
+	p.back = &backend{cfg: &cfg, regions: cluster.NewRegions(&cfg, p.peers), db: p.db, log: log, note: "starting", seeding: &seeding.Progress{}, events: &console.Events{}}
 	p.diagnose = newDiagnoser(p.back)
 	p.history = p.openHistory()
 	first := cluster.NewFirstLook(p.db, cfg.Region)
 	p.member = cluster.NewMember(&cfg, id, p.peers, log, first.State)
-	p.member.Directory = p.directory
+	p.member.Directory, p.member.Database = p.directory, p.back.Gateway().Database
 	ctx, restart := context.WithCancelCause(ctx)
 	defer restart(nil)
 	if err := p.openRecovery(func() { restart(errRecovering) }); err != nil {
@@ -186,7 +187,11 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 		}
 		id, err := cluster.Enter(ctx, &cfg, p.access, p.member, first, p.back.say)
 		if err == nil && id.Life == sidecarpb.Life_LIFE_JOINING {
-			id, err = p.join(ctx, id)
+			err = cluster.WhileJoining(ctx, &cfg, p.access, func() string { return p.back.outside().Health }, func(ctx context.Context) (err error) {
+				p.back.stand(admin.StandingJoining)
+				id, err = p.join(ctx, id)
+				return err
+			})
 		}
 		switch {
 		case err == nil:

@@ -133,6 +133,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 	g.Go(func() error { return engine.run(ctx, p.access, p.directory, log) })
 	g.Go(func() error { return p.diagnose.watchRates(ctx) })
 	g.Go(func() error { return p.proveSchema(ctx, parts) })
+	g.Go(func() error { return parts.watchRegions(ctx, p.back.events) })
 	g.Go(func() error { return p.recovery.Run(ctx, p.slots) })
 	g.Go(func() error { return p.gateway.KeepEarlyCommits(ctx, parts.region.Routes()) })
 	g.Go(func() error { return parts.run(ctx, p.db, p.member) })

@@ -31,7 +31,7 @@ var answerWait = 2 * time.Second
 
 const addressingHelp = `Which cluster: with --addr, the sidecar at that address answers. Otherwise, with
 --dir or if ./.sandbox exists, all regions of that sandbox do. Otherwise the sidecar
-on this machine does, at ` + defaultAdminAddress + `.
+on this machine does, at the listen.admin of its region.yaml, or at ` + defaultAdminAddress + `.
 
 ` + certificateHelp
 
@@ -73,7 +73,11 @@ func (a *addressing) endpoints(cmd *cobra.Command) ([]endpoint, error) {
 	if err != nil && a.addr == "" && (given || !errors.Is(err, sandbox.ErrNoSandbox)) {
 		return nil, err
 	}
-	found := []endpoint{{Admin: cmp.Or(a.addr, defaultAdminAddress)}}
+	own := readOwnRegion(configurationDir)
+	if a.addr != "" && a.addr != own.admin {
+		own = ownRegion{}
+	}
+	found := []endpoint{{Admin: cmp.Or(a.addr, own.admin, defaultAdminAddress)}}
 	if in != nil {
 		var regions []endpoint
 		for _, r := range in.Regions {
@@ -88,7 +92,7 @@ func (a *addressing) endpoints(cmd *cobra.Command) ([]endpoint, error) {
 			in = nil // the address is none of this sandbox's
 		}
 	}
-	how, err := a.certificate.transport(in, dir)
+	how, err := a.certificate.transport(in, dir, own.files)
 	if err != nil {
 		return nil, err
 	}
@@ -246,7 +250,7 @@ func unreachable[T any](answers []answered[T]) error {
 	case asked.in != nil:
 		hint = "see paxosctl dev status --dir " + asked.dir
 	case asked.how == nil:
-		hint += "; if its region.yaml has a section tls, give paxosctl a certificate with --cert"
+		hint += "; if its region.yaml has a section tls, give paxosctl a certificate with --cert, or run it as root on that machine"
 	}
 	if asked.in == nil && asked.Admin == defaultAdminAddress {
 		hint += "; --addr names a sidecar elsewhere, and --dir the directory of a sandbox"

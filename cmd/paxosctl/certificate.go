@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	grpccredentials "google.golang.org/grpc/credentials"
 
 	"quorate/deploy/sandbox"
+	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 )
 
@@ -23,7 +25,8 @@ const (
 	certificateHelp = `Where regions use TLS, --cert, --key and --ca name this operator's certificate. For a
 sandbox its own is the default, otherwise that of PAXOSCTL_CERT, PAXOSCTL_KEY and
 PAXOSCTL_CA, or else ` + configurationDir + `/` + operatorName + `.crt, if that exists. Beside NAME.crt, the
-key defaults to NAME.key and the CA to ca.crt.`
+key defaults to NAME.key and the CA to ca.crt. Without any of these, paxosctl uses the
+certificate in ` + configurationDir + `/region.yaml, which the sidecar accepts from its own machine.`
 )
 
 // certificate is what paxosctl presents to sidecars.
@@ -40,9 +43,39 @@ func (c *certificate) addFlags(cmd *cobra.Command) {
 	f.BoolVar(&c.allowPlain, "allow-plain", false, "go without TLS where a region does not speak it yet")
 }
 
+// ownRegion is the sidecar of this machine. It is zero if there is none, or this user cannot read its configuration.
+type ownRegion struct {
+	admin string
+	files credentials.Files
+}
+
+func readOwnRegion(dir string) ownRegion {
+	cfg, err := config.Load(filepath.Join(dir, "region.yaml"))
+	if err != nil {
+		return ownRegion{}
+	}
+	own := ownRegion{admin: cfg.Listen.Admin, files: credentials.Files{CA: cfg.TLS.CA, Cert: cfg.TLS.Cert, Key: cfg.TLS.Key}}
+	if host, port, err := net.SplitHostPort(own.admin); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		own.admin = net.JoinHostPort("127.0.0.1", port)
+	}
+	return own
+}
+
+// defaultFiles returns the operator's certificate in dir if it can be used, and otherwise that of the region.
+func defaultFiles(dir string, region credentials.Files) credentials.Files {
+	operator := credentials.Files{CA: filepath.Join(dir, "ca.crt"), Cert: filepath.Join(dir, operatorName+".crt"), Key: filepath.Join(dir, operatorName+".key")}
+	if _, err := os.Stat(operator.Cert); errors.Is(err, fs.ErrNotExist) {
+		return region
+	}
+	if _, err := credentials.Open(operator); err != nil && region.Cert != "" {
+		return region
+	}
+	return operator
+}
+
 // transport returns the credentials for connections to sidecars, those of a sandbox if it
-// is given. It returns nil if there is no certificate.
-func (c *certificate) transport(in *sandbox.Description, sandboxDir string) (grpccredentials.TransportCredentials, error) {
+// is given. It returns nil if there is no certificate. region is the last resort, and may be zero.
+func (c *certificate) transport(in *sandbox.Description, sandboxDir string, region credentials.Files) (grpccredentials.TransportCredentials, error) {
 	files := c.files
 	if files == (credentials.Files{}) { // flags and environment are not mixed
 		if in != nil {
@@ -51,8 +84,7 @@ func (c *certificate) transport(in *sandbox.Description, sandboxDir string) (grp
 		files = credentials.Files{CA: os.Getenv(environment + "CA"), Cert: os.Getenv(environment + "CERT"), Key: os.Getenv(environment + "KEY")}
 	}
 	if files == (credentials.Files{}) {
-		files.Cert = filepath.Join(configurationDir, operatorName+".crt")
-		if _, err := os.Stat(files.Cert); errors.Is(err, fs.ErrNotExist) {
+		if files = defaultFiles(configurationDir, region); files.Cert == "" {
 			return nil, nil
 		}
 	}

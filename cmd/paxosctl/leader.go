@@ -3,8 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
-	"regexp"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -140,13 +139,16 @@ const (
 	readyEvery  = 250 * time.Millisecond
 )
 
-var notReadyYet = regexp.MustCompile(` cannot lead: it is (` + strings.Join([]string{admin.StateStarting, admin.StatePromoting, admin.StateDemoting, admin.StateRepairing}, "|") + `)\b`)
+// notReadyYet reports whether a transfer was refused because of a state that passes.
+func notReadyYet(err error) bool {
+	return slices.Contains([]string{admin.StateStarting, admin.StatePromoting, admin.StateDemoting, admin.StateRepairing}, admin.ReasonOf(err).GetState())
+}
 
 // whenReady repeats a request for a transfer that is refused because the region is not ready yet.
 func whenReady[T any](ctx context.Context, request func() (T, error)) (T, error) {
 	for begun := time.Now(); ; {
 		reply, err := request()
-		if err == nil || !notReadyYet.MatchString(err.Error()) || time.Since(begun) >= readyWithin {
+		if err == nil || !notReadyYet(err) || time.Since(begun) >= readyWithin {
 			return reply, err
 		}
 		select {
@@ -191,8 +193,8 @@ func transfer(cmd *cobra.Command, a *addressing, shard, to string, timeout time.
 		return adminpb.NewAdminClient(conn).Transfer(ctx, &adminpb.TransferRequest{To: to, Force: force})
 	})
 	if err != nil {
-		err = fromRPC("transfer leadership to "+to, err)
-		if strings.Contains(err.Error(), " cannot lead: it is ") { // starting, seeding and so on
+		state := admin.ReasonOf(err).GetState()
+		if err = fromRPC("transfer leadership to "+to, err); state != "" { // starting, seeding and so on
 			err = coded(exitCode(err), "%w\nNothing has changed. Try again when its STATE is following: %s", err, again(cmd, "paxosctl status --watch"))
 		}
 		return admin.TransferView{}, err

@@ -12,15 +12,16 @@ import (
 func TestTransferWaitsForAPassingState(t *testing.T) {
 	for _, tc := range []struct {
 		reason string
+		state  string
 		passes time.Duration // until the region can lead; 0: it never can
 		want   time.Duration // of waiting
 	}{
-		{"it is demoting", time.Second, time.Second},
-		{"it is starting: the sidecar has just started", 2 * time.Second, 2 * time.Second},
-		{"it is repairing", 0, readyWithin},
-		{"it is seeding: 3 % are loaded", 0, 0},
-		{"it is stopped: connect to PostgreSQL", 0, 0},
-		{"it has no voter with a database", 0, 0},
+		{"it is demoting", "demoting", time.Second, time.Second},
+		{"it is starting: the sidecar has just started", "starting", 2 * time.Second, 2 * time.Second},
+		{"it is repairing", "repairing", 0, readyWithin},
+		{"it is seeding: 3 % are loaded", "seeding", 0, 0},
+		{"it is stopped: connect to PostgreSQL", "stopped", 0, 0},
+		{"it has no voter with a database", "", 0, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			begun := time.Now()
@@ -28,7 +29,7 @@ func TestTransferWaitsForAPassingState(t *testing.T) {
 				if tc.passes != 0 && time.Since(begun) >= tc.passes {
 					return struct{}{}, nil
 				}
-				return struct{}{}, &admin.CannotLeadError{Region: "r2", Reason: tc.reason}
+				return struct{}{}, &admin.CannotLeadError{Region: "r2", Reason: tc.reason, State: tc.state}
 			})
 			cannot, _ := errors.AsType[*admin.CannotLeadError](err)
 			if waited := time.Since(begun); waited != tc.want || (cannot == nil) != (tc.passes != 0) {

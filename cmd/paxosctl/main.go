@@ -76,5 +76,6 @@ func newRootCommand() *cobra.Command {
 		devCommand(),
 		manual.Command(),
 	)
+	a.concludeActs(root)
 	return root
 }

@@ -58,7 +58,7 @@ func memberListCommand(a *addressing) *cobra.Command {
 			m.Members = append(m.Members, admin.MemberView{Region: r.Name, ReplicaID: r.ReplicaID, Kind: r.Kind, Reachable: r.Reachable, Healthy: r.Healthy})
 			health := r.Health
 			if !r.Reachable {
-				health = "unreachable: " + plain(health)
+				health = silence(r)
 			}
 			rows = append(rows, []string{r.Name, strconv.FormatUint(uint64(r.ReplicaID), 10), dash(r.Kind), health})
 		}

@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/machine"
 )
 
 const invitationHelp = `
@@ -39,6 +40,7 @@ type inviter struct {
 	ca     *credentials.Authority // nil: there are no tokens
 	tokens map[string]credentials.Token
 	seeds  []string
+	tls    bool // the cluster has certificates
 }
 
 func memberAddCommand(a *addressing) *cobra.Command {
@@ -123,7 +125,7 @@ func (in *inviter) prepare(cmd *cobra.Command, a *addressing, wait bool) (err er
 
 // invite edits the record.
 func (in *inviter) invite(r cluster.Recorded) error {
-	in.seeds = r.Peers
+	in.seeds, in.tls = r.Peers, len(r.Authorities) > 0
 	clear(in.tokens)
 	for i, name := range in.names {
 		if r.Region(name) == nil && !in.replace {
@@ -146,6 +148,13 @@ func (in *inviter) invite(r cluster.Recorded) error {
 		}
 		if len(in.routes) > 0 {
 			region.NATSRoute = in.routes[i]
+		}
+		given := machine.Machine{Region: name, Address: region.Peer}
+		if in.ca != nil {
+			given.Authority = in.ca.Certificate()
+		}
+		if err := machine.Refusal(given, machine.Cluster{Authorities: r.Authorities}); err != nil {
+			return err
 		}
 		if in.resumes(r, *region) && region.Peer == was {
 			continue
@@ -181,7 +190,11 @@ func (in *inviter) resumes(r cluster.Recorded, region config.RecordedRegion) boo
 func (in *inviter) instruct(w io.Writer) error {
 	for _, name := range in.names {
 		if in.ca == nil && len(in.seeds) > 0 {
-			fmt.Fprintf(w, "on %s, run: quorate join --region %[1]s --seed %s --start\n", name, strings.Join(in.seeds, ","))
+			files := ""
+			if in.tls {
+				files = fmt.Sprintf(" --ca %s/ca.crt --cert %[1]s/%s.crt --key %[1]s/%[2]s.key", configurationDir, name)
+			}
+			fmt.Fprintf(w, "on %s, run: quorate join --region %[1]s --seed %s --start%s\n", name, strings.Join(in.seeds, ","), files)
 		}
 		token, ok := in.tokens[name]
 		if !ok {

@@ -1,18 +1,25 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/machine"
 )
 
 func memberRemoveCommand(a *addressing) *cobra.Command {
@@ -21,13 +28,17 @@ func memberRemoveCommand(a *addressing) *cobra.Command {
 		Short: "Remove regions from the cluster",
 		Long: `Remove regions from the cluster, or withdraw their invitations. A region that leads
 hands over first. The change is refused unless the regions that answer are a quorum
-afterwards, in every shard. The command returns when the regions can be switched off.` + changeHelp,
+afterwards, in every shard. The command returns when the regions can be switched off.
+If fewer than three voters would be left, it asks first at a terminal, and warns otherwise.` + changeHelp,
 		Example: "  paxosctl member remove r3 --dry-run\n  paxosctl member remove r4 r5 --reason 'contract ended'",
 		Args:    usage(cobra.MinimumNArgs(1)),
 	}
 	flags := addChangeFlags(cmd, 2*time.Minute)
 	flags.addSettingsFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+		if err := confirmRemoval(cmd, a, names, flags.dryRun); err != nil {
+			return err
+		}
 		return flags.change(cmd, a, func(r cluster.Recorded) error {
 			for _, name := range names {
 				if r.Region(name) == nil { // one that is leaving is only waited for
@@ -52,13 +63,67 @@ afterwards, in every shard. The command returns when the regions can be switched
 			})
 			for _, name := range names {
 				if err == nil {
-					_, err = fmt.Fprintf(w, "region %s has left all shards: stop its sidecar, and run quorate uninstall there\n", name)
+					_, err = fmt.Fprintf(w, "region %s has left all shards: stop its sidecar, run quorate uninstall there, and take it out of the applications' lists of hosts\n", name)
 				}
 			}
 			return err
 		})
 	}
 	return cmd
+}
+
+// confirmRemoval asks, or else warns, if a removal takes away votes and leaves fewer than three.
+func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, dryRun bool) error {
+	c, err := a.records(cmd)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	r, err := cluster.ReadRecord(cmd.Context(), c)
+	if err != nil {
+		return nil // the removal reports that, or waits for it to pass
+	}
+	warning := fewVotersLeft(r.Membership, names)
+	if warning == "" {
+		return nil
+	}
+	fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+warning)
+	if dryRun || !isTerminal(cmd.InOrStdin()) || !isTerminal(cmd.ErrOrStderr()) {
+		return nil
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "remove %s all the same? [y/N] ", strings.Join(names, ", "))
+	answers := make(chan string, 1)
+	go func() { // it ends with the process if Ctrl-C comes first
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case answer := <-answers:
+		if answer == "y" || answer == "yes" {
+			return nil
+		}
+	case <-cmd.Context().Done():
+	}
+	return errors.New("nothing was changed")
+}
+
+// fewVotersLeft is empty unless removing the regions takes away a vote, and leaves one or two.
+func fewVotersLeft(m paxosgroup.Membership, removed []string) string {
+	left := m
+	left.Members = slices.DeleteFunc(slices.Clone(m.Members), func(x paxosgroup.Member) bool { return slices.Contains(removed, x.Region) })
+	if n := left.Voters(); n > 0 && n < min(3, m.Voters()) {
+		return fmt.Sprintf("this leaves %s: if one fails, writes stop, and no other region takes over", diagnosis.Counted(n, "voting region"))
+	}
+	return ""
+}
+
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return false
+	}
+	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	return err == nil
 }
 
 // onlyRegion returns the region of the only sidecar that can be asked; empty if there are several.
@@ -106,6 +171,9 @@ file. For another machine, use paxosctl member replace.` + changeHelp,
 				return err
 			}
 			region.Kind, region.Peer, region.NATSRoute = cmp.Or(*kind, region.Kind), cmp.Or(*peer, region.Peer), cmp.Or(*route, region.NATSRoute)
+			if err := machine.Refusal(machine.Machine{Region: name, Address: *peer}, machine.Cluster{}); err != nil {
+				return err
+			}
 			if region.Kind != config.KindVoter {
 				stopPreferring(r.Record, name)
 			}

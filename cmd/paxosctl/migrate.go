@@ -58,6 +58,7 @@ Stdout is the command's alone. Paxosctl prints on stderr how long writes paused;
 	addReasonFlag(cmd)
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "how long to wait for another migration, for the shard to be folded, and to be unfolded")
 	output := addOutputFlag(cmd)
+	hasSteps(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		program, err := exec.LookPath(args[1])
 		if err != nil {

@@ -90,7 +90,7 @@ func fromRPC(doing string, err error) error {
 	case codes.OutOfRange:
 		code = exitNotHeld
 	}
-	if strings.HasPrefix(s.Message(), admin.NotTransferred) {
+	if admin.ReasonOf(err).GetCode() == admin.ReasonNotTransferred {
 		code = exitGivenUp
 	}
 	message := plain(s.Message())
@@ -157,7 +157,7 @@ func flagError(cmd *cobra.Command, err error) error {
 var called = "paxosctl"
 
 // ownCommand matches a command of this program that has no path yet.
-var ownCommand = regexp.MustCompile(`(^|[^/])\bpaxosctl (cert|dev|doctor|history|leader|log|member|replay|shard|status|trace|verify)\b`)
+var ownCommand = regexp.MustCompile(`(^|[^/])\bpaxosctl (backup|cert|cluster|dev|doctor|history|leader|log|member|recover|replay|shard|slot|status|trace|verify)\b`)
 
 // asCalled returns a text whose commands of this program, such as "paxosctl status", can be
 // pasted into the shell.

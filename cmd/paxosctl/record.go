@@ -102,6 +102,7 @@ func addChangeFlags(cmd *cobra.Command, timeout time.Duration) *changeFlags {
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check the change and print it, but do not make it")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to wait")
 	addReasonFlag(cmd)
+	hasSteps(cmd)
 	return f
 }
 

@@ -158,6 +158,7 @@ Each survivor needs room for a second copy of its log.
 	flags := addRecoverFlags(cmd, a)
 	flags.addStoreFlags(cmd)
 	addReasonFlag(cmd)
+	hasSteps(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		plan, err := readPlan(cmd, args[0])
 		if err != nil {
@@ -252,6 +253,7 @@ All of them must answer. It is refused once one has switched to the new cluster.
 	}
 	flags := addRecoverFlags(cmd, a)
 	addReasonFlag(cmd)
+	hasSteps(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return flags.run(cmd, nil, func(ctx context.Context, c *recovery.Coordinator) error { return c.Cancel(ctx) })
 	}

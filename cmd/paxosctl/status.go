@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -103,6 +102,7 @@ The exit code is 0 even if a region is down or none leads; paxosctl leader tells
 		if backups, _, err := a.backups(cmd); err == nil {
 			v.Backup = &backups
 		}
+		v.Condition = diagnosis.ConditionOf(v)
 		if *output == formatJSON {
 			return printJSON(out, v)
 		}
@@ -120,7 +120,7 @@ The exit code is 0 even if a region is down or none leads; paxosctl leader tells
 	return cmd
 }
 
-// printStatus names the command that tells more if something is wrong.
+// printStatus ends with the cluster's condition and the next command, if something is wrong.
 func printStatus(w io.Writer, v admin.ClusterStatus, pasteable func(string) string) error {
 	leader := "no leader"
 	if v.Leader != "" {
@@ -144,7 +144,7 @@ func printStatus(w io.Writer, v admin.ClusterStatus, pasteable func(string) stri
 	rows := [][]string{{"REGION", "REPLICA", "ROLE", "STATE", "WRITES", "BALLOT", "LEASE", "CHOSEN", "APPLIED", "LAG", "HEALTH"}}
 	for _, r := range v.Regions {
 		if !r.Reachable {
-			rows = append(rows, []string{r.Name, "-", "-", "-", "-", "-", "-", "-", "-", "-", "unreachable: " + plain(r.Health)})
+			rows = append(rows, []string{r.Name, "-", "-", "-", "-", "-", "-", "-", "-", "-", silence(r)})
 			continue
 		}
 		writes, lease := "no", "-"
@@ -189,8 +189,16 @@ func printStatus(w io.Writer, v admin.ClusterStatus, pasteable func(string) stri
 			fmt.Fprintf(w, "%s: %d void %s since its sidecar started (left over from ended leaderships: no region applied them, no client was told that they committed)\n", r.Name, r.Void, entries)
 		}
 	}
-	if v.Leader == "" || slices.ContainsFunc(v.Regions, func(r admin.RegionStatus) bool { return !r.Reachable || r.Health != "ok" }) {
-		fmt.Fprintf(w, "\nwhat to do: %s\n", pasteable("paxosctl doctor"))
+	if c := v.Condition; c.Next != "" {
+		fmt.Fprintf(w, "\n%s\nwhat to do: %s\n", printable(oneLine.Replace(c.Summary)), pasteable(c.Next))
 	}
 	return nil
+}
+
+// silence is the HEALTH of a region that has not answered with its status.
+func silence(r admin.RegionStatus) string {
+	if r.Standing == admin.StandingJoining {
+		return "joining: " + r.Health
+	}
+	return "unreachable: " + plain(r.Health)
 }

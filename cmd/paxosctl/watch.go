@@ -16,10 +16,8 @@ const repeatEvery = 2 * time.Second
 // answers, which may be what is being watched, it prints that and tries again.
 func repeat(ctx context.Context, out io.Writer, people bool, show func(io.Writer) error) error {
 	clear := ""
-	if f, ok := out.(*os.File); ok && people {
-		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
-			clear = "\x1b[H\x1b[2J"
-		}
+	if people && isTerminal(out) {
+		clear = "\x1b[H\x1b[2J"
 	}
 	tick := time.NewTicker(repeatEvery)
 	defer tick.Stop()

@@ -20,6 +20,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/machine"
 	"quorate/sidecar/pgserver"
 )
 
@@ -113,7 +114,7 @@ func (in *initial) ask(ctx context.Context, log io.Writer, database string) ([]p
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }() // only asked
 	if conn.Config().Database == maintenance {
-		name, err := onlyDatabase(ctx, conn)
+		name, err := chooseDatabase(ctx, conn, database)
 		if err != nil {
 			return nil, err
 		}
@@ -121,7 +122,7 @@ func (in *initial) ask(ctx context.Context, log io.Writer, database string) ([]p
 			name = cmp.Or(database, "app")
 			create := "CREATE DATABASE " + quotedIfNeeded(name) + " ENCODING 'UTF8' TEMPLATE template0"
 			if !in.start {
-				return nil, fmt.Errorf("%w: it has no database to replicate; make one and run this again:\n  %s;", errUnfit, create)
+				return nil, fmt.Errorf("%w: it has no database %sto replicate; make one and run this again:\n  %s;", errUnfit, strings.TrimLeft(database+" ", " "), create)
 			}
 			fmt.Fprintln(log, create+";")
 			if _, err := conn.Exec(ctx, create); err != nil {
@@ -131,6 +132,9 @@ func (in *initial) ask(ctx context.Context, log io.Writer, database string) ([]p
 		in.dsn = pgserver.WithDatabase(in.dsn, name)
 		return in.ask(ctx, log, database)
 	}
+	if err := machine.Refusal(machine.Machine{Region: in.region, Database: conn.Config().Database}, machine.Cluster{Database: database}); err != nil {
+		return nil, fmt.Errorf("%w: %w", errUnfit, err)
+	}
 	if !in.founds {
 		if empty, err := new(pgserver.Server).Empty(ctx, conn); err != nil || !empty {
 			return nil, cmp.Or(err, fmt.Errorf("%w: database %s is not empty, and a new region gets all its data from the others: drop it, or use another server", errUnfit, conn.Config().Database))
@@ -138,6 +142,16 @@ func (in *initial) ask(ctx context.Context, log io.Writer, database string) ([]p
 	}
 	_, lacking, err := preflight.Check(ctx, conn, preflight.CheckOptions{Scratch: config.Postgres{}.Scratch()})
 	return lacking, err
+}
+
+// chooseDatabase returns the database that the other regions have or, if they have not said, the server's only one.
+// It is empty if the server lacks that.
+func chooseDatabase(ctx context.Context, conn *pgx.Conn, theirs string) (name string, err error) {
+	if theirs == "" {
+		return onlyDatabase(ctx, conn)
+	}
+	err = conn.QueryRow(ctx, "SELECT coalesce(min(datname::text), '') FROM pg_database WHERE datname = $1", theirs).Scan(&name)
+	return name, err
 }
 
 func quotedIfNeeded(name string) string {

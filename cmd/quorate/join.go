@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,8 +19,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/machine"
 	"quorate/sidecar/sidecarpb"
 )
 
@@ -178,7 +181,7 @@ func (j *joiner) run(cmd *cobra.Command) error {
 	return err
 }
 
-// learn takes the cluster's regions and settings from its answer.
+// learn takes the cluster's regions and settings from its answer, and checks this machine against them.
 func (j *joiner) learn(reply *sidecarpb.EnrollReply) error {
 	record, err := config.DecodeRecord(reply.Record)
 	if err != nil || !record.Stays(j.region) {
@@ -193,7 +196,15 @@ func (j *joiner) learn(reply *sidecarpb.EnrollReply) error {
 			j.peers, j.routes[r.Name] = append(j.peers, r.Name+"="+r.Peer), r.NATSRoute
 		}
 	}
-	return nil
+	this := machine.Machine{Region: j.region, Address: j.address, DataDir: j.dataDir}
+	id, err := cluster.LoadIdentity(j.dataDir)
+	if err != nil && !errors.Is(err, fs.ErrPermission) { // the sidecar checks again, as its own user
+		return err
+	}
+	if id != nil {
+		this.Replica = int(id.ReplicaID)
+	}
+	return machine.Refusal(this, machine.Cluster{Record: record})
 }
 
 // askEvery is the interval at which the cluster is asked again.

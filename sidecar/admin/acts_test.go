@@ -1,9 +1,16 @@
 package admin
 
 import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"net/http"
+	"net/url"
 	"testing"
 
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/credentials"
 	"quorate/sidecar/verifypb"
 )
 
@@ -26,6 +33,25 @@ func TestWhatIsAnAct(t *testing.T) {
 	} {
 		if got := isAct(tc.method, tc.request); got != tc.want {
 			t.Errorf("%s: got %v", tc.name, got)
+		}
+	}
+}
+
+func TestRegionsCertificateCountsOnlyOnItsMachine(t *testing.T) {
+	for _, tc := range []struct {
+		holder  credentials.Identity
+		from    string
+		refused bool
+	}{
+		{credentials.Identity{Cluster: "c", Region: "r1"}, "127.0.0.1:1", false},
+		{credentials.Identity{Cluster: "c", Region: "r1"}, "192.0.2.1:1", false},
+		{credentials.Identity{Cluster: "c", Region: "r1"}, "192.0.2.2:1", true},
+		{credentials.Identity{Cluster: "c", Role: credentials.RoleRead}, "192.0.2.2:1", false},
+	} {
+		r := &http.Request{RemoteAddr: tc.from, TLS: &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{URIs: []*url.URL{tc.holder.URI()}}}}}
+		r = r.WithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP("192.0.2.1")}))
+		if got := regionFromAfar(r); got != tc.refused {
+			t.Errorf("%s from %s: refused is %v", tc.holder, tc.from, got)
 		}
 	}
 }

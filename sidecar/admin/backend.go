@@ -25,8 +25,7 @@ type Backend interface {
 	// Errors: ErrUnknownShard.
 	ShardStatus(ctx context.Context, shard string, all bool) (ClusterStatus, error)
 	// Transfer transfers leadership to a region, and returns when that takes writes.
-	// Errors: ErrNoLeader, ErrUnknownRegion, *NotLeaderError, *CannotLeadError, and one whose
-	// text begins with NotTransferred.
+	// Errors: ErrNoLeader, ErrUnknownRegion, *NotLeaderError, *CannotLeadError, ErrNotTransferred.
 	Transfer(ctx context.Context, to string, force bool) (Pause, error)
 	// ReadLog yields the chosen entries of a shard's log in slot order, beginning at slot
 	// from (0: the oldest in the log), at most limit of them (0: all), and returns after the
@@ -72,15 +71,18 @@ func (e *NotLeaderError) Error() string {
 }
 
 // CannotLeadError says why a region cannot take over leadership.
-type CannotLeadError struct{ Region, Reason string }
+type CannotLeadError struct {
+	Region, Reason string
+	State          string // of its database, if that is the reason
+}
 
 func (e *CannotLeadError) Error() string {
 	return fmt.Sprintf("region %s cannot lead: %s", e.Region, e.Reason)
 }
 
-// NotTransferred begins what a leader says that has given up a transfer and leads on, so that
-// nothing has changed. Callers go by this text, which reaches them through any region's sidecar.
-const NotTransferred = "not transferred, because "
+// ErrNotTransferred begins what a leader says that has given up a transfer and leads on, so that
+// nothing has changed. Older callers go by the text "not transferred, because ".
+var ErrNotTransferred = errors.New("not transferred")
 
 // LogEntry is a description of a chosen entry.
 type LogEntry struct {

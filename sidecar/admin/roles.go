@@ -2,7 +2,9 @@ package admin
 
 import (
 	"context"
+	"net"
 	"net/http"
+	"net/netip"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -24,6 +26,7 @@ var roles = map[string]credentials.Role{
 	adminpb.Admin_Leader_FullMethodName:          credentials.RoleRead,
 	adminpb.Admin_Version_FullMethodName:         credentials.RoleRead,
 	historypb.History_List_FullMethodName:        credentials.RoleRead,
+	historypb.History_Conclude_FullMethodName:    credentials.RoleRead, // only of the caller's own act
 	adminpb.Admin_Gateway_FullMethodName:         credentials.RoleRead,
 	adminpb.Admin_Transfer_FullMethodName:        credentials.RoleOperate,
 	adminpb.Admin_LogRead_FullMethodName:         credentials.RoleOperate, // it shows rows
@@ -45,10 +48,42 @@ var roles = map[string]credentials.Role{
 // there only where TLS is off or not required yet, and may do everything.
 func permit(ctx context.Context, needed credentials.Role) error {
 	id, ok := credentials.Of(ctx)
-	if !ok || id.Role.Includes(needed) {
+	if !ok || roleOf(id).Includes(needed) {
 		return nil
 	}
 	return status.Errorf(codes.PermissionDenied, "this needs a certificate with role %s, and this one is %s", needed, id)
+}
+
+// roleOf returns the role of a caller that the server has let in. Whoever can read this region's key on
+// its machine is its administrator (docs/decisions/0132-the-regions-key-on-its-machine.md).
+func roleOf(id credentials.Identity) credentials.Role {
+	if id.Region != "" {
+		return credentials.RoleAdmin
+	}
+	return id.Role
+}
+
+// roleOrOwn accepts the holders of roles, and the certificate of this region.
+func roleOrOwn(own credentials.Identity) credentials.Check {
+	return func(other credentials.Identity) error {
+		if other == own {
+			return nil
+		}
+		return credentials.AnyRole(other)
+	}
+}
+
+// regionFromAfar reports whether a request comes with a region's certificate from another machine.
+func regionFromAfar(r *http.Request) bool {
+	if r.TLS == nil {
+		return false
+	}
+	if id, err := credentials.IdentityOf(r.TLS.PeerCertificates[0]); err == nil && id.Region == "" {
+		return false
+	}
+	from, err := netip.ParseAddrPort(r.RemoteAddr)
+	at, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	return err != nil || !from.Addr().IsLoopback() && (at == nil || from.Addr().Unmap() != at.AddrPort().Addr().Unmap())
 }
 
 func neededFor(method string) credentials.Role {
@@ -91,5 +126,5 @@ func mayRead(r *http.Request) bool {
 		return true
 	}
 	id, err := credentials.IdentityOf(r.TLS.PeerCertificates[0])
-	return err == nil && id.Role.Includes(credentials.RoleRead)
+	return err == nil && roleOf(id).Includes(credentials.RoleRead)
 }

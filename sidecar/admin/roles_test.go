@@ -150,6 +150,16 @@ func TestRoles(t *testing.T) {
 	if err := calls[0].call(t.Context(), region); status.Code(err) != codes.Unavailable {
 		t.Errorf("another region's sidecar is answered %v at the admin port", err)
 	}
+	machine, err := grpc.NewClient(strict, grpc.WithTransportCredentials(own.ClientTransport(credentials.AnyRegion, false)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer machine.Close()
+	for _, call := range calls {
+		if err := call.call(t.Context(), machine); err != nil {
+			t.Errorf("%s with the region's own certificate: %v", call.name, err)
+		}
+	}
 }
 
 func fetch(client *http.Client, url string) (int, error) {

@@ -120,6 +120,8 @@ func (s *Server) Run(ctx context.Context) error {
 	// gRPC requests are recognised by their content type.
 	all := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
+		case regionFromAfar(r):
+			http.Error(w, "a region's certificate counts only on its own machine", http.StatusForbidden)
 		case r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc"):
 			rpc.ServeHTTP(w, r)
 		case !mayRead(r):
@@ -130,7 +132,7 @@ func (s *Server) Run(ctx context.Context) error {
 	})
 	listener := credentials.Guard(s.listener)
 	if s.cfg.Keeper != nil {
-		listener = s.cfg.Keeper.Listener(listener, credentials.AnyRole, s.cfg.AllowPlain, s.cfg.Logger)
+		listener = s.cfg.Keeper.Listener(listener, roleOrOwn(s.cfg.Keeper.Identity()), s.cfg.AllowPlain, s.cfg.Logger)
 	}
 
 	g, gctx := errgroup.WithContext(ctx)

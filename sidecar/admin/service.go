@@ -132,8 +132,6 @@ func sleep(ctx context.Context, d time.Duration) error {
 
 // rpcError gives an error of the backend the status code on which callers act.
 func rpcError(err error) error {
-	var notLeader *NotLeaderError
-	var cannotLead *CannotLeadError
 	switch {
 	case errors.Is(err, ErrNoLeader):
 		return status.Error(codes.NotFound, err.Error())
@@ -141,8 +139,8 @@ func rpcError(err error) error {
 		return status.Error(codes.InvalidArgument, err.Error())
 	case errors.Is(err, ErrCompacted):
 		return status.Error(codes.OutOfRange, err.Error())
-	case errors.As(err, &notLeader), errors.As(err, &cannotLead):
-		return status.Error(codes.FailedPrecondition, err.Error())
+	case ReasonOf(err) != nil:
+		return Refusal(err)
 	case errors.Is(err, context.Canceled):
 		return status.Error(codes.Canceled, err.Error())
 	case errors.Is(err, context.DeadlineExceeded):

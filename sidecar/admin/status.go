@@ -31,6 +31,25 @@ const (
 	StateWitness   = "witness"   // there is no database: votes and keeps the log
 )
 
+// The standings of a region that takes no part in the cluster. They are stable.
+const (
+	StandingInvited = "invited" // its new machine has not answered yet
+	StandingJoining = "joining" // it loads its first copy; Health has the progress
+	StandingStale   = "stale"   // members that it does not know are calling it
+	StandingRefused = "refused" // other regions refuse it, as they do after it was removed or replaced
+	StandingRemoved = "removed"
+	StandingFrozen  = "frozen"  // for a recovery
+	StandingRetired = "retired" // by a recovery
+)
+
+// Condition is the state of a cluster in a sentence, with the next command. Its JSON field names are stable.
+type Condition struct {
+	Code     string `json:"code"`
+	Severity string `json:"severity"` // error, warning, or empty
+	Summary  string `json:"summary"`
+	Next     string `json:"next"` // empty: there is nothing to do
+}
+
 // ClusterStatus is the state of the cluster as one region sees it, or several. Its JSON
 // field names are stable, as are those of RegionStatus.
 type ClusterStatus struct {
@@ -44,7 +63,8 @@ type ClusterStatus struct {
 	Shard             string         `json:"shard,omitempty"`    // whose log the rest is about; empty: main
 	Members           []Member       `json:"-"`                  // as the answering region knows them
 	Regions           []RegionStatus `json:"regions"`
-	Backup            *BackupView    `json:"backup,omitempty"` // filled in by paxosctl status
+	Backup            *BackupView    `json:"backup,omitempty"`   // filled in by paxosctl status
+	Condition         Condition      `json:"condition,omitzero"` // filled in by paxosctl status and the console
 }
 
 // Member is a replica that the membership names, whether it answers or not.
@@ -81,18 +101,20 @@ type RegionStatus struct {
 	Healthy     bool                   `json:"healthy"`
 	Health      string                 `json:"health"` // "ok", or what is wrong and how to fix it
 	Incarnation paxosgroup.Incarnation `json:"-"`
-	Void        uint64                 `json:"void"`                // void entries delivered since start
-	Kind        string                 `json:"kind"`                // voter, witness or learner
-	Durable     paxosgroup.Slot        `json:"durable"`             // the database has everything up to here on disk; 0: none, or not known
-	FeedNext    paxosgroup.Slot        `json:"-"`                   // the leader's feed has published everything below; 0: not known
-	LogBytes    uint64                 `json:"log_bytes"`           // size of the log on disk
-	Discarded   string                 `json:"discarded,omitempty"` // path, on that machine, of the newest file of discarded transactions; empty: none
-	LogLevel    int                    `json:"log_level,omitempty"` // the log level that this database knows; 0: not known
-	LogLevelMax int                    `json:"-"`                   // the highest log level that this region supports; 0: not known
-	Decoding    bool                   `json:"-"`                   // the server still has to decode a large transaction that replay wrote: elected now, the region would take writes only after that
-	Unfit       string                 `json:"-"`                   // why it should not lead, although it is healthy; empty: it may
-	Drained     bool                   `json:"-"`                   // known of this region only
-	Unapplied   string                 `json:"unapplied,omitempty"` // the last entry that replay could not apply there, and how that was resolved; empty: none recently
+	Void        uint64                 `json:"void"`                  // void entries delivered since start
+	Kind        string                 `json:"kind"`                  // voter, witness or learner
+	Durable     paxosgroup.Slot        `json:"durable"`               // the database has everything up to here on disk; 0: none, or not known
+	FeedNext    paxosgroup.Slot        `json:"-"`                     // the leader's feed has published everything below; 0: not known
+	LogBytes    uint64                 `json:"log_bytes"`             // size of the log on disk
+	Discarded   string                 `json:"discarded,omitempty"`   // path, on that machine, of the newest file of discarded transactions; empty: none
+	LogLevel    int                    `json:"log_level,omitempty"`   // the log level that this database knows; 0: not known
+	LogLevelMax int                    `json:"-"`                     // the highest log level that this region supports; 0: not known
+	Decoding    bool                   `json:"-"`                     // the server still has to decode a large transaction that replay wrote: elected now, the region would take writes only after that
+	Unfit       string                 `json:"-"`                     // why it should not lead, although it is healthy; empty: it may
+	Drained     bool                   `json:"-"`                     // known of this region only
+	Unapplied   string                 `json:"unapplied,omitempty"`   // the last entry that replay could not apply there, and how that was resolved; empty: none recently
+	Standing    string                 `json:"standing,omitempty"`    // a Standing constant; empty: it takes part, or is only down
+	SilentSince time.Time              `json:"silent_since,omitzero"` // when the region whose view this is first missed its answer
 }
 
 // regionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
@@ -130,6 +152,12 @@ func (s ClusterStatus) Own() RegionStatus {
 
 // Leads reports whether the region itself claims to lead.
 func (r RegionStatus) Leads() bool { return r.Reachable && r.Role == RoleLeader }
+
+// CouldLead reports whether the region leads, or could be elected and take writes now.
+func (r RegionStatus) CouldLead() bool {
+	serves := r.State == StateFollowing || r.State == StatePromoting || r.State == StateLeading || r.State == StateDemoting
+	return r.Reachable && r.Kind == "voter" && serves && (r.Unfit == "" || r.Role == RoleLeader)
+}
 
 // Compare derives from the regions' answers what no single region knows. The leader is
 // the region with the highest ballot among those that claim to lead; if none does, Leader
@@ -203,7 +231,12 @@ func statusToProto(s ClusterStatus) *adminpb.StatusResponse {
 			Discarded:     r.Discarded,
 			LogLevel:      uint32(r.LogLevel),
 			Unapplied:     r.Unapplied,
+			Unfit:         r.Unfit,
+			Standing:      r.Standing,
 		})
+		if !r.SilentSince.IsZero() {
+			p.Regions[len(p.Regions)-1].SilentSinceNs = r.SilentSince.UnixNano()
+		}
 	}
 	return p
 }
@@ -250,7 +283,12 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			Discarded:   r.GetDiscarded(),
 			LogLevel:    int(r.GetLogLevel()),
 			Unapplied:   r.GetUnapplied(),
+			Unfit:       r.GetUnfit(),
+			Standing:    r.GetStanding(),
 		})
+		if since := r.GetSilentSinceNs(); since != 0 {
+			s.Regions[len(s.Regions)-1].SilentSince = time.Unix(0, since).UTC()
+		}
 	}
 	return s
 }

@@ -16,7 +16,7 @@ func TestStatusTravels(t *testing.T) {
 	got := StatusFromProto(statusToProto(want))
 	region := &want.Regions[0]
 	region.WritableFor, region.FeedNext, region.LogLevelMax, region.Decoding = 0, 0, 0, false
-	region.Unfit, region.Drained = "", false
+	region.Drained = false
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
@@ -82,7 +82,11 @@ func fill(v reflect.Value) {
 		case reflect.Bool:
 			f.SetBool(true)
 		case reflect.Struct:
-			fill(f)
+			if f.Type() == reflect.TypeFor[time.Time]() {
+				f.Set(reflect.ValueOf(time.Unix(60, 7).UTC()))
+			} else {
+				fill(f)
+			}
 		default:
 			f.Set(reflect.ValueOf(i + 1).Convert(f.Type()))
 		}

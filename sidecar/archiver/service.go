@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,12 +27,11 @@ type Service struct {
 
 // leader returns the service of the region that leads main, if that is another one.
 func (a *Archiver) leader() (archiverpb.BackupsClient, error) {
-	region := a.cfg.Shards.Main().RegionStatus().Leader
-	if region == "" || region == a.cfg.Region.Region {
-		return nil, fmt.Errorf("%w: see paxosctl status", admin.ErrNoLeader)
+	_, conn, err := a.cfg.Shards.Main().ToLeader()
+	if conn == nil {
+		return nil, fmt.Errorf("%w: see paxosctl status", cmp.Or(err, admin.ErrNoLeader))
 	}
-	conn, err := a.cfg.Shards.Main().Peers().Conn(region)
-	return archiverpb.NewBackupsClient(conn), err
+	return archiverpb.NewBackupsClient(conn), nil
 }
 
 // Status implements archiverpb.BackupsServer.

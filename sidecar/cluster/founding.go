@@ -15,6 +15,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/config"
+	"quorate/sidecar/machine"
 	"quorate/sidecar/sidecarpb"
 )
 
@@ -112,6 +113,11 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 	if mismatch != nil && m.cfg.Record() == nil { // a record overrules the files that disagree
 		return "", mismatch
 	}
+	if id == nil {
+		if problem := m.otherDatabase(regions, probes); problem != "" {
+			return problem, nil
+		}
+	}
 	for _, r := range regions {
 		p := probes[r.Name]
 		if p == nil || p.Life != sidecarpb.Life_LIFE_MEMBER {
@@ -149,6 +155,20 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 		}
 	}
 	return m.found(ctx, id, probes)
+}
+
+// otherDatabase says what is wrong if other regions have told the name of their database, and none has this region's.
+func (m *Member) otherDatabase(regions []config.Region, probes map[string]*sidecarpb.ProbeReply) (problem string) {
+	for _, r := range regions {
+		if theirs := probes[r.Name].GetDatabase(); theirs != "" {
+			found := machine.Check(machine.Machine{Region: m.cfg.Region, Database: m.Database}, machine.Cluster{Database: theirs})
+			if len(found) == 0 {
+				return ""
+			}
+			problem = found[0].Text + ": " + found[0].Fix
+		}
+	}
+	return problem
 }
 
 // takeRecord puts the record in force that a member has answered with, if it has one.

@@ -10,6 +10,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/health"
+	"quorate/sidecar/machine"
 	"quorate/sidecar/sidecarpb"
 )
 
@@ -40,7 +41,7 @@ func (g *Greeter) Run(ctx context.Context) error {
 	}
 }
 
-// heed takes a newer record from a caller while no leader can bring it, and reports the callers.
+// heed takes a newer record from a caller while no leader can bring it, and reports what the callers and the record say of this region.
 func (g *Greeter) heed(id *Identity, st paxosgroup.Status) {
 	e := g.Member.peers.Callers().Evidence(id, st.Membership.Epoch)
 	if _, led := st.Membership.Member(st.Leader); led {
@@ -48,6 +49,9 @@ func (g *Greeter) heed(id *Identity, st paxosgroup.Status) {
 	} else if err := g.Member.Directory.Take(id.ClusterID, e.newest); err != nil {
 		g.Main.Log.Warn("cannot take the cluster record of a region that has called", "err", err)
 	}
+	g.Main.Peers.setStale(len(e.Ahead) > 0)
+	cfg := g.Member.cfg
+	g.Health.Set(health.Machine, machine.Check(machine.Machine{Region: cfg.Region, DataDir: cfg.DataDir, Replica: int(id.ReplicaID)}, machine.Cluster{Record: cfg.Record()})...)
 	g.Health.Set(health.Stale, health.Of(e.stale(), "paxosctl status # on one of these regions' machines"))
 	if before := g.Health.Set(health.SecondCluster, health.Of(e.rivalry(), "systemctl disable --now quorate postgresql # on the machines of the cluster that is given up")); len(e.Rivals) > 0 && (len(before) == 0 || before[0].Text == "") {
 		g.Main.Log.Error("regions of a second cluster with this name are calling", "peer_regions", e.Rivals)

@@ -26,6 +26,8 @@ type Member struct {
 	peers   *Clients
 	// Directory gets the record that a joining sidecar is told of. Set it before Enter.
 	Directory *Directory
+	// Database is the name of the replicated one; empty in a witness. Set it before Enter.
+	Database  string
 	process   uint64    // tells this sidecar from another machine with its name
 	listening time.Time // since when await has run
 	outgrown  string    // the members of an existing cluster that have called meanwhile

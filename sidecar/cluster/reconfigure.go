@@ -11,7 +11,6 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 )
 
@@ -197,13 +196,11 @@ func (c *Reconfigurer) AdmitLearners(ctx context.Context) error {
 // AskApplyMembers asks the leader's sidecar, which may be this one, to apply the
 // membership in its configuration.
 func (c *Reconfigurer) AskApplyMembers(ctx context.Context, dryRun bool) ([]string, error) {
-	st := c.main.Group.Status()
-	member, _ := st.Membership.Member(st.Leader) // none: no leader is known
-	leader := member.Region
-	switch leader {
-	case "":
-		return nil, admin.ErrNoLeader
-	case c.cfg.Region:
+	leader, conn, err := c.main.Peers.ToLeader(c.main.Group.Status())
+	if err != nil {
+		return nil, err
+	}
+	if conn == nil {
 		return c.ApplyMembers(ctx, dryRun)
 	}
 	return c.main.Peers.ApplyMembers(ctx, leader, c.clusterID, dryRun)

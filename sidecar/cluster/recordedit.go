@@ -24,25 +24,13 @@ type RecordSource interface {
 	Propose(context.Context, *sidecarpb.ProposeRecordRequest) (*sidecarpb.RecordChanges, error)
 }
 
-// Remote is a RecordSource in another process.
-type Remote struct{ Client sidecarpb.RecordsClient }
-
-// Read implements RecordSource.
-func (r Remote) Read(ctx context.Context, req *sidecarpb.ReadRecordRequest) (*sidecarpb.ReadRecordReply, error) {
-	return r.Client.Read(ctx, req)
-}
-
-// Propose implements RecordSource.
-func (r Remote) Propose(ctx context.Context, req *sidecarpb.ProposeRecordRequest) (*sidecarpb.RecordChanges, error) {
-	return r.Client.Propose(ctx, req)
-}
-
 // Recorded is the record, with the membership that carries it.
 type Recorded struct {
 	*config.Record
-	Membership paxosgroup.Membership
-	FromLeader bool     // otherwise it may be out of date
-	Peers      []string // see sidecarpb.ReadRecordReply
+	Membership  paxosgroup.Membership
+	FromLeader  bool     // otherwise it may be out of date
+	Peers       []string // see sidecarpb.ReadRecordReply
+	Authorities []byte   // likewise
 }
 
 // ReadRecord returns the record, or ErrNoRecord.
@@ -51,7 +39,7 @@ func ReadRecord(ctx context.Context, source RecordSource) (r Recorded, err error
 	if err != nil {
 		return r, err
 	}
-	r.FromLeader, r.Peers = reply.FromLeader, reply.Peers
+	r.FromLeader, r.Peers, r.Authorities = reply.FromLeader, reply.Peers, reply.Authorities
 	if r.Membership, err = paxosgroup.DecodeMembership(reply.Membership); err != nil {
 		return r, err
 	}

@@ -63,15 +63,17 @@ func (r *Records) leader(clusterID uint64) (sidecarpb.RecordsClient, error) {
 	if err := c.checkCluster(clusterID); err != nil {
 		return nil, err
 	}
-	st := c.main.Group.Status()
-	if clusterID != 0 || st.Role == paxosgroup.Leader {
+	if clusterID != 0 {
 		return nil, nil
 	}
-	leader, known := st.Membership.Member(st.Leader)
-	if !known {
+	switch _, conn, err := c.main.Peers.ToLeader(c.main.Group.Status()); {
+	case err != nil:
 		return nil, errNoLeader
+	case conn == nil:
+		return nil, nil
+	default:
+		return sidecarpb.NewRecordsClient(conn), nil
 	}
-	return r.client(leader.Region)
 }
 
 // checkCluster refuses a sidecar of another cluster. Operators give 0.
@@ -115,6 +117,9 @@ func (r *Records) Read(ctx context.Context, req *sidecarpb.ReadRecordRequest) (*
 	}
 	file := config.Definition{Regions: cfg.File().Regions, Settings: cfg.File().Shared()}
 	reply := &sidecarpb.ReadRecordReply{Membership: paxosgroup.EncodeMembership(m), FromLeader: leads, File: file.Encode()}
+	if keeper := r.members.main.Peers.Keeper(); keeper != nil {
+		reply.Authorities = keeper.Authorities()
+	}
 	for _, member := range m.Members {
 		if region := cfg.Record().Region(member.Region); region != nil && !slices.Contains(reply.Peers, region.Peer) {
 			reply.Peers = append(reply.Peers, region.Peer)
@@ -144,7 +149,8 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		if err != nil {
 			return p, err
 		}
-		return p, r.checkRegions(ctx, now, p, record)
+		err = r.checkRegions(ctx, now, &p, record)
+		return p, err
 	})
 }
 
@@ -204,8 +210,8 @@ func (r *Records) take(m paxosgroup.Membership) {
 	}
 }
 
-// checkRegions refuses a plan that the regions, as they answer now, cannot follow.
-func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p plan, record *config.Record) error {
+// checkRegions refuses a plan that the regions, as they answer now, cannot follow. It adds its warnings to the changes.
+func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p *plan, record *config.Record) error {
 	c := r.members
 	groups, pending := c.shards.Groups()
 	if len(record.Settings.RemoteApplyRegions) > 0 && len(c.cfg.Current().RemoteApplyRegions) == 0 && (len(groups) > 1 || pending != "") {
@@ -232,7 +238,10 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 	if i := slices.IndexFunc(p.replaced, answersIn(c.main)); i >= 0 {
 		return fmt.Errorf("region %s still answers: stop its sidecar first. To keep its vote until the new machine has one, add that under another name, and then remove %[1]s", p.replaced[i].Region)
 	}
-	astray := r.astray(ctx, p, record)
+	astray := r.astray(ctx, *p, record)
+	for _, region := range astray {
+		p.changes = append(p.changes, fmt.Sprintf("warning: no sidecar of region %s answers at %s, and the region counts as lost until one does", region, record.Region(region).Peer))
+	}
 	for i, g := range groups {
 		next, answered := p.next, answersIn(g)
 		if i > 0 {

@@ -34,6 +34,7 @@ type Regions struct {
 	lead leading                       // the last that answered that it leads
 	// unlisted is a region that refuses this one, because its list of regions lacks it; "": none does.
 	unlisted string
+	stale    bool // see Evidence.Ahead
 }
 
 // leading is a region that has answered that it leads and has a lease.
@@ -113,7 +114,14 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 		s = r.last[region]
 		s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
 		s.Health = "does not answer: " + status.Convert(err).Message()
+		if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
+			s.SilentSince = time.Now().UTC()
+		}
+		if admin.ReasonOf(err).GetCode() == admin.ReasonJoining {
+			s.Standing, s.SilentSince, s.Health = admin.StandingJoining, time.Time{}, status.Convert(err).Message()
+		}
 		if clusterID == 0 {
+			s.SilentSince = time.Time{}
 			s.Health = "unknown, because the sidecar of region " + r.cfg.Region + " does not take part in the cluster: see its HEALTH"
 		}
 		return s
@@ -256,6 +264,7 @@ func (r *Regions) combine(own admin.RegionStatus, members paxosgroup.Membership,
 		cs.Members = append(cs.Members, admin.Member{ReplicaID: m.ID, Region: m.Region, Kind: MemberKind(m.Kind)})
 	}
 	if regions == nil {
+		r.addStandings(cs.Regions)
 		return cs
 	}
 	for i, region := range regions {
@@ -264,6 +273,7 @@ func (r *Regions) combine(own admin.RegionStatus, members paxosgroup.Membership,
 		}
 	}
 	cs.Regions = regions
+	r.addStandings(regions)
 	cs.Compare()
 	return cs
 }

@@ -4,12 +4,16 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 
 	"quorate/paxosgroup/peer"
+	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/sidecarpb"
@@ -19,8 +23,8 @@ import (
 const handshakeWait = 10 * time.Second
 
 // Serve answers other sidecars at listen.peer until ctx ends.
-func Serve(ctx context.Context, cfg *config.Config, access *Access, register func(*grpc.Server)) error {
-	server := grpc.NewServer(append(append(peer.ServerOptions(), grpc.ConnectionTimeout(handshakeWait)), access.server()...)...)
+func Serve(ctx context.Context, cfg *config.Config, access *Access, register func(*grpc.Server), options ...grpc.ServerOption) error {
+	server := grpc.NewServer(slices.Concat(peer.ServerOptions(), access.server(), options, []grpc.ServerOption{grpc.ConnectionTimeout(handshakeWait)})...)
 	sidecarpb.RegisterGreetingsServer(server, access.callers)
 	register(server)
 	listener, err := net.Listen("tcp", cfg.Listen.Peer)
@@ -38,6 +42,21 @@ func Serve(ctx context.Context, cfg *config.Config, access *Access, register fun
 		<-ctx.Done()
 		server.Stop()
 		return nil
+	})
+	return g.Wait()
+}
+
+// WhileJoining runs join. Meanwhile every call of another region is refused as if this one were down, with its progress.
+func WhileJoining(ctx context.Context, cfg *config.Config, access *Access, progress func() string, join func(context.Context) error) error {
+	refuse := grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
+		return admin.WithReason(codes.Unavailable, progress(), &adminpb.Reason{Code: admin.ReasonJoining})
+	})
+	g, ctx := errgroup.WithContext(ctx)
+	serving, stop := context.WithCancel(ctx)
+	g.Go(func() error { return Serve(serving, cfg, access, func(*grpc.Server) {}, refuse) })
+	g.Go(func() error {
+		defer stop()
+		return join(ctx)
 	})
 	return g.Wait()
 }

@@ -60,7 +60,7 @@ func (m *Member) Probe(_ context.Context, req *sidecarpb.ProbeRequest) (*sidecar
 func (m *Member) probeReply() *sidecarpb.ProbeReply {
 	id, _ := m.Current()
 	empty, problem := m.dbState()
-	reply := &sidecarpb.ProbeReply{Region: m.cfg.Region, Process: m.process, Life: sidecarpb.Life_LIFE_EMPTY, DatabaseEmpty: empty, DatabaseProblem: problem, LogLevelMax: catalog.LevelMax}
+	reply := &sidecarpb.ProbeReply{Region: m.cfg.Region, Process: m.process, Database: m.Database, Life: sidecarpb.Life_LIFE_EMPTY, DatabaseEmpty: empty, DatabaseProblem: problem, LogLevelMax: catalog.LevelMax}
 	if id != nil {
 		reply.Life, reply.ClusterId, reply.ReplicaId = id.Life, id.ClusterID, uint32(id.ReplicaID)
 	}
@@ -192,7 +192,7 @@ func (m *Member) Transfer(ctx context.Context, req *sidecarpb.TransferRequest) (
 	}
 	pause, err := s.Transfer(ctx, req.To, cmp.Or(req.Reason, "planned transfer, requested in another region"), req.Force)
 	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
+		return nil, admin.Refusal(err)
 	}
 	return &sidecarpb.TransferReply{PauseNs: int64(pause.Total), DrainNs: int64(pause.Drain), Ended: uint32(pause.Ended)}, nil
 }

@@ -94,19 +94,17 @@ func statusOfVerify(err error) error {
 // verifyWhereLed has the region that leads the shard compare its tables, unless main's log has
 // them.
 func (c *Comparer) verifyWhereLed(ctx context.Context, s *shard.Shard, r *verifypb.VerifyRequest, tell func(*verifypb.TableResult) error) error {
-	apart := s.Snapshot().Apart
-	leader := s.Leader()
-	switch {
-	case !apart:
+	if !s.Snapshot().Apart {
 		return nil
-	case leader == c.cfg.Region:
-		return c.verify(ctx, s, r, tell)
-	case leader == "":
-		return &admin.NotLeaderError{}
 	}
-	conn, err := s.Peers().Conn(leader)
-	if err != nil {
+	leader, conn, err := s.ToLeader()
+	switch {
+	case errors.Is(err, admin.ErrNoLeader):
+		return &admin.NotLeaderError{}
+	case err != nil:
 		return err
+	case conn == nil:
+		return c.verify(ctx, s, r, tell)
 	}
 	stream, err := verifypb.NewComparisonsClient(conn).VerifyShard(ctx, &verifypb.VerifyRequest{Tables: r.Tables, Repair: r.Repair, Shard: s.Name()}, grpc.MaxCallRecvMsgSize(64<<20))
 	if err != nil {

@@ -131,6 +131,7 @@ func TestFaults(t *testing.T) {
 			name: "an empty file lacks everything that has no default",
 			text: "",
 			want: []string{
+				`f:1: the file is empty: quorate init or quorate join writes one`,
 				`f: cluster: missing; give a name of a-z, 0-9, _ and -`,
 				`f: region: missing; give a name of a-z, 0-9, _ and -`,
 				`f: data_dir: missing; give an absolute path`,

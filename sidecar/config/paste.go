@@ -10,6 +10,9 @@ import (
 // YAML's own errors for these point elsewhere, and the characters cannot be seen. Each cause
 // is reported once, at its first line.
 func pasteFaults(file string, text []byte) []error {
+	if strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff")) == "" {
+		return []error{&Fault{File: file, Line: 1, Text: "the file is empty: quorate init or quorate join writes one"}}
+	}
 	var faults []error
 	seen := map[string]bool{}
 	for i, line := range strings.Split(strings.TrimPrefix(string(text), "\ufeff"), "\n") {

@@ -43,6 +43,9 @@ type Config struct {
 	History func(limit int) []history.Act     // nil: the sidecar has not opened its history
 	Commits func() map[string]*recent.Commits // of this region, by shard
 	Conn    func(region string) (*grpc.ClientConn, error)
+
+	Events   *Events                                        // may be nil
+	Capacity func(context.Context) *consolepb.CapacityReply // of this region; may be nil
 }
 
 // Console serves the page, and answers the consoles of other regions.
@@ -65,6 +68,7 @@ func (c *Console) Handler() http.Handler {
 	mux.Handle("GET "+Path+"api/round-trips", shared(3*time.Second, c.roundTrips))
 	mux.Handle("GET "+Path+"api/doctor", shared(2*time.Second, c.doctor))
 	mux.Handle("GET "+Path+"api/services", shared(time.Second, c.services))
+	mux.Handle("GET "+Path+"api/capacity", shared(5*time.Second, c.capacity))
 	mux.HandleFunc("GET "+Path+"api/commit", c.serveCommit)
 	mux.Handle("GET "+Path+"api/viewer", Viewer{Program: "paxosctl"})
 	return guard(mux)

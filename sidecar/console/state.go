@@ -24,6 +24,7 @@ type state struct {
 	Shards   []shard  `json:"shards"`
 	Activity activity `json:"activity"`
 	Feed     *feed    `json:"feed"` // nil: not enabled
+	Events   []event  `json:"events"`
 }
 
 type shard struct {
@@ -58,6 +59,7 @@ func (c *Console) state(ctx context.Context) (state, error) {
 		return state{}, err
 	}
 	s := state{ClusterStatus: status, Source: c.cfg.Region, MayFail: diagnosis.QuorumOf(status, nil).Spare(), Shards: []shard{}, Activity: merge(activities)}
+	s.Condition, s.Events = diagnosis.ConditionOf(status), c.cfg.Events.list()
 	listed, _ := c.cfg.Shards(ctx, &adminpb.ShardListRequest{}) // none before the region has joined, as its health says
 	for _, l := range listed.GetShards() {
 		one := shard{Name: l.GetName(), Schemas: l.GetSchemas(), Folded: !l.GetApart() && l.GetName() != admin.MainShard,

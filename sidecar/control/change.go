@@ -35,7 +35,7 @@ func (m *ChangeService) Change(r *controlpb.ChangeRequest, stream grpc.ServerStr
 	if err == nil {
 		err = p.changeAnywhere(stream.Context(), r, reporter(stream))
 	}
-	return refusal(err)
+	return admin.Refusal(err)
 }
 
 // changeService implements it for other regions.
@@ -49,17 +49,7 @@ func (m *changeService) Change(r *controlpb.ChangeRequest, stream grpc.ServerStr
 	if r.ClusterId != m.placer.clusterID {
 		return status.Errorf(codes.FailedPrecondition, "this sidecar belongs to cluster %016x, not %016x", m.placer.clusterID, r.ClusterId)
 	}
-	return refusal(m.placer.change(stream.Context(), r, reporter(stream)))
-}
-
-func refusal(err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, admin.ErrNoLeader):
-		return status.Error(codes.NotFound, err.Error())
-	}
-	return status.Error(codes.FailedPrecondition, err.Error())
+	return admin.Refusal(m.placer.change(stream.Context(), r, reporter(stream)))
 }
 
 // report tells the operator of a step.
@@ -73,16 +63,12 @@ func reporter(stream grpc.ServerStreamingServer[controlpb.Progress]) report {
 
 // changeAnywhere has main's leader carry out a command.
 func (p *Placer) changeAnywhere(ctx context.Context, r *controlpb.ChangeRequest, say report) error {
-	leader := p.main.Leader()
-	switch leader {
-	case "":
-		return admin.ErrNoLeader
-	case p.cfg.Region:
-		return p.change(ctx, r, say)
-	}
-	conn, err := p.main.Peers().Conn(leader)
+	leader, conn, err := p.main.ToLeader()
 	if err != nil {
 		return err
+	}
+	if conn == nil {
+		return p.change(ctx, r, say)
 	}
 	r.ClusterId = p.clusterID
 	stream, err := controlpb.NewShardChangesClient(conn).Change(ctx, r)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/sidecarpb"
@@ -82,7 +83,7 @@ func (p *placingService) Transfer(ctx context.Context, r *sidecarpb.ShardTransfe
 	}
 	pause, err := s.Transfer(ctx, r.To, r.Reason, r.Force)
 	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
+		return nil, admin.Refusal(err)
 	}
 	return &sidecarpb.TransferReply{PauseNs: int64(pause.Total), DrainNs: int64(pause.Drain), Ended: uint32(pause.Ended)}, nil
 }

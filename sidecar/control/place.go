@@ -62,16 +62,12 @@ func (p *Placer) Register(server *grpc.Server) {
 
 // Place makes a shard or moves it between logs, wherever main is led.
 func (p *Placer) Place(ctx context.Context, r *sidecarpb.PlaceRequest) (*sidecarpb.PlaceReply, error) {
-	leader := p.main.Leader()
-	switch leader {
-	case "":
-		return nil, admin.ErrNoLeader
-	case p.cfg.Region:
-		return p.place(ctx, r)
-	}
-	conn, err := p.main.Peers().Conn(leader)
+	leader, conn, err := p.main.ToLeader()
 	if err != nil {
 		return nil, err
+	}
+	if conn == nil {
+		return p.place(ctx, r)
 	}
 	r.ClusterId = p.clusterID
 	reply, err := sidecarpb.NewShardsClient(conn).Place(ctx, r)

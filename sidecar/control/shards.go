@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/entry"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/sidecarpb"
@@ -58,7 +59,7 @@ func (m *ShardsService) Place(ctx context.Context, r *adminpb.ShardPlaceRequest)
 	reply, err := p.Place(ctx, &sidecarpb.PlaceRequest{Shard: r.Name, Step: string(step), Schemas: r.Schemas, Leader: r.Leader,
 		Migration: r.Migration.GetId(), MigrationBy: r.Migration.GetBy(), MigrationAgain: r.Migration.GetAgain()})
 	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
+		return nil, admin.Refusal(err)
 	}
 	return &adminpb.ShardPlaceResponse{PauseMs: float64(reply.PauseNs) / float64(time.Millisecond), Busy: reply.Busy}, nil
 }
@@ -81,7 +82,7 @@ func (m *ShardsService) Transfer(ctx context.Context, r *adminpb.ShardTransferRe
 	}
 	pause, err := s.AskTransfer(ctx, r.To, r.Force)
 	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
+		return nil, admin.Refusal(err)
 	}
 	return &adminpb.ShardTransferResponse{PauseMs: float64(pause.Total) / float64(time.Millisecond), DrainMs: float64(pause.Drain) / float64(time.Millisecond), Ended: uint32(pause.Ended)}, nil
 }

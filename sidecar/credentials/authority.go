@@ -39,6 +39,9 @@ const (
 // CA is the path of the certificate that all regions get.
 func (a *Authority) CA() string { return filepath.Join(a.Dir, authorityCert) }
 
+// Certificate returns the CA's own, as DER.
+func (a *Authority) Certificate() []byte { return a.cert.Raw }
+
 // NewAuthority makes the CA of a cluster, and refuses to replace one.
 func NewAuthority(dir, cluster string) (*Authority, error) {
 	identity := Identity{Cluster: cluster}

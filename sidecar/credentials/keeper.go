@@ -123,6 +123,9 @@ func (m *material) verify(certs []*x509.Certificate, usage ...x509.ExtKeyUsage) 
 // Identity is whom the certificate belongs to.
 func (k *Keeper) Identity() Identity { return k.identity }
 
+// Authorities returns the certificates of the CAs, as PEM.
+func (k *Keeper) Authorities() []byte { return k.now.Load().texts[0] }
+
 // Expires is when the certificate in use ends.
 func (k *Keeper) Expires() time.Time { return k.now.Load().pair.Leaf.NotAfter }
 

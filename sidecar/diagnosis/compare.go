@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/machine"
 )
 
 // clocksApart is by how much a region's clock may differ from the others'. No promise
@@ -28,7 +29,25 @@ func Compare(reports []*diagnosispb.Report) []*diagnosispb.Finding {
 		}
 		return fmt.Sprintf("log level %d", r.GetLogLevel())
 	})...)
-	return slices.Concat(found, servers(reports), clocks(reports), typeNumbers(reports))
+	return slices.Concat(found, databaseNames(reports), servers(reports), clocks(reports), typeNumbers(reports))
+}
+
+// databaseNames finds the regions whose database has another name than most. Of names that are equally common, the first counts.
+func databaseNames(reports []*diagnosispb.Report) (found []*diagnosispb.Finding) {
+	usual, count := "", map[string]int{}
+	for _, r := range reports {
+		if name := r.GetDatabase(); name != "" {
+			if count[name]++; count[name] > count[usual] {
+				usual = name
+			}
+		}
+	}
+	for _, r := range reports {
+		for _, p := range machine.Check(machine.Machine{Region: r.GetRegion(), Database: r.GetDatabase()}, machine.Cluster{Database: usual}) {
+			found = append(found, &diagnosispb.Finding{Severity: SeverityError, Region: r.GetRegion(), Check: "database_name", Problem: p.Text, Fix: p.Fix})
+		}
+	}
+	return found
 }
 
 // servers compares the versions of PostgreSQL. If major versions differ, minor ones do

@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"slices"
 
+	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis/diagnosispb"
 )
 
@@ -11,7 +12,7 @@ import (
 func Findings(reports []*diagnosispb.Report, quorum Quorum, others ...*diagnosispb.Finding) []*diagnosispb.Finding {
 	var all, errs, warnings []*diagnosispb.Finding
 	for _, r := range reports {
-		all = append(all, r.GetFindings()...)
+		all = append(all, findingsOf(r, quorum.status)...)
 	}
 	for _, f := range slices.Concat(all, quorum.Findings(), Compare(reports), others) {
 		if f.GetSeverity() == SeverityError {
@@ -21,4 +22,15 @@ func Findings(reports []*diagnosispb.Report, quorum Quorum, others ...*diagnosis
 		}
 	}
 	return append(errs, warnings...)
+}
+
+// findingsOf returns those of a report. A region that does not answer because it is on its way in has not failed.
+func findingsOf(report *diagnosispb.Report, v admin.ClusterStatus) []*diagnosispb.Finding {
+	for _, r := range v.Regions {
+		if r.Name == report.GetRegion() && !report.GetExamined() && arriving(r) {
+			text, next := describeArrival(r)
+			return []*diagnosispb.Finding{{Severity: SeverityWarning, Region: r.Name, Check: ConditionJoining, Problem: text, Fix: next}}
+		}
+	}
+	return report.GetFindings()
 }

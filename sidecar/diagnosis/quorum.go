@@ -14,22 +14,24 @@ type Quorum struct {
 	Voters, Phase1, Phase2 int // as in the cluster's membership
 	Voting                 int // voters that take part now
 	Databases, Leaders     int // voters with a database, and those of them that could lead now
+
+	status admin.ClusterStatus // that it was counted from
 }
 
 // QuorumOf counts who takes part: a region that follows no leader, or another one, is cut
 // off. The kind of a region that does not answer may be unknown; then it counts as a voter
 // with a database.
 func QuorumOf(v admin.ClusterStatus, reports []*diagnosispb.Report) Quorum {
-	q := Quorum{Voters: v.Voters, Phase1: v.Phase1, Phase2: v.Phase2}
+	q := Quorum{Voters: v.Voters, Phase1: v.Phase1, Phase2: v.Phase2, status: v}
 	for _, r := range v.Regions {
 		silent := slices.ContainsFunc(reports, func(p *diagnosispb.Report) bool { return p.GetRegion() == r.Name && p.GetSilent() })
 		takesPart := r.Reachable && !silent && v.Leader != "" && r.Leader == v.Leader
 		if takesPart && (r.Kind == config.KindVoter || r.Kind == config.KindWitness) {
 			q.Voting++
 		}
-		if r.Kind == config.KindVoter || r.Kind == "" {
+		if r.Kind == config.KindVoter || r.Kind == "" && r.Standing == "" {
 			q.Databases++
-			if takesPart && slices.Contains([]string{admin.StateFollowing, admin.StatePromoting, admin.StateLeading, admin.StateDemoting}, r.State) {
+			if takesPart && r.CouldLead() {
 				q.Leaders++
 			}
 		}
@@ -48,6 +50,9 @@ func (q Quorum) Spare() int { return q.spare(q.Voting, q.Leaders) }
 
 // Findings reports a cluster that survives fewer failures than it was made for.
 func (q Quorum) Findings() []*diagnosispb.Finding {
+	if c := ConditionOf(q.status); len(q.status.Regions) > 0 && c.Severity == SeverityError && c.Code != ConditionStarting {
+		return []*diagnosispb.Finding{{Severity: c.Severity, Check: "quorum", Problem: c.Summary, Fix: c.Next}}
+	}
 	now, whole := q.Spare(), q.spare(q.Voters, q.Databases)
 	if q.Voters == 0 || now >= whole {
 		return nil

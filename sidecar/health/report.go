@@ -31,6 +31,7 @@ const (
 	// Notes: the region works, and an operator should look.
 
 	Stale
+	Machine
 	NoSuccessor
 	Promoting
 	LostFeatures

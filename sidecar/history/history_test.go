@@ -186,3 +186,41 @@ func TestRegionsConverge(t *testing.T) {
 		}
 	}
 }
+
+// A command whose calls have all succeeded is not done unless it says so, if it has further steps or has failed.
+func TestCommandConcludesItsAct(t *testing.T) {
+	h := startRegions(t, "r1")["r1"]
+	for name, tc := range map[string]struct {
+		steps   bool
+		call    error
+		outcome *historypb.ConcludeRequest // nil: the command is killed
+		want    string
+	}{
+		"killed":             {true, nil, nil, "unknown: " + unconcluded},
+		"done":               {true, nil, &historypb.ConcludeRequest{}, "done: "},
+		"failed later":       {true, nil, &historypb.ConcludeRequest{Failed: true, Error: []byte("late")}, "failed: late"},
+		"interrupted":        {true, nil, &historypb.ConcludeRequest{Failed: true, Interrupted: true, Error: []byte("signal")}, "unknown: signal"},
+		"refused":            {true, errors.New("no"), &historypb.ConcludeRequest{Failed: true, Error: []byte("refused: no")}, "failed: no"},
+		"one call, and fail": {false, nil, &historypb.ConcludeRequest{Failed: true, Error: []byte("late")}, "failed: late"},
+	} {
+		ctx := Describe(t.Context(), "alice@laptop", name, "")
+		if tc.steps {
+			ctx = InSteps(ctx)
+		}
+		md, _ := metadata.FromOutgoingContext(ctx)
+		ctx = metadata.NewIncomingContext(t.Context(), md)
+		h.Record(ctx, transfer)(tc.call)
+		for _, caller := range []context.Context{ctx, arrived(name, "")} { // the second is another run
+			if tc.outcome != nil {
+				if _, err := (adminService{history: h}).Conclude(caller, tc.outcome); err != nil {
+					t.Fatal(err)
+				}
+				tc.outcome = &historypb.ConcludeRequest{}
+			}
+		}
+		acts := slices.DeleteFunc(h.Newest(0), func(a Act) bool { return a.Command != name })
+		if len(acts) != 1 || string(acts[0].Outcome)+": "+acts[0].Error != tc.want {
+			t.Errorf("%s: got %+v, want %s", name, acts, tc.want)
+		}
+	}
+}

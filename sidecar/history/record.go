@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/history/historypb"
 )
 
 // The metadata with which a client describes its calls.
@@ -23,11 +24,17 @@ const (
 	clientKey  = "quorate-client-bin"
 	commandKey = "quorate-command-bin"
 	reasonKey  = "quorate-reason-bin"
+	stepsKey   = "quorate-steps"
 )
 
 // Describe returns a context whose gRPC calls a sidecar records as one act.
 func Describe(ctx context.Context, client, command, reason string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, runKey, rand.Text(), clientKey, printable(client), commandKey, printable(command), reasonKey, printable(reason))
+}
+
+// InSteps returns a context whose calls are only steps of their act. Its outcome is unknown until the client concludes it.
+func InSteps(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, stepsKey, "true")
 }
 
 // Record records that this region begins to serve a gRPC method, and returns the function that
@@ -38,18 +45,39 @@ func (h *History) Record(ctx context.Context, method string) (finish func(error)
 	return func(err error) {
 		outcome, problem := Done, ""
 		switch code := status.Code(err); {
+		case err == nil && len(metadata.ValueFromIncomingContext(ctx, stepsKey)) > 0:
+			outcome, problem = Unknown, unconcluded
 		case err == nil:
 		case ctx.Err() != nil, code == codes.Canceled, code == codes.DeadlineExceeded:
 			outcome, problem = Unknown, printable(status.Convert(err).Message())
 		default:
 			outcome, problem = Failed, printable(status.Convert(err).Message())
 		}
-		select {
-		case <-h.announce(h.store.end(act, outcome, problem)):
-		case <-time.After(answerWithin):
-		case <-ctx.Done():
-		}
+		h.spread(ctx, h.store.end(act, outcome, problem))
 	}
+}
+
+// spread waits a moment for a majority of the regions to have an act.
+func (h *History) spread(ctx context.Context, act Act) {
+	select {
+	case <-h.announce(act):
+	case <-time.After(answerWithin):
+	case <-ctx.Done():
+	}
+}
+
+// Conclude implements historypb.HistoryServer.
+func (s adminService) Conclude(ctx context.Context, r *historypb.ConcludeRequest) (*historypb.ConcludeReply, error) {
+	outcome := Done
+	if r.Interrupted {
+		outcome = Unknown
+	} else if r.Failed {
+		outcome = Failed
+	}
+	if act, revised := s.history.store.conclude(s.history.describe(ctx, "").ID, outcome, printable(string(r.Error))); revised {
+		s.history.spread(ctx, act)
+	}
+	return &historypb.ConcludeReply{}, nil
 }
 
 func (h *History) describe(ctx context.Context, method string) Act {

@@ -98,6 +98,21 @@ func (s *store) end(a Act, outcome Outcome, problem string) Act {
 	return s.revise(a, outcome, problem)
 }
 
+// conclude records the outcome that the client reports of an act, if this region has served it. A client that has
+// failed adds nothing to a call that has failed or was cut off.
+func (s *store) conclude(id string, outcome Outcome, problem string) (_ Act, revised bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.IndexFunc(s.acts, func(a Act) bool { return a.ID == id })
+	if i < 0 || outcome != Done && s.acts[i].Outcome != Done && s.acts[i].Error != unconcluded {
+		return Act{}, false
+	}
+	return s.revise(s.acts[i], outcome, problem), true
+}
+
+// unconcluded is the error of an act in steps whose calls have all succeeded so far.
+const unconcluded = "the command still runs, or has ended without saying how"
+
 // revise changes an act of this region. The caller holds mu.
 func (s *store) revise(a Act, outcome Outcome, problem string) Act {
 	i := slices.IndexFunc(s.acts, func(b Act) bool { return b.ID == a.ID })

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
@@ -71,6 +72,14 @@ func (r *Region) Apart() string {
 	default:
 		return fmt.Sprintf("frozen for a recovery from the loss of %s: repeat paxosctl recover apply, or run paxosctl recover cancel", strings.Join(s.Lost, ", "))
 	}
+}
+
+// Standing is Apart as admin.RegionStatus has it, for a run that is apart.
+func (r *Region) Standing() string {
+	if s, _ := r.now(); s.Phase == retired {
+		return admin.StandingRetired
+	}
+	return admin.StandingFrozen
 }
 
 func (r *Region) now() (state, Log) {

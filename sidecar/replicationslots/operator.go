@@ -31,19 +31,16 @@ func failed(err error) error {
 	} else if ok {
 		return status.Error(codes.FailedPrecondition, why.Message)
 	}
-	return status.Error(codes.FailedPrecondition, status.Convert(err).Message())
+	return admin.Refusal(err)
 }
 
 // leader returns the sidecar of the region that leads main; nil if that is this one.
 func (s *Service) leader() (slotspb.PeersClient, error) {
-	switch region := s.main.Leader(); region {
-	case "":
-		return nil, admin.ErrNoLeader
-	case s.cfg.Region.Region:
-		return nil, nil
-	default:
-		return s.peer(region)
+	_, conn, err := s.main.ToLeader()
+	if conn == nil {
+		return nil, err
 	}
+	return slotspb.NewPeersClient(conn), nil
 }
 
 // List implements slotspb.ReplicationSlotsServer. Without the leader's answer it lists what is recorded.

@@ -41,10 +41,10 @@ func (e *keptError) Error() string {
 	if busy, ok := errors.AsType[*catalog.BusyError](e.err); ok {
 		what = busy.Error()
 	}
-	return fmt.Sprintf("%s%s. Region %s takes writes again. Repeat the command when fewer clients write", admin.NotTransferred, what, e.region)
+	return fmt.Sprintf("%v, because %s. Region %s takes writes again. Repeat the command when fewer clients write", admin.ErrNotTransferred, what, e.region)
 }
 
-func (e *keptError) Unwrap() error { return e.err }
+func (e *keptError) Unwrap() []error { return []error{admin.ErrNotTransferred, e.err} }
 
 // handOver performs a planned transfer: writes stop, commits in flight become
 // effective, then the other region opens its term. If that takes too long, this region takes

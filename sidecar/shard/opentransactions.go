@@ -97,7 +97,7 @@ func (o *openTransactions) holdClients(ctx context.Context, to string) (since ti
 	if o.force {
 		since, release = clients.Hold(ctx, s.name, to)
 	} else if since, release, err = clients.Drain(ctx, s.name, to, o.until, o.awaited); err != nil {
-		return since, nil, fmt.Errorf("%s%w. Region %s still takes writes. Repeat the command with a longer --timeout, or with --force to end open transactions", admin.NotTransferred, err, s.cfg.Region)
+		return since, nil, fmt.Errorf("%w, because %w. Region %s still takes writes. Repeat the command with a longer --timeout, or with --force to end open transactions", admin.ErrNotTransferred, err, s.cfg.Region)
 	}
 	if counts {
 		if o.last, err = o.list(ctx, clients.Overdue(s.name)); err != nil {

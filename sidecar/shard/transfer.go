@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
@@ -69,7 +70,7 @@ func (s *Shard) Transfer(ctx context.Context, to, why string, force bool) (admin
 		leads := s.view.term.region
 		s.mu.Unlock()
 		if leads == s.cfg.Region {
-			return admin.Pause{}, fmt.Errorf("%sregion %s did not take writes: its log says why. Region %s leads again", admin.NotTransferred, to, leads)
+			return admin.Pause{}, fmt.Errorf("%w, because region %s did not take writes: its log says why. Region %s leads again", admin.ErrNotTransferred, to, leads)
 		}
 		if leads != to {
 			return admin.Pause{}, fmt.Errorf("leadership was handed to region %s, which did not take writes, and region %s leads now: the log of %[1]s says why", to, leads)
@@ -99,8 +100,9 @@ func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Re
 		return handedOver{}, &admin.CannotLeadError{Region: to, Reason: "it has no voter with a database"}
 	}
 	ask := func(ctx context.Context) admin.RegionStatus { return s.others.Ask(ctx, to, s.set.clusterID) }
-	if reason := awaitNear(ctx, func() admin.RegionStatus { return ask(ctx) }, near); reason != "" {
-		return handedOver{}, &admin.CannotLeadError{Region: to, Reason: reason}
+	var answer admin.RegionStatus
+	if reason := awaitNear(ctx, func() admin.RegionStatus { answer = ask(ctx); return answer }, near); reason != "" {
+		return handedOver{}, cannotLead(answer, reason)
 	}
 	latest := keepAsking(ctx, ask)
 	since, release, err := open.holdClients(ctx, to)
@@ -108,14 +110,24 @@ func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Re
 		latest()
 		return handedOver{}, err
 	}
-	if reason := unfit(latest(), near); reason != "" {
+	last := latest()
+	if reason := unfit(last, near); reason != "" {
 		release(true)
-		return handedOver{}, &admin.CannotLeadError{Region: to, Reason: reason}
+		return handedOver{}, cannotLead(*last, reason)
 	}
 	h, err := s.askHandOver(ctx, target, why, open.force)
 	release(s.leadsOn(ctx))
 	h.begun = Paused(h.begun, since)
 	return h, err
+}
+
+// cannotLead returns the refusal of a region, with the state of its database if that is the cause.
+func cannotLead(r admin.RegionStatus, reason string) error {
+	e := &admin.CannotLeadError{Region: r.Name, Reason: reason}
+	if r.Reachable && (!r.Healthy || r.State != admin.StateFollowing) {
+		e.State = r.State
+	}
+	return e
 }
 
 // leadsOn reports whether this region goes on leading after an attempt to hand over. It returns
@@ -347,7 +359,7 @@ const (
 // to a region.
 func (s *Shard) AskTransfer(ctx context.Context, to string, force bool) (admin.Pause, error) {
 	for try := 1; ; try++ {
-		pause, err := s.askTransferOf(ctx, s.RegionStatus().Leader, to, force)
+		pause, err := s.askTransferOnce(ctx, to, force)
 		if _, moved := errors.AsType[*admin.NotLeaderError](err); !moved && !errors.Is(err, admin.ErrNoLeader) || try == movedTries {
 			return pause, err
 		}
@@ -359,18 +371,18 @@ func (s *Shard) AskTransfer(ctx context.Context, to string, force bool) (admin.P
 	}
 }
 
-func (s *Shard) askTransferOf(ctx context.Context, leader, to string, force bool) (admin.Pause, error) {
-	switch leader {
-	case "":
-		return admin.Pause{}, admin.ErrNoLeader
-	case to:
-		return admin.Pause{}, nil
-	case s.cfg.Region:
-		return s.Transfer(ctx, to, requested(ctx, s.cfg.Region), force)
-	}
-	conn, err := s.others.Conn(leader)
-	if err != nil {
+// ToLeader is cluster.Regions.ToLeader for this shard.
+func (s *Shard) ToLeader() (region string, conn *grpc.ClientConn, err error) {
+	return s.others.ToLeader(s.group.Status())
+}
+
+func (s *Shard) askTransferOnce(ctx context.Context, to string, force bool) (admin.Pause, error) {
+	leader, conn, err := s.ToLeader()
+	switch {
+	case err != nil || leader == to:
 		return admin.Pause{}, err
+	case conn == nil:
+		return s.Transfer(ctx, to, requested(ctx, s.cfg.Region), force)
 	}
 	var r *sidecarpb.TransferReply
 	if s.IsMain() {
@@ -379,20 +391,21 @@ func (s *Shard) askTransferOf(ctx context.Context, leader, to string, force bool
 		r, err = sidecarpb.NewShardsClient(conn).Transfer(ctx, &sidecarpb.ShardTransferRequest{ClusterId: s.set.clusterID, Shard: s.name, To: to, Reason: requested(ctx, s.cfg.Region), Force: force})
 	}
 	if err != nil {
-		return admin.Pause{}, refusedTransfer(to, status.Convert(err).Message())
+		return admin.Pause{}, refusedTransfer(to, err)
 	}
 	return admin.Pause{Total: time.Duration(r.PauseNs), Drain: time.Duration(r.DrainNs), Ended: int(r.Ended)}, nil
 }
 
 // refusedTransfer returns the error that another region's sidecar answered.
-func refusedTransfer(to, message string) error {
-	if elsewhere, ok := strings.CutPrefix(message, (&admin.NotLeaderError{}).Error()); ok {
-		return &admin.NotLeaderError{Leader: elsewhere}
+func refusedTransfer(to string, err error) error {
+	reason, message := admin.ReasonOf(err), status.Convert(err).Message()
+	switch reason.GetCode() {
+	case admin.ReasonNotLeader:
+		return &admin.NotLeaderError{Leader: reason.GetRegion()}
+	case admin.ReasonNotTransferred:
+		return fmt.Errorf("%w%s", admin.ErrNotTransferred, strings.TrimPrefix(message, admin.ErrNotTransferred.Error()))
 	}
-	if strings.HasPrefix(message, admin.NotTransferred) {
-		return errors.New(message)
-	}
-	return &admin.CannotLeadError{Region: to, Reason: message}
+	return &admin.CannotLeadError{Region: to, Reason: strings.TrimPrefix(message, (&admin.CannotLeadError{Region: to}).Error()), State: reason.GetState()}
 }
 
 // Relieve hands the shards that this region leads to others, because its database is about

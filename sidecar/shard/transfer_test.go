@@ -139,7 +139,7 @@ func TestRegionFailsWhileClientsGetReady(t *testing.T) {
 // to lead.
 func TestRefusedTransfer(t *testing.T) {
 	for _, said := range []error{&admin.NotLeaderError{Leader: "r2"}, &admin.CannotLeadError{Region: "r3", Reason: "it is seeding"}} {
-		err := refusedTransfer("r3", said.Error())
+		err := refusedTransfer("r3", admin.Refusal(said))
 		_, moved := errors.AsType[*admin.NotLeaderError](err)
 		if _, want := said.(*admin.NotLeaderError); moved != want || !strings.Contains(err.Error(), said.Error()) {
 			t.Errorf("%v: %v", said, err)
@@ -147,7 +147,7 @@ func TestRefusedTransfer(t *testing.T) {
 	}
 	kept := &keptError{"r1", fmt.Errorf("close the fence: %w", &catalog.BusyError{Open: 3, Committing: 2})}
 	const want = "not transferred, because 3 transactions did not end in time, 2 of them in COMMIT. Region r1 takes writes again"
-	if err := refusedTransfer("r3", kept.Error()); !strings.HasPrefix(err.Error(), want) {
+	if err := refusedTransfer("r3", admin.Refusal(kept)); !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("a leader that gave up: %v", err)
 	}
 }

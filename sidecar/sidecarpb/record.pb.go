@@ -71,6 +71,7 @@ type ReadRecordReply struct {
 	FromLeader    bool                   `protobuf:"varint,2,opt,name=from_leader,json=fromLeader,proto3" json:"from_leader,omitempty"` // otherwise it may be out of date
 	File          []byte                 `protobuf:"bytes,3,opt,name=file,proto3" json:"file,omitempty"`                                // regions and shared settings in the region.yaml of the region that answers
 	Peers         []string               `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`                              // addresses at which the regions can be asked to enroll a machine
+	Authorities   []byte                 `protobuf:"bytes,5,opt,name=authorities,proto3" json:"authorities,omitempty"`                  // PEM: the CAs that the answering region trusts; empty without TLS
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,6 +130,13 @@ func (x *ReadRecordReply) GetFile() []byte {
 func (x *ReadRecordReply) GetPeers() []string {
 	if x != nil {
 		return x.Peers
+	}
+	return nil
+}
+
+func (x *ReadRecordReply) GetAuthorities() []byte {
+	if x != nil {
+		return x.Authorities
 	}
 	return nil
 }
@@ -536,7 +544,7 @@ const file_record_proto_rawDesc = "" +
 	"\frecord.proto\x12\x0fquorate.sidecar\"2\n" +
 	"\x11ReadRecordRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"|\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x9e\x01\n" +
 	"\x0fReadRecordReply\x12\x1e\n" +
 	"\n" +
 	"membership\x18\x01 \x01(\fR\n" +
@@ -544,7 +552,8 @@ const file_record_proto_rawDesc = "" +
 	"\vfrom_leader\x18\x02 \x01(\bR\n" +
 	"fromLeader\x12\x12\n" +
 	"\x04file\x18\x03 \x01(\fR\x04file\x12\x14\n" +
-	"\x05peers\x18\x04 \x03(\tR\x05peers\"|\n" +
+	"\x05peers\x18\x04 \x03(\tR\x05peers\x12 \n" +
+	"\vauthorities\x18\x05 \x01(\fR\vauthorities\"|\n" +
 	"\x14ProposeRecordRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +

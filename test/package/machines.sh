@@ -177,8 +177,6 @@ write 1 2 3
 start 4
 follow 'One more region' 2
 regions=4
-# So that paxosctl works on every machine.
-for n in 2 3 4; do install -m 0600 "$root"/m1/etc/quorate/paxosctl.{crt,key} "$root/m$n/etc/quorate/"; done
 until_true 60 "the cluster is healthy" healthy 4
 write 4
 

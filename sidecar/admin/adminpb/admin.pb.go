@@ -272,14 +272,17 @@ type RegionStatus struct {
 	State         string                 `protobuf:"bytes,16,opt,name=state,proto3" json:"state,omitempty"`          // starting, seeding, following, promoting, leading, demoting, repairing, stopped
 	Reachable     bool                   `protobuf:"varint,17,opt,name=reachable,proto3" json:"reachable,omitempty"` // false: the rest is what was last heard of it
 	CaughtUp      bool                   `protobuf:"varint,18,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
-	Base          uint64                 `protobuf:"varint,19,opt,name=base,proto3" json:"base,omitempty"`                                  // the log holds the slots above it
-	VoidEntries   uint64                 `protobuf:"varint,20,opt,name=void_entries,json=voidEntries,proto3" json:"void_entries,omitempty"` // delivered since start
-	Kind          string                 `protobuf:"bytes,21,opt,name=kind,proto3" json:"kind,omitempty"`                                   // voter, witness, learner
-	Durable       uint64                 `protobuf:"varint,22,opt,name=durable,proto3" json:"durable,omitempty"`                            // the database has everything up to here on disk; 0: none, or not known
-	LogBytes      uint64                 `protobuf:"varint,23,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`          // that the log takes on disk
-	Discarded     string                 `protobuf:"bytes,24,opt,name=discarded,proto3" json:"discarded,omitempty"`                         // file, at that region, of the transactions it discarded last; empty: none
-	LogLevel      uint32                 `protobuf:"varint,25,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`          // what the log may hold, as far as this region's database knows; 0: not known
-	Unapplied     string                 `protobuf:"bytes,30,opt,name=unapplied,proto3" json:"unapplied,omitempty"`                         // the last entry that replay could not apply there, and what became of it; empty: none of late
+	Base          uint64                 `protobuf:"varint,19,opt,name=base,proto3" json:"base,omitempty"`                                          // the log holds the slots above it
+	VoidEntries   uint64                 `protobuf:"varint,20,opt,name=void_entries,json=voidEntries,proto3" json:"void_entries,omitempty"`         // delivered since start
+	Kind          string                 `protobuf:"bytes,21,opt,name=kind,proto3" json:"kind,omitempty"`                                           // voter, witness, learner
+	Durable       uint64                 `protobuf:"varint,22,opt,name=durable,proto3" json:"durable,omitempty"`                                    // the database has everything up to here on disk; 0: none, or not known
+	LogBytes      uint64                 `protobuf:"varint,23,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`                  // that the log takes on disk
+	Discarded     string                 `protobuf:"bytes,24,opt,name=discarded,proto3" json:"discarded,omitempty"`                                 // file, at that region, of the transactions it discarded last; empty: none
+	LogLevel      uint32                 `protobuf:"varint,25,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`                  // what the log may hold, as far as this region's database knows; 0: not known
+	Unapplied     string                 `protobuf:"bytes,30,opt,name=unapplied,proto3" json:"unapplied,omitempty"`                                 // the last entry that replay could not apply there, and what became of it; empty: none of late
+	Unfit         string                 `protobuf:"bytes,31,opt,name=unfit,proto3" json:"unfit,omitempty"`                                         // why it should not lead, although it is healthy
+	Standing      string                 `protobuf:"bytes,32,opt,name=standing,proto3" json:"standing,omitempty"`                                   // why it takes no part in the cluster: invited, joining, stale, refused, removed, frozen or retired
+	SilentSinceNs int64                  `protobuf:"varint,33,opt,name=silent_since_ns,json=silentSinceNs,proto3" json:"silent_since_ns,omitempty"` // since 1970; 0: it answers, or that is not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -496,6 +499,88 @@ func (x *RegionStatus) GetUnapplied() string {
 	return ""
 }
 
+func (x *RegionStatus) GetUnfit() string {
+	if x != nil {
+		return x.Unfit
+	}
+	return ""
+}
+
+func (x *RegionStatus) GetStanding() string {
+	if x != nil {
+		return x.Standing
+	}
+	return ""
+}
+
+func (x *RegionStatus) GetSilentSinceNs() int64 {
+	if x != nil {
+		return x.SilentSinceNs
+	}
+	return 0
+}
+
+// Reason is a detail of an error, on which callers act instead of its text.
+type Reason struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"` // see package admin
+	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // as in RegionStatus
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reason) Reset() {
+	*x = Reason{}
+	mi := &file_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reason) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reason) ProtoMessage() {}
+
+func (x *Reason) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reason.ProtoReflect.Descriptor instead.
+func (*Reason) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Reason) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Reason) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Reason) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
 type LeaderRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -504,7 +589,7 @@ type LeaderRequest struct {
 
 func (x *LeaderRequest) Reset() {
 	*x = LeaderRequest{}
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +601,7 @@ func (x *LeaderRequest) String() string {
 func (*LeaderRequest) ProtoMessage() {}
 
 func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +614,7 @@ func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderRequest.ProtoReflect.Descriptor instead.
 func (*LeaderRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{4}
+	return file_admin_proto_rawDescGZIP(), []int{5}
 }
 
 type LeaderResponse struct {
@@ -542,7 +627,7 @@ type LeaderResponse struct {
 
 func (x *LeaderResponse) Reset() {
 	*x = LeaderResponse{}
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +639,7 @@ func (x *LeaderResponse) String() string {
 func (*LeaderResponse) ProtoMessage() {}
 
 func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +652,7 @@ func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderResponse.ProtoReflect.Descriptor instead.
 func (*LeaderResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{5}
+	return file_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LeaderResponse) GetRegion() string {
@@ -594,7 +679,7 @@ type TransferRequest struct {
 
 func (x *TransferRequest) Reset() {
 	*x = TransferRequest{}
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -606,7 +691,7 @@ func (x *TransferRequest) String() string {
 func (*TransferRequest) ProtoMessage() {}
 
 func (x *TransferRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -619,7 +704,7 @@ func (x *TransferRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRequest.ProtoReflect.Descriptor instead.
 func (*TransferRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{6}
+	return file_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TransferRequest) GetTo() string {
@@ -649,7 +734,7 @@ type TransferResponse struct {
 
 func (x *TransferResponse) Reset() {
 	*x = TransferResponse{}
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +746,7 @@ func (x *TransferResponse) String() string {
 func (*TransferResponse) ProtoMessage() {}
 
 func (x *TransferResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +759,7 @@ func (x *TransferResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferResponse.ProtoReflect.Descriptor instead.
 func (*TransferResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{7}
+	return file_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TransferResponse) GetFrom() string {
@@ -725,7 +810,7 @@ type LogReadRequest struct {
 
 func (x *LogReadRequest) Reset() {
 	*x = LogReadRequest{}
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +822,7 @@ func (x *LogReadRequest) String() string {
 func (*LogReadRequest) ProtoMessage() {}
 
 func (x *LogReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +835,7 @@ func (x *LogReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogReadRequest.ProtoReflect.Descriptor instead.
 func (*LogReadRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{8}
+	return file_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LogReadRequest) GetFrom() uint64 {
@@ -812,7 +897,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +909,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +922,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{9}
+	return file_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LogEntry) GetSlot() uint64 {
@@ -962,7 +1047,7 @@ type TableRows struct {
 
 func (x *TableRows) Reset() {
 	*x = TableRows{}
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1059,7 @@ func (x *TableRows) String() string {
 func (*TableRows) ProtoMessage() {}
 
 func (x *TableRows) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1072,7 @@ func (x *TableRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableRows.ProtoReflect.Descriptor instead.
 func (*TableRows) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{10}
+	return file_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TableRows) GetTable() string {
@@ -1013,7 +1098,7 @@ type MemberApplyRequest struct {
 
 func (x *MemberApplyRequest) Reset() {
 	*x = MemberApplyRequest{}
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1110,7 @@ func (x *MemberApplyRequest) String() string {
 func (*MemberApplyRequest) ProtoMessage() {}
 
 func (x *MemberApplyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1123,7 @@ func (x *MemberApplyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberApplyRequest.ProtoReflect.Descriptor instead.
 func (*MemberApplyRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{11}
+	return file_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MemberApplyRequest) GetDryRun() bool {
@@ -1057,7 +1142,7 @@ type MemberApplyResponse struct {
 
 func (x *MemberApplyResponse) Reset() {
 	*x = MemberApplyResponse{}
-	mi := &file_admin_proto_msgTypes[12]
+	mi := &file_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1069,7 +1154,7 @@ func (x *MemberApplyResponse) String() string {
 func (*MemberApplyResponse) ProtoMessage() {}
 
 func (x *MemberApplyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[12]
+	mi := &file_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1082,7 +1167,7 @@ func (x *MemberApplyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberApplyResponse.ProtoReflect.Descriptor instead.
 func (*MemberApplyResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{12}
+	return file_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MemberApplyResponse) GetChanges() []string {
@@ -1100,7 +1185,7 @@ type VersionRequest struct {
 
 func (x *VersionRequest) Reset() {
 	*x = VersionRequest{}
-	mi := &file_admin_proto_msgTypes[13]
+	mi := &file_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1197,7 @@ func (x *VersionRequest) String() string {
 func (*VersionRequest) ProtoMessage() {}
 
 func (x *VersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[13]
+	mi := &file_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1210,7 @@ func (x *VersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionRequest.ProtoReflect.Descriptor instead.
 func (*VersionRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{13}
+	return file_admin_proto_rawDescGZIP(), []int{14}
 }
 
 type VersionResponse struct {
@@ -1141,7 +1226,7 @@ type VersionResponse struct {
 
 func (x *VersionResponse) Reset() {
 	*x = VersionResponse{}
-	mi := &file_admin_proto_msgTypes[14]
+	mi := &file_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1238,7 @@ func (x *VersionResponse) String() string {
 func (*VersionResponse) ProtoMessage() {}
 
 func (x *VersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[14]
+	mi := &file_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1251,7 @@ func (x *VersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionResponse.ProtoReflect.Descriptor instead.
 func (*VersionResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{14}
+	return file_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VersionResponse) GetVersion() string {
@@ -1212,7 +1297,7 @@ type GatewayRequest struct {
 
 func (x *GatewayRequest) Reset() {
 	*x = GatewayRequest{}
-	mi := &file_admin_proto_msgTypes[15]
+	mi := &file_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1309,7 @@ func (x *GatewayRequest) String() string {
 func (*GatewayRequest) ProtoMessage() {}
 
 func (x *GatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[15]
+	mi := &file_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1322,7 @@ func (x *GatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayRequest.ProtoReflect.Descriptor instead.
 func (*GatewayRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{15}
+	return file_admin_proto_rawDescGZIP(), []int{16}
 }
 
 type GatewayResponse struct {
@@ -1250,7 +1335,7 @@ type GatewayResponse struct {
 
 func (x *GatewayResponse) Reset() {
 	*x = GatewayResponse{}
-	mi := &file_admin_proto_msgTypes[16]
+	mi := &file_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1262,7 +1347,7 @@ func (x *GatewayResponse) String() string {
 func (*GatewayResponse) ProtoMessage() {}
 
 func (x *GatewayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[16]
+	mi := &file_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1275,7 +1360,7 @@ func (x *GatewayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayResponse.ProtoReflect.Descriptor instead.
 func (*GatewayResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{16}
+	return file_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GatewayResponse) GetAddress() string {
@@ -1316,7 +1401,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\rR\treplicaId\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xeb\x05\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xc5\x06\n" +
 	"\fRegionStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1346,7 +1431,14 @@ const file_admin_proto_rawDesc = "" +
 	"\tlog_bytes\x18\x17 \x01(\x04R\blogBytes\x12\x1c\n" +
 	"\tdiscarded\x18\x18 \x01(\tR\tdiscarded\x12\x1b\n" +
 	"\tlog_level\x18\x19 \x01(\rR\blogLevel\x12\x1c\n" +
-	"\tunapplied\x18\x1e \x01(\tR\tunapplied\"\x0f\n" +
+	"\tunapplied\x18\x1e \x01(\tR\tunapplied\x12\x14\n" +
+	"\x05unfit\x18\x1f \x01(\tR\x05unfit\x12\x1a\n" +
+	"\bstanding\x18  \x01(\tR\bstanding\x12&\n" +
+	"\x0fsilent_since_ns\x18! \x01(\x03R\rsilentSinceNs\"J\n" +
+	"\x06Reason\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x12\x16\n" +
+	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\"\x0f\n" +
 	"\rLeaderRequest\"D\n" +
 	"\x0eLeaderResponse\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1a\n" +
@@ -1424,46 +1516,47 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_admin_proto_goTypes = []any{
 	(*StatusRequest)(nil),         // 0: quorate.admin.v1.StatusRequest
 	(*StatusResponse)(nil),        // 1: quorate.admin.v1.StatusResponse
 	(*Member)(nil),                // 2: quorate.admin.v1.Member
 	(*RegionStatus)(nil),          // 3: quorate.admin.v1.RegionStatus
-	(*LeaderRequest)(nil),         // 4: quorate.admin.v1.LeaderRequest
-	(*LeaderResponse)(nil),        // 5: quorate.admin.v1.LeaderResponse
-	(*TransferRequest)(nil),       // 6: quorate.admin.v1.TransferRequest
-	(*TransferResponse)(nil),      // 7: quorate.admin.v1.TransferResponse
-	(*LogReadRequest)(nil),        // 8: quorate.admin.v1.LogReadRequest
-	(*LogEntry)(nil),              // 9: quorate.admin.v1.LogEntry
-	(*TableRows)(nil),             // 10: quorate.admin.v1.TableRows
-	(*MemberApplyRequest)(nil),    // 11: quorate.admin.v1.MemberApplyRequest
-	(*MemberApplyResponse)(nil),   // 12: quorate.admin.v1.MemberApplyResponse
-	(*VersionRequest)(nil),        // 13: quorate.admin.v1.VersionRequest
-	(*VersionResponse)(nil),       // 14: quorate.admin.v1.VersionResponse
-	(*GatewayRequest)(nil),        // 15: quorate.admin.v1.GatewayRequest
-	(*GatewayResponse)(nil),       // 16: quorate.admin.v1.GatewayResponse
-	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(*Reason)(nil),                // 4: quorate.admin.v1.Reason
+	(*LeaderRequest)(nil),         // 5: quorate.admin.v1.LeaderRequest
+	(*LeaderResponse)(nil),        // 6: quorate.admin.v1.LeaderResponse
+	(*TransferRequest)(nil),       // 7: quorate.admin.v1.TransferRequest
+	(*TransferResponse)(nil),      // 8: quorate.admin.v1.TransferResponse
+	(*LogReadRequest)(nil),        // 9: quorate.admin.v1.LogReadRequest
+	(*LogEntry)(nil),              // 10: quorate.admin.v1.LogEntry
+	(*TableRows)(nil),             // 11: quorate.admin.v1.TableRows
+	(*MemberApplyRequest)(nil),    // 12: quorate.admin.v1.MemberApplyRequest
+	(*MemberApplyResponse)(nil),   // 13: quorate.admin.v1.MemberApplyResponse
+	(*VersionRequest)(nil),        // 14: quorate.admin.v1.VersionRequest
+	(*VersionResponse)(nil),       // 15: quorate.admin.v1.VersionResponse
+	(*GatewayRequest)(nil),        // 16: quorate.admin.v1.GatewayRequest
+	(*GatewayResponse)(nil),       // 17: quorate.admin.v1.GatewayResponse
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
 }
 var file_admin_proto_depIdxs = []int32{
 	3,  // 0: quorate.admin.v1.StatusResponse.regions:type_name -> quorate.admin.v1.RegionStatus
 	2,  // 1: quorate.admin.v1.StatusResponse.members:type_name -> quorate.admin.v1.Member
-	17, // 2: quorate.admin.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	10, // 3: quorate.admin.v1.LogEntry.tables:type_name -> quorate.admin.v1.TableRows
+	18, // 2: quorate.admin.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	11, // 3: quorate.admin.v1.LogEntry.tables:type_name -> quorate.admin.v1.TableRows
 	0,  // 4: quorate.admin.v1.Admin.Status:input_type -> quorate.admin.v1.StatusRequest
-	4,  // 5: quorate.admin.v1.Admin.Leader:input_type -> quorate.admin.v1.LeaderRequest
-	6,  // 6: quorate.admin.v1.Admin.Transfer:input_type -> quorate.admin.v1.TransferRequest
-	8,  // 7: quorate.admin.v1.Admin.LogRead:input_type -> quorate.admin.v1.LogReadRequest
-	11, // 8: quorate.admin.v1.Admin.MemberApply:input_type -> quorate.admin.v1.MemberApplyRequest
-	13, // 9: quorate.admin.v1.Admin.Version:input_type -> quorate.admin.v1.VersionRequest
-	15, // 10: quorate.admin.v1.Admin.Gateway:input_type -> quorate.admin.v1.GatewayRequest
+	5,  // 5: quorate.admin.v1.Admin.Leader:input_type -> quorate.admin.v1.LeaderRequest
+	7,  // 6: quorate.admin.v1.Admin.Transfer:input_type -> quorate.admin.v1.TransferRequest
+	9,  // 7: quorate.admin.v1.Admin.LogRead:input_type -> quorate.admin.v1.LogReadRequest
+	12, // 8: quorate.admin.v1.Admin.MemberApply:input_type -> quorate.admin.v1.MemberApplyRequest
+	14, // 9: quorate.admin.v1.Admin.Version:input_type -> quorate.admin.v1.VersionRequest
+	16, // 10: quorate.admin.v1.Admin.Gateway:input_type -> quorate.admin.v1.GatewayRequest
 	1,  // 11: quorate.admin.v1.Admin.Status:output_type -> quorate.admin.v1.StatusResponse
-	5,  // 12: quorate.admin.v1.Admin.Leader:output_type -> quorate.admin.v1.LeaderResponse
-	7,  // 13: quorate.admin.v1.Admin.Transfer:output_type -> quorate.admin.v1.TransferResponse
-	9,  // 14: quorate.admin.v1.Admin.LogRead:output_type -> quorate.admin.v1.LogEntry
-	12, // 15: quorate.admin.v1.Admin.MemberApply:output_type -> quorate.admin.v1.MemberApplyResponse
-	14, // 16: quorate.admin.v1.Admin.Version:output_type -> quorate.admin.v1.VersionResponse
-	16, // 17: quorate.admin.v1.Admin.Gateway:output_type -> quorate.admin.v1.GatewayResponse
+	6,  // 12: quorate.admin.v1.Admin.Leader:output_type -> quorate.admin.v1.LeaderResponse
+	8,  // 13: quorate.admin.v1.Admin.Transfer:output_type -> quorate.admin.v1.TransferResponse
+	10, // 14: quorate.admin.v1.Admin.LogRead:output_type -> quorate.admin.v1.LogEntry
+	13, // 15: quorate.admin.v1.Admin.MemberApply:output_type -> quorate.admin.v1.MemberApplyResponse
+	15, // 16: quorate.admin.v1.Admin.Version:output_type -> quorate.admin.v1.VersionResponse
+	17, // 17: quorate.admin.v1.Admin.Gateway:output_type -> quorate.admin.v1.GatewayResponse
 	11, // [11:18] is the sub-list for method output_type
 	4,  // [4:11] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
@@ -1482,7 +1575,7 @@ func file_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

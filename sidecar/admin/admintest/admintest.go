@@ -6,6 +6,7 @@ package admintest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -234,7 +235,7 @@ func (r *Region) Transfer(ctx context.Context, to string, _ bool) (admin.Pause, 
 		return admin.Pause{}, &admin.NotLeaderError{Leader: leader}
 	}
 	if c.TransferFails != "" {
-		return admin.Pause{}, errors.New(admin.NotTransferred + c.TransferFails)
+		return admin.Pause{}, fmt.Errorf("%w, because %s", admin.ErrNotTransferred, c.TransferFails)
 	}
 	set := func(name string) {
 		c.mu.Lock()

@@ -275,6 +275,171 @@ func (x *RoundTripsReply) GetNanoseconds() map[string]int64 {
 	return nil
 }
 
+type CapacityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CapacityRequest) Reset() {
+	*x = CapacityRequest{}
+	mi := &file_console_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CapacityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CapacityRequest) ProtoMessage() {}
+
+func (x *CapacityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_console_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CapacityRequest.ProtoReflect.Descriptor instead.
+func (*CapacityRequest) Descriptor() ([]byte, []int) {
+	return file_console_proto_rawDescGZIP(), []int{5}
+}
+
+type CapacityReply struct {
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	ServerDisk         *Disk                  `protobuf:"bytes,1,opt,name=server_disk,json=serverDisk,proto3" json:"server_disk,omitempty"` // of PostgreSQL's data directory; unset: there is none, or it is not known
+	LogDisk            *Disk                  `protobuf:"bytes,2,opt,name=log_disk,json=logDisk,proto3" json:"log_disk,omitempty"`          // of the log's directories, the one with the least room
+	LogBytes           int64                  `protobuf:"varint,3,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
+	LogBytesMax        int64                  `protobuf:"varint,4,opt,name=log_bytes_max,json=logBytesMax,proto3" json:"log_bytes_max,omitempty"`
+	CertificateExpires int64                  `protobuf:"varint,5,opt,name=certificate_expires,json=certificateExpires,proto3" json:"certificate_expires,omitempty"` // in seconds since 1970; 0 without TLS
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *CapacityReply) Reset() {
+	*x = CapacityReply{}
+	mi := &file_console_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CapacityReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CapacityReply) ProtoMessage() {}
+
+func (x *CapacityReply) ProtoReflect() protoreflect.Message {
+	mi := &file_console_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CapacityReply.ProtoReflect.Descriptor instead.
+func (*CapacityReply) Descriptor() ([]byte, []int) {
+	return file_console_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *CapacityReply) GetServerDisk() *Disk {
+	if x != nil {
+		return x.ServerDisk
+	}
+	return nil
+}
+
+func (x *CapacityReply) GetLogDisk() *Disk {
+	if x != nil {
+		return x.LogDisk
+	}
+	return nil
+}
+
+func (x *CapacityReply) GetLogBytes() int64 {
+	if x != nil {
+		return x.LogBytes
+	}
+	return 0
+}
+
+func (x *CapacityReply) GetLogBytesMax() int64 {
+	if x != nil {
+		return x.LogBytesMax
+	}
+	return 0
+}
+
+func (x *CapacityReply) GetCertificateExpires() int64 {
+	if x != nil {
+		return x.CertificateExpires
+	}
+	return 0
+}
+
+// Disk is in bytes.
+type Disk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Free          int64                  `protobuf:"varint,1,opt,name=free,proto3" json:"free,omitempty"`
+	Size          int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Disk) Reset() {
+	*x = Disk{}
+	mi := &file_console_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Disk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Disk) ProtoMessage() {}
+
+func (x *Disk) ProtoReflect() protoreflect.Message {
+	mi := &file_console_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Disk.ProtoReflect.Descriptor instead.
+func (*Disk) Descriptor() ([]byte, []int) {
+	return file_console_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Disk) GetFree() int64 {
+	if x != nil {
+		return x.Free
+	}
+	return 0
+}
+
+func (x *Disk) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 var File_console_proto protoreflect.FileDescriptor
 
 const file_console_proto_rawDesc = "" +
@@ -298,11 +463,23 @@ const file_console_proto_rawDesc = "" +
 	"\vnanoseconds\x18\x01 \x03(\v21.quorate.console.RoundTripsReply.NanosecondsEntryR\vnanoseconds\x1a>\n" +
 	"\x10NanosecondsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xab\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x11\n" +
+	"\x0fCapacityRequest\"\xeb\x01\n" +
+	"\rCapacityReply\x126\n" +
+	"\vserver_disk\x18\x01 \x01(\v2\x15.quorate.console.DiskR\n" +
+	"serverDisk\x120\n" +
+	"\blog_disk\x18\x02 \x01(\v2\x15.quorate.console.DiskR\alogDisk\x12\x1b\n" +
+	"\tlog_bytes\x18\x03 \x01(\x03R\blogBytes\x12\"\n" +
+	"\rlog_bytes_max\x18\x04 \x01(\x03R\vlogBytesMax\x12/\n" +
+	"\x13certificate_expires\x18\x05 \x01(\x03R\x12certificateExpires\".\n" +
+	"\x04Disk\x12\x12\n" +
+	"\x04free\x18\x01 \x01(\x03R\x04free\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size2\xf9\x01\n" +
 	"\aConsole\x12L\n" +
 	"\bActivity\x12 .quorate.console.ActivityRequest\x1a\x1e.quorate.console.ActivityReply\x12R\n" +
 	"\n" +
-	"RoundTrips\x12\".quorate.console.RoundTripsRequest\x1a .quorate.console.RoundTripsReplyB#Z!quorate/sidecar/console/consolepbb\x06proto3"
+	"RoundTrips\x12\".quorate.console.RoundTripsRequest\x1a .quorate.console.RoundTripsReply\x12L\n" +
+	"\bCapacity\x12 .quorate.console.CapacityRequest\x1a\x1e.quorate.console.CapacityReplyB#Z!quorate/sidecar/console/consolepbb\x06proto3"
 
 var (
 	file_console_proto_rawDescOnce sync.Once
@@ -316,28 +493,35 @@ func file_console_proto_rawDescGZIP() []byte {
 	return file_console_proto_rawDescData
 }
 
-var file_console_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_console_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_console_proto_goTypes = []any{
 	(*ActivityRequest)(nil),   // 0: quorate.console.ActivityRequest
 	(*ActivityReply)(nil),     // 1: quorate.console.ActivityReply
 	(*Commit)(nil),            // 2: quorate.console.Commit
 	(*RoundTripsRequest)(nil), // 3: quorate.console.RoundTripsRequest
 	(*RoundTripsReply)(nil),   // 4: quorate.console.RoundTripsReply
-	nil,                       // 5: quorate.console.RoundTripsReply.NanosecondsEntry
+	(*CapacityRequest)(nil),   // 5: quorate.console.CapacityRequest
+	(*CapacityReply)(nil),     // 6: quorate.console.CapacityReply
+	(*Disk)(nil),              // 7: quorate.console.Disk
+	nil,                       // 8: quorate.console.RoundTripsReply.NanosecondsEntry
 }
 var file_console_proto_depIdxs = []int32{
 	2, // 0: quorate.console.ActivityReply.newest:type_name -> quorate.console.Commit
 	2, // 1: quorate.console.ActivityReply.slowest:type_name -> quorate.console.Commit
-	5, // 2: quorate.console.RoundTripsReply.nanoseconds:type_name -> quorate.console.RoundTripsReply.NanosecondsEntry
-	0, // 3: quorate.console.Console.Activity:input_type -> quorate.console.ActivityRequest
-	3, // 4: quorate.console.Console.RoundTrips:input_type -> quorate.console.RoundTripsRequest
-	1, // 5: quorate.console.Console.Activity:output_type -> quorate.console.ActivityReply
-	4, // 6: quorate.console.Console.RoundTrips:output_type -> quorate.console.RoundTripsReply
-	5, // [5:7] is the sub-list for method output_type
-	3, // [3:5] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	8, // 2: quorate.console.RoundTripsReply.nanoseconds:type_name -> quorate.console.RoundTripsReply.NanosecondsEntry
+	7, // 3: quorate.console.CapacityReply.server_disk:type_name -> quorate.console.Disk
+	7, // 4: quorate.console.CapacityReply.log_disk:type_name -> quorate.console.Disk
+	0, // 5: quorate.console.Console.Activity:input_type -> quorate.console.ActivityRequest
+	3, // 6: quorate.console.Console.RoundTrips:input_type -> quorate.console.RoundTripsRequest
+	5, // 7: quorate.console.Console.Capacity:input_type -> quorate.console.CapacityRequest
+	1, // 8: quorate.console.Console.Activity:output_type -> quorate.console.ActivityReply
+	4, // 9: quorate.console.Console.RoundTrips:output_type -> quorate.console.RoundTripsReply
+	6, // 10: quorate.console.Console.Capacity:output_type -> quorate.console.CapacityReply
+	8, // [8:11] is the sub-list for method output_type
+	5, // [5:8] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_console_proto_init() }
@@ -351,7 +535,7 @@ func file_console_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_console_proto_rawDesc), len(file_console_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Console_Activity_FullMethodName   = "/quorate.console.Console/Activity"
 	Console_RoundTrips_FullMethodName = "/quorate.console.Console/RoundTrips"
+	Console_Capacity_FullMethodName   = "/quorate.console.Console/Capacity"
 )
 
 // ConsoleClient is the client API for Console service.
@@ -33,6 +34,8 @@ type ConsoleClient interface {
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityReply, error)
 	// RoundTrips measures the round trip from this region to each other one.
 	RoundTrips(ctx context.Context, in *RoundTripsRequest, opts ...grpc.CallOption) (*RoundTripsReply, error)
+	// Capacity reports what can run out in this region.
+	Capacity(ctx context.Context, in *CapacityRequest, opts ...grpc.CallOption) (*CapacityReply, error)
 }
 
 type consoleClient struct {
@@ -63,6 +66,16 @@ func (c *consoleClient) RoundTrips(ctx context.Context, in *RoundTripsRequest, o
 	return out, nil
 }
 
+func (c *consoleClient) Capacity(ctx context.Context, in *CapacityRequest, opts ...grpc.CallOption) (*CapacityReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CapacityReply)
+	err := c.cc.Invoke(ctx, Console_Capacity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ConsoleServer is the server API for Console service.
 // All implementations must embed UnimplementedConsoleServer
 // for forward compatibility.
@@ -71,6 +84,8 @@ type ConsoleServer interface {
 	Activity(context.Context, *ActivityRequest) (*ActivityReply, error)
 	// RoundTrips measures the round trip from this region to each other one.
 	RoundTrips(context.Context, *RoundTripsRequest) (*RoundTripsReply, error)
+	// Capacity reports what can run out in this region.
+	Capacity(context.Context, *CapacityRequest) (*CapacityReply, error)
 	mustEmbedUnimplementedConsoleServer()
 }
 
@@ -86,6 +101,9 @@ func (UnimplementedConsoleServer) Activity(context.Context, *ActivityRequest) (*
 }
 func (UnimplementedConsoleServer) RoundTrips(context.Context, *RoundTripsRequest) (*RoundTripsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RoundTrips not implemented")
+}
+func (UnimplementedConsoleServer) Capacity(context.Context, *CapacityRequest) (*CapacityReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Capacity not implemented")
 }
 func (UnimplementedConsoleServer) mustEmbedUnimplementedConsoleServer() {}
 func (UnimplementedConsoleServer) testEmbeddedByValue()                 {}
@@ -144,6 +162,24 @@ func _Console_RoundTrips_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Console_Capacity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CapacityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).Capacity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_Capacity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).Capacity(ctx, req.(*CapacityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Console_ServiceDesc is the grpc.ServiceDesc for Console service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -158,6 +194,10 @@ var Console_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RoundTrips",
 			Handler:    _Console_RoundTrips_Handler,
+		},
+		{
+			MethodName: "Capacity",
+			Handler:    _Console_Capacity_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

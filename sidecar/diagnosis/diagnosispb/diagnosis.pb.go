@@ -208,6 +208,7 @@ type Report struct {
 	Clock         *Offset                `protobuf:"bytes,10,opt,name=clock,proto3" json:"clock,omitempty"`                                                                                                  // from the clock of the caller; unset: not measured
 	TypeOids      map[string]uint32      `protobuf:"bytes,11,rep,name=type_oids,json=typeOids,proto3" json:"type_oids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // of the types that the database defines, by name
 	Leads         bool                   `protobuf:"varint,12,opt,name=leads,proto3" json:"leads,omitempty"`                                                                                                 // its database takes the writes of main
+	Database      string                 `protobuf:"bytes,13,opt,name=database,proto3" json:"database,omitempty"`                                                                                            // name of the replicated one; empty in a witness
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -324,6 +325,13 @@ func (x *Report) GetLeads() bool {
 		return x.Leads
 	}
 	return false
+}
+
+func (x *Report) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
 }
 
 type Finding struct {
@@ -946,7 +954,7 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\x12\n" +
 	"\x10TrySchemaRequest\"H\n" +
 	"\x0eTrySchemaReply\x126\n" +
-	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xe5\x03\n" +
+	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\x81\x04\n" +
 	"\x06Report\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x126\n" +
 	"\bfindings\x18\x02 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\x12\x1a\n" +
@@ -960,7 +968,8 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x05clock\x18\n" +
 	" \x01(\v2\x19.quorate.diagnosis.OffsetR\x05clock\x12D\n" +
 	"\ttype_oids\x18\v \x03(\v2'.quorate.diagnosis.Report.TypeOidsEntryR\btypeOids\x12\x14\n" +
-	"\x05leads\x18\f \x01(\bR\x05leads\x1a;\n" +
+	"\x05leads\x18\f \x01(\bR\x05leads\x12\x1a\n" +
+	"\bdatabase\x18\r \x01(\tR\bdatabase\x1a;\n" +
 	"\rTypeOidsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x7f\n" +

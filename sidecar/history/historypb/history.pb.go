@@ -119,6 +119,102 @@ func (x *ListReply) GetSilent() []string {
 	return nil
 }
 
+type ConcludeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Failed        bool                   `protobuf:"varint,1,opt,name=failed,proto3" json:"failed,omitempty"`
+	Interrupted   bool                   `protobuf:"varint,2,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	Error         []byte                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // text, which need not be valid UTF-8
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConcludeRequest) Reset() {
+	*x = ConcludeRequest{}
+	mi := &file_history_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConcludeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConcludeRequest) ProtoMessage() {}
+
+func (x *ConcludeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_history_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConcludeRequest.ProtoReflect.Descriptor instead.
+func (*ConcludeRequest) Descriptor() ([]byte, []int) {
+	return file_history_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ConcludeRequest) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+func (x *ConcludeRequest) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
+}
+
+func (x *ConcludeRequest) GetError() []byte {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+type ConcludeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConcludeReply) Reset() {
+	*x = ConcludeReply{}
+	mi := &file_history_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConcludeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConcludeReply) ProtoMessage() {}
+
+func (x *ConcludeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_history_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConcludeReply.ProtoReflect.Descriptor instead.
+func (*ConcludeReply) Descriptor() ([]byte, []int) {
+	return file_history_proto_rawDescGZIP(), []int{3}
+}
+
 type ExchangeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // its name: the history outlives a cluster id
@@ -130,7 +226,7 @@ type ExchangeRequest struct {
 
 func (x *ExchangeRequest) Reset() {
 	*x = ExchangeRequest{}
-	mi := &file_history_proto_msgTypes[2]
+	mi := &file_history_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -142,7 +238,7 @@ func (x *ExchangeRequest) String() string {
 func (*ExchangeRequest) ProtoMessage() {}
 
 func (x *ExchangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_history_proto_msgTypes[2]
+	mi := &file_history_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,7 +251,7 @@ func (x *ExchangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeRequest) Descriptor() ([]byte, []int) {
-	return file_history_proto_rawDescGZIP(), []int{2}
+	return file_history_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExchangeRequest) GetCluster() string {
@@ -188,7 +284,7 @@ type ExchangeReply struct {
 
 func (x *ExchangeReply) Reset() {
 	*x = ExchangeReply{}
-	mi := &file_history_proto_msgTypes[3]
+	mi := &file_history_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -200,7 +296,7 @@ func (x *ExchangeReply) String() string {
 func (*ExchangeReply) ProtoMessage() {}
 
 func (x *ExchangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_history_proto_msgTypes[3]
+	mi := &file_history_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -213,7 +309,7 @@ func (x *ExchangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeReply.ProtoReflect.Descriptor instead.
 func (*ExchangeReply) Descriptor() ([]byte, []int) {
-	return file_history_proto_rawDescGZIP(), []int{3}
+	return file_history_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ExchangeReply) GetActs() []byte {
@@ -232,15 +328,21 @@ const file_history_proto_rawDesc = "" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"7\n" +
 	"\tListReply\x12\x12\n" +
 	"\x04acts\x18\x01 \x01(\fR\x04acts\x12\x16\n" +
-	"\x06silent\x18\x02 \x03(\tR\x06silent\"W\n" +
+	"\x06silent\x18\x02 \x03(\tR\x06silent\"a\n" +
+	"\x0fConcludeRequest\x12\x16\n" +
+	"\x06failed\x18\x01 \x01(\bR\x06failed\x12 \n" +
+	"\vinterrupted\x18\x02 \x01(\bR\vinterrupted\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\fR\x05error\"\x0f\n" +
+	"\rConcludeReply\"W\n" +
 	"\x0fExchangeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x12\n" +
 	"\x04acts\x18\x03 \x01(\fR\x04acts\"#\n" +
 	"\rExchangeReply\x12\x12\n" +
-	"\x04acts\x18\x01 \x01(\fR\x04acts2K\n" +
+	"\x04acts\x18\x01 \x01(\fR\x04acts2\x99\x01\n" +
 	"\aHistory\x12@\n" +
-	"\x04List\x12\x1c.quorate.history.ListRequest\x1a\x1a.quorate.history.ListReply2W\n" +
+	"\x04List\x12\x1c.quorate.history.ListRequest\x1a\x1a.quorate.history.ListReply\x12L\n" +
+	"\bConclude\x12 .quorate.history.ConcludeRequest\x1a\x1e.quorate.history.ConcludeReply2W\n" +
 	"\aRegions\x12L\n" +
 	"\bExchange\x12 .quorate.history.ExchangeRequest\x1a\x1e.quorate.history.ExchangeReplyB#Z!quorate/sidecar/history/historypbb\x06proto3"
 
@@ -256,20 +358,24 @@ func file_history_proto_rawDescGZIP() []byte {
 	return file_history_proto_rawDescData
 }
 
-var file_history_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_history_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_history_proto_goTypes = []any{
 	(*ListRequest)(nil),     // 0: quorate.history.ListRequest
 	(*ListReply)(nil),       // 1: quorate.history.ListReply
-	(*ExchangeRequest)(nil), // 2: quorate.history.ExchangeRequest
-	(*ExchangeReply)(nil),   // 3: quorate.history.ExchangeReply
+	(*ConcludeRequest)(nil), // 2: quorate.history.ConcludeRequest
+	(*ConcludeReply)(nil),   // 3: quorate.history.ConcludeReply
+	(*ExchangeRequest)(nil), // 4: quorate.history.ExchangeRequest
+	(*ExchangeReply)(nil),   // 5: quorate.history.ExchangeReply
 }
 var file_history_proto_depIdxs = []int32{
 	0, // 0: quorate.history.History.List:input_type -> quorate.history.ListRequest
-	2, // 1: quorate.history.Regions.Exchange:input_type -> quorate.history.ExchangeRequest
-	1, // 2: quorate.history.History.List:output_type -> quorate.history.ListReply
-	3, // 3: quorate.history.Regions.Exchange:output_type -> quorate.history.ExchangeReply
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
+	2, // 1: quorate.history.History.Conclude:input_type -> quorate.history.ConcludeRequest
+	4, // 2: quorate.history.Regions.Exchange:input_type -> quorate.history.ExchangeRequest
+	1, // 3: quorate.history.History.List:output_type -> quorate.history.ListReply
+	3, // 4: quorate.history.History.Conclude:output_type -> quorate.history.ConcludeReply
+	5, // 5: quorate.history.Regions.Exchange:output_type -> quorate.history.ExchangeReply
+	3, // [3:6] is the sub-list for method output_type
+	0, // [0:3] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
@@ -286,7 +392,7 @@ func file_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_history_proto_rawDesc), len(file_history_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

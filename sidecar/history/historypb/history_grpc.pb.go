@@ -21,7 +21,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	History_List_FullMethodName = "/quorate.history.History/List"
+	History_List_FullMethodName     = "/quorate.history.History/List"
+	History_Conclude_FullMethodName = "/quorate.history.History/Conclude"
 )
 
 // HistoryClient is the client API for History service.
@@ -32,6 +33,8 @@ const (
 type HistoryClient interface {
 	// List returns the newest acts that this region and those that answer it know, oldest first.
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListReply, error)
+	// Conclude sets the outcome of the caller's act, which the call's metadata names as those before it did.
+	Conclude(ctx context.Context, in *ConcludeRequest, opts ...grpc.CallOption) (*ConcludeReply, error)
 }
 
 type historyClient struct {
@@ -52,6 +55,16 @@ func (c *historyClient) List(ctx context.Context, in *ListRequest, opts ...grpc.
 	return out, nil
 }
 
+func (c *historyClient) Conclude(ctx context.Context, in *ConcludeRequest, opts ...grpc.CallOption) (*ConcludeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConcludeReply)
+	err := c.cc.Invoke(ctx, History_Conclude_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HistoryServer is the server API for History service.
 // All implementations must embed UnimplementedHistoryServer
 // for forward compatibility.
@@ -60,6 +73,8 @@ func (c *historyClient) List(ctx context.Context, in *ListRequest, opts ...grpc.
 type HistoryServer interface {
 	// List returns the newest acts that this region and those that answer it know, oldest first.
 	List(context.Context, *ListRequest) (*ListReply, error)
+	// Conclude sets the outcome of the caller's act, which the call's metadata names as those before it did.
+	Conclude(context.Context, *ConcludeRequest) (*ConcludeReply, error)
 	mustEmbedUnimplementedHistoryServer()
 }
 
@@ -72,6 +87,9 @@ type UnimplementedHistoryServer struct{}
 
 func (UnimplementedHistoryServer) List(context.Context, *ListRequest) (*ListReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
+}
+func (UnimplementedHistoryServer) Conclude(context.Context, *ConcludeRequest) (*ConcludeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Conclude not implemented")
 }
 func (UnimplementedHistoryServer) mustEmbedUnimplementedHistoryServer() {}
 func (UnimplementedHistoryServer) testEmbeddedByValue()                 {}
@@ -112,6 +130,24 @@ func _History_List_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _History_Conclude_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConcludeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServer).Conclude(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: History_Conclude_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServer).Conclude(ctx, req.(*ConcludeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // History_ServiceDesc is the grpc.ServiceDesc for History service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -122,6 +158,10 @@ var History_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "List",
 			Handler:    _History_List_Handler,
+		},
+		{
+			MethodName: "Conclude",
+			Handler:    _History_Conclude_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,0 +1,47 @@
+package sidecar
+
+import (
+	"context"
+	"time"
+
+	"quorate/sidecar/admin"
+	"quorate/sidecar/console"
+	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/health"
+)
+
+const (
+	// statusLook is the interval at which the other regions' last answers are looked at.
+	statusLook = 250 * time.Millisecond
+	// noSuccessorAfter is how long all followers may be unable to lead before HEALTH says so: a restart takes less.
+	noSuccessorAfter = 5 * time.Second
+)
+
+// watchRegions has the leader's HEALTH say when no other region could take over, and keeps the console's
+// events, until ctx ends.
+func (p *parts) watchRegions(ctx context.Context, events *console.Events) error {
+	tick := time.NewTicker(statusLook)
+	defer tick.Stop()
+	covered := time.Now()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		st, own := p.main.Group().Status(), admin.RegionStatus{Name: p.cfg.Region, Reachable: true}
+		leader, _ := st.Membership.Member(st.Leader)
+		own.Leader = leader.Region
+		v := p.main.Peers().Latest(own, st.Membership)
+		v.Leader = own.Leader
+		events.Observe(v, time.Now())
+		text := diagnosis.NoSuccessor(v, own.Name)
+		if text == "" || own.Leader != own.Name {
+			covered = time.Now()
+		}
+		if time.Since(covered) < noSuccessorAfter {
+			text = ""
+		}
+		p.region.Health().Set(health.NoSuccessor, health.Of(text, health.ShowStatus))
+	}
+}
