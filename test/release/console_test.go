@@ -28,6 +28,7 @@ import (
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/console"
+	"quorate/sidecar/console/consolepb"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/history"
 	"quorate/sidecar/replicationslots/slotspb"
@@ -127,6 +128,9 @@ func TestConsoleFollowsAKill(t *testing.T) {
 	page.Await(textOf("#leader"), leader)
 	t.Logf("the page showed the new leader %v after it took writes", time.Since(elected))
 	page.Await(textOf("#regions [data-name=r1] .badge"), "unreachable")
+	page.Await(textOf("#condition")+".includes('1 of 3 regions is down (r1 since ')", "true")
+	page.Await(textOf("#events")+".includes('"+leader+" leads')", "true")
+	page.Await("/of .*iB.*days/.test("+textOf("#capacity [data-name="+leader+"]")+")", "true")
 	page.Await("document.querySelector('[data-shard=main]').closest('.group').dataset.leader", leader)
 	page.Await(textOf("#findings")+".includes('dev start r1')", "true")
 	page.Await(textOf("#commits tbody .region"), leader)
@@ -236,6 +240,82 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 	}
 	server.Close()
 	page.Await(textOf("#offline")+".startsWith('Not live')", "true")
+}
+
+// In each broken state the page begins with that state and the next command, and has no card of a feature that is not used.
+func TestConsoleOfABrokenCluster(t *testing.T) {
+	postgrestest.SkipIfShort(t)
+	down := func(r *admin.RegionStatus) {
+		r.Reachable, r.Healthy, r.Writable, r.SilentSince = false, false, false, time.Date(2026, 3, 2, 9, 14, 7, 0, time.UTC)
+		r.Health = `does not answer: connection error: desc = "transport: Error while dialing: dial tcp 10.1.0.5:7460: connect: connection refused"`
+	}
+	page := browser.Start(t)
+	for _, tc := range []struct {
+		name, headline, next string
+		change               func(r []admin.RegionStatus)
+	}{
+		{"majority-lost", "the majority is lost", "recover plan --lost r1,r2", func(r []admin.RegionStatus) { down(&r[0]); down(&r[1]) }},
+		{"region-down", "1 of 3 regions is down (r3 since 2026-03-02 09:14:07 UTC)", "doctor", func(r []admin.RegionStatus) { down(&r[2]) }},
+		{"joining", "region r3 is joining", "status --watch", func(r []admin.RegionStatus) {
+			r[2] = admin.RegionStatus{Name: "r3", Standing: admin.StandingJoining, Health: "loading an image from region r1: 43 % of the data, 61.3 MiB"}
+		}},
+		{"replaced", "the other regions refuse this machine", "cluster show", func(r []admin.RegionStatus) {
+			down(&r[0])
+			down(&r[1])
+			r[2].Standing = admin.StandingRefused
+		}},
+		{"none-can-lead", "no region can lead", "doctor", func(r []admin.RegionStatus) {
+			down(&r[0])
+			r[1].State, r[1].Healthy, r[1].Health = admin.StateStopped, false, "PostgreSQL does not answer"
+			r[2].Unfit, r[2].Health = "behind", "ok, but its transaction ids are far behind"
+		}},
+	} {
+		status := admin.ClusterStatus{Cluster: "main", Region: "r3", Voters: 3, Phase1: 2, Phase2: 2}
+		for _, name := range []string{"r1", "r2", "r3"} {
+			status.Regions = append(status.Regions, admin.RegionStatus{Name: name, Reachable: true, ReplicaID: 1, Kind: "voter", Role: admin.RoleFollower, State: admin.StateFollowing, Leader: "r1", Healthy: true, Health: "ok"})
+		}
+		r := status.Regions
+		r[0].Role, r[0].State, r[0].Writable = admin.RoleLeader, admin.StateLeading, true
+		events := &console.Events{}
+		status.Compare()
+		events.Observe(status, time.Now())
+		tc.change(r)
+		status.Leader = ""
+		status.Compare()
+		events.Observe(status, time.Now())
+		server := httptest.NewServer(console.New(console.Config{
+			Region: "r3", Regions: func() []string { return nil }, Events: events,
+			Status:  func(context.Context, bool) (admin.ClusterStatus, error) { return status, nil },
+			Shards:  answer[adminpb.ShardListRequest](&adminpb.ShardListResponse{Shards: []*adminpb.Shard{{Name: admin.MainShard}}}),
+			Examine: answer[diagnosispb.ExamineRequest](&diagnosispb.ExamineReply{}),
+			Backups: answer[archiverpb.StatusRequest](&archiverpb.StatusReply{}),
+			Slots:   answer[slotspb.ListRequest](&slotspb.ListReply{}),
+			History: func(int) []history.Act { return nil },
+			Commits: func() map[string]*recent.Commits { return nil },
+			Capacity: func(context.Context) *consolepb.CapacityReply {
+				return &consolepb.CapacityReply{ServerDisk: &consolepb.Disk{Free: 3 << 30, Size: 100 << 30}, LogDisk: &consolepb.Disk{Free: 20 << 30, Size: 50 << 30},
+					LogBytes: 3 << 30, LogBytesMax: 4 << 30, CertificateExpires: time.Now().Add(500 * time.Hour).Unix()}
+			},
+		}).Handler())
+		t.Cleanup(server.Close)
+		page.Open(server.URL + console.Path)
+		page.Await(fmt.Sprintf("%s.startsWith(%q)", textOf("#condition strong"), tc.headline), "true")
+		page.Await(fmt.Sprintf("%s.startsWith(%q)", textOf("#condition code"), "paxosctl "+tc.next), "true")
+		page.Await(textOf("#capacity .bad"), "3 GiB of 100 GiB")
+		page.Await("['slots', 'shards'].some(id => document.getElementById(id).checkVisibility())", "false")
+		page.Await("['condition', 'regions', 'findings', 'figures'].map(id => document.getElementById(id).getBoundingClientRect().top).every((top, i, all) => i === 0 || top > all[i - 1])", "true")
+		page.Await(textOf("main")+".includes('dial tcp')", "false")
+		page.Await(textOf("#findings")+".includes('Examined at')", "true")
+		screenshot(page, tc.name)
+	}
+	if logged := page.Logged(); len(logged) > 0 {
+		t.Errorf("the browser logged %s", logged)
+	}
+}
+
+// answer returns a method that has one reply.
+func answer[Request, Reply any](reply Reply) func(context.Context, *Request) (Reply, error) {
+	return func(context.Context, *Request) (Reply, error) { return reply, nil }
 }
 
 func fetchOK(ctx context.Context, url string) error {

@@ -22,6 +22,12 @@ export function show(id, ...children) {
   patchChildren(document.getElementById(id), nodes(children));
 }
 
+// showCard is show for a card that is left out unless it is used.
+export function showCard(id, used, ...children) {
+  document.getElementById(id).closest('section').hidden = !used;
+  show(id, children);
+}
+
 function patchChildren(parent, wanted) {
   const present = [...parent.childNodes];
   wanted.forEach((node, i) => present[i] ? patch(present[i], node) : parent.append(node));
@@ -66,10 +72,18 @@ export const colour = (state, name) => `c${state.regions.findIndex(r => r.name =
 export const regionName = (state, name) => html('span', {class: `region ${colour(state, name)}`}, name);
 
 // plain removes gRPC's wrapping and the socket's addresses from a message.
-export const plain = message => message.replace(/connection error: desc = "(?:transport: )?(.*)"/, '$1').replace(/(?:read|write) tcp \S+ (?:read|write): /, '');
+export const plain = message => message.replace(/connection error: desc = "(?:transport: )?(.*)"/, '$1').replace(/(?:Error while dialing: )?(?:dial|read|write) tcp \S+ (?:connect|read|write): /, '')
+  .replace(/context deadline exceeded( while waiting for connections to become ready)?/, 'timed out');
+
+export const moment = time => `${new Date(time).toISOString().slice(0, 19).replace('T', ' ')} UTC`;
 
 export const count = n => n.toLocaleString('en', {maximumFractionDigits: n < 10 ? 1 : 0});
 export const plural = (n, what) => `${count(n)} ${what}${n === 1 ? '' : 's'}`;
+
+export function bytes(n) {
+  const power = Math.min(Math.max(Math.floor(Math.log2(n) / 10), 1), 4);
+  return `${count(n / 1024 ** power)} ${'KMGT'[power - 1]}iB`;
+}
 
 export function duration(ms) {
   if (ms == null) return '–';

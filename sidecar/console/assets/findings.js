@@ -1,5 +1,5 @@
 // The findings of paxosctl doctor.
-import {badge, copyable, html, note, paxosctl, plain, show} from './dom.js';
+import {badge, copyable, html, moment, note, paxosctl, plain, show} from './dom.js';
 
 export function showFindings({viewer, doctor}) {
   if (!doctor) return show('findings', note('Examining the regions…'));
@@ -14,5 +14,5 @@ export function showFindings({viewer, doctor}) {
         html('p', {}, badge(severity === 'error' ? 'bad' : 'warn', severity), ' ', where && html('strong', {}, where, ': '), plain(problem)),
         fix && copyable('', fix));
     }),
-    note(`Examined at ${doctor.at.toLocaleTimeString()}. Run a fix on the machine of the region named, and SQL in its database.`));
+    note(`Examined at ${moment(doctor.at)}. Run a fix on the machine of the region named, and SQL in its database.`));
 }

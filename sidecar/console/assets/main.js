@@ -1,4 +1,5 @@
 // Asks the sidecar, keeps what the operator has chosen, and has the other modules draw it.
+import {showCapacity, showEvents} from './capacity.js';
 import {showCommits, showWaterfall} from './commits.js';
 import {show} from './dom.js';
 import {showFindings} from './findings.js';
@@ -8,7 +9,7 @@ import {showServices} from './services.js';
 import {showShards} from './shards.js';
 
 const page = {
-  state: null, viewer: null, trips: {}, doctor: null, services: null, waterfall: null, history: [],
+  state: null, viewer: null, trips: {}, doctor: null, services: null, capacity: null, waterfall: null, history: [],
   selected: {region: null, shard: null, commit: null, list: 'newest', filter: ''},
 };
 const byId = id => document.getElementById(id);
@@ -24,6 +25,8 @@ function draw(commitsToo = true) {
   if (!page.state) return;
   showOverview(page);
   showRegions(page);
+  showCapacity(page);
+  showEvents(page);
   if (commitsToo) showCommits(page);
   showWaterfall(page);
   showFindings(page);
@@ -107,6 +110,7 @@ await updateState();
 poll(500, 500, updateState);
 poll(10000, 3000, async () => { page.trips = await get('round-trips').catch(() => ({})); });
 poll(2000, 2000, async () => { page.services = await get('services').catch(error => ({error: error.message})); });
+poll(30000, 5000, async () => { page.capacity = await get('capacity').catch(() => ({})); });
 poll(30000, 3000, async () => {
   page.doctor = await get('doctor').then(findings => ({findings, at: new Date()}), error => ({error: error.message}));
 });

@@ -1,5 +1,5 @@
-// The header and the four figures below it.
-import {badge, count, duration, html, muted, plural, show, svg} from './dom.js';
+// The header, the cluster's condition, and the four figures below it.
+import {badge, copyable, count, duration, html, muted, plain, plural, show, svg} from './dom.js';
 
 export const historySpan = 60000; // ms that the charts cover
 
@@ -13,10 +13,11 @@ export function showOverview({state, viewer, history}) {
   document.title = `${leader ? '' : 'No leader · '}${state.cluster} · Quorate`;
   show('cluster', state.cluster);
   show('source', `live, as ${state.source} sees it`);
-  show('verdict', !leader ? badge('bad', 'No region takes the writes of main')
+  show('verdict', !leader ? badge('bad', 'Writes wait')
     : leaderless ? badge('bad', `${plural(leaderless, 'shard')} without a leader`)
     : unwell ? badge('warn', `${plural(unwell, 'region')} ${unwell === 1 ? 'needs' : 'need'} attention`)
     : badge('good', 'All regions healthy'));
+  showCondition(state.condition, viewer);
 
   const {per_second, p50_ms, p99_ms, regions} = state.activity;
   const uncounted = state.regions.filter(r => r.reachable && !regions[r.name] && state.shards.some(s => s.leader === r.name));
@@ -24,14 +25,27 @@ export function showOverview({state, viewer, history}) {
   show('figures',
     figure('Leader', html('span', {id: 'leader', class: leader ? null : 'bad'}, leader?.name ?? 'none'), leader && viewer.places?.[leader.name],
       html('p', {}, muted(leader ? `Ballot ${leader.ballot}. A commit is on disk in ${plural(state.phase2_quorum, 'region')} before it returns.`
-        : 'Writes wait. An election takes about two seconds if a majority answers.'))),
+        : 'No region takes the writes of main.'))),
     figure('Can still lose', leader ? Math.max(state.may_fail, 0) : '–', leader && (state.may_fail === 1 ? 'region' : 'regions'),
-      html('div', {class: 'pips'}, state.regions.map(r => html('i', {class: r.reachable ? 'good' : 'bad'}))),
+      html('div', {class: 'pips'}, state.regions.map(r => html('i', {class: !r.reachable ? 'bad' : r.health === 'ok' ? 'good' : 'warn'}))),
       html('p', {}, muted(`${answering} of ${plural(state.regions.length, 'region')} answer.`))),
     figure('Commits a second', html('span', {id: 'rate'}, count(per_second)), uncounted.length > 0 && `without ${uncounted.map(r => r.name).join(', ')}`,
       chart(history, ['per_second'], count)),
     figure('Commit latency, median', duration(p50_ms), p99_ms != null && `p99 ${duration(p99_ms)}`,
       chart(history, ['p50_ms', 'p99_ms'], duration)));
+}
+
+function showCondition({severity, summary, next}, viewer) {
+  const section = document.getElementById('condition');
+  section.hidden = !severity;
+  section.parentElement.classList.toggle('troubled', Boolean(severity));
+  section.classList.toggle('bad', severity === 'error');
+  section.classList.toggle('warn', severity !== 'error');
+  const [headline, ...details] = plain(summary).split(': ');
+  const pasteable = next.replace(/^paxosctl (recover \w+|cluster show|\w+)/, (all, command) => next.includes('# on ') ? all : `${viewer.program} ${command}${viewer.flags}`);
+  show('condition', severity && [
+    html('strong', {}, headline), details.length > 0 && html('p', {}, details.join(': ')), copyable('Next', pasteable),
+  ]);
 }
 
 const figure = (title, value, beside, ...below) => html('section', {},

@@ -1,8 +1,9 @@
 // The regions: as a map, as a table, their round trips, and what they are busy with.
-import {badge, colour, copyable, count, duration, html, muted, note, paxosctl, plain, plural, regionName, show, svg, table} from './dom.js';
+import {badge, colour, copyable, count, duration, html, moment, muted, note, paxosctl, plain, plural, regionName, show, showCard, svg, table} from './dom.js';
 import {writer} from './overview.js';
 
-const tone = r => !r.reachable || !r.healthy ? 'bad' : r.health === 'ok' ? 'good' : 'warn';
+const joining = r => r.standing === 'joining';
+const tone = r => joining(r) ? 'warn' : !r.reachable || !r.healthy ? 'bad' : r.health === 'ok' ? 'good' : 'warn';
 const roundTrip = (trips, a, b) => trips[a]?.[b] ?? trips[b]?.[a];
 
 export function showRegions(page) {
@@ -33,7 +34,7 @@ function showMap({state, trips, viewer}) {
     svg('circle', {class: 'halo', r: 30}), svg('circle', {r: 23}),
     svg('text', {y: 5}, region.name.length <= 4 ? region.name : region.name.slice(0, 2)),
     svg('text', {class: 'caption', y: y < 120 ? -35 : 45}, [region.name.length > 4 && region.name, viewer.places?.[region.name],
-      region === leader && 'leader', !region.reachable && 'down'].filter(Boolean).join(' · ')));
+      region === leader && 'leader', joining(region) ? 'joining' : !region.reachable && 'down'].filter(Boolean).join(' · ')));
   show('map', svg('svg', {class: 'map', viewBox: '0 0 480 350', role: 'img', 'aria-label': 'The regions. The tables have the same figures.'},
     svg('g', {}, placed.flatMap((a, i) => placed.slice(i + 1).map(b => edge(a, b, 'mesh')))),
     svg('g', {}, others.map(to => edge(from, to, to.region.reachable ? `link ${colour(state, leader.name)}` : 'link down'))),
@@ -49,16 +50,19 @@ function showTable({state, selected}) {
       'data-name': r.name,
       cells: [
         html('button', {type: 'button', class: 'choice', 'data-region': r.name, 'aria-pressed': r.name === selected.region}, regionName(state, r.name)),
-        !r.reachable ? badge('bad', 'unreachable') : r.role === 'leader' ? badge('accent', 'leader') : r.role,
+        joining(r) ? badge('warn', 'joining') : !r.reachable ? badge('bad', 'unreachable') : r.role === 'leader' ? badge('accent', 'leader') : r.role,
         replays ? r.state : muted('–'),
         replays ? html('span', {title: plural(r.lag_slots, 'slot')}, duration(1000 * r.lag_seconds)) : muted('–'),
         load?.per_second ? count(load.per_second) : muted('–'),
         load?.p50_ms != null ? duration(load.p50_ms) : muted('–'),
-        html('span', {class: `health ${tone(r)}`}, plain(r.health)),
+        html('span', {class: `health ${tone(r)}`}, r.silent_since && `since ${moment(r.silent_since)}: `, plain(r.health)),
       ],
     };
   })));
 }
+
+// there is the viewer on a region's own machine, where paxosctl needs no flags.
+const there = {program: 'paxosctl', flags: ''};
 
 function showActions({state, viewer, selected}) {
   const r = state.regions.find(r => r.name === selected.region);
@@ -67,7 +71,7 @@ function showActions({state, viewer, selected}) {
   show('actions', html('h3', {}, 'Commands for ', r.name),
     replica && r.kind !== 'learner' && copyable('Make it the leader', paxosctl(viewer, 'leader transfer', '--to', r.name)),
     r.role === 'leader' && r.reachable && copyable('Compare all regions', paxosctl(viewer, 'verify')),
-    replica && copyable(viewer.sandbox ? 'Seed it again' : 'Seed it (run there)', paxosctl(viewer, 'replay seed', '--region', r.name)),
+    replica && copyable(viewer.sandbox ? 'Seed it again' : 'Seed it (run there)', paxosctl(viewer.sandbox ? viewer : there, 'replay seed', '--region', r.name)),
     viewer.sandbox && (r.reachable ? copyable('Kill it', paxosctl(viewer, 'dev kill', r.name)) : copyable('Start it', paxosctl(viewer, 'dev start', r.name))),
     !viewer.sandbox && copyable('Find its problems', paxosctl(viewer, 'doctor')));
 }
@@ -87,21 +91,21 @@ function showMatrix({state, trips}) {
 function showWork({state, viewer}) {
   const item = (title, ...content) => html('div', {class: 'item'}, html('p', {}, title), content);
   const items = [];
-  for (const r of state.regions.filter(r => r.reachable)) {
+  for (const r of state.regions.filter(r => r.reachable || joining(r))) {
     const work = r.health.includes('loading an image') ? 'seeding' : r.state; // a region that is seeded on request follows meanwhile
     if (work === 'seeding' || work === 'repairing') {
       items.push(item([regionName(state, r.name), ' ', badge('warn', work)],
         html('progress', {max: 100, value: r.health.match(/(\d+) % of the data/)?.[1], 'aria-label': `${r.name} is ${work}`}), note(r.health)));
     }
     if (r.unapplied) {
-      items.push(item([regionName(state, r.name), ' could not apply an entry'], note(r.unapplied), copyable('On its machine', paxosctl(viewer, 'replay list'))));
+      items.push(item([regionName(state, r.name), ' could not apply an entry'], note(r.unapplied), copyable('On its machine', paxosctl(viewer.sandbox ? viewer : there, 'replay list'))));
     }
     if (r.discarded) items.push(item([regionName(state, r.name), ' discarded transactions that no other region had'], html('code', {}, r.discarded)));
   }
   const {feed} = state;
   const behind = feed && Math.max(feed.chosen - feed.published, 0);
-  show('work', items.length ? items : item(muted('No region is being seeded or repaired.')),
-    !feed ? item(muted('The change feed is off.'))
+  showCard('work', items.length > 0 || feed, items,
+    !feed ? null
     : !feed.known ? item(['Change feed of main ', badge('warn', 'position not known')])
     : item(['Change feed of main: published up to slot ', count(feed.published), muted(behind ? `, ${plural(behind, 'slot')} behind` : ', up to date')],
       html('progress', {max: Math.max(feed.chosen, 1), value: feed.published, 'aria-label': 'Slots published'})));

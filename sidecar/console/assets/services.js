@@ -1,13 +1,7 @@
 // Backups, the cluster's replication slots, and what operators have done.
-import {badge, copyable, count, duration, html, muted, note, paxosctl, plain, plural, show, table} from './dom.js';
+import {badge, bytes, copyable, count, duration, html, moment, muted, note, paxosctl, plain, plural, show, showCard, table} from './dom.js';
 
-const moment = time => `${new Date(time).toISOString().slice(0, 19).replace('T', ' ')} UTC`;
 const item = (...content) => html('p', {class: 'item'}, content);
-
-function bytes(n) {
-  const power = Math.min(Math.max(Math.floor(Math.log2(n) / 10), 1), 4);
-  return `${count(n / 1024 ** power)} ${'KMGT'[power - 1]}iB`;
-}
 
 export function showServices({viewer, services}) {
   if (!services || services.error) {
@@ -15,7 +9,7 @@ export function showServices({viewer, services}) {
     return;
   }
   show('backups', backups(viewer, services));
-  show('slots', slots(viewer, services));
+  showCard('slots', services.slots.length > 0 || services.slots_error, services.slots_error ? note(`Not known: ${plain(services.slots_error)}`) : slots(viewer, services));
   show('history', history(viewer, services));
 }
 
@@ -35,9 +29,7 @@ function backups(viewer, {backups: b, backups_error}) {
   ];
 }
 
-function slots(viewer, {slots, slots_error}) {
-  if (slots_error) return note(`Not known: ${plain(slots_error)}`);
-  if (slots.length === 0) return [item(muted('The cluster has no replication slots.')), copyable('Allow a consumer', paxosctl(viewer, 'slot allow', 'ROLE', '--tables', 'by-name'))];
+function slots(viewer, {slots}) {
   const tone = state => ({ok: 'good', lost: 'bad'})[state] ?? 'warn';
   return [
     html('div', {class: 'scroll'}, table(['Slot', 'Role', 'Shard', 'Consumer', '#Entries behind', '#Keeps', 'State'], slots.map(s => ({

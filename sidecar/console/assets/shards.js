@@ -1,5 +1,5 @@
 // The shards, grouped by the region that leads them.
-import {badge, colour, copyable, count, html, muted, note, paxosctl, plural, regionName, show} from './dom.js';
+import {badge, colour, copyable, count, html, muted, note, paxosctl, plural, regionName, show, showCard} from './dom.js';
 
 // So many shards are shown for each leader: they are stops for the Tab key. The filter finds the others.
 const shownMax = 24;
@@ -17,7 +17,7 @@ export function showShards({state, viewer, selected}) {
         }, s.name, s.folded && muted(' folded'))),
         led.length > shownMax && muted(`and ${led.length - shownMax} more: search by name`)));
   };
-  show('shards', matches.length === 0 ? note(state.shards.length ? 'No shard or schema has such a name.' : `${state.source} knows no shards yet.`)
+  showCard('shards', state.shards.length > 1, matches.length === 0 ? note('No shard or schema has such a name.')
     : ['', ...state.regions.map(r => r.name)].map(group));
 
   const s = state.shards.find(s => s.name === selected.shard);
