@@ -140,6 +140,9 @@ func (r *rehearsal) recover(survivors []survivor, holders []merge.Holder) error 
 		return err
 	}
 	r.did["recoveries"]++
+	if err := r.checkGivenUp(plan, holders); err != nil {
+		return err
+	}
 	open := func(g paxosgroup.GroupID) func(merge.Holder) paxosgroup.Storage {
 		return func(h merge.Holder) paxosgroup.Storage {
 			return survivors[slices.IndexFunc(holders, func(o merge.Holder) bool { return o.Name == h.Name })].log.Group(g)
@@ -156,6 +159,27 @@ func (r *rehearsal) recover(survivors []survivor, holders []merge.Holder) error 
 		}
 		if err != nil {
 			return fmt.Errorf("group %d: %w", s.Group, err)
+		}
+	}
+	return nil
+}
+
+// checkGivenUp finds a member that joined while the survivors were away, and would retire although no plan could call it
+// lost. A replica retires if its id is below the recovered membership's NextID.
+func (r *rehearsal) checkGivenUp(plan *merge.Plan, holders []merge.Holder) error {
+	known, now := merge.Newest(merge.Main, holders), r.w.group(merge.Main).membership
+	if known.Epoch >= now.Epoch {
+		return nil
+	}
+	below := plan.Members(holders, nil).NextID
+	for _, m := range now.All() {
+		if slices.ContainsFunc(plan.Shards, func(s *merge.Shard) bool {
+			return slices.ContainsFunc(merge.Newest(s.Group, holders).All(), func(x paxosgroup.Member) bool { return x.ID == m.ID })
+		}) {
+			continue
+		}
+		if r.did["members unknown to the plan"]++; m.ID < below {
+			return fmt.Errorf("replica %d would retire, although the plan knows only %s", m.ID, showMembers(known))
 		}
 	}
 	return nil
