@@ -26,7 +26,7 @@ type Config struct {
 
 	// Authentic reports whether a DDL message was written by the database's event
 	// trigger. Messages that a user wrote are dropped. Nil accepts all.
-	Authentic func(content []byte) bool
+	Authentic func(xid uint64, content []byte) bool
 	// Unawaited is called within a transaction whose COMMIT does not wait for the stream,
 	// because a gateway waits instead; nil: nobody wants to know.
 	Unawaited func()

@@ -35,7 +35,7 @@ type decoder struct {
 	attempt          uint64            // of the last transaction in fragments
 	handed           entry.LSN         // everything up to here was passed to the Handler
 	proposed         entry.LSN         // the end of the last commit passed to Handler.Entry
-	authentic        func(content []byte) bool
+	authentic        func(xid uint64, content []byte) bool
 	unawaited        func()
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
@@ -268,7 +268,7 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 	if string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
 		return nil // our own bookkeeping changes no database
 	}
-	if d.authentic != nil && !d.authentic(lm.Content) {
+	if d.authentic != nil && !d.authentic(d.tx.begin.Xid, lm.Content) {
 		// Any user can send a message. None of our functions sent this one, so nothing
 		// happened here that other regions would have to repeat.
 		return nil

@@ -28,7 +28,7 @@ func decodeAll(t *testing.T, conn *pgx.Conn) (lines []string) {
 	const fragmentBytes = 1 << 16
 	r := newRecorder(Propose)
 	err = Peek(t.Context(), conn, Config{ReplicationSlot: "probe", Publication: catalog.DefaultPublication, Handler: r, FragmentBytesMax: fragmentBytes,
-		Authentic: func(content []byte) bool { return catalog.Authentic(id.DDLKey, content) }}, nil)
+		Authentic: catalog.Keys{Current: id.DDLKey}.Authentic}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

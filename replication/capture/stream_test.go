@@ -363,7 +363,7 @@ func (c *commits) Entry(context.Context, entry.Payload) error { c.entries++; ret
 func TestForgedDDLIsDropped(t *testing.T) {
 	c := &commits{}
 	d := newDecoder(c, 1<<20, 1000, 1)
-	d.authentic = func(content []byte) bool { return string(content) == "genuine" }
+	d.authentic = func(_ uint64, content []byte) bool { return string(content) == "genuine" }
 	for i, content := range []string{"forged", "genuine"} {
 		sendMessage(t, d, i+1, entry.DDLPrefix, content)
 	}

@@ -41,6 +41,7 @@ var objectFiles = []string{
 	"custom_settings",
 	"column_types",
 	"extensions",
+	"key",
 	"ddl",
 	"type_numbers",
 	"ddl_end",

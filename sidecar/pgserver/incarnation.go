@@ -19,7 +19,6 @@ import (
 // State is what the database records about itself.
 type State struct {
 	Incarnation paxosgroup.Incarnation
-	DDLKey      []byte
 	Opening     catalog.Opening
 }
 
@@ -38,7 +37,7 @@ func (db *Server) ReadState(ctx context.Context, conn *pgx.Conn) (State, error) 
 	if err != nil {
 		return State{}, err
 	}
-	st := State{Incarnation: paxosgroup.Incarnation(id.Incarnation), DDLKey: id.DDLKey}
+	st := State{Incarnation: paxosgroup.Incarnation(id.Incarnation)}
 	if st.Incarnation == 0 {
 		return st, nil
 	}

@@ -44,9 +44,11 @@ func (c *connection) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.ddlKey = state.DDLKey
 	if state.Incarnation != c.region.database.incarnation {
 		return fmt.Errorf("%w: incarnation %s, not %s", pgserver.ErrBeginAgain, state.Incarnation, c.region.database.incarnation)
+	}
+	if c.keys, err = catalog.ReadKeys(ctx, c.ctl); err != nil {
+		return err
 	}
 	why, err := c.recognise(ctx)
 	if err != nil {

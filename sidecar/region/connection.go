@@ -74,11 +74,11 @@ type connection struct {
 	probed       internals.Report // at the beginning
 	mayUnpublish atomic.Bool      // see proveDecoding
 
-	ddlKey      []byte    // authenticates the database's DDL messages
-	start       time.Time // start time of the postmaster
-	publication string    // identifies the publication
-	flushed     entry.LSN // at the beginning
-	redelivered entry.LSN // the server's position at the beginning, from which the stream sends commits again
+	keys        catalog.Keys // authenticate the database's DDL messages
+	start       time.Time    // start time of the postmaster
+	publication string       // identifies the publication
+	flushed     entry.LSN    // at the beginning
+	redelivered entry.LSN    // the server's position at the beginning, from which the stream sends commits again
 
 	databases chan struct{} // holds a token when the server has other databases than before
 	sending   atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds

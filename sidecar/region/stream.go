@@ -20,8 +20,8 @@ const slotBusyMax = 10 * time.Second
 
 // runCapture runs one stream after the other, until ctx ends or a stream fails.
 func (c *connection) runCapture(ctx context.Context) error {
-	authentic := func(content []byte) bool {
-		ok := catalog.Authentic(c.ddlKey, content)
+	authentic := func(xid uint64, content []byte) bool {
+		ok := c.keys.Authentic(xid, content)
 		if !ok {
 			c.log.Warn("ignored a forged DDL message, written by a client with pg_logical_emit_message")
 		}

@@ -25,7 +25,10 @@ var errClosedForUpgrade = errors.New("the database was closed to clients, becaus
 // upgrade brings what is installed in the database to this version.
 func (r *Region) upgrade(ctx context.Context, db *pgserver.Server, conn *pgx.Conn, o catalog.Options) error {
 	defer r.endBlockers(ctx, db, conn)()
-	return catalog.Install(ctx, conn, o)
+	if err := catalog.Install(ctx, conn, o); err != nil {
+		return err
+	}
+	return catalog.ProtectKey(ctx, conn)
 }
 
 // pastBlockers runs a step that may write on the control connection before commits are confirmed.

@@ -214,8 +214,14 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.send(prefix text, content text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    key bytea := (SELECT i.ddl_key FROM quorate.identity i);
+    signer   CONSTANT bigint := pg_current_xact_id()::text; -- before the key is read: see quorate.former_key
+    key      bytea;
+    replacer bigint;
 BEGIN
+    SELECT i.ddl_key, i.xmax::text INTO key, replacer FROM quorate.identity i;
+    IF replacer <> 0 AND current_setting('transaction_isolation') <> 'read committed' THEN
+        PERFORM quorate.refuse_replaced_key(signer, replacer);
+    END IF;
     PERFORM pg_logical_emit_message(true, prefix, '{"mac": "'
         || encode(sha256(key || sha256(key || convert_to(content, 'UTF8'))), 'hex') || '", ' || substr(content, 2));
 END $$;

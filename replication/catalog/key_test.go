@@ -1,0 +1,57 @@
+package catalog_test
+
+import (
+	"bytes"
+	"testing"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/replication/entry"
+)
+
+// TestKeyIsHiddenAndReplaced begins with a new database, and then gives it the identity of an earlier version.
+func TestKeyIsHiddenAndReplaced(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, nil)
+	own, client := leader(t, s, "one")
+	copier, stale := postgrestest.Connect(t, s, "one"), postgrestest.Connect(t, s, "one")
+	postgrestest.Exec(t, copier, "SET ROLE pg_read_all_data")
+	protect := func() catalog.Keys {
+		t.Helper()
+		if err := catalog.ProtectKey(ctx(t), own); err != nil {
+			t.Fatal(err)
+		}
+		if n := query[int](t, copier, "SELECT (SELECT count(*) FROM quorate.identity) + (SELECT count(*) FROM quorate.former_key)"); n != 0 {
+			t.Errorf("pg_read_all_data reads %d keys", n)
+		}
+		keys, err := catalog.ReadKeys(ctx(t), own)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return keys
+	}
+	first := protect()
+	if first.Former != nil {
+		t.Error("the key of a new database was replaced")
+	}
+
+	postgrestest.Exec(t, own, "UPDATE pg_class SET relrowsecurity = false WHERE oid = 'quorate.identity'::regclass")
+	exposed := query[[]byte](t, copier, "SELECT ddl_key FROM quorate.identity")
+	postgrestest.Exec(t, stale, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT")
+	postgrestest.Exec(t, client, "BEGIN", "CREATE TABLE before ()")
+	running := query[uint64](t, client, "SELECT pg_current_xact_id()::text::bigint")
+	keys := protect()
+	if bytes.Equal(keys.Current, exposed) || !bytes.Equal(protect().Current, keys.Current) {
+		t.Error("the key must be replaced, and only once")
+	}
+	postgrestest.Exec(t, client, "CREATE TABLE after ()", "COMMIT")
+	refused(t, stale, "40001", "CREATE TABLE stale ()")
+	sent := messages(t, own, entry.DDLPrefix)
+	before, after := []byte(sent[len(sent)-2]), []byte(sent[len(sent)-1])
+	if !keys.Authentic(running, before) || !keys.Authentic(running, after) {
+		t.Error("the commands of a transaction that spans the replacement do not count")
+	}
+	if later := query[uint64](t, client, "SELECT pg_current_xact_id()::text::bigint"); keys.Authentic(later, before) || !keys.Authentic(later, after) {
+		t.Error("in a later transaction the new key must count, and only that")
+	}
+}
