@@ -18,11 +18,17 @@ import (
 const factsBytesMax = 256 << 20
 
 // Facts are what the catalogs say about publications and tables at one position of the log.
-// While there is no publication, they are empty. They never change.
+// While there is no publication, they have no tables. They never change.
 type Facts struct {
 	publications map[string]*publication
 	tables       map[tableName]*table
+	// gone has the names of the publications that were dropped or renamed since the replication slot began, and
+	// are still missing. The empty name stands for any, once there were goneMax.
+	gone map[string]bool
 }
+
+// goneMax bounds Facts.gone.
+const goneMax = 1000
 
 type tableName struct {
 	Schema string `json:"schema"`
@@ -48,8 +54,10 @@ type table struct {
 	Parent      *tableName `json:"parent,omitempty"`      // of a partition
 	Partitioned *layout    `json:"partitioned,omitempty"` // entries describe only tables that hold rows
 	Generated   []string   `json:"generated,omitempty"`   // columns; entries have them from PostgreSQL 18 on
+	Unstored    []int      `json:"unstored,omitempty"`    // the numbers of dropped and generated columns, ascending
 	Members     []member   `json:"members,omitempty"`
-	Readers     []string   `json:"readers,omitempty"` // roles with SELECT on the whole table; "" is PUBLIC
+	Readers     []string   `json:"readers,omitempty"`      // roles with SELECT on the whole table; "" is PUBLIC
+	SchemaUsers []string   `json:"schema_users,omitempty"` // roles with USAGE on the schema; nil: PUBLIC
 	RowSecurity bool       `json:"row_security,omitempty"`
 	Exempt      string     `json:"exempt,omitempty"` // the owner, unless row security is forced
 }
@@ -81,6 +89,7 @@ type delta struct {
 	Publications []revision[string, publication] `json:"publications,omitempty"`
 	Tables       []revision[tableName, table]    `json:"tables,omitempty"`
 	Altered      []tableName                     `json:"altered,omitempty"` // with Reset: tables that may have a new name
+	Gone         []string                        `json:"gone,omitempty"`    // only Encode writes Facts.gone
 }
 
 // revision replaces the fact that had the name Was. One of the two is nil if the object was
@@ -99,7 +108,7 @@ func decodeDelta(content []byte) (*delta, error) {
 }
 
 func newFacts() *Facts {
-	return &Facts{publications: make(map[string]*publication), tables: make(map[tableName]*table)}
+	return &Facts{publications: make(map[string]*publication), tables: make(map[tableName]*table), gone: make(map[string]bool)}
 }
 
 // ReadFacts reads the facts from the catalogs, as the snapshot of conn shows them. The role
@@ -133,7 +142,7 @@ func factsOf(content []byte) (*Facts, error) {
 
 // Encode returns the facts as JSON, compressed with DEFLATE. Equal facts give equal bytes.
 func (f *Facts) Encode() []byte {
-	d := delta{Reset: true}
+	d := delta{Reset: true, Gone: slices.Sorted(maps.Keys(f.gone))}
 	for _, name := range slices.Sorted(maps.Keys(f.publications)) {
 		d.Publications = append(d.Publications, revision[string, publication]{Is: f.publications[name]})
 	}
@@ -151,16 +160,26 @@ func (f *Facts) Encode() []byte {
 
 // clone returns facts to which deltas may be applied until they are handed out.
 func (f *Facts) clone() *Facts {
-	return &Facts{publications: maps.Clone(f.publications), tables: maps.Clone(f.tables)}
+	return &Facts{publications: maps.Clone(f.publications), tables: maps.Clone(f.tables), gone: maps.Clone(f.gone)}
 }
 
 func (f *Facts) apply(d *delta) {
+	known := slices.AppendSeq(slices.Clone(d.Gone), maps.Keys(f.publications))
 	if d.Reset {
 		clear(f.publications)
 		clear(f.tables)
 	}
 	revise(f.publications, d.Publications, func(p *publication) string { return p.Name })
 	revise(f.tables, d.Tables, func(t *table) tableName { return t.tableName })
+	maps.DeleteFunc(f.gone, func(name string, _ bool) bool { return f.publications[name] != nil })
+	for _, name := range known {
+		if f.publications[name] == nil {
+			f.gone[name] = true
+		}
+	}
+	if len(f.gone) > goneMax {
+		f.gone = map[string]bool{"": true}
+	}
 }
 
 // revise removes all old names first, because another object may have taken one of them.

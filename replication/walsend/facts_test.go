@@ -97,7 +97,24 @@ func TestPublicationsComeAndGo(t *testing.T) {
 	p.exec("CREATE PUBLICATION q FOR TABLE u", "TRUNCATE u")
 	p.capture()
 	p.requireFactsInLog()
-	p.requireChanges("q", "D public.t, T public.u")
+	// Changes from before the publication are not in it. One that it has missed ends the stream, also a later one.
+	got, err := p.stream(start(0, false, "q"), p.config())
+	if requireCode(t, err, "42704"); changes(got) != "D public.t" {
+		t.Errorf("got %q", changes(got))
+	}
+	missed := p.log.items[len(p.log.items)-3].Slot
+	for slot, want := range map[uint64]string{missed - 1: "", missed: "T public.u"} {
+		cfg := p.config()
+		if cfg.From, err = Advance(t.Context(), p.log, p.from, slot); err == nil {
+			cfg.From.Facts, err = DecodeFacts(cfg.From.Facts.Encode())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := p.stream(start(0, false, "q"), cfg); changes(got) != want || (err == nil) != (want != "") {
+			t.Errorf("after slot %d: got %q, %v; want %q", slot, changes(got), err, want)
+		}
+	}
 	p.exec("CREATE ROLE "+p.name, "ALTER PUBLICATION q OWNER TO "+p.name)
 	p.openTerm()
 	p.exec("DROP OWNED BY " + p.name)

@@ -22,40 +22,50 @@ type future struct {
 	bytes  int
 }
 
-// table returns what the table that had a name at some place is in the server. visit receives its
-// later states.
-func (f *future) table(ctx context.Context, at place, name tableName, columns []string, visit func(*table)) (presentTable, error) {
+// fate is what the log says has become of the last table of a lineage.
+type fate struct {
+	name     tableName
+	dropped  bool
+	detached bool   // it is no ancestor of the first table any more
+	holder   *table // its last state in which it had the rows of the first table
+	places   []int  // of the columns that were asked about, among the stored ones; nil if one is gone or not known
+}
+
+// consult returns the fate of a table since some place. Unless the table was dropped, it calls ask at a time when
+// the server shows that state, perhaps more than once.
+func (f *future) consult(ctx context.Context, at place, lineage []*table, places []int, ask func(fate) error) (fate, error) {
 	if err := f.readAhead(ctx, at); err != nil {
-		return presentTable{}, err
+		return fate{}, err
 	}
+	later := f.follow(lineage, places)
 	for range lookupsMax {
-		later, exists := f.follow(name, visit)
-		if !exists {
-			return presentTable{}, nil
+		if later.dropped {
+			return later, nil
 		}
 		for _, d := range f.deltas[max(0, len(f.deltas)-1):] {
 			if err := f.server.awaitVisible(ctx, d.at.tx); err != nil {
-				return presentTable{}, err
+				return fate{}, err
 			}
 		}
-		now, err := f.server.table(ctx, later, columns)
+		err := ask(later)
 		if err == nil {
 			err = f.readAhead(ctx, at)
 		}
 		if err != nil {
-			return presentTable{}, err
+			return fate{}, err
 		}
-		if latest, exists := f.follow(name, visit); exists && latest == later {
-			return now, nil
+		asked := later
+		if later = f.follow(lineage, places); later.name == asked.name && slices.Equal(later.places, asked.places) {
+			return later, nil
 		}
 	}
-	return presentTable{}, errorf(codeWrongState, "table %s keeps being renamed", name).hint("Start the stream again.")
+	return fate{}, errorf(codeWrongState, "table %s keeps being renamed", lineage[len(lineage)-1].tableName).hint("Start the stream again.")
 }
 
 // readAhead leaves in f.deltas those between a place and the end of the log.
 func (f *future) readAhead(ctx context.Context, at place) error {
 	end := max(at.tx.slot, f.end())
-	err := scanDeltas(ctx, f.source, max(f.read+1, at.tx.slot), end, func(d loggedDelta) error {
+	err := scanDeltas(ctx, f.source, max(f.read+1, at.tx.slot), end, &arriving{}, func(d loggedDelta) error {
 		f.deltas = append(f.deltas, d)
 		if f.bytes += d.bytes; f.bytes > deltasBytesMax {
 			return errorf(codeLimitExceeded, "too many schema changes after position %s", End(at.tx.slot)).
@@ -72,20 +82,66 @@ func (f *future) readAhead(ctx context.Context, at place) error {
 	return err
 }
 
-// follow returns the name that a table has after f.deltas, and whether it exists then.
-func (f *future) follow(name tableName, visit func(*table)) (later tableName, exists bool) {
+// follow applies f.deltas to a table and its ancestors.
+func (f *future) follow(lineage []*table, places []int) fate {
+	states, last := slices.Clone(lineage), len(lineage)-1
+	result := fate{name: states[last].tableName, holder: states[last], places: places}
 	for _, d := range f.deltas {
-		t, concerned := d.delta.successor(name)
-		if !concerned {
-			continue
+		before := states[last]
+		for i, t := range states {
+			if t == nil {
+				continue
+			}
+			if next, concerned := d.delta.successor(t.tableName); concerned {
+				states[i] = next
+			}
 		}
-		if t == nil {
-			return name, false
+		after := states[last]
+		if result.dropped = after == nil; result.dropped {
+			break
 		}
-		name = t.tableName
-		visit(t)
+		result.name, result.places = after.tableName, movePlaces(result.places, before, after, d.delta.Reset)
+		if result.detached = !isLineage(states); !result.detached {
+			result.holder = after
+		}
 	}
-	return name, true
+	return result
+}
+
+// isLineage reports whether each table is a partition of the next.
+func isLineage(tables []*table) bool {
+	for i, t := range tables[:len(tables)-1] {
+		if t == nil || t.Parent == nil || tables[i+1] == nil || *t.Parent != tables[i+1].tableName {
+			return false
+		}
+	}
+	return true
+}
+
+// movePlaces returns where stored columns are after a command. A column keeps its number in one database. But a reset
+// may come from another one, which was seeded without the dropped columns.
+func movePlaces(places []int, before, after *table, reset bool) []int {
+	switch {
+	case places == nil, slices.Equal(before.Unstored, after.Unstored), reset && after.Unstored == nil && before.Generated == nil:
+		return places
+	case reset:
+		return nil
+	}
+	moved := make([]int, len(places))
+	for i, place := range places {
+		number := place + 1
+		for _, unstored := range before.Unstored {
+			if unstored <= number {
+				number++
+			}
+		}
+		below, gone := slices.BinarySearch(after.Unstored, number)
+		if gone {
+			return nil
+		}
+		moved[i] = number - 1 - below
+	}
+	return moved
 }
 
 // successor returns what becomes of a table, nil if it is dropped.

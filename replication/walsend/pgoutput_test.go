@@ -9,9 +9,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-
-	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/textform"
 )
 
 var (
@@ -211,9 +208,7 @@ func TestStreamEqualsPgoutput(t *testing.T) {
 			}
 			p.capture()
 			p.requireFactsInLog()
-			for name, value := range textform.Settings() {
-				postgrestest.Exec(t, p.own, fmt.Sprintf("SELECT set_config('%s', '%s', false)", name, value))
-			}
+			p.setForNative(nil)
 			kinds := make(map[byte]int)
 			for i, publications := range randomStreams {
 				command, cfg := start(0, i%2 == 0, publications...), p.config()
@@ -269,4 +264,31 @@ func requireResumes(t *testing.T, p *publisher, command StartReplication, whole 
 	}
 	want := withPositions(whole)[skipped:]
 	requireSameLines(t, fmt.Sprint("from ", command.Start), withPositions(rest), want)
+}
+
+// Consumers look up defaults, keys and NOT NULL when a Relation message comes.
+func TestRelationFollowsEachAlter(t *testing.T) {
+	p := newPublisher(t, "CREATE TABLE t (id int PRIMARY KEY, a int NOT NULL, b int)", "ALTER TABLE t REPLICA IDENTITY FULL", "CREATE PUBLICATION p FOR TABLE t (id, a)")
+	for i, command := range []string{"SELECT", "SELECT", "ALTER TABLE t ALTER a DROP NOT NULL", "ALTER TABLE t ALTER a SET DEFAULT 1",
+		"ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (a, id)", "SELECT", "ALTER VIEW t RENAME a TO c"} {
+		p.exec(command, fmt.Sprintf("INSERT INTO t VALUES (%d, 1, 2)", i))
+	}
+	p.capture()
+	p.requireFactsInLog()
+	command := start(0, false, "p")
+	got, err := p.stream(command, p.config())
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := p.native(command.Options)
+	requireSameLines(t, "rows", transcript(got, false), transcript(want, true))
+	kinds := func(messages []received) (text string) {
+		for _, m := range messages {
+			text += strings.Trim(string(m.data[0]), "BC")
+		}
+		return text
+	}
+	if kinds(got) != kinds(want) {
+		t.Errorf("got messages %s, want %s", kinds(got), kinds(want))
+	}
 }

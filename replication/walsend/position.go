@@ -17,11 +17,12 @@ type Position struct {
 	Facts *Facts
 }
 
-// Advance moves a position to a slot that the source has, without sending anything. The facts
-// stay the same pointer unless they change.
+// Advance moves a position to a slot that the source has, without sending anything. It stops before a large
+// transaction that the slot divides. The facts stay the same pointer unless they change.
 func Advance(ctx context.Context, source feed.Source, from Position, to uint64) (Position, error) {
-	result := Position{Slot: max(from.Slot, to), Facts: from.Facts}
-	err := scanDeltas(ctx, source, from.Slot+1, to, func(d loggedDelta) error {
+	result := from
+	var large arriving
+	err := scanDeltas(ctx, source, from.Slot+1, to, &large, func(d loggedDelta) error {
 		if result.Facts == from.Facts {
 			result.Facts = from.Facts.clone()
 		}
@@ -31,6 +32,7 @@ func Advance(ctx context.Context, source feed.Source, from Position, to uint64) 
 	if err != nil {
 		return from, explainCut(err)
 	}
+	result.Slot = max(from.Slot, large.whole(to))
 	return result, nil
 }
 
@@ -53,8 +55,8 @@ type loggedDelta struct {
 	bytes int
 }
 
-// scanDeltas yields the changes of facts in the slots from first to last.
-func scanDeltas(ctx context.Context, source feed.Source, first, last uint64, yield func(loggedDelta) error) error {
+// scanDeltas yields the changes of facts in the slots from first to last, and passes their items to large.
+func scanDeltas(ctx context.Context, source feed.Source, first, last uint64, large *arriving, yield func(loggedDelta) error) error {
 	reader := entry.NewReader(entry.NewRelationCache())
 	for next := first; next <= last; {
 		batch, err := source.Read(ctx, next)
@@ -63,7 +65,10 @@ func scanDeltas(ctx context.Context, source feed.Source, first, last uint64, yie
 		}
 		for i := range batch.Items {
 			item := &batch.Items[i]
-			if item.Slot > last || !mayHaveDelta(item) {
+			if item.Slot > last {
+				break
+			}
+			if large.pass(item); !mayHaveDelta(item) {
 				continue
 			}
 			at := place{tx: newTransaction(item)}
@@ -82,7 +87,9 @@ func scanDeltas(ctx context.Context, source feed.Source, first, last uint64, yie
 				return err
 			}
 		}
-		next = batch.Next
+		if next = batch.Next; ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 	}
 	return nil
 }

@@ -1,6 +1,19 @@
 package walsend
 
-import "sync"
+import (
+	"context"
+	"sync"
+	"time"
+
+	"quorate/replication/feed"
+)
+
+const (
+	// spansMax bounds the large transactions that are remembered until they are confirmed. Further ones count as one.
+	spansMax = 10_000
+	// completeWithin bounds the reading that is left when a stream ends.
+	completeWithin = time.Minute
+)
 
 // progress turns what a consumer reports into confirmed positions.
 type progress struct {
@@ -13,6 +26,18 @@ type progress struct {
 	flushed     uint64 // the consumer has everything up to this slot
 	deltas      []loggedDelta
 	deltasBytes int
+	extents     []extent // that were read and are not confirmed, in order
+}
+
+// noteExtent remembers a large transaction before its commit is sent. A consumer may report the LSN of any change.
+func (p *progress) noteExtent(s extent) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.extents) == spansMax {
+		p.extents[spansMax-1].commit = s.commit
+		return
+	}
+	p.extents = append(p.extents, s)
 }
 
 // note remembers a change of facts until its slot is confirmed.
@@ -50,6 +75,12 @@ func (p *progress) report(flushed LSN) {
 
 func (p *progress) settle() {
 	next := Position{Slot: min(p.flushed, p.sent), Facts: p.confirmed.Facts}
+	for len(p.extents) > 0 && p.extents[0].commit <= next.Slot {
+		p.extents = p.extents[1:]
+	}
+	if len(p.extents) > 0 {
+		next.Slot = min(next.Slot, p.extents[0].first-1)
+	}
 	if next.Slot <= p.confirmed.Slot {
 		return
 	}
@@ -64,4 +95,19 @@ func (p *progress) settle() {
 	}
 	p.confirmed = next
 	p.confirm(next)
+}
+
+// complete confirms what the consumer has reported and the stream had not reached when it ended. The facts of that
+// position are only in the log, so it reads on although ctx has ended. No goroutine of the stream is left.
+func (p *progress) complete(ctx context.Context, source feed.Source) error {
+	if p.flushed <= p.sent {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completeWithin)
+	defer cancel()
+	at, err := Advance(ctx, source, p.confirmed, p.flushed)
+	if err == nil && at.Slot > p.confirmed.Slot {
+		p.confirm(at)
+	}
+	return err
 }

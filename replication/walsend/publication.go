@@ -31,7 +31,11 @@ func (f *Facts) selection(publications []string, name tableName, columns []strin
 	highest := 0
 	for _, publication := range publications {
 		p := f.publications[publication]
-		if p == nil {
+		if p == nil && (f.gone[publication] || f.gone[""]) {
+			return s, errorf(codeUndefinedObject, "publication %q does not exist", publication).
+				hint("It was dropped or renamed before this change. Copy the tables again, or skip the changes up to its return with pg_replication_slot_advance.")
+		}
+		if p == nil { // it has yet to be created
 			continue
 		}
 		level, published := p.level(s.lineage)

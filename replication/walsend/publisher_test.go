@@ -2,6 +2,7 @@ package walsend
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -104,6 +105,7 @@ func (p *publisher) requireFactsInLog() {
 		p.t.Fatal(err)
 	}
 	want := p.facts()
+	want.gone = end.Facts.gone // the catalogs do not know them
 	if bytes.Equal(end.Facts.Encode(), want.Encode()) {
 		return
 	}
@@ -126,6 +128,7 @@ type memoryLog struct {
 	items     []feed.Item
 	last      uint64
 	fragments [][]byte
+	pieces    []feed.Item // the fragments of all transactions
 }
 
 func (l *memoryLog) Begin(capture.Begin) capture.Disposition    { return capture.Propose }
@@ -137,7 +140,7 @@ func (l *memoryLog) Entry(_ context.Context, p entry.Payload) error {
 	l.last++
 	p.Body = bytes.Clone(p.Body)
 	if p.Type == entry.TypeFragment {
-		l.fragments = append(l.fragments, p.Body)
+		l.fragments, l.pieces = append(l.fragments, p.Body), append(l.pieces, feed.Item{Slot: l.last, Payload: p})
 		return nil
 	}
 	fragments := l.fragments
@@ -162,11 +165,12 @@ func (l *memoryLog) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 		return feed.Batch{}, ctx.Err()
 	}
 	b := feed.Batch{Next: min(from+25, l.last+1)}
-	for _, item := range l.items {
+	for _, item := range slices.Concat(l.items, l.pieces) {
 		if from <= item.Slot && item.Slot < b.Next {
 			b.Items = append(b.Items, item)
 		}
 	}
+	slices.SortFunc(b.Items, func(a, b feed.Item) int { return cmp.Compare(a.Slot, b.Slot) })
 	return b, nil
 }
 
@@ -239,7 +243,7 @@ func (c *consumer) report(flushed LSN) {
 // checks the order of positions.
 func (c *consumer) readThrough(slot uint64) (data []received, reached bool) {
 	c.t.Helper()
-	var closed, committed LSN // by a keepalive or a commit; by a commit
+	var closed LSN // by a keepalive or a commit
 	for {
 		m, ok := c.next()
 		switch {
@@ -250,10 +254,10 @@ func (c *consumer) readThrough(slot uint64) (data []received, reached bool) {
 		case m.data == nil:
 			closed = max(closed, m.lsn)
 			continue
-		case m.lsn != 0 && m.lsn <= committed, m.data[0] == 'C' && m.lsn <= closed:
+		case m.lsn != 0 && m.lsn <= closed:
 			c.t.Fatalf("message %q at %s, although everything up to %s was said to be sent", m.data[0], m.lsn, closed)
 		case m.data[0] == 'C':
-			closed, committed = m.lsn, m.lsn
+			closed = m.lsn
 		}
 		data = append(data, m)
 	}

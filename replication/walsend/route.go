@@ -17,7 +17,8 @@ type route struct {
 	filters     actions[*filter]
 	description *description // nil if nothing is sent
 	indexes     []int        // for each column of the description, that of the relation
-	ancestor    bool         // the description is of an ancestor
+	conversions []conversion
+	ancestor    bool // the description is of an ancestor
 }
 
 // description is what the consumer is told about a table.
@@ -26,6 +27,7 @@ type description struct {
 	name     tableName
 	identity byte
 	columns  []column
+	commands uint64 // router.commands when it was made
 }
 
 type column struct {
@@ -36,7 +38,7 @@ type column struct {
 }
 
 func (d *description) equal(other *description) bool {
-	return d == other || other != nil && d.name == other.name && d.identity == other.identity && slices.Equal(d.columns, other.columns)
+	return d == other || other != nil && d.commands == other.commands && d.name == other.name && d.identity == other.identity && slices.Equal(d.columns, other.columns)
 }
 
 // router finds the routes of relations, as of the place that a stream has reached.
@@ -45,8 +47,13 @@ type router struct {
 	facts        *Facts // its own
 	server       *server
 	future       *future
+	access       *access
+	converter    *converter
 	routes       map[routeKey]*route
-	vanished     map[tableName]uint32 // OIDs for tables that the server does not have
+	// commands counts the schema changes that were read. Each table is described again after one, because
+	// consumers then look up what a description lacks, such as defaults and NOT NULL.
+	commands uint64
+	vanished map[tableName]uint32 // OIDs for tables that the server does not have
 }
 
 type routeKey struct {
@@ -56,7 +63,11 @@ type routeKey struct {
 }
 
 // forget makes the router look at facts and server again.
-func (r *router) forget() { clear(r.routes) }
+func (r *router) forget() {
+	clear(r.routes)
+	clear(r.converter.casts)
+	r.access.forget()
+}
 
 // route returns the route of a relation. For a root other than the zero name it returns that of
 // this partitioned ancestor.
@@ -69,12 +80,12 @@ func (r *router) route(ctx context.Context, at place, relation *entry.Relation, 
 	if root != (tableName{}) {
 		name = root
 	}
+	if len(r.routes) >= routesMax {
+		r.forget()
+	}
 	made, err := r.build(ctx, at, relation, name)
 	if err != nil {
 		return nil, err
-	}
-	if len(r.routes) >= routesMax {
-		r.forget()
 	}
 	r.routes[key] = made
 	return made, nil
@@ -90,7 +101,7 @@ func (r *router) build(ctx context.Context, at place, relation *entry.Relation, 
 	if s.columns != nil {
 		names = slices.DeleteFunc(names, func(c string) bool { return !slices.Contains(s.columns, c) })
 	}
-	d := &description{name: s.target.tableName, identity: relation.Identity}
+	d := &description{name: s.target.tableName, identity: relation.Identity, commands: r.commands}
 	layout := s.target.Partitioned
 	if layout != nil {
 		d.identity = layout.Identity[0]
@@ -110,7 +121,7 @@ func (r *router) build(ctx context.Context, at place, relation *entry.Relation, 
 	if err := r.server.awaitVisible(ctx, at.tx); err != nil {
 		return nil, err
 	}
-	if err := r.checkAccess(ctx, at, s.lineage, names); err != nil {
+	if err := r.access.check(ctx, at, relation, s.lineage, names); err != nil {
 		return nil, err
 	}
 	if r.server.committed(at.tx) && d.name == own {
@@ -119,6 +130,9 @@ func (r *router) build(ctx context.Context, at place, relation *entry.Relation, 
 		return nil, err
 	}
 	if err := r.server.resolveTypes(ctx, d, r.server.committed(at.tx)); err != nil {
+		return nil, err
+	}
+	if result.conversions, err = r.converter.plan(ctx, d, result.indexes); err != nil {
 		return nil, err
 	}
 	for op, members := range s.filters {
@@ -135,8 +149,12 @@ func (r *router) build(ctx context.Context, at place, relation *entry.Relation, 
 // oidOf returns the OID that a table has in the server, perhaps under a later name. For one that
 // was dropped it counts down from the highest OID.
 func (r *router) oidOf(ctx context.Context, at place, name tableName) (uint32, error) {
-	now, err := r.future.table(ctx, at, name, nil, func(*table) {})
-	if err != nil || now.oid != 0 {
+	var now presentTable
+	later, err := r.future.consult(ctx, at, []*table{{tableName: name}}, nil, func(later fate) (err error) {
+		now, err = r.server.table(ctx, later.name)
+		return err
+	})
+	if err != nil || !later.dropped && now.oid != 0 {
 		return now.oid, err
 	}
 	if oid, known := r.vanished[name]; known {

@@ -11,7 +11,8 @@ import (
 	"quorate/replication/feed"
 )
 
-// checkEvery is how often a busy stream checks that its publications still fit its shard.
+// checkEvery is how often a busy stream checks that its publications still fit its shard, and that its
+// role still has the privileges. The log does not tell when a REVOKE becomes visible, and a shard's log lacks it.
 const checkEvery = time.Second
 
 // sender reads the log, and passes what the publications select to a writer.
@@ -23,7 +24,8 @@ type sender struct {
 	reader   *entry.Reader
 	router   *router
 	writer   *writer
-	checked  time.Time // when the publications were last checked
+	checked  time.Time // when checkAgain last did
+	large    arriving
 
 	at        place
 	changes   uint64      // read in this transaction
@@ -32,14 +34,15 @@ type sender struct {
 
 func newSender(ctx context.Context, cfg Config, options Options, l *link, start uint64) (*sender, error) {
 	server := &server{conn: cfg.Server, incarnation: cfg.Incarnation, role: cfg.Role}
+	ahead, converter := &future{source: cfg.Source, end: cfg.End, server: server}, newConverter(server, cfg.Settings)
 	s := &sender{
-		cfg: cfg, options: options, start: start, progress: l.progress,
+		cfg: cfg, options: options, start: start, progress: l.progress, checked: time.Now(),
 		reader: entry.NewReader(entry.NewRelationCache()),
 		router: &router{
-			publications: options.Publications, facts: cfg.From.Facts.clone(), server: server, future: &future{source: cfg.Source, end: cfg.End, server: server},
-			routes: make(map[routeKey]*route), vanished: make(map[tableName]uint32),
+			publications: options.Publications, facts: cfg.From.Facts.clone(), server: server, future: ahead,
+			access: &access{server: server, future: ahead}, converter: converter, routes: make(map[routeKey]*route), vanished: make(map[tableName]uint32),
 		},
-		writer: &writer{link: l, server: server, sent: cfg.Sent, through: cfg.From.Slot, described: make(map[uint32]*description)},
+		writer: &writer{link: l, server: server, converter: converter, sent: cfg.Sent, through: cfg.From.Slot, described: make(map[uint32]*description)},
 	}
 	if err := server.configure(ctx); err != nil {
 		return nil, err
@@ -67,28 +70,41 @@ func (s *sender) run(ctx context.Context) error {
 
 func (s *sender) batch(ctx context.Context, batch *feed.Batch) error {
 	s.writer.out.now = time.Now()
-	if s.writer.out.now.Sub(s.checked) > checkEvery {
-		if err := s.checkPublications(ctx); err != nil {
-			return err
-		}
-		if s.cfg.Shard != "" {
-			s.router.forget() // a REVOKE is in main's log, which the source may lack
-		}
+	if err := s.checkAgain(ctx); err != nil {
+		return err
 	}
 	for i := range batch.Items {
 		if err := s.item(ctx, &batch.Items[i]); err != nil {
 			return err
 		}
 	}
-	return s.writer.finish(ctx, batch.Next-1)
+	return s.writer.finish(ctx, s.large.whole(batch.Next-1))
+}
+
+// checkAgain does what is due after checkEvery. It goes by the time of the batch or of the last write.
+func (s *sender) checkAgain(ctx context.Context) error {
+	if s.writer.out.now.Sub(s.checked) <= checkEvery {
+		return nil
+	}
+	s.checked = time.Now()
+	holds, err := s.router.access.holds(ctx)
+	if err != nil {
+		return err
+	}
+	if !holds {
+		s.router.forget()
+	}
+	return s.checkPublications(ctx)
 }
 
 func (s *sender) checkPublications(ctx context.Context) error {
-	s.checked = time.Now()
 	return s.router.server.checkPublications(ctx, s.options.Publications, s.router.facts, s.cfg.Shard)
 }
 
 func (s *sender) item(ctx context.Context, item *feed.Item) error {
+	if committed, ok := s.large.pass(item); ok {
+		s.progress.noteExtent(committed)
+	}
 	switch item.Payload.Type {
 	case entry.TypeTransaction, entry.TypeCommit:
 	case entry.TypePlacement:
@@ -121,7 +137,10 @@ func (s *sender) change(ctx context.Context, c *entry.Change) error {
 		return nil
 	}
 	next := step{tx: s.at.tx, lsn: changeLSN(s.at.tx.slot, s.at.tx.fragments, s.changes), change: *c}
-	var err error
+	err := s.checkAgain(ctx)
+	if err != nil {
+		return err
+	}
 	switch c.Op {
 	case entry.Message:
 		if !s.options.Messages {
@@ -143,6 +162,9 @@ func (s *sender) change(ctx context.Context, c *entry.Change) error {
 func (s *sender) ownMessage(ctx context.Context, c *entry.Change) error {
 	switch c.Prefix {
 	case entry.DDLPrefix, entry.GlobalsPrefix: // privileges or types may have changed
+		if c.Prefix == entry.DDLPrefix {
+			s.router.commands++
+		}
 		s.router.forget()
 		if s.at.tx.slot > s.start { // or the server could answer with the old ones
 			return s.router.server.awaitVisible(ctx, s.at.tx)

@@ -79,43 +79,6 @@ func (s *server) awaitVisible(ctx context.Context, tx *transaction) error {
 	}
 }
 
-func (s *server) privileges(ctx context.Context) (*privileges, error) {
-	var p privileges
-	err := s.conn.QueryRow(ctx, `
-		SELECT ARRAY(SELECT o.rolname::text FROM pg_roles o WHERE pg_has_role(r.oid, o.oid, 'USAGE')) || ''::text,
-		       pg_has_role(r.oid, 'pg_read_all_data', 'USAGE'), r.rolsuper OR r.rolbypassrls
-		  FROM pg_roles r WHERE r.rolname = $1`, s.role).Scan(&p.roles, &p.readsAll, &p.bypassRLS)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return nil, errorf(codeUndefinedObject, "role %q does not exist", s.role)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read the privileges of role %q: %w", s.role, err)
-	}
-	return &p, nil
-}
-
-// presentTable is a table of the server. The OID is 0 if there is none.
-type presentTable struct {
-	oid      uint32
-	readable bool // the role may select all rows of the columns that were asked about
-}
-
-func (s *server) table(ctx context.Context, name tableName, columns []string) (presentTable, error) {
-	var t presentTable
-	err := s.conn.QueryRow(ctx, `
-		SELECT c.oid, coalesce(has_schema_privilege(r.oid, n.oid, 'USAGE')
-		   AND (has_table_privilege(r.oid, c.oid, 'SELECT') OR cardinality($4::text[]) > 0 AND cardinality($4::text[]) = (
-		            SELECT count(*) FROM pg_attribute a
-		             WHERE a.attrelid = c.oid AND a.attname = ANY ($4::text[]) AND has_column_privilege(r.oid, c.oid, a.attnum, 'SELECT')))
-		   AND (NOT c.relrowsecurity OR r.rolsuper OR r.rolbypassrls OR NOT c.relforcerowsecurity AND pg_has_role(r.oid, c.relowner, 'USAGE')), false)
-		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN pg_roles r ON r.rolname = $3
-		 WHERE n.nspname = $1 AND c.relname = $2 AND c.relkind IN ('r', 'p')`, name.Schema, name.Name, s.role, columns).Scan(&t.oid, &t.readable)
-	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
-		return t, fmt.Errorf("look up table %s: %w", name, err)
-	}
-	return t, nil
-}
-
 // columnType is a type of the server. Unless it is built in it has a name, which for a domain is
 // that of the base type.
 type columnType struct {

@@ -27,7 +27,8 @@ type Config struct {
 	// From is the position of the replication slot. A start below it begins there.
 	From Position
 	// Source returns effective entries. Their slots may have gaps. A batch must stay valid
-	// while later ones are read.
+	// while later ones are read. Besides transactions it has the fragments of large ones, and an
+	// item with an empty payload for each opening of a term.
 	Source feed.Source
 	// End returns the last slot that Source has.
 	End func() uint64
@@ -39,6 +40,8 @@ type Config struct {
 	Incarnation uint64
 	// Role is the consumer's role, whose privileges count.
 	Role string
+	// Settings has the values of OutputSettings in the consumer's session. One that is missing is the log's.
+	Settings map[string]string
 	// Shard is the shard whose tables the source has; empty for main.
 	Shard string
 
@@ -67,7 +70,7 @@ func Stream(ctx context.Context, conn net.Conn, command StartReplication, cfg Co
 		return err
 	}
 	defer conn.SetDeadline(time.Time{})
-	if err := run(ctx, l, s); err != nil {
+	if err := cmp.Or(run(ctx, l, s), p.complete(ctx, cfg.Source)); err != nil {
 		return startedError{explainCut(err)}
 	}
 	return nil

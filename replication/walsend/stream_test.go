@@ -22,7 +22,7 @@ func TestStream(t *testing.T) {
 	p.exec("INSERT INTO t VALUES (0)", "CREATE TABLE u ()", "INSERT INTO t SELECT i, 'some text' FROM generate_series(1, 70000) i")
 	p.capture()
 	first, ddl, large := p.log.items[0].Slot, p.log.items[1].Slot, p.log.items[2]
-	all := start(0, false, "p")
+	all, firstFragment := start(0, false, "p"), p.log.pieces[0].Slot
 
 	t.Run("a large transaction is read as the consumer takes it, and no keepalive names it before", func(t *testing.T) {
 		var read atomic.Int64
@@ -45,7 +45,7 @@ func TestStream(t *testing.T) {
 				t.Fatal(c.ended())
 			case read.Load() > taken+2*bufferBytes:
 				t.Fatalf("%d bytes were read, and only %d taken", read.Load(), taken)
-			case m.data == nil && Through(m.lsn) >= large.Slot:
+			case m.data == nil && Through(m.lsn) >= firstFragment:
 				t.Fatalf("keepalive at %s within the transaction of slot %d", m.lsn, large.Slot)
 			case m.data == nil:
 			case m.data[0] == 'I':
@@ -85,6 +85,49 @@ func TestStream(t *testing.T) {
 		}
 		if before.Facts != p.from.Facts || last.Facts != after.Facts || !bytes.Equal(after.Facts.Encode(), p.facts().Encode()) {
 			t.Error("the facts must change with the slot that has the command, and only there")
+		}
+	})
+
+	t.Run("no position divides a large transaction", func(t *testing.T) {
+		var confirmed Position
+		cfg := p.config()
+		cfg.Confirm = func(at Position) { confirmed = at }
+		c := consume(t, all, cfg)
+		c.readThrough(p.log.last)
+		c.report(End(large.Slot - 1))
+		if err := c.finish(); err != nil || confirmed.Slot != firstFragment-1 {
+			t.Errorf("confirmed slot %d, %v; the fragments begin at %d", confirmed.Slot, err, firstFragment)
+		}
+		if at, err := Advance(t.Context(), p.log, p.from, large.Slot-1); err != nil || at.Slot != firstFragment-1 {
+			t.Errorf("advanced to slot %d, %v; the fragments begin at %d", at.Slot, err, firstFragment)
+		}
+	})
+
+	t.Run("fragments that were given up hold nothing back", func(t *testing.T) {
+		log := &memoryLog{pieces: p.log.pieces, items: []feed.Item{{Slot: large.Slot}}, last: large.Slot} // an opening
+		if at, err := Advance(t.Context(), log, p.from, log.last); err != nil || at.Slot != log.last {
+			t.Errorf("advanced to slot %d, %v; want %d", at.Slot, err, log.last)
+		}
+	})
+
+	t.Run("a confirmation counts although the stream ends before it gets there", func(t *testing.T) {
+		var confirmed Position
+		var begun atomic.Bool
+		cfg := p.config()
+		cfg.Confirm = func(at Position) { confirmed = at }
+		cfg.Source = sourceFunc(func(ctx context.Context, from uint64) (feed.Batch, error) {
+			if !begun.Swap(true) {
+				from = p.log.last + 1 // it waits until the stream ends
+			}
+			return p.log.Read(ctx, from)
+		})
+		c := consume(t, start(End(large.Slot), false, "p"), cfg)
+		for c.next(); !begun.Load(); {
+			time.Sleep(time.Millisecond)
+		}
+		c.report(End(large.Slot))
+		if err := c.finish(); err != nil || confirmed.Slot != large.Slot || !bytes.Equal(confirmed.Facts.Encode(), p.facts().Encode()) {
+			t.Errorf("confirmed slot %d, %v; want %d with its facts", confirmed.Slot, err, large.Slot)
 		}
 	})
 

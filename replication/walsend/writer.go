@@ -13,7 +13,7 @@ import (
 const (
 	// bufferBytes is how much a stream gathers before it writes.
 	bufferBytes = 128 << 10
-	// queueMax is how many steps wait for one evaluation of row filters.
+	// queueMax is how many steps wait for one evaluation of row filters and conversions.
 	queueMax = 2000
 )
 
@@ -50,12 +50,17 @@ func (s *step) filter() *filter {
 	return s.route.filters[s.change.Op]
 }
 
-// writer renders steps in order. Row filters need the server, so a step that has one waits in a
+func (s *step) needsServer() bool {
+	return s.filter() != nil || s.route != nil && s.route.conversions != nil
+}
+
+// writer renders steps in order. Row filters and conversions need the server, so a step that has one waits in a
 // queue, with all steps after it, until many can be evaluated at once.
 type writer struct {
-	link   *link
-	server *server
-	sent   func(slot uint64)
+	link      *link
+	server    *server
+	converter *converter
+	sent      func(slot uint64)
 
 	queue     []step
 	out       output
@@ -65,7 +70,7 @@ type writer struct {
 
 // add takes the next step. The data of its values must stay valid until drain returns.
 func (w *writer) add(ctx context.Context, s *step) error {
-	if len(w.queue) == 0 && s.filter() == nil {
+	if len(w.queue) == 0 && !s.needsServer() {
 		return w.render(s)
 	}
 	s.change.Old, s.change.New = slices.Clone(s.change.Old), slices.Clone(s.change.New)
@@ -83,13 +88,17 @@ func (w *writer) drain(ctx context.Context) error {
 	return w.renderFiltered(ctx, steps)
 }
 
-// renderFiltered renders the steps that pass their filters. If a filter fails, it renders the
+// renderFiltered renders the steps that pass their filters. If a filter or a conversion fails, it renders the
 // transactions before the one with that row.
 func (w *writer) renderFiltered(ctx context.Context, steps []step) error {
 	if len(steps) == 0 {
 		return nil
 	}
-	if err := evaluateFilters(ctx, w.server, steps); err != nil {
+	err := evaluateFilters(ctx, w.server, steps)
+	if err == nil {
+		err = w.converter.convert(ctx, steps)
+	}
+	if err != nil {
 		if _, refused := errors.AsType[*Error](err); !refused || steps[0].tx == steps[len(steps)-1].tx {
 			return err
 		}

@@ -37,18 +37,21 @@ BEGIN
 END $$;
 
 -- table_digests lists the tables that can be published. A digest is much cheaper than the fact, and
--- changes with all of it except columns and keys. A transaction that keeps its snapshot can see two
+-- changes with all of it except keys and the names of columns. A transaction that keeps its snapshot can see two
 -- versions of a row of pg_class: its own counts.
 CREATE OR REPLACE FUNCTION quorate.table_digests(among oid[]) RETURNS TABLE (object oid, digest text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan AS $$
 BEGIN
     RETURN QUERY
-    SELECT DISTINCT ON (c.oid) c.oid, ROW(n.nspname, c.relname, c.relowner, c.relacl, c.relrowsecurity, c.relforcerowsecurity, i.inhparent::regclass, m.members)::text
+    SELECT DISTINCT ON (c.oid) c.oid, ROW(n.nspname, c.relname, c.relowner, c.relacl, c.relrowsecurity, c.relforcerowsecurity, i.inhparent::regclass, m.members,
+                                          n.nspowner, n.nspacl, u.unstored)::text
       FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
       LEFT JOIN pg_inherits i ON i.inhrelid = c.oid AND c.relispartition
       LEFT JOIN (SELECT r.prrelid, array_agg(ROW(r.oid, p.pubname) ORDER BY r.oid) AS members
                    FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid
                   WHERE among IS NULL OR r.prrelid = ANY (among) GROUP BY r.prrelid) m ON m.prrelid = c.oid
+      LEFT JOIN (SELECT a.attrelid, array_agg(a.attnum ORDER BY a.attnum) AS unstored FROM pg_attribute a
+                  WHERE (among IS NULL OR a.attrelid = ANY (among)) AND (a.attisdropped OR a.attgenerated <> '') GROUP BY a.attrelid) u ON u.attrelid = c.oid
      WHERE (among IS NULL OR c.oid = ANY (among)) AND c.oid >= 16384 AND n.nspname NOT IN ('quorate', 'information_schema')
        AND (c.relkind = 'r' AND c.relpersistence = 'p' OR c.relkind = 'p' AND c.relpersistence <> 't')
      ORDER BY c.oid, age(c.xmin);
@@ -73,6 +76,7 @@ BEGIN
                      WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate
                        AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident END)) END,
         'generated', (SELECT jsonb_agg(a.attname ORDER BY a.attnum) FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '' AND NOT a.attisdropped),
+        'unstored', (SELECT jsonb_agg(DISTINCT a.attnum ORDER BY a.attnum) FROM pg_attribute a WHERE a.attrelid = c.oid AND (a.attisdropped OR a.attgenerated <> '')),
         'members', (
             SELECT jsonb_agg(jsonb_build_object('publication', p.pubname, 'filter', pg_get_expr(r.prqual, r.prrelid),
                 'columns', (SELECT jsonb_agg(a.attname ORDER BY a.attnum) FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = ANY (r.prattrs::int2[])),
@@ -81,6 +85,8 @@ BEGIN
               FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid WHERE r.prrelid = c.oid),
         'readers', (SELECT jsonb_agg(DISTINCT CASE g.grantee WHEN 0 THEN '' ELSE pg_get_userbyid(g.grantee) END)
                       FROM aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) g WHERE g.privilege_type = 'SELECT'),
+        'schema_users', (SELECT jsonb_agg(DISTINCT pg_get_userbyid(g.grantee))
+                           FROM (SELECT n.nspowner UNION SELECT x.grantee FROM aclexplode(n.nspacl) x WHERE x.privilege_type = 'USAGE') g (grantee) HAVING bool_and(g.grantee <> 0)),
         'row_security', nullif(c.relrowsecurity, false),
         'exempt', CASE WHEN c.relrowsecurity AND NOT c.relforcerowsecurity THEN pg_get_userbyid(c.relowner) END))
       FROM quorate.table_digests(among) d,
@@ -206,7 +212,8 @@ DECLARE
     dropped_one    CONSTANT boolean := coalesce(current_setting('quorate.dropped_publication', true) = 'on', false); -- see ddl_drop
     this_term      text;
 BEGIN
-    IF tag !~ ' (TABLE|SCHEMA|PUBLICATION|EXTENSION)$|^(GRANT|REVOKE|CREATE TABLE AS|SELECT INTO|ALTER INDEX|ALTER TYPE|DROP (OWNED|TYPE|DOMAIN|COLLATION))$'
+    -- ALTER VIEW can rename the column of a table.
+    IF tag !~ ' (TABLE|SCHEMA|PUBLICATION|EXTENSION)$|^(GRANT|REVOKE|CREATE TABLE AS|SELECT INTO|ALTER (INDEX|TYPE|VIEW|MATERIALIZED VIEW)|DROP (OWNED|TYPE|DOMAIN|COLLATION))$'
        OR (SELECT l.level FROM quorate.level l) < 7 THEN
         RETURN;
     END IF;
