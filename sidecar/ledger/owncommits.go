@@ -177,3 +177,13 @@ func (o *OwnCommits) Has(c Commit) bool {
 	h := &o.at(i).header
 	return h.Xid == c.Xid && h.CommitTime.Equal(c.Time)
 }
+
+// Xids returns the ids, from xmin on, of the remembered commits in the slots after one and up to another.
+func (o *OwnCommits) Xids(after, through paxosgroup.Slot, xmin uint64) (xids []uint64) {
+	for i, end := o.above(after), o.above(through); i < end; i++ {
+		if xid := o.at(i).header.Xid; xid >= xmin {
+			xids = append(xids, xid)
+		}
+	}
+	return xids
+}
