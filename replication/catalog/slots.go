@@ -42,8 +42,7 @@ func InstallSlotSchema(ctx context.Context, conn *pgx.Conn) error {
 
 // SlotState is what quorate.slots and SlotSchema show.
 type SlotState struct {
-	Slots   []SlotRow         `json:"slots"`
-	Visible map[string]string `json:"visible"` // pg_current_wal_lsn(), by shard
+	Slots []SlotRow `json:"slots"`
 }
 
 // SlotRow is a replication slot of the cluster.
@@ -70,6 +69,27 @@ func PublishSlots(ctx context.Context, conn *pgx.Conn, state SlotState) error {
 	}
 	if err != nil {
 		return fmt.Errorf("publish the replication slots: %w", err)
+	}
+	return nil
+}
+
+// SlotAnswer is the outcome of a call that a function of SlotSchema has made.
+type SlotAnswer struct {
+	Ticket  string `json:"ticket"` // that the function has drawn
+	LSN     string `json:"lsn"`
+	Code    string `json:"code,omitempty"` // the SQLSTATE, if the call has failed
+	Message string `json:"message"`
+	Hint    string `json:"hint,omitempty"`
+}
+
+// PublishSlotAnswers lets the waiting functions find these answers, in place of all earlier ones.
+func PublishSlotAnswers(ctx context.Context, conn *pgx.Conn, answers []SlotAnswer) error {
+	text, err := json.Marshal(answers)
+	if err == nil {
+		_, err = conn.Exec(ctx, "SELECT quorate.write_slot_answers($1)", string(text))
+	}
+	if err != nil {
+		return fmt.Errorf("publish the answers to calls on replication slots: %w", err)
 	}
 	return nil
 }

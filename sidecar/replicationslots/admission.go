@@ -22,7 +22,7 @@ type Admission struct {
 	Parameters map[string]string
 
 	service     *Service
-	role        string
+	role, shard string
 	replication bool
 }
 
@@ -56,7 +56,7 @@ func (s *Service) Admit(ctx context.Context, parameters map[string]string) (*Adm
 			path = `"$user", public`
 		}
 	}
-	a.Parameters = maps.Clone(parameters)
+	a.shard, a.Parameters = g.Shard, maps.Clone(parameters)
 	maps.DeleteFunc(a.Parameters, func(name, _ string) bool { return name == "replication" || strings.EqualFold(name, "search_path") })
 	a.Parameters["search_path"], a.Parameters[catalog.SlotShardSetting] = shadowCatalog(path), g.Shard
 	if a.replication { // the server takes a session that streams for an idle one
@@ -89,7 +89,7 @@ func shadowCatalog(path string) string {
 // gateway continues. guard wraps the server's side as the gateway does for every session.
 func (a *Admission) Attach(server net.Conn, process uint32, guard func(net.Conn) net.Conn) net.Conn {
 	ctx, end := context.WithCancelCause(context.Background()) // the session lives until its connection is closed
-	c := &consumer{service: a.service, role: a.role, process: process, end: end}
+	c := &consumer{service: a.service, role: a.role, shard: a.shard, process: process, end: end}
 	server = guard(watchCalls(ctx, server, c))
 	if !a.replication {
 		return server

@@ -2,16 +2,16 @@ package replicationslots
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/replication/catalog"
 	"quorate/replication/walsend"
@@ -20,31 +20,33 @@ import (
 
 const (
 	noticeResponse = 'N'
-	// serverBufferBytes is also the length up to which a notice may be a call.
+	// serverBufferBytes is also the length within which a notice must have its call.
 	serverBufferBytes = 32 << 10
-	// callWithin bounds a call. One that creates a slot waits for running transactions, and the caller's own may
-	// have written since.
+	// callWithin bounds a call. One that creates a slot waits for running transactions, which may wait for the
+	// caller's locks. The function in SQL waits longer.
 	callWithin = 5 * time.Minute
 )
 
-// call is what a function of catalog.SlotSchema asks the sidecar to do.
+// call is what a function of catalog.SlotSchema asks the sidecar to do. The function waits for the answer.
 type call struct {
-	Do        string `json:"do"` // create, advance or drop
-	Name      string `json:"name"`
-	Temporary bool   `json:"temporary"`
-	LSN       string `json:"lsn"`
+	Ticket      string `json:"ticket"` // by which it finds the answer
+	Do          string `json:"do"`     // current, create, advance or drop
+	Name        string `json:"name"`
+	Temporary   bool   `json:"temporary"`
+	LockTimeout string `json:"lock_timeout"`
+	LSN         string `json:"lsn"`
 }
 
-// callingConn is a session with this region's server. It carries out the calls in what the server sends, and
-// passes on nothing that follows a call before that is done. If a call fails, the session ends.
+// callingConn is a session with this region's server. It takes the calls out of what the server sends, and carries
+// them out meanwhile. When the server says that the function is over, as after statement_timeout, it ends the call
+// before it passes that on.
 type callingConn struct {
 	net.Conn
-	in       *bufio.Reader
-	do       func(call) error
-	end      context.CancelCauseFunc
-	left     int    // bytes that may be passed on
-	farewell []byte // the rest of the error that ends the session
-	failed   bool
+	in      *bufio.Reader
+	begin   func(call) (finish func())
+	end     context.CancelCauseFunc
+	left    int    // bytes that may be passed on
+	running func() // finishes the last call; nil: there is none
 }
 
 // watchCalls also ends a consumer: its connection is closed when ctx ends, and the other way round.
@@ -53,20 +55,27 @@ func watchCalls(ctx context.Context, server net.Conn, c *consumer) net.Conn {
 		server.Close()
 		c.service.uses.leave(c)
 	})
-	return &callingConn{Conn: server, in: bufio.NewReaderSize(server, serverBufferBytes), end: c.end, do: func(asked call) error {
-		ctx, cancel := context.WithTimeout(ctx, callWithin)
-		defer cancel()
-		return c.do(ctx, asked)
+	return &callingConn{Conn: server, in: bufio.NewReaderSize(server, serverBufferBytes), end: c.end, begin: func(asked call) func() {
+		ctx, cancel := context.WithCancel(ctx)
+		done := make(chan struct{})
+		go func() { // ends with the session at the latest
+			defer close(done)
+			c.serve(ctx, asked)
+		}()
+		return func() {
+			cancel()
+			<-done
+		}
 	}}
 }
 
 // messageBytes returns the length of the message that begins with a header.
 func messageBytes(header []byte) int { return 1 + max(4, int(binary.BigEndian.Uint32(header[1:]))) }
 
-// runBytes returns the length of the messages whose headers are in b, up to the first of a kind that is not the very first.
-func runBytes(b []byte, until byte) int {
+// runBytes returns the length of the messages whose headers are in b, up to the first of some kinds that is not the very first.
+func runBytes(b []byte, until ...byte) int {
 	n := messageBytes(b)
-	for n+pgwire.HeaderBytes <= len(b) && b[n] != until {
+	for n+pgwire.HeaderBytes <= len(b) && bytes.IndexByte(until, b[n]) < 0 {
 		n += messageBytes(b[n:])
 	}
 	return n
@@ -74,48 +83,63 @@ func runBytes(b []byte, until byte) int {
 
 // Read implements io.Reader.
 func (c *callingConn) Read(p []byte) (int, error) {
-	for c.left == 0 && !c.failed {
+	for c.left == 0 {
 		if err := c.nextMessage(); err != nil {
 			return 0, err
 		}
-	}
-	if c.failed {
-		if len(c.farewell) == 0 {
-			return 0, io.EOF
-		}
-		n := copy(p, c.farewell)
-		c.farewell = c.farewell[n:]
-		return n, nil
 	}
 	n, err := c.in.Read(p[:min(len(p), c.left)])
 	c.left -= n
 	return n, err
 }
 
-// nextMessage carries out the call that comes next, or finds out how much may be passed on.
+// nextMessage begins the call that comes next, or finds out how much may be passed on.
 func (c *callingConn) nextMessage() error {
 	header, err := c.in.Peek(pgwire.HeaderBytes)
 	if err != nil {
 		return err
 	}
-	if size := messageBytes(header); header[0] == noticeResponse && size <= serverBufferBytes {
-		message, err := c.in.Peek(size)
+	switch kind, size := header[0], messageBytes(header); kind {
+	case pgwire.ErrorResponse, pgwire.ReadyForQuery:
+		c.finish()
+	case noticeResponse:
+		head, err := c.in.Peek(min(size, serverBufferBytes))
 		if err != nil {
 			return err
 		}
-		var notice pgproto3.NoticeResponse
-		var asked call
-		if notice.Decode(message[pgwire.HeaderBytes:]) == nil && notice.Code == catalog.SlotCallCode && json.Unmarshal([]byte(notice.Message), &asked) == nil {
-			if err := c.do(asked); err != nil {
-				c.failed, c.farewell = true, walsend.ErrorResponse(err, "FATAL")
-			}
+		if asked, ok := callIn(head[pgwire.HeaderBytes:]); ok {
+			c.finish()
+			c.running = c.begin(asked)
 			_, err := c.in.Discard(size)
 			return err
 		}
 	}
 	buffered, err := c.in.Peek(c.in.Buffered())
-	c.left = runBytes(buffered, noticeResponse)
+	if c.running == nil {
+		c.left = runBytes(buffered, noticeResponse)
+	} else {
+		c.left = runBytes(buffered, noticeResponse, pgwire.ErrorResponse, pgwire.ReadyForQuery)
+	}
 	return err
+}
+
+func (c *callingConn) finish() {
+	if c.running != nil {
+		c.running()
+		c.running = nil
+	}
+}
+
+// callIn returns the call in the fields of a notice. Their end may be missing: the context quotes the caller's statements.
+func callIn(fields []byte) (asked call, ok bool) {
+	for field := range strings.SplitSeq(string(fields), "\x00") {
+		if field == "C"+catalog.SlotCallCode {
+			ok = true
+		} else if text, isMessage := strings.CutPrefix(field, "M"); isMessage {
+			return asked, ok && json.Unmarshal([]byte(text), &asked) == nil
+		}
+	}
+	return asked, false
 }
 
 // Close implements io.Closer.
@@ -132,25 +156,50 @@ func (c *callingConn) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-func (c *consumer) do(ctx context.Context, asked call) error {
+// serve carries out a call, and keeps its answer until ctx ends. A session that cannot be answered ends.
+func (c *consumer) serve(ctx context.Context, asked call) {
+	s := c.service
+	doing, cancel := context.WithTimeoutCause(ctx, callWithin,
+		refuse(codeCancelled, "A slot is created when the transactions that have written so far have ended.", "canceling the call on a replication slot after %s", callWithin))
+	defer cancel()
+	lsn, err := c.do(doing, asked)
+	if ctx.Err() != nil {
+		return
+	}
+	defer s.answers.forget(c)
+	if err := s.answer(ctx, c, asked.Ticket, lsn, err); err != nil && ctx.Err() == nil {
+		s.cfg.Logger.Warn("terminating a session: the answer to its call on a replication slot cannot be written", "role", c.role, "err", err)
+		c.end(err)
+	}
+	<-ctx.Done()
+}
+
+func (c *consumer) do(ctx context.Context, asked call) (walsend.LSN, error) {
 	switch asked.Do {
+	case "current":
+		return c.service.current(ctx, c.shard)
 	case "create":
 		if err := walsend.CheckSlotName(asked.Name); err != nil {
-			return err
+			return 0, err
 		}
-		e, err := c.create(ctx, asked.Name, asked.Temporary, func(string) error { return nil })
-		if err == nil {
-			e.release()
+		patience, err := parseTimeout(asked.LockTimeout)
+		if err != nil {
+			return 0, err
 		}
-		return err
+		e, err := c.create(ctx, asked.Name, asked.Temporary, patience, func(string) error { return nil })
+		if err != nil {
+			return 0, err
+		}
+		e.release()
+		return walsend.End(e.end.number()), nil
 	case "advance":
 		to, err := pglogrepl.ParseLSN(asked.LSN)
 		if err != nil {
-			return err
+			return 0, err
 		}
 		return c.advance(ctx, asked.Name, to)
 	case "drop":
-		return c.drop(ctx, asked.Name, func(*consumer) bool { return false })
+		return 0, c.drop(ctx, asked.Name, func(*consumer) bool { return false })
 	}
-	return refuse(codeInvalidValue, "", "unknown call %q on a replication slot", asked.Do)
+	return 0, refuse(codeInvalidValue, "", "unknown call %q on a replication slot", asked.Do)
 }

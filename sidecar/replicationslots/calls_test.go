@@ -3,45 +3,53 @@ package replicationslots
 import (
 	"bufio"
 	"bytes"
-	"errors"
+	"fmt"
 	"io"
+	"math"
 	"slices"
+	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/replication/catalog"
-	"quorate/replication/walsend"
 	"quorate/sidecar/pgwire"
 )
 
-// Nothing that follows a call reaches the client before the call is done, and nothing at all if it fails.
-func TestCallsHoldAnswersBack(t *testing.T) {
-	notice := func(code, text string) []byte {
-		b, _ := (&pgproto3.NoticeResponse{Severity: "INFO", Code: code, Message: text}).Encode(nil)
+// A call begins where the server makes it, is over before the client hears that its function is, and never reaches the client.
+func TestCallsAreTakenOut(t *testing.T) {
+	notice := func(code, text, where string) []byte {
+		b, _ := (&pgproto3.NoticeResponse{Severity: "INFO", Code: code, Message: text, Where: where}).Encode(nil)
 		return b
 	}
-	drop := notice(catalog.SlotCallCode, `{"do": "drop", "name": "shop"}`)
-	before := slices.Concat(notice("00000", "other"), pgwire.Frame('D', bytes.Repeat(drop, 2000))) // a row may look like anything
-	after := pgwire.Frame(pgwire.ReadyForQuery, []byte("I"))
-	for _, failure := range []error{nil, errors.New("no majority")} {
+	drop := notice(catalog.SlotCallCode, `{"do": "drop", "name": "shop"}`, "")
+	long := notice(catalog.SlotCallCode, `{"do": "current"}`, strings.Repeat("x", 2*serverBufferBytes))
+	before := slices.Concat(notice("00000", "{}", ""), pgwire.Frame('D', bytes.Repeat(drop, 2000))) // a row may look like anything
+	row := pgwire.Frame('D', nil)
+	for _, last := range []byte{pgwire.ReadyForQuery, pgwire.ErrorResponse} {
 		for _, pieces := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader, iotest.DataErrReader} {
 			var got bytes.Buffer
-			var calls []call
-			conn := &callingConn{in: bufio.NewReaderSize(pieces(bytes.NewReader(slices.Concat(before, drop, after))), serverBufferBytes), do: func(c call) error {
-				if calls = append(calls, c); got.Len() != len(before) {
-					t.Errorf("the client has %d bytes at the call, want %d", got.Len(), len(before))
-				}
-				return failure
+			var events []string
+			note := func(what string) { events = append(events, fmt.Sprint(what, " at ", got.Len()-len(before))) }
+			end := pgwire.Frame(last, []byte{0})
+			conn := &callingConn{in: bufio.NewReaderSize(pieces(bytes.NewReader(slices.Concat(before, drop, long, row, end))), serverBufferBytes), begin: func(c call) func() {
+				note(c.Do + c.Name)
+				return func() { note("over") }
 			}}
-			want := slices.Concat(before, after)
-			if failure != nil {
-				want = slices.Concat(before, walsend.ErrorResponse(failure, "FATAL"))
+			want := []string{"dropshop at 0", "over at 0", "current at 0", "over at 5"}
+			if _, err := got.ReadFrom(conn); err != nil || !bytes.Equal(got.Bytes(), slices.Concat(before, row, end)) || !slices.Equal(events, want) {
+				t.Errorf("before %q: %d bytes, %q, %v", last, got.Len(), events, err)
 			}
-			if _, err := got.ReadFrom(conn); err != nil || !bytes.Equal(got.Bytes(), want) || !slices.Equal(calls, []call{{Do: "drop", Name: "shop"}}) {
-				t.Errorf("with %v: %d bytes of %d, calls %v, %v", failure, got.Len(), len(want), calls, err)
-			}
+		}
+	}
+}
+
+func TestParseTimeout(t *testing.T) {
+	for shown, want := range map[string]time.Duration{"0": math.MaxInt64, "250ms": 250 * time.Millisecond, "1min": time.Minute, "24d": 24 * 24 * time.Hour, "": 0, "1w": 0} {
+		if got, err := parseTimeout(shown); got != want || (err == nil) != (want != 0) {
+			t.Errorf("%q: %s, %v", shown, got, err)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"quorate/replication/login"
@@ -17,6 +18,7 @@ import (
 type consumer struct {
 	service  *Service
 	role     string
+	shard    string                  // that the role's slots carried when the session began
 	operator bool                    // may drop the slots of every role
 	process  uint32                  // of the session in this region's server
 	end      context.CancelCauseFunc // ends the session
@@ -64,8 +66,8 @@ func (s *Service) Cancel(process uint32) {
 }
 
 // create creates a slot at the end of a new snapshot, which the caller must release. adopt gets the snapshot's
-// name first; if it fails, there is no slot.
-func (c *consumer) create(ctx context.Context, name string, temporary bool, adopt func(snapshot string) error) (*export, error) {
+// name first; if it fails, there is no slot. patience is the session's lock_timeout.
+func (c *consumer) create(ctx context.Context, name string, temporary bool, patience time.Duration, adopt func(snapshot string) error) (*export, error) {
 	s := c.service
 	r, g, err := c.grant()
 	if err != nil {
@@ -77,10 +79,11 @@ func (c *consumer) create(ctx context.Context, name string, temporary bool, adop
 		return nil, err
 	}
 	waiting, done := c.cancellable(ctx)
-	e, err := s.export(waiting, g.Shard)
+	e, err := s.export(waiting, g.Shard, patience)
 	done()
 	if err != nil {
 		s.uses.forget(u)
+		s.showNow(context.WithoutCancel(ctx)) // it may have been shown as creating
 		return nil, err
 	}
 	slot.Confirmed, slot.Facts = e.end, e.facts
@@ -146,6 +149,7 @@ type reading struct {
 	slot    Slot // when it was acquired
 	source  *source
 	from    walsend.Position
+	closed  sync.Once
 
 	facts   *walsend.Facts // the last that were confirmed,
 	encoded []byte         // and their encoding
@@ -196,7 +200,8 @@ func (s *Service) readable(slot *Slot) error {
 		"replication slot %q knows tables by their OIDs in region %s, and waits until that leads", slot.Name, slot.Region)
 }
 
-func (r *reading) close() { r.service.uses.release(r.use) }
+// close may be called again.
+func (r *reading) close() { r.closed.Do(func() { r.service.uses.release(r.use) }) }
 
 // confirm notes what the consumer no longer needs.
 func (r *reading) confirm(p walsend.Position) {
@@ -229,9 +234,9 @@ func (r *reading) awaitStart(ctx context.Context, start uint64) error {
 }
 
 // stream serves a START_REPLICATION.
-func (c *consumer) stream(ctx context.Context, conn net.Conn, command walsend.StartReplication, timeout time.Duration) error {
+func (c *consumer) stream(ctx context.Context, conn net.Conn, command walsend.StartReplication, timeout time.Duration, settings map[string]string) error {
 	s := c.service
-	r, err := c.open(ctx, command.Slot)
+	r, err := c.open(context.WithoutCancel(ctx), command.Slot) // the last confirmation may need entries after the session has ended
 	if err != nil {
 		return err
 	}
@@ -247,32 +252,36 @@ func (c *consumer) stream(ctx context.Context, conn net.Conn, command walsend.St
 	defer login.Close(server)
 	s.uses.update(func() { r.use.slot.Publications = slices.Clone(command.Options.Publications) })
 	s.showNow(ctx)
-	cfg := walsend.Config{From: r.from, Source: r.source, End: r.source.end, Server: server, Incarnation: uint64(s.incarnation()), Role: c.role, Confirm: r.confirm, Timeout: timeout}
+	cfg := walsend.Config{From: r.from, Source: r.source, End: r.source.end, Server: server, Incarnation: uint64(s.incarnation()), Role: c.role, Confirm: r.confirm, Timeout: timeout, Settings: settings}
 	if r.slot.Shard != admin.MainShard {
 		cfg.Shard = r.slot.Shard
 	}
 	return walsend.Stream(ctx, conn, command, cfg)
 }
 
-// advance moves a slot without sending anything, and returns when that is recorded.
-func (c *consumer) advance(ctx context.Context, name string, to walsend.LSN) error {
+// advance moves a slot without sending anything, and returns its new position when that is recorded.
+func (c *consumer) advance(ctx context.Context, name string, to walsend.LSN) (walsend.LSN, error) {
 	r, err := c.open(ctx, name)
-	if err != nil {
-		return err
+	if why, ok := errors.AsType[*walsend.Error](err); ok && why.Code == codeCannotConnectNow {
+		return 0, refuse(codeWrongState, why.Hint, "%s", why.Message)
+	} else if err != nil {
+		return 0, err
 	}
 	defer r.close()
-	if target := min(walsend.Through(to), r.source.end()); target > r.from.Slot {
-		p, err := walsend.Advance(ctx, r.source, r.from, target)
-		if err != nil {
-			return err
-		}
-		r.confirm(p)
+	if least := walsend.End(r.from.Slot); to < least {
+		return 0, refuse(codeWrongState, "", "cannot advance replication slot to %s, minimum is %s", to, least)
 	}
+	p, err := walsend.Advance(ctx, r.source, r.from, min(walsend.Through(to), r.source.end()))
+	if err != nil {
+		return 0, err
+	}
+	r.confirm(p)
 	if err := c.service.recordProgress(ctx); err != nil {
-		return err
+		return 0, err
 	}
+	r.close()
 	c.service.showNow(ctx)
-	return nil
+	return walsend.End(p.Slot), nil
 }
 
 // recordProgress records what the consumers have confirmed, where that is worth it.

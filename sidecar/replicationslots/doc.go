@@ -9,6 +9,9 @@
 //     takes it from another region if its log begins later. A region that does not know it serves nothing.
 //   - Creating and dropping return when their record is effective. Temporary slots are in the leader's memory only.
 //   - A slot begins exactly where its snapshot ends, and its recorded position is never ahead of its consumer's.
+//   - The current position is at or above every acknowledged commit and every confirmed position, and later
+//     snapshots have all commits up to it. No position divides a large transaction.
+//   - A function in SQL returns when its call has been carried out, with the outcome.
 //   - A snapshot that a consumer keeps holds back neither log nor WAL.
 //   - A slot has one consumer at a time, and only the role that created it may use it.
 //   - A consumer that confirms nothing but keepalives causes one record in advanceAfter entries.

@@ -51,8 +51,8 @@ func (e *export) release() {
 
 var errMoving = errors.New("the shard is being folded or unfolded")
 
-// export waits for the transactions that are running, however long they take, as PostgreSQL does.
-func (s *Service) export(ctx context.Context, shardName string) (*export, error) {
+// export waits for the transactions that are running, as PostgreSQL does: for each as long as patience.
+func (s *Service) export(ctx context.Context, shardName string, patience time.Duration) (*export, error) {
 	of, err := s.cfg.Shards.Find(shardName)
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func (s *Service) export(ctx context.Context, shardName string) (*export, error)
 	if err != nil {
 		return nil, err
 	}
-	e, err := s.awaitImage(ctx, of, keeper)
+	e, err := s.awaitImage(ctx, of, keeper, patience)
 	if err != nil {
 		login.Close(keeper)
 		return nil, cmp.Or(context.Cause(ctx), err)
@@ -73,12 +73,12 @@ func (s *Service) export(ctx context.Context, shardName string) (*export, error)
 	return e, nil
 }
 
-func (s *Service) awaitImage(ctx context.Context, of *shard.Shard, conn *pgx.Conn) (*export, error) {
+func (s *Service) awaitImage(ctx context.Context, of *shard.Shard, conn *pgx.Conn, patience time.Duration) (*export, error) {
 	for failures := 0; ; {
 		if !s.main.Snapshot().Writable {
 			return nil, s.notLeading()
 		}
-		if err := awaitRunning(ctx, conn); err != nil {
+		if err := awaitRunning(ctx, conn, patience); err != nil {
 			return nil, err
 		}
 		e, err := s.tryExport(ctx, of)
@@ -98,9 +98,10 @@ func (s *Service) awaitImage(ctx context.Context, of *shard.Shard, conn *pgx.Con
 
 // awaitRunning waits for the transactions that have written so far. An image would wait for them too, but it stops
 // the replay of the shards that other regions lead meanwhile.
-func awaitRunning(ctx context.Context, conn *pgx.Conn) error {
+func awaitRunning(ctx context.Context, conn *pgx.Conn, patience time.Duration) error {
 	var running []string
-	for {
+	for since := time.Now(); ; {
+		before := len(running)
 		err := conn.QueryRow(ctx, `SELECT array_agg(transactionid::text) FROM pg_locks
 			WHERE locktype = 'transactionid' AND granted AND ($1::text[] IS NULL OR transactionid::text = ANY ($1))`, running).Scan(&running)
 		if err != nil {
@@ -108,6 +109,11 @@ func awaitRunning(ctx context.Context, conn *pgx.Conn) error {
 		}
 		if running == nil {
 			return nil
+		}
+		if len(running) != before {
+			since = time.Now()
+		} else if time.Since(since) > patience {
+			return refuse(codeLockTimeout, "The slot waits for transaction "+running[0]+": see backend_xid in pg_stat_activity.", "canceling statement due to lock timeout")
 		}
 		if err := pause(ctx, runningEvery); err != nil {
 			return err

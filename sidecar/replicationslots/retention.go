@@ -72,14 +72,14 @@ func (s *Service) consumed(log string) paxosgroup.Slot {
 	return lowest
 }
 
-// endOf returns the position after all that this region's database has of a shard.
+// endOf returns the position after all that this region's database has of a shard; zero while the shard moves.
 func (s *Service) endOf(shardName string) (position, error) {
 	of, err := s.cfg.Shards.Find(shardName)
 	if err != nil {
 		return position{}, err
 	}
 	// If the shard moves meanwhile, the result must not go beyond the move.
-	inMain, inOwn := s.main.RegionStatus().Applied, of.RegionStatus().Applied
+	inMain, inOwn := s.main.AppliedWhole(), of.AppliedWhole()
 	switch placed := of.Snapshot().Placement.Record; {
 	case !placed.Apart && inOwn < placed.After, inMain < placed.Decided:
 		return position{}, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/replication/walsend"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
@@ -44,9 +45,11 @@ const (
 	codeLimit            = "53400"
 	codeWrongState       = "55000"
 	codeInUse            = "55006"
+	codeLockTimeout      = "55P03"
 	codeCancelled        = "57014"
 	codeShutdown         = "57P01"
 	codeCannotConnectNow = "57P03"
+	codeInternal         = "XX000"
 )
 
 func refuse(code, hint, format string, args ...any) *walsend.Error {
@@ -75,6 +78,8 @@ type Service struct {
 	saved   atomic.Uint64 // the identity has the registry up to this slot
 	uses    uses
 	views   views
+	visible visibility
+	answers answers
 	exports chan struct{} // holds a token for each image
 	waits   sync.Map      // by process of the server: the context.CancelCauseFunc of what its session waits for
 
@@ -88,6 +93,7 @@ func New(cfg Config) (*Service, error) {
 	s := &Service{cfg: cfg, main: cfg.Shards.Main(), exports: make(chan struct{}, exportsMax), changing: make(chan struct{}, 1)}
 	s.journal.log = s.main.Group()
 	s.uses.all = map[string]*use{}
+	s.answers.unread = map[*consumer]catalog.SlotAnswer{}
 	s.views.conn = pgserver.NewSharedConn()
 	s.assessed.Store(&[]report{})
 	if err := s.load(); err != nil {

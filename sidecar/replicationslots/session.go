@@ -2,11 +2,8 @@ package replicationslots
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"math"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -32,6 +29,7 @@ type session struct {
 	consumer *consumer
 	client   *clientConn
 	backend  backend
+	refused  bool        // a message of the extended protocol was, and no Sync has followed
 	exported *export     // the snapshot of the last command; nil: none
 	waiting  atomic.Bool // a command may wait for long, and reads nothing meanwhile
 }
@@ -131,7 +129,19 @@ func (s *session) serve(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
+		if s.refused && kind != 'S' && kind != pgwire.Terminate {
+			continue
+		}
 		switch kind {
+		case 'S': // Sync
+			s.refused = false
+			err = s.reply(ctx, nil, nil)
+		case 'H': // Flush; nothing is buffered
+		case 'P', 'B', 'D', 'E', 'C':
+			s.refused = true
+			err = s.fail(ctx, refuse(codeProtocol, "", "extended query protocol not supported in a replication connection"))
+		case 'F':
+			err = s.reply(ctx, nil, refuse(codeProtocol, "", "fastpath function calls not supported in a replication connection"))
 		case 'Q':
 			err = s.query(ctx, string(bytes.TrimSuffix(body, []byte{0})))
 		case 'd', 'c', 'f': // of COPY FROM STDIN; the server ignores them otherwise
@@ -140,7 +150,7 @@ func (s *session) serve(ctx context.Context) error {
 			_, _ = s.backend.conn.Write(pgwire.Frame(kind, nil)) // the server may be gone
 			return net.ErrClosed
 		default:
-			return refuse(codeProtocol, "", "extended query protocol not supported in a replication connection")
+			return refuse(codeProtocol, "", "invalid frontend message type %d", kind)
 		}
 		if err != nil {
 			return err
@@ -167,17 +177,38 @@ func (s *session) query(ctx context.Context, text string) error {
 	if why, ok := errors.AsType[*walsend.Error](err); ctx.Err() != nil || ok && why.Code == codeShutdown {
 		return errors.Join(context.Cause(ctx), err)
 	} else if walsend.Started(err) && !ok {
-		return refuse("XX000", "", "%v", err)
+		return refuse(codeInternal, "", "%v", err)
 	} else if walsend.Started(err) {
 		return err
 	}
-	if err != nil {
-		reply = walsend.ErrorResponse(err, "ERROR")
+	return s.reply(ctx, reply, err)
+}
+
+// reply ends a request with its result or, if it has failed, with that error.
+func (s *session) reply(ctx context.Context, result []byte, failure error) error {
+	if failure != nil {
+		if err := s.fail(ctx, failure); err != nil {
+			return err
+		}
+		result = nil
 	}
-	if status, err = s.backend.idle(ctx); err != nil {
+	status, err := s.backend.idle(ctx)
+	if err == nil {
+		_, err = s.client.Write(append(result, pgwire.Frame(pgwire.ReadyForQuery, []byte{status})...))
+	}
+	return err
+}
+
+// fail sends an error. As any error in PostgreSQL, it aborts the session's transaction.
+func (s *session) fail(ctx context.Context, failure error) error {
+	status, err := s.backend.idle(ctx)
+	if err != nil {
 		return err
 	}
-	_, err = s.client.Write(append(reply, pgwire.Frame(pgwire.ReadyForQuery, []byte{status})...))
+	if status == 'T' {
+		_, _ = s.backend.ask(ctx, "DO $$BEGIN RAISE 'a replication command has failed'; END$$") // it is meant to fail
+	}
+	_, err = s.client.Write(walsend.ErrorResponse(failure, "ERROR"))
 	return err
 }
 
@@ -200,8 +231,8 @@ func (s *session) execute(ctx context.Context, command walsend.Command, status b
 		if err != nil {
 			return nil, err
 		}
-		end, err := c.service.endOf(g.Shard)
-		return command.Reply(c.service.cfg.ClusterID, walsend.End(end.number()), c.service.cfg.Database.DatabaseName()), err
+		end, err := c.service.current(ctx, g.Shard)
+		return command.Reply(c.service.cfg.ClusterID, end, c.service.cfg.Database.DatabaseName()), err
 	case walsend.CreateSlot:
 		s.waiting.Store(true)
 		defer s.waiting.Store(false)
@@ -224,22 +255,18 @@ func (s *session) execute(ctx context.Context, command walsend.Command, status b
 
 // stream follows the session's settings, as a walsender does.
 func (s *session) stream(ctx context.Context, command walsend.StartReplication) error {
-	encoding, err := s.backend.ask(ctx, "SHOW client_encoding")
-	if err == nil {
-		err = walsend.CheckEncoding(encoding)
-	}
+	settings, err := s.backend.settings(ctx, append(walsend.OutputSettings(), "client_encoding", "wal_sender_timeout")...)
 	if err != nil {
 		return err
 	}
-	milliseconds, err := s.backend.ask(ctx, "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'wal_sender_timeout'")
+	if err := walsend.CheckEncoding(settings["client_encoding"]); err != nil {
+		return err
+	}
+	timeout, err := parseTimeout(settings["wal_sender_timeout"])
 	if err != nil {
 		return err
 	}
-	timeout, err := time.ParseDuration(milliseconds + "ms")
-	if err != nil {
-		return fmt.Errorf("read wal_sender_timeout: %w", err)
-	}
-	return s.consumer.stream(ctx, s.client, command, cmp.Or(timeout, math.MaxInt64))
+	return s.consumer.stream(ctx, s.client, command, timeout, settings)
 }
 
 func (s *session) create(ctx context.Context, command walsend.CreateSlot, status byte) ([]byte, error) {
@@ -255,12 +282,20 @@ func (s *session) create(ctx context.Context, command walsend.CreateSlot, status
 			return err
 		}
 	}
-	if status != 'I' { // the snapshot would wait for this very transaction. SHOW takes no snapshot of its own.
+	if status != 'I' { // the snapshot would wait for this very transaction.
 		if wrote, err := s.consumer.service.hasWritten(ctx, s.consumer.process); err != nil || wrote {
 			return nil, errors.Join(err, refuse(codeActiveTx, "", "cannot create logical replication slot in transaction that has performed writes"))
 		}
 	}
-	e, err := s.consumer.create(ctx, command.Name, command.Temporary, adopt)
+	shown, err := s.backend.ask(ctx, "SHOW lock_timeout") // unlike a query, SHOW takes no snapshot
+	if err != nil {
+		return nil, err
+	}
+	patience, err := parseTimeout(shown)
+	if err != nil {
+		return nil, err
+	}
+	e, err := s.consumer.create(ctx, command.Name, command.Temporary, patience, adopt)
 	if err != nil {
 		return nil, err
 	}

@@ -127,7 +127,7 @@ func (s *source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 	}
 }
 
-// read reads a batch of one log, between two slots.
+// read reads a batch of one log, between two slots. It has the items that walsend.Config asks for.
 func (s *source) read(ctx context.Context, log shardlog.Group, first, last, offset paxosgroup.Slot) (feed.Batch, error) {
 	reader := shardlog.NewReader(log, first)
 	entries, err := reader.Next(ctx, batchBytes)
@@ -136,19 +136,27 @@ func (s *source) read(ctx context.Context, log shardlog.Group, first, last, offs
 	}
 	entries = entries[:min(paxosgroup.Slot(len(entries)), last-first+1)]
 	b := feed.Batch{Next: uint64(first+offset) + uint64(len(entries)), Items: make([]feed.Item, 0, len(entries))}
+	var lastTransaction uint64
 	for i := range entries {
 		e := &entries[i]
-		if !e.IsData() || e.Payload.Type != entry.TypeTransaction && e.Payload.Type != entry.TypeCommit {
-			continue
-		}
 		item := feed.Item{Slot: uint64(e.Slot + offset), Region: e.Entry.Region, Incarnation: uint64(e.Entry.Incarnation), Payload: e.Payload}
-		if e.Payload.Type == entry.TypeCommit {
+		switch kind := e.Payload.Type; {
+		case e.Verdict == paxosgroup.Effective && e.Entry.Kind == paxosgroup.KindOpening:
+		case !e.IsData():
+			continue
+		case kind == entry.TypeFragment:
+		case kind == entry.TypeTransaction:
+			lastTransaction = item.Slot
+		case kind == entry.TypeCommit:
+			lastTransaction = item.Slot
 			item.Fragments = func(yield func([]byte) error) error { return explain(reader.Fragments(*e, yield), offset) }
+		default:
+			continue
 		}
 		b.Items = append(b.Items, item)
 	}
-	if len(b.Items) > 0 {
-		s.delivered(b.Items[len(b.Items)-1].Slot)
+	if lastTransaction != 0 {
+		s.delivered(lastTransaction)
 	}
 	return b, nil
 }

@@ -3,7 +3,6 @@ package replicationslots
 import (
 	"context"
 	"reflect"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -25,34 +24,10 @@ type views struct {
 	shown     catalog.SlotState
 	shownAt   time.Time
 	installed *pgx.Conn // through which catalog.SlotSchema was last checked
-
-	mu      sync.Mutex
-	visible map[string]string // by shard, an LSN up to which new snapshots have all commits
-	applied map[string]string // the next such LSN
 }
 
-// refreshViews also moves pg_current_wal_lsn(). That is one interval behind, because an effective commit becomes
-// visible only when its session goes on: a consumer that streams from there after a snapshot must miss nothing.
 func (s *Service) refreshViews(ctx context.Context) error {
-	r := s.journal.cached()
-	if state := s.main.RegionStatus().State; state != admin.StateLeading && state != admin.StateFollowing {
-		return nil
-	}
-	v := &s.views
-	v.mu.Lock()
-	visible, applied := v.applied, map[string]string{}
-	v.mu.Unlock()
-	for _, g := range with(r.Roles, "", grant{Shard: admin.MainShard}) { // main's is ready for the first role
-		if end, err := s.endOf(g.Shard); err == nil && end.number() > 0 {
-			applied[g.Shard] = walsend.End(end.number()).String()
-		} else if lsn, ok := visible[g.Shard]; ok {
-			applied[g.Shard] = lsn
-		}
-	}
-	v.mu.Lock()
-	v.visible, v.applied = visible, applied
-	v.mu.Unlock()
-	if r.Changed == 0 {
+	if state := s.main.RegionStatus().State; s.journal.cached().Changed == 0 || state != admin.StateLeading && state != admin.StateFollowing {
 		return nil
 	}
 	return s.publish(ctx, false)
@@ -88,9 +63,7 @@ func (s *Service) publish(ctx context.Context, always bool) error {
 }
 
 func (s *Service) slotState() catalog.SlotState {
-	s.views.mu.Lock()
-	state := catalog.SlotState{Visible: s.views.visible, Slots: []catalog.SlotRow{}}
-	s.views.mu.Unlock()
+	state := catalog.SlotState{Slots: []catalog.SlotRow{}}
 	leads := s.leads()
 	for _, one := range s.reports(s.journal.cached()) {
 		row := catalog.SlotRow{
@@ -117,14 +90,22 @@ func (s *Service) hasWritten(ctx context.Context, process uint32) (bool, error) 
 }
 
 func (s *Service) exists(ctx context.Context, query string, args ...any) (bool, error) {
-	found := make(chan bool, 2) // Do may try twice, and outlast ctx
-	err := s.views.conn.Do(ctx, s.connect, func(ctx context.Context, conn *pgx.Conn) error {
-		var is bool
-		err := conn.QueryRow(ctx, "SELECT EXISTS ("+query+")", args...).Scan(&is)
+	return queryValue[bool](ctx, s, "SELECT EXISTS ("+query+")", args...)
+}
+
+// queryValue runs a short query with one value as its result.
+func queryValue[T any](ctx context.Context, s *Service, query string, args ...any) (none T, err error) {
+	result := make(chan T, 2) // Do may try twice, and outlast ctx
+	err = s.views.conn.Do(ctx, s.connect, func(ctx context.Context, conn *pgx.Conn) error {
+		var value T
+		err := conn.QueryRow(ctx, query, args...).Scan(&value)
 		if err == nil {
-			found <- is
+			result <- value
 		}
 		return err
 	})
-	return err == nil && <-found, err
+	if err != nil {
+		return none, err
+	}
+	return <-result, nil
 }

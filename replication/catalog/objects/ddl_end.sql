@@ -144,6 +144,9 @@ BEGIN
     IF pg_my_temp_schema() <> 0 THEN
         PERFORM quorate.refuse_on_temporary(tag);
     END IF;
+    IF to_regnamespace('pg_quorate_slots') IS NOT NULL THEN
+        PERFORM quorate.refuse_on_stand_ins(tag);
+    END IF;
     IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', NULL); END IF;
     PERFORM quorate.send_result(tag, caller, c.objid, objects,
         coalesce(substring(context FROM '^SQL statement "(.*)$'), current_query()) ~* '\mrefresh\s+materialized\s+view\s+concurrently\M')
@@ -192,6 +195,9 @@ BEGIN
     END IF;
     IF pg_my_temp_schema() <> 0 AND tag ~ '^(CREATE|ALTER) ' THEN
         PERFORM quorate.refuse_on_temporary(tag);
+    END IF;
+    IF to_regnamespace('pg_quorate_slots') IS NOT NULL THEN
+        PERFORM quorate.refuse_on_stand_ins(tag);
     END IF;
     IF tag IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION') THEN
         PERFORM quorate.refuse_subscription(tag);

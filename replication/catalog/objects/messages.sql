@@ -56,3 +56,19 @@ BEGIN
                 'schema', CASE WHEN log IS NOT NULL THEN coalesce((SELECT s.schemas[1] FROM quorate.shard s WHERE s.name = log), '') END)::text);
 END $$;
 GRANT EXECUTE ON FUNCTION quorate.keep_messages(bigint) TO PUBLIC;
+
+-- check_loose_message runs before a message that is not transactional, which is in no log. A role that uses the
+-- cluster's replication slots would wait for it in vain. Other roles may write for a slot of this region.
+CREATE OR REPLACE FUNCTION quorate.check_loose_message() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    problem CONSTANT text := 'the replication slots of the cluster do not carry messages that are not transactional';
+    remedy  CONSTANT text := 'Pass true as the first argument of pg_logical_emit_message.';
+BEGIN
+    IF current_setting('quorate.slot_shard', true) <> '' THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = problem, HINT = remedy;
+    ELSIF EXISTS (SELECT FROM quorate.slot_state s WHERE s.state->'slots' <> '[]') AND quorate.is_open() THEN
+        RAISE WARNING USING MESSAGE = problem, HINT = remedy;
+    END IF;
+END $$;
+GRANT EXECUTE ON FUNCTION quorate.check_loose_message() TO PUBLIC;
