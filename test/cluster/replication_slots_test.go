@@ -146,6 +146,9 @@ func TestReplicationSlots(t *testing.T) {
 	})
 	wantRefusal(t, c.replicate("regional", follower), "CREATE_REPLICATION_SLOT mine LOGICAL pgoutput", "0A000")
 
+	c.requireOrderOfPositions(t, follower)
+	c.requireAnswersOfAWalsender(t, follower)
+
 	// A snapshot ends where the stream begins.
 	stream, other := c.replicate("copier", follower), c.replicate("copier", follower)
 	consistent, snapshot := createSlot(t, stream, "shop", "", "export")
@@ -229,7 +232,6 @@ func TestReplicationSlots(t *testing.T) {
 	wantRefusal(t, sql, "SELECT pg_create_logical_replication_slot('json', 'wal2json')", "0A000")
 	wantRow(t, sql, "SELECT slot_name FROM pg_create_logical_replication_slot('by_sql', 'pgoutput')", "by_sql")
 	c.Exec(leader, "INSERT INTO t VALUES ('skipped')")
-	c.AwaitEqual() // the position is that of the last slot that counts as applied
 	identity, err := firstRow(t.Context(), other, "IDENTIFY_SYSTEM")
 	if err != nil {
 		t.Fatal(err)

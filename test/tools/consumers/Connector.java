@@ -65,7 +65,7 @@ class Connector {
             sql.createStatement().execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '" + created.getString("snapshot_name") + "';");
             ask(sql, "select (case pg_is_in_recovery() when 't' then 0 else txid_current() end) AS pg_current_txid", "pg_current_txid");
             String current = "select (case pg_is_in_recovery() when 't' then pg_last_wal_receive_lsn() else pg_current_wal_lsn() end) AS lsn";
-            require(lsn(ask(sql, current, "lsn")) <= lastCommit, "pg_current_wal_lsn() is ahead of the snapshot");
+            require(lsn(ask(sql, current, "lsn")) >= lastCommit, "pg_current_wal_lsn() is behind the slot");
             ResultSet rows = sql.createStatement().executeQuery("SELECT client, number FROM appended");
             while (rows.next()) System.out.println(rows.getInt(1) + " " + rows.getInt(2));
             sql.commit();
