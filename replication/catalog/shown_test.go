@@ -12,6 +12,7 @@ func TestShown(t *testing.T) {
 		{"a plain statement is as it was", `CREATE TABLE shop."Order" (id int PRIMARY KEY);`, `CREATE TABLE shop."Order" (id int PRIMARY KEY)`},
 		{"a password is left out", `CREATE USER MAPPING FOR x SERVER s OPTIONS (user 'u', password 'se''cret');`, `CREATE USER MAPPING FOR x SERVER s OPTIONS (user '…', password '…')`},
 		{"so is one behind an escaped quote", `ALTER SERVER s OPTIONS (ADD password E'a\'secret');`, `ALTER SERVER s OPTIONS (ADD password E'…')`},
+		{"and one that goes on in the next line", "ALTER SERVER s OPTIONS (ADD password E'ab'\n'c\\'secret')", `ALTER SERVER s OPTIONS (ADD password E'…')`},
 		{"and one in a body", "CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $body$ SELECT 'secret' $$ $body$ STABLE", "CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $…$ STABLE"},
 		{"a word that ends in e is no escape", `SELECT x LIKE'\', 'secret'`, `SELECT x LIKE'…', '…'`},
 		{"and in comments, which nest", "/* a /* secret */ secret */ CREATE -- secret\n SCHEMA x", "CREATE SCHEMA x"},
@@ -30,7 +31,11 @@ func TestShown(t *testing.T) {
 			}
 		})
 	}
-	long := withoutConstants("SELECT " + strings.Repeat("ä", 1000))
+	escaped, _ := json.Marshal(DDL{Statement: `SELECT 'a\'secret'`, Settings: map[string]string{"standard_conforming_strings": "off"}})
+	if got := Shown(escaped); got != "SELECT '…'" {
+		t.Errorf("without standard_conforming_strings it is shown as %s", got)
+	}
+	long := shorten("SELECT " + strings.Repeat("ä", 1000))
 	if !strings.HasSuffix(long, " …") || len(long) > shownBytesMax+5 || !utf8.ValidString(long) {
 		t.Errorf("a long statement is shown as %q", long)
 	}

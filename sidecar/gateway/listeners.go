@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/login"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/config"
-	"quorate/sidecar/gateway/sqltext"
 	"quorate/sidecar/notify"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"quorate/sidecar/gateway/sqltext"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"quorate/sidecar/gateway/sqltext"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/pgwire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"strings"
 
-	"quorate/sidecar/gateway/sqltext"
+	"quorate/replication/sqltext"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"quorate/sidecar/gateway/sqltext"
+	"quorate/replication/sqltext"
 )
 
 const (

@@ -1,6 +1,6 @@
 package tracker
 
-import "quorate/sidecar/gateway/sqltext"
+import "quorate/replication/sqltext"
 
 // Types of messages from the client.
 const (

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"quorate/sidecar/gateway/sqltext"
+	"quorate/replication/sqltext"
 )
 
 // A turn is a pause between two transactions, in which the gateway asks the server for the session's

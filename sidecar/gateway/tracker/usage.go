@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"quorate/sidecar/gateway/sqltext"
+	"quorate/replication/sqltext"
 )
 
 const (
