@@ -28,6 +28,9 @@ type Committed struct {
 	Exporter, Importer *pgx.Conn
 	// WithoutWaiting is for a server that imports no edited snapshot: Announce sends what is visible.
 	WithoutWaiting bool
+	// NoteOwners has Announce record an object of each role that has none, also if it sends nothing. A
+	// transaction that has overlapped a REASSIGN OWNED may have given the former owner a new object.
+	NoteOwners bool
 
 	overflow []string // the one of overflowForms that this server imports; nil until it is known
 }
@@ -188,6 +191,9 @@ func (c *Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, er
 	var sent bool
 	b := &pgx.Batch{}
 	b.Queue("SELECT quorate.announce_globals($1, $2::text::xid8[])", anyway, "{"+joinXids(ahead)+"}").QueryRow(func(row pgx.Row) error { return row.Scan(&sent) })
+	if c.NoteOwners {
+		b.Queue("SELECT quorate.note_owned()")
+	}
 	b.Queue("COMMIT")
 	if err := c.Importer.SendBatch(ctx, b).Close(); err != nil || !sent {
 		return 0, err

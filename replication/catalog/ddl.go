@@ -29,6 +29,7 @@ type DDL struct {
 	Objects   []DDLObject       `json:"objects"`             // created or changed; none for DROP
 	Sequences json.RawMessage   `json:"sequences,omitempty"` // that it altered, with their values; see quorate.altered_sequences
 	Types     json.RawMessage   `json:"types,omitempty"`     // that it created, with their OIDs; see quorate.type_numbers
+	Reached   []string          `json:"reached,omitzero"`    // by DROP OWNED; nil: all that the roles have. See quorate.dropped_or_revoked
 
 	// Of a command in the log of a shard beside main; see quorate.send_own.
 	Schema string `json:"schema"` // one of the shard's
@@ -130,6 +131,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	if d.Types != nil && d.Settings != nil {
 		d.Settings["quorate.type_numbers"] = string(d.Types)
 	}
+	if d.Reached != nil {
+		if _, err := db.Exec(ctx, "SELECT quorate.narrow_drop($1, $2, $3)", d.Statement, d.Role, d.Reached); err != nil {
+			return fmt.Errorf("keep %s to what it has reached on the leader: %w", d.Tag, err)
+		}
+	}
 	known := true
 	err = d.inUsableTablespaces(ctx, db, func() error {
 		settings, err := json.Marshal(d.Settings)
@@ -146,6 +152,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	}
 	if !known {
 		return &MissingRoleError{Role: d.Role, Tag: d.Tag}
+	}
+	if d.Reached != nil {
+		if _, err := db.Exec(ctx, "SELECT quorate.widen()"); err != nil {
+			return fmt.Errorf("restore the dependencies of roles after %s: %w", d.Tag, err)
+		}
 	}
 	return nil
 }

@@ -86,11 +86,12 @@ func GlobalsMarks(ctx context.Context, conn *pgx.Conn) (recorded, current int64,
 //
 // before is what was applied last, nil if that is not known. With created, roles and
 // event triggers that were created on this server since then are dropped, unless the
-// leader has them too, and what REASSIGN OWNED has given away here is given back.
+// leader has them too, and what REASSIGN OWNED has given away here is given back. A role that
+// cannot be dropped is put aside.
 func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, before *AppliedGlobals, created bool) (AppliedGlobals, globals.Outcome, error) {
 	var now AppliedGlobals
 	var recorded map[uint32]string
-	var known globals.Known
+	known := globals.Known{PutAside: created}
 	err := conn.QueryRow(ctx, "SELECT coalesce(g.mark, 0), g.roles, g.event_triggers, "+present+" FROM quorate.globals g").
 		Scan(&now.Mark, &recorded, &known.EventTriggers, &now.Roles, &now.EventTriggers)
 	if err != nil {

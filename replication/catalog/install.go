@@ -36,6 +36,7 @@ var objectFiles = []string{
 	"identity",
 	"statement",
 	"overlap",
+	"reach",
 	"contents",
 	"sequences",
 	"custom_settings",

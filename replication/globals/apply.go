@@ -17,9 +17,10 @@ type Known struct {
 	EventTriggers []string // event triggers of earlier States
 	// Before is the State that was applied last, if that is known. What differs from it was
 	// changed on this server alone.
-	Before  *State
-	Failed  []string // the steps that failed when Before was applied: these differences were never removed
-	Renamed []Change // roles of earlier States that were renamed on this server alone
+	Before   *State
+	Failed   []string // the steps that failed when Before was applied: these differences were never removed
+	Renamed  []Change // roles of earlier States that were renamed on this server alone
+	PutAside bool     // a role that cannot be dropped loses its rights and its name; see application.putAside
 
 	Bootstrap     string   // the bootstrap superuser; read from the server
 	Login         string   // the role that logged in, if it is no superuser itself; read from the server
@@ -115,8 +116,13 @@ func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, er
 		}
 	}
 	if len(drops(have, want, known)) > 0 {
-		if _, err := a.converge(func(have State) []step { return drops(have, want, known) }); err != nil {
+		if have, err = a.converge(func(have State) []step { return drops(have, want, known) }); err != nil {
 			return Outcome{}, err
+		}
+		if known.PutAside {
+			if err := a.putAside(have, want, known); err != nil {
+				return Outcome{}, err
+			}
 		}
 	}
 	return Outcome{Problems: a.problems(), Stray: a.changed(strays)}, nil

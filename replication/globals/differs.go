@@ -19,7 +19,8 @@ func (s State) replicated(local []string, withoutRoles bool) State {
 	}
 	granted := func(p Privilege) bool { return p.Grantee != "" && !withoutRoles && stays(p.Grantee) }
 	s.Memberships = without(s.Memberships, func(m Membership) bool { return stays(m.Member) || slices.Contains(local, m.Role) })
-	s.Settings = without(s.Settings, func(x Setting) bool { return x.Role != nil && stays(*x.Role) })
+	ofStaying := func(x Setting) bool { return x.Role != nil && stays(*x.Role) }
+	s.Settings, s.QuorateSettings = without(s.Settings, ofStaying), without(s.QuorateSettings, ofStaying)
 	if s.Server != nil {
 		s.Server = &Server{ConnectionLimit: s.Server.ConnectionLimit, Settings: without(s.Server.Settings, func(x DatabaseSetting) bool { return stays(x.Role) })}
 	}

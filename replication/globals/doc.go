@@ -14,6 +14,8 @@
 //   - Objects follow the role, not its name: a role that was dropped leaves nothing to one
 //     that has its name now. Until such a role can be dropped here, it is called
 //     quorate_dropped_ and its oid.
+//   - A dropped role that cannot be dropped here has no rights. Unless it has objects in the
+//     replicated database, it gets such a name too, and is in no State that this region sends.
 //   - What cannot be applied is returned as a Problem and left as it is. It never
 //     fails the transaction, in which the log is replayed.
 //   - Verifiers are in no text: not in a statement, an error, a Problem or what a State

@@ -51,7 +51,10 @@ func plan(have, want State, known Known, here string) []step {
 		p.roles()
 		p.memberships()
 	}
-	p.settings()
+	p.settings(plainSettings, have.Settings, want.Settings)
+	if want.QuorateSettings != nil {
+		p.settings(quorateSettings, have.QuorateSettings, want.QuorateSettings)
+	}
 	p.database()
 	if !want.WithoutRoles {
 		p.parameters()
@@ -143,9 +146,6 @@ func renamedBack(want State, known Known) []Change {
 	return renamed
 }
 
-// asidePrefix begins the names of dropped roles whose own names others took over.
-const asidePrefix = "quorate_dropped_"
-
 // renames returns one step for all renamed roles that are movable, and what it calls
 // dropped roles whose names are taken over. A name that another role keeps is not taken.
 func renames(want State, here map[string]uint32, movable []string) (s step, aside map[string]string) {
@@ -198,6 +198,13 @@ func reassignments(changes []Change, have State, aside map[string]string) (steps
 	reassign := func(from, to string) statement {
 		return statement{sql: "REASSIGN OWNED BY " + quote(from) + " TO " + quote(to)}
 	}
+	// giveAway leaves the role what it has got since the leader ran the command.
+	giveAway := func(c Change, to string) []statement {
+		if c.Objects == nil {
+			return []statement{reassign(c.From, to)}
+		}
+		return []statement{{"SELECT quorate.narrow_reassign($1, $2)", []any{c.From, c.Objects}}, reassign(c.From, to), {sql: "SELECT quorate.widen()"}}
+	}
 	name := func(c Change) string { return "reassign what " + c.From + " owned to " + c.To }
 	here := index(have.Roles)
 	var due []Change
@@ -218,7 +225,7 @@ func reassignments(changes []Change, have State, aside map[string]string) (steps
 		if i < 0 {
 			break
 		}
-		steps = append(steps, step{name(due[i]), []statement{reassign(due[i].From, due[i].To)}})
+		steps = append(steps, step{name(due[i]), giveAway(due[i], due[i].To)})
 		due = slices.Delete(due, i, i+1)
 	}
 	if len(due) == 0 {
@@ -228,7 +235,7 @@ func reassignments(changes []Change, have State, aside map[string]string) (steps
 	exchange := step{name: name(due[0])}
 	for i, c := range due {
 		holder := fmt.Sprint("quorate_holder_", i)
-		exchange.statements = append(exchange.statements, statement{sql: "CREATE ROLE " + holder}, reassign(c.From, holder))
+		exchange.statements = slices.Concat(exchange.statements, []statement{{sql: "CREATE ROLE " + holder}}, giveAway(c, holder))
 	}
 	for i, c := range due {
 		holder := fmt.Sprint("quorate_holder_", i)
@@ -246,10 +253,14 @@ func drops(have, want State, known Known) []step {
 	}
 	for i := range have.Roles {
 		if r := &have.Roles[i]; p.leaves(r.Name) {
-			p.add("drop role "+r.Name, "DROP ROLE "+quote(r.Name))
+			p.steps = append(p.steps, dropping(r.Name))
 		}
 	}
 	return p.steps
+}
+
+func dropping(role string) step {
+	return step{"drop role " + role, []statement{{sql: "DROP ROLE " + quote(role)}}}
 }
 
 // leaves reports whether the leader has dropped a role that exists here.
@@ -356,9 +367,19 @@ func (p *planner) grantedBy(m *Membership) string {
 	return " GRANTED BY " + quote(*m.Grantor)
 }
 
-// storeSettings writes settings in their stored form, for a role or all (nil), in a database or all
+// settingKind is a list of a State, and a condition on a stored setting v that is true if the list has it.
+// state.sql has the same conditions. The sidecar's own settings, LimitSetting and quorate.lent_superuser,
+// are of neither kind.
+type settingKind struct{ name, condition string }
+
+var (
+	plainSettings   = settingKind{"settings", `v !~ '^quorate[.](?!shard=)'`}
+	quorateSettings = settingKind{"Quorate's settings", `v ~ '^quorate[.](?!(shard|connection_limit|lent_superuser)=)'`}
+)
+
+// storeSettings writes the settings of one kind in their stored form, for a role or all (nil), in a database or all
 // (""). To set a value with a statement, this session would have to accept it.
-func storeSettings(role *string, database string, values []string) []statement {
+func storeSettings(kind settingKind, role *string, database string, values []string) []statement {
 	const (
 		roleOID     = `CASE WHEN $1::text IS NULL THEN 0 ELSE (SELECT oid FROM pg_catalog.pg_authid WHERE rolname = $1::text) END`
 		databaseOID = `CASE WHEN $2::text = '' THEN 0 ELSE (SELECT oid FROM pg_catalog.pg_database WHERE datname = $2::text) END`
@@ -366,9 +387,7 @@ func storeSettings(role *string, database string, values []string) []statement {
 	)
 	args := []any{role, database, values}
 	return []statement{
-		// Keep what the sidecar itself has stored in the database's settings. Clients set
-		// quorate.shard only.
-		{`UPDATE pg_catalog.pg_db_role_setting SET setconfig = $3::text[] || ARRAY(SELECT v FROM pg_catalog.unnest(setconfig) v WHERE v ~ '^quorate[.](?!shard=)') WHERE ` + row, args},
+		{`UPDATE pg_catalog.pg_db_role_setting SET setconfig = $3::text[] || ARRAY(SELECT v FROM pg_catalog.unnest(setconfig) v WHERE NOT ` + kind.condition + `) WHERE ` + row, args},
 		{`INSERT INTO pg_catalog.pg_db_role_setting (setrole, setdatabase, setconfig)
 			SELECT k.role, k.database, $3::text[] FROM (VALUES (` + roleOID + `, ` + databaseOID + `)) k (role, database)
 			 WHERE k IS NOT NULL AND NOT EXISTS (SELECT FROM pg_catalog.pg_db_role_setting WHERE ` + row + `)`, args},
@@ -376,7 +395,7 @@ func storeSettings(role *string, database string, values []string) []statement {
 	}
 }
 
-func (p *planner) settings() {
+func (p *planner) settings(kind settingKind, mine, theirs []Setting) {
 	type key struct {
 		role string
 		here bool
@@ -386,27 +405,27 @@ func (p *planner) settings() {
 		return s.Role == nil && (s.Here || !p.want.DatabaseOnly) || s.Role != nil && !p.want.WithoutRoles && !p.own(*s.Role) && p.theirs[*s.Role] != nil
 	}
 	have := map[key]*Setting{}
-	for i := range p.have.Settings {
-		have[keyOf(&p.have.Settings[i])] = &p.have.Settings[i]
+	for i := range mine {
+		have[keyOf(&mine[i])] = &mine[i]
 	}
 	set := func(s *Setting, values []string) {
-		name := "settings of " + cmp.Or(deref(s.Role), "all roles")
+		name := kind.name + " of " + cmp.Or(deref(s.Role), "all roles")
 		database := ""
 		if s.Here {
 			name, database = name+" in this database", p.here
 		}
-		p.steps = append(p.steps, step{name, storeSettings(s.Role, database, values)})
+		p.steps = append(p.steps, step{name, storeSettings(kind, s.Role, database, values)})
 	}
 	wanted := map[key]bool{}
-	for i := range p.want.Settings {
-		s := &p.want.Settings[i]
+	for i := range theirs {
+		s := &theirs[i]
 		wanted[keyOf(s)] = true
 		if was := have[keyOf(s)]; applies(s) && (was == nil || !slices.Equal(was.Values, s.Values)) {
 			set(s, s.Values)
 		}
 	}
-	for i := range p.have.Settings {
-		if s := &p.have.Settings[i]; !wanted[keyOf(s)] && applies(s) {
+	for i := range mine {
+		if s := &mine[i]; !wanted[keyOf(s)] && applies(s) {
 			set(s, []string{})
 		}
 	}

@@ -106,7 +106,7 @@ func (p *planner) otherDatabases() {
 	stale := without(have, func(x DatabaseSetting) bool { return len(find(want, x)) > 0 })
 	for _, x := range slices.Concat(want, stale) {
 		if values := find(want, x); !p.own(x.Role) && p.theirs[x.Role] != nil && !slices.Equal(find(have, x), values) {
-			p.steps = append(p.steps, step{"settings of " + x.Role + " in database " + x.Database, storeSettings(&x.Role, x.Database, values)})
+			p.steps = append(p.steps, step{"settings of " + x.Role + " in database " + x.Database, storeSettings(plainSettings, &x.Role, x.Database, values)})
 		}
 	}
 }

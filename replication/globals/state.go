@@ -28,6 +28,9 @@ type State struct {
 	Privileges    []Privilege    `json:"privileges"` // on the database
 	EventTriggers []EventTrigger `json:"event_triggers"`
 	Server        *Server        `json:"server,omitempty"` // nil below log level 6
+	// QuorateSettings are like Settings, for settings such as quorate.commit. They are a list of their own,
+	// because earlier versions can neither send nor store them. nil: the sender is such a version.
+	QuorateSettings []Setting `json:"quorate_settings"`
 
 	// Changes since the previous State that the new one does not show.
 	Renamed    []Change `json:"renamed,omitempty"`    // roles
@@ -50,6 +53,8 @@ type Change struct {
 	To   string `json:"to"`
 	// Dropped: From is one of State.Dropped, not the role that has its name now.
 	Dropped bool `json:"dropped,omitempty"`
+	// Objects are the keys of those that were reassigned; see quorate.possessions. nil: all that From owns.
+	Objects []string `json:"objects,omitzero"`
 }
 
 // Role is a role with its attributes.

@@ -26,6 +26,10 @@ SELECT jsonb_build_object(
     'memberships', (SELECT coalesce(jsonb_agg(m.membership ORDER BY m.role, m.member, m.grantor), '[]') FROM memberships m WHERE NOT m.predefined),
     'settings', (SELECT coalesce(jsonb_agg(jsonb_build_object('role', s.rolname, 'here', s.setdatabase <> 0, 'values', s.setting) ORDER BY s.rolname, s.setdatabase), '[]')
         FROM settings s WHERE s.setdatabase IN (0, (SELECT h.oid FROM here h))),
+    'quorate_settings', (SELECT coalesce(jsonb_agg(jsonb_build_object('role', r.rolname, 'here', s.setdatabase <> 0, 'values', c.setting) ORDER BY r.rolname, s.setdatabase), '[]')
+        FROM pg_db_role_setting s LEFT JOIN roles r ON r.oid = s.setrole, -- see quorateSettings
+             LATERAL (SELECT array_agg(v ORDER BY v) AS setting FROM unnest(s.setconfig) v WHERE v ~ '^quorate[.](?!(shard|connection_limit|lent_superuser)=)') c
+       WHERE c.setting IS NOT NULL AND (s.setrole = 0 OR r.oid IS NOT NULL) AND s.setdatabase IN (0, (SELECT h.oid FROM here h))),
     'server', jsonb_build_object(
         'connection_limit', (SELECT coalesce((SELECT split_part(v, '=', 2)::integer FROM pg_db_role_setting s, unnest(s.setconfig) v -- see LimitSetting
             WHERE h.datconnlimit = 0 AND s.setdatabase = h.oid AND s.setrole = 0 AND v ~ '^quorate[.]connection_limit=-?[0-9]{1,9}$'), h.datconnlimit) FROM here h),

@@ -64,6 +64,13 @@ func (w *Watcher) locate(ctx context.Context) error {
 	return nil
 }
 
+// SuspectRunning makes Commits report the transactions that have begun so far, whatever they write. It
+// returns an id above theirs.
+func (w *Watcher) SuspectRunning(ctx context.Context) (below uint64, err error) {
+	err = w.locate(ctx)
+	return w.unseen, err
+}
+
 // Commits returns those that may have changed the State, among all that were on disk when the
 // call began and that no earlier call has covered. If the WAL cannot be followed, lost says why,
 // and any commit may have.

@@ -44,6 +44,10 @@ type vetter struct {
 	anyone   bool     // so may any commit that waits
 	gap      bool     // some of the WAL was skipped, and the commits in it are not among the suspects
 
+	// A transaction with an id below overlapping was running when a state was sent. It may have made an object
+	// for a role whose recorded one was given away meanwhile, and relied on that record.
+	overlapping uint64
+
 	sentIn   paxosgroup.Ballot
 	looked   time.Time
 	lookedAt uint64 // the arrival
@@ -115,6 +119,9 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	v.suspects = append(v.suspects, found...)
+	if slices.ContainsFunc(found, func(xid uint64) bool { return xid < v.overlapping }) {
+		v.conn.committed.NoteOwners = true
+	}
 	if v.gap {
 		waiting, ended, err := v.conn.committed.Settle(ctx)
 		if ended > 0 {
@@ -219,10 +226,15 @@ func (v *vetter) send(ctx context.Context, term paxosgroup.Ballot) (bool, error)
 		v.sentIn = paxosgroup.Ballot{} // it may have been sent, and it is not known where
 		return false, err
 	}
-	if at != 0 {
-		v.sentIn = term
+	v.conn.committed.NoteOwners = false
+	if at == 0 {
+		return true, nil
 	}
-	return true, nil
+	v.sentIn = term
+	if v.watcher != nil {
+		v.overlapping, err = v.watcher.SuspectRunning(ctx)
+	}
+	return err == nil, err
 }
 
 // refuse ends the sessions of waiting commits if they change what the leader of main decides.

@@ -26,7 +26,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (7, 'lo_put', 'oid, bigint, bytea', true, 'PERFORM ORIGINAL; PERFORM quorate.large_object_written($1, $2, octet_length($3));'),
         (8, 'lo_truncate', 'integer, integer', true, truncates),
         (9, 'lo_truncate64', 'integer, bigint', true, truncates),
-        (10, 'lo_unlink', 'oid', false, 'result := ORIGINAL; PERFORM quorate.large_object_unlinked($1); RETURN result;'),
+        (10, 'lo_unlink', 'oid', false, 'PERFORM quorate.large_object_goes($1); result := ORIGINAL; PERFORM quorate.large_object_unlinked($1); RETURN result;'),
         (11, 'pg_logical_emit_message', 'boolean, text, text' || flush, false, emits),
         (12, 'pg_logical_emit_message', 'boolean, text, bytea' || flush, false, emits)) w (number, name, arguments, writes, body)
 $list$;

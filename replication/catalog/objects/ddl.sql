@@ -234,7 +234,7 @@ CREATE OR REPLACE FUNCTION quorate.with_session_user(tag text, statement text) R
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     before text := '(\m(?:authorization|granted\s+by|for(?:\s+(?:role|user))?|(?<!\msimilar\s)to'
-        || CASE WHEN tag IN ('REVOKE', 'ALTER DEFAULT PRIVILEGES') THEN '|from' ELSE '' END || ')\s+(?:(?:"[^"]*"|[[:alnum:]_$]+)\s*,\s*)*)session_user\M';
+        || CASE WHEN tag IN ('REVOKE', 'ALTER DEFAULT PRIVILEGES') THEN '|from' WHEN tag = 'DROP OWNED' THEN '|by' ELSE '' END || ')\s+(?:(?:"[^"]*"|[[:alnum:]_$]+)\s*,\s*)*)session_user\M';
     name   text := replace(quote_ident(session_user), '\', '\\');
 BEGIN
     WHILE statement ~* before LOOP -- a list can name it again

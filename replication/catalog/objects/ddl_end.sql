@@ -169,8 +169,8 @@ BEGIN
             PERFORM quorate.enter(quorate.shard(), tag), quorate.send_globals(); -- it may name a new role
         END IF;
     END IF;
-    IF NOT lasting AND (temps OR tag LIKE 'CREATE %' OR tag LIKE 'DROP %' AND tag <> 'DROP OWNED'
-                        OR tag LIKE 'ALTER %' AND text_of ~* '\mif\s+exists\M') THEN
+    IF NOT lasting AND tag <> 'DROP OWNED' -- which revokes privileges too
+       AND (temps OR tag LIKE 'CREATE %' OR tag LIKE 'DROP %' OR tag LIKE 'ALTER %' AND text_of ~* '\mif\s+exists\M') THEN
         RETURN NULL; -- only temporary objects, or IF EXISTS or IF NOT EXISTS left nothing to do
     END IF;
     RETURN text_of;
@@ -213,7 +213,9 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF temps THEN
         text_of := format('%s %s CASCADE', tag, names); -- the permanent objects only
-    ELSIF text_of ~* '\mif\s+exists\M.*,' AND tag = ANY ('{DROP TABLE,DROP VIEW,DROP MATERIALIZED VIEW,DROP SEQUENCE,DROP TYPE,DROP DOMAIN,DROP SCHEMA,DROP FUNCTION,DROP PROCEDURE,DROP ROUTINE,DROP AGGREGATE}') THEN
+    ELSIF text_of ~* '\mif\s+exists\M.*,' AND tag = ANY ('{DROP TABLE,DROP VIEW,DROP MATERIALIZED VIEW,DROP SEQUENCE,DROP TYPE,DROP DOMAIN,DROP SCHEMA,DROP FUNCTION,DROP PROCEDURE,DROP ROUTINE,DROP AGGREGATE}'::text[]
+            || '{DROP FOREIGN TABLE,DROP COLLATION,DROP CONVERSION,DROP STATISTICS,DROP EXTENSION,DROP SERVER,DROP FOREIGN DATA WRAPPER,DROP PUBLICATION}'::text[]
+            || '{DROP TEXT SEARCH CONFIGURATION,DROP TEXT SEARCH DICTIONARY,DROP TEXT SEARCH PARSER,DROP TEXT SEARCH TEMPLATE}'::text[]) THEN
         text_of := format('%s IF EXISTS %s%s', tag, names, CASE WHEN text_of ~* '\mcascade\M' THEN ' CASCADE' ELSE '' END); -- see overlap.sql
     END IF;
     RETURN text_of;
@@ -303,6 +305,8 @@ BEGIN
             text_of := quorate.with_temporary_functions(text_of);
         END IF;
         text_of := text_of || quorate.identified(tables, text_of, false);
+    ELSIF tag = 'DROP OWNED' THEN
+        effects := jsonb_strip_nulls(jsonb_build_object('reached', quorate.dropped_or_revoked()));
     ELSIF tag = 'CREATE EXTENSION' THEN
         text_of := quorate.extensions();
         effects := jsonb_strip_nulls(jsonb_build_object('fills', quorate.scripted()::bigint[]));
@@ -320,7 +324,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     relation oid;
 BEGIN
-    IF text_of ~* '\msession_user\M' AND tag ~ '^(?:GRANT|REVOKE|ALTER .*|CREATE (?:SCHEMA|POLICY|USER MAPPING))$' THEN
+    IF text_of ~* '\msession_user\M' AND tag ~ '^(?:GRANT|REVOKE|DROP OWNED|ALTER .*|CREATE (?:SCHEMA|POLICY|USER MAPPING))$' THEN
         text_of := quorate.with_session_user(tag, text_of);
     END IF;
     IF tag IN ('CREATE INDEX', 'DROP INDEX') THEN
@@ -432,7 +436,7 @@ BEGIN
         RETURN;
     END IF;
 
-    IF tag LIKE 'DROP %' THEN
+    IF tag LIKE 'DROP %' AND tag <> 'DROP OWNED' THEN
         text_of := quorate.exact_drop(tag, text_of, names, made.temps);
     END IF;
     PERFORM quorate.lock_role_names(text_of, caller->>'role');

@@ -38,6 +38,9 @@ BEGIN
             PERFORM quorate.refuse_drop(TG_TAG);
         END IF;
         PERFORM quorate.ddl_drop();
+        IF TG_TAG OPERATOR(pg_catalog.=) 'DROP OWNED' THEN
+            PERFORM quorate.note_dropped_owned();
+        END IF;
     END IF;
 END $$;
 

@@ -4,11 +4,14 @@
 -- If it changed, the complete state is sent, in the transaction that compared it.
 
 -- globals_state is the query of package globals, as far as the level of the log carries its result.
+-- It leaves out the roles that the cluster has dropped, and that this server could only put aside.
 CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $state$
-SELECT CASE WHEN (SELECT l.level FROM quorate.level l) >= 6 THEN s.state ELSE s.state - 'server' END FROM (
+SELECT CASE WHEN (SELECT l.level FROM quorate.level l) >= 6 THEN s.state ELSE s.state - 'server' END
+    || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE starts_with(a.rolname, 'quorate_dropped_'))
+            THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name starts with "quorate_dropped_"))')) ELSE '{}' END FROM (
 /* globals.Query */
-) s (state)
+OFFSET 0) s (state)
 $state$;
 
 -- standing has a value that changes whenever a row of these catalogs is written. Of each row it
@@ -34,17 +37,10 @@ CREATE OR REPLACE FUNCTION quorate.owner_of(class oid, object oid) RETURNS oid
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT d.refobjid FROM pg_shdepend d WHERE d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
                         AND d.classid = class AND d.objid = object AND d.objsubid = 0 AND d.deptype = 'o'),
-                    (SELECT 10::oid FROM pg_identify_object(class, object, 0) i WHERE i.identity IS NOT NULL))
+                    CASE WHEN quorate.writer_of(class, object) IS NOT NULL THEN 10::oid END)
 $$;
 
--- REASSIGN OWNED leaves a role its default privileges and user mappings. So these do not count
--- here, and are never recorded.
-CREATE OR REPLACE FUNCTION quorate.owns_something(role oid) RETURNS boolean
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM pg_shdepend d WHERE d.refclassid = 'pg_authid'::regclass AND d.refobjid = role AND d.deptype = 'o'
-                      AND d.classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass)
-                      AND d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))
-$$;
+DROP FUNCTION IF EXISTS quorate.owns_something(oid);
 
 -- quorate.sent_with_ddl has a row for each transaction that has sent the state itself. Row 0 lists
 -- the commits that still waited, unseen by other sessions, when the sidecar sent a state that
@@ -59,22 +55,19 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT s.roles FROM quorate.sent_by_clients s ORDER BY s.xid DESC LIMIT 1), (SELECT g.roles FROM quorate.globals g))
 $$;
 
--- reassigned lists the roles whose recorded object has another owner: REASSIGN OWNED
--- leaves this state, and gives that owner everything that the role owned. The role may
--- have been dropped since. If it owns something all the same, it must have got that from
--- another role in the same way: otherwise another transaction has only just given the
--- recorded object away. ALTER … OWNER TO for a role's only object looks the same, and then
--- reassigning nothing does no harm.
+-- reassigned lists the roles whose recorded object has another owner, as REASSIGN OWNED leaves it,
+-- each with that owner and the objects that it has received. The role may have been dropped since,
+-- or own newer objects.
 CREATE OR REPLACE FUNCTION quorate.reassigned() RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     WITH moved AS (
-        SELECT o.role, quorate.owner_of(o.classid, o.objid) AS owner FROM quorate.owned o WHERE quorate.owner_of(o.classid, o.objid) <> o.role)
-    SELECT jsonb_agg(DISTINCT jsonb_strip_nulls(jsonb_build_object(
-               'from', coalesce(f.rolname, n.value), 'to', t.rolname, 'dropped', CASE WHEN f.oid IS NULL THEN true END)))
+        SELECT o.role, quorate.owner_of(o.classid, o.objid) AS owner, max(quorate.age_of_reassignment(o.classid, o.objid)) AS oldest
+          FROM quorate.owned o WHERE quorate.owner_of(o.classid, o.objid) <> o.role GROUP BY 1, 2)
+    SELECT jsonb_agg(jsonb_strip_nulls(jsonb_build_object('from', coalesce(f.rolname, n.value), 'to', t.rolname,
+               'dropped', CASE WHEN f.oid IS NULL THEN true END, 'objects', quorate.received(m.owner, m.oldest))) ORDER BY m.role, m.owner)
       FROM moved m JOIN pg_authid t ON t.oid = m.owner LEFT JOIN pg_authid f ON f.oid = m.role
       LEFT JOIN jsonb_each_text(quorate.sent_names()) n ON n.key::oid = m.role
-     WHERE (f.oid IS NOT NULL OR n.value IS NOT NULL)
-       AND (NOT quorate.owns_something(m.role) OR EXISTS (SELECT FROM moved r WHERE r.owner = m.role))
+     WHERE f.oid IS NOT NULL OR n.value IS NOT NULL
 $$;
 
 -- given has a row for each role that has lost its recorded object, which is rare: only then
@@ -106,7 +99,7 @@ BEGIN
                    FROM quorate.owned o LEFT JOIN pg_authid a ON a.oid = o.role WHERE quorate.owner_of(o.classid, o.objid) <> o.role LOOP
         CONTINUE WHEN moved.name IS NULL;
         alone := NOT EXISTS (SELECT FROM quorate.owned o WHERE o.role <> moved.role AND quorate.owner_of(o.classid, o.objid) = moved.heir AND o.role <> moved.heir);
-        EXECUTE format('SELECT c.xmin FROM %s c WHERE c.oid = $1', moved.classid::regclass) INTO written USING moved.objid;
+        written := quorate.writer_of(moved.classid, moved.objid);
         role := moved.name;
         commands := '{}';
         FOR place IN SELECT * FROM (VALUES ('pg_namespace', 'nspowner'), ('pg_class', 'relowner'), ('pg_type', 'typowner'), ('pg_proc', 'proowner'), ('pg_operator', 'oprowner'),
@@ -123,6 +116,8 @@ BEGIN
                INTO part USING moved.heir, written, alone, moved.name, moved.classid, moved.objid;
             commands := commands || part;
         END LOOP;
+        commands := commands || ARRAY(SELECT format('ALTER LARGE OBJECT %s OWNER TO %I', m.oid, moved.name) FROM pg_largeobject_metadata m
+            WHERE m.lomowner = moved.heir AND m.xmin = written AND (alone OR moved.classid = 'pg_largeobject'::regclass AND m.oid = moved.objid));
         RETURN NEXT;
     END LOOP;
 END $$;
@@ -167,7 +162,8 @@ BEGIN
 END $$;
 
 -- note_owned records an object that a role owns, for each role, or each of those among,
--- that has no recorded object.
+-- that has no recorded object. REASSIGN OWNED leaves a role its default privileges and user
+-- mappings, so these are never recorded.
 CREATE OR REPLACE FUNCTION quorate.note_owned(among oid[] DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -214,8 +210,7 @@ END $$;
 -- note_owners records an object that the command which has just ended made, for each
 -- role without a recorded object that it still owns. If the command gave a recorded
 -- object to another role, note_owners records another one of the former owner. Otherwise
--- the change would look like REASSIGN OWNED, which in other regions would also move what
--- the former owner creates next.
+-- the change would look like REASSIGN OWNED.
 CREATE OR REPLACE FUNCTION quorate.note_owners() RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -378,7 +373,7 @@ BEGIN
                           FROM jsonb_each_text(names) n WHERE NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = n.key::oid)));
         IF reassigned IS NOT NULL THEN
             state := state || jsonb_build_object('reassigned', reassigned);
-            PERFORM quorate.forget_given(); -- sent again, it would also move what the roles get from now on
+            PERFORM quorate.forget_given();
         END IF;
     END IF;
     PERFORM quorate.send('quorate.ddl.globals', (state || jsonb_strip_nulls(jsonb_build_object('indexes', indexes)))::text);
@@ -401,6 +396,10 @@ BEGIN
         IF named.rolname <> caller AND strpos(command, '"' || replace(named.rolname::text, '"', '""') || '"') = 0 THEN
             words := coalesce(words, regexp_split_to_array(folded, '[\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]+')); -- what no name has without quotes
             CONTINUE WHEN named.rolname::text <> ALL (words);
+        END IF;
+        IF starts_with(named.rolname, 'quorate_dropped_') THEN
+            RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate a command that names role %I, which only this region has', named.rolname),
+                HINT = 'The cluster has dropped that role. Drop what it owns in the other databases of this server, and then the role.';
         END IF;
         IF (SELECT a.rolname FROM pg_authid a WHERE a.oid = named.oid FOR KEY SHARE) IS DISTINCT FROM named.rolname THEN
             RAISE serialization_failure USING MESSAGE = format('could not serialize access: role %I was renamed or dropped meanwhile', named.rolname),
@@ -461,7 +460,7 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid), quorate.owns_something(oid),
+REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid),
     quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals(text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
 REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look, quorate.sent_by_clients, quorate.sent_ahead FROM PUBLIC;
 -- CREATE OR REPLACE leaves them to the role of an earlier installation, which may be no superuser now.

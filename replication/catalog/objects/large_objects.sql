@@ -20,7 +20,14 @@ DECLARE
     top   CONSTANT bigint := pg_current_xact_id_if_assigned()::text::bigint;
     later CONSTANT bigint := (writer::text::bigint - top) & 4294967295; -- subtransactions have later ids
 BEGIN
-    RETURN coalesce(later = 0 OR later < 2147483648 AND pg_xact_status((top + later)::text::xid8) = 'in progress', false);
+    IF top IS NULL OR later = 0 OR later >= 2147483648 THEN
+        RETURN coalesce(later = 0, false);
+    END IF;
+    BEGIN
+        RETURN pg_xact_status((top + later)::text::xid8) IS NOT DISTINCT FROM 'in progress';
+    EXCEPTION WHEN invalid_parameter_value THEN
+        RETURN false; -- a frozen row keeps an id that seems to be in the future
+    END;
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.large_object_page() RETURNS bigint
@@ -66,10 +73,13 @@ CREATE OR REPLACE FUNCTION quorate.check_written(object oid, page integer) RETUR
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM quorate.enter_large_objects('a write to a large object');
-    IF NOT EXISTS (SELECT FROM pg_largeobject l WHERE l.loid = object AND l.pageno = page AND quorate.is_own(l.xmin)) THEN
-        RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = 'cannot tell which large object was written',
-            HINT = 'Open it again with lo_open after RESET ALL.';
+    IF EXISTS (SELECT FROM pg_largeobject l WHERE l.loid = object AND l.pageno = page AND quorate.is_own(l.xmin)) THEN
+        RETURN;
+    ELSIF object IS NOT NULL AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+        PERFORM quorate.refuse_overlap(object); -- see large_object_written
     END IF;
+    RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = 'cannot tell which large object was written',
+        HINT = 'Open it again with lo_open after RESET ALL.';
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.refuse_overlap(object oid) RETURNS void
@@ -82,20 +92,28 @@ END $$;
 -- Other regions repeat changes in the order of the commits. Writes to different pages give the
 -- same result in any order; a write and a truncation or an unlink do not. So these exclude each
 -- other, by the lock on the object's row.
+--
+-- A write replaces the newest version of a page, whatever the transaction's snapshot. If the snapshot
+-- shows an older version, the index may return that one instead of the transaction's own. So the
+-- write fails unless every page of its range was sent.
 CREATE OR REPLACE FUNCTION quorate.large_object_written(object oid, start bigint, bytes bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
-    page CONSTANT bigint := quorate.large_object_page();
+    page  CONSTANT bigint := quorate.large_object_page();
+    first CONSTANT integer := start / page;
+    last  CONSTANT integer := (start + bytes - 1) / page;
 BEGIN
     IF bytes = 0 THEN
         RETURN;
     END IF;
-    PERFORM quorate.check_written(object, (start / page)::integer);
+    PERFORM quorate.check_written(object, first);
     PERFORM FROM pg_largeobject_metadata m WHERE m.oid = object FOR KEY SHARE;
     IF NOT FOUND THEN
         PERFORM quorate.refuse_overlap(object);
     END IF;
-    PERFORM quorate.send_pages(object, (start / page)::integer, ((start + bytes - 1) / page)::integer);
+    IF quorate.send_pages(object, first, last) <> last - first + 1 THEN
+        PERFORM quorate.refuse_overlap(object);
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.large_object_truncated(object oid, bytes bigint) RETURNS void
@@ -152,6 +170,17 @@ BEGIN
     PERFORM quorate.note_large_object_owner(made.lomowner),
             quorate.send('quorate.ddl.large_object', jsonb_build_object('op', 'create', 'oid', object, 'owner', owner, 'acl', made.lomacl::text)::text),
             quorate.send_pages(object, 0, 2147483647);
+END $$;
+
+-- large_object_goes sends a REASSIGN OWNED of this transaction while the object by which it is noticed
+-- still exists.
+CREATE OR REPLACE FUNCTION quorate.large_object_goes(object oid) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM quorate.owned o JOIN pg_largeobject_metadata m ON m.oid = object AND m.lomowner <> o.role
+                WHERE o.classid = 'pg_largeobject'::regclass AND o.objid = object) THEN
+        PERFORM quorate.send_globals();
+    END IF;
 END $$;
 
 -- Below level 6 an object is older than the installation, and no other region has it.
@@ -231,4 +260,4 @@ REVOKE ALL ON quorate.large_objects FROM PUBLIC;
 REVOKE ALL ON FUNCTION quorate.is_own(xid), quorate.send_pages(oid, integer, integer), quorate.check_written(oid, integer), quorate.note_large_object_owner(oid),
     quorate.large_object_kind(), quorate.replay_large_object(jsonb) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION quorate.enter_large_objects(text), quorate.large_object_opened(integer, oid), quorate.large_object_of(integer), quorate.large_object_created(oid),
-    quorate.large_object_written(oid, bigint, bigint), quorate.large_object_truncated(oid, bigint), quorate.large_object_unlinked(oid) TO PUBLIC;
+    quorate.large_object_written(oid, bigint, bigint), quorate.large_object_truncated(oid, bigint), quorate.large_object_goes(oid), quorate.large_object_unlinked(oid) TO PUBLIC;
