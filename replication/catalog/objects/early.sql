@@ -23,20 +23,71 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
 $$;
 REVOKE ALL ON FUNCTION quorate.permit_early(bigint), quorate.early_holders(text[], boolean) FROM PUBLIC;
 
+-- A transaction that changes roles, the database or event triggers must wait in COMMIT: the sidecar
+-- reads that change, or refuses it, while no other session sees it. Any later statement may make such
+-- a change. So a row in early_commit, which is deleted at once, has a trigger look just before the commit.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.early_commit ();
+REVOKE ALL ON quorate.early_commit FROM PUBLIC;
+
+-- may_have_changed_roles errs to one side: the counts also have the session's last transactions, until the
+-- server has published them.
+CREATE OR REPLACE FUNCTION quorate.may_have_changed_roles() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    catalog regclass;
+BEGIN
+    FOREACH catalog IN ARRAY '{pg_authid,pg_auth_members,pg_db_role_setting,pg_database,pg_parameter_acl,pg_shdescription,pg_event_trigger}'::regclass[] LOOP
+        IF pg_stat_get_xact_tuples_inserted(catalog) + pg_stat_get_xact_tuples_updated(catalog) + pg_stat_get_xact_tuples_deleted(catalog) > 0 THEN
+            RETURN true;
+        END IF;
+    END LOOP;
+    IF pg_stat_get_xact_tuples_updated('pg_shdepend'::regclass) + pg_stat_get_xact_tuples_deleted('pg_shdepend'::regclass) > 0 THEN
+        RETURN current_setting('quorate.globals_sent', true) <> '' OR quorate.gave_away(); -- dropping a temporary table counts too
+    END IF;
+    RETURN current_setting('track_counts') <> 'on';
+END $$;
+
+-- After SET CONSTRAINTS has fired the trigger, nothing would notice what the transaction does next.
+CREATE OR REPLACE FUNCTION quorate.wait_after_all() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    context text;
+BEGIN
+    GET DIAGNOSTICS context = PG_CONTEXT;
+    IF (concat(context, ' ', current_query()) ~* '\mconstraints\M' OR quorate.may_have_changed_roles()) AND current_setting('synchronous_commit') = 'off' THEN
+        PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    RETURN NULL;
+END $$;
+REVOKE ALL ON FUNCTION quorate.may_have_changed_roles(), quorate.wait_after_all() FROM PUBLIC;
+
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = 'quorate.early_commit'::pg_catalog.regclass AND tgname = 'wait_after_all') THEN
+        CREATE CONSTRAINT TRIGGER wait_after_all AFTER INSERT ON quorate.early_commit INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quorate.wait_after_all();
+        ALTER TABLE quorate.early_commit ENABLE ALWAYS TRIGGER wait_after_all;
+    END IF;
+END $$;
+
 -- commit_early obeys quorate.commit when a transaction is announced to a gateway. The result is empty.
 -- A COMMIT that is to wait for remote_apply_regions stays with the server. The message in the WAL keeps
 -- the sidecar from reporting a commit that did not wait.
 CREATE OR REPLACE FUNCTION quorate.commit_early() RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
+DECLARE
+    queued tid;
 BEGIN
     IF current_setting('quorate.commit') <> 'early' THEN
         IF current_setting('quorate.commit') <> 'wait' THEN
             RAISE EXCEPTION USING ERRCODE = '22023', HINT = 'It is early or wait.',
                 MESSAGE = format('invalid value for parameter "quorate.commit": "%s"', current_setting('quorate.commit'));
         END IF;
-    ELSIF current_setting('synchronous_commit') NOT IN ('on', 'remote_write') THEN
+    ELSIF current_setting('synchronous_commit') NOT IN ('on', 'remote_write') OR current_setting('transaction_read_only') = 'on' THEN
         NULL;
     ELSIF pg_sequence_last_value('quorate.early_permit') > 1e6::float8 * date_part('epoch', clock_timestamp()) THEN
+        SET CONSTRAINTS quorate.wait_after_all DEFERRED;
+        INSERT INTO quorate.early_commit DEFAULT VALUES RETURNING ctid INTO queued;
+        DELETE FROM quorate.early_commit e WHERE e.ctid = queued;
         RAISE INFO USING ERRCODE = 'QU004', MESSAGE = 'early';
         RETURN left(set_config('synchronous_commit', 'off', true) || pg_logical_emit_message(true, 'quorate.local.unawaited', ''), 0);
     ELSE
