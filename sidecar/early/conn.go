@@ -97,6 +97,8 @@ func (c *Conn) scan(b []byte) (int, stop) {
 		p = holdNone
 	case c.unconfirmed.Load():
 		p = holdAsked
+	case c.waiter.view.Doubtful():
+		p = holdResults
 	}
 	n, why := c.gate.scan(b, p)
 	if why == wasAsked || why == wasGranted {
@@ -143,7 +145,9 @@ func (c *Conn) await() error {
 	reading.Go(func() {
 		for len(c.rest) < heldBytesMax {
 			if err := c.readAhead(); err != nil {
-				c.whole = err == io.EOF
+				if c.whole = err == io.EOF; c.waiter.view.Doubtful() {
+					announced() // the session is over, and the doubt may last
+				}
 				return
 			}
 			if announcement(c.rest) != nil {

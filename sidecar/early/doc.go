@@ -19,5 +19,7 @@
 //   - A permit is given only while the region leads exactly one log. A transaction that has read an early
 //     commit is then later in the same term, and takes effect only if that one does.
 //   - A permit lasts permitFor, and is renewed only while commits are confirmed.
+//   - While the region is in doubt (see package doubt), a Conn holds results within transactions too.
+//   - A transaction that has changed roles does not commit early.
 //   - A Conn holds at most heldBytesMax, for at most holdMax.
 package early

@@ -61,6 +61,7 @@ const (
 	holdNone  policy = iota
 	holdAsked        // only those that have asked to commit early
 	holdAll
+	holdResults // also within a transaction: a commit that has waited may be in doubt, see package doubt
 )
 
 // scan takes the next bytes of the server, and returns how many of them it is done with. They are for the
@@ -80,6 +81,9 @@ func (g *gate) scan(b []byte, p policy) (n int, why stop) {
 			return n, needsMore
 		}
 		if n >= g.awaited && (p == holdAll || p == holdAsked && g.asked) && g.holds(kind, head) {
+			return n, needsWait
+		}
+		if n >= g.awaited && p == holdResults && mayHaveData(kind, head) {
 			return n, needsWait
 		}
 		g.left, g.dropping = size, kind == noticeResponse && string(field(head, 'C')) == Asked
@@ -132,6 +136,19 @@ func (g *gate) holds(kind byte, head []byte) bool {
 		return !g.inBlock && !bytes.HasPrefix(field(head, 'C'), []byte("QU00")) // those are for the gateway
 	}
 	return !g.inBlock && bytes.IndexByte([]byte(descriptions), kind) < 0
+}
+
+// mayHaveData reports whether a message may tell anything of the database. The notices that do not are
+// those for the gateway, and the last words of a server that crashes.
+func mayHaveData(kind byte, head []byte) bool {
+	switch kind {
+	case errorResponse:
+		return string(field(head, 'V')) != "FATAL"
+	case noticeResponse:
+		code := field(head, 'C')
+		return !bytes.HasPrefix(code, []byte("QU00")) && !bytes.HasPrefix(code, []byte("57P0"))
+	}
+	return true
 }
 
 // passed takes a message that leaves.

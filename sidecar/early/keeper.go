@@ -18,6 +18,7 @@ import (
 
 	"quorate/replication/durable"
 	"quorate/replication/entry"
+	"quorate/sidecar/doubt"
 )
 
 const (
@@ -53,6 +54,7 @@ const (
 // Keeper decides when the server may commit early, and serves the waits of all sessions.
 type Keeper struct {
 	marker    string
+	doubt     *doubt.State
 	log       *slog.Logger
 	granted   prometheus.Counter
 	refused   prometheus.Counter
@@ -73,7 +75,7 @@ func New(dataDir string, registry prometheus.Registerer, log *slog.Logger) *Keep
 		Help: "Transactions with quorate.commit = early on this region's server, by whether they were permitted to commit early."}, []string{"permitted"})
 	registry.MustRegister(asked)
 	k := &Keeper{
-		marker: filepath.Join(dataDir, markerName), log: log, granted: asked.WithLabelValues("true"), refused: asked.WithLabelValues("false"),
+		marker: filepath.Join(dataDir, markerName), doubt: doubt.New(dataDir), log: log, granted: asked.WithLabelValues("true"), refused: asked.WithLabelValues("false"),
 		born: time.Now(), attention: make(chan struct{}, 1), waiting: map[uint32]chan struct{}{},
 	}
 	if _, err := os.Stat(k.marker); !errors.Is(err, fs.ErrNotExist) {
@@ -81,6 +83,9 @@ func New(dataDir string, registry prometheus.Registerer, log *slog.Logger) *Keep
 	}
 	return k
 }
+
+// Doubt returns the State by which the region has all answers held back, whether commits are early or not.
+func (k *Keeper) Doubt() *doubt.State { return k.doubt }
 
 func (k *Keeper) load() state   { return state(k.state.Load()) }
 func (k *Keeper) store(s state) { k.state.Store(uint64(s)) }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"quorate/replication/entry"
+	"quorate/sidecar/doubt"
 )
 
 const (
@@ -28,18 +29,44 @@ type Waiter struct {
 	keeper  *Keeper
 	process uint32
 	clean   state // in which the session has nothing to wait for
+	view    doubt.View
 }
 
 // Waiter returns that of a session which has read nothing yet.
 func (k *Keeper) Waiter(process uint32) *Waiter {
-	return &Waiter{keeper: k, process: process, clean: k.load() &^ holding}
+	return &Waiter{keeper: k, process: process, clean: k.load() &^ holding, view: k.doubt.View()}
 }
 
 // Due reports whether what has arrived from the session by now may tell of commits that can still be lost.
-func (w *Waiter) Due() bool { return w.keeper.load() != w.clean }
+func (w *Waiter) Due() bool { return w.keeper.load() != w.clean || w.view.Doubtful() }
+
+// Discarded reports whether the session may have seen commits that were undone, so that every wait fails.
+func (w *Waiter) Discarded() bool { return w.view.Discarded() }
 
 // Await returns when it cannot any more.
 func (w *Waiter) Await(ctx context.Context) error {
+	if w.view.Doubtful() {
+		if err := w.awaitDoubt(ctx); err != nil {
+			return err
+		}
+	}
+	if w.keeper.load() == w.clean {
+		return nil
+	}
+	return w.awaitRound(ctx)
+}
+
+func (w *Waiter) awaitDoubt(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, holdMax, errTimeout)
+	defer cancel()
+	err := w.view.Await(ctx)
+	if err != nil && !errors.Is(err, errTimeout) {
+		return errLost
+	}
+	return err
+}
+
+func (w *Waiter) awaitRound(ctx context.Context) error {
 	timeout := time.NewTimer(holdMax)
 	defer timeout.Stop()
 	r, cancelled := w.keeper.join(w)

@@ -13,12 +13,14 @@ import (
 func (c *connection) BlockClients(ctx context.Context, s *shard.Shard) error {
 	c.region.accessMu.Lock()
 	defer c.region.accessMu.Unlock()
+	defer c.discardDoubtful()
 	c.mu.Update(func() { c.region.KeepBlocked(s) })
 	return c.server.ShutOut(ctx)
 }
 
 // KeepBlocked has the database stay closed until the shards are settled. The caller holds mu.
 func (r *Region) KeepBlocked(shards ...*shard.Shard) {
+	r.doubt.Begin()
 	if r.database.blockedBy == nil {
 		r.database.blockedBy = make(map[*shard.Shard]bool)
 	}

@@ -160,7 +160,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 		Synchronous: c.synchronous,
 	}
 	for _, run := range []func(context.Context) error{
-		c.untilEnded, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
+		c.untilEnded, c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
 		c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles, c.session.RunReplay,
 	} {
 		g.Go(func() error { return run(together) })

@@ -114,6 +114,7 @@ func (r *Region) makeRoom(ctx context.Context, db *pgserver.Server, err error) {
 func (r *Region) reseed(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
 	// What the database had on disk no longer counts as a copy: it is wrong, or gone.
 	r.mu.Update(func() {
+		r.doubt.Discard()
 		r.main.BeginSeeding()
 		r.main.ForgetDurable()
 		r.health.Clear(health.OutOfService)
@@ -185,6 +186,9 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 		return nil
 	}
 	r.mu.Update(func() {
+		if was := r.database.incarnation; was != 0 && was != inc {
+			r.doubt.Discard() // with the former database
+		}
 		r.database, *r.ledger, *r.shards.Marks(), r.held = database{incarnation: inc}, shard.Ledger{}, placement.Marks{}, false
 	})
 	for _, s := range r.shards.All() {

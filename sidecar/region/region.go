@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/compare"
 	"quorate/sidecar/config"
+	"quorate/sidecar/doubt"
 	"quorate/sidecar/health"
 	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
@@ -42,6 +43,7 @@ type Region struct {
 	seeding   *seeding.Progress // nil: nothing is ever loaded
 	outcomes  *compare.Outcomes
 	prober    *probing.Prober
+	doubt     *doubt.State
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -78,6 +80,7 @@ type Config struct {
 	Outcomes        *compare.Outcomes // receives what replay finds for paxosctl verify
 	Prober          *probing.Prober   // of this region's server; nil in a witness
 	DeadlocksBroken func() uint64     // see pgserver.Server
+	Doubt           *doubt.State      // that the gateway obeys; nil: there is no gateway
 }
 
 // New returns a region whose shard main still needs its consensus group: see shard.Shard.Join.
@@ -86,7 +89,10 @@ func New(c Config) *Region {
 	r := &Region{
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: stoppage.Load(s.Region.DataDir, s.Logger),
-		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, ledger: &shard.Ledger{},
+		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, ledger: &shard.Ledger{}, doubt: c.Doubt,
+	}
+	if r.doubt == nil {
+		r.doubt = doubt.New(s.Region.DataDir)
 	}
 	r.shards = shard.NewSet(s, shard.Shared{Database: r, Monitor: r.mu, Ledger: r.ledger, Health: r.health, Stoppages: r.stoppages})
 	r.main = r.shards.Main()

@@ -58,6 +58,9 @@ type Connection interface {
 	// level to one that has shards.
 	RequireLevel(ctx context.Context, level int) error
 	RaiseLevelForShards(context.Context) error
+
+	// NoteLeading records on disk that a fence is about to open: see package doubt.
+	NoteLeading() error
 }
 
 // Clients are the sessions that go where the leader is.

@@ -161,6 +161,9 @@ func (se *Session) openFence(ctx context.Context, ballot paxosgroup.Ballot, hori
 	if err := se.set.clients.DrainEarlyCommits(ctx); err != nil {
 		return err
 	}
+	if err := se.conn.NoteLeading(); err != nil {
+		return err
+	}
 	if err := se.restoreMargins(ctx); err != nil {
 		return err
 	}
