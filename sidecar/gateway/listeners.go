@@ -100,6 +100,7 @@ func (g *Gateway) learnListeners(ask func(statement string, arguments ...[]strin
 		s.mu.Lock()
 		if l := s.listening; l != nil && slices.ContainsFunc(fresh, s.track.Usage().Words.MayHave) {
 			l.recheck = true
+			s.track.DoubtPrepared()
 			l.start()
 			s.track.WantTurn()
 			s.changed.Broadcast()

@@ -1,7 +1,7 @@
 // Package notify brings the notifications of other regions' servers to the gateway's sessions.
 //
-// A session hears its own server, its home, as PostgreSQL delivers it. For the other servers it has
-// a Listener. The Hub keeps one stream to each other region, for the channels of all its listeners;
+// A session that needs other regions has a Listener, through which it also hears its own server, its
+// home, so that notifications keep their order. The Hub keeps one stream to each region, for the channels of all its listeners;
 // that region listens on its own server and sends what it hears. Streams go to followers too, so
 // that they are in place before a follower leads.
 //
@@ -9,6 +9,7 @@
 //
 //   - A listener gets each notification of a region that leads a shard once, in that server's order,
 //     or it fails. It fails if a region has led at any time while its stream was not in place.
+//   - The home shows every commit whose notification the listener will not get.
 //   - A notification is ready only when the listener's home shows all commits that were acknowledged
 //     before it arrived.
 //   - Nothing waits for a listener: one that falls behind by queueBytesMax fails.

@@ -132,6 +132,14 @@ func (h *Hub) leaders() Leaders {
 	return now
 }
 
+// noteDropped says that a stream from this region has ended without some notifications. Their commits may
+// be effective, so listeners must fail as if the region had led until now.
+func (h *Hub) noteDropped() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ledUntil = time.Now()
+}
+
 // state returns what other regions are told of this one, and a channel that is closed when it may change.
 func (h *Hub) state() (*notifypb.State, <-chan struct{}) {
 	h.mu.Lock()

@@ -136,9 +136,21 @@ func (l *Listener) set(channels []string) {
 	}
 }
 
-// Listen makes channels those of the listener, and returns when all leaders send them. unheard lists
-// the leaders whose version cannot.
+// Listen makes channels those of the listener. It returns when all leaders send them, and the home shows
+// the commits whose notifications were sent before that. unheard lists the leaders whose version cannot.
 func (l *Listener) Listen(ctx context.Context, channels []string) (unheard []string, err error) {
+	unheard, added, err := l.subscribe(ctx, channels)
+	if err != nil || !added || !l.Relays() {
+		return unheard, err
+	}
+	l.hub.mu.Lock()
+	home := l.home
+	l.hub.mu.Unlock()
+	return unheard, l.hub.awaitShown(ctx, home, time.Now())
+}
+
+// subscribe is Listen without the wait for the home. added says that there is a new channel.
+func (l *Listener) subscribe(ctx context.Context, channels []string) (unheard []string, added bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listenWithin)
 	defer cancel()
 	h := l.hub
@@ -146,7 +158,7 @@ func (l *Listener) Listen(ctx context.Context, channels []string) (unheard []str
 	defer h.mu.Unlock()
 	before := l.version
 	if l.set(channels); l.version == before {
-		return nil, nil
+		return nil, false, nil
 	}
 	for {
 		leaders, changed := h.leaders(), h.changed
@@ -159,24 +171,42 @@ func (l *Listener) Listen(ctx context.Context, channels []string) (unheard []str
 		case <-changed:
 		case <-leaders.Changed:
 		case <-ctx.Done():
-			err = fmt.Errorf("region %s leads, and has not begun to send its notifications within %v", awaited[0], listenWithin)
+			err = fmt.Errorf("region %s has not begun to send its notifications within %v", awaited[0], listenWithin)
 		}
 		h.mu.Lock()
 		if err != nil {
-			return nil, err
+			return nil, false, err
 		}
 	}
+	l.relayNew(before)
 	l.hears = true
 	for region, s := range h.streams {
 		if _, deaf := l.deafSince[region]; !deaf && s.version < l.version {
 			l.deafSince[region] = time.Now()
 		}
 	}
-	return unheard, nil
+	return unheard, true, nil
 }
 
-// awaited returns the leaders that cannot send the listener's channels, and those that do not yet. The
-// caller holds Hub.mu.
+// relayNew decides how the home's notifications arrive on the channels that are newer than a version.
+// Notifications keep their order only if all take one way. So that is the way of the older channels, or
+// else the listener, if anything else comes through it. The caller holds Hub.mu.
+func (l *Listener) relayNew(version uint64) {
+	home := l.hub.streams[l.home]
+	relayed := home != nil && !home.old && (l.reads || home.sharded)
+	for _, s := range l.channels {
+		if s.version <= version {
+			relayed = s.relayed
+		}
+	}
+	for channel, s := range l.channels {
+		s.relayed = relayed
+		l.channels[channel] = s
+	}
+}
+
+// awaited returns the leaders that cannot send the listener's channels, and the regions that do not yet.
+// The caller holds Hub.mu.
 func (l *Listener) awaited(leaders []string) (old, late []string) {
 	for _, region := range leaders {
 		switch s := l.hub.streams[region]; {
@@ -186,6 +216,9 @@ func (l *Listener) awaited(leaders []string) (old, late []string) {
 		case s.version < l.version:
 			late = append(late, region)
 		}
+	}
+	if s := l.hub.streams[l.home]; s != nil && !s.old && s.version < l.version && (l.reads || l.hub.sharded) {
+		late = append(late, l.home) // see relayNew
 	}
 	return old, late
 }
@@ -301,7 +334,7 @@ func (h *Hub) awaitShown(ctx context.Context, region string, since time.Time) er
 		select {
 		case <-time.After(redialAfter):
 		case <-ctx.Done():
-			return fmt.Errorf("region %s does not show the transaction of a notification after %v: %s", region, shownWithin, status.Convert(err).Message())
+			return fmt.Errorf("region %s does not show the transactions that have notified after %v: %s", region, shownWithin, status.Convert(err).Message())
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/login"
+	"quorate/sidecar/doubt"
 	"quorate/sidecar/early"
 	"quorate/sidecar/notify/notifypb"
 )
@@ -99,6 +100,9 @@ func (s *source) run(ctx context.Context, changes <-chan *notifypb.Change) error
 		if err := s.forward(ctx, over); err != nil {
 			return err
 		}
+		if s.early.Discarded() {
+			return doubt.ErrDiscarded // the next stream has a new session
+		}
 		state.Version = s.version
 		if err := s.emit(&notifypb.Event{Part: &notifypb.Event_State{State: state}, Sharded: s.hub.cfg.Leaders().Sharded}); err != nil {
 			return err
@@ -151,7 +155,7 @@ func (s *source) forward(ctx, until context.Context) error {
 	}
 }
 
-// sendWhenEffective sends a notification that may be of an early commit, and all others that the server has by
+// sendWhenEffective sends a notification whose commit may still be lost, and all others that the server has by
 // now, after one wait.
 func (s *source) sendWhenEffective(ctx context.Context, n *pgconn.Notification) error {
 	if err := s.conn.Ping(ctx); err != nil {
@@ -164,7 +168,8 @@ func (s *source) sendWhenEffective(ctx context.Context, n *pgconn.Notification) 
 		batch = append(batch, n)
 	}
 	if err := s.early.Await(ctx); err != nil {
-		return fmt.Errorf("wait for early commits: %w", err)
+		s.hub.noteDropped()
+		return fmt.Errorf("wait until commits are effective: %w", err)
 	}
 	for _, n := range batch {
 		if err := s.send(n); err != nil {

@@ -29,6 +29,7 @@ type stream struct {
 	leads   bool      // the region's last word
 	heard   time.Time // when that arrived
 	old     bool      // the region's version has no streams
+	sharded bool      // the region knows of a shard beside main, and so sends to sessions that write
 
 	stop context.CancelFunc // nil until it is kept
 }
@@ -165,7 +166,7 @@ func (h *Hub) changeFrom(sent map[string]bool) *notifypb.Change {
 func (h *Hub) take(s *stream, event *notifypb.Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.sharded = h.sharded || event.Sharded
+	h.sharded, s.sharded = h.sharded || event.Sharded, event.Sharded
 	if state := event.GetState(); state != nil {
 		h.takeState(s, state)
 		return

@@ -25,6 +25,7 @@ type turn struct {
 
 	prepared map[string]bool // statements that may change channels
 	always   bool            // any request may
+	named    bool            // the client has prepared a statement that outlasts the next one
 
 	listens bool            // the session has channels
 	muted   map[string]bool // those of which the client gets nothing from this server
@@ -81,6 +82,7 @@ func (t *Tracker) listening(w *listenWords, name []byte) {
 	defines := w.create && (w.routine || w.listen.anywhere || w.unlisten.anywhere)
 	u.Channels, u.Routines = u.Channels || listen || unlisten || defines, u.Routines || defines
 	u.always = u.always || w.routine && w.prepare || len(u.prepared) >= preparedListensMax
+	u.named = u.named || w.prepare || len(name) > 0
 	switch {
 	case name == nil || u.always:
 	case !listen:
@@ -90,6 +92,16 @@ func (t *Tracker) listening(w *listenWords, name []byte) {
 	default:
 		u.prepared[string(name)] = true
 	}
+}
+
+// DoubtPrepared says that a routine which the client has named has begun to run LISTEN. So may any
+// statement that the client has prepared so far.
+func (t *Tracker) DoubtPrepared() {
+	u := &t.turn
+	if u.always = u.always || u.named; u.prepared == nil {
+		u.prepared = map[string]bool{}
+	}
+	u.prepared[""] = true // until the next Parse replaces it
 }
 
 // heard takes a message of the server.
