@@ -102,6 +102,9 @@ func (h *localServer) beginLogin(ctx context.Context, o loginRequest) (attempt, 
 		if err := h.readable(ctx); err != nil {
 			return nil, err
 		}
+		if err := h.beyondDoubt(ctx, o.parameters); err != nil {
+			return nil, err
+		}
 	}
 	role := o.parameters["user"]
 	is, err := h.verifiers.get(ctx, role, time.Now(), func() (is verification) {
@@ -280,6 +283,9 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 		return nil, err
 	}
 	b.greeting = append(b.greeting, lostMarkers(a.local.prober.Report())...)
+	if a.local.replicated(a.request.parameters) {
+		b.greeting = append(b.greeting, wrappedMarker...)
+	}
 	guard := func(conn net.Conn) net.Conn { return a.local.earlyCommits.Watch(conn, b.key.Process) }
 	if a.slots != nil {
 		b.conn, b.greeting = a.slots.Attach(conn, b.key.Process, guard), append(b.greeting, replicationslots.Marker...)

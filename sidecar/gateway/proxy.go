@@ -123,6 +123,8 @@ func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
 		s.endLocked(typesMoved(s.backend.region))
 	case s.request.writes && s.track.Usage().CreatesSlot && !s.clusterSlots:
 		s.endLocked(slotStays())
+	case s.track.CallsUnwrapped() && s.wrapped:
+		s.endLocked(calledByNumber())
 	case s.track.Refused():
 		s.endLocked(rolesRefused(s.backend.region))
 	default:

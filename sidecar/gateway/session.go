@@ -36,6 +36,7 @@ type session struct {
 	proof   []byte // the ClientKey, with which the session is opened again elsewhere
 
 	clusterSlots bool // the replication slots that it creates are the cluster's
+	wrapped      bool // its database has wrappers in place of built-in functions
 
 	reading *reading // nil: the session writes
 	// listening is nil if the session hears only its own server: it is not with the replicated database.
@@ -87,6 +88,7 @@ func newSession(ctx context.Context, client net.Conn, b *backend, o loginRequest
 	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.place, idled: make(chan struct{}, 1)}
 	s.changed = sync.NewCond(&s.mu)
 	s.clusterSlots = bytes.Contains(b.greeting, replicationslots.Marker)
+	s.wrapped = bytes.Contains(b.greeting, wrappedMarker)
 	s.track = tracker.New(tracker.Options{Writes: o.writes})
 	return s
 }

@@ -34,6 +34,7 @@ const surveyDigest = `SELECT pg_catalog.concat(pg_catalog.current_database(), ' 
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_rewrite WHERE oid >= 16384
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_policy
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_attrdef
+		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_type WHERE typdefaultbin IS NOT NULL
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_constraint WHERE contype = 'c'
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_trigger WHERE NOT tgisinternal
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_event_trigger
@@ -57,6 +58,7 @@ UNION ALL SELECT * FROM (
 	UNION ALL SELECT 'expression', pg_catalog.concat(pg_catalog.pg_get_expr(polqual, polrelid), ' ', pg_catalog.pg_get_expr(polwithcheck, polrelid)), 'policy ' || polname, '' FROM pg_catalog.pg_policy
 		WHERE pg_catalog.concat(polqual, polwithcheck)` + usesSetting + `
 	UNION ALL SELECT 'expression', pg_catalog.pg_get_expr(adbin, adrelid), 'default in ' || adrelid::pg_catalog.regclass::pg_catalog.text, '' FROM pg_catalog.pg_attrdef WHERE adbin` + usesSetting + `
+	UNION ALL SELECT 'expression', pg_catalog.pg_get_expr(typdefaultbin, 0), 'default of domain ' || typname, '' FROM pg_catalog.pg_type WHERE typdefaultbin` + usesSetting + `
 	UNION ALL SELECT 'expression', pg_catalog.pg_get_constraintdef(oid), 'constraint ' || conname, '' FROM pg_catalog.pg_constraint WHERE conbin` + usesSetting + `
 	UNION ALL SELECT 'expression', pg_catalog.pg_get_triggerdef(oid), 'trigger ' || tgname, '' FROM pg_catalog.pg_trigger WHERE tgqual` + usesSetting + `
 	UNION ALL SELECT DISTINCT 'name', pg_catalog.split_part(c, '=', 1), '', '' FROM ` + userRoutines + `, pg_catalog.unnest(p.proconfig) c

@@ -108,6 +108,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 		t.types.keeps = t.types.keeps || kind == describe && bytes.HasPrefix(body, []byte("S"))
 	case functionCall:
 		t.usage.fastPath(body)
+		t.callsUnwrapped = t.callsUnwrapped || isUnwrapped(body)
 	case terminate:
 		t.up.gone = true
 	}

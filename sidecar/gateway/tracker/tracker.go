@@ -66,9 +66,10 @@ type Options struct {
 
 // Tracker follows one session. It is not safe for concurrent use.
 type Tracker struct {
-	options Options
-	lost    Lost
-	refused bool
+	options        Options
+	lost           Lost
+	refused        bool
+	callsUnwrapped bool
 
 	up       inbound
 	down     outbound
