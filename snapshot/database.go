@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -59,17 +59,17 @@ func (d Database) Create(ctx context.Context, conn *pgx.Conn, name, like, option
 		}
 	}
 	sql := fmt.Sprintf("CREATE DATABASE %s TEMPLATE template0 ENCODING %s LC_COLLATE %s LC_CTYPE %s",
-		pgx.Identifier{name}.Sanitize(), literal(d.Encoding), literal(d.Collate), literal(d.Ctype))
+		pgx.Identifier{name}.Sanitize(), sqltext.Literal(d.Encoding), sqltext.Literal(d.Collate), sqltext.Literal(d.Ctype))
 	switch d.Provider {
 	case "", "c":
 		sql += " LOCALE_PROVIDER libc"
 	case "i":
-		sql += " LOCALE_PROVIDER icu ICU_LOCALE " + literal(d.Locale)
+		sql += " LOCALE_PROVIDER icu ICU_LOCALE " + sqltext.Literal(d.Locale)
 		if d.ICURules != "" {
-			sql += " ICU_RULES " + literal(d.ICURules)
+			sql += " ICU_RULES " + sqltext.Literal(d.ICURules)
 		}
 	case "b":
-		sql += " LOCALE_PROVIDER builtin BUILTIN_LOCALE " + literal(d.Locale)
+		sql += " LOCALE_PROVIDER builtin BUILTIN_LOCALE " + sqltext.Literal(d.Locale)
 	default:
 		return fmt.Errorf("create database %s: this version of Quorate does not know locale provider %q: run a newer one here", name, d.Provider)
 	}
@@ -103,12 +103,4 @@ func (d Database) fits(source Database) error {
 		return fmt.Errorf("the encoding or locale of the database (%s) differs from the source's (%s): create it with the same", d, source)
 	}
 	return nil
-}
-
-func literal(s string) string {
-	quoted := "'" + strings.ReplaceAll(s, "'", "''") + "'"
-	if strings.Contains(s, `\`) {
-		return " E" + strings.ReplaceAll(quoted, `\`, `\\`)
-	}
-	return quoted
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/login"
+	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -208,7 +209,7 @@ func tableScripts(ctx context.Context, cfg *LoadConfig, content []byte) (map[str
 
 // creation returns the statements of a table's script, without those that are only for pg_upgrade.
 func creation(script string) ([]string, error) {
-	all, unended := statements(script)
+	all, unended := sqltext.SplitScript(script)
 	if unended != "" {
 		return nil, errors.New("ends within a statement")
 	}
@@ -242,49 +243,4 @@ func tableOf(line []byte) string {
 // it has at the source, which only pg_upgrade may do.
 func ofUpgrade(statement string) bool {
 	return strings.HasPrefix(statement, "SELECT pg_catalog.binary_upgrade_") || strings.HasPrefix(statement, "UPDATE pg_catalog.pg_class")
-}
-
-// statements splits a script of pg_restore, without its comments and commands for psql.
-// unended is what follows the last whole statement.
-func statements(script string) (all []string, unended string) {
-	var now strings.Builder
-	for i := 0; i < len(script); {
-		rest := script[i:]
-		switch {
-		case strings.HasPrefix(rest, "--") || rest[0] == '\\' && now.Len() == 0:
-			i += strings.IndexByte(rest+"\n", '\n') + 1
-			continue
-		case rest[0] == ';':
-			all = append(all, now.String())
-			now.Reset()
-			i++
-			continue
-		case now.Len() == 0 && strings.IndexByte(" \t\n", rest[0]) >= 0:
-			i++
-			continue
-		}
-		n := 1
-		if rest[0] == '\'' || rest[0] == '"' {
-			n = quotedLength(rest, i > 0 && script[i-1] == 'E')
-		}
-		now.WriteString(rest[:n])
-		i += n
-	}
-	return all, now.String()
-}
-
-// quotedLength returns the length of the literal or the name in quotes with which s begins.
-func quotedLength(s string, escapes bool) int {
-	for i := 1; i < len(s); i++ {
-		switch {
-		case escapes && s[i] == '\\':
-			i++
-		case s[i] != s[0]:
-		case i+1 < len(s) && s[i+1] == s[0]:
-			i++
-		default:
-			return i + 1
-		}
-	}
-	return len(s)
 }

@@ -15,6 +15,7 @@ import (
 
 	"quorate/replication/discreet"
 	"quorate/replication/login"
+	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -124,7 +125,7 @@ func (m *lateMembers) read(ctx context.Context, cfg *LoadConfig, manifest *snaps
 	if err != nil {
 		return err
 	}
-	all, unended := statements(string(script))
+	all, unended := sqltext.SplitScript(string(script))
 	if unended != "" {
 		return fmt.Errorf("%w: the script of pg_dump %s ends within a statement", ErrPrograms, keepOrder)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/backup"
+	"quorate/replication/sqltext"
 	"quorate/replication/textform"
 )
 
@@ -95,13 +96,7 @@ func (t *table) write(ctx context.Context, conn *pgx.Conn, w *bufio.Writer) (Cou
 }
 
 // literal quotes text as PostgreSQL's quote_literal does, on one line.
-func literal(text string) string {
-	quoted := "'" + strings.NewReplacer(`'`, `''`, `\`, `\\`).Replace(text) + "'"
-	if strings.Contains(text, `\`) {
-		quoted = "E" + quoted
-	}
-	return inLine(quoted)
-}
+func literal(text string) string { return inLine(sqltext.Literal(text)) }
 
 // inLine escapes the control characters in a result of quote_literal, which a terminal would obey
 // and an editor may change.

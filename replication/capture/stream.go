@@ -131,7 +131,9 @@ func newestXid(ctx context.Context, conn *pgconn.PgConn) (uint64, error) {
 }
 
 func quoteIdentifier(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
-func quoteLiteral(s string) string    { return `'` + strings.ReplaceAll(s, `'`, `''`) + `'` }
+
+// quoteLiteral is for replication commands, whose grammar has no escapes.
+func quoteLiteral(s string) string { return `'` + strings.ReplaceAll(s, `'`, `''`) + `'` }
 
 // Confirm tells PostgreSQL that everything which ends at or below lsn is safe. This
 // releases the COMMITs that wait for it, and cannot be undone. A position below an

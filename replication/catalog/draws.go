@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/sqltext"
 )
 
 // drawing is a condition on a session, see endSessions: its transaction has called
@@ -29,7 +31,7 @@ func drawn(of Schemas) string {
 		}
 		quoted := make([]string, len(names))
 		for i, name := range names {
-			quoted[i] = quoteLiteral(name)
+			quoted[i] = sqltext.Literal(name)
 		}
 		which += fmt.Sprintf(` AND (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) %s (%s)`, operator, strings.Join(quoted, ", "))
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/sqltext"
 )
 
 // ErrStaleBallot: the fence was opened or closed by a newer ballot, which remains in
@@ -80,7 +82,7 @@ func openFence(ctx context.Context, conn *pgx.Conn, statement, shard string, cou
 // movement returns the statement that opens or closes a fence; it returns a row if it
 // did.
 func movement(function, shard string, counter, replica int64) string {
-	return fmt.Sprintf("SELECT WHERE quorate.%s(%s, %d, %d)", function, quoteLiteral(shard), counter, replica)
+	return fmt.Sprintf("SELECT WHERE quorate.%s(%s, %d, %d)", function, sqltext.Literal(shard), counter, replica)
 }
 
 // moveFence runs such a statement in a transaction of its own, and reports whether it

@@ -7,6 +7,8 @@ import (
 	"math"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/sqltext"
 )
 
 // Opening records when a shard's fence was last opened after another region's term, or
@@ -39,7 +41,7 @@ func (o Opening) statement(shard string) string {
 	return fmt.Sprintf(`INSERT INTO quorate.opening (shard, counter, replica, horizon)
 		SELECT %[1]s, %[2]d, %[3]d, %[4]d WHERE quorate.open_fence(%[1]s, %[2]d, %[3]d)
 		ON CONFLICT (shard) DO UPDATE SET counter = excluded.counter, replica = excluded.replica, horizon = excluded.horizon
-		RETURNING true`, quoteLiteral(shard), o.Counter, o.Replica, o.Horizon)
+		RETURNING true`, sqltext.Literal(shard), o.Counter, o.Replica, o.Horizon)
 }
 
 // RehearseOpening runs what OpenTerm will run, and rolls it back, because the first

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/sqltext"
 )
 
 // serversOwn are the types of processes that write no user data, or end with the
@@ -98,7 +100,7 @@ func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error 
 	}
 	again, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	_, failed := conn.Exec(again, "ALTER SYSTEM SET synchronous_standby_names = "+quoteLiteral(names))
+	_, failed := conn.Exec(again, "ALTER SYSTEM SET synchronous_standby_names = "+sqltext.Literal(names))
 	if failed == nil {
 		failed = reload(again, conn)
 	}

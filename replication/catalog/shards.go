@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/sqltext"
 )
 
 // LevelShards is the log level from which on the log may say where shards are placed. It
@@ -228,7 +230,7 @@ type Gate struct {
 }
 
 func (g Gate) movement(counter, replica int64, opens bool) string {
-	return fmt.Sprintf("SELECT WHERE quorate.move_gate(%s, %s, %d, %d, %t)", quoteLiteral(g.Shard), quoteLiteral(g.Log), counter, replica, opens)
+	return fmt.Sprintf("SELECT WHERE quorate.move_gate(%s, %s, %d, %d, %t)", sqltext.Literal(g.Shard), sqltext.Literal(g.Log), counter, replica, opens)
 }
 
 // holders are the sessions that have passed the gate, see endSessions.
@@ -242,7 +244,7 @@ func (g Gate) Open(ctx context.Context, conn *pgx.Conn, counter, replica int64, 
 		statement = fmt.Sprintf(`INSERT INTO quorate.opening (shard, counter, replica, horizon)
 			SELECT %[1]s, %[2]d, %[3]d, %[4]d WHERE quorate.move_gate(%[1]s, %[5]s, %[2]d, %[3]d, true)
 			ON CONFLICT (shard) DO UPDATE SET counter = excluded.counter, replica = excluded.replica, horizon = excluded.horizon
-			RETURNING true`, quoteLiteral(g.Shard), counter, replica, horizon, quoteLiteral(g.Log))
+			RETURNING true`, sqltext.Literal(g.Shard), counter, replica, horizon, sqltext.Literal(g.Log))
 	}
 	return g.move(ctx, conn, "open", statement, counter, replica, time.Time{})
 }

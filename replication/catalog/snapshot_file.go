@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/sqltext"
 )
 
 // overflowForms are the ways in which releases of PostgreSQL say, in the file of an exported
@@ -80,10 +82,10 @@ func (c *Committed) importEdited(ctx context.Context, committed []uint64, overfl
 		return err
 	}
 	// The server removes the file when Exporter's transaction ends.
-	if _, err := c.Exporter.Exec(ctx, "COPY (SELECT pg_catalog.string_to_table("+quoteLiteral(strings.Join(lines, " "))+", ' ')) TO "+quoteLiteral(path)); err != nil {
+	if _, err := c.Exporter.Exec(ctx, "COPY (SELECT pg_catalog.string_to_table("+sqltext.Literal(strings.Join(lines, " "))+", ' ')) TO "+sqltext.Literal(path)); err != nil {
 		return err
 	}
-	_, err = c.Importer.Exec(ctx, "SET TRANSACTION SNAPSHOT "+quoteLiteral(name))
+	_, err = c.Importer.Exec(ctx, "SET TRANSACTION SNAPSHOT "+sqltext.Literal(name))
 	return err
 }
 

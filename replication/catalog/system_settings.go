@@ -3,10 +3,11 @@ package catalog
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/sqltext"
 )
 
 // alterSystem changes a setting with ALTER SYSTEM, and records that.
@@ -14,7 +15,7 @@ func alterSystem(ctx context.Context, conn *pgx.Conn, name, value string) error 
 	if err := commitLocally(ctx, conn, "INSERT INTO quorate.system_setting VALUES ($1) ON CONFLICT DO NOTHING", name); err != nil {
 		return fmt.Errorf("note the setting of %s: %w", name, err)
 	}
-	if _, err := conn.Exec(ctx, "ALTER SYSTEM SET "+name+" = "+quoteLiteral(value)); err != nil {
+	if _, err := conn.Exec(ctx, "ALTER SYSTEM SET "+name+" = "+sqltext.Literal(value)); err != nil {
 		return fmt.Errorf("alter system set %s: %w", name, err)
 	}
 	return reload(ctx, conn)
@@ -48,11 +49,4 @@ func releaseCommits(ctx context.Context, conn *pgx.Conn) error {
 		return fmt.Errorf("alter system reset synchronous_standby_names: %w", err)
 	}
 	return reload(ctx, conn)
-}
-
-func quoteLiteral(s string) string {
-	if strings.Contains(s, `\`) {
-		return "E" + strconv.Quote(s) // not reached by the values used here
-	}
-	return "'" + strings.ReplaceAll(s, "'", "''") + "'"
 }

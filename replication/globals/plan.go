@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/sqltext"
 )
 
 // step removes one difference. Its name is for people.
@@ -551,7 +553,7 @@ func literal(s *string) string {
 	if s == nil {
 		return "NULL"
 	}
-	return "'" + strings.ReplaceAll(*s, "'", "''") + "'" // standard_conforming_strings is on
+	return sqltext.Literal(*s)
 }
 
 func boolean(b bool) string { return strings.ToUpper(fmt.Sprint(b)) }

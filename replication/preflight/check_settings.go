@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/sqltext"
 )
 
 // serverSetting is a setting of the server, from pg_settings.
@@ -115,11 +116,11 @@ func checkOutputPlugins(settings map[string]serverSetting, add addProblem) {
 	if slices.Contains(plugins, needed) {
 		return
 	}
-	value := literal(strings.Join(append(plugins, needed), ", "))
+	value := sqltext.Literal(strings.Join(append(plugins, needed), ", "))
 	if systemCanBeAltered(settings) { // ALTER SYSTEM takes one literal for one name
 		value = strings.ReplaceAll(value, ", ", "', '")
 	}
-	add(true, name, fmt.Sprintf("%s is %s and lacks %s (logical decoding needs it)", name, literal(have.value), needed), mend(settings, name, value))
+	add(true, name, fmt.Sprintf("%s is %s and lacks %s (logical decoding needs it)", name, sqltext.Literal(have.value), needed), mend(settings, name, value))
 }
 
 // given is who gives sessions a value of a setting, in words, and how to end that.

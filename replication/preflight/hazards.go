@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/sqltext"
 )
 
 // How long a client's transaction may stay open before Hazards reports it, and how much
@@ -145,7 +146,7 @@ func invalidIndexes(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 		p := Problem{Name: "invalid_index", Text: fmt.Sprintf("index %s%s is invalid: no query uses it, and every write maintains it", index, of)}
 		switch {
 		case remains && (region != "" || elsewhere):
-			p.Mend = writing("SELECT quorate.drop_invalid_index(" + literal(index) + ")")
+			p.Mend = writing("SELECT quorate.drop_invalid_index(" + sqltext.Literal(index) + ")")
 		case remains:
 			p.Mend = "DROP INDEX CONCURRENTLY " + index
 		case region != "": // the other regions may have none of this name, or a valid one
@@ -219,7 +220,7 @@ func changedCollations(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 				steps = append(steps, "REINDEX INDEX "+index)
 			}
 		}
-		p.Mend = psql(database, append(steps, fmt.Sprintf("BEGIN READ WRITE; SELECT quorate.refresh_collation(%s); COMMIT", literal(name)))...)
+		p.Mend = psql(database, append(steps, fmt.Sprintf("BEGIN READ WRITE; SELECT quorate.refresh_collation(%s); COMMIT", sqltext.Literal(name)))...)
 		return p, err
 	})
 	return append(problems, single...), err

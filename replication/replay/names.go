@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/entry"
+	"quorate/replication/sqltext"
 )
 
 // toldSettings are the settings that replay adopts. None changes how replay reads text:
@@ -36,7 +37,7 @@ func (a *applier) session(content []byte) error {
 	b.WriteString("SAVEPOINT told;")
 	for _, name := range toldSettings {
 		if value, ok := settings[name]; ok {
-			fmt.Fprintf(&b, "SET %s = '%s';", name, strings.ReplaceAll(value, "'", "''"))
+			fmt.Fprintf(&b, "SET %s = %s;", name, sqltext.Literal(value))
 		}
 	}
 	b.WriteString("RELEASE told")

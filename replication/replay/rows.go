@@ -13,6 +13,7 @@ import (
 	"quorate/replication/asowner"
 	"quorate/replication/entry"
 	"quorate/replication/login"
+	"quorate/replication/sqltext"
 )
 
 // RowsQuery selects rows of one table by their keys.
@@ -45,7 +46,7 @@ func ConnectRows(ctx context.Context, connString, snapshotName string) (*RowRead
 		_, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ WRITE") // for asowner; it never commits
 	}
 	if err == nil {
-		_, err = conn.Exec(ctx, "SET TRANSACTION SNAPSHOT '"+strings.ReplaceAll(snapshotName, "'", "''")+"'")
+		_, err = conn.Exec(ctx, "SET TRANSACTION SNAPSHOT "+sqltext.Literal(snapshotName))
 	}
 	if err != nil {
 		login.Close(conn)

@@ -17,6 +17,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/durable"
 	"quorate/replication/entry"
+	"quorate/replication/sqltext"
 )
 
 // Discarded is the content of a file.
@@ -294,7 +295,7 @@ func literal(v entry.Value) string {
 	if v.Kind != entry.Text {
 		return "NULL"
 	}
-	return "'" + strings.ReplaceAll(string(v.Data), "'", "''") + "'"
+	return sqltext.Literal(string(v.Data))
 }
 
 // comment keeps s within a line.

@@ -5,6 +5,8 @@
 // as much). It also writes such text as a constant of SQL.
 package textform
 
+import "quorate/replication/sqltext"
+
 // Settings returns the settings, by the names of pg_settings. Those that only one
 // direction heeds are among them too: functions of the database's own may heed them
 // in the other.
@@ -36,12 +38,5 @@ func AppendLiteral(dst, v []byte) []byte {
 	if v == nil {
 		return append(dst, "NULL"...)
 	}
-	dst = append(dst, " E'"...)
-	for _, b := range v {
-		if b == '\'' || b == '\\' {
-			dst = append(dst, b)
-		}
-		dst = append(dst, b)
-	}
-	return append(dst, '\'')
+	return sqltext.AppendLiteral(append(dst, ' '), v)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/discreet"
+	"quorate/replication/sqltext"
 )
 
 // Compare processes a part at its place in the log, within the open transaction of
@@ -77,7 +78,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, all []Difference, out
 		}
 		conditions := make([]string, len(d.Key))
 		for i, v := range d.Key {
-			conditions[i] = fmt.Sprintf("t.%s = %s::%s", pgx.Identifier{p.Table.Key[i]}.Sanitize(), literal(v), p.Table.Types[i])
+			conditions[i] = fmt.Sprintf("t.%s = %s::%s", pgx.Identifier{p.Table.Key[i]}.Sanitize(), sqltext.Literal(v), p.Table.Types[i])
 		}
 		if err := write(ctx, conn, p.Table, "DELETE FROM "+p.Table.from()+" t WHERE "+strings.Join(conditions, " AND ")); err != nil {
 			return fmt.Errorf("delete a row of %s: %w", p.Table, discreet.Error(err))
@@ -96,7 +97,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, all []Difference, out
 		for name, v := range values[strings.Join(d.Key, "\x00")] {
 			value := "NULL"
 			if v != nil {
-				value = literal(*v) + "::" + types[name]
+				value = sqltext.Literal(*v) + "::" + types[name]
 			}
 			names, places = append(names, pgx.Identifier{name}.Sanitize()), append(places, value)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgversion"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // settings determine the text form of values, from which digests are computed.
@@ -60,7 +60,7 @@ func (p *Part) bounds() (where string) {
 		}
 		values := make([]string, len(b.key))
 		for i, v := range b.key {
-			values[i] = literal(v) + "::" + p.Table.Types[i]
+			values[i] = sqltext.Literal(v) + "::" + p.Table.Types[i]
 		}
 		where += fmt.Sprintf(" AND (%s) %s (%s)", p.Table.keyColumns(), b.operator, strings.Join(values, ", "))
 	}
@@ -158,8 +158,4 @@ func differences(of string, there, here []Row) (out []Difference) {
 		}
 	}
 	return out
-}
-
-func literal(s string) string {
-	return string(textform.AppendLiteral(nil, []byte(s)))
 }

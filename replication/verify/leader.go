@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/entry"
+	"quorate/replication/sqltext"
 )
 
 const (
@@ -135,7 +136,7 @@ func (l *Leader) values(ctx context.Context, p *Part) error {
 			pairs += ", "
 		}
 		column := pgx.Identifier{name}.Sanitize()
-		pairs += fmt.Sprintf("%s, CASE WHEN t.%s IS DISTINCT FROM NULL THEN format('%%s', t.%s) END", literal(name), column, column)
+		pairs += fmt.Sprintf("%s, CASE WHEN t.%s IS DISTINCT FROM NULL THEN format('%%s', t.%s) END", sqltext.Literal(name), column, column)
 	}
 	rows, err := read[Row](ctx, l.conn, p.Table, fmt.Sprintf(`SELECT json_build_object(%s) AS "values" FROM %s t WHERE %s ORDER BY %s`,
 		pairs, p.Table.from(), p.bounds(), p.Table.keyColumns()))

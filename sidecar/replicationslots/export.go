@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/login"
+	"quorate/replication/sqltext"
 	"quorate/replication/walsend"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/seeding"
@@ -186,7 +186,7 @@ func beginningOf(placed placement.Record) position {
 }
 
 func importSnapshot(name string) string {
-	return "SET TRANSACTION SNAPSHOT '" + strings.ReplaceAll(name, "'", "''") + "'"
+	return "SET TRANSACTION SNAPSHOT " + sqltext.Literal(name)
 }
 
 // takeOver exports the image's snapshot again in an ordinary session, and reads the facts in it.
