@@ -90,6 +90,24 @@ func (a *archive) leaveOut(entries []*snapshotpb.CatalogEntry) error {
 	return nil
 }
 
+// restoreUpToTables restores what precedes the first table, such as types and functions, and takes it from the list.
+func (a *archive) restoreUpToTables(ctx context.Context) error {
+	list, err := os.ReadFile(a.before)
+	if err != nil {
+		return err
+	}
+	reached := false
+	rest, head := split(list, func(line []byte) bool {
+		reached = reached || tableOf(line) != ""
+		return reached
+	})
+	file := filepath.Join(a.cfg.Dir, "head")
+	if err := errors.Join(os.WriteFile(file, head, 0o600), os.WriteFile(a.before, rest, 0o600)); err != nil {
+		return err
+	}
+	return a.restore(ctx, file)
+}
+
 // readArchive returns what pg_restore prints of an archive. It needs no server.
 func readArchive(ctx context.Context, cfg *LoadConfig, file string, args ...string) ([]byte, error) {
 	p, err := newProgram(ctx, cfg.BinDir, "pg_restore", cfg.ConnString, nil, append(args, file)...)

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"maps"
 	"sort"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -295,7 +296,11 @@ func (l *loader) schema(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 	if err := archive.leaveOut(late.entries); err != nil { // it has the sequences of their serial columns too
 		return err
 	}
-	if err := late.around(ctx, late.before, func() error { return l.restoreRest(ctx, archive) }); err != nil {
+	parts := []func() error{func() error { return l.restoreRest(ctx, archive) }}
+	if len(late.before) > 0 { // a member may need a type, and have a partition that is no member
+		parts = slices.Insert(parts, 0, func() error { return archive.restoreUpToTables(ctx) })
+	}
+	if err := late.around(ctx, late.before, parts...); err != nil {
 		return err
 	}
 	if err := endTypeNumbers(ctx, conn); err != nil {

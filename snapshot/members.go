@@ -188,9 +188,9 @@ func entryOf(line []byte) *snapshotpb.CatalogEntry {
 	return &snapshotpb.CatalogEntry{Catalog: uint32(catalog), Oid: uint32(oid)}
 }
 
-// around runs statements before a section of the schema, whose objects may need theirs. From the first one
-// that fails they run after the section instead, because it may be they that need one of its objects.
-func (m *lateMembers) around(ctx context.Context, script []string, section func() error) error {
+// around runs statements before the parts of the schema, whose objects may need theirs. From the first one
+// that fails they run after the next part instead, because it may be they that need one of its objects.
+func (m *lateMembers) around(ctx context.Context, script []string, parts ...func() error) error {
 	run := func() error {
 		for ; len(script) > 0; script = script[1:] {
 			if _, err := m.conn.PgConn().Exec(ctx, script[0]).ReadAll(); err != nil {
@@ -199,11 +199,13 @@ func (m *lateMembers) around(ctx context.Context, script []string, section func(
 		}
 		return nil
 	}
-	if err := run(); err != nil && m.conn.IsClosed() {
-		return err
-	}
-	if err := section(); err != nil {
-		return err
+	for _, part := range parts {
+		if err := run(); err != nil && m.conn.IsClosed() {
+			return err
+		}
+		if err := part(); err != nil {
+			return err
+		}
 	}
 	if err := run(); err != nil {
 		first, _, _ := strings.Cut(script[0], "\n")
