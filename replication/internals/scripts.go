@@ -52,6 +52,7 @@ var scriptProbes = []probe{
 	script("text_input", UnusualValues),
 	script("lifted_for_loading", Seeding),
 	script("loaded_definitions", Seeding),
+	script("written_function", Seeding),
 	script("hidden_shared_objects", Seeding),
 	script("known_hashes", Comparison),
 	script("reserved_schema", Slots),

@@ -103,6 +103,8 @@ var breakages = []breakage{
 	{probe: "lenient_input", says: "reads the circle", sabotage: replaced("circle", "point, float8", "RETURNS circle RETURN former_circle($1, abs($2))")},
 	{probe: "binary_input", says: "is not read by", sabotage: "ALTER FUNCTION int8recv RENAME TO former; ALTER FUNCTION timestamp_recv RENAME TO int8recv"},
 	{probe: "lifted_for_loading", says: "is in force although", from: "relhasindex = false", to: "relhasindex = true"},
+	{probe: "written_function", says: "as its owner", from: "'prosecdef', true", to: "'prosecdef', false"},
+	{probe: "written_function", says: "prosecdef has no effect", from: "SET prosecdef = false", to: "SET prosecdef = true"},
 	{probe: "loaded_definitions", says: "proconfig has no effect", from: "'search_path=quorate_probe'", to: "'jit=off'"},
 	{probe: "hidden_shared_objects", says: "finds a shared object", from: "WHERE dbid = 0", to: "WHERE false"},
 	{probe: "known_hashes", says: "not that of other servers", sabotage: replaced("hashtextextended", "text, bigint", "RETURNS bigint RETURN former_hashtextextended($1, $2 + 1)")},
