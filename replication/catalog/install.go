@@ -147,37 +147,13 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		if err := execIf(ctx, tx, guardFunctions, dropGuard); err != nil {
 			return fmt.Errorf("remove the guard: %w", err)
 		}
-		if err := migrate(ctx, tx, steps, versionWithoutShards); err != nil {
-			return err
-		}
 		var known bool
-		if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.identity)").Scan(&known); err != nil {
-			return fmt.Errorf("read the identity: %w", err)
-		}
-		if known {
-			// Before the objects, for which the sessions of another region's clients might be ended.
-			if err := claimIdentity(ctx, tx, o); err != nil {
-				return err
-			}
-		} else {
-			// The write comes first, so that the read-only attempt ends before it waits for writers.
-			if _, err := tx.Exec(ctx, "UPDATE quorate.level SET level = $1", o.Level); err != nil {
-				return fmt.Errorf("set the level of the log: %w", err)
-			}
-			if err := awaitWriters(ctx, tx); err != nil {
-				return err
-			}
-		}
-		if err := replaceObjects(ctx, tx); err != nil {
+		err := withOwnTablesHidden(ctx, tx, o.Publication, func() (err error) {
+			known, err = installSchema(ctx, tx, steps, o)
 			return err
-		}
-		if err := entrust(ctx, tx); err != nil {
+		})
+		if err != nil {
 			return err
-		}
-		if !known {
-			if err := claimIdentity(ctx, tx, o); err != nil {
-				return err
-			}
 		}
 		if err := createPublication(ctx, tx, o.Publication, known); err != nil {
 			return err
@@ -186,9 +162,6 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 			return err
 		}
 		if err := publishGenerated(ctx, tx, o.Publication); err != nil {
-			return err
-		}
-		if err := hideOwnTables(ctx, tx, o.Publication); err != nil {
 			return err
 		}
 		if _, err := tx.Exec(ctx, `SELECT quorate.make_tell_id(), quorate.note_reached(quorate.applied_slot(quorate.shard()))`); err != nil {
@@ -207,6 +180,42 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 	})
 }
 
+// installSchema brings schema quorate to this binary's version. known says that the database had an identity.
+func installSchema(ctx context.Context, tx pgx.Tx, steps []string, o Options) (known bool, err error) {
+	if err := migrate(ctx, tx, steps, versionWithoutShards); err != nil {
+		return false, err
+	}
+	if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.identity)").Scan(&known); err != nil {
+		return false, fmt.Errorf("read the identity: %w", err)
+	}
+	if known {
+		// Before the objects, for which the sessions of another region's clients might be ended.
+		if err := claimIdentity(ctx, tx, o); err != nil {
+			return false, err
+		}
+	} else {
+		// The write comes first, so that the read-only attempt ends before it waits for writers.
+		if _, err := tx.Exec(ctx, "UPDATE quorate.level SET level = $1", o.Level); err != nil {
+			return false, fmt.Errorf("set the level of the log: %w", err)
+		}
+		if err := awaitWriters(ctx, tx); err != nil {
+			return false, err
+		}
+	}
+	if err := replaceObjects(ctx, tx); err != nil {
+		return false, err
+	}
+	if err := entrust(ctx, tx); err != nil {
+		return false, err
+	}
+	if !known {
+		if err := claimIdentity(ctx, tx, o); err != nil {
+			return false, err
+		}
+	}
+	return known, nil
+}
+
 // Prepare creates the schema's tables, functions and views in a database that is about
 // to be loaded, because objects of the application may refer to them. Install completes
 // it.
@@ -216,10 +225,12 @@ func Prepare(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	return bookkeeping(ctx, conn, func(tx pgx.Tx) error {
-		if err := migrate(ctx, tx, steps, versionWithoutShards); err != nil {
-			return err
-		}
-		if err := replaceObjects(ctx, tx); err != nil {
+		if err := withOwnTablesHidden(ctx, tx, DefaultPublication, func() error {
+			if err := migrate(ctx, tx, steps, versionWithoutShards); err != nil {
+				return err
+			}
+			return replaceObjects(ctx, tx)
+		}); err != nil {
 			return err
 		}
 		return dropEventTriggers(ctx, tx) // what is loaded must not be captured as DDL

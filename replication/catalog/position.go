@@ -31,13 +31,14 @@ func KeepPositions(ctx context.Context, conn *pgx.Conn) error {
 		if err := tx.QueryRow(ctx, "SELECT to_regclass('quorate.position') IS NOT NULL").Scan(&ready); err != nil || ready {
 			return err
 		}
-		if _, err := tx.Exec(ctx, steps[versionWithoutShards]); err != nil {
+		err := withOwnTablesHidden(ctx, tx, DefaultPublication, func() error {
+			_, err := tx.Exec(ctx, steps[versionWithoutShards])
+			return err
+		})
+		if err != nil {
 			return fmt.Errorf("create the positions of shards: %w", err)
 		}
-		if err := hideOwnTables(ctx, tx, DefaultPublication); err != nil {
-			return err
-		}
-		_, err := tx.Exec(ctx, "INSERT INTO quorate.version (version, objects) SELECT $1 + 1, objects FROM quorate.version WHERE version = $1", versionWithoutShards)
+		_, err = tx.Exec(ctx, "INSERT INTO quorate.version (version, objects) SELECT $1 + 1, objects FROM quorate.version WHERE version = $1", versionWithoutShards)
 		return err
 	})
 }

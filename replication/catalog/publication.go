@@ -77,15 +77,40 @@ func publishGenerated(ctx context.Context, tx pgx.Tx, name string) error {
 	return nil
 }
 
-// hideOwnTables keeps the changes of schema quorate from the subscribers of publications for all tables, which
-// lack these tables and would stop at them. Logical decoding passes over a table that is marked as the
-// transient copy of another one. A database without such a publication stays as it is.
-func hideOwnTables(ctx context.Context, tx pgx.Tx, ours string) error {
+// withOwnTablesHidden calls create, which may create and fill tables of schema quorate. It keeps the changes of
+// all these tables from the subscribers of publications for all tables, which lack them and would stop. Logical
+// decoding passes over a table that is marked as the transient copy of another one. Until the new tables have that
+// mark, the publications are for no tables, as only this transaction sees. A database without such a publication
+// stays as it is.
+func withOwnTablesHidden(ctx context.Context, tx pgx.Tx, ours string, create func() error) error {
+	var others []uint32
+	var writes bool
+	err := tx.QueryRow(ctx, "SELECT ARRAY(SELECT oid FROM pg_publication WHERE puballtables AND pubname <> $1), current_setting('transaction_read_only') = 'off'", ours).Scan(&others, &writes)
+	if err != nil {
+		return fmt.Errorf("look for publications of all tables: %w", err)
+	}
+	if len(others) == 0 {
+		return create()
+	}
+	publish := func(all bool) error {
+		if !writes {
+			return nil
+		}
+		if _, err := tx.Exec(ctx, "UPDATE pg_publication SET puballtables = $2 WHERE oid = ANY ($1)", others, all); err != nil {
+			return fmt.Errorf("switch the publications of all tables: %w", err)
+		}
+		return nil
+	}
+	if err := publish(false); err != nil {
+		return err
+	}
+	if err := create(); err != nil {
+		return err
+	}
 	const shown = `SELECT r.oid FROM pg_class c JOIN pg_class r ON r.oid IN (c.oid, c.reltoastrelid)
-		WHERE c.relnamespace = 'quorate'::regnamespace AND c.relkind = 'r' AND c.relpersistence = 'p' AND r.relrewrite = 0
-		  AND EXISTS (SELECT FROM pg_publication WHERE puballtables AND pubname <> $1)`
-	if err := execIf(ctx, tx, shown, "UPDATE pg_class SET relrewrite = oid WHERE oid IN ("+shown+")", ours); err != nil {
+		WHERE c.relnamespace = 'quorate'::regnamespace AND c.relkind = 'r' AND c.relpersistence = 'p' AND r.relrewrite = 0`
+	if err := execIf(ctx, tx, shown, "UPDATE pg_class SET relrewrite = oid WHERE oid IN ("+shown+")"); err != nil {
 		return fmt.Errorf("keep schema %s from the subscribers of all tables: %w", Schema, err)
 	}
-	return nil
+	return publish(true)
 }

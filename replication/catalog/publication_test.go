@@ -14,6 +14,9 @@ func TestSubscriberOfAllTables(t *testing.T) {
 	own, client := sidecar(t, s), postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, client, "CREATE TABLE orders (id int PRIMARY KEY)", "CREATE PUBLICATION everything FOR ALL TABLES",
 		"SELECT pg_create_logical_replication_slot('warehouse', 'pgoutput')")
+	if _, err := catalog.Approach(t.Context(), own); err != nil {
+		t.Fatal(err)
+	}
 	if err := catalog.Install(t.Context(), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
 		t.Fatal(err)
 	}
