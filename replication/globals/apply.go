@@ -97,6 +97,11 @@ func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, er
 			return Outcome{}, err
 		}
 	}
+	if len(want.Reassigned) > 0 { // which takes the database and event triggers along
+		if have, err = a.converge(func(have State) []step { return plan(have, want, known, here) }); err != nil {
+			return Outcome{}, err
+		}
+	}
 	for _, x := range want.Indexes {
 		var there bool
 		err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace

@@ -15,7 +15,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     writer xid;
 BEGIN
-    EXECUTE format('SELECT c.xmin FROM %s c WHERE c.oid = $1', CASE class WHEN 'pg_largeobject'::regclass THEN 'pg_largeobject_metadata' ELSE class END::regclass)
+    EXECUTE format('SELECT c.xmin FROM %s c WHERE c.oid = $1', CASE class WHEN 'pg_largeobject'::regclass THEN 'pg_largeobject_metadata'::regclass ELSE class::regclass END)
        INTO writer USING object;
     RETURN writer;
 END $$;
@@ -125,7 +125,7 @@ END $$;
 -- word of the statement counts as the name of a role. The server does not report the event triggers that
 -- it drops, and the state of roles has them.
 CREATE OR REPLACE FUNCTION quorate.narrow_drop(statement text, caller text, keys text[]) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off AS $$
     WITH named AS MATERIALIZED (
         SELECT CASE WHEN lower(w[2]) IN ('current_user', 'current_role') THEN caller ELSE coalesce(replace(w[1], '""', '"'), lower(w[2] COLLATE "C")) END::name AS role
           FROM regexp_matches(statement, '"((?:[^"]|"")+)"|([^\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]+)', 'g') w),
