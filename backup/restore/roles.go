@@ -44,6 +44,9 @@ func (k *roleKeeper) apply(ctx context.Context, conn *pgx.Conn, content []byte) 
 	if err != nil {
 		return err
 	}
+	if want.Only != nil {
+		want = earlier.State.With(want)
+	}
 	kept := keptRoles{Renames: earlier.Renames}
 	var outcome globals.Outcome
 	apply := func() (err error) {

@@ -52,7 +52,7 @@ func keepGlobals(ctx context.Context, conn globals.Conn, applied globals.State, 
 // ReplicatedRoles returns the roles that came from leaders, as this database has them
 // recorded; all, if it has led since it last applied a State.
 func ReplicatedRoles(ctx context.Context, conn globals.Conn) (roles []string, err error) {
-	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT value FROM pg_catalog.jsonb_each_text(g.roles)
+	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT value FROM pg_catalog.jsonb_each_text(quorate.recorded_roles())
 		UNION SELECT rolname::text FROM pg_catalog.pg_authid WHERE oid >= 16384 AND '' = ANY (g.event_triggers) AND NOT g.without_roles) FROM quorate.globals g`).Scan(&roles)
 	if err != nil {
 		return nil, fmt.Errorf("read which roles are replicated: %w", err)
@@ -92,8 +92,9 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	var now AppliedGlobals
 	var recorded map[uint32]string
 	known := globals.Known{PutAside: created}
-	err := conn.QueryRow(ctx, "SELECT coalesce(g.mark, 0), g.roles, g.event_triggers, "+present+" FROM quorate.globals g").
-		Scan(&now.Mark, &recorded, &known.EventTriggers, &now.Roles, &now.EventTriggers)
+	var untouched bool // since the last State was sent or applied
+	err := conn.QueryRow(ctx, "SELECT coalesce(g.mark, 0), g.mark IS NOT DISTINCT FROM quorate.globals_mark(), quorate.recorded_roles(), g.event_triggers, "+present+" FROM quorate.globals g").
+		Scan(&now.Mark, &untouched, &recorded, &known.EventTriggers, &now.Roles, &now.EventTriggers)
 	if err != nil {
 		return now, globals.Outcome{}, fmt.Errorf("read which roles are replicated: %w", err)
 	}
@@ -120,6 +121,16 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 				known.EventTriggers = append(known.EventTriggers, name)
 			}
 		}
+	}
+	if want.Only != nil {
+		earlier, err := earlierGlobals(ctx, conn, known.Before, recorded)
+		if err != nil {
+			return now, globals.Outcome{}, err
+		}
+		if known.Before != nil && untouched && len(known.Failed) == 0 && earlier.SameDatabases(want) {
+			known.Changed = want.Only
+		}
+		want = earlier.With(want)
 	}
 	var given []givenHere
 	if created && !want.WithoutRoles {
@@ -156,6 +167,23 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 		now.Failed = append(now.Failed, p.What)
 	}
 	return now, outcome, err
+}
+
+// earlierGlobals returns the State that a partial one changes. If the State that was applied last is not known,
+// the server's replicated roles stand in for it until the next whole one.
+func earlierGlobals(ctx context.Context, conn globals.Conn, last *globals.State, recorded map[uint32]string) (globals.State, error) {
+	if last != nil {
+		return *last, nil
+	}
+	content, err := globals.Export(ctx, conn)
+	if err != nil {
+		return globals.State{}, err
+	}
+	here, err := globals.Decode(content)
+	if err != nil || here.Server == nil {
+		return here, err
+	}
+	return here.Among(slices.AppendSeq(slices.Clone(here.Server.Predefined), maps.Values(recorded))), nil
 }
 
 // givenHere is a row of quorate.given_here.

@@ -17,9 +17,8 @@ import (
 	"quorate/replication/globals"
 )
 
-// carry applies everything to a follower that a leader has sent since the last call,
-// DDL included.
-func carry(t *testing.T, from, to *pgx.Conn) (problems []globals.Problem) {
+// sentMessages returns the prefix and the content of each message that a leader has sent since the last call.
+func sentMessages(t *testing.T, from *pgx.Conn) [][]string {
 	t.Helper()
 	rows, err := from.Query(ctx(t), `SELECT ARRAY[substring(data FROM 'prefix: ([^,]*),'), substring(data FROM ' content:(.*)$')]
 		FROM pg_logical_slot_get_changes('probe_' || current_database(), NULL, NULL) WHERE data LIKE 'message: transactional: 1 prefix: quorate.ddl%'`)
@@ -30,7 +29,14 @@ func carry(t *testing.T, from, to *pgx.Conn) (problems []globals.Problem) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, message := range sent {
+	return sent
+}
+
+// carry applies everything to a follower that a leader has sent since the last call,
+// DDL included.
+func carry(t *testing.T, from, to *pgx.Conn) (problems []globals.Problem) {
+	t.Helper()
+	for _, message := range sentMessages(t, from) {
 		err := pgx.BeginFunc(ctx(t), to, func(tx pgx.Tx) error {
 			if message[0] != entry.GlobalsPrefix {
 				return catalog.ReplayDDL(ctx(t), tx, []byte(message[1]))

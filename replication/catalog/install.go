@@ -62,6 +62,7 @@ var objectFiles = []string{
 	"marks",
 	"unlogged",
 	"announce",
+	"role_changes",
 	"globals",
 	"indexes",
 	"unreported",

@@ -28,8 +28,11 @@ const LevelSameServer = 6
 // and settings, its replication slots and its history.
 const LevelRecords = 7
 
+// LevelChangedRoles is the log level from which on a state of roles may have only those that have changed.
+const LevelChangedRoles = 8
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelRecords
+const LevelMax = LevelChangedRoles
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.

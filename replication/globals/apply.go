@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -21,6 +22,8 @@ type Known struct {
 	Failed   []string // the steps that failed when Before was applied: these differences were never removed
 	Renamed  []Change // roles of earlier States that were renamed on this server alone
 	PutAside bool     // a role that cannot be dropped loses its rights and its name; see application.putAside
+	// Changed, unless it is nil, names the only roles in which the server can differ from the State.
+	Changed []string
 
 	Bootstrap     string   // the bootstrap superuser; read from the server
 	Login         string   // the role that logged in, if it is no superuser itself; read from the server
@@ -53,10 +56,13 @@ const quiet = `SET LOCAL log_statement = 'none'; SET LOCAL log_min_duration_stat
 	SET LOCAL auto_explain.log_min_duration = -1; SET LOCAL standard_conforming_strings = on;
 	SELECT pg_catalog.set_config('pgaudit.log', 'none', true) WHERE pg_catalog.current_setting('pgaudit.log', true) IS NOT NULL`
 
-// Apply makes the server and the database match a State, within the open transaction of
+// Apply makes the server and the database match a whole State, within the open transaction of
 // a superuser's session. It returns an error only if the transaction is lost; single
 // changes that fail are returned as problems.
 func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, error) {
+	if want.Only != nil {
+		return Outcome{}, errors.New("apply roles and settings: the state has only some of the roles")
+	}
 	if _, err := conn.Exec(ctx, quiet); err != nil {
 		return Outcome{}, fmt.Errorf("apply roles and settings: %w", err)
 	}
@@ -69,10 +75,13 @@ func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, er
 		return Outcome{}, fmt.Errorf("apply roles and settings: %w", err)
 	}
 	a := &application{ctx: ctx, conn: conn, done: map[string]bool{}, failed: map[string]string{}}
+	if known.Changed != nil {
+		want, known.Before = a.compareOnly(known.Changed, want), nil // nothing was changed here alone
+	}
 	var strays []string
 	if !want.WithoutRoles {
 		if len(want.Renamed) > 0 { // afterwards the leader's new names would look like changes made here
-			have, err := Read(ctx, conn)
+			have, err := a.read()
 			if err != nil {
 				return Outcome{}, err
 			}
@@ -140,6 +149,8 @@ type application struct {
 	done   map[string]bool   // by the step's name
 	failed map[string]string // reason, by the step's name
 	aside  map[string]string // dropped roles whose names others took over: what they are called until they are dropped here
+	only   []string          // the roles that are read from the server; nil: all
+	others []Role            // the remaining ones
 }
 
 // rename renames the roles that came from leaders and still have their old names here.
@@ -151,7 +162,7 @@ func (a *application) rename(want State, known Known) error {
 	var here map[string]uint32 // all roles, with their oids
 	var movable []string
 	err := a.conn.QueryRow(a.ctx, `SELECT (SELECT jsonb_object_agg(rolname, oid::bigint) FROM pg_catalog.pg_roles),
-		ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles WHERE oid <> 10 AND rolname <> session_user AND rolname = ANY ($1))`, known.Roles).Scan(&here, &movable)
+		ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles WHERE oid <> 10 AND rolname <> session_user AND rolname::text IN (SELECT pg_catalog.unnest($1::text[])))`, known.Roles).Scan(&here, &movable)
 	if err != nil {
 		return fmt.Errorf("look for renamed roles: %w", err)
 	}
@@ -162,6 +173,9 @@ func (a *application) rename(want State, known Known) error {
 	done, err := a.run(s)
 	if done {
 		a.aside = aside
+		if a.only != nil {
+			a.only = slices.AppendSeq(a.only, maps.Values(aside))
+		}
 	}
 	return err
 }
@@ -170,7 +184,7 @@ func (a *application) rename(want State, known Known) error {
 // returns the resulting state.
 func (a *application) converge(due func(State) []step) (State, error) {
 	for round, fewest := 0, math.MaxInt; ; round++ {
-		have, err := Read(a.ctx, a.conn)
+		have, err := a.read()
 		if err != nil {
 			return have, err
 		}

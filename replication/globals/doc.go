@@ -1,8 +1,8 @@
 // Package globals carries what a database needs and no event trigger tells of: roles
 // with their attributes and password verifiers, memberships, settings of roles and of
 // the database, its owner, grants and connection limit, grants on parameters, and the application's event
-// triggers. The leader puts the whole State into the log whenever it changed; every
-// other region makes its server equal to it by the differences.
+// triggers. The leader puts the State into the log whenever it changed: of many roles only those that
+// have changed, but the whole State once in each term. Every other region makes its server equal to it by the differences.
 //
 // What always holds:
 //

@@ -11,7 +11,7 @@ import (
 )
 
 // Query returns the State of the server and the current database as jsonb. Whoever runs
-// it reads pg_authid, which only superusers may.
+// it reads pg_authid, which only superusers may. Its parameter is State.Only.
 //
 //go:embed state.sql
 var Query string
@@ -31,6 +31,10 @@ type State struct {
 	// QuorateSettings are like Settings, for settings such as quorate.commit. They are a list of their own,
 	// because earlier versions can neither send nor store them. nil: the sender is such a version.
 	QuorateSettings []Setting `json:"quorate_settings"`
+
+	// Only is nil if the State is whole. Otherwise Roles, and the memberships and settings of roles, say
+	// nothing of roles with other names: see State.With. The log has partial States from level 8 on.
+	Only []string `json:"-"`
 
 	// Changes since the previous State that the new one does not show.
 	Renamed    []Change `json:"renamed,omitempty"`    // roles
@@ -135,9 +139,11 @@ type Conn interface {
 }
 
 // Read returns the State as seen by the snapshot of conn's transaction.
-func Read(ctx context.Context, conn Conn) (State, error) {
+func Read(ctx context.Context, conn Conn) (State, error) { return read(ctx, conn, nil) }
+
+func read(ctx context.Context, conn Conn, only []string) (State, error) {
 	var content []byte
-	if err := conn.QueryRow(ctx, Query).Scan(&content); err != nil {
+	if err := conn.QueryRow(ctx, Query, only).Scan(&content); err != nil {
 		return State{}, fmt.Errorf("read roles and settings: %w", err)
 	}
 	return Decode(content)
@@ -147,11 +153,11 @@ func Read(ctx context.Context, conn Conn) (State, error) {
 func Export(ctx context.Context, conn Conn) (content []byte, err error) {
 	var installed bool
 	if err = conn.QueryRow(ctx, "SELECT pg_catalog.to_regprocedure('quorate.globals_state()') IS NOT NULL").Scan(&installed); err == nil {
-		query := Query
+		query, arguments := Query, []any{nil}
 		if installed {
-			query = "SELECT quorate.globals_state()"
+			query, arguments = "SELECT quorate.globals_state()", nil
 		}
-		err = conn.QueryRow(ctx, query).Scan(&content)
+		err = conn.QueryRow(ctx, query, arguments...).Scan(&content)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read roles and settings: %w", err)
@@ -160,12 +166,31 @@ func Export(ctx context.Context, conn Conn) (content []byte, err error) {
 }
 
 // Decode reads a State from JSON. Its errors show nothing of the content.
+//
+// In a partial State, roles is an object instead of an array. So a version that would take the State for a
+// whole one, and drop all other roles, cannot read it.
 func Decode(content []byte) (State, error) {
-	var s State
-	if err := json.Unmarshal(content, &s); err != nil {
+	var s struct {
+		State
+		Roles json.RawMessage `json:"roles"`
+	}
+	var partial struct {
+		Only    []string `json:"only"`
+		Present []Role   `json:"present"`
+	}
+	err := json.Unmarshal(content, &s)
+	switch {
+	case err != nil || s.Roles == nil:
+	case s.Roles[0] == '{':
+		err = json.Unmarshal(s.Roles, &partial)
+		s.State.Roles, s.Only = partial.Present, append([]string{}, partial.Only...)
+	default:
+		err = json.Unmarshal(s.Roles, &s.State.Roles)
+	}
+	if err != nil {
 		return State{}, fmt.Errorf("decode roles and settings: %d bytes of another form", len(content))
 	}
-	return s, nil
+	return s.State, nil
 }
 
 // Names returns the names of the roles and of the event triggers.

@@ -2,20 +2,24 @@
 -- state.go. It runs on every version of PostgreSQL: columns that only some have are read
 -- through to_jsonb. It calls no function that looks up a role by itself, as pg_get_userbyid
 -- does: these do not see what the snapshot has of commits that still wait.
+-- The parameter is null, or has the names of the roles whose attributes, memberships and settings are wanted.
 WITH roles AS (
-    SELECT a.*, a.oid = 10 OR a.rolname = coalesce((SELECT o.rolname FROM pg_namespace n JOIN pg_authid o ON o.oid = n.nspowner WHERE n.nspname = 'quorate'), session_user) AS own
-      FROM pg_authid a WHERE a.oid >= 16384 OR a.oid = 10),
+    SELECT * FROM (
+        SELECT a.*, a.oid = 10 OR a.rolname = coalesce((SELECT o.rolname FROM pg_namespace n JOIN pg_authid o ON o.oid = n.nspowner WHERE n.nspname = 'quorate'), session_user) AS own,
+               $1::text[] IS NULL OR a.rolname = ANY ($1) AS wanted
+          FROM pg_authid a WHERE a.oid >= 16384 OR a.oid = 10) a WHERE a.own OR a.wanted),
 here AS (SELECT d.* FROM pg_database d WHERE d.datname = current_database()),
 memberships AS (
     SELECT o.rolname AS role, r.rolname AS member, g.rolname AS grantor, m.member < 16384 AND m.member <> 10 AND m.roleid < 16384 AS predefined,
            jsonb_build_object('role', o.rolname, 'member', r.rolname, 'grantor', g.rolname, 'admin', m.admin_option,
                               'inherit', to_jsonb(m)->'inherit_option', 'set', to_jsonb(m)->'set_option') AS membership
       FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.member JOIN pg_authid o ON o.oid = m.roleid
-      LEFT JOIN pg_authid g ON g.oid = m.grantor AND g.oid <> 10),
+      LEFT JOIN pg_authid g ON g.oid = m.grantor AND g.oid <> 10
+     WHERE $1 IS NULL OR r.rolname = ANY ($1) OR m.member < 16384 AND m.member <> 10 AND m.roleid < 16384),
 settings AS (
     SELECT s.setrole, s.setdatabase, r.rolname, c.setting FROM pg_db_role_setting s LEFT JOIN roles r ON r.oid = s.setrole,
            LATERAL (SELECT array_agg(v ORDER BY v) AS setting FROM unnest(s.setconfig) v WHERE v !~ '^quorate[.](?!shard=)') c
-     WHERE c.setting IS NOT NULL AND (s.setrole = 0 OR r.oid IS NOT NULL))
+     WHERE c.setting IS NOT NULL AND (s.setrole = 0 OR r.wanted))
 SELECT jsonb_build_object(
     'roles', (SELECT coalesce(jsonb_agg(jsonb_build_object(
             'name', r.rolname, 'own', r.own, 'superuser', r.rolsuper, 'inherit', r.rolinherit, 'createrole', r.rolcreaterole,
@@ -29,7 +33,7 @@ SELECT jsonb_build_object(
     'quorate_settings', (SELECT coalesce(jsonb_agg(jsonb_build_object('role', r.rolname, 'here', s.setdatabase <> 0, 'values', c.setting) ORDER BY r.rolname, s.setdatabase), '[]')
         FROM pg_db_role_setting s LEFT JOIN roles r ON r.oid = s.setrole, -- see quorateSettings
              LATERAL (SELECT array_agg(v ORDER BY v) AS setting FROM unnest(s.setconfig) v WHERE v ~ '^quorate[.](?!(shard|connection_limit|lent_superuser)=)') c
-       WHERE c.setting IS NOT NULL AND (s.setrole = 0 OR r.oid IS NOT NULL) AND s.setdatabase IN (0, (SELECT h.oid FROM here h))),
+       WHERE c.setting IS NOT NULL AND (s.setrole = 0 OR r.wanted) AND s.setdatabase IN (0, (SELECT h.oid FROM here h))),
     'server', jsonb_build_object(
         'connection_limit', (SELECT coalesce((SELECT split_part(v, '=', 2)::integer FROM pg_db_role_setting s, unnest(s.setconfig) v -- see LimitSetting
             WHERE h.datconnlimit = 0 AND s.setdatabase = h.oid AND s.setrole = 0 AND v ~ '^quorate[.]connection_limit=-?[0-9]{1,9}$'), h.datconnlimit) FROM here h),

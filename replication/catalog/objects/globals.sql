@@ -1,18 +1,21 @@
 -- Event triggers do not fire for changes of the whole server (roles, settings) nor of
 -- event triggers. So their state is compared where a change may matter: before each DDL
 -- command, and by the leader's sidecar before it confirms a commit that wrote these catalogs.
--- If it changed, the complete state is sent, in the transaction that compared it.
+-- If it changed, it is sent, in the transaction that compared it. Of many roles only some are: see role_changes.sql.
 
--- globals_state is the query of package globals, as far as the level of the log carries its result.
+-- globals_of is the query of package globals, as far as the level of the log carries its result.
 -- It leaves out the roles that the cluster has dropped, and that this server could only put aside.
-CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $state$
+CREATE OR REPLACE FUNCTION quorate.globals_of(text[]) RETURNS jsonb
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $state$
 SELECT CASE WHEN (SELECT l.level FROM quorate.level l) >= 6 THEN s.state ELSE s.state - 'server' END
     || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE starts_with(a.rolname, 'quorate_dropped_'))
             THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name starts with "quorate_dropped_"))')) ELSE '{}' END FROM (
 /* globals.Query */
 OFFSET 0) s (state)
 $state$;
+
+CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT quorate.globals_of(NULL)';
 
 -- standing has a value that changes whenever a row of these catalogs is written. Of each row it
 -- reads only the position and the transaction that wrote it.
@@ -52,7 +55,7 @@ CREATE OR REPLACE VIEW quorate.sent_ahead AS SELECT x::xid8 AS xid FROM quorate.
 -- has them: what they are called in other regions.
 CREATE OR REPLACE FUNCTION quorate.sent_names() RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce((SELECT s.roles FROM quorate.sent_by_clients s ORDER BY s.xid DESC LIMIT 1), (SELECT g.roles FROM quorate.globals g))
+    SELECT coalesce((SELECT s.roles FROM quorate.sent_by_clients s ORDER BY s.xid DESC LIMIT 1), quorate.recorded_roles())
 $$;
 
 -- reassigned lists the roles whose recorded object has another owner, as REASSIGN OWNED leaves it,
@@ -339,6 +342,7 @@ DECLARE
     indexes    jsonb;
     state      jsonb;
     names      jsonb;
+    sent_roles text[]; -- null: all
 BEGIN
     IF (SELECT l.level FROM quorate.level l) < 2 THEN
         RETURN false;
@@ -361,7 +365,8 @@ BEGIN
     IF client AND EXISTS (SELECT FROM quorate.shard) THEN
         PERFORM quorate.enter(quorate.shard(), 'a change of roles or settings'); -- they go into its log
     END IF;
-    state := quorate.globals_state() || CASE WHEN client THEN '{"provisional": true}' ELSE '{}' END::jsonb;
+    sent_roles := quorate.roles_to_send(client, last.mark IS NULL OR last.without_roles);
+    state := quorate.globals_of(sent_roles) || CASE WHEN client THEN '{"provisional": true}' ELSE '{}' END::jsonb;
     IF last.without_roles THEN
         state := ((state - '{roles,memberships,parameters}'::text[]) #- '{server,memberships}' #- '{server,settings}') || '{"without_roles": true}';
     ELSE
@@ -375,6 +380,9 @@ BEGIN
             state := state || jsonb_build_object('reassigned', reassigned);
             PERFORM quorate.forget_given();
         END IF;
+    END IF;
+    IF sent_roles IS NOT NULL THEN -- see globals.Decode
+        state := state || jsonb_build_object('roles', jsonb_build_object('only', sent_roles, 'present', state->'roles'));
     END IF;
     PERFORM quorate.send('quorate.ddl.globals', (state || jsonb_strip_nulls(jsonb_build_object('indexes', indexes)))::text);
     PERFORM set_config('quorate.globals_sent', mark::text, true);
@@ -411,17 +419,23 @@ END $$;
 -- role_names returns the names of roles by their oids.
 CREATE OR REPLACE FUNCTION quorate.role_names(among text[] DEFAULT NULL) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM pg_authid a WHERE a.oid >= 16384 AND (among IS NULL OR a.rolname = ANY (among))
+    SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM pg_authid a WHERE a.oid >= 16384 AND (among IS NULL OR a.rolname::text IN (SELECT unnest(among)))
 $$;
 
 -- keep_globals records the current state as the one that was last sent or applied.
 CREATE OR REPLACE FUNCTION quorate.keep_globals(sent_roles text[] DEFAULT NULL, sent_event_triggers text[] DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    UPDATE quorate.globals SET mark = quorate.globals_mark(), roles = quorate.role_names(sent_roles),
+    UPDATE quorate.globals SET mark = quorate.globals_mark(),
         event_triggers = ARRAY(SELECT e.evtname::text FROM pg_event_trigger e WHERE sent_event_triggers IS NULL OR e.evtname = ANY (sent_event_triggers));
+    PERFORM quorate.record_roles(sent_roles);
     DELETE FROM quorate.sent_with_ddl;
-    PERFORM quorate.forget_given();
+    IF sent_roles IS NOT NULL THEN -- another region leads
+        DELETE FROM quorate.role_stamp;
+    END IF;
+    IF quorate.gave_away() THEN
+        PERFORM quorate.forget_given();
+    END IF;
     PERFORM quorate.note_owned(); -- for roles without a recorded object
 END $$;
 
@@ -460,7 +474,7 @@ BEGIN
     END IF;
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid),
+REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_of(text[]), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid),
     quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals(text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
 REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look, quorate.sent_by_clients, quorate.sent_ahead FROM PUBLIC;
 -- CREATE OR REPLACE leaves them to the role of an earlier installation, which may be no superuser now.
