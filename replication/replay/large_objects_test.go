@@ -96,6 +96,19 @@ func TestLargeObjects(t *testing.T) {
 		}
 		p.sameLargeObjects(s)
 	})
+	t.Run("a write over a page that is newer than the snapshot is sent whole or refused", func(t *testing.T) {
+		other := postgrestest.Connect(t, p.server, p.sourceDB)
+		for _, newer := range []int{0, 2048} {
+			o := one[uint32](t, p.source, "SELECT lo_from_bytea(0, repeat('a', 4096)::bytea)")
+			p.do("BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+			postgrestest.Exec(t, other, fmt.Sprintf("SELECT lo_put(%d, %d, 'b')", o, newer))
+			if _, err := p.source.Exec(t.Context(), "SELECT lo_put($1, 0, repeat('c', 4096)::bytea)", o); err != nil && !isCode(err, "40001") {
+				t.Errorf("the write: %v", err)
+			}
+			p.do("COMMIT")
+			p.sameLargeObjects(s)
+		}
+	})
 	t.Run("a role cannot send changes that it has not made", func(t *testing.T) {
 		p.do("SET ROLE " + reader)
 		for _, call := range []string{"unlinked(20)", "created(20)", "truncated(20, 0)", "written(20, 0, 5)"} {

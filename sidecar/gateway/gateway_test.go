@@ -482,6 +482,7 @@ func TestGateway(t *testing.T) {
 		}
 	})
 	t.Run("process numbers", func(t *testing.T) { testProcessNumbers(t, all) })
+	t.Run("calls by built-in OIDs", func(t *testing.T) { testCallsByNumber(t, all) })
 	t.Run("cancels a commit", func(t *testing.T) { testCancelledCommit(t, all) })
 	t.Run("cancels a muted commit", func(t *testing.T) { testMutedCancel(t, all) })
 	t.Run("knows an unconfirmed commit", func(t *testing.T) { testUnconfirmedCommit(t, all) })

@@ -202,6 +202,48 @@ func TestListen(t *testing.T) {
 		h.hears(t, "one")
 	})
 
+	t.Run("LISTEN returns when the region shows what was notified before", func(t *testing.T) {
+		h, returned := reader(t), make(chan error, 1)
+		unshown.Store(true)
+		go func() { returned <- h.run(t.Context(), "LISTEN c") }()
+		time.Sleep(200 * time.Millisecond)
+		early := len(returned) > 0
+		unshown.Store(false)
+		if err := <-returned; err != nil || early {
+			t.Errorf("returned while replay was behind: %v; %v", early, err)
+		}
+	})
+
+	t.Run("its own server does not overtake another", func(t *testing.T) {
+		h := reader(t)
+		h.must(t, "LISTEN c")
+		unshown.Store(true)
+		notify(t, r1, "c", "first")
+		time.Sleep(200 * time.Millisecond) // as a change of leader takes
+		notify(t, r2, "c", "second")
+		time.Sleep(50 * time.Millisecond)
+		unshown.Store(false)
+		h.hears(t, "first", "second")
+	})
+
+	t.Run("by a statement that is older than its routine's LISTEN", func(t *testing.T) {
+		all.exec(t, "CREATE FUNCTION changing() RETURNS void LANGUAGE plpgsql AS 'BEGIN END'")
+		h := reader(t)
+		if _, err := h.Prepare(t.Context(), "old", "SELECT changing()", nil); err != nil {
+			t.Fatal(err)
+		}
+		all.exec(t, "CREATE OR REPLACE FUNCTION changing() RETURNS void LANGUAGE plpgsql AS 'BEGIN LISTEN c; END'")
+		for words := &all.gateways["r2"].listenRoutines.words; !words.Load().MayHave("changing"); {
+			time.Sleep(10 * time.Millisecond)
+		}
+		h.must(t, "SELECT pg_sleep(0.1)", "SELECT 1")
+		if err := h.ExecPrepared(t.Context(), "old", nil, nil, nil).Read().Err; err != nil {
+			t.Fatal(err)
+		}
+		notify(t, r1, "c", "heard")
+		h.hears(t, "heard")
+	})
+
 	t.Run("in the client's encoding", func(t *testing.T) {
 		h := reader(t)
 		h.must(t, `LISTEN "é"`, "SET client_encoding = latin1")
@@ -246,9 +288,9 @@ func TestListen(t *testing.T) {
 		postgrestest.Exec(t, r1, breakStreams)
 		postgrestest.Exec(t, r2, breakStreams)
 		other.ends(t, "the leader's stream broke")
+		h.ends(t, "a reader hears its own server through the stream too")
 		notify(t, r1, "c", "heard")
-		h.hears(t, "heard") // these have their sessions with the leader
-		writer.hears(t, "heard")
+		writer.hears(t, "heard") // it has its session with the leader, and needs no stream
 	})
 
 	t.Run("the leader is of an older version", func(t *testing.T) {

@@ -210,15 +210,18 @@ func testCustomSettings(t *testing.T, all *regions) {
 				body = pick(body, "EXECUTE format('SET %s.%s = b', "+quote(a)+", "+quote(b)+")")
 			}
 			f := "setters.f" + b
-			switch random.IntN(6) {
-			case 0:
+			switch kind := random.IntN(6); {
+			case kind == 5 && w.known: // a default with an unknown name would end all sessions
+				all.exec(t, "CREATE DOMAIN "+f+"_domain AS text DEFAULT "+call, "CREATE TABLE "+f+" (v "+f+"_domain)", "GRANT INSERT ON "+f+" TO client")
+				w.how = "INSERT INTO " + f + " DEFAULT VALUES"
+			case kind == 0:
 				w.how = pick(cmp.Or(sql, "SELECT "+call), "SELECT "+call)
-			case 1:
+			case kind == 1:
 				w.how = "DO $do$BEGIN " + body + "; END$do$"
-			case 2:
+			case kind == 2:
 				all.exec(t, "CREATE FUNCTION "+f+"() RETURNS text RETURN "+call)
 				w.how = "SELECT " + f + "()"
-			case 3:
+			case kind == 3:
 				all.exec(t, "CREATE PROCEDURE "+f+"() LANGUAGE plpgsql AS $p$BEGIN "+body+"; END$p$")
 				w.how = "CALL " + f + "()"
 			default:
