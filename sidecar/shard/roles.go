@@ -29,9 +29,6 @@ const (
 // are shut out because of them.
 const suspenseLook = 200 * time.Millisecond
 
-// supplantedLook is how often a former leader that hears of no leader looks whether the cluster goes on without it.
-const supplantedLook = 500 * time.Millisecond
-
 // ErrDivergent ends RunRoles: the database must be repaired or replaced.
 var ErrDivergent = errors.New("the database does not match the log")
 
@@ -50,7 +47,7 @@ func (se *Session) RunRoles(ctx context.Context) error {
 		}
 	}
 	electable := false
-	withdrawn := false // the server tells drivers that it takes no writes, although no other region's term is known
+	var withdrawn withdrawal
 	var seen stance
 	// Main's shard also looks after folded ones.
 	turns := se.mu.Watch(func() bool { return se.shard.IsMain() || se.stance() != seen })
@@ -73,7 +70,11 @@ func (se *Session) RunRoles(ctx context.Context) error {
 
 		var err error
 		var again <-chan time.Time
-		switch role.Next(in) {
+		next := role.Next(in)
+		if next != role.Wait {
+			withdrawn = withdrawal{}
+		}
+		switch next {
 		case role.Quarantine:
 			return ErrDivergent
 		case role.Admit:
@@ -88,15 +89,10 @@ func (se *Session) RunRoles(ctx context.Context) error {
 				again = time.After(closedLook)
 			}
 		case role.Wait:
-			// A former leader that the others have removed or replaced never learns their term, and so never settles.
-			if in.Lineage && status.Leader == 0 && !withdrawn && se.shard.others != nil {
-				if withdrawn = se.shard.others.Supplanted(); withdrawn {
-					err = se.conn.SetReadOnlyDefault(ctx, se, true)
-				}
-				again = time.After(supplantedLook)
+			if status.Leader == 0 {
+				again, err = withdrawn.step(ctx, se, in)
 			}
 		case role.Resume:
-			withdrawn = false
 			err = se.renew(ctx, in.Ballot)
 		case role.Diverge:
 			se.mu.Update(func() {
@@ -341,7 +337,7 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 		if err := se.skipLostValues(ctx, ballot, true); err != nil {
 			return err
 		}
-		// While this shard did not lead, another one may have settled, or the region may have seemed supplanted.
+		// While this shard did not lead, another one may have settled, or the region may have withdrawn.
 		if err := se.conn.SetReadOnlyDefault(ctx, se, false); err != nil {
 			return err
 		}
