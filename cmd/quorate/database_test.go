@@ -77,7 +77,7 @@ func TestUninstallOfAClosedDatabase(t *testing.T) {
 }
 
 // TestUninstallBesideALivingCluster: the commits that wait are not acknowledged, and drivers find no writer, until the
-// operator says that this copy goes on. The only region of a cluster goes on at once.
+// operator says that this copy goes on. The only region of a cluster, and a restored copy, go on at once.
 func TestUninstallBesideALivingCluster(t *testing.T) {
 	server := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	admin := postgrestest.Connect(t, server, "postgres")
@@ -129,9 +129,26 @@ func TestUninstallBesideALivingCluster(t *testing.T) {
 	uninstall(three, false)
 	uninstall(three, true, "--writable")
 
+	outcomes = waitingCommits("lost_too")
+	postgrestest.Exec(t, own, "SELECT pg_drop_replication_slot('quorate_1')")
+	uninstall(three, false)
+	if first, second := <-outcomes, <-outcomes; first == nil || second == nil {
+		t.Errorf("a commit is acknowledged by a region whose replication slot was dropped: %v, %v", first, second)
+	}
+	uninstall(three, true, "--writable")
+
 	outcomes = waitingCommits("kept")
 	uninstall(one, true)
 	if err := errors.Join(<-outcomes, <-outcomes); err != nil {
 		t.Errorf("in the only region: %v", err)
+	}
+
+	// A restored copy has the label of its backup, and no replication slot.
+	outcomes = waitingCommits("restored")
+	postgrestest.Exec(t, own, "SELECT pg_drop_replication_slot('quorate_1')",
+		"DO $$ BEGIN EXECUTE format('COPY (SELECT) TO %L', current_setting('data_directory') || '/backup_label.old'); END $$")
+	uninstall(three, true)
+	if err := errors.Join(<-outcomes, <-outcomes); err != nil {
+		t.Errorf("in a restored copy: %v", err)
 	}
 }

@@ -83,11 +83,11 @@ func leave(ctx context.Context, cfg config.Config, db *pgserver.Server, conn *pg
 	if err != nil {
 		return false, err
 	}
-	restored, err := pgserver.Restored(ctx, conn) // or the replication slot is gone because this command has run before
+	serves, err := catalog.ServesRegion(ctx, conn)
 	if err != nil {
 		return false, err
 	}
-	if !writable && !restored && (left || !isOnlyDatabase(cfg)) {
+	if !writable && serves && (left || !isOnlyDatabase(cfg)) {
 		if left, err = true, stopWrites(ctx, db, conn); err != nil {
 			return false, err
 		}

@@ -11,6 +11,18 @@ import (
 // the read-only default that MarkLeft has made from one of the operator's.
 const leftSetting = "quorate.left_cluster"
 
+// ServesRegion reports whether this server is a region's own, and not a restored copy or one from which Quorate was removed.
+// A copy has no replication slot. But an operator may have dropped that of a region, because it kept WAL for a sidecar that
+// was gone. Then COMMIT still waits for the sidecar, and the server did not begin with a backup.
+func ServesRegion(ctx context.Context, conn *pgx.Conn) (serves bool, err error) {
+	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name LIKE 'quorate\_%')
+		OR starts_with(ltrim(current_setting('synchronous_standby_names'), '"'), $1) AND (pg_stat_file('backup_label.old', true)).size IS NULL`, ApplicationName).Scan(&serves)
+	if err != nil {
+		return false, fmt.Errorf("find out whether the server is a restored copy: %w", err)
+	}
+	return serves, nil
+}
+
 // HasLeft reports whether MarkLeft was called for this database, and ClearLeft not since.
 func HasLeft(ctx context.Context, conn *pgx.Conn) (left bool, err error) {
 	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
