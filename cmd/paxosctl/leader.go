@@ -193,8 +193,7 @@ func transfer(cmd *cobra.Command, a *addressing, shard, to string, timeout time.
 		return adminpb.NewAdminClient(conn).Transfer(ctx, &adminpb.TransferRequest{To: to, Force: force})
 	})
 	if err != nil {
-		state := admin.ReasonOf(err).GetState()
-		if err = fromRPC("transfer leadership to "+to, err); state != "" { // starting, seeding and so on
+		if err = fromRPC("transfer leadership to "+to, err); admin.ReasonOf(err).GetState() != "" { // starting, seeding and so on
 			err = coded(exitCode(err), "%w\nNothing has changed. Try again when its STATE is following: %s", err, again(cmd, "paxosctl status --watch"))
 		}
 		return admin.TransferView{}, err

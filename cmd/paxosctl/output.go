@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminpb"
 )
 
 // The exit codes, the same for every command; see exitCodesHelp.
@@ -100,8 +101,17 @@ func fromRPC(doing string, err error) error {
 	if message != s.Message() && s.Code() == codes.Unavailable {
 		message = "its sidecar does not answer: " + message
 	}
-	return coded(code, "%s: %s", doing, message)
+	return &answerError{coded(code, "%s: %s", doing, message), admin.ReasonOf(err)}
 }
+
+// answerError is a sidecar's refusal in plain words. It implements admin.Explained.
+type answerError struct {
+	error
+	reason *adminpb.Reason
+}
+
+func (e *answerError) Unwrap() error           { return e.error }
+func (e *answerError) Reason() *adminpb.Reason { return e.reason }
 
 // dialing is what gRPC and net say around the reason of a failed connection.
 var dialing = regexp.MustCompile(`connection error: desc = "(?:transport: )?(?:Error while dialing: )?((?:[^"\\]|\\.)*)"`)
@@ -157,7 +167,7 @@ func flagError(cmd *cobra.Command, err error) error {
 var called = "paxosctl"
 
 // ownCommand matches a command of this program that has no path yet.
-var ownCommand = regexp.MustCompile(`(^|[^/])\bpaxosctl (backup|cert|cluster|dev|doctor|history|leader|log|member|recover|replay|shard|slot|status|trace|verify)\b`)
+var ownCommand = regexp.MustCompile(`(^|[^/])\bpaxosctl (backup|cert|cluster|console|dev|doctor|history|leader|log|member|recover|replay|shard|slot|status|trace|verify|version)\b`)
 
 // asCalled returns a text whose commands of this program, such as "paxosctl status", can be
 // pasted into the shell.
@@ -191,6 +201,9 @@ func again(cmd *cobra.Command, text string) string {
 		}
 		given, _, _ := strings.Cut(text, "`")
 		given, _, _ = strings.Cut(given, "\n")
+		if strings.Contains(given, "# on ") { // another machine
+			continue
+		}
 		for _, name := range []string{"dir", "addr", "cert", "key", "ca", "allow-plain"} {
 			if f := cmd.Flag(name); f != nil && f.Changed && hinted.Flag(name) != nil && !strings.Contains(given, "--"+name) {
 				b.WriteString(" --" + name + "=" + inShell(f.Value.String()))

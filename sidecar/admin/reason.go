@@ -2,6 +2,7 @@ package admin
 
 import (
 	"errors"
+	"fmt"
 	"regexp"
 	"strings"
 
@@ -13,11 +14,23 @@ import (
 
 // The codes of adminpb.Reason, on which the caller of another process acts. They are stable.
 const (
+	ReasonNoLeader       = "no_leader"
 	ReasonNotLeader      = "not_leader"      // Region leads instead, if that is known
 	ReasonCannotLead     = "cannot_lead"     // Region cannot, in State if that is the cause
 	ReasonNotTransferred = "not_transferred" // the leader has given up a transfer, and leads on
 	ReasonJoining        = "joining"         // the region that was asked loads its first copy
+	ReasonInseparable    = "inseparable"     // the schema ties a shard to another one
+	ReasonUnknownStep    = "unknown_step"    // the sidecar's version lacks this step of a shard's move
 )
+
+// ErrInseparable continues the name of a shard that the schema ties to another one.
+var ErrInseparable = errors.New("cannot have a log of its own")
+
+// Explained is an error that has kept the reason of a sidecar's answer, but not its status.
+type Explained interface {
+	error
+	Reason() *adminpb.Reason
+}
 
 // WithReason returns an error of gRPC that carries a reason.
 func WithReason(code codes.Code, message string, reason *adminpb.Reason) error {
@@ -36,8 +49,16 @@ func ReasonOf(err error) *adminpb.Reason {
 	if e, ok := errors.AsType[*CannotLeadError](err); ok {
 		return &adminpb.Reason{Code: ReasonCannotLead, Region: e.Region, State: e.State}
 	}
-	if errors.Is(err, ErrNotTransferred) {
+	switch {
+	case errors.Is(err, ErrNotTransferred):
 		return &adminpb.Reason{Code: ReasonNotTransferred}
+	case errors.Is(err, ErrNoLeader):
+		return &adminpb.Reason{Code: ReasonNoLeader}
+	case errors.Is(err, ErrInseparable):
+		return &adminpb.Reason{Code: ReasonInseparable}
+	}
+	if e, ok := errors.AsType[Explained](err); ok {
+		return e.Reason()
 	}
 	s, answered := status.FromError(err)
 	if !answered {
@@ -61,6 +82,12 @@ func reasonInText(message string) *adminpb.Reason {
 	if strings.HasPrefix(message, "not transferred, because ") {
 		return &adminpb.Reason{Code: ReasonNotTransferred}
 	}
+	if strings.Contains(message, ErrInseparable.Error()) {
+		return &adminpb.Reason{Code: ReasonInseparable}
+	}
+	if strings.Contains(message, `unknown step "`) {
+		return &adminpb.Reason{Code: ReasonUnknownStep}
+	}
 	if found := cannotLeadText.FindAllStringSubmatch(message, -1); found != nil {
 		last := found[len(found)-1] // a region that passes the answer on puts its own words first
 		return &adminpb.Reason{Code: ReasonCannotLead, Region: last[1], State: last[2]}
@@ -73,10 +100,24 @@ func Refusal(err error) error {
 	switch reason := ReasonOf(err); {
 	case err == nil:
 		return nil
-	case errors.Is(err, ErrNoLeader):
-		return status.Error(codes.NotFound, err.Error())
+	case reason.GetCode() == ReasonNoLeader:
+		return WithReason(codes.NotFound, status.Convert(err).Message(), reason)
 	case reason != nil:
 		return WithReason(codes.FailedPrecondition, status.Convert(err).Message(), reason)
 	}
 	return status.Error(codes.FailedPrecondition, status.Convert(err).Message())
 }
+
+// Relayed returns the answer of the leader to which a command was passed, with its reason.
+func Relayed(leader string, err error) error {
+	message := fmt.Sprintf("region %s, which leads: %s", leader, status.Convert(err).Message())
+	return &relayedError{message, ReasonOf(err)}
+}
+
+type relayedError struct {
+	message string
+	reason  *adminpb.Reason
+}
+
+func (e *relayedError) Error() string           { return e.message }
+func (e *relayedError) Reason() *adminpb.Reason { return e.reason }

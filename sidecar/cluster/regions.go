@@ -217,7 +217,7 @@ func (r *Regions) ApplyMembers(ctx context.Context, leader string, clusterID uin
 	}
 	reply, err := c.ApplyMembers(ctx, &sidecarpb.ApplyMembersRequest{ClusterId: clusterID, DryRun: dryRun})
 	if err != nil {
-		return nil, fmt.Errorf("region %s, which leads: %s", leader, status.Convert(err).Message())
+		return nil, admin.Relayed(leader, err)
 	}
 	return reply.Changes, nil
 }

@@ -84,7 +84,7 @@ func (p *Placer) changeAnywhere(ctx context.Context, r *controlpb.ChangeRequest,
 	case status.Code(err) == codes.Unimplemented:
 		return fmt.Errorf("region %s, which leads, runs a version that cannot change shards: upgrade all regions first", leader)
 	}
-	return fmt.Errorf("region %s, which leads: %s", leader, status.Convert(err).Message())
+	return admin.Relayed(leader, err)
 }
 
 // plan returns the definitions that a command asks for.

@@ -109,8 +109,5 @@ func (p *placingService) Place(ctx context.Context, r *sidecarpb.PlaceRequest) (
 		return nil, err
 	}
 	reply, err := p.placer.place(ctx, r)
-	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
-	return reply, nil
+	return reply, admin.Refusal(err)
 }

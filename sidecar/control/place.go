@@ -72,7 +72,7 @@ func (p *Placer) Place(ctx context.Context, r *sidecarpb.PlaceRequest) (*sidecar
 	r.ClusterId = p.clusterID
 	reply, err := sidecarpb.NewShardsClient(conn).Place(ctx, r)
 	if err != nil {
-		return nil, fmt.Errorf("region %s, which leads: %s", leader, status.Convert(err).Message())
+		return nil, admin.Relayed(leader, err)
 	}
 	return reply, nil
 }

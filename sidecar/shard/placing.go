@@ -199,7 +199,7 @@ func (se *Session) separate(ctx context.Context, name string) error {
 		return err
 	}
 	if found != "" {
-		return fmt.Errorf("shard %s cannot have a log of its own: %s. Drop that, or keep both in one shard", name, found)
+		return fmt.Errorf("shard %s %w: %s. Drop that, or keep both in one shard", name, admin.ErrInseparable, found)
 	}
 	return catalog.PlaceFences(ctx, se.ctl, name)
 }

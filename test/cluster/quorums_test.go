@@ -181,6 +181,18 @@ func TestWitnessAndLearner(t *testing.T) {
 			t.Errorf("leadership for %s: %v, %s", region, err, out)
 		}
 	}
+	// A command that needs the leader works through any region.
+	c.AllowSlots("copier", "--tables", "by-name")
+	for _, region := range []string{first, c.other(first, "r5", "r6"), "r5", "r6"} {
+		through := func(args ...string) []string { return append(args, "--addr", c.Region(region).Addresses["admin"]) }
+		c.ctl(through("slot", "allow", "copier", "--tables", "by-name")...)
+		c.ctl(through("verify")...)
+		c.ctl(through("member", "apply", "--dry-run")...)
+		c.ctl(through("leader", "transfer", "--to", first)...)
+		c.refuses("no voter with a database", through("leader", "transfer", "--to", "r5")...)
+		c.refuses(`no shard "none"`, through("shard", "fold", "none")...)
+		c.refuses(`no shard "none"`, through("shard", "set", "none", "--leader", first, "--dry-run")...)
+	}
 	// Two of five voters go, the leader among them; the witness makes up the
 	// majority.
 	second := c.other(first, "r5", "r6")

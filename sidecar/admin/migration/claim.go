@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/user"
-	"strings"
 	"sync"
 	"time"
 
@@ -27,7 +26,7 @@ func (m *Migration) Claim(stopped context.Context) (release func(), err error) {
 	for said := false; ; {
 		busy, err := m.claimOnce(false)
 		switch {
-		case err != nil && strings.Contains(err.Error(), "unknown step"): // the region's version knows no claims
+		case admin.ReasonOf(err).GetCode() == admin.ReasonUnknownStep: // the region's version knows no claims
 			m.claimed = nil
 			return func() {}, nil
 		case err == nil && busy == "":

@@ -9,9 +9,9 @@ package migration
 import (
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
+	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
 )
 
@@ -79,7 +79,7 @@ func (m *Migration) Unfold(signals <-chan os.Signal) (pauseMS *float64, err erro
 			}
 		}
 		// What joins the shard with others stays until someone changes the schema.
-		if time.Now().After(deadline) || strings.Contains(err.Error(), "cannot have a log of its own") {
+		if time.Now().After(deadline) || admin.ReasonOf(err).GetCode() == admin.ReasonInseparable {
 			return nil, err
 		}
 		select {
