@@ -154,9 +154,23 @@ func (s ClusterStatus) Own() RegionStatus {
 func (r RegionStatus) Leads() bool { return r.Reachable && r.Role == RoleLeader }
 
 // CouldLead reports whether the region leads, or could be elected and take writes now.
-func (r RegionStatus) CouldLead() bool {
-	serves := r.State == StateFollowing || r.State == StatePromoting || r.State == StateLeading || r.State == StateDemoting
-	return r.Reachable && r.Kind == "voter" && serves && (r.Unfit == "" || r.Role == RoleLeader)
+func (r RegionStatus) CouldLead() bool { return r.Kind == "voter" && r.Obstacle() == "" }
+
+// Obstacle completes a sentence that begins with a voter's name, and says why it could not lead now; empty if it could.
+func (r RegionStatus) Obstacle() string {
+	switch {
+	case !r.Reachable:
+		return "does not answer"
+	case r.State != StateFollowing && r.State != StatePromoting && r.State != StateLeading && r.State != StateDemoting:
+		return "is " + r.State
+	case r.Role == RoleLeader:
+		return ""
+	case r.Unfit != "":
+		return "is far behind in transaction ids"
+	case !r.Healthy && r.Role == RoleFollower && r.Leader != "": // the lack of a leader is a fault too, and no obstacle
+		return "has a fault, which its HEALTH names"
+	}
+	return ""
 }
 
 // Compare derives from the regions' answers what no single region knows. The leader is

@@ -36,15 +36,15 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 	warning := func(code, next, summary string) admin.Condition {
 		return admin.Condition{Code: code, Severity: SeverityWarning, Summary: summary, Next: next}
 	}
+	if text := NoSuccessor(v, leader.Name); text != "" {
+		return warning(ConditionNoSuccessor, showFindings, text)
+	}
 	if down := where(v, func(r admin.RegionStatus) bool { return !r.Reachable && !arriving(r) }); len(down) > 0 {
 		return warning(ConditionRegionsDown, showFindings, describeDown(down, len(v.Regions), "region")+"; "+leader.Name+" leads")
 	}
 	if coming := where(v, arriving); len(coming) > 0 {
 		text, next := describeArrival(coming[0])
 		return warning(ConditionJoining, next, text)
-	}
-	if text := NoSuccessor(v, leader.Name); text != "" {
-		return warning(ConditionNoSuccessor, showFindings, text)
 	}
 	if unwell := where(v, func(r admin.RegionStatus) bool { return r.Health != "ok" }); len(unwell) > 0 {
 		return warning(ConditionAttention, showFindings, leader.Name+" leads, and there is a problem in "+names(unwell))
@@ -123,14 +123,7 @@ func hasVotingDatabase(r admin.RegionStatus) bool { return r.Kind == config.Kind
 func obstacles(regions []admin.RegionStatus) string {
 	var all []string
 	for _, r := range regions {
-		switch {
-		case !r.Reachable:
-			all = append(all, r.Name+" does not answer")
-		case r.Unfit != "":
-			all = append(all, r.Name+" is far behind in transaction ids")
-		default:
-			all = append(all, r.Name+" is "+r.State)
-		}
+		all = append(all, r.Name+" "+r.Obstacle())
 	}
 	return strings.Join(all, ", ")
 }

@@ -15,7 +15,7 @@ type regions = []admin.RegionStatus
 func three(change func(regions)) admin.ClusterStatus {
 	v := admin.ClusterStatus{Voters: 3, Phase1: 2, Phase2: 2}
 	for _, name := range []string{"r1", "r2", "r3"} {
-		v.Regions = append(v.Regions, admin.RegionStatus{Name: name, Reachable: true, ReplicaID: 1, Kind: "voter", Role: admin.RoleFollower, State: admin.StateFollowing, Leader: "r1", Health: "ok"})
+		v.Regions = append(v.Regions, admin.RegionStatus{Name: name, Reachable: true, ReplicaID: 1, Kind: "voter", Role: admin.RoleFollower, State: admin.StateFollowing, Leader: "r1", Healthy: true, Health: "ok"})
 	}
 	v.Regions[0].Role, v.Regions[0].State, v.Regions[0].LeaseLeft = admin.RoleLeader, admin.StateLeading, time.Second
 	change(v.Regions)
@@ -39,6 +39,14 @@ func TestCondition(t *testing.T) {
 		{func(r regions) { r[2].Reachable, r[2].Standing = false, admin.StandingInvited }, ConditionJoining, "r3 is invited", "quorate join", 0},
 		{func(r regions) { r[1].Unfit, r[2].State = "behind", admin.StateSeeding }, ConditionNoSuccessor, "r2 is far behind in transaction ids, r3 is seeding", "paxosctl doctor", 0},
 		{func(r regions) { r[1].State, r[2].State = admin.StateStopped, admin.StateRepairing }, ConditionNoSuccessor, "r2 is stopped, r3 is repairing", "paxosctl doctor", 0},
+		{func(r regions) { r[1].Healthy, r[2].Reachable = false, false }, ConditionNoSuccessor, "r2 has a fault, which its HEALTH names, r3 does not answer", "paxosctl doctor", 0},
+		{func(r regions) { r[1].Unfit, r[1].Health = "behind", "ok, but" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},
+		{func(r regions) {
+			r[1].Health, r[2].Health = "ok, but no new region can be seeded", "ok, but no new region can be seeded"
+		}, ConditionAttention, "a problem in r2, r3", "paxosctl doctor", 1},
+		{func(r regions) {
+			r[0].Reachable, r[1].Healthy, r[1].Leader, r[2].Healthy, r[2].Role = false, false, "", false, admin.RoleCandidate
+		}, ConditionElecting, "an election", "paxosctl status --watch", -2},
 		{func(r regions) { r[0].Reachable = false }, ConditionElecting, "an election", "paxosctl status --watch", -2},
 		{func(r regions) { r[0].Reachable, r[1].Unfit, r[2].Unfit = false, "behind", "behind" }, ConditionNoneCanLead, "r1 does not answer, r2 is far behind", "paxosctl doctor", -2},
 		{alone(""), ConditionMajorityLost, "2 of 3 voting regions are down (r1, r2)", "paxosctl recover plan --lost r1,r2 ", -2},

@@ -126,14 +126,16 @@ func TestIDsAndNotificationsGoOn(t *testing.T) {
 	above("seeding", "r2", shown)
 }
 
-// A region whose ids are far behind says so, and gets no leadership until it has caught up.
+// A region whose ids are far behind says so, and gets no leadership until it has caught up. If all followers are, the leader says so too.
 func TestIDsFarBehind(t *testing.T) {
 	c := Start(t, Options{Regions: 3, Postgres: map[string]string{"autovacuum": "off"}})
 	leader := c.Leader()
 	behind := c.Others(leader)[0]
-	// A database that seems near to wraparound keeps it from catching up.
+	// A database that seems near to wraparound keeps a region from catching up.
 	age := func(id string) {
-		c.Exec(behind, "SET default_transaction_read_only = off; SET synchronous_commit = local; UPDATE pg_database SET datfrozenxid = "+id+" WHERE datname = 'template0'")
+		for _, region := range c.Others(leader) {
+			c.Exec(region, "SET default_transaction_read_only = off; SET synchronous_commit = local; UPDATE pg_database SET datfrozenxid = "+id+" WHERE datname = 'template0'")
+		}
 	}
 	age("'3000000000'")
 	c.Exec(leader, "DO $$ BEGIN FOR i IN 1..160000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$")
@@ -146,7 +148,10 @@ func TestIDsFarBehind(t *testing.T) {
 	if out, err := c.Paxosctl("leader", "transfer", "--to", behind); err == nil || !strings.Contains(out, "transaction ids") {
 		t.Fatalf("a transfer there: %v, %s", err, out)
 	}
+	c.awaitOutput(`(?m)^`+leader+` .* ok, but no other region could lead if `+leader+` failed now: r\d is far behind in transaction ids, r\d is far`, "status")
+	c.awaitOutput("writes stop if one more region fails: of 3 voting regions, 3 take part and 1 can lead", "doctor")
 	age("(SELECT datfrozenxid FROM pg_database WHERE datname = 'template1')")
+	c.awaitOutput(`(?m)^`+leader+` .*leading .* ok$`, "status")
 	c.HandOver(behind)
 	var id int
 	if err := c.Connect(behind).QueryRow(t.Context(), "SELECT pg_current_xact_id()::text::int").Scan(&id); err != nil || id < 160000 {
