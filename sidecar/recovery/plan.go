@@ -109,7 +109,7 @@ func checkCallers(reports []*report) error {
 	for _, r := range reports {
 		callers := slices.DeleteFunc(slices.Concat(r.Ahead, r.Rivals), func(name string) bool { return slices.Contains(namesOf(reports), name) })
 		if len(callers) > 0 {
-			return fmt.Errorf("region %s is out of date, and the cluster may be alive without it: it is called by %s. Run paxosctl status there and, if no region leads, recover there; or stop these sidecars for good",
+			return fmt.Errorf("region %s is out of date, and the cluster may be alive without it: it is called by %s. Look at the status on their machines and, if no region leads, recover there; or stop these sidecars for good",
 				r.Name, strings.Join(callers, ", "))
 		}
 	}

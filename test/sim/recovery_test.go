@@ -41,7 +41,7 @@ func TestPlanKeepsWhatAnySurvivorAccepted(t *testing.T) {
 		}
 		return r.err == nil
 	})
-	wantRecoveries(t, n >= 40, total, "recoveries", "kept beyond the chosen prefix", "ended before an opening", "logs rewritten", "logs restarted")
+	wantRecoveries(t, n >= 40, total, "recoveries", "kept beyond the chosen prefix", "ended before an opening", "logs rewritten", "logs restarted", "members unknown to the plan")
 }
 
 func TestPlanAcrossShards(t *testing.T) {
