@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,6 +27,7 @@ type decision struct {
 	Members        paxosgroup.Membership
 	Shards         map[paxosgroup.GroupID]string
 	Lost           []string
+	KnownBelow     paxosgroup.ReplicaID // see merge.KnownBelow; 0 from an older paxosctl
 	SequenceMargin int64
 }
 
@@ -147,7 +149,7 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 	next.Recovered.Former = append(slices.Clone(abandoned), id.ClusterID)
 	next.Predecessors = id.AllPredecessors()
 	for _, former := range next.Recovered.Former {
-		next.Predecessors = append(next.Predecessors, cluster.Predecessor{ClusterID: former, ReplicasBelow: d.Members.NextID})
+		next.Predecessors = append(next.Predecessors, cluster.Predecessor{ClusterID: former, ReplicasBelow: cmp.Or(d.KnownBelow, d.Members.NextID)})
 	}
 	if before := id.Recovered; before != nil {
 		next.Recovered.Former = slices.Concat(before.Former, next.Recovered.Former)

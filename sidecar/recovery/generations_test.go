@@ -58,7 +58,7 @@ func (g *generations) recoverAt(survivor *simulatedReplica) error {
 			_, g.givenUp[r] = survivor.knows.Member(r.id.ReplicaID)
 		}
 	}
-	next, err := nextIdentity(id, false, &decision{ClusterID: id.ClusterID + 1, Plan: &merge.Plan{}, Members: members}, nil)
+	next, err := nextIdentity(id, false, &decision{ClusterID: id.ClusterID + 1, Plan: &merge.Plan{}, Members: members, KnownBelow: survivor.knows.NextID}, nil)
 	survivor.id, survivor.knows, survivor.away = next, members, false
 	g.members, g.now = []*simulatedReplica{survivor}, members
 	return err

@@ -140,7 +140,7 @@ func (r *rehearsal) recover(survivors []survivor, holders []merge.Holder) error 
 		return err
 	}
 	r.did["recoveries"]++
-	if err := r.checkGivenUp(plan, holders); err != nil {
+	if err := r.checkGivenUp(holders); err != nil {
 		return err
 	}
 	open := func(g paxosgroup.GroupID) func(merge.Holder) paxosgroup.Storage {
@@ -164,18 +164,15 @@ func (r *rehearsal) recover(survivors []survivor, holders []merge.Holder) error 
 	return nil
 }
 
-// checkGivenUp finds a member that joined while the survivors were away, and would retire although no plan could call it
-// lost. A replica retires if its id is below the recovered membership's NextID.
-func (r *rehearsal) checkGivenUp(plan *merge.Plan, holders []merge.Holder) error {
+// checkGivenUp finds a member that joined while the survivors were away, and would retire although no plan could call it lost.
+func (r *rehearsal) checkGivenUp(holders []merge.Holder) error {
 	known, now := merge.Newest(merge.Main, holders), r.w.group(merge.Main).membership
 	if known.Epoch >= now.Epoch {
 		return nil
 	}
-	below := plan.Members(holders, nil).NextID
+	below := merge.KnownBelow(holders)
 	for _, m := range now.All() {
-		if slices.ContainsFunc(plan.Shards, func(s *merge.Shard) bool {
-			return slices.ContainsFunc(merge.Newest(s.Group, holders).All(), func(x paxosgroup.Member) bool { return x.ID == m.ID })
-		}) {
+		if slices.ContainsFunc(known.All(), func(x paxosgroup.Member) bool { return x.ID == m.ID }) {
 			continue
 		}
 		if r.did["members unknown to the plan"]++; m.ID < below {

@@ -17,6 +17,10 @@ func Newest(g paxosgroup.GroupID, holders []Holder) (newest paxosgroup.Membershi
 	return newest
 }
 
+// KnownBelow bounds the ids of the replicas that a plan knows. It goes by main's members alone, because another shard's
+// log may have heard of a later replica and not of an earlier one.
+func KnownBelow(holders []Holder) paxosgroup.ReplicaID { return Newest(Main, holders).NextID }
+
 // Members returns the new membership of main's group, with majorities as quorums. Each survivor is
 // given as Witness if it has no database, and else as Learner. One that had a vote keeps it. If no
 // database that is kept would have one, they all get it.
