@@ -7,6 +7,7 @@ import (
 
 	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/health"
 )
 
 type regions = []admin.RegionStatus
@@ -61,7 +62,7 @@ func TestCondition(t *testing.T) {
 		if got.Code != tc.code || !strings.Contains(got.Summary, tc.summary) || !strings.HasPrefix(got.Next, tc.next) || quorum.Spare() != tc.spare {
 			t.Errorf("got %+v and %d to spare, want %s: %q, %q and %d", got, quorum.Spare(), tc.code, tc.summary, tc.next, tc.spare)
 		}
-		if found := Findings(nil, quorum); got.Severity == SeverityError && (len(found) != 1 || found[0].Problem != got.Summary || found[0].Fix != got.Next) {
+		if found := Findings(nil, quorum); got.Severity == SeverityError && (len(found) != 1 || found[0].Problem != got.Summary || found[0].Fix != strings.Replace(got.Next, showFindings, health.ShowLog, 1)) {
 			t.Errorf("%s: doctor finds %v", tc.code, found)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/health"
 )
 
 // Quorum is what decides how many regions may fail before writes stop.
@@ -51,6 +52,9 @@ func (q Quorum) Spare() int { return q.spare(q.Voting, q.Leaders) }
 // Findings reports a cluster that survives fewer failures than it was made for.
 func (q Quorum) Findings() []*diagnosispb.Finding {
 	if c := ConditionOf(q.status); len(q.status.Regions) > 0 && c.Severity == SeverityError && c.Code != ConditionStarting {
+		if c.Next == showFindings { // these are the findings
+			c.Next = health.ShowLog
+		}
 		return []*diagnosispb.Finding{{Severity: c.Severity, Check: "quorum", Problem: c.Summary, Fix: c.Next}}
 	}
 	now, whole := q.Spare(), q.spare(q.Voters, q.Databases)

@@ -13,7 +13,7 @@ export function showOverview({state, viewer, history}) {
   document.title = `${leader ? '' : 'No leader · '}${state.cluster} · Quorate`;
   show('cluster', state.cluster);
   show('source', `live, as ${state.source} sees it`);
-  show('verdict', !leader ? badge('bad', 'Writes wait')
+  show('verdict', !leader ? badge('bad', 'No leader known')
     : leaderless ? badge('bad', `${plural(leaderless, 'shard')} without a leader`)
     : unwell ? badge('warn', `${plural(unwell, 'region')} ${unwell === 1 ? 'needs' : 'need'} attention`)
     : badge('good', 'All regions healthy'));
