@@ -70,6 +70,9 @@ func (w *logWriter) requireOwnHistory(ctx context.Context, extents []extent, inc
 	ctx, cancel := context.WithTimeout(ctx, objectWithin)
 	defer cancel()
 	if !w.continues {
+		if w.head != nil && w.head.Name == w.parted { // a later comparison may lack the entries, or the links
+			return w.partedFor
+		}
 		if w.head != nil {
 			if _, err := w.compare(ctx, w.head, extents, incomplete); errors.Is(err, errOtherHistory) {
 				return w.part(ctx, err)
@@ -105,7 +108,7 @@ func (w *logWriter) part(ctx context.Context, why error) error {
 	if w.watch.suspects = nil; w.parted != w.head.Name {
 		w.onHead(nil, nil)
 		if w.archive.RecordParting(ctx, w.by, backup.Parting{Head: w.head.Name}) == nil { // or in the next round
-			w.parted = w.head.Name
+			w.parted, w.partedFor = w.head.Name, why
 		}
 	}
 	return why
@@ -125,7 +128,7 @@ func (w *logWriter) compare(ctx context.Context, o *backup.LogObject, extents []
 		case incomplete != nil:
 			err = incomplete
 		default:
-			err = fmt.Errorf("%w: it has shard %s up to slot %d, and the cluster only up to %d", errOtherHistory, p.Shard, p.Last, extents[i].last)
+			err = fmt.Errorf("%w: it has shard %s up to slot %d, and the cluster had come only to slot %d", errOtherHistory, p.Shard, p.Last, extents[i].last)
 		}
 		if err != nil {
 			return p, err

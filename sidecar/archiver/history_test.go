@@ -49,6 +49,11 @@ func TestArchiverStopsAtAnotherHistory(t *testing.T) {
 						t.Fatalf("at %v: %v, %d objects instead of %d", back.end(), err, w.objects(), stored)
 					}
 				}
+				back.logs[0].base, back.logs[1].base = w.logs[0].last, w.logs[1].last
+				if _, err := leader.round(t.Context(), false); !errors.Is(err, errOtherHistory) {
+					t.Fatalf("when the entries to compare are truncated: %v", err)
+				}
+				back.logs[0].base, back.logs[1].base = 0, 0
 				if err := os.Rename(filepath.Join(w.dir, w.archive.ClusterID()), filepath.Join(w.dir, "abandoned")); err != nil {
 					t.Fatal(err)
 				}

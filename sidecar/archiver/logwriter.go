@@ -53,6 +53,7 @@ type logWriter struct {
 	resumed   bool
 	continues bool   // head is known to be of this cluster's history
 	parted    string // the head about which a note says that it is not
+	partedFor error  // the reason
 	watch     watch
 	head      *backup.LogObject // nil: the archive is empty
 	skipped   []backup.Problem  // unusable objects that claim to follow head
