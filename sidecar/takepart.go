@@ -84,7 +84,9 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 // serve answers other regions and clients, and runs the groups and the region.
 func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consensus, parts *parts) error {
 	cfg, log, shards := p.cfg, p.log, parts.region.Shards()
-	images, err := snapshot.NewServer(snapshot.ServerConfig{Source: parts.region, ClusterID: fmt.Sprintf("%016x", id.ClusterID), Logger: log})
+	images, err := snapshot.NewServer(snapshot.ServerConfig{
+		Source: parts.region, HoldSchemaChanges: shards.HoldSchemaChanges, ClusterID: fmt.Sprintf("%016x", id.ClusterID), Logger: log,
+	})
 	if err != nil {
 		return err
 	}

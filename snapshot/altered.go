@@ -13,8 +13,8 @@ import (
 
 // A snapshot does not protect against schema changes. A statement finds tables, columns and enum
 // labels by their present names, and a table that was emptied or rewritten looks empty in every
-// older snapshot. To lock all tables beforehand would stop replay for the time of an image, so
-// what was read is checked instead. In these checks the rows of the catalogs are the snapshot's,
+// older snapshot. Only a protected image holds schema changes back, and not all of them, so
+// what was read is checked. In these checks the rows of the catalogs are the snapshot's,
 // and functions answer for the present.
 
 // checkTables returns an error unless tables have the files and names that they had in the

@@ -9,6 +9,7 @@
 //     the source names. Sequences are the exception, since PostgreSQL keeps no
 //     old values of them: theirs are of that moment or later. A schema change that
 //     hides rows from the snapshot makes the image fail: see altered.go.
+//   - Ending: the image after one that has failed in this way holds such changes back: see protect.go.
 //   - Whole: an image is loaded completely and checked, or Load returns an error
 //     and the database is worth nothing: the caller drops it and starts over, unless
 //     the load keeps a journal (LoadConfig.Resume).

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"maps"
 	"sync"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
@@ -38,6 +39,10 @@ type ServerConfig struct {
 	PartBytes   int64  // a larger table is sent in several parts, default 64 MiB
 	Logger      *slog.Logger
 
+	// HoldSchemaChanges keeps replay from changing the schema or emptying tables, until release is called.
+	// It is called before Source.Open, for a protected image and for Rows. Nil: the database has no replay.
+	HoldSchemaChanges func() (release func())
+
 	partPages int64
 }
 
@@ -45,6 +50,8 @@ type ServerConfig struct {
 type Server struct {
 	snapshotpb.UnimplementedSnapshotServer
 	cfg ServerConfig
+
+	protectNext atomic.Bool // an image was voided, and no protected one has opened since
 
 	mu     sync.Mutex
 	images map[uint64]*image
@@ -60,6 +67,9 @@ type image struct {
 	types    map[string]typeForm
 	ctx      context.Context // ends with the image
 	fetches  sync.WaitGroup
+
+	protected bool
+	locked    *lockedTables // nil unless it is protected, and clients write
 
 	mu   sync.Mutex
 	idle []*pgx.Conn // connections that use the snapshot
@@ -85,6 +95,9 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	}
 	const blockBytes = 8192
 	cfg.partPages = max(1, cfg.PartBytes/blockBytes)
+	if cfg.HoldSchemaChanges == nil {
+		cfg.HoldSchemaChanges = func() func() { return func() {} }
+	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -141,12 +154,16 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
+	protected := s.protectNext.Load()
+	if protected {
+		defer s.cfg.HoldSchemaChanges()()
+	}
 	exported, err := s.cfg.Source.Open(ctx)
 	if err != nil {
 		return statusOf(fmt.Errorf("open an image: %w", err))
 	}
 	defer exported.Release()
-	img := &image{exported: exported, ctx: ctx, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: min(req.Level, level), Image: id, ClusterId: s.cfg.ClusterID,
+	img := &image{exported: exported, ctx: ctx, protected: protected, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: min(req.Level, level), Image: id, ClusterId: s.cfg.ClusterID,
 		Slot: exported.Slot, Base: exported.Base, Shards: exported.Shards, Incarnation: exported.Incarnation}}
 	defer func() {
 		cancel()
@@ -154,17 +171,24 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 		delete(s.images, id) // from here on no new fetch can begin
 		s.mu.Unlock()
 		img.fetches.Wait()
+		img.locked.release()
 		for _, conn := range img.idle {
 			login.Close(conn)
 		}
 	}()
-	if err := s.survey(ctx, img); err != nil {
-		return statusOf(err)
+	if err = s.survey(ctx, img); err == nil && protected && exported.Writable {
+		img.locked, err = s.lockTables(ctx, img)
+	}
+	if err != nil {
+		return s.voided(ctx, protected, err)
+	}
+	if protected {
+		s.protectNext.Store(false)
 	}
 	s.mu.Lock()
 	s.images[id] = img
 	s.mu.Unlock()
-	s.cfg.Logger.Info("sending an image to another region", "image", id, "slot", exported.Slot, "tables", len(img.manifest.Tables), "parts", len(img.manifest.Parts))
+	s.cfg.Logger.Info("sending an image to another region", "image", id, "slot", exported.Slot, "tables", len(img.manifest.Tables), "parts", len(img.manifest.Parts), "protected", protected)
 	if err := stream.Send(img.manifest); err != nil {
 		return err
 	}
@@ -224,25 +248,38 @@ func (s *Server) Fetch(req *snapshotpb.FetchRequest, stream grpc.ServerStreaming
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	defer context.AfterFunc(img.ctx, cancel)()
-	w := &chunkWriter{part: req.Part, send: stream.Send}
-	if req.Part == 0 {
-		if err := s.dumpSchema(ctx, img, w); err != nil {
-			return statusOf(err)
-		}
-		return nil
-	}
-	rows, err := img.read(ctx, img.queries[req.Part-1], w)
-	if err != nil {
-		return statusOf(fmt.Errorf("read part %d: %w", req.Part, err))
+	var refused error // by the receiver, which is no fault of the image
+	w := &chunkWriter{part: req.Part, send: func(c *snapshotpb.Chunk) error {
+		refused = stream.Send(c)
+		return refused
+	}}
+	rows, err := s.writePart(ctx, img, req.Part, w)
+	switch {
+	case refused != nil:
+		return statusOf(refused)
+	case err != nil:
+		return s.voided(ctx, img.protected, err)
 	}
 	return w.close(rows)
 }
 
-func (s *Server) dumpSchema(ctx context.Context, img *image, w *chunkWriter) error {
-	if err := s.writeSchema(ctx, img, w); err != nil {
-		return err
+// writePart returns the number of the part's rows.
+func (s *Server) writePart(ctx context.Context, img *image, part uint32, w io.Writer) (rows uint64, err error) {
+	switch {
+	case part == 0 && img.locked != nil:
+		_, err = w.Write(img.locked.schema.Bytes())
+		return 0, err
+	case part == 0:
+		return 0, s.writeSchema(ctx, img, w)
+	case img.locked != nil:
+		rows, err = img.locked.read(ctx, img.queries[part-1], w)
+	default:
+		rows, err = img.read(ctx, img.queries[part-1], w)
 	}
-	return w.close(0)
+	if err != nil {
+		return 0, fmt.Errorf("read part %d: %w", part, err)
+	}
+	return rows, nil
 }
 
 func (s *Server) writeSchema(ctx context.Context, img *image, w io.Writer) error {
@@ -280,7 +317,11 @@ func (s *Server) Complete(ctx context.Context, req *snapshotpb.CompleteRequest) 
 		return nil, err
 	}
 	defer done()
-	if err = img.checkTypes(ctx); err == nil && img.exported.Verify != nil {
+	img.locked.release() // a change that waits for them may hold a sequence that Verify reads
+	if err := img.checkTypes(ctx); err != nil {
+		return nil, s.voided(ctx, img.protected, fmt.Errorf("image %d is void: %w", req.Image, err))
+	}
+	if img.exported.Verify != nil {
 		err = img.exported.Verify(ctx)
 	}
 	if err != nil {

@@ -58,11 +58,17 @@ func (e *exporter) Open(ctx context.Context) (*Exported, error) {
 // serve runs a server for the source and returns its address.
 func serve(t testing.TB, source Source, partBytes int64) string {
 	t.Helper()
+	return serveWith(t, ServerConfig{Source: source, PartBytes: partBytes})
+}
+
+func serveWith(t testing.TB, cfg ServerConfig) string {
+	t.Helper()
 	bin, err := postgres.BinDir()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := NewServer(ServerConfig{ClusterID: "c1", Source: source, BinDir: bin, PartBytes: partBytes})
+	cfg.ClusterID, cfg.BinDir = "c1", bin
+	s, err := NewServer(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

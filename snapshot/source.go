@@ -26,6 +26,7 @@ type Exported struct {
 	Shards       []byte // the same for the logs of other shards; empty: there are none
 	Incarnation  uint64 // of this database
 	BinDir       string // of PostgreSQL's programs, of the server's version; "" means ServerConfig's
+	Writable     bool   // clients write to the database, not only replay
 
 	// Verify, if set, is called when everything was delivered, before the receiver may
 	// use it. An error makes the image void: an image of a leader contains transactions

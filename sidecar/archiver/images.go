@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/cluster"
+	"quorate/snapshot"
 )
 
 const (
@@ -219,13 +220,17 @@ func (a *Archiver) storeImage(ctx context.Context, request *archiverpb.TakeImage
 			return "", fmt.Errorf("its database has not applied slot %d of shard %s", slot, s.Name())
 		}
 	}
-	img, err := a.archive.WriteImage(ctx, a.writer(), yielding{a.cfg.Images, a.cfg.Busy}, logs)
-	if err != nil {
-		if img.ID != "" && a.cfg.Region.Backup.Keep > 0 { // its parts may be what fills the store
+	var img backup.Image
+	err := snapshot.Retry(func() (err error) {
+		img, err = a.archive.WriteImage(ctx, a.writer(), yielding{a.cfg.Images, a.cfg.Busy}, logs)
+		if err != nil && img.ID != "" && a.cfg.Region.Backup.Keep > 0 { // its parts may be what fills the store
 			cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonWithin)
 			defer cancel()
 			_ = a.archive.Abandon(cleaning, img.ID) // expiry removes what is left
 		}
+		return err
+	})
+	if err != nil {
 		return "", errors.New(status.Convert(err).Message())
 	}
 	return img.ID, nil

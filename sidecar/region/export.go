@@ -197,6 +197,7 @@ func (c *connection) exportLeader(ctx context.Context) (*snapshot.Exported, erro
 	}
 	e, err := c.exported(ctx, made.SnapshotName, slots, release)
 	if err == nil {
+		e.Writable = true
 		e.Verify = func(ctx context.Context) error { return c.markAgain(ctx, led) }
 	}
 	return e, err

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
@@ -123,7 +125,17 @@ func (s *Seeder) Sources(ctx context.Context, above paxosgroup.Slot) []string {
 
 // Load loads an image of a region beside the replicated database, which does not
 // change, and sets it up as a new incarnation.
-func (s *Seeder) Load(ctx context.Context, region string, above paxosgroup.Slot) (Image, error) {
+func (s *Seeder) Load(ctx context.Context, region string, above paxosgroup.Slot) (image Image, err error) {
+	err = snapshot.Retry(func() (err error) {
+		if image, err = s.loadOnce(ctx, region, above); status.Code(err) == codes.Aborted {
+			s.Logger.Info("the source has voided its image", "peer_region", region, "err", err)
+		}
+		return err
+	})
+	return image, err
+}
+
+func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.Slot) (Image, error) {
 	defer s.CPUs.UseAll()()
 	image := Image{From: region}
 	conn, err := s.Peers.Conn(region)

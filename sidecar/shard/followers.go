@@ -29,7 +29,9 @@ func replays(r admin.RegionStatus) bool { return r.Reachable && r.State == admin
 
 // replaying reports whether a replica is at work on the log, however slowly.
 func (f followers) replaying(id paxosgroup.ReplicaID) bool {
-	return slices.ContainsFunc(f, func(r admin.RegionStatus) bool { return r.ReplicaID == id && replays(r) })
+	return slices.ContainsFunc(f, func(r admin.RegionStatus) bool {
+		return r.ReplicaID == id && replays(r) && !strings.Contains(r.Health, heldForImage)
+	})
 }
 
 // stranded is the leader's alarm when no other database follows and copies of its own fail;

@@ -75,6 +75,9 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 	if len(s.cfg.Current().RemoteApplyRegions) > 0 && s.set.severalLogs() {
 		p.Add(health.RemoteApply, health.Of("remote_apply_regions has no effect beside shards: take it out of region.yaml in every region", health.ShowStatus))
 	}
+	if s.role.held {
+		p.Add(health.ReplayBlocked, health.Of(heldForImage, health.FollowStatus))
+	}
 	if s.session != nil {
 		p.Add(health.ReplayBlocked, health.Of(heldUp(s.session.replay.Blocker(), s.cfg.Replay.MaxLag)))
 	}

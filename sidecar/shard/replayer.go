@@ -258,6 +258,11 @@ func (r *replayer) flush(ctx context.Context) error {
 		switch {
 		case errors.Is(err, ErrNotSettled):
 			continue
+		case errors.Is(err, errHeld):
+			if err := r.shard.awaitRelease(ctx); err != nil {
+				return err
+			}
+			continue
 		case errors.Is(err, errTooManyLocks):
 			most = n / 2
 			continue
@@ -307,12 +312,15 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 	}
 	defer se.shard.UnlockApplying()
 	se.mu.Lock()
-	settled := se.role.settled && !se.role.halt.replaced
+	settled, holds := se.role.settled && !se.role.halt.replaced, se.shard.holdsSchemaChanges()
 	se.mu.Unlock()
 	if !settled {
 		// This region was promoted in the meantime: in its own term there is nothing to
 		// apply from others, unless the term is over already.
 		return fmt.Errorf("replay slot %d: %w", work[0].Slot, ErrNotSettled)
+	}
+	if holds && slices.ContainsFunc(work, changesSchema) {
+		return errHeld
 	}
 	if err := se.replay.Apply(ctx, work); err != nil {
 		if ctx.Err() != nil {

@@ -65,6 +65,8 @@ type Set struct {
 
 	marks placement.Marks
 
+	schemaHolds int // see HoldSchemaChanges
+
 	published string       // the leaders of all shards that the SQL views name
 	replayed  replay.Stats // of the sessions that have ended
 

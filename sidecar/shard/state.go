@@ -33,6 +33,7 @@ type roleState struct {
 	restart   paxosgroup.Ballot // the stream must start over, and propose in this term
 	settled   bool              // no local transaction is left that could still commit or be divergent
 	conflict  string            // the entry that does not fit the database and has stopped replay; empty: none
+	held      bool              // replay waits for an image
 	halt      Halt              // where replay has stopped
 	portion   portion           // of the large transaction that replay applied last
 	readsBack time.Time         // since when a promotion has waited for the server to send what replay wrote; zero: it does not

@@ -27,7 +27,7 @@ type progress struct {
 
 // lag returns the lag of the slowest database in the fastest majority, which includes
 // the leader's own. A database that is behind and does not move is left out if its region
-// is down, stopped or being re-seeded, because slower writes would not help. One that
+// is down, stopped, being re-seeded or held by an image, because slower writes would not help. One that
 // follows counts, however long a batch takes. Also left out is one whose sidecar
 // has just started: it reports slot 0 until it knows its database, and then where that
 // stands. behind returns how long ago the slot after the given one was chosen.
