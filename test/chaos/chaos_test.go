@@ -120,6 +120,9 @@ func play(t *testing.T, s uint64, duration time.Duration) {
 	if *shards > 1 {
 		r.split(*shards)
 	}
+	if *withUpkeep {
+		r.works = append(r.works, upkeep{})
+	}
 	var known []*moments
 	for i, s := range r.shards {
 		known = append(known, &moments{run: s})

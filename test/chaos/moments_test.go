@@ -188,6 +188,11 @@ func (m moment) compare(ctx context.Context, dsn string) error {
 		return err
 	}
 	defer conn.Close(ctx)
+	if *withUpkeep {
+		if err := (upkeep{}).check(ctx, m.shard, conn); err != nil {
+			return err
+		}
+	}
 	got, err := contentOf(ctx, conn, m.shard.schema())
 	if err != nil {
 		return err

@@ -60,6 +60,7 @@ func TestRestore(t *testing.T) {
 	scenario("dropped table", bringsBackDroppedTable)
 	scenario("shards", restoresAcrossFolds)
 	scenario("verify", verifiesByRestoring)
+	scenario("upkeep", imagesBesideUpkeep)
 	scenario("new cluster", foundsNewCluster)
 }
 

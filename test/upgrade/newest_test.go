@@ -47,4 +47,7 @@ func TestUpgradeOfTheNewestRelease(t *testing.T) {
 	r.writers.Check(t)
 	subscriber.AwaitEqual()
 	r.restoresLatest(ctx)
+	if err := r.run(ctx, "backup", "verify"); err != nil { // objects without links, and then with them
+		t.Error(err)
+	}
 }
