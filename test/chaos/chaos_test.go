@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/awkward"
 	"quorate/test/cluster"
 )
 
@@ -123,6 +124,8 @@ func play(t *testing.T, s uint64, duration time.Duration) {
 	if *withUpkeep {
 		r.works = append(r.works, upkeep{})
 	}
+	c.Exec(c.Leader(), "CREATE SCHEMA grown") // apart from what the subscriber gets
+	c.LoadAwkward(c.DSN(c.Leader())+"?search_path=grown", awkward.Few)
 	var known []*moments
 	for i, s := range r.shards {
 		known = append(known, &moments{run: s})
@@ -145,6 +148,8 @@ func play(t *testing.T, s uint64, duration time.Duration) {
 			return
 		}
 	}
+	c.Exec(c.Leader(), "SET search_path = grown", awkward.Upkeep)
+	c.AwaitEqual()
 	r.restoreMoments(rng, known)
 	if err := r.canTell(t.Context()); err != nil {
 		t.Error(err)

@@ -48,7 +48,7 @@ func Test_existing_database(t *testing.T) {
 		if id := query[int](c, c.Leader(), "INSERT INTO used (v) VALUES ('newer') RETURNING id"); id <= 20_001 {
 			t.Errorf("the next id after 20001 is %d", id)
 		}
-		c.Exec(c.Leader(), awkward.Upkeep, "INSERT INTO small.t250 DEFAULT VALUES")
+		c.Exec(c.Leader(), awkward.Upkeep, "INSERT INTO small.t1000 DEFAULT VALUES")
 		c.AwaitEqual()
 	})
 	t.Run("two regions have it", func(t *testing.T) {
@@ -167,7 +167,7 @@ func prepare(t *testing.T, inUse ...string) (dir string, s *sandbox.Supervisor) 
 			"INSERT INTO used (v) SELECT 'row ' || n FROM generate_series(1, 20000) n", "CREATE VIEW few AS SELECT * FROM used WHERE id < 10")
 		if len(inUse) == 1 {
 			// So many sequences are not read at a promotion.
-			awkward.Load(t, postgrestest.Connect(t, server, "app"), 250)
+			awkward.Load(t, postgrestest.Connect(t, server, "app"), awkward.Grown)
 		}
 		if err := server.Stop(ctx, syscall.SIGINT); err != nil {
 			t.Fatal(err)
