@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -130,16 +131,15 @@ func (l *Leader) values(ctx context.Context, p *Part) error {
 	if err != nil {
 		return err
 	}
-	var pairs string
+	// In arrays, because a function takes at most 100 arguments.
+	var names, texts []string
 	for name := range types {
-		if pairs != "" {
-			pairs += ", "
-		}
 		column := pgx.Identifier{name}.Sanitize()
-		pairs += fmt.Sprintf("%s, CASE WHEN t.%s IS DISTINCT FROM NULL THEN format('%%s', t.%s) END", sqltext.Literal(name), column, column)
+		names = append(names, sqltext.Literal(name))
+		texts = append(texts, fmt.Sprintf("CASE WHEN t.%s IS DISTINCT FROM NULL THEN format('%%s', t.%s) END", column, column))
 	}
-	rows, err := read[Row](ctx, l.conn, p.Table, fmt.Sprintf(`SELECT json_build_object(%s) AS "values" FROM %s t WHERE %s ORDER BY %s`,
-		pairs, p.Table.from(), p.bounds(), p.Table.keyColumns()))
+	rows, err := read[Row](ctx, l.conn, p.Table, fmt.Sprintf(`SELECT json_object(ARRAY[%s]::text[], ARRAY[%s]::text[]) AS "values" FROM %s t WHERE %s ORDER BY %s`,
+		strings.Join(names, ", "), strings.Join(texts, ", "), p.Table.from(), p.bounds(), p.Table.keyColumns()))
 	if err != nil {
 		return err
 	}

@@ -169,6 +169,19 @@ func TestRowsOfATableWithAKey(t *testing.T) {
 	}
 }
 
+func TestRepairOfAWideTable(t *testing.T) {
+	p := newTwo(t, "CREATE TABLE wide (id int PRIMARY KEY, nothing text)",
+		`DO $$ BEGIN FOR i IN 1..120 LOOP EXECUTE format('ALTER TABLE wide ADD c%s text DEFAULT %L', i, '"' || i); END LOOP; END $$`, "INSERT INTO wide VALUES (1)")
+	postgrestest.Exec(t, p.there, "UPDATE wide SET c120 = NULL, nothing = ''")
+	if _, err := p.leader.Narrow(t.Context(), p.table("wide"), nil, nil, Repair); err != nil {
+		t.Fatal(err)
+	}
+	p.walk(p.table("wide"))
+	if got := p.compared(); len(got) != 2 || got[0].Repaired != 1 || !got[1].Equal {
+		t.Errorf("the repair and the next comparison give %+v, want one row repaired, and equal tables", got)
+	}
+}
+
 func TestRowsOfOtherRelations(t *testing.T) {
 	p := newTwo(t, "CREATE TABLE keyless (a int, b json)", `INSERT INTO keyless VALUES (1, '{"x": 1}'), (1, '{"x": 1}'), (NULL, NULL)`,
 		"CREATE TABLE reading (at date, v int, PRIMARY KEY (at, v)) PARTITION BY RANGE (at)", "CREATE TABLE reading_1 PARTITION OF reading DEFAULT",
