@@ -79,7 +79,15 @@ func fitIndexes(ctx context.Context, conn *pgx.Conn, judge *judgement, indexes [
 	if err := judge.suspend(ctx); err != nil {
 		return err
 	}
-	if err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return recompress(ctx, tx, indexes[0].Table) }); err != nil {
+	if err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, confineFunctions); err != nil { // the plans of its queries call them
+			return err
+		}
+		if err := recompress(ctx, tx, indexes[0].Table); err != nil {
+			return err
+		}
+		return releaseFunctions(ctx, tx.Conn())
+	}); err != nil {
 		return fmt.Errorf("compress the table of index %s again, so that its values fit into its indexes: %w", indexes[0].Name, err)
 	}
 	if err := judge.resume(ctx); err != nil {

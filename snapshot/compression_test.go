@@ -3,6 +3,8 @@ package snapshot
 import (
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
@@ -21,6 +23,9 @@ func TestEntriesThatFitWithOneCompression(t *testing.T) {
 		"SET default_toast_compression = lz4", `INSERT INTO mixed ("V", d, a, x) SELECT v, v, ARRAY[v], xmlelement(NAME a, chr(1)) FROM `+lz4+" v",
 		"INSERT INTO child VALUES (1)", "INSERT INTO computed VALUES ("+lz4+")", "INSERT INTO parted VALUES (1, "+lz4+")",
 		"CREATE MATERIALIZED VIEW kept AS SELECT "+lz4+" AS v", "CREATE INDEX ON kept (v)")
+	postgrestest.Exec(t, client, `CREATE FUNCTION modest() RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$
+		BEGIN ASSERT current_user = 'compressor' OR current_database() = '`+db+`', current_query(); RETURN 0; END $$`,
+		"CREATE STATISTICS odd ON (id + modest()), n FROM mixed", "CREATE ROLE compressor", "ALTER FUNCTION modest OWNER TO compressor", "ALTER TABLE mixed OWNER TO compressor")
 	if _, err := client.Exec(t.Context(), "INSERT INTO parted VALUES (2, "+pglz+")"); !isTooLarge(err) {
 		t.Fatalf("the value for pglz with lz4: got %v, want it not to fit", err)
 	}
@@ -29,6 +34,9 @@ func TestEntriesThatFitWithOneCompression(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := postgrestest.Connect(t, dst, dest)
+	for _, conn := range []*pgx.Conn{client, got} { // the test's own queries would fail
+		postgrestest.Exec(t, conn, "SET default_transaction_read_only = off", "DROP STATISTICS public.odd")
+	}
 	compare(t, hashes(t, client), hashes(t, got))
 	if a, b := schemaOf(t, src, db), schemaOf(t, dst, dest); a != b {
 		t.Errorf("schemas differ:\n%s", firstDifference(a, b))

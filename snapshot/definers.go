@@ -15,11 +15,20 @@ import (
 // wasInvoker is a setting that marks the functions which are SECURITY DEFINER only for the load.
 const wasInvoker = "quorate_seeding.invoker=on"
 
-// confineDefinitions is the part of the event trigger of givePaths that does this. pg_restore gives a
-// function to its owner right after it has created it. judgement.resume puts the constraints back.
-const confineDefinitions = `
-	UPDATE pg_proc p SET prosecdef = true, proconfig = proconfig || '` + wasInvoker + `'::text FROM pg_event_trigger_ddl_commands() c, pg_roles r
-	 WHERE c.classid = 'pg_proc'::regclass AND p.oid = c.objid AND r.oid = p.proowner AND NOT r.rolsuper AND NOT p.prosecdef AND p.prokind = 'f';
+// mustInline is the condition for a function p that a load must leave as it is. An index may call a function in SQL that
+// is not declared IMMUTABLE, if the server can inline its body, and a setting or SECURITY DEFINER would prevent that.
+// The server never evaluates such a function ahead of a query, only the immutable functions in its body.
+const mustInline = `(p.provolatile <> 'i' AND p.prolang = (SELECT sql.oid FROM pg_language sql WHERE sql.lanname = 'sql'))`
+
+// confineFunctions makes all functions of ordinary roles run with their owners' rights.
+const confineFunctions = `
+	UPDATE pg_proc p SET prosecdef = true, proconfig = proconfig || '` + wasInvoker + `'::text FROM pg_roles r
+	 WHERE r.oid = p.proowner AND NOT r.rolsuper AND NOT p.prosecdef AND p.prokind = 'f' AND NOT ` + mustInline
+
+// confineDefinitions is the part of the event trigger of givePaths that does this for what a command has created. pg_restore
+// gives a function to its owner right after it has created it. judgement.resume puts the constraints back.
+const confineDefinitions = confineFunctions + `
+	   AND p.oid = ANY (ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_proc'::regclass));
 	UPDATE pg_constraint k SET contype = '-' FROM pg_event_trigger_ddl_commands() c
 	 WHERE c.classid = 'pg_type'::regclass AND k.contypid = c.objid AND k.contype = 'c';`
 

@@ -38,7 +38,7 @@ func (l *loader) givePaths(ctx context.Context, conn *pgx.Conn) error {
 				FROM pg_event_trigger_ddl_commands() c, pg_namespace n, pg_language l,
 					LATERAL (SELECT max(s) AS setting FROM pg_proc x, unnest(x.proconfig) s WHERE x.oid = c.objid AND s LIKE 'search\_path=%') own
 				WHERE c.classid = 'pg_proc'::regclass AND p.oid = c.objid AND n.oid = p.pronamespace AND l.oid = p.prolang
-					AND p.prokind = 'f' AND p.prosqlbody IS NULL AND l.lanname NOT IN ('c', 'internal')
+					AND p.prokind = 'f' AND p.prosqlbody IS NULL AND l.lanname NOT IN ('c', 'internal') AND NOT ` + mustInline + `
 					AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
 					AND (own.setting IS NULL OR own.setting LIKE '%, ` + pathSchema + `');` + confineDefinitions + `
 			END $$`,

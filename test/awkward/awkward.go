@@ -74,6 +74,7 @@ const Upkeep = Rows + `;
 	SET LOCAL ROLE "Tenant A";
 	REFRESH MATERIALIZED VIEW CONCURRENTLY "Tenant A".totals;
 	INSERT INTO "Tenant A".cache VALUES (1);
+	INSERT INTO "Tenant A".words VALUES ('Next');
 	RESET ROLE`
 
 // alarm is what the probe in schema.sql writes to the server's log.

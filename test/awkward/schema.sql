@@ -38,6 +38,12 @@ INSERT INTO "Tenant A"."it's; odd" ("Amount") VALUES (15), (27);
 CREATE MATERIALIZED VIEW "Tenant A".totals AS SELECT "Tens", count(*) FROM "Tenant A"."it's; odd" GROUP BY 1;
 CREATE UNIQUE INDEX ON "Tenant A".totals ("Tens");
 CREATE INDEX ON "Tenant A".totals ((count + "Tenant A".probe('index of a view')));
+-- These functions are not IMMUTABLE, so the indexes need them inlined. The table has no key.
+CREATE FUNCTION "Tenant A".parsed(t text) RETURNS text LANGUAGE sql RETURN lower(t);
+CREATE FUNCTION "Tenant A".quoted(t text) RETURNS text LANGUAGE sql AS $$ SELECT upper(t) || "Tenant A".probe('inlined function')::text $$;
+CREATE TABLE "Tenant A".words (word text);
+CREATE INDEX ON "Tenant A".words ("Tenant A".parsed(word), "Tenant A".quoted(word));
+INSERT INTO "Tenant A".words VALUES ('First');
 CREATE UNLOGGED TABLE "Tenant A".cache (n int);
 CREATE INDEX ON "Tenant A".cache ((n + "Tenant A".probe('index of an unlogged table')));
 -- Not even its owner may read this table.
