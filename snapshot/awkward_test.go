@@ -48,6 +48,8 @@ func TestTablesAddedToAnExtension(t *testing.T) {
 		CREATE TRIGGER changed AFTER INSERT ON early FOR EACH ROW EXECUTE FUNCTION triggered_change_notification();
 		ALTER TABLE early ENABLE ROW LEVEL SECURITY; CREATE POLICY seen ON early TO consumer USING (id > 0);
 		ALTER EXTENSION tcn ADD TABLE early; ALTER EXTENSION tcn ADD TABLE late; ALTER EXTENSION tcn ADD SEQUENCE late_id_seq;
+		CREATE MATERIALIZED VIEW sums AS SELECT 42 AS n; CREATE VIEW numbers AS SELECT id FROM orders;
+		ALTER EXTENSION tcn ADD MATERIALIZED VIEW sums; ALTER EXTENSION tcn ADD VIEW numbers;
 		INSERT INTO early (body) VALUES ('a'), ('b'); INSERT INTO orders VALUES (1, 2); INSERT INTO late (s, o) VALUES ('new', 1)`)
 	dest := newWritable(t, dst, "d")
 	if _, err := Load(t.Context(), loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 0), dst.DSN(dest))); err != nil {

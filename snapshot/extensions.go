@@ -108,10 +108,16 @@ func giveExtension(ctx context.Context, conn *pgx.Conn, e *snapshotpb.Extension)
 // source.
 func (l *loader) emptyExtensionTables(ctx context.Context, conn *pgx.Conn) error {
 	for _, t := range l.m.Tables {
-		if t.OfExtension {
-			if _, err := conn.Exec(ctx, "DELETE FROM ONLY "+quoted(t.Name)); err != nil {
-				return fmt.Errorf("empty table %s of an extension: %w", quoted(t.Name), err)
-			}
+		if !t.OfExtension {
+			continue
+		}
+		var filled bool // a materialized view without rows cannot be read
+		err := conn.QueryRow(ctx, "SELECT pg_relation_size($1::text::regclass) > 0", quoted(t.Name)).Scan(&filled)
+		if err == nil && filled {
+			_, err = conn.Exec(ctx, "DELETE FROM ONLY "+quoted(t.Name))
+		}
+		if err != nil {
+			return fmt.Errorf("empty table %s of an extension: %w", quoted(t.Name), err)
 		}
 	}
 	return nil

@@ -21,14 +21,14 @@ import (
 
 // pg_dump leaves out the members of an extension, because CREATE EXTENSION makes them. But a table can
 // become a member later, as each queue of pgmq does, and no catalog says which ones have. So an image has
-// the definitions of all members, in the mode of pg_dump for pg_upgrade. A load takes from there the tables
-// and sequences that are missing after CREATE EXTENSION, with all that depends on them.
+// the definitions of all members, in the mode of pg_dump for pg_upgrade. A load takes from there the tables,
+// views and sequences that are missing after CREATE EXTENSION, with all that depends on them.
 
-// members lists the tables and sequences that are members of an extension.
+// members lists the tables, views and sequences that are members of an extension.
 func (s *survey) members(ctx context.Context) error {
 	rows, _ := s.conn.Query(ctx, `SELECT n.nspname::text, c.relname::text, c.oid, e.extname::text
 		  FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid JOIN pg_class c ON c.oid = d.objid JOIN pg_namespace n ON n.oid = c.relnamespace
-		 WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e' AND c.relkind IN ('r', 'p', 'S') AND `+userSchema+` ORDER BY c.oid`)
+		 WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e' AND c.relkind IN ('r', 'p', 'f', 'v', 'm', 'S') AND `+userSchema+` ORDER BY c.oid`)
 	var name snapshotpb.Name
 	var oid uint32
 	var extension string
