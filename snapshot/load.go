@@ -8,8 +8,8 @@ import (
 	"io"
 	"log/slog"
 	"maps"
-	"sort"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,6 +48,8 @@ type LoadConfig struct {
 	// Found, if set, is called when everything is loaded, before the application's
 	// event triggers are turned on: what it creates does not concern them.
 	Found func(context.Context, Manifest) error
+	// ResetIdentities takes REPLICA IDENTITY FULL from the tables to which Quorate has given it, before Found is called.
+	ResetIdentities bool
 	// WithoutRoles leaves this server's roles alone. Roles that the image needs are
 	// created without LOGIN.
 	WithoutRoles bool
@@ -369,6 +371,11 @@ func (l *loader) finish(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 	}
 	if err := takePaths(ctx, conn); err != nil {
 		return err
+	}
+	if l.cfg.ResetIdentities {
+		if err := l.resetIdentities(ctx, conn); err != nil {
+			return err
+		}
 	}
 	if l.cfg.Found != nil {
 		if err := l.cfg.Found(ctx, l.result()); err != nil {

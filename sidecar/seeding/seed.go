@@ -154,7 +154,7 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 	defer s.Progress.begin(region)()
 	manifest, err := snapshot.Load(ctx, snapshot.LoadConfig{
 		Client: conn, ConnString: s.Server.SeedDSN(), Name: s.Server.DatabaseName(), ClusterID: fmt.Sprintf("%016x", s.ClusterID),
-		BinDir: bin, Dir: s.Server.SeedDir(), Streams: s.Region.Snapshot.Parallel, Logger: s.Logger,
+		BinDir: bin, Dir: s.Server.SeedDir(), Streams: s.Region.Snapshot.Parallel, Logger: s.Logger, ResetIdentities: true,
 		Create: func(ctx context.Context, m snapshot.Manifest) error {
 			if image.Base, err = paxosgroup.DecodeBase(m.Base); err != nil {
 				return fmt.Errorf("image of region %s: %w", region, err)

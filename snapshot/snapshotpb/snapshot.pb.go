@@ -162,14 +162,15 @@ type Manifest struct {
 	Globals       []byte        `protobuf:"bytes,23,opt,name=globals,proto3" json:"globals,omitempty"`                                   // level 1: roles, settings and the database's owner and grants, as package globals writes them
 	// Level 1: archives of pg_dump --binary-upgrade with the tables whose columns would
 	// get another order if they were created from part 0. Older callers take them from there.
-	Ordered       [][]byte        `protobuf:"bytes,24,rep,name=ordered,proto3" json:"ordered,omitempty"`
-	BeforeOrdered []*CatalogEntry `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"` // sequences that defaults in ordered name
-	Shards        []byte          `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                    // where the logs of other shards go on; only passed on
-	Types         []*TypeNumbers  `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`                                      // older callers let their server choose
-	Members       []*Member       `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                  // the tables and sequences of extensions
-	MemberArchive []byte          `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"` // of pg_dump --binary-upgrade, with the definitions of these
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ordered         [][]byte        `protobuf:"bytes,24,rep,name=ordered,proto3" json:"ordered,omitempty"`
+	BeforeOrdered   []*CatalogEntry `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"`       // sequences that defaults in ordered name
+	Shards          []byte          `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                          // where the logs of other shards go on; only passed on
+	Types           []*TypeNumbers  `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`                                            // older callers let their server choose
+	Members         []*Member       `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                        // the tables, views and sequences of extensions
+	MemberArchive   []byte          `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"`       // of pg_dump --binary-upgrade, with the definitions of these
+	GivenIdentities []*Name         `protobuf:"bytes,31,rep,name=given_identities,json=givenIdentities,proto3" json:"given_identities,omitempty"` // tables whose REPLICA IDENTITY FULL is Quorate's, not their owner's
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Manifest) Reset() {
@@ -401,6 +402,13 @@ func (x *Manifest) GetMembers() []*Member {
 func (x *Manifest) GetMemberArchive() []byte {
 	if x != nil {
 		return x.MemberArchive
+	}
+	return nil
+}
+
+func (x *Manifest) GetGivenIdentities() []*Name {
+	if x != nil {
+		return x.GivenIdentities
 	}
 	return nil
 }
@@ -1485,7 +1493,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xc2\t\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\x88\n" +
+	"\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\x04R\x05image\x12\x1d\n" +
@@ -1521,7 +1530,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06shards\x18\x1a \x01(\fR\x06shards\x126\n" +
 	"\x05types\x18\x1c \x03(\v2 .quorate.snapshot.v1.TypeNumbersR\x05types\x125\n" +
 	"\amembers\x18\x1d \x03(\v2\x1b.quorate.snapshot.v1.MemberR\amembers\x12%\n" +
-	"\x0emember_archive\x18\x1e \x01(\fR\rmemberArchive\"I\n" +
+	"\x0emember_archive\x18\x1e \x01(\fR\rmemberArchive\x12D\n" +
+	"\x10given_identities\x18\x1f \x03(\v2\x19.quorate.snapshot.v1.NameR\x0fgivenIdentities\"I\n" +
 	"\x06Member\x12-\n" +
 	"\x04name\x18\x01 \x01(\v2\x19.quorate.snapshot.v1.NameR\x04name\x12\x10\n" +
 	"\x03oid\x18\x02 \x01(\rR\x03oid\"P\n" +
@@ -1660,27 +1670,28 @@ var file_snapshot_proto_depIdxs = []int32{
 	13, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
 	4,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
 	3,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
-	7,  // 12: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 13: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 14: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 15: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 16: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
-	7,  // 17: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
-	0,  // 18: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
-	7,  // 19: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
-	1,  // 20: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
-	14, // 21: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
-	16, // 22: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
-	18, // 23: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
-	2,  // 24: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
-	15, // 25: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
-	17, // 26: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
-	19, // 27: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
-	24, // [24:28] is the sub-list for method output_type
-	20, // [20:24] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	7,  // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
+	7,  // 13: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 14: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 15: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 16: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
+	7,  // 17: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
+	7,  // 18: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
+	0,  // 19: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
+	7,  // 20: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
+	1,  // 21: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
+	14, // 22: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
+	16, // 23: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
+	18, // 24: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
+	2,  // 25: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
+	15, // 26: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
+	17, // 27: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
+	19, // 28: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
+	25, // [25:29] is the sub-list for method output_type
+	21, // [21:25] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }

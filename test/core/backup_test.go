@@ -33,6 +33,11 @@ func TestBackupAndWipe(t *testing.T) {
 	}
 	c.finish()
 	c.compareRegions()
+	const marked = `SELECT tginitdeferred FROM pg_trigger WHERE tgname = 'quorate_fence' AND tgrelid = '"Tenant A".words'::regclass`
+	var given bool
+	if err := c.session(c.DSN(wiped)).QueryRow(t.Context(), marked).Scan(&given); err != nil || !given {
+		t.Errorf("the seeded region does not know that the replica identity of a table without a key is Quorate's: %v", err)
+	}
 
 	c.Backup(false)
 	spare := cluster.Spare(t)
