@@ -67,7 +67,7 @@ var changes = []change{
 		name:  "transaction_ids",
 		query: "SELECT '--transaction-id ' || next FROM pg_snapshot_xmax(pg_current_snapshot()) x, LATERAL (SELECT x::text::numeric) n (next) WHERE next > 1e7",
 		text:  "no other region can lead until its server has reached this one's transaction id, which takes about two hours for each billion transaction ids unless it is given",
-		mend:  "give that option to quorate init --start, or to quorate set-counter, on each new server; quorate join needs none",
+		mend:  "give that option to quorate init --start, or to quorate set-counter, on each new server; quorate join --start finds it by itself",
 	},
 }
 
