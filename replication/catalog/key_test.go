@@ -2,7 +2,11 @@ package catalog_test
 
 import (
 	"bytes"
+	"strings"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
@@ -54,4 +58,36 @@ func TestKeyIsHiddenAndReplaced(t *testing.T) {
 	if later := query[uint64](t, client, "SELECT pg_current_xact_id()::text::bigint"); keys.Authentic(later, before) || !keys.Authentic(later, after) {
 		t.Error("in a later transaction the new key must count, and only that")
 	}
+
+	// A lock leaves a committed xmax behind too.
+	postgrestest.Exec(t, own, "BEGIN READ WRITE", "SELECT FROM quorate.identity FOR UPDATE", "COMMIT")
+	postgrestest.Exec(t, stale, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", "CREATE TABLE fresh ()", "COMMIT")
+
+	// A plan shows the bytes of a constant as numbers. These look the same whether char has a sign or not.
+	postgrestest.Exec(t, own, "BEGIN READ WRITE", `UPDATE quorate.identity SET ddl_key = '\x01020305080d1522'`, "COMMIT")
+	const shown = " 1 2 3 5 8 13 21 34 "
+	if !strings.Contains(plansOf(t, s.DSN("one"), `SELECT '\x01020305080d1522'::bytea`), shown) {
+		t.Fatal("a plan does not show a constant as expected")
+	}
+	if strings.Contains(plansOf(t, s.DSN("one"), "CREATE TABLE planned ()"), shown) {
+		t.Error("the plans of a schema change show the key")
+	}
+}
+
+// plansOf returns what debug_print_plan tells a new session about a command, with single spaces.
+func plansOf(t *testing.T, dsn, command string) string {
+	t.Helper()
+	config, err := pgx.ParseConfig(dsn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var words []string
+	config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { words = append(words, strings.Fields(n.Detail)...) }
+	conn, err := pgx.ConnectConfig(ctx(t), config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(ctx(t))
+	postgrestest.Exec(t, conn, "SET log_min_messages = fatal", "SET client_min_messages = log", "SET debug_print_plan = on", command)
+	return strings.Join(words, " ")
 }

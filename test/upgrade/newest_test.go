@@ -11,7 +11,8 @@ import (
 
 // A cluster of the newest release has a backup store and a replication slot, and is upgraded
 // region by region. The subscriber gets each row once, whichever version serves the slot, and an
-// image of the released programs is restored with the log of both versions.
+// image of the released programs is restored with the log of both versions. Each region
+// replaces the key that the released programs left readable.
 //
 // The released programs get no command on roles, which they cannot confirm on PostgreSQL 15.20.
 func TestUpgradeOfTheNewestRelease(t *testing.T) {
@@ -35,11 +36,15 @@ func TestUpgradeOfTheNewestRelease(t *testing.T) {
 	r.says("stored image", "backup", "now")
 
 	for _, region := range append(r.Others(r.Leader()), r.Leader()) {
+		exposed := r.keyOf(ctx, region, "pg_read_all_data")
 		r.upgrade(ctx, region)
 		r.Eventually(time.Minute, region+" to lead", func(ctx context.Context) error { return r.run(ctx, "leader", "transfer", "--to", region) })
 		r.writers.AwaitProgress(t, 20, time.Minute)
 		r.check(region + " upgraded")
 		r.writers.Quietly(subscriber.AwaitEqual)
+		if key := r.keyOf(ctx, region, "NONE"); exposed == "" || key == exposed || r.keyOf(ctx, region, "pg_read_all_data") != "" {
+			t.Errorf("%s must have a new key, which pg_read_all_data cannot read", region)
+		}
 	}
 	r.LoadAwkward(r.DSN(r.Leader()), awkward.Few) // the released programs cannot fail over with it
 	r.writers.Stop()
@@ -50,4 +55,19 @@ func TestUpgradeOfTheNewestRelease(t *testing.T) {
 	if err := r.run(ctx, "backup", "verify"); err != nil { // objects without links, and then with them
 		t.Error(err)
 	}
+}
+
+// keyOf returns a digest of the key of a region's messages; empty if the role cannot read the key.
+func (r *rolling) keyOf(ctx context.Context, region, role string) (digest string) {
+	r.t.Helper()
+	conn := r.Connect(region)
+	defer conn.Close(ctx)
+	_, err := conn.Exec(ctx, "SET ROLE "+role)
+	if err == nil {
+		err = conn.QueryRow(ctx, "SELECT coalesce(max(md5(ddl_key)), '') FROM quorate.identity").Scan(&digest)
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return digest
 }

@@ -212,7 +212,8 @@ END $$;
 -- authenticated with a key that only this database has, because any user can send
 -- messages.
 CREATE OR REPLACE FUNCTION quorate.send(prefix text, content text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET debug_print_plan = off AS $$ -- every role may turn it on, and a plan has the values of variables
 DECLARE
     signer   CONSTANT bigint := pg_current_xact_id()::text; -- before the key is read: see quorate.former_key
     key      bytea;

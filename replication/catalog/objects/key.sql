@@ -17,12 +17,14 @@ DO $$ BEGIN
 END $$;
 SELECT quorate.guard_by('quorate.former_key', 'quorate.admit_ours()');
 
--- refuse_replaced_key fails if the transaction that has replaced the identity which a snapshot shows has committed.
--- replacer has the low 32 bits of its id.
+-- refuse_replaced_key fails if the row of identity that the snapshot shows has been replaced since. replacer is the
+-- row's xmax. A transaction that the snapshot shows has only locked the row.
 CREATE OR REPLACE FUNCTION quorate.refuse_replaced_key(signer bigint, replacer bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    whole CONSTANT xid8 := (signer + ((replacer - signer + 2147483648) & 4294967295) - 2147483648)::text; -- with its epoch
 BEGIN
-    IF pg_xact_status((signer + ((replacer - signer + 2147483648) & 4294967295) - 2147483648)::text::xid8) = 'committed' THEN
+    IF NOT pg_visible_in_snapshot(whole, pg_current_snapshot()) AND pg_xact_status(whole) = 'committed' THEN
         RAISE EXCEPTION USING ERRCODE = '40001', MESSAGE = 'could not serialize access due to a concurrent upgrade of Quorate',
             HINT = 'Run the transaction again.';
     END IF;
