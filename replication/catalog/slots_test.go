@@ -20,6 +20,7 @@ func TestNothingLastingDependsOnStandIns(t *testing.T) {
 	postgrestest.Exec(t, client, "SET search_path = public, pg_quorate_slots, pg_catalog", "CREATE TABLE t (at pg_lsn)")
 	for _, statement := range []string{
 		"CREATE VIEW v AS SELECT slot_name FROM pg_replication_slots",
+		`CREATE VIEW "not on pg_temp.v" AS SELECT slot_name FROM pg_replication_slots`,
 		"CREATE MATERIALIZED VIEW v AS SELECT slot_name FROM pg_replication_slots",
 		"CREATE TABLE u (at pg_lsn DEFAULT pg_current_wal_lsn())",
 		"CREATE TABLE u (slots pg_replication_slots[])",
@@ -33,6 +34,7 @@ func TestNothingLastingDependsOnStandIns(t *testing.T) {
 		refused(t, client, "0A000", statement)
 	}
 	postgrestest.Exec(t, client, "CREATE TEMP VIEW fleeting AS TABLE pg_replication_slots; CREATE VIEW lag AS SELECT name, behind_slots FROM quorate.slots",
+		"CREATE TEMP TABLE noted (at pg_lsn DEFAULT pg_current_wal_lsn() CHECK (at <= pg_current_wal_lsn()))",
 		"CREATE TABLE copied AS SELECT slot_name FROM pg_replication_slots", "CREATE FUNCTION f() RETURNS pg_lsn LANGUAGE plpgsql AS 'BEGIN RETURN pg_current_wal_lsn(); END'")
 
 	// What an earlier version has permitted survives an upgrade, and stops no command.

@@ -35,7 +35,8 @@ REVOKE ALL ON FUNCTION quorate.write_slot_answers(jsonb) FROM PUBLIC;
 CREATE OR REPLACE FUNCTION quorate.slot_answer(ticket text) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    lines  CONSTANT text := pg_read_file('pg_stat_tmp/quorate_slot_answers', 0, 64 << 20, true);
+    path   CONSTANT text := 'pg_stat_tmp/quorate_slot_answers';
+    lines  CONSTANT text := pg_read_file(path, 0, (pg_stat_file(path, true)).size, true);
     line   CONSTANT text := split_part(split_part(lines, encode(sha256(convert_to(ticket, 'UTF8')), 'hex') || ' ', 2), chr(10), 1);
     answer bytea;
 BEGIN
@@ -63,7 +64,8 @@ BEGIN
                            JOIN pg_class c ON c.oid = s.objid AND s.classid = 'pg_class'::regclass JOIN pg_type t ON t.oid = c.reltype) o,
                LATERAL (SELECT * FROM pg_depend d WHERE d.refclassid = o.classid AND d.refobjid = o.objid AND d.deptype = 'n' AND age(d.xmin) <= 0 OFFSET 0) d)
     SELECT pg_describe_object(u.classid, u.objid, u.objsubid), pg_describe_object(u.refclassid, u.refobjid, 0) INTO lasting, stand_in
-      FROM uses u WHERE (pg_identify_object(u.classid, u.objid, u.objsubid)).identity !~ '(^| )pg_(temp(_[0-9]+)?|quorate_slots)[.]' LIMIT 1;
+      FROM uses u, pg_identify_object(u.classid, u.objid, u.objsubid) i -- a rule, a policy or a default is "… on" or "for" its relation
+     WHERE regexp_replace(i.identity, '"[^"]*"', '', 'g') !~ '(^| on |^for )pg_(temp(_[0-9]+)?|quorate_slots)[.]' LIMIT 1;
     IF FOUND THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s: %s would depend on %s, which no dump has', tag, lasting, stand_in),
             HINT = 'Use the view quorate.slots, qualify the name with pg_catalog, or use it in the body of a PL/pgSQL function.';
