@@ -2,6 +2,7 @@ package walsend
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -13,6 +14,8 @@ const (
 	spansMax = 10_000
 	// completeWithin bounds the reading that is left when a stream ends.
 	completeWithin = time.Minute
+	// completeStep is after how many slots that reading confirms what it has reached.
+	completeStep = 10_000
 )
 
 // progress turns what a consumer reports into confirmed positions.
@@ -105,9 +108,19 @@ func (p *progress) complete(ctx context.Context, source feed.Source) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completeWithin)
 	defer cancel()
-	at, err := Advance(ctx, source, p.confirmed, p.flushed)
-	if err == nil && at.Slot > p.confirmed.Slot {
-		p.confirm(at)
+	for to := p.confirmed.Slot; to < p.flushed; {
+		to = min(to+completeStep, p.flushed)
+		at, err := Advance(ctx, source, p.confirmed, to)
+		if errors.Is(err, context.DeadlineExceeded) {
+			return errorf(codeLimitExceeded, "the replication slot has reached only %s of the confirmed %s within %s", End(p.confirmed.Slot), End(p.flushed), completeWithin).
+				hint("Start the stream again, and confirm the position again.")
+		} else if err != nil {
+			return err
+		}
+		if at.Slot > p.confirmed.Slot {
+			p.confirmed = at
+			p.confirm(at)
+		}
 	}
-	return err
+	return nil
 }

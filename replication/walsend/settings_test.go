@@ -24,10 +24,10 @@ func TestValuesFollowTheSessionsSettings(t *testing.T) {
 		`CREATE TABLE t (day date PRIMARY KEY, plain timestamp(3), at timestamptz, ats timestamptz[], m moment, ms moment[], during tstzrange, days datemultirange,
 			lasts interval, raw bytea, price money, f float8, small float4[], boxes box[], note text)`, "ALTER TABLE t REPLICA IDENTITY FULL",
 		"CREATE PUBLICATION p FOR TABLE t WHERE (day <> '2024-03-05')", "CREATE PUBLICATION composite FOR TABLE visits")
-	p.exec(`INSERT INTO t SELECT '2024-03-04'::date + i, at, at, ARRAY[[at, NULL], ['infinity', '0044-03-15 12:00+00 BC']], at, ARRAY[at]::moment[], tstzrange(at, NULL), '{[2024-01-02,2024-02-01)}',
+	p.exec(`INSERT INTO t SELECT '2024-03-04'::date + 2 * i, at, at, ARRAY[[at, NULL], ['infinity', '0044-03-15 12:00+00 BC']]::timestamptz[], at, ARRAY[at]::moment[], tstzrange(at, NULL), '{[2024-01-02,2024-02-01)}',
 		'-1 day 2 hours'::interval * i, '\x415c00', 15 * i, i / 3.0, '{0.1234567}', '{(0.1234567890123,1),(0,0);(2,2),(1,1)}', at
 		FROM generate_series(0, 3) i, CAST('2024-03-04 23:30:00.12+00'::timestamptz + i * interval '60 days' AS timestamptz) at`,
-		"UPDATE t SET day = day + 1, raw = NULL WHERE day < '2024-03-05' OR day = '2024-03-07'; DELETE FROM t WHERE day = '2024-03-06'", "INSERT INTO visits VALUES (ROW('2024-03-04'))")
+		"UPDATE t SET day = day + 1, raw = NULL WHERE day < '2024-03-05' OR day = '2024-03-10'; DELETE FROM t WHERE day = '2024-03-06'; UPDATE t SET day = day - 2 WHERE day = '2024-03-05'", "INSERT INTO visits VALUES (ROW('2024-03-04'))")
 	p.capture()
 	choices := map[string][]string{
 		"DateStyle": {"ISO, DMY", "SQL, DMY", "German", "Postgres, MDY"}, "TimeZone": {"UTC", "GMT", "Asia/Tokyo", "Europe/London"},

@@ -22,7 +22,8 @@ func TestStream(t *testing.T) {
 	p.exec("INSERT INTO t VALUES (0)", "CREATE TABLE u ()", "INSERT INTO t SELECT i, 'some text' FROM generate_series(1, 70000) i")
 	p.capture()
 	first, ddl, large := p.log.items[0].Slot, p.log.items[1].Slot, p.log.items[2]
-	all, firstFragment := start(0, false, "p"), p.log.pieces[0].Slot
+	beginning := func(item feed.Item) uint64 { return item.Slot - uint64(item.Payload.Fragment) } // the schema change may have fragments too
+	all, firstFragment := start(0, false, "p"), beginning(large)
 
 	t.Run("a large transaction is read as the consumer takes it, and no keepalive names it before", func(t *testing.T) {
 		var read atomic.Int64
@@ -80,7 +81,7 @@ func TestStream(t *testing.T) {
 			t.Fatalf("%d confirmations, %v", len(confirmed), err)
 		}
 		before, after, last := <-confirmed, <-confirmed, <-confirmed
-		if before.Slot != ddl-1 || after.Slot != ddl || last.Slot != p.log.last {
+		if before.Slot != beginning(p.log.items[1])-1 || after.Slot != ddl || last.Slot != p.log.last {
 			t.Errorf("confirmed slots %d, %d, %d", before.Slot, after.Slot, last.Slot)
 		}
 		if before.Facts != p.from.Facts || last.Facts != after.Facts || !bytes.Equal(after.Facts.Encode(), p.facts().Encode()) {
@@ -128,6 +129,20 @@ func TestStream(t *testing.T) {
 		c.report(End(large.Slot))
 		if err := c.finish(); err != nil || confirmed.Slot != large.Slot || !bytes.Equal(confirmed.Facts.Encode(), p.facts().Encode()) {
 			t.Errorf("confirmed slot %d, %v; want %d with its facts", confirmed.Slot, err, large.Slot)
+		}
+	})
+
+	t.Run("a backlog that takes too long is let go in part", func(t *testing.T) {
+		var confirmed Position
+		pending := &progress{confirm: func(at Position) { confirmed = at }, confirmed: Position{Facts: p.from.Facts}, flushed: 3 * completeStep}
+		err := pending.complete(t.Context(), sourceFunc(func(_ context.Context, from uint64) (feed.Batch, error) {
+			if from > 2*completeStep {
+				return feed.Batch{}, context.DeadlineExceeded
+			}
+			return feed.Batch{Next: from + 100}, nil
+		}))
+		if requireCode(t, err, codeLimitExceeded); confirmed.Slot != 2*completeStep {
+			t.Errorf("confirmed slot %d; want %d", confirmed.Slot, 2*completeStep)
 		}
 	})
 
