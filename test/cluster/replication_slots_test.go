@@ -186,6 +186,7 @@ func TestReplicationSlots(t *testing.T) {
 		t.Error("the stream repeats a row of the snapshot")
 	}
 	wantCode(t, "a second consumer", startStream(t.Context(), other, "shop", 0), "55006")
+	wantRow(t, direct.PgConn(), "SELECT s.name, a.usename FROM quorate.slots s JOIN pg_stat_activity a ON a.pid = s.active_pid", "shop|copier")
 	if out, err := c.Paxosctl("slot", "drop", "shop"); err == nil || !strings.Contains(out, "--force") {
 		t.Errorf("drop a slot that is in use: %v\n%s", err, out)
 	}

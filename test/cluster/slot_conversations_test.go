@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -99,5 +100,17 @@ func (c *Cluster) requireAnswersOfAWalsender(t *testing.T, region string) {
 	// What is not imitated is refused.
 	wantRefusal(t, ours, "SELECT pg_logical_emit_message(false, 'app', 'outside')", "0A000")
 	wantRefusal(t, ours, "SELECT * FROM pg_logical_slot_peek_binary_changes('shop', NULL, NULL, 'proto_version', '1')", "0A000")
-	wantRow(t, ours, "SELECT emitted BETWEEN (SELECT max(confirmed_flush_lsn) FROM pg_replication_slots) AND pg_current_wal_lsn() FROM pg_logical_emit_message(true, 'app', 'within') emitted", "t")
+
+	// The position of a message lies after the commits before it, and before its own.
+	var positions []pglogrepl.LSN
+	for _, call := range []string{"pg_current_wal_lsn()", "pg_logical_emit_message(true, 'app', 'within')", "pg_current_wal_lsn()"} {
+		result, err := askLSNs(t.Context(), ours, "SELECT "+call)
+		if err != nil {
+			t.Fatal(err)
+		}
+		positions = append(positions, result...)
+	}
+	if positions[0] > positions[1] || positions[1] >= positions[2] {
+		t.Errorf("before, of and after a message the positions are %s", positions)
+	}
 }

@@ -25,6 +25,45 @@ func askLSNs(ctx context.Context, conn *pgconn.PgConn, sql string) ([]pglogrepl.
 	return lsns, err
 }
 
+// currentPositions returns pg_current_wal_lsn() of a role, asked where main is led and where a shard is.
+func (c *Cluster) currentPositions(t *testing.T, role, shard string) (positions []pglogrepl.LSN) {
+	t.Helper()
+	for _, options := range []string{"", "&options=-cquorate.shard%3D" + shard} {
+		conn, err := pgconn.Connect(t.Context(), c.ConsumerDSN(role)+options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close(t.Context())
+		current, err := askLSNs(t.Context(), conn, "SELECT pg_current_wal_lsn()")
+		if err != nil {
+			t.Fatal(err)
+		}
+		positions = append(positions, current...)
+	}
+	return positions
+}
+
+// requireReached checks positions that were asked for after a commit, which a stream has just sent: none is below its
+// end, and keepalives get to all.
+func requireReached(t *testing.T, stream *pgconn.PgConn, end pglogrepl.LSN, positions []pglogrepl.LSN) {
+	t.Helper()
+	if slices.Min(positions) < end {
+		t.Errorf("the current positions were %s after the commit at %s", positions, end)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for end < slices.Max(positions) {
+		m, err := stream.ReceiveMessage(ctx)
+		if err != nil {
+			t.Fatalf("the stream stays at %s, and the current positions were %s: %v", end, positions, err)
+		}
+		if data, ok := m.(*pgproto3.CopyData); ok && data.Data[0] == pglogrepl.PrimaryKeepaliveMessageByteID {
+			keepalive, _ := pglogrepl.ParsePrimaryKeepaliveMessage(data.Data[1:])
+			end = keepalive.ServerWALEnd
+		}
+	}
+}
+
 // positionProbe is what a session has seen after the transaction with a number was acknowledged.
 type positionProbe struct {
 	number  int

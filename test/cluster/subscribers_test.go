@@ -295,7 +295,9 @@ func TestSubscriberOfAShard(t *testing.T) {
 	}
 	inEU.Stop()
 	c.Exec(c.Others(leader)[0], "INSERT INTO eu.appended VALUES (63, 424242)")
-	receiveUntil(t, conn, "424242")
+	current := c.currentPositions(t, "eu_copier", "eu")
+	_, end := receiveUntil(t, conn, "424242")
+	requireReached(t, conn, end, current)
 	conn.Close(t.Context())
 
 	// A publication that is created while the shard is apart is in no log that its slots read.
@@ -304,10 +306,12 @@ func TestSubscriberOfAShard(t *testing.T) {
 	c.Exec(c.Leader(), "CREATE PUBLICATION unseen")
 	c.ctl("shard", "fold", "eu")
 	c.Exec(c.Leader(), "ALTER PUBLICATION unseen ADD TABLE eu.appended", "INSERT INTO eu.appended VALUES (63, 434343)")
+	current = c.currentPositions(t, "eu_copier", "eu")
 	if err := startStreamOf(t.Context(), conn, "later", 0, "unseen"); err != nil {
 		t.Fatal(err)
 	}
-	receiveUntil(t, conn, "434343")
+	_, end = receiveUntil(t, conn, "434343")
+	requireReached(t, conn, end, current)
 
 	c.refuses("replication slot rest", "shard", "create", "asia", "--schema", "asia", "--leader", leader)
 	c.refuses("replication slot rest", "shard", "move", "asia", "--to", "eu")
