@@ -36,36 +36,50 @@ type program struct {
 	rows map[string]int // how often it has printed each line
 }
 
-func start(t *testing.T, name string, repeats bool, args ...string) *program {
+// start runs a program until the test ends. If again is set, the program is started again whenever it has ended.
+func (p *program) start(t *testing.T, again bool, args ...string) *program {
 	t.Helper()
-	p := &program{name: name, repeats: repeats, log: filepath.Join(t.TempDir(), "log"), rows: map[string]int{}}
+	p.log, p.rows = filepath.Join(t.TempDir(), "log"), map[string]int{}
+	if _, err := exec.LookPath(args[0]); err != nil {
+		t.Fatalf("%s: %v: %s", p.name, err, setUp)
+	}
 	log, err := os.Create(p.log)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer log.Close()
-	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer log.Close()
+		for first := true; t.Context().Err() == nil && (first || again); first = false {
+			fmt.Fprintln(log, "it has ended:", p.run(t.Context(), log, args))
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
+	t.Cleanup(running.Wait)
+	return p
+}
+
+func (p *program) run(ctx context.Context, log *os.File, args []string) error {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Stderr = log
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
 	if err != nil {
-		t.Fatalf("%s: %v: %s", name, err, setUp)
+		return err
 	}
-	var reading sync.WaitGroup
-	reading.Go(func() {
-		for lines := bufio.NewScanner(out); lines.Scan(); {
-			p.mu.Lock()
-			p.rows[lines.Text()]++
-			p.mu.Unlock()
-		}
-	})
-	t.Cleanup(func() {
-		reading.Wait()
-		_ = cmd.Wait() // it was killed
-	})
-	return p
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		p.mu.Lock()
+		p.rows[lines.Text()]++
+		p.mu.Unlock()
+	}
+	return cmd.Wait()
+}
+
+func start(t *testing.T, name string, repeats bool, args ...string) *program {
+	t.Helper()
+	return (&program{name: name, repeats: repeats}).start(t, false, args...)
 }
 
 // await waits until the program has printed all these lines.
@@ -111,6 +125,15 @@ func python(t *testing.T) string {
 	return ""
 }
 
+func installModules(t *testing.T) {
+	t.Helper()
+	if _, err := os.Stat("node_modules/pgwire"); err != nil {
+		if out, err := exec.Command("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund").CombinedOutput(); err != nil {
+			t.Fatalf("npm ci: %v\n%s", err, out)
+		}
+	}
+}
+
 // subscribe returns a subscriber of each major version that this machine has or can fetch.
 func subscribe(t *testing.T, c *cluster.Cluster) (subscribers []*cluster.Subscriber) {
 	t.Helper()
@@ -145,11 +168,7 @@ func subscribe(t *testing.T, c *cluster.Cluster) (subscribers []*cluster.Subscri
 // region, and a large transaction.
 func TestConsumers(t *testing.T) {
 	postgrestest.SkipIfShort(t)
-	if _, err := os.Stat("node_modules/.package-lock.json"); err != nil {
-		if out, err := exec.Command("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund").CombinedOutput(); err != nil {
-			t.Fatalf("npm ci: %v\n%s", err, out)
-		}
-	}
+	installModules(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3})
 	first := c.Leader()
 	second, beside := c.Others(first)[0], c.Others(first)[1]
@@ -167,6 +186,61 @@ func TestConsumers(t *testing.T) {
 		start(t, "pg-logical-replication", true, "node", "consumer.mjs", c.ConsumerDSN("copier", beside)),
 	}
 	subscribers := subscribe(t, c)
+	rows := disturb(t, c, writers, programs, func() {
+		for _, s := range subscribers {
+			s.AwaitCopies()
+		}
+	})
+	for _, p := range programs {
+		p.requireExactly(t, rows)
+	}
+	for _, s := range subscribers {
+		s.AwaitEqual()
+	}
+}
+
+// TestConsumersThatRestart has programs that store their position, and that end at each failure and once within the
+// large transaction.
+func TestConsumersThatRestart(t *testing.T) {
+	postgrestest.SkipIfShort(t)
+	installModules(t)
+	conduit := filepath.Join(t.TempDir(), "conduit")
+	if out, err := exec.Command("go", "-C", "conduit", "build", "-o", conduit).CombinedOutput(); err != nil {
+		t.Fatalf("build Conduit's connector: %v\n%s", err, out)
+	}
+	c := cluster.Start(t, cluster.Options{Regions: 3})
+	first := c.Leader()
+	cluster.AppenderSchema(c, first)
+	c.AllowSlots("copier", "--tables", "by-name")
+	// Conduit needs a key of one column, and tries to create the publication.
+	c.Exec(first, "ALTER TABLE appended DROP CONSTRAINT appended_pkey, ADD UNIQUE (client, number), ADD id bigserial PRIMARY KEY",
+		"CREATE PUBLICATION shop FOR TABLE appended", "GRANT CREATE ON DATABASE app TO copier")
+	keepRunning := func(name string, args ...string) *program {
+		p := (&program{name: name}).start(t, true, append(args, t.TempDir())...)
+		p.await(t, "ready")
+		return p
+	}
+	programs := []*program{
+		keepRunning("pgwire", "node", "pgwire.mjs", c.ConsumerDSN("copier", c.Others(first)[1])),
+		keepRunning("pg_recvlogical", "python3", "recvlogical.py", c.ConsumerDSN("copier")),
+	}
+	writers := cluster.StartAppender(c, 1)
+	defer writers.Stop()
+	writers.AwaitProgress(t, 20, time.Minute)
+	programs = append(programs, keepRunning("Conduit", conduit, c.ConsumerDSN("copier"))) // it copies the table first
+
+	rows := disturb(t, c, writers, programs, func() {})
+	for _, p := range programs {
+		p.requireExactly(t, append(rows, "interrupted"))
+	}
+}
+
+// disturb hands leadership to the first follower, kills that region, and writes a large transaction. The programs must
+// go on after each step. awaitCopies is called before the first. disturb returns the rows of table appended.
+func disturb(t *testing.T, c *cluster.Cluster, writers *cluster.Appender, programs []*program, awaitCopies func()) []string {
+	t.Helper()
+	first := c.Leader()
+	second, beside := c.Others(first)[0], c.Others(first)[1]
 	markers := 0
 	goOn := func(leader string) {
 		t.Helper()
@@ -179,9 +253,7 @@ func TestConsumers(t *testing.T) {
 	}
 	goOn(first)
 	goOn(first) // the first marker may have been in a snapshot
-	for _, s := range subscribers {
-		s.AwaitCopies()
-	}
+	awaitCopies()
 
 	c.Eventually(time.Minute, "a transfer", func(ctx context.Context) error {
 		if out, err := exec.CommandContext(ctx, filepath.Join(cluster.Binaries(t), "paxosctl"), "leader", "transfer", "--to", second, "--dir", c.Dir).CombinedOutput(); err != nil {
@@ -202,10 +274,5 @@ func TestConsumers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range programs {
-		p.requireExactly(t, rows)
-	}
-	for _, s := range subscribers {
-		s.AwaitEqual()
-	}
+	return rows
 }
