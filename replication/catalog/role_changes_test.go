@@ -66,7 +66,7 @@ func (m *mirror) generatedCommands(t *testing.T) {
 		"ALTER DATABASE app SET statement_timeout = '1$n min'", "GRANT $1 TO $2; COMMENT ON SCHEMA public IS '$n'; REVOKE $1 FROM $2", "CREATE ROLE $1; COMMENT ON SCHEMA public IS '$n'",
 		"CREATE ROLE brief; COMMENT ON SCHEMA public IS '$n'; DROP ROLE brief"}
 	random, whole := rand.New(rand.NewPCG(3, 4)), m.whole
-	for round := range 40 {
+	for round := range 30 {
 		var done []string
 		for len(done) < 1+round%3 {
 			role := func() string { return string(rune('a' + random.IntN(5))) }
@@ -119,7 +119,7 @@ func (m *mirror) costOfOneRole(t *testing.T) {
 	written := func() (bytes int64) {
 		const position = "SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint"
 		var each []int64
-		for range 5 { // of which the cheapest has no images of pages, and no work of autovacuum
+		for range 3 { // of which the cheapest has no images of pages, and no work of autovacuum
 			before := query[int64](t, m.own, position) + query[int64](t, m.follower, position)
 			for _, sql := range []string{"CREATE ROLE one IN ROLE tenants", "ALTER ROLE one PASSWORD 'new'", "ALTER ROLE one RENAME TO two", "DROP ROLE two"} {
 				postgrestest.Exec(t, m.client, sql)

@@ -149,7 +149,7 @@ func (c *Cluster) endSessions(region string) {
 }
 
 // A leader without a quorum has COMMITs waiting when its server crashes. After that the
-// server shows their rows, but no client can write there before the outcome of these
+// server shows their rows, but its gateway does not, and no client can write there before the outcome of these
 // transactions is known.
 func crashedWithoutQuorum(t *testing.T, c *Cluster) {
 	leader := c.Leader()
@@ -191,6 +191,18 @@ func crashedWithoutQuorum(t *testing.T, c *Cluster) {
 	conn := c.Connect(leader)
 	if _, err := conn.Exec(ctx, "INSERT INTO waited VALUES (100)"); !Refused(err) {
 		t.Errorf("a write after the crash gave %v, want the fence's refusal", err)
+	}
+	shown := func(level string, within time.Duration) (int, error) {
+		ctx, cancel := context.WithTimeout(ctx, within)
+		defer cancel()
+		return queryIn[int](ctx, c.GatewayAt(leader, "gateway_read", level), "SELECT count(*)::int FROM waited")
+	}
+	c.Eventually(30*time.Second, "the gateway's answer to a reader who takes the risk", func(context.Context) error {
+		_, err := shown("unconfirmed", 5*time.Second)
+		return err
+	})
+	if n, err := shown("", time.Second); err == nil {
+		t.Errorf("the gateway shows %d rows that no majority has", n)
 	}
 	for _, r := range others {
 		c.StartAgain(r)
