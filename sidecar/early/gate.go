@@ -141,14 +141,11 @@ func (g *gate) holds(kind byte, head []byte) bool {
 // mayHaveData reports whether a message may tell anything of the database. The notices that do not are
 // those for the gateway, and the last words of a server that crashes.
 func mayHaveData(kind byte, head []byte) bool {
-	switch kind {
-	case errorResponse:
-		return string(field(head, 'V')) != "FATAL"
-	case noticeResponse:
+	if kind == noticeResponse {
 		code := field(head, 'C')
 		return !bytes.HasPrefix(code, []byte("QU00")) && !bytes.HasPrefix(code, []byte("57P0"))
 	}
-	return true
+	return kind != errorResponse || string(field(head, 'V')) != "FATAL"
 }
 
 // passed takes a message that leaves.
