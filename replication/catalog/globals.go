@@ -34,16 +34,21 @@ func GlobalsChanged(ctx context.Context, conn *pgx.Conn) (changed bool, err erro
 // before the image had recorded: if the leader has dropped one in the meantime, the next
 // State drops it here.
 func KeepGlobals(ctx context.Context, conn globals.Conn, brought globals.State, earlier []string) (AppliedGlobals, error) {
-	return keepGlobals(ctx, conn, brought, earlier, nil)
+	return keepGlobals(ctx, conn, brought, globals.Known{Roles: earlier})
 }
 
-func keepGlobals(ctx context.Context, conn globals.Conn, applied globals.State, moreRoles, moreEventTriggers []string) (AppliedGlobals, error) {
+// keepGlobals records the roles and event triggers of a State, and the known ones. The result has only the
+// roles of known.Changed, unless that is nil.
+func keepGlobals(ctx context.Context, conn globals.Conn, applied globals.State, known globals.Known) (AppliedGlobals, error) {
 	now := AppliedGlobals{State: applied}
 	roles, eventTriggers := applied.Names()
-	if _, err := conn.Exec(ctx, "SELECT quorate.keep_globals($1, $2)", append(roles, moreRoles...), append(eventTriggers, moreEventTriggers...)); err != nil {
+	if known.Changed != nil {
+		roles = slices.DeleteFunc(roles, func(role string) bool { return !slices.Contains(known.Changed, role) })
+	}
+	if _, err := conn.Exec(ctx, "SELECT quorate.keep_globals_of($1, $2, $3)", append(roles, known.Roles...), append(eventTriggers, known.EventTriggers...), known.Changed); err != nil {
 		return now, fmt.Errorf("record which roles are replicated: %w", err)
 	}
-	if err := conn.QueryRow(ctx, "SELECT g.mark, "+present+" FROM quorate.globals g").Scan(&now.Mark, &now.Roles, &now.EventTriggers); err != nil {
+	if err := conn.QueryRow(ctx, "SELECT g.mark, "+present+" FROM quorate.globals g", known.Changed).Scan(&now.Mark, &now.Roles, &now.EventTriggers); err != nil {
 		return now, fmt.Errorf("read which roles are replicated: %w", err)
 	}
 	return now, nil
@@ -92,9 +97,13 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	var now AppliedGlobals
 	var recorded map[uint32]string
 	known := globals.Known{PutAside: created}
-	var untouched bool // since the last State was sent or applied
-	err := conn.QueryRow(ctx, "SELECT coalesce(g.mark, 0), g.mark IS NOT DISTINCT FROM quorate.globals_mark(), quorate.recorded_roles(), g.event_triggers, "+present+" FROM quorate.globals g").
-		Scan(&now.Mark, &untouched, &recorded, &known.EventTriggers, &now.Roles, &now.EventTriggers)
+	var err error
+	if known.Changed, err = onlyChanged(ctx, conn, want, before); err != nil {
+		return now, globals.Outcome{}, err
+	}
+	err = conn.QueryRow(ctx, `SELECT coalesce(g.mark, 0), (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(quorate.recorded_roles()) WHERE $1::text[] IS NULL OR value = ANY ($1)),
+		g.event_triggers, `+present+" FROM quorate.globals g", known.Changed).
+		Scan(&now.Mark, &recorded, &known.EventTriggers, &now.Roles, &now.EventTriggers)
 	if err != nil {
 		return now, globals.Outcome{}, fmt.Errorf("read which roles are replicated: %w", err)
 	}
@@ -127,9 +136,6 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 		if err != nil {
 			return now, globals.Outcome{}, err
 		}
-		if known.Before != nil && untouched && len(known.Failed) == 0 && earlier.SameDatabases(want) {
-			known.Changed = want.Only
-		}
 		want = earlier.With(want)
 	}
 	var given []givenHere
@@ -156,17 +162,41 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	want.Provisional = false                                                       // the last State of a transaction is complete
 	// What could not be dropped stays recorded, so that it is retried.
 	atFirst := now
-	now, err = keepGlobals(ctx, conn, want, known.Roles, known.EventTriggers)
+	now, err = keepGlobals(ctx, conn, want, known)
 	// What a session has created meanwhile must not pass for something that the server always had.
 	roles, triggers := want.Names()
 	maps.DeleteFunc(now.Roles, func(oid uint32, name string) bool { return atFirst.Roles[oid] == "" && !slices.Contains(roles, name) })
 	now.EventTriggers = slices.DeleteFunc(now.EventTriggers, func(name string) bool {
 		return !slices.Contains(atFirst.EventTriggers, name) && !slices.Contains(triggers, name)
 	})
+	if known.Changed != nil && err == nil {
+		for oid, name := range before.Roles {
+			if !slices.Contains(known.Changed, name) {
+				now.Roles[oid] = name
+			}
+		}
+	}
 	for _, p := range outcome.Problems {
 		now.Failed = append(now.Failed, p.What)
 	}
 	return now, outcome, err
+}
+
+// onlyChanged returns the roles of a partial State if the server is known to have all others as the leader
+// has them, and otherwise nil.
+func onlyChanged(ctx context.Context, conn globals.Conn, want globals.State, before *AppliedGlobals) ([]string, error) {
+	if want.Only == nil || before == nil || len(before.Failed) > 0 || !before.State.SameDatabases(want) {
+		return nil, nil
+	}
+	var untouched bool
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.globals g WHERE g.mark = $1 AND g.mark = quorate.globals_mark())", before.Mark).Scan(&untouched)
+	if err != nil {
+		return nil, fmt.Errorf("look whether roles or settings have changed: %w", err)
+	}
+	if !untouched {
+		return nil, nil
+	}
+	return want.Only, nil
 }
 
 // earlierGlobals returns the State that a partial one changes. If the State that was applied last is not known,
@@ -192,6 +222,6 @@ type givenHere struct {
 	Commands []string `json:"commands"`
 }
 
-// present selects all roles and event triggers of this server and database.
-const present = `(SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM pg_catalog.pg_authid a WHERE a.oid >= 16384),
+// present selects the event triggers of this database, and the roles of this server: all, or those that $1 names.
+const present = `(SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM pg_catalog.pg_authid a WHERE a.oid >= 16384 AND ($1::text[] IS NULL OR a.rolname = ANY ($1))),
 	ARRAY(SELECT e.evtname::text FROM pg_catalog.pg_event_trigger e WHERE e.evtname !~ '^[!~]quorate')`

@@ -61,7 +61,7 @@ func (m *mirror) remembers(t *testing.T, after string) {
 func (m *mirror) generatedCommands(t *testing.T) {
 	commands := []string{"CREATE ROLE $1", "CREATE ROLE $1 IN ROLE $2", "CREATE ROLE $1 ROLE $2", "DROP ROLE $1", "DROP ROLE $1; CREATE ROLE $1", "ALTER ROLE $1 RENAME TO $2",
 		"ALTER ROLE $1 RENAME TO x; ALTER ROLE $2 RENAME TO $1; ALTER ROLE x RENAME TO $2", "DROP ROLE $2; ALTER ROLE $1 RENAME TO $2", "ALTER ROLE $1 CONNECTION LIMIT $n",
-		"GRANT $1 TO $2", "REVOKE $1 FROM $2", "GRANT tenant7 TO $1", "GRANT $1 TO tenant8", "GRANT pg_monitor TO $1", "GRANT $1 TO pg_checkpoint", "COMMENT ON ROLE $1 IS '$n'",
+		"REVOKE tenant7 FROM $1", "GRANT TEMPORARY ON DATABASE app TO tenant6", "REVOKE TEMPORARY ON DATABASE app FROM tenant6", "GRANT $1 TO $2", "REVOKE $1 FROM $2", "GRANT tenant7 TO $1", "GRANT $1 TO tenant8", "GRANT pg_monitor TO $1", "GRANT $1 TO pg_checkpoint", "COMMENT ON ROLE $1 IS '$n'",
 		"ALTER ROLE $1 SET lock_timeout = $n", "ALTER ROLE $1 IN DATABASE postgres SET lock_timeout = $n", "ALTER ROLE $1 SET quorate.commit = early", "ALTER ROLE $1 RESET ALL",
 		"ALTER DATABASE app SET statement_timeout = '1$n min'", "GRANT $1 TO $2; COMMENT ON SCHEMA public IS '$n'; REVOKE $1 FROM $2", "CREATE ROLE $1; COMMENT ON SCHEMA public IS '$n'",
 		"CREATE ROLE brief; COMMENT ON SCHEMA public IS '$n'; DROP ROLE brief"}

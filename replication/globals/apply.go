@@ -22,7 +22,7 @@ type Known struct {
 	Failed   []string // the steps that failed when Before was applied: these differences were never removed
 	Renamed  []Change // roles of earlier States that were renamed on this server alone
 	PutAside bool     // a role that cannot be dropped loses its rights and its name; see application.putAside
-	// Changed, unless it is nil, names the only roles in which the server can differ from the State.
+	// Changed, unless it is nil, names the only roles in which the server can differ from the State. It needs Before.
 	Changed []string
 
 	Bootstrap     string   // the bootstrap superuser; read from the server
@@ -76,7 +76,7 @@ func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, er
 	}
 	a := &application{ctx: ctx, conn: conn, done: map[string]bool{}, failed: map[string]string{}}
 	if known.Changed != nil {
-		want, known.Before = a.compareOnly(known.Changed, want), nil // nothing was changed here alone
+		want, known.Before = a.compareOnly(known.Changed, *known.Before, want), nil // nothing was changed here alone
 	}
 	var strays []string
 	if !want.WithoutRoles {

@@ -50,11 +50,30 @@ func (s State) SameDatabases(other State) bool {
 }
 
 // compareOnly has the application compare only the roles with these names, and take the others to be
-// as wanted. It returns what is left to compare of want.
-func (a *application) compareOnly(names []string, want State) State {
+// as wanted. It returns what is left to compare of want. before is what the server has.
+func (a *application) compareOnly(names []string, before, want State) State {
 	only := setOf(names)
+	compared := func(role string) bool { return only[role] }
+	want = want.ofRoles(compared)
+	needed := setOf(slices.Concat(names, want.mentioned(), before.ofRoles(compared).mentioned()))
+	want.Roles = without(want.Roles, func(r Role) bool { return !needed[r.Name] && !r.Own })
 	a.only, a.others = slices.Clone(names), without(want.Roles, func(r Role) bool { return only[r.Name] })
-	return want.ofRoles(func(role string) bool { return only[role] })
+	return want
+}
+
+// mentioned returns the roles that s names outside Roles and the settings.
+func (s State) mentioned() []string {
+	roles := []string{s.Owner}
+	for _, m := range s.Memberships {
+		roles = append(roles, m.Role, deref(m.Grantor))
+	}
+	for _, p := range slices.Concat(s.Privileges, s.Parameters) {
+		roles = append(roles, p.Grantee, p.Grantor)
+	}
+	for _, e := range s.EventTriggers {
+		roles = append(roles, e.Owner)
+	}
+	return roles
 }
 
 // read returns the State of the server, as far as it is compared.

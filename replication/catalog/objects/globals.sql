@@ -371,6 +371,9 @@ BEGIN
         state := ((state - '{roles,memberships,parameters}'::text[]) #- '{server,memberships}' #- '{server,settings}') || '{"without_roles": true}';
     ELSE
         names := quorate.sent_names();
+        IF sent_roles IS NOT NULL THEN
+            names := (SELECT jsonb_object_agg(n.key, n.value) FROM jsonb_each_text(names) n WHERE n.value = ANY (sent_roles));
+        END IF;
         state := state || jsonb_build_object(
             'renamed', (SELECT coalesce(jsonb_agg(jsonb_build_object('from', n.value, 'to', a.rolname)), '[]')
                           FROM jsonb_each_text(names) n JOIN pg_authid a ON a.oid = n.key::oid WHERE a.rolname <> n.value),
@@ -386,6 +389,9 @@ BEGIN
     END IF;
     PERFORM quorate.send('quorate.ddl.globals', (state || jsonb_strip_nulls(jsonb_build_object('indexes', indexes)))::text);
     PERFORM set_config('quorate.globals_sent', mark::text, true);
+    IF NOT client THEN
+        PERFORM quorate.record_roles(NULL, sent_roles);
+    END IF;
     RETURN true;
 END $$;
 
@@ -422,15 +428,17 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM pg_authid a WHERE a.oid >= 16384 AND (among IS NULL OR a.rolname::text IN (SELECT unnest(among)))
 $$;
 
--- keep_globals records the current state as the one that was last sent or applied.
-CREATE OR REPLACE FUNCTION quorate.keep_globals(sent_roles text[] DEFAULT NULL, sent_event_triggers text[] DEFAULT NULL) RETURNS void
+-- keep_globals_of records the current state as the one that was last applied, or without arguments as the one that
+-- send_state has just sent. changed is that of record_roles.
+DROP FUNCTION IF EXISTS quorate.keep_globals(text[], text[]);
+CREATE OR REPLACE FUNCTION quorate.keep_globals_of(sent_roles text[] DEFAULT NULL, sent_event_triggers text[] DEFAULT NULL, changed text[] DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     UPDATE quorate.globals SET mark = quorate.globals_mark(),
         event_triggers = ARRAY(SELECT e.evtname::text FROM pg_event_trigger e WHERE sent_event_triggers IS NULL OR e.evtname = ANY (sent_event_triggers));
-    PERFORM quorate.record_roles(sent_roles);
     DELETE FROM quorate.sent_with_ddl;
     IF sent_roles IS NOT NULL THEN -- another region leads
+        PERFORM quorate.record_roles(sent_roles, changed);
         DELETE FROM quorate.role_stamp;
     END IF;
     IF quorate.gave_away() THEN
@@ -463,7 +471,7 @@ BEGIN
     END IF;
     sent := quorate.send_state(false);
     IF sent THEN
-        PERFORM quorate.keep_globals();
+        PERFORM quorate.keep_globals_of();
         -- The empty name says that this region has recorded all it has: what else is found here
         -- when it follows again was never acknowledged.
         UPDATE quorate.globals SET event_triggers = event_triggers || ''::text;
@@ -475,7 +483,7 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_of(text[]), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid),
-    quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals(text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
+    quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals_of(text[], text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
 REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look, quorate.sent_by_clients, quorate.sent_ahead FROM PUBLIC;
 -- CREATE OR REPLACE leaves them to the role of an earlier installation, which may be no superuser now.
 ALTER VIEW quorate.standing OWNER TO CURRENT_USER;

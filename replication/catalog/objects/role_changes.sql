@@ -62,23 +62,26 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(jsonb_strip_nulls(g.roles || (SELECT jsonb_object_agg(l.role, l.name) FROM quorate.later_role l)), g.roles) FROM quorate.globals g
 $$;
 
--- record_roles records the present roles, or those with some names, as the replicated ones.
-CREATE OR REPLACE FUNCTION quorate.record_roles(among text[]) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off AS $$
+-- record_roles records the present roles, or those among them with some names, as the replicated ones. Unless
+-- changed is null, it looks only at the roles that have or had one of these names.
+CREATE OR REPLACE FUNCTION quorate.record_roles(among text[], changed text[]) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    roles_now CONSTANT bigint := (SELECT count(*) FROM pg_authid);
+    later_max CONSTANT integer := 1000;
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) >= 8 AND roles_now > quorate.roles_few_max() THEN
+    IF changed IS NULL THEN
+        UPDATE quorate.globals SET roles = quorate.role_names(among);
+    ELSE
         INSERT INTO quorate.later_role
-        SELECT coalesce(a.oid, r.key::oid), a.rolname FROM jsonb_each_text(quorate.recorded_roles()) r
-          FULL JOIN (SELECT oid, rolname FROM pg_authid WHERE oid >= 16384 AND (among IS NULL OR rolname::text IN (SELECT unnest(among)))) a ON a.oid = r.key::oid
+        SELECT coalesce(a.oid, r.key::oid), a.rolname FROM (SELECT * FROM jsonb_each_text(quorate.recorded_roles()) WHERE value = ANY (changed)) r
+          FULL JOIN (SELECT oid, rolname FROM pg_authid WHERE oid >= 16384 AND rolname = ANY (changed::name[]) AND (among IS NULL OR rolname = ANY (among))) a ON a.oid = r.key::oid
          WHERE a.rolname::text IS DISTINCT FROM r.value
         ON CONFLICT (role) DO UPDATE SET name = excluded.name;
-        IF (SELECT count(*) FROM quorate.later_role) <= roles_now / 4 THEN
+        IF (SELECT count(*) FROM quorate.later_role) <= later_max THEN
             RETURN;
         END IF;
+        UPDATE quorate.globals SET roles = quorate.recorded_roles();
     END IF;
-    UPDATE quorate.globals SET roles = quorate.role_names(among);
     DELETE FROM quorate.later_role;
 END $$;
 
