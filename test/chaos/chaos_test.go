@@ -123,6 +123,7 @@ func play(t *testing.T, s uint64, duration time.Duration) {
 	}
 	if *withUpkeep {
 		r.works = append(r.works, upkeep{})
+		c.Exec(c.Leader(), upkeep{}.unpublished()...)
 	}
 	c.Exec(c.Leader(), "CREATE SCHEMA grown") // apart from what the subscriber gets
 	c.LoadAwkward(c.DSN(c.Leader())+"?search_path=grown", awkward.Few)

@@ -16,7 +16,12 @@ var withUpkeep = flag.Bool("chaos.upkeep", false, "a job drops partitions, empti
 type upkeep struct{}
 
 func (upkeep) schema() []string {
-	return []string{`CREATE TABLE upkeep_hour (id int PRIMARY KEY, hour int NOT NULL)`, `INSERT INTO upkeep_hour VALUES (1, 0)`, `CREATE SCHEMA upkeep`,
+	return []string{`CREATE TABLE upkeep_hour (id int PRIMARY KEY, hour int NOT NULL)`, `INSERT INTO upkeep_hour VALUES (1, 0)`}
+}
+
+// unpublished returns the statements that make the tables which the subscriber must not have.
+func (upkeep) unpublished() []string {
+	return []string{`CREATE SCHEMA upkeep`,
 		`CREATE TABLE upkeep.events (hour int) PARTITION BY LIST (hour)`, `CREATE TABLE upkeep.events_0 PARTITION OF upkeep.events FOR VALUES IN (0)`,
 		`INSERT INTO upkeep.events VALUES (0)`, `CREATE TABLE upkeep.queue AS SELECT 0 AS hour`, `CREATE MATERIALIZED VIEW upkeep.hours AS TABLE upkeep.events`}
 }

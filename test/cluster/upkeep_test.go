@@ -46,4 +46,5 @@ func imagesBesideUpkeep(t *testing.T, r restoring) {
 	r.restore("upkeep", "--latest")
 	r.wantState("upkeep", r.state(leader))
 	r.Exec(leader, "DROP TABLE events, queue CASCADE")
+	r.Backup(true) // so that later restores need not replay the job
 }
