@@ -1,0 +1,1 @@
+-- Version 12 stores nothing. It is to log level 8 what version 10 is to level 6.
