@@ -34,7 +34,7 @@ image: ## a container image with the sidecar
 test-package: ## the .deb in a new Debian; needs root
 	@test/package/run.sh
 
-# docs/install.md on four Debian machines with systemd, which are restarted and lose their power. Needs root, debootstrap and systemd-nspawn.
+# docs/start/install.md on four Debian machines with systemd, which are restarted and lose their power. Needs root, debootstrap and systemd-nspawn.
 test-machines: ## the .deb on four machines with systemd; needs root
 	@test/package/machines.sh
 
@@ -182,8 +182,8 @@ step-versions:
 test-clients: versions build ## pgx's own tests through a follower's gateway, beside a plain server
 	go test -count=1 -timeout 30m -v ./test/clients -clients
 
-# What the README and docs/benchmarks.md claim, beside PostgreSQL's own; SHORT=1: in four minutes.
-bench: setup build ## the figures of docs/benchmarks.md
+# What the README and docs/internals/benchmarks.md claim, beside PostgreSQL's own; SHORT=1: in four minutes.
+bench: setup build ## the figures of docs/internals/benchmarks.md
 	go run ./test/bench
 
 # A leader killed 50 times, leadership handed over, throughput meanwhile as a plot, and the repair of a divergent

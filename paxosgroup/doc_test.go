@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestThePaperNamesWhatExists checks that the names of functions in docs/paxos.md exist
+// TestThePaperNamesWhatExists checks that the names of functions in docs/internals/paxos.md exist
 // in the code, which changes.
 func TestThePaperNamesWhatExists(t *testing.T) {
 	var code strings.Builder
@@ -34,7 +34,7 @@ func TestThePaperNamesWhatExists(t *testing.T) {
 	for _, word := range regexp.MustCompile(`\w+`).FindAllString(code.String(), -1) {
 		words[word] = true
 	}
-	text, err := os.ReadFile("../docs/paxos.md")
+	text, err := os.ReadFile("../docs/internals/paxos.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,13 +45,13 @@ func TestThePaperNamesWhatExists(t *testing.T) {
 		}
 		for name := range strings.SplitSeq(m[1], ".") {
 			if named++; !words[name] {
-				t.Errorf("docs/paxos.md names %s: there is no %s", m[1], name)
+				t.Errorf("docs/internals/paxos.md names %s: there is no %s", m[1], name)
 			}
 		}
 	}
 	for _, name := range regexp.MustCompile(`\w+\.go\b`).FindAllString(string(text), -1) {
 		if named++; !files[name] {
-			t.Errorf("docs/paxos.md names %s, which is no file", name)
+			t.Errorf("docs/internals/paxos.md names %s, which is no file", name)
 		}
 	}
 	if named < 50 {

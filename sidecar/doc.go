@@ -1,5 +1,5 @@
 // Package sidecar is the process beside one region's PostgreSQL: it builds the parts,
-// runs them and stops them. Its subpackages do the work; docs/architecture.md lists them.
+// runs them and stops them. Its subpackages do the work; docs/internals/architecture.md lists them.
 //
 // The first shard is main, and the identity in package cluster is that of its replica. The
 // others have replicas with the same number, which shard.Set starts when main's log tells of them.

@@ -21,7 +21,7 @@ func shardCommand(a *addressing) *cobra.Command {
 		Short: "Show and change the shards of the database",
 		Long: `Show the shards of the database, make, change and drop them, and move them between logs.
 
-A shard has schemas of its own, and a region that takes their writes. See docs/shards.md.`,
+A shard has schemas of its own, and a region that takes their writes. See docs/guides/shards.md.`,
 		Args: usage(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

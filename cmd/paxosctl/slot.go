@@ -29,7 +29,7 @@ func slotCommand(a *addressing) *cobra.Command {
 		Use:   "slot",
 		Short: "Show and manage the cluster's replication slots",
 		Long: `Show and manage the logical replication slots that belong to the cluster. Their consumers
-connect to listen.postgres, and go on when another region leads. See docs/subscribers.md.`,
+connect to listen.postgres, and go on when another region leads. See docs/guides/subscribers.md.`,
 		Args: usage(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

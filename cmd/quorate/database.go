@@ -243,7 +243,7 @@ func checkFeedStore(ctx context.Context, cfg config.Config, out io.Writer) {
 		return
 	}
 	if err := feed.ProbeStore(ctx); err != nil {
-		fmt.Fprintf(out, "warning: feed: %v\n  fix: make room in the directory for temporary files, or use a released build of Quorate; see docs/internals.md\n", err)
+		fmt.Fprintf(out, "warning: feed: %v\n  fix: make room in the directory for temporary files, or use a released build of Quorate; see docs/internals/postgresql.md\n", err)
 	}
 }
 

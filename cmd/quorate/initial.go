@@ -210,7 +210,7 @@ func (in *initial) file() ([]byte, error) {
 		return strings.TrimSpace(string(b))
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, `# The configuration of region %s. Every setting: docs/configuration.md, which packages put into /usr/share/doc/quorate.
+	fmt.Fprintf(&b, `# The configuration of region %s. Every setting: docs/reference/configuration.md, which packages put into /usr/share/doc/quorate.
 
 # The same in every region.
 cluster: %s
@@ -247,7 +247,7 @@ listen:
 		fmt.Fprintf(&b, "\ntls:\n  ca: %s\n  cert: %s\n  key: %s\n", quoted(in.tls.CA), quoted(in.tls.Cert), quoted(in.tls.Key))
 	} else {
 		fmt.Fprintf(&b, `
-# Certificates, for a network that others use too: see docs/security.md.
+# Certificates, for a network that others use too: see docs/guides/security.md.
 # tls:
 #   ca: /etc/quorate/ca.crt
 #   cert: /etc/quorate/%s.crt

@@ -120,7 +120,7 @@ func TestKubernetesManifest(t *testing.T) {
 }
 
 func TestDockerExampleRestartsItsContainers(t *testing.T) {
-	text, err := os.ReadFile("../../docs/containers.md")
+	text, err := os.ReadFile("../../docs/guides/containers.md")
 	if err != nil {
 		t.Fatal(err)
 	}

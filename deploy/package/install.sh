@@ -33,5 +33,6 @@ put 0644 README.md "$doc"
 put 0644 CHANGELOG.md "$doc"
 put 0644 LICENSE "$doc"
 put 0644 deploy/package/region.yaml "$doc/examples"
-for page in docs/*.md docs/*.svg docs/*.png; do put 0644 "$page" "$doc/docs"; done
-for page in docs/decisions/*; do put 0644 "$page" "$doc/docs/decisions"; done
+for page in docs/* docs/*/*; do
+	[ -d "$page" ] || put 0644 "$page" "$doc/${page%/*}"
+done

@@ -3,7 +3,7 @@
 #
 #   quorate check --config /etc/quorate/region.yaml
 #
-# Every setting: docs/configuration.md, beside this directory.
+# Every setting: docs/reference/configuration.md, beside this directory.
 
 # The same in every region.
 cluster: shop
@@ -14,7 +14,7 @@ region: r1
 data_dir: /var/lib/quorate
 
 postgres:
-  # The one replicated database, as a superuser (or see superuser in docs/configuration.md). It must exist, and not be called postgres.
+  # The one replicated database, as a superuser (or see superuser in docs/reference/configuration.md). It must exist, and not be called postgres.
   dsn: postgres://postgres@127.0.0.1:5432/app
 
 listen:
@@ -24,7 +24,7 @@ listen:
   postgres: 127.0.0.1:7464
   postgres_read: 127.0.0.1:7465
 
-# Certificates, for a network that others use too: see docs/security.md.
+# Certificates, for a network that others use too: see docs/guides/security.md.
 # tls:
 #   ca: /etc/quorate/ca.crt
 #   cert: /etc/quorate/r1.crt

@@ -265,7 +265,7 @@ func (r *region) startPostgres(ctx context.Context) error {
 	return os.WriteFile(r.createdFile(), nil, 0o644)
 }
 
-// makeSidecarRole is in docs/security.md too, for PostgreSQL 15. From 16 on the
+// makeSidecarRole is in docs/guides/security.md too, for PostgreSQL 15. From 16 on the
 // membership itself says that nothing is inherited.
 const makeSidecarRole = `DO $$ BEGIN
 	IF to_regrole('` + sidecarRole + `') IS NULL THEN

@@ -15,19 +15,19 @@ import (
 var reliance = regexp.MustCompile(`\b(UPDATE|INSERT INTO|DELETE FROM) (pg_catalog\.)?pg_[a-z_]+\b[^.]|pg_read_(binary_)?file|pg_stat_file|PG_(EXCEPTION_)?CONTEXT|` +
 	`allow_system_table_mods|binary.upgrade|:funcid |pg_sequence_last_value|\blog_cnt\b`)
 
-// TestPageIsComplete: docs/internals.md names every probe, every feature, and every file that has such a sign.
+// TestPageIsComplete: docs/internals/postgresql.md names every probe, every feature, and every file that has such a sign.
 func TestPageIsComplete(t *testing.T) {
 	root, err := checkout.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "internals.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "internals", "postgresql.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := func(kind, name string) {
 		if !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/internals.md does not name the %s %s", kind, name)
+			t.Errorf("docs/internals/postgresql.md does not name the %s %s", kind, name)
 		}
 	}
 	for _, p := range probes() {

@@ -29,7 +29,7 @@ func (f Failure) Fix() string {
 	if f.Untried {
 		return "remove the cause; a running sidecar tries again by itself"
 	}
-	return "upgrade Quorate, or go back to the release of PostgreSQL that worked; see docs/internals.md"
+	return "upgrade Quorate, or go back to the release of PostgreSQL that worked; see docs/internals/postgresql.md"
 }
 
 // Report lists the probes that did not pass. The zero value says that all did.

@@ -37,7 +37,7 @@ var changes = []change{
 		name:  "publications",
 		query: "SELECT quote_ident(pubname) FROM pg_publication WHERE puballtables AND pubname <> '" + catalog.DefaultPublication + "'",
 		text:  "subscribers of publications FOR ALL TABLES will go on, but cannot be created or refreshed on the server's own port, because they lack the tables of schema quorate",
-		mend:  "after the adoption, move the subscribers to replication slots of the cluster, which also outlast a failover: see docs/subscribers.md",
+		mend:  "after the adoption, move the subscribers to replication slots of the cluster, which also outlast a failover: see docs/guides/subscribers.md",
 	},
 	{
 		name:  "replica_identity",

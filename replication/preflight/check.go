@@ -73,7 +73,7 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	}
 	if !superuser {
 		add(true, "privileges", "the sidecar's role is not a superuser (event triggers and replication origins need it)",
-			"connect as a superuser, or ALTER ROLE … SUPERUSER, or let the role take one on (postgres.superuser, docs/security.md)")
+			"connect as a superuser, or ALTER ROLE … SUPERUSER, or let the role take one on (postgres.superuser, docs/guides/security.md)")
 		return info, problems, nil
 	}
 	var role string

@@ -7,7 +7,7 @@
 //
 //   - Positions: an LSN depends only on the slot and on the place of a change in its entry,
 //     so every region sends the same. A commit's end is no change's LSN, and changes differ
-//     in theirs: see changeLSN. docs/subscribers.md states the order of all positions.
+//     in theirs: see changeLSN. docs/guides/subscribers.md states the order of all positions.
 //   - Progress: a keepalive names only a position up to which every commit was written. A
 //     confirmed position is at most that or the stream's start, and counts however the stream
 //     ends. Neither divides a large transaction, so every change still to come is above both.

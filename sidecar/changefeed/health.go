@@ -95,7 +95,7 @@ func describeWeakness(cfg *config.Config, feedSurvives, databaseSurvives int) (t
 	case len(without) > 0:
 		return text + "set regions[].nats_route of " + strings.Join(without, ", ") + " in every region, and restart the sidecars", "sudoedit /etc/quorate/region.yaml"
 	case feedSurvives == (feed.ReplicasFor(len(servers))-1)/2:
-		return text + "a stream has five replicas at most, and needs a majority of them", "less /usr/share/doc/quorate/docs/feed.md"
+		return text + "a stream has five replicas at most, and needs a majority of them", "less /usr/share/doc/quorate/docs/guides/feed.md"
 	}
 	return text + "a region's NATS server has not joined yet (each needs feed.enabled, this version, and room for feed.max_bytes), or a removed region's sidecar still runs", showFeedLog
 }

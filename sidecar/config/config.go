@@ -26,7 +26,7 @@ type Config struct {
 	// Regions lists the regions of the cluster, this one included, at addresses
 	// as seen from here.
 	Regions []Region `yaml:"regions"`
-	// ClusterRecord is whether a new cluster begins with a [record](members.md), made from the
+	// ClusterRecord is whether a new cluster begins with a [record](../guides/members.md), made from the
 	// file of the first region. Regions and shared settings are then changed with paxosctl.
 	// That region creates a cluster only while the file create-cluster is in its data_dir,
 	// so that it makes no second one after it has lost its disk.
@@ -99,7 +99,7 @@ type Postgres struct {
 	// and temporary tables there like a hot standby, and drivers that look for a
 	// read-write session skip the region. If false, the fence refuses writes, with a
 	// hint that names the leader, and a session that commits after calling nextval is
-	// terminated. The default is false in clusters that commit 0e3dff1 created.
+	// terminated. An [upgraded cluster](../upgrading.md) may have false as its default.
 	DefaultReadOnly *bool `yaml:"default_read_only,omitempty"`
 	// AdvanceTransactionIDs is whether the sidecar uses up transaction ids to keep the
 	// server's counter at the leaders', and lets the region lead only when it is there.
@@ -189,12 +189,12 @@ type Region struct {
 	Peer string `yaml:"peer"`
 	// NATSRoute is the host:port of its listen.nats_cluster, as reached from this
 	// region. Needed only with the embedded feed. A witness
-	// without one holds no copy of the feed, which then [survives fewer losses](feed.md#what-it-survives).
+	// without one holds no copy of the feed, which then [survives fewer losses](../guides/feed.md#what-it-survives).
 	NATSRoute string `yaml:"nats_route,omitempty"`
 }
 
 // Consensus is the timing and the limits of the Paxos groups. It should be the same in
-// all regions, and can be [changed while they run](maintenance.md#change-the-lease).
+// all regions, and can be [changed while they run](../guides/maintenance.md#change-the-lease).
 type Consensus struct {
 	// HeartbeatInterval is the interval between a leader's messages to its followers.
 	HeartbeatInterval time.Duration `yaml:"heartbeat_interval"`
@@ -314,7 +314,7 @@ type Rewind struct {
 // Tracing is the export of trace spans.
 type Tracing struct {
 	// OTLP is the OTLP/gRPC endpoint, http://host:port or https://host:port;
-	// empty turns tracing off, unless OpenTelemetry's [environment variables](tracing.md#environment-variables) name one.
+	// empty turns tracing off, unless OpenTelemetry's [environment variables](../guides/tracing.md#environment-variables) name one.
 	OTLP string `yaml:"otlp"`
 	// SampleRatio is the share of transactions that are traced although their client
 	// started no trace, above 0 and up to 1. Set the same in all regions, or traces are
@@ -335,11 +335,11 @@ type Feed struct {
 	MaxBytes ByteSize `yaml:"max_bytes"`
 }
 
-// Backup is where and how often [backups](backup-store.md) are stored. Must be the same in every
+// Backup is where and how often [backups](../guides/backup-store.md) are stored. Must be the same in every
 // region.
 type Backup struct {
 	// Store is a directory that all regions have mounted, or
-	// [`s3://BUCKET/PREFIX`](backup-store.md#s3). Empty: no backups.
+	// [`s3://BUCKET/PREFIX`](../guides/backup-store.md#s3). Empty: no backups.
 	Store string `yaml:"store"`
 	// Recipients is a list of public keys of age. The private key of any of them decrypts
 	// the backups.

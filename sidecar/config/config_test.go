@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// minimal is the shortest valid file; docs/configuration.md shows it too.
+// minimal is the shortest valid file; docs/reference/configuration.md shows it too.
 const minimal = `cluster: demo
 region: r1
 data_dir: /var/lib/quorate

@@ -11,5 +11,5 @@
 // All faults of a file are reported at once, each with file and line. What needs
 // the server (its version, wal_level, privileges) is package catalog's to check.
 //
-// docs/configuration.md describes every setting; a test holds it to this package.
+// docs/reference/configuration.md describes every setting; a test holds it to this package.
 package config

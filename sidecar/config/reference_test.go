@@ -13,11 +13,11 @@ import (
 	"time"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write docs/configuration.md from the comments of config.go")
+var rewrite = flag.Bool("rewrite", false, "write docs/reference/configuration.md from the comments of config.go")
 
-const referencePath = "../../docs/configuration.md"
+const referencePath = "../../docs/reference/configuration.md"
 
-// TestReference compares docs/configuration.md with the comments and defaults here.
+// TestReference compares docs/reference/configuration.md with the comments and defaults here.
 func TestReference(t *testing.T) {
 	want := reference(t)
 	if *rewrite {
@@ -75,6 +75,9 @@ number of bytes.
 
 ` + "`quorate check --config FILE`" + ` finds what a start would refuse, in the file and in the certificates and directories that it names,
 and changes nothing. Run it before each restart, as the user of the sidecar.
+
+In a cluster with a [record](../guides/members.md), as ` + "`quorate init`" + ` makes one, the regions and the
+[shared settings](../guides/members.md#change-shared-settings) are changed with ` + "`paxosctl`" + `. Their values in the file do not count there.
 
 The minimum:
 

@@ -427,7 +427,7 @@ func between[T ~int | ~int64](d *decoder, key string, v, low, high T) {
 func (c Config) OpenPorts() string {
 	switch {
 	case !c.TLS.Enabled():
-		return "tls: missing: anyone who can reach " + c.Listen.Peer + " or " + c.Listen.Admin + " can read and change everything; use a private network, or configure certificates (docs/security.md)"
+		return "tls: missing: anyone who can reach " + c.Listen.Peer + " or " + c.Listen.Admin + " can read and change everything; use a private network, or configure certificates (docs/guides/security.md)"
 	case c.TLS.AllowPlain:
 		return "tls.allow_plain: the ports also answer without a certificate; remove the setting once every region has a section tls"
 	}

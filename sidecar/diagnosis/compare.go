@@ -60,7 +60,7 @@ func servers(reports []*diagnosispb.Report) []*diagnosispb.Finding {
 		}
 		return "PostgreSQL " + version
 	}
-	found := mixed(reports, check, what, `apt install postgresql-MAJOR # then see "Upgrade PostgreSQL to a major version" in docs/maintenance.md`, func(r *diagnosispb.Report) string {
+	found := mixed(reports, check, what, `apt install postgresql-MAJOR # then see "Upgrade PostgreSQL to a major version" in docs/guides/maintenance.md`, func(r *diagnosispb.Report) string {
 		major, _, _ := strings.Cut(r.GetPostgres(), ".")
 		return named(major)
 	})

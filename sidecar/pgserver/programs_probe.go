@@ -88,7 +88,7 @@ func (db *Server) probePrograms(ctx context.Context) (*programsProbe, error) {
 		defer cancel()
 		probe.err = snapshot.ProbePrograms(ctx, probe.dir, WithDatabase(db.superuserDSN, maintenanceDatabase), version)
 		if errors.Is(probe.err, snapshot.ErrPrograms) {
-			probe.err = &ProgramsError{fmt.Sprintf("probe dump_programs fails in %s (%v; see docs/internals.md)", probe.dir, probe.err), version / 10000}
+			probe.err = &ProgramsError{fmt.Sprintf("probe dump_programs fails in %s (%v; see docs/internals/postgresql.md)", probe.dir, probe.err), version / 10000}
 		}
 	}()
 	return probe, nil

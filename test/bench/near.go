@@ -15,7 +15,7 @@ import (
 
 var calmFor = flag.Duration("calm", 10*time.Minute, "part near: how long the load without faults lasts")
 
-// nearSettings are those that docs/maintenance.md offers for regions that are near each other.
+// nearSettings are those that docs/guides/maintenance.md offers for regions that are near each other.
 var nearSettings = map[string]string{
 	"consensus.lease_duration":       "500ms",
 	"consensus.heartbeat_interval":   "50ms",

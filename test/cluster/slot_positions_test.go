@@ -159,7 +159,7 @@ func readWithRestarts(ctx context.Context, conn *pgconn.PgConn, count int) (map[
 	return ends, nil
 }
 
-// requireOrderOfPositions checks the order that docs/subscribers.md states, beside two writers.
+// requireOrderOfPositions checks the order that docs/guides/subscribers.md states, beside two writers.
 func (c *Cluster) requireOrderOfPositions(t *testing.T, region string) {
 	const writers, each = 2, 20
 	c.Exec(c.Leader(), "CREATE TABLE ordered (number int, part int, filler text, PRIMARY KEY (part, number))", "CREATE PUBLICATION ordered FOR TABLE ordered")

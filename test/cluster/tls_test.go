@@ -15,7 +15,7 @@ import (
 )
 
 // TestMoveToTLS moves a running cluster from open ports to certificates, as
-// docs/security.md describes, while a client writes. The client continues after every
+// docs/guides/security.md describes, while a client writes. The client continues after every
 // step, and no acknowledged row is lost.
 func TestMoveToTLS(t *testing.T) {
 	dir := t.TempDir()

@@ -125,7 +125,7 @@ func (w *world) try(rt *rapid.T, all []turn) {
 	var told []string
 	for i, turn := range all {
 		if turn.sql == "" || strings.HasPrefix(turn.sql, "ALTER DEFAULT PRIVILEGES") && slices.ContainsFunc(sessions, inTransaction) {
-			continue // what transactions make meanwhile may have other grants elsewhere, see docs/replication.md
+			continue // what transactions make meanwhile may have other grants elsewhere, see docs/reference/replication.md
 		}
 		if *kills && i == len(all)/2 && w.tries%5 == 0 {
 			w.KillNow(leader, sandbox.Both)

@@ -1,5 +1,5 @@
 // Package features lists how SQL behaves in a replicated database, and runs it: each
-// feature is a row of the table in docs/replication.md.
+// feature is a row of the table in docs/reference/replication.md.
 package features
 
 // Way is how Quorate treats a feature.

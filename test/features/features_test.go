@@ -84,7 +84,7 @@ func TestSubscriber(t *testing.T) {
 // TestPage checks that the table of the manual has a row for each feature, in this
 // order.
 func TestPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/replication.md")
+	page, err := os.ReadFile("../../docs/reference/replication.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,6 +103,6 @@ func TestPage(t *testing.T) {
 		want = append(want, f.Name+": "+string(f.Way))
 	}
 	if got, want := strings.Join(rows, "\n"), strings.Join(want, "\n"); got != want {
-		t.Errorf("docs/replication.md has the rows\n%s\nwant\n%s", got, want)
+		t.Errorf("docs/reference/replication.md has the rows\n%s\nwant\n%s", got, want)
 	}
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three Debian machines with systemd and PostgreSQL become a cluster by the commands that
-# docs/install.md prints. While clients on each machine write, a fourth joins, sidecars and machines
+# docs/start/install.md prints. While clients on each machine write, a fourth joins, sidecars and machines
 # are restarted and lose their power, and every acknowledged row must be there once. Needs
 # root, debootstrap, systemd-container and a network for apt-get, and takes some minutes.
 #
@@ -75,7 +75,7 @@ until_true() {
 leader() { on "$1" 'paxosctl leader' | tr -dc 0-9; }
 healthy() { [ "$(on "$1" 'paxosctl status' | grep -c ' ok$')" = "$regions" ]; }
 
-# follow HEADING LIMIT: runs the commands of a section of docs/install.md, at most LIMIT on a machine.
+# follow HEADING LIMIT: runs the commands of a section of docs/start/install.md, at most LIMIT on a machine.
 follow() {
 	local prompt command n adding= typed=(0 0 0 0 0)
 	while read -r -u 3 prompt command; do
@@ -96,9 +96,9 @@ follow() {
 	done 3< <(section "$1" | grep '^db[0-9]# ')
 	[ -n "$adding" ] && wait "$adding" || fail "$1: paxosctl member add: $(cat "$root/adding.log")"
 	! section "$1" | sed -n '/^```console/,/^```$/p' | grep -v -e '^db[0-9]# ' -e '^```' -e '…' | grep -vxF -f "$root/typed.log" -f "$root/adding.log" ||
-		fail "docs/install.md shows these lines, which no command has printed"
+		fail "docs/start/install.md shows these lines, which no command has printed"
 }
-section() { awk -v heading="## $1" '/^## / { within = $0 == heading } within' docs/install.md; }
+section() { awk -v heading="## $1" '/^## / { within = $0 == heading } within' docs/start/install.md; }
 token() { grep -A2 "^on r$1, " "$root/adding.log" | grep '^qj1-'; }
 
 clean() {

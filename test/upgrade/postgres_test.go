@@ -58,7 +58,7 @@ func newerPostgres(ctx context.Context, t *testing.T) (bin string, major int) {
 }
 
 // The servers of a cluster are replaced by those of a newer major version, region by region and
-// the leader last, as docs/operations.md says, while clients write. In every mix of versions the
+// the leader last, as docs/guides/maintenance.md says, while clients write. In every mix of versions the
 // regions are equal, also by what paxosctl verify compares, and hold each acknowledged commit.
 func TestUpgradePostgres(t *testing.T) {
 	bin, major := newerPostgres(t.Context(), t)

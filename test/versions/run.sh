@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # run.sh RESULTS short|full MAJOR… is make test-versions. On the newest minor release of each major
 # version of PostgreSQL it runs the probes of the server's internals, the tests of DDL and of the fence,
-# and clusters: one loses its leader between commands on roles, one runs the SQL of docs/replication.md
+# and clusters: one loses its leader between commands on roles, one runs the SQL of docs/reference/replication.md
 # with what the version has brought, and in one a leader that was cut off is repaired and then seeded.
 # The full set adds replay, sequences, replication slots and the gateway. The events of go test go to the
 # directory RESULTS. What it cannot run it says at the end.

@@ -8,5 +8,5 @@ fi
 if [ -e /var/lib/quorate/identity.json ]; then
 	echo "quorate: this server still waits for Quorate: a COMMIT hangs until the sidecar runs again, or until" >&2
 	echo "  quorate uninstall --config /etc/quorate/region.yaml" >&2
-	echo "has taken it out, for which the package must be installed. See maintenance.md, \"Uninstall\"." >&2
+	echo "has taken it out, for which the package must be installed. See guides/maintenance.md, \"Uninstall\"." >&2
 fi

@@ -21,7 +21,7 @@ var defaults = map[string]string{
 	"max_connections":           "200",
 	"shared_buffers":            "128MB",
 	"max_prepared_transactions": "0",
-	"shared_preload_libraries":  "plpgsql", // see "Beside PostgreSQL" in docs/install.md
+	"shared_preload_libraries":  "plpgsql", // see "From files that you write" in docs/guides/installation.md
 	"log_line_prefix":           "%m [%p] %a ",
 	"timezone":                  "UTC",
 }

@@ -329,9 +329,9 @@ func TestDoubt(t *testing.T) {
 	}
 }
 
-// What docs/connecting.md recommends is what ran here.
+// What docs/guides/connecting.md recommends is what ran here.
 func TestDocumentation(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/connecting.md")
+	page, err := os.ReadFile("../../../docs/guides/connecting.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -354,7 +354,7 @@ func TestDocumentation(t *testing.T) {
 			}
 		}
 		if text := strings.TrimSpace(strings.Join(helper, "\n")); text == "" || !strings.Contains(string(page), "\n"+text+"\n") {
-			t.Errorf("docs/connecting.md does not have the helper of %s:\n%s", file, text)
+			t.Errorf("docs/guides/connecting.md does not have the helper of %s:\n%s", file, text)
 		}
 	}
 }

@@ -17,21 +17,21 @@ import (
 )
 
 // TestPgBouncer has PgBouncer stand before the gateway, with the settings of
-// docs/connecting.md. Its clients see nothing of a planned transfer in either mode.
+// docs/guides/connecting.md. Its clients see nothing of a planned transfer in either mode.
 func TestPgBouncer(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	program, err := exec.LookPath("pgbouncer")
 	if err != nil {
 		t.Fatalf("%v: %s", err, setUp)
 	}
-	page, err := os.ReadFile("../../../docs/connecting.md")
+	page, err := os.ReadFile("../../../docs/guides/connecting.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, settings, _ := strings.Cut(string(page), "```ini\n")
 	settings, _, found := strings.Cut(settings, "```\n")
 	if !found {
-		t.Fatal("docs/connecting.md has no settings for PgBouncer")
+		t.Fatal("docs/guides/connecting.md has no settings for PgBouncer")
 	}
 	c := cluster.Start(t, cluster.Options{Regions: 3})
 	c.Exec(c.Leader(), "CREATE TABLE pooled (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY)", "CREATE ROLE app LOGIN PASSWORD 'secret'", "GRANT ALL ON pooled TO app")
