@@ -1,6 +1,6 @@
 // Command markdown checks the code fences and the links of all Markdown files that git tracks.
-// It prints each fault as "file:line: what is wrong". It makes no network request, so a link to
-// another site is not followed.
+// In the manual it also refuses commit hashes and talk of past versions. It prints each fault as
+// "file:line: what is wrong". It makes no network request, so a link to another site is not followed.
 //
 //	go run ./test/markdown
 package main

@@ -73,6 +73,22 @@ func TestAnchors(t *testing.T) {
 	})
 }
 
+func TestDiary(t *testing.T) {
+	const advice = ": describe the present here, and upgrades in docs/upgrading.md"
+	checkPages(t, []pageCase{
+		{"a commit", "a\n\nsince '0e3dff1'", []string{"3: 0e3dff1 looks like a commit" + advice}},
+		{"in a table", "| a |\n|---|\n| a1cdcca4 |\n", []string{"3: a1cdcca4 looks like a commit" + advice}},
+		{"across lines", "an older\nversion", []string{`1: "older version"` + advice}},
+		{"numbers, words and ids", "1000000, defaced, '1f0c3a5be2d84c77'", nil},
+		{"in output and addresses", "[a](https://example.com/0e3dff1)\n\n'''\n0e3dff1, an older version\n'''\n", nil},
+	})
+	for _, name := range []string{"CHANGELOG.md", "docs/upgrading.md", "docs/decisions/0001-a.md"} {
+		if faults := parsePage(name, []byte("0e3dff1, an older version")).faults; len(faults) > 0 {
+			t.Errorf("%s may tell history: %v", name, faults)
+		}
+	}
+}
+
 // checkPages checks each case as docs/page.md of a small repository, in each encoding.
 func checkPages(t *testing.T, cases []pageCase) {
 	encodings := map[string]func(string) string{

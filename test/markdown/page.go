@@ -57,6 +57,7 @@ func parsePage(name string, source []byte) *page {
 		}
 		if first := node.FirstChild(); node.Type() == ast.TypeBlock && first != nil && first.Type() == ast.TypeInline {
 			p.checkProse(node)
+			p.checkDiary(node)
 		}
 	}
 	return p
