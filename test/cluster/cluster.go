@@ -337,9 +337,17 @@ func Eventually(t testing.TB, within time.Duration, what string, f func(context.
 	}
 }
 
+// searchExtensions adds the schemas of extensions to a session's search_path. The planner inlines the functions of a
+// table's indexes, and some of them, such as ll_to_earth, use names without a schema.
+const searchExtensions = `SELECT set_config('search_path', concat_ws(', ', nullif(current_setting('search_path'), ''), string_agg(quote_ident(nspname), ', ' ORDER BY nspname)), false)
+	FROM pg_namespace WHERE oid IN (SELECT extnamespace FROM pg_extension) AND nspname <> ALL (current_schemas(true)) AND nspname NOT IN ('quorate', 'quorate_fence')`
+
 // Content returns the number of rows of each user table and a hash of them, regardless
 // of their physical order.
 func Content(ctx context.Context, conn *pgx.Conn) (map[string]string, error) {
+	if _, err := conn.Exec(ctx, searchExtensions); err != nil {
+		return nil, err
+	}
 	rows, err := conn.Query(ctx, `SELECT quote_ident(n.nspname)||'.'||quote_ident(c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND n.nspname NOT LIKE 'pg\_%' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence') ORDER BY 1`)
 	if err != nil {

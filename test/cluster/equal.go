@@ -159,6 +159,9 @@ func stateOf(ctx context.Context, dsn string) (map[string]string, error) {
 		return nil, err
 	}
 	defer conn.Close(ctx)
+	if _, err := conn.Exec(ctx, searchExtensions); err != nil {
+		return nil, err
+	}
 	lines := func(sql string) (string, error) {
 		rows, err := conn.Query(ctx, sql, pgx.QueryExecModeSimpleProtocol)
 		if err != nil {
