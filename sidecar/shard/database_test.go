@@ -6,8 +6,11 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
+	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
@@ -44,6 +47,12 @@ type testConnection struct {
 }
 
 func (testConnection) SetReadOnlyDefault(context.Context, *Session, bool) error { return nil }
+
+func (testConnection) NoteLeading() error { return nil }
+
+func (testConnection) RestoreSequences(ctx context.Context, conn *pgx.Conn, in sequence.Schemas) error {
+	return sequence.Restore(ctx, conn, in)
+}
 
 // noClients is a gateway without sessions.
 type noClients struct {

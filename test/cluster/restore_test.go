@@ -220,6 +220,7 @@ func bringsBackDroppedTable(t *testing.T, r restoring) {
 	}
 	r.wantTrue("app", "SELECT to_regclass('totals') IS NULL")
 	r.AwaitEqual()
+	r.Exec(leader, "DROP TABLE eu.sales_new") // its default would keep schema eu from becoming a shard
 }
 
 // resumesAfterKill kills a restore at each phase that it announces. An open transaction that creates
