@@ -2,7 +2,11 @@
 CREATE EXTENSION cube;
 CREATE EXTENSION earthdistance;
 CREATE EXTENSION unaccent;
-CREATE FUNCTION folded(text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN lower(unaccent($1)); END';
+-- From version 17 on, PostgreSQL itself builds no index with such a function, unless it has a path.
+DO $$ BEGIN
+    EXECUTE format('CREATE FUNCTION folded(text) RETURNS text LANGUAGE plpgsql IMMUTABLE %s AS %L',
+        CASE WHEN current_setting('server_version_num')::int >= 170000 THEN 'SET search_path FROM CURRENT' END, 'BEGIN RETURN lower(unaccent($1)); END');
+END $$;
 CREATE TABLE shops (id serial PRIMARY KEY, name text, lat float8, lon float8);
 CREATE INDEX ON shops USING gist (ll_to_earth(lat, lon));
 CREATE INDEX ON shops (folded(name));
