@@ -13,7 +13,7 @@ import (
 
 // Link identifies the history of a log up to some slot. It is a chain of hashes over the entries from
 // the last commit on. No two histories share a commit that was made after they parted, so the chain
-// need not begin earlier, and whoever has these few entries can compute it: all writers agree,
+// need not begin earlier, and anyone with these few entries can compute it: all writers agree,
 // wherever they have begun. The zero Link means that the commit is not known.
 type Link struct {
 	Commit paxosgroup.Slot `json:"commit"`

@@ -54,7 +54,7 @@ func permit(ctx context.Context, needed credentials.Role) error {
 	return status.Errorf(codes.PermissionDenied, "this needs a certificate with role %s, and this one is %s", needed, id)
 }
 
-// roleOf returns the role of a caller that the server has let in. Whoever can read this region's key on
+// roleOf returns the role of a caller that the server has let in. Anyone who can read this region's key on
 // its machine is its administrator (docs/decisions/0132-the-regions-key-on-its-machine.md).
 func roleOf(id credentials.Identity) credentials.Role {
 	if id.Region != "" {
