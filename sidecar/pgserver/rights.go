@@ -17,7 +17,7 @@ import (
 // read or write all users' rows and objects (SuperuserDSN) are superusers too.
 var superuserFor = map[string]string{
 	"status":          "", // writes what the views show
-	"proof":           "", // its COMMIT must wait
+	Proof:             "", // its COMMIT must wait
 	"undo":            "", // reads commits from the replication slot
 	"export":          "", // writes a message
 	"decoding":        "", // writes a message

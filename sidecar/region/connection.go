@@ -255,7 +255,7 @@ func (c *connection) end() {
 func (c *connection) conns() map[string]**pgx.Conn {
 	return map[string]**pgx.Conn{
 		"control": &c.ctl, "watchdog": &c.watch, "sequences": &c.samples, "draws": &c.nextvalConn, "status": &c.viewsConn,
-		"position": &c.position, "proof": &c.syncTestConn, "globals": &c.globals, "undo": &c.undo,
+		"position": &c.position, pgserver.Proof: &c.syncTestConn, "globals": &c.globals, "undo": &c.undo,
 		pgserver.Vetting: &c.committed.Exporter, pgserver.Vetting + " snapshot": &c.committed.Importer,
 	}
 }

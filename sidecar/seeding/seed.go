@@ -57,7 +57,9 @@ func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error)
 		for _, region := range s.ImageSources(ctx, above) {
 			image, err := Image{}, s.RequireOwn(ctx)
 			if err == nil {
+				stop := s.Server.WatchStranded(ctx)
 				image, err = s.Load(ctx, region, above)
+				stop()
 			}
 			if err == nil {
 				err = s.Place(ctx, image)

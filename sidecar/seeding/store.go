@@ -67,6 +67,7 @@ func (s *Seeder) loadStored(ctx context.Context) (image Image, err error) {
 	if err := l.check(ctx); err != nil {
 		return image, err
 	}
+	defer s.Server.WatchStranded(ctx)()
 	roles, err := l.serverRoles(ctx)
 	if err != nil {
 		return image, err

@@ -1,0 +1,71 @@
+package pgserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/catalog"
+)
+
+// Proof is the purpose of the session whose test commit must wait for the sidecar.
+const Proof = "proof"
+
+// strandedEvery is the interval between the searches of WatchStranded.
+const strandedEvery = 500 * time.Millisecond
+
+// endStranded ends the commits that wait for the sidecar in the replicated database. The caller
+// knows that no stream will confirm them. Such a commit waits for ever, also when its client has
+// gone, and keeps the whole server from creating a replication slot or dropping a database.
+//
+// A test commit, which an earlier connection of the sidecar has left, only loses its wait. If a
+// client waits, the database is closed first, so that no other client reads what it has written.
+func (db *Server) endStranded(ctx context.Context) error {
+	var clients bool
+	err := db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, `WITH waiting AS MATERIALIZED (SELECT pid, application_name = $2 AND usename = session_user AS own
+				FROM pg_stat_activity WHERE datname = $1 AND wait_event = 'SyncRep')
+			SELECT coalesce(bool_or(CASE WHEN own THEN pg_cancel_backend(pid) IS NULL ELSE true END), false) FROM waiting`,
+			db.base.Database, db.SessionName(Proof)).Scan(&clients)
+	})
+	if err != nil {
+		return fmt.Errorf("end the commits that wait for the sidecar: %w", err)
+	}
+	if !clients {
+		return nil
+	}
+	db.log.Warn("closing the database that is being replaced: a client waits there in COMMIT, which nothing will confirm")
+	if err := db.ShutOut(ctx); !errors.Is(err, catalog.ErrReleased) {
+		return err
+	}
+	return nil
+}
+
+// WatchStranded ends commits that wait for the sidecar, until stop is called. It is for the time in
+// which a database without a stream is replaced: clients may still read it, and one that fills a
+// temporary table commits too.
+func (db *Server) WatchStranded(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for tick := time.Tick(strandedEvery); ; {
+			// The seeding reports a server that is down.
+			if err := db.endStranded(ctx); err != nil && ctx.Err() == nil {
+				db.log.Debug("cannot look for commits that wait, retrying", "err", err)
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-tick:
+			}
+		}
+	}()
+	return func() {
+		cancel()
+		<-done
+	}
+}
