@@ -109,6 +109,11 @@ func (s *Session) reconnect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// From PostgreSQL 16 on a rollback moves the origin to the position that the session has last set.
+	// That is a slot which was applied and wrote nothing.
+	if progress > s.progress.Load() && progress <= s.applied.Load() {
+		s.progress.Store(progress)
+	}
 	if want := s.progress.Load(); progress != want {
 		s.drop()
 		return fmt.Errorf("position %q is slot %d, not %d: another session has moved it", s.cfg.Origin, progress, want)
