@@ -5,6 +5,7 @@ package durable
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -33,6 +34,18 @@ func WriteFile(path string, write func(w io.Writer) error) error {
 		return err
 	}
 	return SyncDir(filepath.Dir(path))
+}
+
+// WriteBytes replaces a file in data_dir, and returns when the new one is on disk.
+func WriteBytes(path string, b []byte) error {
+	err := WriteFile(path, func(w io.Writer) error {
+		_, err := w.Write(b)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("write %s: %w: data_dir must be writable by this user, and have room", path, err)
+	}
+	return nil
 }
 
 // SyncDir makes what was made, renamed and removed in a directory durable.

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"quorate/paxosgroup"
+	"quorate/replication/durable"
 	"quorate/sidecar/config"
 )
 
@@ -75,7 +76,7 @@ func (d *Directory) Take(clusterID uint64, m paxosgroup.Membership) error {
 	if err != nil {
 		return err
 	}
-	return WriteDurably(filepath.Join(d.cfg.DataDir, RecordFile), text)
+	return durable.WriteBytes(filepath.Join(d.cfg.DataDir, RecordFile), text)
 }
 
 func (d *Directory) set(clusterID uint64, m paxosgroup.Membership) (news bool, err error) {

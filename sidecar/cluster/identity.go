@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -106,17 +105,5 @@ func (id *Identity) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	return WriteDurably(filepath.Join(dir, IdentityFile), append(b, '\n'))
-}
-
-// WriteDurably replaces a file in data_dir, and returns when the new one is on disk.
-func WriteDurably(path string, b []byte) error {
-	err := durable.WriteFile(path, func(w io.Writer) error {
-		_, err := w.Write(b)
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("write %s: %w: data_dir must be writable by this user, and have room", path, err)
-	}
-	return nil
+	return durable.WriteBytes(filepath.Join(dir, IdentityFile), append(b, '\n'))
 }

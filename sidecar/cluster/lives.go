@@ -15,6 +15,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
+	"quorate/replication/durable"
 )
 
 // lives records the newest known state of every replica's log, this one's included.
@@ -108,7 +109,7 @@ func (l *Lives) write(from paxosgroup.ReplicaID, p peer.Point) error {
 	}
 	b, err := json.MarshalIndent(next, "", "  ")
 	if err == nil {
-		err = WriteDurably(l.path, append(b, '\n'))
+		err = durable.WriteBytes(l.path, append(b, '\n'))
 	}
 	if err != nil {
 		l.mu.Lock()

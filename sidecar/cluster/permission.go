@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"quorate/replication/durable"
 	"quorate/sidecar/config"
 )
 
@@ -25,7 +26,7 @@ func PermitCreation(dataDir string) error {
 	if err := os.MkdirAll(dataDir, 0o700); err != nil {
 		return err
 	}
-	return WriteDurably(filepath.Join(dataDir, PermissionFile), nil)
+	return durable.WriteBytes(filepath.Join(dataDir, PermissionFile), nil)
 }
 
 // PermitCommand is PermitCreation for an operator.

@@ -81,5 +81,5 @@ func (s state) save(dataDir string) error {
 	if err != nil {
 		return err
 	}
-	return cluster.WriteDurably(path, append(text, '\n'))
+	return durable.WriteBytes(path, append(text, '\n'))
 }

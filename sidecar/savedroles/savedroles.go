@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/cluster"
+	"quorate/replication/durable"
 	"quorate/sidecar/config"
 )
 
@@ -27,7 +27,7 @@ func Save(cfg *config.Config, applied *catalog.AppliedGlobals) error {
 	if err != nil {
 		return err
 	}
-	return cluster.WriteDurably(filepath.Join(cfg.DataDir, file), b)
+	return durable.WriteBytes(filepath.Join(cfg.DataDir, file), b)
 }
 
 // OfFormerLeader returns all roles of a server whose region led main last, and none otherwise. It

@@ -18,8 +18,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/paxosgroup"
+	"quorate/replication/durable"
 	"quorate/replication/replay"
-	"quorate/sidecar/cluster"
 )
 
 // Stop is an entry that replay could not apply to this region's database. Operators
@@ -187,7 +187,7 @@ func (s *History) Save(st Stop) {
 	b, err := json.MarshalIndent(s.list, "", "  ")
 	s.mu.Unlock()
 	if err == nil {
-		err = cluster.WriteDurably(s.path, append(b, '\n'))
+		err = durable.WriteBytes(s.path, append(b, '\n'))
 	}
 	if err != nil {
 		s.log.Warn("cannot save the replay stop in "+stoppagesFile, "err", err)
