@@ -240,7 +240,7 @@ race: versions ## the race detector, on the packages where goroutines meet
 
 step-race-units:
 	@$(GO_TEST) -race -short -timeout 10m ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
-		$$(go list ./sidecar/... | grep -Ev '/(gateway|role|ledger|placement)(/|$$)')
+		$$(go list ./sidecar/... | grep -Ev '/(gateway|restore|role|ledger|placement)(/|$$)')
 step-race-servers:
 	@$(GO_TEST) -race -timeout 10m ./sidecar/gateway ./replication/capture
 

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/backup"
-	"quorate/backup/restore"
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/restore"
 )
 
 var findOps = map[string]entry.Op{"": 0, "insert": entry.Insert, "update": entry.Update, "delete": entry.Delete, "truncate": entry.Truncate, "ddl": entry.DDL}

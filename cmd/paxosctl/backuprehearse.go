@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/backup"
-	"quorate/backup/restore"
 	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/restore"
 )
 
 // rehearsalFlags make backup verify restore the archive.

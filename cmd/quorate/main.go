@@ -13,12 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/backup/restore"
 	"quorate/deploy/manual"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/gateway"
 	"quorate/sidecar/processors"
+	"quorate/sidecar/restore"
 )
 
 const (

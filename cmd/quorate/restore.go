@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/backup"
-	"quorate/backup/restore"
+	"quorate/sidecar/restore"
 )
 
 // archiveFlags are those of the commands that make a database from the archive.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/backup/restore"
-	"quorate/backup/undo"
+	"quorate/sidecar/restore"
+	"quorate/sidecar/restore/undo"
 )
 
 func undoCommand() *cobra.Command {

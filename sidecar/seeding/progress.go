@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"quorate/backup/restore"
 	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/restore"
 	"quorate/snapshot"
 )
 

@@ -11,11 +11,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/backup"
-	"quorate/backup/restore"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
+	"quorate/sidecar/restore"
 )
 
 const (

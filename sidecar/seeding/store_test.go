@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"quorate/backup"
-	"quorate/backup/restore"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/restore"
 )
 
 func TestPlanMustLeadToThePresent(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/backup"
-	"quorate/backup/restore"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/restore"
 )
 
 // Archived is a cluster with backups, in which clients write in main and in the shard eu.

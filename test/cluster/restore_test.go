@@ -17,10 +17,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/backup/restore"
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/restore"
 )
 
 // restoring is a cluster with backups, and a server to restore into.

@@ -12,7 +12,7 @@ import (
 )
 
 func TestDamagedNoteOfAHoleStopsReplay(t *testing.T) {
-	const fixture = "../testdata/format1/" // its newest image is of 06:21:24
+	const fixture = "../../backup/testdata/format1/" // its newest image is of 06:21:24
 	for name, stops := range map[string]bool{
 		"hole-20261226T062125.000000Z-00":     true,
 		"hole-20261226T062123.000000Z-00":     false,
@@ -42,7 +42,7 @@ func TestDamagedNoteOfAHoleStopsReplay(t *testing.T) {
 }
 
 func TestPlanNeedsTheKey(t *testing.T) {
-	const fixture = "../testdata/format1/"
+	const fixture = "../../backup/testdata/format1/"
 	source, wrong := backup.Source{From: fixture + "backup", CAFile: fixture + "ca.crt"}, filepath.Join(t.TempDir(), "wrong.key")
 	if _, err := backup.NewKey(wrong); err != nil {
 		t.Fatal(err)

@@ -11,12 +11,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/backup/restore"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/login"
 	"quorate/sidecar/replaying"
+	"quorate/sidecar/restore"
 )
 
 // Result says what a script does.
