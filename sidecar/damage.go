@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup/slotlog"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis/diagnosispb"
@@ -49,7 +49,7 @@ func standStill(ctx context.Context, cfg config.Config, why error, log *slog.Log
 	defer peers.Close()
 	back := &backend{cfg: &cfg, regions: cluster.NewRegions(&cfg, peers), log: log, note: why.Error(), stopped: true}
 	diagnose := newDiagnoser(back)
-	server, err := admin.NewServer(admin.Config{Address: cfg.Listen.Admin, Probes: cfg.Listen.Probes, Keeper: access.Keeper(), AllowPlain: cfg.TLS.AllowPlain, Backend: back, Gatherer: registry, Logger: log,
+	server, err := adminserver.New(adminserver.Config{Address: cfg.Listen.Admin, Probes: cfg.Listen.Probes, Keeper: access.Keeper(), AllowPlain: cfg.TLS.AllowPlain, Backend: back, Gatherer: registry, Logger: log,
 		Console: newConsole(diagnose, nil).Handler(), Register: func(server *grpc.Server) { diagnosispb.RegisterDiagnosisServer(server, diagnose) }})
 	if err != nil {
 		return errors.Join(why, err)

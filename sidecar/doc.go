@@ -7,7 +7,7 @@
 // # Ports
 //
 //	listen.peer          other regions: cluster.Serve; process.serve registers what it answers
-//	listen.admin, probes paxosctl; load balancers and Prometheus: package admin
+//	listen.admin, probes paxosctl; load balancers and Prometheus: package adminserver
 //	listen.postgres, postgres_read  applications: package gateway
 //	listen.nats, nats_cluster  the change feed: replication/feed
 //

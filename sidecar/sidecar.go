@@ -17,6 +17,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/console"
@@ -149,7 +150,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	}
 
 	p.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), statusMetrics{p.back}, p.back.seeding, tlsMetrics{p.access.Keeper()})
-	adminServer, err := admin.NewServer(admin.Config{Address: cfg.Listen.Admin, Probes: cfg.Listen.Probes, Keeper: p.access.Keeper(), AllowPlain: cfg.TLS.AllowPlain,
+	adminServer, err := adminserver.New(adminserver.Config{Address: cfg.Listen.Admin, Probes: cfg.Listen.Probes, Keeper: p.access.Keeper(), AllowPlain: cfg.TLS.AllowPlain,
 		Backend: p.back, Console: newConsole(p.diagnose, p.history.Newest).Handler(), Gatherer: p.registry, Logger: log, Record: p.history.Record,
 		Register: func(server *grpc.Server) {
 			p.back.register(server)

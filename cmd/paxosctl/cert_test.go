@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
 	"quorate/sidecar/credentials"
 )
@@ -32,7 +32,7 @@ func TestCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	address := admintest.StartWith(t, func(c *admin.Config) { c.Keeper = keeper }, "r1").Region("r1").Address
+	address := admintest.StartWith(t, func(c *adminserver.Config) { c.Keeper = keeper }, "r1").Region("r1").Address
 	mine := filepath.Join(dir, "paxosctl.crt")
 	if out := must("status", "--addr", address, "--cert", mine); !strings.Contains(out, "leader r1") {
 		t.Errorf("status prints %s", out)

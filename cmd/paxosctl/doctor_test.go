@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
@@ -31,7 +31,7 @@ func (p patient) Examine(context.Context, *diagnosispb.ExamineRequest) (*diagnos
 // hospital serves three regions with these findings by region. Those that are not in the
 // map run an older version.
 func hospital(t *testing.T, findings map[string][]*diagnosispb.Finding) *admintest.Cluster {
-	return admintest.StartWith(t, func(cfg *admin.Config) {
+	return admintest.StartWith(t, func(cfg *adminserver.Config) {
 		region := cfg.Backend.(*admintest.Region).Name
 		if found, ok := findings[region]; ok {
 			cfg.Register = func(server *grpc.Server) {

@@ -20,6 +20,7 @@ import (
 
 	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
 )
 
@@ -158,7 +159,7 @@ func migrate(t *testing.T, p *placements, flags []string, command ...string) (st
 		t.Setenv(name, "")
 	}
 	t.Setenv("PGOPTIONS", "-cwork_mem=1MB")
-	c := admintest.StartWith(t, func(cfg *admin.Config) {
+	c := admintest.StartWith(t, func(cfg *adminserver.Config) {
 		cfg.Register = func(s *grpc.Server) { adminpb.RegisterShardsServer(s, p) }
 	}, "r1")
 	var out, said bytes.Buffer
@@ -172,7 +173,7 @@ func migrate(t *testing.T, p *placements, flags []string, command ...string) (st
 
 func TestMigrateIsGivenWhatToRun(t *testing.T) {
 	p := &placements{apart: true}
-	c := admintest.StartWith(t, func(cfg *admin.Config) {
+	c := admintest.StartWith(t, func(cfg *adminserver.Config) {
 		cfg.Register = func(s *grpc.Server) { adminpb.RegisterShardsServer(s, p) }
 	}, "r1")
 	for _, tc := range []struct{ args, says string }{
@@ -205,7 +206,7 @@ func TestCreateAShardThatIsThere(t *testing.T) {
 		{true, "r3", "run: paxosctl leader transfer --shard eu --to r3"},
 	} {
 		p := &placements{apart: tc.apart}
-		c := admintest.StartWith(t, func(cfg *admin.Config) {
+		c := admintest.StartWith(t, func(cfg *adminserver.Config) {
 			cfg.Register = func(s *grpc.Server) { adminpb.RegisterShardsServer(s, p) }
 		}, "r1")
 		out, err := run(t, "shard", "create", "eu", "--schema", "eu", "--leader", tc.leader, "--addr", c.Region("r1").Address)

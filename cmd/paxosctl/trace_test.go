@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
 	"quorate/sidecar/diagnosis/diagnosispb"
 )
@@ -45,7 +45,7 @@ func (witnessed) Trace(_ context.Context, r *diagnosispb.TraceRequest) (*diagnos
 }
 
 func TestTrace(t *testing.T) {
-	c := admintest.StartWith(t, func(cfg *admin.Config) {
+	c := admintest.StartWith(t, func(cfg *adminserver.Config) {
 		if cfg.Backend.(*admintest.Region).Name == "r2" { // r1 runs an older version
 			cfg.Register = func(server *grpc.Server) { diagnosispb.RegisterDiagnosisServer(server, witnessed{}) }
 		}

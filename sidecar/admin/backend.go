@@ -120,6 +120,9 @@ type TableRows struct {
 // MainShard is the shard of all schemas that belong to no other.
 const MainShard = "main"
 
+// ConsolePath is where a browser finds the console.
+const ConsolePath = "/console/"
+
 // ClaimLasts is for how long a shard is kept for a migration that does not say that it is
 // still running.
 const ClaimLasts = 10 * time.Second

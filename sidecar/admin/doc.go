@@ -1,14 +1,3 @@
-// Package admin serves a sidecar's administration: gRPC for paxosctl and plain
-// HTTP for load balancers, probes and Prometheus, at one address.
-//
-//	GET /status   this region, as JSON
-//	GET /healthz  200 while the process runs and can report its state
-//	GET /readyz   200 while the region is healthy, has caught up and is not drained, else 503
-//	GET /leader   200 only where writes are taken, else 503
-//	GET /fresh    200 once every acknowledged commit is visible here, else 503
-//	GET /metrics  Prometheus
-//	GET /console/ the page of package console
-//
-// It makes no decisions: all information and actions are its Backend's. It needs neither
-// the database nor a quorum, because it is needed most when those are unavailable.
+// Package admin defines what a sidecar tells its operators: the status of regions, the errors of
+// commands and their reasons, and the JSON that paxosctl prints. Package adminserver serves these.
 package admin

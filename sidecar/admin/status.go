@@ -90,7 +90,7 @@ type RegionStatus struct {
 	Leader      string                 `json:"leader"`   // the region that it believes to lead; empty: none
 	Writable    bool                   `json:"writable"` // its fence is open
 	WritableFor time.Duration          `json:"-"`
-	Ballot      paxosgroup.Ballot      `json:"-"` // see regionJSON
+	Ballot      paxosgroup.Ballot      `json:"-"` // see RegionJSON
 	LeaseLeft   time.Duration          `json:"-"` // leader only
 	Base        paxosgroup.Slot        `json:"base"`
 	Chosen      paxosgroup.Slot        `json:"chosen"`
@@ -117,9 +117,9 @@ type RegionStatus struct {
 	SilentSince time.Time              `json:"silent_since,omitzero"` // when the region whose view this is first missed its answer
 }
 
-// regionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
+// RegionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
 // logs print them.
-type regionJSON struct {
+type RegionJSON struct {
 	regionFields
 	Ballot      string  `json:"ballot"`
 	Incarnation string  `json:"incarnation"`
@@ -129,8 +129,9 @@ type regionJSON struct {
 
 type regionFields RegionStatus
 
-func (r RegionStatus) readable() regionJSON {
-	j := regionJSON{regionFields: regionFields(r), LeaseLeftMS: r.LeaseLeft.Milliseconds(), LagSeconds: r.Lag.Seconds()}
+// Readable returns the status in the form that operators read.
+func (r RegionStatus) Readable() RegionJSON {
+	j := RegionJSON{regionFields: regionFields(r), LeaseLeftMS: r.LeaseLeft.Milliseconds(), LagSeconds: r.Lag.Seconds()}
 	if r.Reachable || r.Role != "" { // else it has never answered
 		j.Ballot, j.Incarnation = r.Ballot.String(), r.Incarnation.String()
 	}
@@ -138,7 +139,7 @@ func (r RegionStatus) readable() regionJSON {
 }
 
 // MarshalJSON implements json.Marshaler.
-func (r RegionStatus) MarshalJSON() ([]byte, error) { return json.Marshal(r.readable()) }
+func (r RegionStatus) MarshalJSON() ([]byte, error) { return json.Marshal(r.Readable()) }
 
 // Own returns the status of the region whose view this is.
 func (s ClusterStatus) Own() RegionStatus {
@@ -203,7 +204,8 @@ func (s *ClusterStatus) Compare() {
 	}
 }
 
-func statusToProto(s ClusterStatus) *adminpb.StatusResponse {
+// StatusToProto returns the wire form of a status.
+func StatusToProto(s ClusterStatus) *adminpb.StatusResponse {
 	p := &adminpb.StatusResponse{
 		Cluster:           s.Cluster,
 		Region:            s.Region,

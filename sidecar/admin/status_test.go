@@ -13,7 +13,7 @@ import (
 // sidecars need.
 func TestStatusTravels(t *testing.T) {
 	want := ClusterStatus{Cluster: "c", Region: "r1", Leader: "r2", DurabilityRegions: 1, Phase1: 2, Phase2: 3, Voters: 4, Members: []Member{{3, "r3", "witness"}}, Regions: []RegionStatus{filled()}}
-	got := StatusFromProto(statusToProto(want))
+	got := StatusFromProto(StatusToProto(want))
 	region := &want.Regions[0]
 	region.WritableFor, region.FeedNext, region.LogLevelMax, region.Decoding = 0, 0, 0, false
 	region.Drained = false

@@ -20,6 +20,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
 	"quorate/sidecar/console/consolepb"
 	"quorate/sidecar/credentials"
@@ -96,7 +97,7 @@ func TestProxy(t *testing.T) {
 		return k
 	}
 	sidecar := func(region string, console http.Handler) string {
-		s, err := admin.NewServer(admin.Config{Address: "127.0.0.1:0", Keeper: keeper(region, credentials.Identity{Region: region}), Console: console,
+		s, err := adminserver.New(adminserver.Config{Address: "127.0.0.1:0", Keeper: keeper(region, credentials.Identity{Region: region}), Console: console,
 			Backend: &admintest.Region{}, Gatherer: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
 		if err = errors.Join(err, s.Listen()); err != nil {
 			t.Fatal(err)

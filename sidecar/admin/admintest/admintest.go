@@ -1,4 +1,4 @@
-// Package admintest serves package admin's service for a cluster that is kept in
+// Package admintest runs package adminserver for a cluster that is kept in
 // memory: real servers on loopback, whose backend holds a log and a leader and
 // nothing else. It is for tests of the service and of its clients.
 package admintest
@@ -17,6 +17,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminserver"
 )
 
 // Cluster is a cluster of regions that all see the same.
@@ -29,7 +30,7 @@ type Cluster struct {
 	base    paxosgroup.Slot
 	shards  map[string]string // the region that leads each one beside main
 
-	configure func(*admin.Config)
+	configure func(*adminserver.Config)
 
 	// TransferPause is how long nobody takes writes in a transfer. Set it
 	// before the first.
@@ -54,11 +55,11 @@ type Region struct {
 // Start serves a cluster whose first region leads, until the test ends.
 func Start(t *testing.T, names ...string) *Cluster {
 	t.Helper()
-	return StartWith(t, func(*admin.Config) {}, names...)
+	return StartWith(t, func(*adminserver.Config) {}, names...)
 }
 
 // StartWith is Start for servers whose configuration configure changes.
-func StartWith(t *testing.T, configure func(*admin.Config), names ...string) *Cluster {
+func StartWith(t *testing.T, configure func(*adminserver.Config), names ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{leader: names[0], counter: 1, configure: configure}
 	for i, name := range names {
@@ -75,9 +76,9 @@ func (c *Cluster) serve(t *testing.T, r *Region) {
 	gauge := prometheus.NewGauge(prometheus.GaugeOpts{Name: "admintest_replica_id", Help: "The region's replica id."})
 	gauge.Set(float64(r.id))
 	registry.MustRegister(gauge)
-	cfg := admin.Config{Address: "127.0.0.1:0", Backend: r, Gatherer: registry, Logger: slog.New(slog.DiscardHandler)}
+	cfg := adminserver.Config{Address: "127.0.0.1:0", Backend: r, Gatherer: registry, Logger: slog.New(slog.DiscardHandler)}
 	c.configure(&cfg)
-	s, err := admin.NewServer(cfg)
+	s, err := adminserver.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package admin
+package adminserver
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/credentials"
 )
@@ -36,12 +37,12 @@ type Config struct {
 	Probes     string              // host:port of another listener, for probes and metrics without TLS; empty: none
 	Keeper     *credentials.Keeper // nil: Address answers anyone, without TLS
 	AllowPlain bool                // with Keeper: also answer without TLS
-	Backend    Backend
+	Backend    admin.Backend
 	Gatherer   prometheus.Gatherer // what /metrics serves
 	Logger     *slog.Logger
 	Register   func(*grpc.Server) // registers further services; may be nil
 	Record     Recorder           // may be nil
-	Console    http.Handler       // serves what is below ConsolePath; may be nil
+	Console    http.Handler       // serves what is below admin.ConsolePath; may be nil
 }
 
 func (c Config) validate() error {
@@ -69,8 +70,8 @@ type Server struct {
 	probes   net.Listener // nil: none
 }
 
-// NewServer checks cfg and starts nothing.
-func NewServer(cfg Config) (*Server, error) {
+// New checks cfg and starts nothing.
+func New(cfg Config) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("admin server: %w", err)
 	}

@@ -1,4 +1,4 @@
-package admin_test
+package adminserver_test
 
 import (
 	"context"
@@ -22,6 +22,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
 )
 
@@ -256,9 +257,9 @@ func TestLogReadFollows(t *testing.T) {
 // When a server stops, it ends requests that follow its log, and does not wait for
 // them.
 func TestRunEndsWithItsStreams(t *testing.T) {
-	usual := *admin.ShutdownWait
-	t.Cleanup(func() { *admin.ShutdownWait = usual })
-	*admin.ShutdownWait = time.Minute
+	usual := *adminserver.ShutdownWait
+	t.Cleanup(func() { *adminserver.ShutdownWait = usual })
+	*adminserver.ShutdownWait = time.Minute
 	c := admintest.Start(t, "r1")
 	c.Append(admin.LogEntry{Kind: "opening"})
 	stream, err := connect(t, c.Region("r1")).LogRead(t.Context(), &adminpb.LogReadRequest{Follow: true})
@@ -270,7 +271,7 @@ func TestRunEndsWithItsStreams(t *testing.T) {
 	}
 	begun := time.Now()
 	c.Stop("r1")
-	if took := time.Since(begun); took >= *admin.ShutdownWait {
+	if took := time.Since(begun); took >= *adminserver.ShutdownWait {
 		t.Errorf("the server waited %v for its stream", took)
 	}
 	if _, err := stream.Recv(); err == nil || errors.Is(err, io.EOF) {
@@ -285,7 +286,7 @@ func TestListenTellsWhoseAddressIsTaken(t *testing.T) {
 	}
 	defer taken.Close()
 	c := admintest.Start(t, "r1")
-	s, err := admin.NewServer(admin.Config{Address: taken.Addr().String(), Backend: c.Region("r1"), Gatherer: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
+	s, err := adminserver.New(adminserver.Config{Address: taken.Addr().String(), Backend: c.Region("r1"), Gatherer: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -295,8 +296,8 @@ func TestListenTellsWhoseAddressIsTaken(t *testing.T) {
 	}
 }
 
-func TestNewServerTellsAllThatIsMissing(t *testing.T) {
-	_, err := admin.NewServer(admin.Config{})
+func TestNewTellsAllThatIsMissing(t *testing.T) {
+	_, err := adminserver.New(adminserver.Config{})
 	for _, field := range []string{"address", "backend", "gatherer", "logger"} {
 		if err == nil || !strings.Contains(err.Error(), field+": missing") {
 			t.Errorf("%s is not told missing: %v", field, err)

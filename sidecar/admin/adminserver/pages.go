@@ -1,4 +1,4 @@
-package admin
+package adminserver
 
 import (
 	"context"
@@ -10,18 +10,17 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"quorate/sidecar/admin"
 )
 
 // page is the answer to GET /status. Its field names are stable.
 type page struct {
 	Cluster string `json:"cluster"`
 	Region  string `json:"region"`
-	regionJSON
+	admin.RegionJSON
 	Members []string `json:"members"` // the regions that belong to the cluster, as far as this one knows
 }
-
-// ConsolePath is where a browser finds the console.
-const ConsolePath = "/console/"
 
 // How long GET /fresh waits by default, and at most.
 const (
@@ -31,20 +30,20 @@ const (
 
 // newPages returns the handler for plain HTTP.
 func newPages(cfg Config) http.Handler {
-	ownIn := func(w http.ResponseWriter, r *http.Request, shard string) (RegionStatus, ClusterStatus, bool) {
+	ownIn := func(w http.ResponseWriter, r *http.Request, shard string) (admin.RegionStatus, admin.ClusterStatus, bool) {
 		st, err := statusOf(r.Context(), cfg.Backend, shard, false)
 		if err != nil {
 			code := http.StatusServiceUnavailable
-			if errors.Is(err, ErrUnknownShard) {
+			if errors.Is(err, admin.ErrUnknownShard) {
 				code = http.StatusNotFound
 			}
 			http.Error(w, err.Error(), code)
-			return RegionStatus{}, ClusterStatus{}, false
+			return admin.RegionStatus{}, admin.ClusterStatus{}, false
 		}
 		return st.Own(), st, true
 	}
-	own := func(w http.ResponseWriter, r *http.Request) (RegionStatus, ClusterStatus, bool) {
-		return ownIn(w, r, MainShard)
+	own := func(w http.ResponseWriter, r *http.Request) (admin.RegionStatus, admin.ClusterStatus, bool) {
+		return ownIn(w, r, admin.MainShard)
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
@@ -59,7 +58,7 @@ func newPages(cfg Config) http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		encoder := json.NewEncoder(w)
 		encoder.SetIndent("", "  ")
-		_ = encoder.Encode(page{st.Cluster, st.Region, o.readable(), members}) // an error means that the client has gone
+		_ = encoder.Encode(page{st.Cluster, st.Region, o.Readable(), members}) // an error means that the client has gone
 	})
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) {
 		if _, _, ok := own(w, r); ok {
@@ -74,7 +73,7 @@ func newPages(cfg Config) http.Handler {
 		answer(w, o.Healthy && o.CaughtUp && !o.Drained, fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health))
 	})
 	mux.HandleFunc("GET /leader", func(w http.ResponseWriter, r *http.Request) {
-		shard := MainShard
+		shard := admin.MainShard
 		if q := r.URL.Query(); q.Has("shard") { // an empty one is a mistake, and not main
 			shard = q.Get("shard")
 		}
@@ -108,8 +107,8 @@ func newPages(cfg Config) http.Handler {
 	})
 	mux.Handle("GET /metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{}))
 	if cfg.Console != nil {
-		mux.Handle("GET "+ConsolePath, cfg.Console)
-		mux.Handle("GET /{$}", http.RedirectHandler(ConsolePath, http.StatusFound))
+		mux.Handle("GET "+admin.ConsolePath, cfg.Console)
+		mux.Handle("GET /{$}", http.RedirectHandler(admin.ConsolePath, http.StatusFound))
 	}
 	return mux
 }

@@ -1,4 +1,4 @@
-package admin
+package adminserver
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
 )
 
@@ -19,20 +20,20 @@ const followInterval = 100 * time.Millisecond
 // service serves a Backend over gRPC.
 type service struct {
 	adminpb.UnimplementedAdminServer
-	backend Backend
+	backend admin.Backend
 }
 
 func (s *service) Status(ctx context.Context, r *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
-	st, err := statusOf(ctx, s.backend, cmp.Or(r.GetShard(), MainShard), r.GetAll())
+	st, err := statusOf(ctx, s.backend, cmp.Or(r.GetShard(), admin.MainShard), r.GetAll())
 	if err != nil {
 		return nil, rpcError(err)
 	}
-	return statusToProto(st), nil
+	return admin.StatusToProto(st), nil
 }
 
 // statusOf returns the status of the log that orders a shard's commits.
-func statusOf(ctx context.Context, b Backend, shard string, all bool) (ClusterStatus, error) {
-	if shard == MainShard {
+func statusOf(ctx context.Context, b admin.Backend, shard string, all bool) (admin.ClusterStatus, error) {
+	if shard == admin.MainShard {
 		return b.Status(ctx, all)
 	}
 	return b.ShardStatus(ctx, shard, all)
@@ -44,7 +45,7 @@ func (s *service) Leader(ctx context.Context, _ *adminpb.LeaderRequest) (*adminp
 		return nil, rpcError(err)
 	}
 	if st.Leader == "" {
-		return nil, rpcError(ErrNoLeader)
+		return nil, rpcError(admin.ErrNoLeader)
 	}
 	return &adminpb.LeaderResponse{
 		Region:   st.Leader,
@@ -76,7 +77,7 @@ func (s *service) LogRead(r *adminpb.LogReadRequest, stream grpc.ServerStreaming
 	ctx := stream.Context()
 	from, left := r.GetFrom(), int(r.GetLimit())
 	for {
-		err := s.backend.ReadLog(ctx, cmp.Or(r.GetShard(), MainShard), from, left, r.GetChanges(), func(e LogEntry) error {
+		err := s.backend.ReadLog(ctx, cmp.Or(r.GetShard(), admin.MainShard), from, left, r.GetChanges(), func(e admin.LogEntry) error {
 			from = uint64(e.Slot) + 1
 			if left > 0 {
 				left--
@@ -133,14 +134,14 @@ func sleep(ctx context.Context, d time.Duration) error {
 // rpcError gives an error of the backend the status code on which callers act.
 func rpcError(err error) error {
 	switch {
-	case errors.Is(err, ErrNoLeader):
+	case errors.Is(err, admin.ErrNoLeader):
 		return status.Error(codes.NotFound, err.Error())
-	case errors.Is(err, ErrUnknownRegion), errors.Is(err, ErrUnknownShard):
+	case errors.Is(err, admin.ErrUnknownRegion), errors.Is(err, admin.ErrUnknownShard):
 		return status.Error(codes.InvalidArgument, err.Error())
-	case errors.Is(err, ErrCompacted):
+	case errors.Is(err, admin.ErrCompacted):
 		return status.Error(codes.OutOfRange, err.Error())
-	case ReasonOf(err) != nil:
-		return Refusal(err)
+	case admin.ReasonOf(err) != nil:
+		return admin.Refusal(err)
 	case errors.Is(err, context.Canceled):
 		return status.Error(codes.Canceled, err.Error())
 	case errors.Is(err, context.DeadlineExceeded):

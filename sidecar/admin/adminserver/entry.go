@@ -1,12 +1,13 @@
-package admin
+package adminserver
 
 import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
 )
 
-func entryToProto(e LogEntry) *adminpb.LogEntry {
+func entryToProto(e admin.LogEntry) *adminpb.LogEntry {
 	p := &adminpb.LogEntry{
 		Slot:        uint64(e.Slot),
 		Kind:        e.Kind,

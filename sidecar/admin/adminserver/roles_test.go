@@ -1,4 +1,4 @@
-package admin_test
+package adminserver_test
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/verifypb"
@@ -53,11 +53,11 @@ func TestRoles(t *testing.T) {
 	probes := l.Addr().String()
 	l.Close()
 	own := holder("r1", credentials.Identity{Region: "r1"})
-	strict := admintest.StartWith(t, func(c *admin.Config) {
+	strict := admintest.StartWith(t, func(c *adminserver.Config) {
 		c.Keeper, c.Probes = own, probes
 		c.Register = func(s *grpc.Server) { verifypb.RegisterVerificationServer(s, verification{}) }
 	}, "r1").Region("r1").Address
-	either := admintest.StartWith(t, func(c *admin.Config) { c.Keeper, c.AllowPlain = own, true }, "r1").Region("r1").Address
+	either := admintest.StartWith(t, func(c *adminserver.Config) { c.Keeper, c.AllowPlain = own, true }, "r1").Region("r1").Address
 
 	verify := func(repair bool) func(context.Context, *grpc.ClientConn) error {
 		return func(ctx context.Context, c *grpc.ClientConn) error {
