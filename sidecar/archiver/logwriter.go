@@ -9,7 +9,7 @@ import (
 
 	"quorate/backup"
 	"quorate/paxosgroup"
-	"quorate/sidecar/discontinuity"
+	"quorate/sidecar/cluster"
 )
 
 const (
@@ -45,7 +45,7 @@ type logWriter struct {
 	archive  *backup.Archive
 	by       backup.Writer
 	logs     logs
-	replaced discontinuity.File
+	replaced cluster.DiscontinuityFile
 	// Told about every object after which the archive continues, and about every break.
 	onHead  func(head *backup.LogObject, skipped []backup.Problem)
 	onBreak func(b backup.Break, expected bool)
@@ -210,7 +210,7 @@ func sizeOf(entries []paxosgroup.Delivered) (bytes int) {
 func (w *logWriter) recordDiscontinuity(ctx context.Context, extents []extent) error {
 	ctx, cancel := context.WithTimeout(ctx, objectWithin)
 	defer cancel()
-	return w.replaced.Resolve(func(chosen discontinuity.Slots) error {
+	return w.replaced.Resolve(func(chosen cluster.FormerSlots) error {
 		if w.head == nil {
 			return nil
 		}

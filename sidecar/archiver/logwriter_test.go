@@ -19,7 +19,7 @@ import (
 	"quorate/backup/store"
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/discontinuity"
+	"quorate/sidecar/cluster"
 )
 
 func must[T any](value T, err error) T {
@@ -94,7 +94,7 @@ func (w *world) read(_ context.Context, e extent, after paxosgroup.Slot, maxByte
 // elect returns the writer of a new leader.
 func (w *world) elect() *logWriter {
 	return &logWriter{
-		archive: w.archive, logs: w, replaced: discontinuity.File{DataDir: w.dataDir, ClusterID: 0xaa},
+		archive: w.archive, logs: w, replaced: cluster.DiscontinuityFile{DataDir: w.dataDir, ClusterID: 0xaa},
 		onHead: func(*backup.LogObject, []backup.Problem) {},
 		onBreak: func(b backup.Break, expected bool) {
 			if !expected {
@@ -295,7 +295,7 @@ func TestReplacedDatabaseLeavesHoles(t *testing.T) {
 		w.commit(3, 1)
 		w.round(leader)
 		w.commit(2, 0)
-		if err := leader.replaced.Record(discontinuity.Slots{1: 5}); err != nil {
+		if err := leader.replaced.Record(cluster.FormerSlots{1: 5}); err != nil {
 			t.Fatal(err)
 		}
 		w.commit(4, 4)

@@ -9,7 +9,7 @@ import (
 
 	"quorate/backup"
 	"quorate/paxosgroup"
-	"quorate/sidecar/discontinuity"
+	"quorate/sidecar/cluster"
 )
 
 // term is the archiver's work during one leadership.
@@ -52,7 +52,7 @@ func (a *Archiver) newTerm(ballot paxosgroup.Ballot, over <-chan struct{}) *term
 	t.facts = facts{archiver: a.cfg.Region.Region, caughtUp: now.Add(-time.Duration(a.view(now).LagSeconds * float64(time.Second)))}
 	t.log = &logWriter{
 		archive: a.archive, by: a.writer(), logs: &clusterLogs{cfg: t.cfg}, onHead: t.noteHead, onBreak: t.noteBreak,
-		replaced: discontinuity.File{DataDir: a.cfg.Region.DataDir, ClusterID: a.cfg.ClusterID},
+		replaced: cluster.DiscontinuityFile{DataDir: a.cfg.Region.DataDir, ClusterID: a.cfg.ClusterID},
 	}
 	return t
 }

@@ -7,6 +7,7 @@
 //   - serve.go: the port for other regions; service.go: the answers to them
 //   - identity.go: this sidecar's identity, saved beside the log
 //   - checkpoint.go: what was known at the slot where the log was truncated
+//   - discontinuity.go: the record that a database was kept which does not follow from the log
 //   - lives.go: the known starts of each replica, which reveal an old copy of a disk
 //   - membership.go: the members that the configuration asks for
 //   - directory.go: the newest cluster record that this region knows

@@ -9,6 +9,7 @@
 //   - servermark.go: recognising a server that was replaced or restored
 //   - login.go: what the gateway needs to log clients in
 //   - swap.go: replacing the database by an image loaded beside it
+//   - savedroles.go: the roles and settings that outlive a replaced database
 //   - deadlock.go: sessions that wait in COMMIT and block the walsender
 //
 // It knows nothing of the log or of other regions.

@@ -15,7 +15,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
-	"quorate/sidecar/savedroles"
+	"quorate/sidecar/pgserver"
 )
 
 // PostgreSQL fires no event trigger for commands on roles and settings. So a region that
@@ -125,11 +125,11 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if leads && f.saved != savedroles.HasLed {
-			if err := savedroles.Save(c.cfg, savedroles.HasLed); err != nil {
+		if leads && f.saved != pgserver.RolesOfLeader {
+			if err := pgserver.SaveRoles(c.cfg, pgserver.RolesOfLeader); err != nil {
 				c.log.Warn("cannot note that this region leads: if it is re-seeded, roles that were never acknowledged may stay", "err", err)
 			}
-			f.saved = savedroles.HasLed
+			f.saved = pgserver.RolesOfLeader
 		}
 		if leadsAny {
 			c.sendUnreported(ctx, &unreported)
@@ -160,7 +160,7 @@ func (c *connection) followGlobals(ctx context.Context, f *globalsFollower) erro
 		return nil
 	}
 	if applied != f.saved {
-		if err := savedroles.Save(c.cfg, applied); err != nil {
+		if err := pgserver.SaveRoles(c.cfg, applied); err != nil {
 			c.log.Warn("cannot save the leader's roles and settings: changes made while no sidecar runs may not be noticed", "err", err)
 		}
 		f.saved = applied
@@ -249,7 +249,7 @@ func (c *connection) recallGlobals(ctx context.Context) error {
 	if last != nil && last.Mark == recorded {
 		return nil
 	}
-	saved, err := savedroles.Load(c.cfg)
+	saved, err := pgserver.LoadRoles(c.cfg)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.log.Warn("cannot read the leader's roles and settings: what was changed here alone is noticed after their next change", "err", err)
 	}

@@ -11,9 +11,9 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
-	"quorate/sidecar/replaying"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shardlog"
 )
 
 // connect opens the connections and determines the database's position in the log.
@@ -168,13 +168,13 @@ func (c *connection) joinAll(ctx context.Context) error {
 }
 
 func (c *connection) replayConfig(se *shard.Session, origin string) replay.Config {
-	return c.region.countingDDL(replaying.Config(replay.Config{
+	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
 		ConnString: c.server.SuperuserDSN(), Origin: origin, ApplicationName: c.server.SessionName("replay"), Shard: se.Shard().Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
 		MayUnpublish: c.mayUnpublish.Load, Place: se.ReplayPlacement, Logger: se.Shard().Logger(),
 		// Only where the region leads another shard does a COMMIT wait while replay runs.
 		SpareCommits: func() bool { return len(se.Shard().Neighbours()) > 0 },
-	}, replaying.Handlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: c.applyGlobals}))
+	}, shardlog.ReplayHandlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: c.applyGlobals}))
 }
 
 // recognise checks whether the database is still the one whose mark was saved. If no

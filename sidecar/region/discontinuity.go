@@ -6,18 +6,18 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/discontinuity"
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/pgserver"
 )
 
 // recordDiscontinuity notes for the backups that the cluster's only database is kept, although it
 // may not follow from the log.
 func (r *Region) recordDiscontinuity() error {
-	chosen := discontinuity.Slots{}
+	chosen := cluster.FormerSlots{}
 	for _, s := range r.shards.All() {
 		chosen[s.GroupID()], _ = s.Group().Chosen()
 	}
-	return discontinuity.File{DataDir: r.cfg.DataDir, ClusterID: r.clusterID}.Record(chosen)
+	return cluster.DiscontinuityFile{DataDir: r.cfg.DataDir, ClusterID: r.clusterID}.Record(chosen)
 }
 
 // renewSlot is RenewSlot of the server. The discontinuity is recorded first, because the new slot

@@ -9,7 +9,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/replaying"
+	"quorate/sidecar/shardlog"
 )
 
 // batchBytes is how much of all logs is read before it is applied. The pages of two batches should
@@ -66,7 +66,7 @@ func (o *orderer) advance(group paxosgroup.GroupID, to paxosgroup.Slot) error {
 			return fmt.Errorf("%w with slot %d of shard %s", errEnd, o.at[group], o.plan.Shards[group])
 		}
 		for _, d := range entries[:min(len(entries), int(to-o.at[group]))] {
-			tx, err := replaying.Transaction(log, d)
+			tx, err := shardlog.ReplayTransaction(log, d)
 			if err == nil {
 				err = o.add(group, tx, len(d.Entry.Payload))
 			}
@@ -81,7 +81,7 @@ func (o *orderer) advance(group paxosgroup.GroupID, to paxosgroup.Slot) error {
 
 // add takes the next slot of a log; tx is nil if it changes nothing.
 func (o *orderer) add(group paxosgroup.GroupID, tx *replay.Transaction, bytes int) error {
-	alone := tx != nil && replaying.Alone(tx)
+	alone := tx != nil && shardlog.NeedsOwnBatch(tx)
 	if alone {
 		if err := o.flush(group); err != nil {
 			return err

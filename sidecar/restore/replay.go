@@ -19,7 +19,7 @@ import (
 	"quorate/replication/login"
 	"quorate/replication/replay"
 	"quorate/replication/verify"
-	"quorate/sidecar/replaying"
+	"quorate/sidecar/shardlog"
 	"quorate/sidecar/stoppage"
 )
 
@@ -123,10 +123,10 @@ type replayer struct {
 
 func (l *Loaded) newReplayer(roles *roleKeeper) (r *replayer, err error) {
 	r = &replayer{plan: l.Plan, sessions: make(map[paxosgroup.GroupID]*replay.Session)}
-	r.cfg = replaying.Config(replay.Config{
+	r.cfg = shardlog.ReplayConfig(replay.Config{
 		ConnString: withDatabase(l.cfg.Server, l.cfg.Database), Origin: originOf(l.cfg.Database), ApplicationName: applicationName + " replay",
 		Shard: mainShard, Omitted: make(map[uint32]bool), Logger: l.cfg.Logger,
-	}, replaying.Handlers{
+	}, shardlog.ReplayHandlers{
 		Compare: l.compare,
 		Globals: roles.apply,
 		Level: func(ctx context.Context, conn *pgx.Conn, content []byte) error {
@@ -150,7 +150,7 @@ func (r *replayer) close() {
 }
 
 func (r *replayer) applyBesidePrefetch(ctx context.Context, b batch) error {
-	if len(b.work) == 1 && replaying.Alone(&b.work[0]) { // as every schema change is
+	if len(b.work) == 1 && shardlog.NeedsOwnBatch(&b.work[0]) { // as every schema change is
 		r.schema.Lock()
 		defer r.schema.Unlock()
 	}

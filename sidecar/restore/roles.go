@@ -9,7 +9,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/globals"
-	"quorate/sidecar/replaying"
+	"quorate/sidecar/shardlog"
 )
 
 const stepRoles = "roles"
@@ -141,7 +141,7 @@ func withinDatabase(ctx context.Context, conn *pgx.Conn, f func() error) error {
 // around returns the handler of schema changes. Where roles are not carried, the role of a command
 // has the memberships that it had in the cluster for the time of that command: it may have
 // changed a table as a member of its owner.
-func (k *roleKeeper) around(ddl replaying.Handler) replaying.Handler {
+func (k *roleKeeper) around(ddl shardlog.ReplayHandler) shardlog.ReplayHandler {
 	if k.carry {
 		return ddl
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/sidecar/replaying"
+	"quorate/sidecar/shardlog"
 )
 
 // sourceName replays schema changes that name their database, as in CREATE VIEW app.public.totals.
@@ -53,7 +53,7 @@ const namesTriedMax = 8
 // Rewriting the statement would miss names in string constants and in the functions that it calls.
 // The name is changed back before the transaction ends, so no other session sees it. A database of
 // the server that has the name steps aside in the same way.
-func (s *sourceName) around(ddl replaying.Handler) replaying.Handler {
+func (s *sourceName) around(ddl shardlog.ReplayHandler) shardlog.ReplayHandler {
 	return func(ctx context.Context, conn *pgx.Conn, content []byte) error {
 		if s.name == "" {
 			return ddl(ctx, conn, content)

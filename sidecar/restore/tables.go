@@ -10,7 +10,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/login"
-	"quorate/sidecar/replaying"
+	"quorate/sidecar/shardlog"
 )
 
 // When only some tables are wanted, the others of the image get no rows, neither from it nor from
@@ -62,7 +62,7 @@ func (l *Loaded) omit(ctx context.Context, conn *pgx.Conn) (map[string]bool, err
 // withoutOmitted returns a handler of schema changes that fails with errOtherRows if a command alters
 // a table with rows and reads one that is left out: the default of a new column may look a value up
 // there. Scans are counted because, unlike locks, they outlast an exception that a function catches.
-func (l *Loaded) withoutOmitted(ddl replaying.Handler) replaying.Handler {
+func (l *Loaded) withoutOmitted(ddl shardlog.ReplayHandler) shardlog.ReplayHandler {
 	if len(l.omitted) == 0 {
 		return ddl
 	}

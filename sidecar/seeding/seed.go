@@ -25,7 +25,6 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
-	"quorate/sidecar/savedroles"
 	"quorate/snapshot"
 )
 
@@ -203,7 +202,7 @@ func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapsh
 	if err := s.placeShards(ctx, to, image); err != nil {
 		return err
 	}
-	led, err := savedroles.OfFormerLeader(ctx, s.Region, to)
+	led, err := pgserver.RolesOfFormerLeader(ctx, s.Region, to)
 	if err != nil {
 		return err
 	}
@@ -211,7 +210,7 @@ func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapsh
 	if err != nil || m.Globals.Owner == "" { // a source of an old version does not say
 		return err
 	}
-	return savedroles.Save(s.Region, &applied)
+	return pgserver.SaveRoles(s.Region, &applied)
 }
 
 // placeShards records the shards of an image, and where it is in their logs.

@@ -13,7 +13,7 @@ import (
 	"quorate/replication/replay"
 	"quorate/sidecar/monitor"
 	"quorate/sidecar/pacing"
-	"quorate/sidecar/replaying"
+	"quorate/sidecar/shardlog"
 	"quorate/sidecar/stoppage"
 )
 
@@ -148,7 +148,7 @@ func (r *replayer) read(from, learned paxosgroup.Slot, entries int) part {
 				p.err = err
 				break
 			}
-			p.steps = append(p.steps, step{d, tx, tx != nil && replaying.Alone(tx)})
+			p.steps = append(p.steps, step{d, tx, tx != nil && shardlog.NeedsOwnBatch(tx)})
 		}
 		next += paxosgroup.Slot(len(more))
 	}

@@ -4,7 +4,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/replaying"
+	"quorate/sidecar/shardlog"
 )
 
 // transaction returns what replay has to do for an entry in this region; nil if nothing.
@@ -15,7 +15,7 @@ func (se *Session) transaction(d paxosgroup.Delivered) (*replay.Transaction, err
 	if se.set.stoppages.Skips(se.database.Incarnation(), se.shard.StopKey(), d.Slot) {
 		return nil, nil
 	}
-	tx, err := replaying.Transaction(se.group, d)
+	tx, err := shardlog.ReplayTransaction(se.group, d)
 	if tx == nil || tx.Payload.Type == entry.TypePlacement && !se.shard.IsMain() && !se.openedElsewhere(tx.Payload.Placement) {
 		return nil, err
 	}

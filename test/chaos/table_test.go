@@ -70,7 +70,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "sequence move off",
 		breaks: "followers do not set their sequences to the marks, nor move them past the values that they store",
 		edits: []edit{
-			{"sidecar/replaying/replaying.go", "\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n",
+			{"sidecar/shardlog/replaying.go", "\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n",
 				"\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n\tif ON {\n\t\tcfg.Marks, cfg.Stored = func(context.Context, *pgx.Conn, []entry.Mark) error { return nil }, nil\n\t}\n"},
 		},
 		faults: "kill both",
@@ -419,7 +419,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "schema changes are not replayed",
 		breaks: "followers do not apply the leader's DDL",
 		edits: []edit{
-			{"sidecar/replaying/replaying.go", "\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n", "\tif ON {\n\t\treturn nil\n\t}\n\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n"},
+			{"sidecar/shardlog/replaying.go", "\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n", "\tif ON {\n\t\treturn nil\n\t}\n\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n"},
 		},
 		tests: []string{"test/cluster TestOperations/ddl_replicates"},
 	},

@@ -15,8 +15,8 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/login"
-	"quorate/sidecar/replaying"
 	"quorate/sidecar/restore"
+	"quorate/sidecar/shardlog"
 )
 
 // Result says what a script does.
@@ -100,7 +100,7 @@ func read(ctx context.Context, plan *restore.Plan) (*transaction, error) {
 	if len(entries) == 0 {
 		return nil, &restore.UnreachableError{Why: fmt.Errorf("slot %d is not archived: run paxosctl backup now --log-only", tx.slot)}
 	}
-	work, err := replaying.Transaction(log, entries[0])
+	work, err := shardlog.ReplayTransaction(log, entries[0])
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,4 @@
-// Package discontinuity remembers that the cluster's only database was kept although it no longer
-// follows from the log, as after pg_upgrade or a restore from a physical backup. The region records
-// that before the database takes writes; the archiver turns it into holes before it stores them.
-package discontinuity
+package cluster
 
 import (
 	"encoding/json"
@@ -18,27 +15,29 @@ import (
 	"quorate/replication/durable"
 )
 
-// File is the record of one cluster in a data_dir.
-type File struct {
+// DiscontinuityFile records in data_dir that the cluster's only database was kept although it no longer
+// follows from the log, as after pg_upgrade or a restore from a physical backup. The region records
+// that before the database takes writes; the archiver turns it into holes before it stores them.
+type DiscontinuityFile struct {
 	DataDir   string
 	ClusterID uint64
 }
 
-// Slots are the last slots of the logs that are known to be of the former database.
-type Slots map[paxosgroup.GroupID]paxosgroup.Slot
+// FormerSlots are the last slots of the logs that are known to be of the former database.
+type FormerSlots map[paxosgroup.GroupID]paxosgroup.Slot
 
-type record struct {
-	ClusterID uint64 `json:"cluster_id"`
-	Count     int    `json:"count"`
-	Slots     Slots  `json:"slots"`
+type discontinuityRecord struct {
+	ClusterID uint64      `json:"cluster_id"`
+	Count     int         `json:"count"`
+	Slots     FormerSlots `json:"slots"`
 }
 
-// changing is held while a file is read and then changed.
-var changing sync.Mutex
+// changingDiscontinuity is held while a file is read and then changed.
+var changingDiscontinuity sync.Mutex
 
-func (f File) path() string { return filepath.Join(f.DataDir, "discontinuity.json") }
+func (f DiscontinuityFile) path() string { return filepath.Join(f.DataDir, "discontinuity.json") }
 
-func (f File) read() (r record, err error) {
+func (f DiscontinuityFile) read() (r discontinuityRecord, err error) {
 	text, err := os.ReadFile(f.path())
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
@@ -50,15 +49,15 @@ func (f File) read() (r record, err error) {
 		return r, fmt.Errorf("%s: %w", f.path(), err)
 	}
 	if r.ClusterID != f.ClusterID {
-		return record{}, nil
+		return discontinuityRecord{}, nil
 	}
 	return r, nil
 }
 
 // Record notes a discontinuity. If an earlier one is not resolved yet, its slots stay.
-func (f File) Record(chosen Slots) error {
-	changing.Lock()
-	defer changing.Unlock()
+func (f DiscontinuityFile) Record(chosen FormerSlots) error {
+	changingDiscontinuity.Lock()
+	defer changingDiscontinuity.Unlock()
 	r, err := f.read()
 	if err != nil {
 		return err
@@ -71,7 +70,7 @@ func (f File) Record(chosen Slots) error {
 
 // Resolve calls note if there is a discontinuity, and forgets that if note succeeds. It holds no
 // lock meanwhile.
-func (f File) Resolve(note func(Slots) error) error {
+func (f DiscontinuityFile) Resolve(note func(FormerSlots) error) error {
 	for {
 		r, err := f.read()
 		if err != nil || r.Count == 0 {
@@ -86,9 +85,9 @@ func (f File) Resolve(note func(Slots) error) error {
 	}
 }
 
-func (f File) forget(count int) error {
-	changing.Lock()
-	defer changing.Unlock()
+func (f DiscontinuityFile) forget(count int) error {
+	changingDiscontinuity.Lock()
+	defer changingDiscontinuity.Unlock()
 	if r, err := f.read(); err != nil || r.Count != count {
 		return err
 	}
