@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis"
@@ -73,7 +73,7 @@ func (d *diagnoser) TrySchema(ctx context.Context, _ *diagnosispb.TrySchemaReque
 			Problem: "no region can be seeded: " + object.Error(), Fix: "paxosctl doctor --schema # after you have dropped or corrected that object on the leader"}}}, nil
 	}
 	if err != nil {
-		return nil, status.Errorf(codes.Unknown, "region %s: %v", region, discreet.Error(err))
+		return nil, status.Errorf(codes.Unknown, "region %s: %v", region, pgsession.RedactError(err))
 	}
 	return &diagnosispb.TrySchemaReply{}, nil
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -57,7 +57,7 @@ func (img *image) checkIndexes(ctx context.Context) error {
 		img.put(conn)
 		return nil
 	}
-	login.Close(conn)
+	pgsession.Close(conn)
 	if err != nil {
 		return fmt.Errorf("compare indexes with those of the snapshot: %w", err)
 	}
@@ -93,7 +93,7 @@ func (img *image) checkTypes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	now, err := readTypeForms(ctx, conn)
 	for key, is := range now {
 		if was, had := img.types[key]; had && was.form != is.form {

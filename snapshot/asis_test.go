@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // judged is a database with rows that the server would refuse, or change, if a client
@@ -217,7 +217,7 @@ func TestImageOfTheFirstLevel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer login.Close(got)
+	defer pgsession.Close(got)
 	compare(t, hashes(t, conn), hashes(t, got))
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 var seedScale = flag.Int("seed.scale", 15, "pgbench scale of BenchmarkSeed: 1 is about 16 MB")
@@ -87,7 +87,7 @@ func progressTimer(phase *int, last *time.Time, phases *[4]time.Duration, names 
 func nativeCopy(b *testing.B, src, dst *postgres.Server, db, name string, rows int64) time.Duration {
 	b.Helper()
 	conn := postgrestest.Connect(b, dst, name)
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	postgrestest.Exec(b, conn,
 		`CREATE TABLE pgbench_accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84)) WITH (fillfactor=100)`,
 		`CREATE TABLE pgbench_branches (bid int PRIMARY KEY, bbalance int, filler char(88)) WITH (fillfactor=100)`,

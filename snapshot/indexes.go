@@ -11,8 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
-	"quorate/replication/discreet"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // index is an index that was created before there were rows.
@@ -89,7 +88,7 @@ func (l *loader) inParallel(ctx context.Context, n int, f func(context.Context, 
 			if err != nil {
 				return err
 			}
-			defer login.Close(conn)
+			defer pgsession.Close(conn)
 			for {
 				i := int(next.Add(1)) - 1
 				if i >= n {
@@ -115,7 +114,7 @@ func (l *loader) analyze(ctx context.Context) error {
 		var said *pgconn.PgError
 		if errors.As(err, &said) && !conn.IsClosed() {
 			l.mu.Lock()
-			l.notes = append(l.notes, fmt.Sprintf("table %s has no statistics: %v", quoted(l.m.Tables[n].Name), discreet.Error(err)))
+			l.notes = append(l.notes, fmt.Sprintf("table %s has no statistics: %v", quoted(l.m.Tables[n].Name), pgsession.RedactError(err)))
 			l.mu.Unlock()
 			return nil
 		}

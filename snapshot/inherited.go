@@ -14,7 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
@@ -102,7 +102,7 @@ func (l *loader) restoreRest(ctx context.Context, a *archive) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	list, err := os.ReadFile(a.before)
 	if err != nil {
 		return err

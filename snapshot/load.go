@@ -19,11 +19,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"quorate/replication/discreet"
 	"quorate/replication/globals"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/textform"
-	"quorate/replication/timeouts"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -184,7 +182,7 @@ func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 		if ctx.Err() != nil && context.Cause(ctx) != nil {
 			err = context.Cause(ctx)
 		}
-		return Manifest{}, fmt.Errorf("load a snapshot: %w", discreet.Error(err))
+		return Manifest{}, fmt.Errorf("load a snapshot: %w", pgsession.RedactError(err))
 	}
 	return l.result(), nil
 }
@@ -215,7 +213,7 @@ func (l *loader) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	judge := &judgement{conn: conn, level: l.m.Level, views: []string{}}
 	for _, t := range l.m.Tables {
 		if t.MaterializedView {
@@ -434,10 +432,10 @@ func (l *loader) connect(ctx context.Context) (*pgx.Conn, error) {
 	}
 	settings := l.cfg.loadSettings()
 	maps.Copy(cfg.RuntimeParams, settings)
-	timeouts.Off(&cfg.Config)
+	pgsession.DisableTimeouts(&cfg.Config)
 	cfg.RuntimeParams["application_name"] = "quorate snapshot"
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
-	conn, err := login.ConnectSearching(ctx, cfg, settings["search_path"])
+	conn, err := pgsession.ConnectSearching(ctx, cfg, settings["search_path"])
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}
@@ -470,7 +468,7 @@ func (l *loader) data(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			defer login.Close(conn)
+			defer pgsession.Close(conn)
 			for {
 				n := int(next.Add(1)) - 1
 				if n >= len(order) {

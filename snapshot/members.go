@@ -13,8 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/discreet"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
@@ -95,7 +94,7 @@ func (l *loader) findLateMembers(ctx context.Context, conn *pgx.Conn) (*lateMemb
 
 func (m *lateMembers) close() {
 	if m.conn != nil {
-		login.Close(m.conn)
+		pgsession.Close(m.conn)
 	}
 }
 
@@ -209,7 +208,7 @@ func (m *lateMembers) around(ctx context.Context, script []string, parts ...func
 	}
 	if err := run(); err != nil {
 		first, _, _ := strings.Cut(script[0], "\n")
-		return &ObjectError{Object: fmt.Sprintf("a member of an extension (%.100s)", first), Reason: discreet.Error(err).Error()}
+		return &ObjectError{Object: fmt.Sprintf("a member of an extension (%.100s)", first), Reason: pgsession.RedactError(err).Error()}
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/asowner"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -82,7 +82,7 @@ func (img *image) read(ctx context.Context, q partQuery, w io.Writer) (uint64, e
 		err = unlock(ctx, conn)
 	}
 	if err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return 0, err
 	}
 	img.put(conn)
@@ -96,7 +96,7 @@ func (img *image) readAsOwner(ctx context.Context, q partQuery, w io.Writer) (ro
 	if err != nil {
 		return 0, err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	err = asowner.Read(ctx, conn, asowner.Query{Table: q.owned, SQL: q.query, Path: q.table.SearchPath}, func(query string) (err error) {
 		rows, err = q.copy(ctx, conn, query, w)
 		return err

@@ -12,8 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/asowner"
-	"quorate/replication/discreet"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -44,7 +43,7 @@ func (s *Server) voided(ctx context.Context, protected bool, err error) error {
 	if !protected {
 		s.protectNext.Store(true)
 	}
-	return status.Error(codes.Aborted, discreet.Error(err).Error())
+	return status.Error(codes.Aborted, pgsession.RedactError(err).Error())
 }
 
 // lockedTables keeps clients from changing the tables of an image. One session has all locks and reads
@@ -75,7 +74,7 @@ func (s *Server) lockTables(ctx context.Context, img *image) (*lockedTables, err
 		err = checkTables(ctx, conn, names...)
 	}
 	if err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return nil, fmt.Errorf("lock all tables: %w", err)
 	}
 	l.session <- conn
@@ -108,7 +107,7 @@ func (l *lockedTables) read(ctx context.Context, q partQuery, w io.Writer) (rows
 func (l *lockedTables) release() {
 	if l != nil {
 		conn := <-l.session
-		login.Close(conn)
+		pgsession.Close(conn)
 		l.session <- conn
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/replay"
 	"quorate/snapshot/snapshotpb"
 )
@@ -62,7 +62,7 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 	if err != nil {
 		return statusOf(err)
 	}
-	defer login.Close(catalogs)
+	defer pgsession.Close(catalogs)
 	s.cfg.Logger.Info("sending rows to another region", "slot", exported.Slot)
 	if err := stream.Send(&snapshotpb.RowsReply{Slot: exported.Slot, Shards: exported.Shards}); err != nil {
 		return err

@@ -16,11 +16,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/replication/discreet"
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/textform"
-	"quorate/replication/timeouts"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -173,7 +171,7 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 		img.fetches.Wait()
 		img.locked.release()
 		for _, conn := range img.idle {
-			login.Close(conn)
+			pgsession.Close(conn)
 		}
 	}()
 	if err = s.survey(ctx, img); err == nil && protected && exported.Writable {
@@ -216,7 +214,7 @@ func (s *Server) survey(ctx context.Context, img *image) error {
 		img.manifest.MemberArchive, err = s.dumpMembers(ctx, img, look.extensions)
 	}
 	if err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return err
 	}
 	img.put(conn)
@@ -370,7 +368,7 @@ func (img *image) adopt(ctx context.Context, mode pgx.TxAccessMode) (*pgx.Conn, 
 		return nil, err
 	}
 	if _, err = conn.PgConn().Exec(ctx, "SET TRANSACTION SNAPSHOT '"+img.exported.SnapshotName+"'; SAVEPOINT unlocked").ReadAll(); err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return nil, fmt.Errorf("adopt snapshot %q: %w", img.exported.SnapshotName, err)
 	}
 	return conn, nil
@@ -391,14 +389,14 @@ func (img *image) connect(ctx context.Context, mode pgx.TxAccessMode) (*pgx.Conn
 	for k, v := range readSettings() {
 		cfg.RuntimeParams[k] = v
 	}
-	timeouts.Off(&cfg.Config)
+	pgsession.DisableTimeouts(&cfg.Config)
 	cfg.RuntimeParams["application_name"] = "quorate snapshot"
-	conn, err := login.Connect(ctx, cfg)
+	conn, err := pgsession.Connect(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}
 	if _, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ "+string(mode)); err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return nil, fmt.Errorf("begin to read the local database: %w", err)
 	}
 	return conn, nil
@@ -415,5 +413,5 @@ func statusOf(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
 	}
-	return status.Error(codes.Unavailable, discreet.Error(err).Error())
+	return status.Error(codes.Unavailable, pgsession.RedactError(err).Error())
 }

@@ -22,7 +22,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/textform"
 	"quorate/snapshot/snapshotpb"
 )
@@ -45,14 +45,14 @@ func (e *exporter) Open(ctx context.Context) (*Exported, error) {
 		err = conn.QueryRow(ctx, "SELECT pg_export_snapshot()").Scan(&name)
 	}
 	if err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return nil, err
 	}
 	if e.opened != nil {
 		e.opened(conn)
 	}
 	return &Exported{ConnString: e.connString, SnapshotName: name, Slot: 77, Base: []byte("base"), Incarnation: 5, Verify: e.verify,
-		Release: func() { login.Close(conn); e.released.Add(1) }}, nil
+		Release: func() { pgsession.Close(conn); e.released.Add(1) }}, nil
 }
 
 // serve runs a server for the source and returns its address.
@@ -386,7 +386,7 @@ func TestConcurrentWrites(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		defer login.Close(c)
+		defer pgsession.Close(c)
 		for i := 0; ctx.Err() == nil; i++ {
 			if _, err := c.PgConn().Exec(t.Context(), fmt.Sprintf(`BEGIN; UPDATE a SET n = n + 1 WHERE id %% 1000 = %d; INSERT INTO b (n) VALUES (%d);
 				DELETE FROM a WHERE id = %d; INSERT INTO a VALUES (100000 + %d, 1, repeat('y', 500)); COMMIT`, i%1000, i, 60000-i, i)).ReadAll(); err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -19,14 +19,14 @@ func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
 	img := &image{exported: &Exported{ConnString: source}, ctx: ctx, manifest: &snapshotpb.Manifest{Level: level}}
 	defer func() {
 		for _, conn := range img.idle {
-			login.Close(conn)
+			pgsession.Close(conn)
 		}
 	}()
 	exporter, err := img.connect(ctx, pgx.ReadOnly)
 	if err != nil {
 		return err
 	}
-	defer login.Close(exporter)
+	defer pgsession.Close(exporter)
 	if err := exporter.QueryRow(ctx, "SELECT pg_catalog.pg_export_snapshot()").Scan(&img.exported.SnapshotName); err != nil {
 		return fmt.Errorf("export a snapshot: %w", err)
 	}
@@ -43,6 +43,6 @@ func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	return l.schema(ctx, conn, &judgement{conn: conn, level: level})
 }

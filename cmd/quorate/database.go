@@ -15,12 +15,10 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/replication/discreet"
 	"quorate/replication/feed"
 	"quorate/replication/internals"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/replication/timeouts"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
@@ -36,16 +34,16 @@ func connect(ctx context.Context, cfg config.Config) (*pgx.Conn, error) {
 	}
 	parsed, err := pgx.ParseConfig(cfg.Postgres.DSN)
 	if err != nil {
-		return nil, fmt.Errorf("postgres.dsn: %w", discreet.DSN(err))
+		return nil, fmt.Errorf("postgres.dsn: %w", pgsession.RedactDSNError(err))
 	}
 	parsed.RuntimeParams["application_name"] = catalog.ApplicationName + " operator"
 	parsed.RuntimeParams["synchronous_commit"] = "local"
 	parsed.RuntimeParams["default_transaction_read_only"] = "off"
 	parsed.RuntimeParams["search_path"] = "pg_catalog" // other users may put functions and operators into their own schemas
-	timeouts.Off(&parsed.Config)
+	pgsession.DisableTimeouts(&parsed.Config)
 	plain := parsed.Copy()
-	login.As(&parsed.Config, cfg.Postgres.Superuser)
-	conn, err := login.Connect(ctx, parsed)
+	pgsession.As(&parsed.Config, cfg.Postgres.Superuser)
+	conn, err := pgsession.Connect(ctx, parsed)
 	if err != nil {
 		if lacking := lackingToTakeOn(ctx, plain, cfg.Postgres.Superuser); lacking != nil {
 			return nil, lacking
@@ -71,7 +69,7 @@ func lackingToTakeOn(ctx context.Context, plain *pgx.ConnConfig, superuser strin
 	if superuser == "" {
 		return nil
 	}
-	conn, err := login.Connect(ctx, plain)
+	conn, err := pgsession.Connect(ctx, plain)
 	if err != nil {
 		return nil // the first error says why
 	}

@@ -16,10 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/replication/catalog"
-	"quorate/replication/discreet"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/replication/timeouts"
 	"quorate/sidecar/credentials"
 )
 
@@ -164,15 +162,15 @@ const maintenance = "postgres"
 func openForInit(ctx context.Context, dsn string) (*pgx.Conn, error) {
 	parsed, err := pgx.ParseConfig(dsn)
 	if err != nil {
-		return nil, &usageError{fmt.Errorf("--dsn: %w", discreet.DSN(err))}
+		return nil, &usageError{fmt.Errorf("--dsn: %w", pgsession.RedactDSNError(err))}
 	}
 	if parsed.Database == "" {
 		parsed.Database = maintenance
 	}
 	parsed.RuntimeParams["application_name"] = catalog.ApplicationName + " operator"
 	parsed.RuntimeParams["search_path"] = "pg_catalog"
-	timeouts.Off(&parsed.Config)
-	conn, err := login.Connect(ctx, parsed)
+	pgsession.DisableTimeouts(&parsed.Config)
+	conn, err := pgsession.Connect(ctx, parsed)
 	if err != nil {
 		return nil, fmt.Errorf("connect to PostgreSQL (--dsn): %w", err)
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/pgsession"
 	"quorate/replication/textform"
-	"quorate/replication/timeouts"
 )
 
 // Config says where to capture from. Optional settings take their defaults if they are
@@ -111,7 +111,7 @@ func (c *Config) connConfig() (*pgconn.Config, error) {
 	}
 	// With these settings fixed, the same commit gives the same bytes in every session.
 	maps.Copy(cc.RuntimeParams, textform.Settings())
-	timeouts.Off(cc)
+	pgsession.DisableTimeouts(cc)
 	cc.RuntimeParams["replication"] = "database"
 	cc.RuntimeParams["lc_messages"] = "C" // see TooLarge
 	// Beyond this much a transaction is written to a file and read back, row by row. The server

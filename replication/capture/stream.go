@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // Stream is one replication connection. It ends at the first error; to continue, open
@@ -67,7 +67,7 @@ func Open(ctx context.Context, cfg Config) (*Stream, error) {
 	}
 	sock := &socket{}
 	cc.BuildFrontend = sock.frontend
-	conn, err := login.ConnectPlain(ctx, cc)
+	conn, err := pgsession.ConnectPlain(ctx, cc)
 	if err != nil {
 		return nil, fmt.Errorf("capture: connect for replication: %w", err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // One database of a server is replicated. COMMITs in the others are released by
@@ -230,10 +230,10 @@ func elsewhere(ctx context.Context, conn *pgx.Conn, database string, f func(cont
 	defer cancel()
 	cfg := conn.Config().Copy()
 	cfg.Database = database
-	other, err := login.Connect(ctx, cfg)
+	other, err := pgsession.Connect(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	defer login.Close(other)
+	defer pgsession.Close(other)
 	return f(ctx, other)
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/discreet"
 	"quorate/replication/entry"
+	"quorate/replication/pgsession"
 )
 
 // ConflictError: the database differs from what the log says it contained. Replay must
@@ -35,7 +35,7 @@ func (e *ConflictError) Error() string {
 		fmt.Fprintf(&b, ", met %s", e.Found)
 	}
 	if e.Err != nil {
-		fmt.Fprintf(&b, ": %v", discreet.Error(e.Err))
+		fmt.Fprintf(&b, ": %v", pgsession.RedactError(e.Err))
 	}
 	return b.String()
 }

@@ -3,7 +3,7 @@ package replay
 import (
 	"context"
 	"fmt"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -45,4 +45,4 @@ func (s *Session) Export(ctx context.Context) (*Exported, error) {
 }
 
 // Release ends the snapshot. It may be called again.
-func (e *Exported) Release() { login.Close(e.conn) }
+func (e *Exported) Release() { pgsession.Close(e.conn) }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"strconv"
 	"time"
 
@@ -116,7 +116,7 @@ func (s *Session) takeOver(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("connect to the local database: %w", err)
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	progress, err := s.setup(ctx, conn)
 	if err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 
 	"quorate/replication/asowner"
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 )
 
@@ -49,14 +49,14 @@ func ConnectRows(ctx context.Context, connString, snapshotName string) (*RowRead
 		_, err = conn.Exec(ctx, "SET TRANSACTION SNAPSHOT "+sqltext.Literal(snapshotName))
 	}
 	if err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return nil, fmt.Errorf("adopt snapshot %q: %w", snapshotName, err)
 	}
 	return &RowReader{conn: conn, targets: make(map[[2]string]*target)}, nil
 }
 
 // Close ends the session. It does not release the snapshot.
-func (r *RowReader) Close() { login.Close(r.conn) }
+func (r *RowReader) Close() { pgsession.Close(r.conn) }
 
 // Copy writes the rows that exist in COPY's text format, with the settings that replay
 // expects, and returns their number. It finds rows whose keys are equal according to

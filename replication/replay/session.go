@@ -18,10 +18,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
 	"quorate/replication/textform"
-	"quorate/replication/timeouts"
 )
 
 // Config configures a Session.
@@ -239,12 +238,12 @@ func (c *Config) open(ctx context.Context, suffix string, settings map[string]st
 	pc.RuntimeParams["application_name"] = c.ApplicationName + suffix
 	pc.RuntimeParams["quorate.wrote"] = c.Shard // saves a call for each row of a table that is partitioned over shards
 	pc.RuntimeParams["lc_messages"] = "C"
-	timeouts.Off(&pc.Config)
+	pgsession.DisableTimeouts(&pc.Config)
 	// No statement cache: our own statements have names, and others, such as schema
 	// changes, are not repeated.
 	pc.DefaultQueryExecMode = pgx.QueryExecModeExec
 	pc.StatementCacheCapacity, pc.DescriptionCacheCapacity = 0, 0
-	return login.ConnectSearching(ctx, pc, settings["search_path"])
+	return pgsession.ConnectSearching(ctx, pc, settings["search_path"])
 }
 
 var holderPID = regexp.MustCompile(`PID (\d+)`)
@@ -267,7 +266,7 @@ func (s *Session) connect(ctx context.Context) (uint64, error) {
 	}
 	progress, err := s.setup(ctx, conn)
 	if err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return 0, err
 	}
 	s.conn = conn
@@ -417,7 +416,7 @@ func (s *Session) Close() {
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
 	if s.admin.conn != nil {
-		login.Close(s.admin.conn)
+		pgsession.Close(s.admin.conn)
 		s.admin.conn = nil
 	}
 }
@@ -425,7 +424,7 @@ func (s *Session) Close() {
 // drop closes the replay connection.
 func (s *Session) drop() {
 	if s.conn != nil {
-		login.Close(s.conn)
+		pgsession.Close(s.conn)
 		s.conn = nil
 	}
 }

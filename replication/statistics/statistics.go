@@ -23,7 +23,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 const (
@@ -46,7 +46,7 @@ func (w Worker) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	// The lock timeout exceeds the usual deadlock_timeout, after which autovacuum gives way.
 	if _, err := conn.Exec(ctx, "SET default_transaction_read_only = off; SET synchronous_commit = local; SET lock_timeout = '5s'"); err != nil {
 		return fmt.Errorf("prepare the session for ANALYZE: %w", err)
@@ -162,7 +162,7 @@ func (w Worker) watch(ctx context.Context, pid uint32, done <-chan struct{}) err
 			if conn, err = w.Connect(ctx); err != nil {
 				return err
 			}
-			defer login.Close(conn)
+			defer pgsession.Close(conn)
 		}
 		_, err := conn.Exec(ctx, `SELECT pg_catalog.pg_cancel_backend($1) WHERE EXISTS (
 			SELECT FROM pg_catalog.pg_stat_activity a WHERE a.wait_event_type = 'Lock' AND $1 = ANY (pg_catalog.pg_blocking_pids(a.pid)))`, int32(pid))

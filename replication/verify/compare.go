@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 )
 
@@ -81,7 +81,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, all []Difference, out
 			conditions[i] = fmt.Sprintf("t.%s = %s::%s", pgx.Identifier{p.Table.Key[i]}.Sanitize(), sqltext.Literal(v), p.Table.Types[i])
 		}
 		if err := write(ctx, conn, p.Table, "DELETE FROM "+p.Table.from()+" t WHERE "+strings.Join(conditions, " AND ")); err != nil {
-			return fmt.Errorf("delete a row of %s: %w", p.Table, discreet.Error(err))
+			return fmt.Errorf("delete a row of %s: %w", p.Table, pgsession.RedactError(err))
 		}
 		out.Repaired++
 	}
@@ -103,7 +103,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, all []Difference, out
 		}
 		sql := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s)", p.Table.quoted(), strings.Join(names, ", "), strings.Join(places, ", "))
 		if err := write(ctx, conn, p.Table, sql); err != nil {
-			return fmt.Errorf("insert a row of %s: %w", p.Table, discreet.Error(err))
+			return fmt.Errorf("insert a row of %s: %w", p.Table, pgsession.RedactError(err))
 		}
 		if d.What == Missing {
 			out.Repaired++

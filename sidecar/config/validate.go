@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 )
 
 const (
@@ -170,7 +170,7 @@ func (d *decoder) postgres(p Postgres) {
 	}
 	parsed, err := pgconn.ParseConfig(p.DSN)
 	if err != nil {
-		d.report("postgres.dsn", "%v", discreet.DSN(err))
+		d.report("postgres.dsn", "%v", pgsession.RedactDSNError(err))
 		return
 	}
 	if parsed.Database == "" {

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 const (
@@ -56,7 +56,7 @@ func (k *Keeper) serve(ctx context.Context, region Region, connect func(context.
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	if k.holds() {
 		k.store(k.load() + nextEpoch)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/config"
 	"quorate/sidecar/notify"
@@ -143,7 +143,7 @@ func (g *Gateway) watchListeners(ctx context.Context) {
 		}
 		if conn != nil {
 			if err = g.learnListeners(ask, true); err != nil {
-				login.Close(conn)
+				pgsession.Close(conn)
 				conn = nil
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/doubt"
 	"quorate/sidecar/early"
 	"quorate/sidecar/notify/notifypb"
@@ -71,7 +71,7 @@ func (h *Hub) serve(ctx context.Context, changes <-chan *notifypb.Change, emit f
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	return (&source{hub: h, conn: conn, early: h.cfg.Early.Waiter(conn.PgConn().PID()), emit: emit}).run(ctx, changes)
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // cronWithin is how long pg_cron's scheduler may take to fail. It looks once a second.
@@ -33,7 +33,7 @@ func (db *Server) failCron(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	for _, sql := range []string{
 		"UPDATE pg_class SET relname = 'quorate_job' WHERE oid = to_regclass('cron.job')",
 		`INSERT INTO pg_extension SELECT pg_nextoid('pg_extension', 'oid', 'pg_extension_oid_index'), 'pg_cron', 10, 'pg_catalog'::regnamespace, false, ''

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // superuserFor lists all sessions by their purpose, and for what PostgreSQL asks for a
@@ -107,7 +107,7 @@ func (db *Server) as(cfg *pgconn.Config, purpose string) error {
 		return fmt.Errorf("no rights are laid down for session %q", purpose)
 	}
 	if reason != "" {
-		login.As(cfg, db.cfg.Postgres.Superuser)
+		pgsession.As(cfg, db.cfg.Postgres.Superuser)
 	}
 	return nil
 }

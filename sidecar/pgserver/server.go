@@ -15,9 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/replication/timeouts"
 	"quorate/sidecar/config"
 )
 
@@ -79,7 +78,7 @@ func New(cfg Config) (*Server, error) {
 	if len(base.Database) > databaseNameMax {
 		return nil, fmt.Errorf("postgres.dsn: the name of database %q has more than %d bytes: rename it", base.Database, databaseNameMax)
 	}
-	superuser, err := login.DSNAs(cfg.Postgres.DSN, cfg.Postgres.Superuser)
+	superuser, err := pgsession.DSNAs(cfg.Postgres.DSN, cfg.Postgres.Superuser)
 	if err != nil {
 		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
@@ -115,9 +114,9 @@ func (db *Server) connectTo(ctx context.Context, name, purpose string) (*pgx.Con
 	if err := db.as(&cfg.Config, purpose); err != nil {
 		return nil, err
 	}
-	timeouts.Off(&cfg.Config)
+	pgsession.DisableTimeouts(&cfg.Config)
 	cfg.RuntimeParams["client_encoding"] = "UTF8"
-	conn, err := login.Connect(ctx, cfg)
+	conn, err := pgsession.Connect(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to PostgreSQL, database %s: %w", name, err)
 	}
@@ -192,7 +191,7 @@ func (db *Server) Guard(ctx context.Context, templates bool) ([]preflight.Proble
 	if err != nil {
 		return nil, err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	found, err := catalog.GuardNeighbours(ctx, conn, db.base.Database, db.Scratch(), templates)
 	return preflight.NeighbourProblems(found, db.base.Database), err
 }

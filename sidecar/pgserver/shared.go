@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 const (
@@ -71,7 +71,7 @@ func (s *SharedConn) close() {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
 	if s.conn != nil {
-		login.Close(s.conn)
+		pgsession.Close(s.conn)
 		s.conn = nil
 	}
 }

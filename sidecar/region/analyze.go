@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
 )
 
@@ -24,7 +24,7 @@ func (c *connection) repeatAnalyze(ctx context.Context) error {
 			return nil
 		case <-time.After(analyzeRetry): // by then the connection has ended, if the server is gone
 		}
-		if text := discreet.Error(err).Error(); text != logged {
+		if text := pgsession.RedactError(err).Error(); text != logged {
 			c.log.Warn("cannot replicate ANALYZE, retrying", "err", text)
 			logged = text
 		}

@@ -14,9 +14,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
-	"quorate/replication/timeouts"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/seeding"
@@ -116,8 +115,8 @@ func (c *connection) exportLeader(ctx context.Context) (*snapshot.Exported, erro
 	cfg.RuntimeParams["replication"] = "database"
 	cfg.RuntimeParams["application_name"] = c.server.SessionName("export")
 	cfg.RuntimeParams["search_path"] = "pg_catalog"
-	timeouts.Off(cfg) // the snapshot lasts as long as the connection
-	conn, err := login.ConnectPlain(ctx, cfg)
+	pgsession.DisableTimeouts(cfg) // the snapshot lasts as long as the connection
+	conn, err := pgsession.ConnectPlain(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect for an export: %w", err)
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"quorate/replication/catalog"
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 )
 
 // sweepsApart is the least time between two searches of all relations and indexes.
@@ -44,7 +44,7 @@ func (c *connection) sendUnreported(ctx context.Context, u *unreportedSender) {
 	}
 	complete, err := catalog.SendUnreported(ctx, c.globals, sweep, 0)
 	if err != nil && !u.failed && ctx.Err() == nil {
-		c.log.Warn("cannot send what EXPLAIN ANALYZE or CLUSTER has changed, retrying", "err", discreet.Error(err))
+		c.log.Warn("cannot send what EXPLAIN ANALYZE or CLUSTER has changed, retrying", "err", pgsession.RedactError(err))
 	}
 	u.failed, u.owed = err != nil, u.owed || !complete
 }

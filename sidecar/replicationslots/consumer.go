@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/walsend"
 	"quorate/sidecar/admin"
 )
@@ -249,7 +249,7 @@ func (c *consumer) stream(ctx context.Context, conn net.Conn, command walsend.St
 	if err != nil {
 		return err
 	}
-	defer login.Close(server)
+	defer pgsession.Close(server)
 	s.uses.update(func() { r.use.slot.Publications = slices.Clone(command.Options.Publications) })
 	s.showNow(ctx)
 	cfg := walsend.Config{From: r.from, Source: r.source, End: r.source.end, Server: server, Incarnation: uint64(s.incarnation()), Role: c.role, Confirm: r.confirm, Timeout: timeout, Settings: settings}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/replication/walsend"
 	"quorate/sidecar/placement"
@@ -46,7 +46,7 @@ type export struct {
 
 func (e *export) release() {
 	e.releaseImage()
-	login.Close(e.keeper)
+	pgsession.Close(e.keeper)
 }
 
 var errMoving = errors.New("the shard is being folded or unfolded")
@@ -63,7 +63,7 @@ func (s *Service) export(ctx context.Context, shardName string, patience time.Du
 	}
 	e, err := s.awaitImage(ctx, of, keeper, patience)
 	if err != nil {
-		login.Close(keeper)
+		pgsession.Close(keeper)
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
 	if err := e.takeOver(ctx, keeper); err != nil {

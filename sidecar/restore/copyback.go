@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // Copied is what CopyTables has done.
@@ -50,7 +50,7 @@ func (l *Loaded) CopyTables(ctx context.Context, tables []string, to string) (c 
 	if err != nil {
 		return c, err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	rows, _ := conn.Query(ctx, withDescendants+`SELECT format('%I.%I', n.nspname, c.relname) FROM family JOIN pg_class c USING (oid)
 		JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY 1`, qualifiedAll(tables))
 	if c.Tables, err = pgx.CollectRows(rows, pgx.RowTo[string]); err != nil {

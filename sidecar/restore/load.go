@@ -16,7 +16,7 @@ import (
 	"quorate/backup"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/verify"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
@@ -206,7 +206,7 @@ func (s *server) resumable(ctx context.Context, cfg Config) (*Loaded, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	key, err := snapshot.Interrupted(ctx, conn)
 	var was attempt
 	if err != nil || json.Unmarshal([]byte(key), &was) != nil {
@@ -275,7 +275,7 @@ func (l *Loaded) install(ctx context.Context, m snapshot.Manifest) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	err = catalog.Install(ctx, conn, catalog.Options{ClusterID: m.ClusterID, Region: cmp.Or(l.cfg.Region, "restore"), Level: cmp.Or(l.cfg.Level, catalog.LevelMax)})
 	if err == nil {
 		err = catalog.KeepPositions(ctx, conn)
@@ -294,7 +294,7 @@ func (l *Loaded) Connect(ctx context.Context) (*pgx.Conn, error) {
 	}
 	// Autovacuum visits every loaded table, and gives way to a lock only after deadlock_timeout.
 	if _, err := conn.PgConn().Exec(ctx, "SET session_replication_role = replica; SET row_security = off; SET deadlock_timeout = '20ms'").ReadAll(); err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return nil, err
 	}
 	return conn, nil
@@ -324,7 +324,7 @@ func (l *Loaded) Settle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	// An event trigger of the application could write rows that no other region has.
 	const drop = `DO $$ DECLARE silenced jsonb := quorate.silence_event_triggers(); BEGIN
 		DROP TABLE ` + snapshot.JournalTable + `; DELETE FROM quorate.position; PERFORM quorate.wake_event_triggers(silenced); END $$`

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/replay"
 )
 
@@ -37,7 +37,7 @@ func (l *Loaded) prefetch(ctx context.Context, batches <-chan batch, schema *syn
 	if err != nil {
 		return
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	if _, err := conn.PgConn().Exec(ctx, prefetchSettings).ReadAll(); err != nil {
 		return
 	}

@@ -9,7 +9,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/replay"
 )
 
@@ -35,7 +35,7 @@ func TestPrefetchReadsTheRowsOfABatch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	const table = `public."a ""table"""`
 	if _, err := conn.PgConn().Exec(t.Context(), `CREATE TABLE `+table+` ("the key" int PRIMARY KEY); INSERT INTO `+table+` SELECT generate_series(1, 1000)`).ReadAll(); err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestPrefetchCallsNoFunction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	postgrestest.Exec(t, conn, "SET search_path = public",
 		"CREATE FUNCTION noted() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN length(set_config(''test.called'', ''yes'', false)); END'",
 		`CREATE TABLE indexed ("the key" int PRIMARY KEY)`, `CREATE INDEX ON indexed (("the key" + noted()))`,
@@ -76,7 +76,7 @@ func TestPrefetchCallsNoFunction(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer login.Close(fresh)
+		defer pgsession.Close(fresh)
 		readRows(t.Context(), fresh, &entry.Relation{Schema: "public", Name: name, Columns: []entry.Column{{Name: "the key", TypeOID: 23, Key: true}}}, []string{"1"})
 		var called bool
 		if err := fresh.QueryRow(t.Context(), "SELECT current_setting('test.called', true) IS NOT NULL").Scan(&called); err != nil || called {

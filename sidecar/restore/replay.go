@@ -15,8 +15,7 @@ import (
 	"quorate/backup"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/replication/discreet"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/replay"
 	"quorate/replication/verify"
 	"quorate/sidecar/shardlog"
@@ -50,7 +49,7 @@ func (l *Loaded) replay(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	from, err := positions(ctx, conn)
 	if err != nil {
 		return err
@@ -172,7 +171,7 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 	}
 	err = session.Apply(ctx, b.work)
 	if err == nil || ctx.Err() != nil || !stoppage.Refused(err) && !replay.OutOfLocks(err) {
-		return discreet.Error(err)
+		return pgsession.RedactError(err)
 	}
 	if len(b.work) > 1 { // find the first one that is refused
 		if err := session.Reopen(ctx); err != nil {
@@ -192,7 +191,7 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 	}
 	slot, shard := paxosgroup.Slot(b.work[0].Slot), r.plan.Shards[b.group]
 	return &UnreachableError{
-		Why:     fmt.Errorf("the database refuses slot %d of shard %s. Remove the cause and run the command again, or choose a target after the next image: %w", slot, shard, discreet.Error(err)),
+		Why:     fmt.Errorf("the database refuses slot %d of shard %s. Remove the cause and run the command again, or choose a target after the next image: %w", slot, shard, pgsession.RedactError(err)),
 		Nearest: Target{Kind: Before, Shard: shard, Slot: slot},
 	}
 }

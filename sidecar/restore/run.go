@@ -9,9 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/replication/discreet"
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
 )
 
@@ -19,7 +18,7 @@ import (
 func (cfg Config) Into(dsn string) (Config, error) {
 	parsed, err := pgx.ParseConfig(dsn)
 	if err != nil {
-		return cfg, discreet.DSN(err)
+		return cfg, pgsession.RedactDSNError(err)
 	}
 	const nameBytesMax = 63
 	if parsed.Database == "" || len(parsed.Database) > nameBytesMax {
@@ -78,7 +77,7 @@ func leftBehind(ctx context.Context, cfg Config, failure error) error {
 	if err != nil {
 		return failure
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	if exists, _ := (&server{conn: conn}).has(ctx, cfg.Database); !exists {
 		return failure
 	}
@@ -124,7 +123,7 @@ func (l *Loaded) makePlain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	if err := raiseSequences(ctx, conn, l.Plan.marks); err != nil {
 		return err
 	}

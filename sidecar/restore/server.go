@@ -12,10 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/replication/discreet"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/textform"
-	"quorate/replication/timeouts"
 )
 
 // maintenanceDatabase is where databases are created, renamed and dropped from.
@@ -38,7 +36,7 @@ func withDatabase(dsn, database string) string {
 func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(withDatabase(dsn, database))
 	if err != nil {
-		return nil, discreet.DSN(err)
+		return nil, pgsession.RedactDSNError(err)
 	}
 	for name, value := range textform.Settings() {
 		cfg.RuntimeParams[name] = value
@@ -48,9 +46,9 @@ func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 	cfg.RuntimeParams["default_transaction_read_only"] = "off"
 	cfg.RuntimeParams["default_transaction_isolation"] = "read committed"
 	cfg.RuntimeParams["quorate.bookkeeping"] = "on"
-	timeouts.Off(&cfg.Config)
+	pgsession.DisableTimeouts(&cfg.Config)
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
-	conn, err := login.Connect(ctx, cfg)
+	conn, err := pgsession.Connect(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to database %s: %w", database, err)
 	}
@@ -96,13 +94,13 @@ func openServer(ctx context.Context, dsn, database string) (*server, error) {
 		}
 	}
 	if err != nil {
-		login.Close(conn)
+		pgsession.Close(conn)
 		return nil, err
 	}
 	return &server{conn: conn, dsn: dsn, database: database}, nil
 }
 
-func (s *server) close() { login.Close(s.conn) }
+func (s *server) close() { pgsession.Close(s.conn) }
 
 func (s *server) has(ctx context.Context, database string) (exists bool, err error) {
 	if err := s.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::name)", database).Scan(&exists); err != nil {

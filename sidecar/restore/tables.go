@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/shardlog"
 )
 
@@ -99,7 +99,7 @@ func (l *Loaded) checkTables(ctx context.Context, tables []string) error {
 	if err != nil {
 		return err
 	}
-	defer login.Close(conn)
+	defer pgsession.Close(conn)
 	var missing []string
 	var wanted []uint32
 	err = conn.QueryRow(ctx, namedTables+"SELECT ARRAY(SELECT unnest($1::text[]) EXCEPT SELECT name FROM named), ARRAY(SELECT oid FROM wanted)", qualifiedAll(tables)).Scan(&missing, &wanted)

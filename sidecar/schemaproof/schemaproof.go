@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"time"
 
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/health"
 	"quorate/snapshot"
 )
@@ -76,9 +76,9 @@ func (p *Prover) Run(ctx context.Context) error {
 			p.Report(health.Of("no new region can be seeded, and new backups cannot be restored: "+object.Error(),
 				"paxosctl doctor --schema # after you have dropped or corrected that object on the leader"))
 		default:
-			p.Logger.Warn("cannot try whether the schema loads, retrying", "err", discreet.Error(err))
+			p.Logger.Warn("cannot try whether the schema loads, retrying", "err", pgsession.RedactError(err))
 			if failures++; failures >= failuresMax {
-				p.Report(health.Of("it is not known whether a new region can be seeded, because the schema cannot be tried: "+discreet.Error(err).Error(), "paxosctl doctor --schema"))
+				p.Report(health.Of("it is not known whether a new region can be seeded, because the schema cannot be tried: "+pgsession.RedactError(err).Error(), "paxosctl doctor --schema"))
 			}
 		}
 	}

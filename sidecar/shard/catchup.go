@@ -9,7 +9,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/diagnosis"
@@ -210,7 +210,7 @@ func (se *Session) PredecodeWAL(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		defer login.Close(conn)
+		defer pgsession.Close(conn)
 		end, err := Nudge(ctx, conn)
 		if err != nil {
 			return err

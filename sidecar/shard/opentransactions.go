@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
 )
 
@@ -48,7 +48,7 @@ func newOpenTransactions(ctx context.Context, s *Shard, force bool) *openTransac
 
 func (o *openTransactions) close() {
 	if o.conn != nil {
-		login.Close(o.conn)
+		pgsession.Close(o.conn)
 	}
 }
 

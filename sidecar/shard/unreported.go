@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
 )
 
@@ -29,6 +29,6 @@ func (se *Session) sweepUnreported(ctx context.Context) {
 		return statistics.Send(ctx, conn, lastSweepWithin)
 	})
 	if err != nil {
-		se.log.Warn("handing over without what ANALYZE, EXPLAIN ANALYZE or CLUSTER may have changed", "err", discreet.Error(err))
+		se.log.Warn("handing over without what ANALYZE, EXPLAIN ANALYZE or CLUSTER may have changed", "err", pgsession.RedactError(err))
 	}
 }

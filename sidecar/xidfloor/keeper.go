@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
 
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/replication/xid"
 )
 
@@ -327,6 +327,6 @@ func (s *server) advance(ctx context.Context, goal uint64) (next uint64, err err
 
 func (s *server) close() {
 	if s.conn != nil {
-		login.Close(s.conn)
+		pgsession.Close(s.conn)
 	}
 }

@@ -24,7 +24,7 @@ if [ "$set" = short ]; then
 	tests+=(TestLargeBatchIsNotPublished TestTableFirstMetInALargeBatchIsPublishedAfterwards TestRenamedSchemas TestProbePrograms)
 	tests+=(TestDDL TestFence TestWaitingCommits TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
 else
-	whole+=(./replication/{catalog,preflight,login,replay,sequence,timeouts,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
+	whole+=(./replication/{catalog,preflight,pgsession,replay,sequence,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
 fi
 pattern=$(printf '^%s$|' "${tests[@]}" | sed 's,/,$/^,g; s,|$,,')
 

@@ -10,7 +10,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 )
 
 // Sidecar returns a session of an ordinary role that has taken on the superuser's
@@ -25,7 +25,7 @@ func Sidecar(t *testing.T, s *postgres.Server, database string) *pgx.Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin, err := login.Connect(t.Context(), as) // a login event trigger may keep others out
+	admin, err := pgsession.Connect(t.Context(), as) // a login event trigger may keep others out
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,11 +40,11 @@ func Sidecar(t *testing.T, s *postgres.Server, database string) *pgx.Conn {
 			END IF;
 		END IF; END $$`)
 	cfg.User = "sidecar"
-	login.As(&cfg.Config, "postgres")
+	pgsession.As(&cfg.Config, "postgres")
 	cfg.RuntimeParams["application_name"] = catalog.ApplicationName + " test"
 	cfg.RuntimeParams["synchronous_commit"] = "local"
 	cfg.RuntimeParams["default_transaction_read_only"] = "off"
-	conn, err := login.Connect(t.Context(), cfg)
+	conn, err := pgsession.Connect(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

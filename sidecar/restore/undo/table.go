@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/discreet"
+	"quorate/replication/pgsession"
 )
 
 // table is one that the transaction has changed.
@@ -89,7 +89,7 @@ func copyTables(ctx context.Context, conn *pgx.Conn, tables []*table) error {
 			err = t.copyRows(ctx, conn, true)
 		}
 		if err != nil {
-			return fmt.Errorf("copy the old rows of %s: %w", t.name, discreet.Error(err))
+			return fmt.Errorf("copy the old rows of %s: %w", t.name, pgsession.RedactError(err))
 		}
 	}
 	return nil
@@ -99,7 +99,7 @@ func copyTables(ctx context.Context, conn *pgx.Conn, tables []*table) error {
 // as it was left, and, without a key, how many such rows were left.
 func (t *table) differences(ctx context.Context, conn *pgx.Conn, f func(before, after, equal string) error) error {
 	if err := t.copyRows(ctx, conn, false); err != nil {
-		return fmt.Errorf("copy the new rows of %s: %w", t.name, discreet.Error(err))
+		return fmt.Errorf("copy the new rows of %s: %w", t.name, pgsession.RedactError(err))
 	}
 	changed := fmt.Sprintf(`(SELECT key, content, count(*) FILTER (WHERE old) AS before, count(*) FILTER (WHERE NOT old) AS after
 		FROM %s GROUP BY key, content HAVING count(*) FILTER (WHERE old) <> count(*) FILTER (WHERE NOT old)) changed`, t.copies())
@@ -112,7 +112,7 @@ func (t *table) differences(ctx context.Context, conn *pgx.Conn, f func(before, 
 	rows, _ := conn.Query(ctx, query)
 	var before, after, equal string
 	if _, err := pgx.ForEachRow(rows, []any{&before, &after, &equal}, func() error { return f(before, after, equal) }); err != nil {
-		return fmt.Errorf("write the changed rows of %s: %w", t.name, discreet.Error(err))
+		return fmt.Errorf("write the changed rows of %s: %w", t.name, pgsession.RedactError(err))
 	}
 	return nil
 }

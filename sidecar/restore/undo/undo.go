@@ -14,7 +14,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
-	"quorate/replication/login"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/restore"
 	"quorate/sidecar/shardlog"
 )
@@ -62,7 +62,7 @@ func Write(ctx context.Context, cfg restore.Config, w io.Writer) (Result, error)
 			if err != nil {
 				return err
 			}
-			defer login.Close(conn)
+			defer pgsession.Close(conn)
 			return f(conn)
 		}
 		target := plan.Target

@@ -1,7 +1,4 @@
-// Package timeouts exempts the sidecar's sessions from the server's timeouts: some hold
-// a snapshot for hours, and most are idle for weeks. The limits that an operator sets
-// for the server, a database or a role are meant for clients.
-package timeouts
+package pgsession
 
 import (
 	"context"
@@ -12,9 +9,9 @@ import (
 	"quorate/replication/pgversion"
 )
 
-// Off turns the server's timeouts off for sessions opened with cfg, including
+// DisableTimeouts turns the server's timeouts off for sessions opened with cfg, including
 // replication. Limiting the wait for a lock is up to the caller.
-func Off(cfg *pgconn.Config) {
+func DisableTimeouts(cfg *pgconn.Config) {
 	for _, name := range []string{"statement_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout"} {
 		cfg.RuntimeParams[name] = "0"
 	}

@@ -1,4 +1,4 @@
-package timeouts
+package pgsession
 
 import (
 	"maps"
@@ -12,7 +12,7 @@ import (
 
 // No timeout of the server ends these sessions or their transactions: the test tries
 // each such setting that the server has.
-func TestOff(t *testing.T) {
+func TestDisableTimeouts(t *testing.T) {
 	server := postgrestest.Start(t, nil)
 	admin := postgrestest.Connect(t, server, "postgres")
 	rows, err := admin.Query(t.Context(), `SELECT name FROM pg_settings WHERE name ~ '^(statement|transaction|idle_.*session)_timeout$'`)
@@ -33,7 +33,7 @@ func TestOff(t *testing.T) {
 			t.Fatal(err)
 		}
 		maps.Copy(cfg.RuntimeParams, params)
-		Off(cfg)
+		DisableTimeouts(cfg)
 		conn, err := pgconn.ConnectConfig(t.Context(), cfg)
 		if err != nil {
 			t.Fatal(err)

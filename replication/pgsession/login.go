@@ -1,9 +1,4 @@
-// Package login opens the sidecar's sessions without running the application's login
-// event triggers, which exist from PostgreSQL 17 on. A trigger that writes, like the
-// example in PostgreSQL's documentation, fails where the fence is closed. So every
-// connection would fail, including those of the sidecar, which is the only one that can
-// open the fence again.
-package login
+package pgsession
 
 import (
 	"context"
@@ -17,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/discreet"
 	"quorate/replication/pgversion"
 )
 
@@ -60,7 +54,7 @@ func Connect(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 		return conn.PgConn(), nil
 	})
 	if err == nil {
-		if err = discreet.Session(ctx, conn.PgConn()); err != nil {
+		if err = logNoValues(ctx, conn.PgConn()); err != nil {
 			conn.Close(ctx)
 		}
 	}

@@ -1,4 +1,4 @@
-package discreet
+package pgsession
 
 import (
 	"fmt"
@@ -24,7 +24,7 @@ func TestValuesAreNotTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close(t.Context())
-	if err := Session(t.Context(), conn.PgConn()); err != nil {
+	if err := logNoValues(t.Context(), conn.PgConn()); err != nil {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, conn, "CREATE TYPE mood AS ENUM ('fine')", "CREATE TABLE diary (day text PRIMARY KEY, mood text)",
@@ -36,7 +36,7 @@ func TestValuesAreNotTold(t *testing.T) {
 	} {
 		_, err := conn.Exec(t.Context(), sql, "a secret")
 		if err != nil {
-			err = Error(fmt.Errorf("write: %w", err))
+			err = RedactError(fmt.Errorf("write: %w", err))
 		}
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v, want %s", sql, err, want)
@@ -57,7 +57,7 @@ func TestValuesAreNotTold(t *testing.T) {
 // replays the command or loads an image.
 func TestSessionIsNotAudited(t *testing.T) {
 	conn := postgrestest.Connect(t, postgrestest.Start(t, map[string]string{"pgaudit.log": "ddl", "pgaudit.role": "auditor"}), "postgres")
-	if err := Session(t.Context(), conn.PgConn()); err != nil {
+	if err := logNoValues(t.Context(), conn.PgConn()); err != nil {
 		t.Fatal(err)
 	}
 	var log, role string

@@ -1,4 +1,4 @@
-package login
+package pgsession
 
 import (
 	"net/url"

@@ -1,6 +1,4 @@
-// Package discreet keeps what rows hold out of the sidecar's errors, which are logged
-// and shown in HEALTH, and out of what its sessions leave in PostgreSQL's log.
-package discreet
+package pgsession
 
 import (
 	"context"
@@ -11,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Session has PostgreSQL log neither the parameters of this session's statements nor
+// logNoValues has PostgreSQL log neither the parameters of this session's statements nor
 // the details of its errors, and pgaudit nothing at all: the region where a client ran a
 // statement has audited it, and PostGIS cannot be created in a session that is audited.
 // Only superusers can set that.
-func Session(ctx context.Context, conn *pgconn.PgConn) error {
+func logNoValues(ctx context.Context, conn *pgconn.PgConn) error {
 	if conn.ParameterStatus("is_superuser") != "on" {
 		return nil
 	}
@@ -27,9 +25,9 @@ func Session(ctx context.Context, conn *pgconn.PgConn) error {
 	return nil
 }
 
-// Error returns err with a text that has no value of a row in it, if PostgreSQL's
+// RedactError returns err with a text that has no value of a row in it, if PostgreSQL's
 // message is a part of the text. It wraps err.
-func Error(err error) error {
+func RedactError(err error) error {
 	var pg *pgconn.PgError
 	if !errors.As(err, &pg) {
 		return err
@@ -65,9 +63,9 @@ func withoutValues(err *pgconn.PgError) string {
 	return err.Message
 }
 
-// DSN returns what is wrong with a connection string that cannot be parsed. The parser's
+// RedactDSNError returns what is wrong with a connection string that cannot be parsed. The parser's
 // own error quotes the string, and hides a password only if it finds its end.
-func DSN(err error) error {
+func RedactDSNError(err error) error {
 	if err == nil {
 		return nil
 	}
