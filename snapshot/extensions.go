@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -76,7 +76,7 @@ func (l *loader) makeExtensions(ctx context.Context) error {
 func inDatabaseOfCron(later, statement string) string {
 	return `ALTER FUNCTION pg_catalog.current_setting(text) RENAME TO quorate_setting;
 		CREATE FUNCTION pg_catalog.current_setting(name text) RETURNS text LANGUAGE sql STABLE AS $$
-			SELECT CASE WHEN name = 'cron.database_name' AND pg_catalog.quorate_setting(name) = ` + string(textform.AppendLiteral(nil, []byte(later))) + `
+			SELECT CASE WHEN name = 'cron.database_name' AND pg_catalog.quorate_setting(name) = ` + string(sqltext.AppendValue(nil, []byte(later))) + `
 				THEN pg_catalog.current_database() ELSE pg_catalog.quorate_setting(name) END $$;
 		` + statement + `;
 		DROP FUNCTION pg_catalog.current_setting(text);

@@ -21,7 +21,7 @@ import (
 
 	"quorate/replication/globals"
 	"quorate/replication/pgsession"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -416,7 +416,7 @@ func (l *loader) result() Manifest {
 // loadSettings are for fast writing: the source has validated the data, and an
 // incomplete database is dropped.
 func (c *LoadConfig) loadSettings() map[string]string {
-	settings := textform.Settings()
+	settings := sqltext.TextFormSettings()
 	maps.Copy(settings, map[string]string{
 		"synchronous_commit": "off", "session_replication_role": "replica", "statement_timeout": "0", "lock_timeout": "0",
 		"idle_in_transaction_session_timeout": "0", "idle_session_timeout": "0", "row_security": "off", "default_transaction_read_only": "off",

@@ -18,7 +18,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -343,7 +343,7 @@ var sourceSettings = map[string]string{
 
 // readSettings returns all settings that a session needs to read an image.
 func readSettings() map[string]string {
-	settings := textform.Settings()
+	settings := sqltext.TextFormSettings()
 	maps.Copy(settings, sourceSettings)
 	return settings
 }

@@ -23,7 +23,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/pgsession"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -123,7 +123,7 @@ func hashes(t testing.TB, conn *pgx.Conn) map[string]string {
 // search_path.
 func hashesUnder(t testing.TB, conn *pgx.Conn, path string) map[string]string {
 	t.Helper()
-	for name, value := range textform.Settings() {
+	for name, value := range sqltext.TextFormSettings() {
 		one[string](t, conn, "SELECT set_config($1, $2, false)", name, value)
 	}
 	postgrestest.Exec(t, conn, "SET search_path = "+path)

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/pgsession"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // Config says where to capture from. Optional settings take their defaults if they are
@@ -110,7 +110,7 @@ func (c *Config) connConfig() (*pgconn.Config, error) {
 		cc.ConnectTimeout = connectTimeout
 	}
 	// With these settings fixed, the same commit gives the same bytes in every session.
-	maps.Copy(cc.RuntimeParams, textform.Settings())
+	maps.Copy(cc.RuntimeParams, sqltext.TextFormSettings())
 	pgsession.DisableTimeouts(cc)
 	cc.RuntimeParams["replication"] = "database"
 	cc.RuntimeParams["lc_messages"] = "C" // see TooLarge

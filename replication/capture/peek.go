@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // Peek passes on what a new stream would, up to the last flushed position, and moves
@@ -28,7 +28,7 @@ func Peek(ctx context.Context, conn *pgx.Conn, cfg Config, foreign func(schema s
 	d := newDecoder(cfg.Handler, cfg.FragmentBytesMax, newest, 0)
 	d.authentic, d.foreign = cfg.Authentic, foreign
 	err = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-		for name, value := range textform.Settings() {
+		for name, value := range sqltext.TextFormSettings() {
 			if _, err := tx.Exec(ctx, "SELECT set_config($1, $2, true)", name, value); err != nil {
 				return err
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // extremes are expressions at the edges of their types. Each {a|b} is a choice.
@@ -40,7 +40,7 @@ var choice = regexp.MustCompile(`\{[^{}]*\}`)
 
 func connect(t *testing.T) *pgx.Conn {
 	conn := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres")
-	for name, value := range textform.Settings() {
+	for name, value := range sqltext.TextFormSettings() {
 		postgrestest.Exec(t, conn, fmt.Sprintf("SET %s = '%s'", name, value))
 	}
 	return conn

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // The owner of a table chooses functions that the server calls when a row is written:
@@ -107,7 +107,7 @@ func withValues(sql string, params [][]byte) []byte {
 			continue
 		}
 		n, _ := strconv.Atoi(part) // parameter wrote it
-		out = textform.AppendLiteral(out, params[n-1])
+		out = sqltext.AppendValue(out, params[n-1])
 	}
 	return out
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/entry"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // contentsPart is the first line of a message with entry.ContentsPrefix. The rows
@@ -229,7 +229,7 @@ type rowForm struct {
 
 var (
 	copyRows  = &rowForm{separator: "\t", close: "\n", null: `\N`, value: appendCopyValue} // for COPY
-	valueRows = &rowForm{open: "(", separator: ", ", close: "), ", null: "NULL", value: textform.AppendLiteral}
+	valueRows = &rowForm{open: "(", separator: ", ", close: "), ", null: "NULL", value: sqltext.AppendValue}
 )
 
 // ofRecords appends records with that many columns, which follow each other without a

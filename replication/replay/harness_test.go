@@ -15,7 +15,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // shared is the server of the tests of the package, databases counts those in it.
@@ -62,7 +62,7 @@ func newPairIn(t testing.TB, s *postgres.Server) *pair {
 	// Makes the oids of types differ between the two.
 	postgrestest.Exec(t, p.target, "CREATE TYPE shift AS ENUM ('a')", "DROP TYPE shift")
 	p.capture = postgrestest.Connect(t, s, p.sourceDB)
-	for name, value := range textform.Settings() {
+	for name, value := range sqltext.TextFormSettings() {
 		set := fmt.Sprintf("SET %s = '%s'", name, value)
 		postgrestest.Exec(t, p.capture, set)
 		if name != "search_path" {

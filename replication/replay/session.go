@@ -20,7 +20,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // Config configures a Session.
@@ -159,7 +159,7 @@ func Connect(ctx context.Context, cfg Config) (*Session, error) {
 // settings returns the settings of the replay session, which must read what other
 // regions wrote, whatever the settings of the database or the role are.
 func (c *Config) settings() map[string]string {
-	settings := textform.Settings()
+	settings := sqltext.TextFormSettings()
 	maps.Copy(settings, map[string]string{
 		"session_replication_role":       "replica",
 		"synchronous_commit":             "off", // the log is the durable copy

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // TestEverySettingOfTextIsPinned checks every setting of a session that concerns
@@ -33,7 +33,7 @@ func TestEverySettingOfTextIsPinned(t *testing.T) {
 	harmless := []string{"default_text_search_config", "lc_messages", "icu_validation_level", "escape_string_warning", "lo_compat_privileges",
 		"synchronize_seqscans", "allow_alter_system"}
 	for _, name := range names {
-		if _, pinned := textform.Settings()[name]; !pinned && !slices.Contains(harmless, name) {
+		if _, pinned := sqltext.TextFormSettings()[name]; !pinned && !slices.Contains(harmless, name) {
 			t.Errorf("%s is neither pinned nor known to be harmless", name)
 		}
 	}

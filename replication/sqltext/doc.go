@@ -7,5 +7,7 @@
 // that might have moved. Text is split into tokens as PostgreSQL's lexer does it, with and without
 // standard_conforming_strings, and string constants are read as SQL too, because they may be run.
 //
+// textform.go has the settings under which values are written as text and read again.
+//
 // The package has no state and does no I/O.
 package sqltext

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 const (
@@ -36,7 +36,7 @@ func (s *server) committed(tx *transaction) bool { return tx.incarnation == s.in
 
 // configure makes the session read values as capture wrote them.
 func (s *server) configure(ctx context.Context) error {
-	settings := textform.Settings()
+	settings := sqltext.TextFormSettings()
 	settings["jit"] = "off"
 	names := slices.Collect(maps.Keys(settings))
 	values := make([]string, len(names))

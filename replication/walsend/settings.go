@@ -13,14 +13,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/entry"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // outputSetting is a setting that changes how values of some built-in types are written.
 type outputSetting struct {
 	name    string
 	types   []string
-	asInLog func(value string) bool // the text is that of package textform
+	asInLog func(value string) bool // the text is that of sqltext.TextFormSettings
 }
 
 func oneOf(values ...string) func(string) bool {
@@ -124,7 +124,7 @@ func (c *converter) castOf(ctx context.Context, table tableName, of column) (str
 		setting := c.affected[name]
 		if setting != "" && cast == "" {
 			return "", errorf(codeNotSupported, "replication slots of the cluster cannot apply the session's %s within the type of column %q of table %s", setting, of.name, table).
-				hint(fmt.Sprintf("Set %s to '%s' for the replication connection, or for its role.", setting, textform.Settings()[setting]))
+				hint(fmt.Sprintf("Set %s to '%s' for the replication connection, or for its role.", setting, sqltext.TextFormSettings()[setting]))
 		}
 		if setting != "" {
 			return cast, nil

@@ -7,12 +7,12 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // setForNative gives the session in which native runs the log's settings, and then some others.
 func (p *publisher) setForNative(settings map[string]string) {
-	for _, each := range []map[string]string{textform.Settings(), settings} {
+	for _, each := range []map[string]string{sqltext.TextFormSettings(), settings} {
 		for name, value := range each {
 			postgrestest.Exec(p.t, p.own, fmt.Sprintf("SELECT set_config('%s', '%s', false)", name, value))
 		}

@@ -13,7 +13,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // maintenanceDatabase is where databases are created, renamed and dropped from.
@@ -38,7 +38,7 @@ func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, pgsession.RedactDSNError(err)
 	}
-	for name, value := range textform.Settings() {
+	for name, value := range sqltext.TextFormSettings() {
 		cfg.RuntimeParams[name] = value
 	}
 	cfg.RuntimeParams["application_name"] = applicationName

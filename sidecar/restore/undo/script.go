@@ -15,7 +15,6 @@ import (
 
 	"quorate/backup"
 	"quorate/replication/sqltext"
-	"quorate/replication/textform"
 )
 
 //go:embed apply.sql
@@ -44,7 +43,7 @@ CREATE TEMPORARY TABLE undo_row (number int, before text, after text, equal_rows
 func writeScript(ctx context.Context, conn *pgx.Conn, tx *transaction, to io.Writer) (all []Counts, _ error) {
 	w := bufio.NewWriter(to) // keeps its first error
 	fmt.Fprintf(w, preamble, tx.slot, oneLine(tx.shard), oneLine(tx.region), backup.FormatTime(tx.committed))
-	settings := textform.Settings()
+	settings := sqltext.TextFormSettings()
 	settings["search_path"] = "pg_catalog, pg_temp"
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		fmt.Fprintf(w, "SET LOCAL %s = %s;\n", name, settingValue(name, settings[name]))

@@ -14,7 +14,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
-	"quorate/replication/textform"
+	"quorate/replication/sqltext"
 )
 
 // database stands for both the restored database and the cluster.
@@ -53,7 +53,7 @@ func newDatabase(t *testing.T) *database {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, d.conn, schema...)
-	for name, value := range textform.Settings() {
+	for name, value := range sqltext.TextFormSettings() {
 		postgrestest.Exec(t, d.own, fmt.Sprintf("SET %s = '%s'", name, value))
 	}
 	return d

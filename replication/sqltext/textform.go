@@ -1,16 +1,13 @@
-// Package textform has the settings by which values become text at the publisher
-// and are read from it at a replica. Both ends take them from here: a value that is
-// written by one set of rules and read by another arrives changed, often without an
-// error (money of a locale whose thousands separator is a point is a hundred times
-// as much). It also writes such text as a constant of SQL.
-package textform
+package sqltext
 
-import "quorate/replication/sqltext"
-
-// Settings returns the settings, by the names of pg_settings. Those that only one
-// direction heeds are among them too: functions of the database's own may heed them
-// in the other.
-func Settings() map[string]string {
+// TextFormSettings returns the settings by which values become text at the publisher and are read
+// from it at a replica. Both ends take them from here: a value that is written by one set of rules
+// and read by another arrives changed, often without an error (money of a locale whose thousands
+// separator is a point is a hundred times as much).
+//
+// The names are those of pg_settings. Settings that only one direction heeds are among them too,
+// because functions of the database's own may heed them in the other.
+func TextFormSettings() map[string]string {
 	return map[string]string{
 		"client_encoding":             "UTF8",
 		"search_path":                 "pg_catalog", // names in regclass and its like come with their schema
@@ -33,10 +30,10 @@ func Settings() map[string]string {
 	}
 }
 
-// AppendLiteral appends a value as a string constant of SQL; nil is NULL.
-func AppendLiteral(dst, v []byte) []byte {
+// AppendValue appends a value as a string constant of SQL; nil is NULL.
+func AppendValue(dst, v []byte) []byte {
 	if v == nil {
 		return append(dst, "NULL"...)
 	}
-	return sqltext.AppendLiteral(append(dst, ' '), v)
+	return AppendLiteral(append(dst, ' '), v)
 }
