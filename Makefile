@@ -58,8 +58,8 @@ demo-down: ## stop the demo
 PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
 WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/sqltext ./tracing/recent \
-	$(addprefix ./sidecar/,admin admin/adminserver archiver changefeed cluster compare config console control credentials diagnosis fdstore health history \
-		ledger monitor pacing pgwire placement processors recovery recovery/merge replicationslots role schemaproof seeding shardlog socket sqlviews stoppage)
+	$(addprefix ./sidecar/,admin admin/adminserver archiver changefeed cluster compare config console control cputuning credentials diagnosis fdstore health history \
+		ledger monitor pacing pgwire placement recovery recovery/merge replaystop replicationslots role schemaproof seeding shardlog socket sqlviews)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.

@@ -2,7 +2,7 @@ package sidecar
 
 import (
 	"quorate/sidecar/archiver"
-	"quorate/sidecar/processors"
+	"quorate/sidecar/cputuning"
 	"quorate/snapshot"
 )
 
@@ -10,7 +10,7 @@ import (
 func (p *process) addArchiver(parts *parts, images *snapshot.Server) (err error) {
 	r := parts.region
 	parts.archiver, err = archiver.New(archiver.Config{
-		Region: p.cfg, ClusterID: parts.clusterID, Shards: r.Shards(), Images: images, Busy: processors.Busy, Stoppages: r.Stoppages(),
+		Region: p.cfg, ClusterID: parts.clusterID, Shards: r.Shards(), Images: images, Busy: cputuning.Busy, Stoppages: r.Stoppages(),
 		ServerVersion: p.db.ServerVersion, Registry: p.registry, Logger: p.log,
 	})
 	if err == nil && p.cfg.Backup.Enabled() {

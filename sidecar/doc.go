@@ -36,7 +36,7 @@
 // A goroutine that holds a lock may take only those further to the right:
 //
 //	cluster.Member.updating → cluster.Member.mu
-//	Shard.applying (a token, held over SQL) → the monitor → health.Board, stoppage.History,
+//	Shard.applying (a token, held over SQL) → the monitor → health.Board, replaystop.History,
 //	    shardlog.Holds, recent.Commits, runner.Group
 //	pgserver.Server.mu (held over SQL on the maintenance connection)
 //

@@ -21,13 +21,13 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/console"
+	"quorate/sidecar/cputuning"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/fdstore"
 	"quorate/sidecar/gateway"
 	"quorate/sidecar/history"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
-	"quorate/sidecar/processors"
 	"quorate/sidecar/recovery"
 	"quorate/sidecar/replicationslots"
 	"quorate/sidecar/seeding"
@@ -284,7 +284,7 @@ func (p *process) reopenLog(closed func() error) error {
 // begins.
 func (p *process) joinAt(ctx context.Context, clusterID uint64) (seeding.Bases, error) {
 	if p.db != nil {
-		seeder := &seeding.Seeder{Region: p.cfg, Server: p.db, Peers: p.back.regions, Member: p.member, ClusterID: clusterID, Logger: p.log, Say: p.back.say, Progress: p.back.seeding, CPUs: processors.Process{}}
+		seeder := &seeding.Seeder{Region: p.cfg, Server: p.db, Peers: p.back.regions, Member: p.member, ClusterID: clusterID, Logger: p.log, Say: p.back.say, Progress: p.back.seeding, CPUs: cputuning.Process{}}
 		return seeder.Join(ctx)
 	}
 	for {

@@ -12,9 +12,9 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/cputuning"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/pacing"
-	"quorate/sidecar/processors"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/sidecarpb"
 	"quorate/snapshot"
@@ -59,7 +59,7 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 	engine := &consensus{cfg: cfg, slots: slots, replica: replica}
 	parts := p.newParts(shard.Config{
 		IDs:    p.transactionIDs(),
-		Region: cfg, ClusterID: id.ClusterID, Others: p.back.regions, Clients: p.gateway, CPUs: processors.Process{}, Pacing: rules,
+		Region: cfg, ClusterID: id.ClusterID, Others: p.back.regions, Clients: p.gateway, CPUs: cputuning.Process{}, Pacing: rules,
 		Registry: p.registry, Tracer: tracer, Logger: log,
 		Name: mainShard, Group: mainGroup, Disk: engine.diskOf(mainGroup), Shards: id.Shards, Recovered: id.Recovered, Start: engine.startGroup,
 	})

@@ -9,7 +9,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/globals"
-	"quorate/replication/lenient"
+	"quorate/replication/typinput"
 )
 
 // JournalTable lists the finished steps of a load that can be resumed, with columns step and
@@ -161,7 +161,7 @@ func (l *loader) partOnce(ctx context.Context, conn *pgx.Conn, index int) error 
 		})
 	}
 	err := noted(l.part)
-	if lenient.MayHelp(err) {
+	if typinput.MayHelp(err) {
 		l.lenientMu.Lock()
 		defer l.lenientMu.Unlock()
 		err = noted(l.partLeniently)

@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/lenient"
+	"quorate/replication/typinput"
 )
 
 // partLeniently loads a part that has values whose text PostgreSQL does not accept. It needs an open
@@ -15,7 +15,7 @@ func (l *loader) partLeniently(ctx context.Context, conn *pgx.Conn, index int) (
 	if _, err := conn.Exec(ctx, narrowPath); err != nil {
 		return 0, err
 	}
-	if err := lenient.Enable(ctx, conn, nil); err != nil {
+	if err := typinput.Enable(ctx, conn, nil); err != nil {
 		return 0, err
 	}
 	if rows, err = l.part(ctx, conn, index); err != nil {
@@ -24,5 +24,5 @@ func (l *loader) partLeniently(ctx context.Context, conn *pgx.Conn, index int) (
 	if _, err := conn.Exec(ctx, narrowPath); err != nil {
 		return 0, err
 	}
-	return rows, lenient.Disable(ctx, conn)
+	return rows, typinput.Disable(ctx, conn)
 }

@@ -9,7 +9,7 @@ import (
 
 // unreadableNames are, by the OID of a type, the cases in which no other server can look up the name
 // that a value %[1]s is written as. The leader shows the number once a temporary table is gone, and
-// built-in objects have one number everywhere. Package lenient reads a name with its arguments.
+// built-in objects have one number everywhere. Package typinput reads a name with its arguments.
 var unreadableNames = map[uint32]string{
 	2205: `WHEN %[1]s::pg_catalog.text OPERATOR(pg_catalog.~) '^pg_(toast_)?temp_[0-9]+[.]' THEN %[1]s::pg_catalog.oid::pg_catalog.text`, // regclass
 	24:   overloaded("regproc", "regprocedure"),

@@ -29,7 +29,7 @@ func readTypeTraits(ctx context.Context, conn *pgx.Conn) (map[uint32]typeTraits,
 			SELECT oid, 'names an object' FROM pg_type WHERE typnamespace = 'pg_catalog'::regnamespace AND typname LIKE 'reg%' AND typtype = 'b' AND typelem = 0
 			UNION ALL SELECT oid, 'has no binary form' FROM pg_type WHERE typtype = 'b' AND (typsend = 0 OR typreceive = 0)
 			UNION ALL SELECT unnest('{tsquery,int2vector,oidvector}'::regtype[]), 'has no binary form' -- that the server could read, if the value is empty
-			UNION ALL SELECT unnest('{timetz,circle}'::regtype[]), 'has no binary form' -- nor if it is one for package lenient
+			UNION ALL SELECT unnest('{timetz,circle}'::regtype[]), 'has no binary form' -- nor if it is one for package typinput
 			UNION ALL SELECT oid, 'is a label' FROM pg_type WHERE typtype = 'e'
 			UNION SELECT h.holder, m.trait FROM marked m JOIN holds h ON h.held = m.oid
 		) SELECT oid, trait FROM marked`)

@@ -19,12 +19,12 @@ import (
 
 	"quorate/deploy/manual"
 	"quorate/sidecar/admin"
-	"quorate/sidecar/processors"
+	"quorate/sidecar/cputuning"
 )
 
 func main() {
 	if len(os.Args) > 2 && os.Args[1] == "dev" && os.Args[2] == "up" { // runs a sandbox's relays
-		processors.CoarseTimers(false)
+		cputuning.CoarseTimers(false)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()

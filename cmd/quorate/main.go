@@ -16,8 +16,8 @@ import (
 	"quorate/deploy/manual"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
+	"quorate/sidecar/cputuning"
 	"quorate/sidecar/gateway"
-	"quorate/sidecar/processors"
 	"quorate/sidecar/restore"
 )
 
@@ -39,7 +39,7 @@ const exitCodesHelp = `Exit codes:
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "run" {
-		processors.CoarseTimers(true)
+		cputuning.CoarseTimers(true)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// The first signal asks for an orderly shutdown. After it signals have their usual

@@ -11,7 +11,7 @@ import (
 	"quorate/sidecar"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
-	"quorate/sidecar/processors"
+	"quorate/sidecar/cputuning"
 )
 
 func runCommand() *cobra.Command {
@@ -23,7 +23,7 @@ is as safe, but another region then takes over one lease later.
 It logs to stderr.`,
 		`  quorate run --config /etc/quorate/region.yaml`,
 		func(cmd *cobra.Command, cfg config.Config) error {
-			processors.Share()
+			cputuning.Share()
 			log := newLogger(cfg)
 			build := admin.Build()
 			log.Info("sidecar starting", "region", cfg.Region, "version", build.Version, "commit", build.Commit)

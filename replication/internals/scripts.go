@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"quorate/replication/lenient"
+	"quorate/replication/typinput"
 )
 
 //go:embed probes/*.sql
@@ -96,7 +96,7 @@ func (s *sessions) begin(ctx context.Context) error {
 	return err
 }
 
-// unusualValues are texts that PostgreSQL writes and that package lenient reads, by their types.
+// unusualValues are texts that PostgreSQL writes and that package typinput reads, by their types.
 var unusualValues = [][2]string{
 	{"timestamp", "294277-01-01 00:00:00"},
 	{"timestamptz", "294277-01-01 00:00:00+00"},
@@ -111,7 +111,7 @@ func tryLenientInput(ctx context.Context, s *sessions) error {
 	if err := s.runScript(ctx, ""); err != nil {
 		return err
 	}
-	if err := lenient.Enable(ctx, s.first, nil); err != nil {
+	if err := typinput.Enable(ctx, s.first, nil); err != nil {
 		return err
 	}
 	for _, value := range unusualValues {
@@ -127,7 +127,7 @@ func tryLenientInput(ctx context.Context, s *sessions) error {
 	if _, err := s.first.Exec(ctx, "SELECT 'pg_toast.pg_toast_4294967200'::regclass, 'abs(integer)'::regproc"); err != nil {
 		return fmt.Errorf("a replaced input function does not read the name of an object: %w", err)
 	}
-	return lenient.Disable(ctx, s.first)
+	return typinput.Disable(ctx, s.first)
 }
 
 // tryBinaryInput sends values through the receive functions of other types with the same storage,

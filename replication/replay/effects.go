@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"quorate/replication/entry"
-	"quorate/replication/lenient"
+	"quorate/replication/typinput"
 )
 
 // effects are what a schema change includes in addition to its command, so that every
@@ -99,7 +99,7 @@ func (a *applier) setMissing(t tableName, column, value string) error {
 		}
 	}
 	_, err := a.s.conn.Exec(a.ctx, sql, t.Schema, t.Table, column, value)
-	if lenient.MayHelp(err) {
+	if typinput.MayHelp(err) {
 		return &ConflictError{Slot: a.slot, Table: shown, Want: fmt.Sprintf("to accept the default of column %q", column), Err: err}
 	}
 	if err != nil {

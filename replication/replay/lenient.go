@@ -5,16 +5,16 @@ import (
 	"maps"
 	"time"
 
-	"quorate/replication/lenient"
+	"quorate/replication/typinput"
 )
 
-// A row may hold a value whose text PostgreSQL does not accept: see package lenient. Its input
+// A row may hold a value whose text PostgreSQL does not accept: see package typinput. Its input
 // functions are slower, so a table gets them only for liftedFor after it has refused a row.
 
 func (f *fallbackState) readsLeniently(table string) bool { return time.Now().Before(f.lenient[table]) }
 
 func (f *fallbackState) canReadLeniently(r refusal) bool {
-	return r.conflict != nil && r.conflict.Table != "" && lenient.MayHelp(r.conflict.Err) && !f.readsLeniently(r.conflict.Table)
+	return r.conflict != nil && r.conflict.Table != "" && typinput.MayHelp(r.conflict.Err) && !f.readsLeniently(r.conflict.Table)
 }
 
 func (f *fallbackState) enableLenient(r refusal) {
@@ -43,5 +43,5 @@ func (a *applier) readLeniently(t *target) error {
 
 func (a *applier) enableLenient(types []uint32) error {
 	a.lifts.lenient = true
-	return lenient.Enable(a.ctx, a.s.conn, types)
+	return typinput.Enable(a.ctx, a.s.conn, types)
 }

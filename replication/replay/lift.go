@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/lenient"
+	"quorate/replication/typinput"
 )
 
 // The region that wrote the rows has validated them and run its triggers, and the rows
@@ -184,7 +184,7 @@ func (a *applier) putBack() error {
 		return nil
 	}
 	if a.lifts.lenient {
-		if err := lenient.Disable(a.ctx, a.s.conn); err != nil {
+		if err := typinput.Disable(a.ctx, a.s.conn); err != nil {
 			return err
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/config"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/stoppage"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -27,7 +27,7 @@ type Config struct {
 	Shards        *shard.Set
 	Images        snapshotpb.SnapshotServer // of this region's database
 	Busy          func() float64            // the load of the CPUs, from 0 to 1
-	Stoppages     *stoppage.History
+	Stoppages     *replaystop.History
 	ServerVersion func() string // of this region's PostgreSQL; empty: not known
 	Registry      prometheus.Registerer
 	Logger        *slog.Logger

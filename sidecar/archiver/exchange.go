@@ -17,7 +17,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/config"
-	"quorate/sidecar/stoppage"
+	"quorate/sidecar/replaystop"
 )
 
 const (
@@ -130,7 +130,7 @@ func sharedSettings(cfg *config.Config) string {
 func (a *Archiver) report() *archiverpb.ExchangeReply {
 	reply := &archiverpb.ExchangeReply{Settings: sharedSettings(a.cfg.Region)}
 	_, _ = fmt.Sscanf(a.cfg.ServerVersion(), "%d", &reply.PostgresMajor) // stays 0 if it is not known
-	add := func(stop *stoppage.Stop) {
+	add := func(stop *replaystop.Stop) {
 		r := &archiverpb.Refusal{Shard: stop.Shard, Slot: uint64(stop.Slot)}
 		if r.Shard == "" {
 			r.Shard = admin.MainShard
@@ -148,7 +148,7 @@ func (a *Archiver) report() *archiverpb.ExchangeReply {
 		}
 	}
 	for _, stop := range a.cfg.Stoppages.All() {
-		if stop.How == stoppage.EndedByImage || stop.How == stoppage.EndedByRows || stop.How == stoppage.EndedByLeaving {
+		if stop.How == replaystop.EndedByImage || stop.How == replaystop.EndedByRows || stop.How == replaystop.EndedByLeaving {
 			add(&stop)
 		}
 	}

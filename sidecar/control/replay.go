@@ -9,14 +9,14 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/stoppage"
 )
 
 // Region is what the commands on replay need of a region that takes part in the cluster.
 type Region interface {
 	Shards() *shard.Set
-	Stoppages() *stoppage.History
+	Stoppages() *replaystop.History
 	AskSeeding() (string, error)
 }
 

@@ -12,9 +12,9 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/stoppage"
 )
 
 // The database of a region whose replay has stopped holds an exact prefix of the log:
@@ -152,7 +152,7 @@ func (r *Region) healDue(now, notBefore time.Time) (wanted *shard.WantedImage, w
 	case now.Before(notBefore):
 		return nil, ""
 	}
-	if next := stoppage.NextImage(r.stoppages.All(), now); now.Before(next) {
+	if next := replaystop.NextImage(r.stoppages.All(), now); now.Before(next) {
 		return nil, fmt.Sprintf("replay has stopped too often lately, so that the next re-seeding is not before %s: some statement that recurs on the leader cannot be replayed, please report it", next.Format(time.TimeOnly))
 	}
 	return &shard.WantedImage{Shard: stopped, Above: h.Stop.Slot}, ""
@@ -252,7 +252,7 @@ func (r *Region) exchange(ctx context.Context, db *pgserver.Server, member *clus
 	}
 	r.metrics.healed.Inc()
 	for _, s := range r.shards.All() {
-		s.EndHalt(stoppage.EndedByImage, ready.image.From)
+		s.EndHalt(replaystop.EndedByImage, ready.image.From)
 	}
 	bases, err := ready.image.Bases()
 	if err != nil {

@@ -20,10 +20,10 @@ import (
 	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/sidecarpb"
-	"quorate/sidecar/stoppage"
 )
 
 // Region is this region's database and what its shards share: one stream of commits, whose
@@ -39,8 +39,8 @@ type Region struct {
 	metrics   *metrics
 	mu        *monitor.Monitor
 	health    *health.Board
-	stoppages *stoppage.History // its own lock may be taken under mu
-	seeding   *seeding.Progress // nil: nothing is ever loaded
+	stoppages *replaystop.History // its own lock may be taken under mu
+	seeding   *seeding.Progress   // nil: nothing is ever loaded
 	outcomes  *compare.Outcomes
 	prober    *probing.Prober
 	doubt     *doubt.State
@@ -88,7 +88,7 @@ func New(c Config) *Region {
 	s := c.Shards
 	r := &Region{
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
-		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: stoppage.Load(s.Region.DataDir, s.Logger),
+		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: replaystop.Load(s.Region.DataDir, s.Logger),
 		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, ledger: &shard.Ledger{}, doubt: c.Doubt,
 	}
 	if r.doubt == nil {
@@ -130,7 +130,7 @@ func (r *Region) Shards() *shard.Set { return r.shards }
 func (r *Region) Health() *health.Board { return r.health }
 
 // Stoppages returns the past and present stops of replay.
-func (r *Region) Stoppages() *stoppage.History { return r.stoppages }
+func (r *Region) Stoppages() *replaystop.History { return r.stoppages }
 
 // endOf returns nil if ctx has ended, because every error is a consequence of that.
 func endOf(ctx context.Context, err error) error {

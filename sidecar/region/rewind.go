@@ -18,9 +18,9 @@ import (
 	"quorate/replication/rewind"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/stoppage"
 	"quorate/snapshot"
 )
 
@@ -85,7 +85,7 @@ func (c *connection) rewind(ctx context.Context, why string, from entry.LSN) err
 		return c.giveUp(err)
 	}
 	if err != nil {
-		if stoppage.Refused(err) { // it would fail again, unless someone fixes the server
+		if replaystop.Refused(err) { // it would fail again, unless someone fixes the server
 			if c.region.rewindTries++; c.region.rewindTries >= rewindTriesMax {
 				return c.giveUp(err)
 			}

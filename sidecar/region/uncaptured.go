@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"quorate/replication/capture"
-	"quorate/sidecar/stoppage"
+	"quorate/sidecar/replaystop"
 )
 
 // A transaction that PostgreSQL has committed but cannot decode is in this database and
@@ -37,7 +37,7 @@ type refusal struct {
 // must be given up because of it.
 func (c *connection) uncaptured(ctx context.Context, err error) error {
 	ended, ok := errors.AsType[*capture.RefusedError](err)
-	if !ok || !stoppage.Refused(err) {
+	if !ok || !replaystop.Refused(err) {
 		return err
 	}
 	tooLarge, now := capture.TooLarge(err), time.Now()
@@ -65,9 +65,9 @@ func (c *connection) uncaptured(ctx context.Context, err error) error {
 		}
 		c.region.markForReseed(why)
 	})
-	c.region.stoppages.Save(stoppage.Stop{
+	c.region.stoppages.Save(replaystop.Stop{
 		Incarnation: c.region.database.incarnation, Transaction: ended.Begin.Xid, Region: c.cfg.Region, Committed: ended.Begin.CommitTime,
-		Problem: why, Since: now, Ended: now, How: stoppage.EndedByDiscard,
+		Problem: why, Since: now, Ended: now, How: replaystop.EndedByDiscard,
 	})
 	return c.quarantine(ctx)
 }

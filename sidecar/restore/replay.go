@@ -18,8 +18,8 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/replay"
 	"quorate/replication/verify"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/shardlog"
-	"quorate/sidecar/stoppage"
 )
 
 const positionPrefix = "restore_log_"
@@ -170,7 +170,7 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 		r.sessions[b.group] = session
 	}
 	err = session.Apply(ctx, b.work)
-	if err == nil || ctx.Err() != nil || !stoppage.Refused(err) && !replay.OutOfLocks(err) {
+	if err == nil || ctx.Err() != nil || !replaystop.Refused(err) && !replay.OutOfLocks(err) {
 		return pgsession.RedactError(err)
 	}
 	if len(b.work) > 1 { // find the first one that is refused

@@ -81,7 +81,7 @@ type Clients interface {
 	NoteRunning(context.Context, *pgx.Conn) error
 }
 
-// CPUs is the process's share of the machine: see package processors.
+// CPUs is the process's share of the machine: see package cputuning.
 type CPUs interface {
 	// Busy returns the load of the last seconds, from 0 (some were always idle) to 1.
 	Busy() float64

@@ -17,7 +17,7 @@ import (
 	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/pgservertest"
-	"quorate/sidecar/stoppage"
+	"quorate/sidecar/replaystop"
 )
 
 var ownServers postgrestest.Shared
@@ -75,6 +75,6 @@ func newMain(cfg *config.Config, shards ...cluster.ShardRecord) *Shard {
 	log := slog.New(slog.DiscardHandler)
 	return NewSet(
 		Config{Region: cfg, Others: &cluster.Regions{}, Name: "main", Group: 1, Clients: noClients{}, Logger: log, Shards: shards},
-		Shared{Database: &testDatabase{}, Monitor: &monitor.Monitor{}, Ledger: &Ledger{}, Health: &health.Board{}, Stoppages: stoppage.Load(cfg.DataDir, log)},
+		Shared{Database: &testDatabase{}, Monitor: &monitor.Monitor{}, Ledger: &Ledger{}, Health: &health.Board{}, Stoppages: replaystop.Load(cfg.DataDir, log)},
 	).main
 }

@@ -14,8 +14,8 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/replay"
 	"quorate/replication/rewind"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
-	"quorate/sidecar/stoppage"
 	"quorate/snapshot"
 )
 
@@ -42,7 +42,7 @@ func (r *replayer) repair(ctx context.Context) error {
 	for _, region := range sources.Sources(ctx, need.InMain()) {
 		err := r.repairFrom(ctx, region, r.work[i])
 		if err == nil {
-			r.shard.EndHalt(stoppage.EndedByRows, region)
+			r.shard.EndHalt(replaystop.EndedByRows, region)
 			return nil
 		}
 		if err := r.session.replay.Reopen(ctx); err != nil {

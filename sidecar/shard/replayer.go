@@ -13,8 +13,8 @@ import (
 	"quorate/replication/replay"
 	"quorate/sidecar/monitor"
 	"quorate/sidecar/pacing"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/shardlog"
-	"quorate/sidecar/stoppage"
 )
 
 // RunReplay applies the entries of other regions in log order. It only counts entries
@@ -272,7 +272,7 @@ func (r *replayer) flush(ctx context.Context) error {
 		case err == nil:
 			r.work, r.incarnations = nil, nil
 			return nil
-		case !stoppage.Refused(err) || ctx.Err() != nil:
+		case !replaystop.Refused(err) || ctx.Err() != nil:
 			return err
 		}
 		select {
@@ -331,7 +331,7 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 			return cmp.Or(se.replay.Reopen(ctx), errTooManyLocks)
 		}
 		se.shard.stopAt(err, paxosgroup.Slot(work[0].Slot))
-		if stoppage.Refused(err) {
+		if replaystop.Refused(err) {
 			if err := se.replay.Reopen(ctx); err != nil {
 				return err
 			}

@@ -15,19 +15,19 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
-	"quorate/sidecar/stoppage"
+	"quorate/sidecar/replaystop"
 )
 
 // Halt describes where and why replay has stopped. It outlives sessions with the
 // server.
 type Halt struct {
-	Stop     *stoppage.Stop  // nil: replay is running
-	Tries    int             // attempts to apply the entry
-	Refused  bool            // the database refused the entry, and would do so again
-	Aid      string          // what is being done about it
-	loading  bool            // an image is being loaded
-	replaced bool            // an image is about to replace this database: apply nothing more to it
-	broken   paxosgroup.Slot // where a session with the server has ended under replay
+	Stop     *replaystop.Stop // nil: replay is running
+	Tries    int              // attempts to apply the entry
+	Refused  bool             // the database refused the entry, and would do so again
+	Aid      string           // what is being done about it
+	loading  bool             // an image is being loaded
+	replaced bool             // an image is about to replace this database: apply nothing more to it
+	broken   paxosgroup.Slot  // where a session with the server has ended under replay
 }
 
 // Replay retries a refused entry twice a second at first, so that it resumes soon after
@@ -76,7 +76,7 @@ func (s *Shard) stopAt(err error, slot paxosgroup.Slot) {
 	if s.interrupted(err, slot) {
 		return
 	}
-	now := stoppage.Of(err, slot, time.Now())
+	now := replaystop.Of(err, slot, time.Now())
 	if s.set.stoppages.Skips(s.database.Incarnation(), s.StopKey(), now.Slot) {
 		return // an operator had it skipped during the last attempt
 	}
@@ -85,7 +85,7 @@ func (s *Shard) stopAt(err error, slot paxosgroup.Slot) {
 	same := was != nil && was.Slot == now.Slot
 	if same {
 		s.role.halt.Tries++
-		s.role.halt.Refused = stoppage.Refused(err)
+		s.role.halt.Refused = replaystop.Refused(err)
 	}
 	if same && was.Problem == now.Problem {
 		s.mu.Unlock()
@@ -106,7 +106,7 @@ func (s *Shard) stopAt(err error, slot paxosgroup.Slot) {
 	}
 	s.mu.Update(func() {
 		if !same {
-			s.role.halt = Halt{Tries: 1, Refused: stoppage.Refused(err)}
+			s.role.halt = Halt{Tries: 1, Refused: replaystop.Refused(err)}
 		}
 		s.role.halt.Stop = &now
 		if s.role.halt.Refused {
@@ -127,13 +127,13 @@ func (s *Shard) goesOn(slot paxosgroup.Slot) {
 	if stop == nil {
 		return
 	}
-	s.EndHalt(stoppage.EndedByItself, "")
+	s.EndHalt(replaystop.EndedByItself, "")
 	s.log.Info("replay resumed", "slot", slot)
 }
 
 // EndHalt records how a stop of replay was resolved.
 func (s *Shard) EndHalt(how, from string) {
-	var ended *stoppage.Stop
+	var ended *replaystop.Stop
 	s.mu.Update(func() {
 		ended = s.role.halt.Stop
 		s.role.halt, s.role.conflict = Halt{}, ""
@@ -167,7 +167,7 @@ func (s *Shard) tellHalt(r *admin.RegionStatus) (problem string) {
 		if st.Shard != s.StopKey() {
 			continue
 		}
-		leftOut := st.How == stoppage.EndedByLeaving
+		leftOut := st.How == replaystop.EndedByLeaving
 		if leftOut && st.Incarnation != s.database.Incarnation() || st.Ended.IsZero() && (s.role.halt.Stop == nil || s.role.halt.Stop.Slot != st.Slot) {
 			continue // of an earlier database, or of an earlier run
 		}
@@ -233,7 +233,7 @@ func (s *Shard) Skip(slot paxosgroup.Slot) (string, error) {
 		return "", fmt.Errorf("replay is stopped at slot %d, not at %d", stop.Slot, slot)
 	}
 	what := stop.Describe()
-	s.EndHalt(stoppage.EndedByLeaving, "")
+	s.EndHalt(replaystop.EndedByLeaving, "")
 	return "skipped " + what + "; this region may differ from the others until it is re-seeded", nil
 }
 

@@ -23,9 +23,9 @@ import (
 	"quorate/sidecar/monitor"
 	"quorate/sidecar/pacing"
 	"quorate/sidecar/placement"
+	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shardlog"
-	"quorate/sidecar/stoppage"
 	"quorate/tracing"
 )
 
@@ -38,7 +38,7 @@ type Set struct {
 	database   Database
 	ledger     *Ledger
 	health     *health.Board
-	stoppages  *stoppage.History
+	stoppages  *replaystop.History
 	clients    Clients
 	ids        TransactionIDs // nil in a witness
 	cpus       CPUs
@@ -102,7 +102,7 @@ type Shared struct {
 	Monitor   *monitor.Monitor
 	Ledger    *Ledger
 	Health    *health.Board
-	Stoppages *stoppage.History
+	Stoppages *replaystop.History
 }
 
 // NewSet returns the shards of this region. Main needs Join before Run.

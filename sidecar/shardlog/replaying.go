@@ -13,7 +13,7 @@ import (
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
 	"quorate/replication/verify"
-	"quorate/sidecar/stoppage"
+	"quorate/sidecar/replaystop"
 )
 
 // ReplayHandler applies the content of a message within the open transaction of replay.
@@ -37,7 +37,7 @@ func ReplayConfig(cfg replay.Config, h ReplayHandlers) replay.Config {
 
 func applyDDL(ctx context.Context, conn *pgx.Conn, content []byte) error {
 	if err := catalog.ReplayDDL(ctx, conn, content); err != nil {
-		return &stoppage.SchemaChangeError{Statement: catalog.Shown(content), Err: err}
+		return &replaystop.SchemaChangeError{Statement: catalog.Shown(content), Err: err}
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
-	"quorate/sidecar/processors"
+	"quorate/sidecar/cputuning"
 )
 
 // plan is how long and how often things are measured.
@@ -80,7 +80,7 @@ type bench struct {
 }
 
 func main() {
-	processors.CoarseTimers(false) // as in a sandbox, for the peers' relays
+	cputuning.CoarseTimers(false) // as in a sandbox, for the peers' relays
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	begin := run

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	member "quorate/sidecar/cluster"
-	"quorate/sidecar/stoppage"
+	"quorate/sidecar/replaystop"
 )
 
 // incidentKind is a failure that a region hides by recovering from it.
@@ -140,7 +140,7 @@ func (e *evidence) confirmStops(dataDir string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var stops []stoppage.Stop
+	var stops []replaystop.Stop
 	if err == nil {
 		err = json.Unmarshal(text, &stops)
 	}
@@ -149,7 +149,7 @@ func (e *evidence) confirmStops(dataDir string) error {
 	}
 	for _, stop := range stops {
 		// A discarded transaction is no entry. It counts as the copy that follows it.
-		if stop.How != stoppage.EndedByDiscard && !e.slots[fmt.Sprint(uint64(stop.Slot))] {
+		if stop.How != replaystop.EndedByDiscard && !e.slots[fmt.Sprint(uint64(stop.Slot))] {
 			return fmt.Errorf("%s has a stop that the log lacks: %s", path, &stop)
 		}
 	}

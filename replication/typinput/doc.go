@@ -1,4 +1,4 @@
-// Package lenient lets one transaction read values that PostgreSQL stores and writes as text,
+// Package typinput lets one transaction read values that PostgreSQL stores and writes as text,
 // but does not accept as input. Rows travel as text, so one such value would stop replay in
 // every follower, and every copy.
 //
@@ -14,4 +14,4 @@
 //   - Exact, except for references: a time, an interval or a circle is the value that was
 //     written. A reference to something that only the writer's server had becomes a number
 //     that names nothing, as a reference to a dropped object is. One text always gives the same.
-package lenient
+package typinput

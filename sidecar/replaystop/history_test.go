@@ -1,4 +1,4 @@
-package stoppage
+package replaystop
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-// Package processors sets how many processors the sidecar uses at a time: half of them,
+// Package cputuning sets how many processors the sidecar uses at a time: half of them,
 // or all while there is a backlog to work off.
 //
 // The steps of a commit follow each other, so more processors gain it nothing. They
@@ -8,7 +8,7 @@
 // If the environment variable GOMAXPROCS is set, its number holds throughout.
 //
 // The package also sets timer slack and priority, unless QUORATE_SCHEDULER_TUNING is off.
-package processors
+package cputuning
 
 import (
 	"os"

@@ -1,6 +1,6 @@
-// Package stoppage describes entries that replay could not apply, and keeps their history in
+// Package replaystop describes entries that replay could not apply, and keeps their history in
 // data_dir/stoppages.json.
-package stoppage
+package replaystop
 
 import (
 	"encoding/json"
