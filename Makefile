@@ -59,7 +59,7 @@ PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
 WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/sqltext ./tracing/recent \
 	$(addprefix ./sidecar/,admin admin/adminserver archiver changefeed cluster compare config console control cputuning credentials diagnosis fdstore health history \
-		ledger monitor pacing pgwire placement recovery recovery/merge replaystop replicationslots role schemaproof seeding shardlog socket sqlviews)
+		ledger pacing pgwire placement recovery recovery/merge replaystop replicationslots role schemaproof seeding shard/monitor shardlog socket sqlviews)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
@@ -240,6 +240,7 @@ race: versions ## the race detector, on the packages where goroutines meet
 
 step-race-units:
 	@$(GO_TEST) -race -short -timeout 10m ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
+		./sidecar/gateway/earlycommit ./sidecar/gateway/notify \
 		$$(go list ./sidecar/... | grep -Ev '/(gateway|restore|role|ledger|placement)(/|$$)')
 step-race-servers:
 	@$(GO_TEST) -race -timeout 10m ./sidecar/gateway ./replication/capture

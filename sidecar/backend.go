@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/compare"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/config"
 	"quorate/sidecar/console"
 	"quorate/sidecar/control"
@@ -27,7 +28,6 @@ import (
 	"quorate/sidecar/replicationslots/slotspb"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/sidecarpb"
-	"quorate/sidecar/verifypb"
 )
 
 // backend answers operators. It exists from the sidecar's start; it has its parts once

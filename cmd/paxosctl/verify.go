@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/sidecar/admin"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/verifypb"
 )
 
 func verifyCommand(a *addressing) *cobra.Command {

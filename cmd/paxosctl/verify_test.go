@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"quorate/sidecar/admin"
-	"quorate/sidecar/verifypb"
+	"quorate/sidecar/compare/verifypb"
 )
 
 func each(left []*verifypb.TableResult) func() (*verifypb.TableResult, error) {

@@ -17,9 +17,9 @@ import (
 	"quorate/replication/verify"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/verifypb"
 )
 
 const (

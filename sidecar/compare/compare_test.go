@@ -13,9 +13,9 @@ import (
 	"quorate/replication/verify"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/config"
 	"quorate/sidecar/sidecarpb"
-	"quorate/sidecar/verifypb"
 	"quorate/test/memnet"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/verify"
-	"quorate/sidecar/verifypb"
+	"quorate/sidecar/compare/verifypb"
 )
 
 // Outcomes are the outcomes of the latest runs in this region. Several at once are usual: a

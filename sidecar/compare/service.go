@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/admin"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/config"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/verifypb"
 )
 
 // Shards are those of this region.

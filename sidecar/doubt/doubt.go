@@ -3,7 +3,7 @@
 // server shows it, and so does the end of that session.
 //
 // The region sets the State. The gateway's sessions and the streams of notifications ask it, through
-// package early.
+// package earlycommit.
 //
 // What is always true:
 //

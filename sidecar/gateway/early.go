@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/early"
+	"quorate/sidecar/gateway/earlycommit"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 )
 
 // KeepEarlyCommits lets this region's server commit early for sessions that ask for it, until ctx ends.
-func (g *Gateway) KeepEarlyCommits(ctx context.Context, region early.Region) error {
+func (g *Gateway) KeepEarlyCommits(ctx context.Context, region earlycommit.Region) error {
 	if g.cfg.Database == nil {
 		return nil
 	}
@@ -31,14 +31,14 @@ func (g *Gateway) DrainEarlyCommits(ctx context.Context) error {
 
 // readAt says at which level a session with this region's server reads from now on.
 func (b *backend) readAt(l level) {
-	if conn, ok := b.conn.(*early.Conn); ok {
+	if conn, ok := b.conn.(*earlycommit.Conn); ok {
 		conn.ReadUnconfirmed(l.name == unconfirmedLevel)
 	}
 }
 
 // socket returns the connection with this region's server; nil if there is none, or it has unread bytes.
 func (b *backend) socket() net.Conn {
-	if conn, ok := b.conn.(*early.Conn); ok {
+	if conn, ok := b.conn.(*earlycommit.Conn); ok {
 		return conn.Unwrap()
 	}
 	conn, _ := b.conn.(net.Conn)

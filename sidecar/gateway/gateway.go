@@ -14,9 +14,9 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
-	"quorate/sidecar/early"
 	"quorate/sidecar/fdstore"
-	"quorate/sidecar/notify"
+	"quorate/sidecar/gateway/earlycommit"
+	"quorate/sidecar/gateway/notify"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
 )
@@ -67,7 +67,7 @@ func New(cfg Config) *Gateway {
 	g := &Gateway{cfg: cfg, leaderWait: leaderWait, leaders: newLeaders(region), inDoubt: newInDoubtTransactions(), turns: make(chan struct{}, movingMax),
 		sessions: newSessions(slices.IndexFunc(cfg.Region.Regions, func(r config.Region) bool { return r.Name == region }), cfg.Region.Gateway)}
 	g.local = &localServer{db: cfg.Database, region: region, leaders: g.leaders, prober: cfg.Prober, log: cfg.Logger, logins: make(queue, loginsMax), pool: backendPool{lasting: cfg.Region.Gateway.ReuseSessions}, told: map[string]time.Time{}, clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}}}
-	g.local.earlyCommits = early.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger)
+	g.local.earlyCommits = earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger)
 	g.new = &freshness{look: func(ctx context.Context) error {
 		shards := g.leaders.joined()
 		if shards == nil {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/sidecar/gateway/notify"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/notify"
 	"quorate/sidecar/pgwire"
 )
 

@@ -14,7 +14,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/config"
-	"quorate/sidecar/notify"
+	"quorate/sidecar/gateway/notify"
 )
 
 // newHub returns what brings other regions' notifications to this gateway.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"quorate/sidecar/early"
+	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/probing"
@@ -47,7 +47,7 @@ type localServer struct {
 	prober  *probing.Prober
 	log     *slog.Logger
 
-	earlyCommits *early.Keeper
+	earlyCommits *earlycommit.Keeper
 	slots        atomic.Pointer[replicationslots.Service] // nil: the sidecar has not joined the cluster yet
 
 	clients   leaderClients

@@ -20,9 +20,9 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
-	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/sqlviews"
 )
 

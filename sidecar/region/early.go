@@ -9,7 +9,7 @@ import (
 
 var errNotConfirmable = errors.New("the connection to PostgreSQL has ended, or the database must be repaired")
 
-// LeadsOneLog implements early.Region.
+// LeadsOneLog implements earlycommit.Region.
 func (r Routes) LeadsOneLog() bool {
 	r.region.mu.Lock()
 	defer r.region.mu.Unlock()
@@ -25,7 +25,7 @@ func (r Routes) LeadsOneLog() bool {
 	return led == 1
 }
 
-// Confirmations implements early.Region. Commits are undone only between two connections, and only after the
+// Confirmations implements earlycommit.Region. Commits are undone only between two connections, and only after the
 // database was found divergent. Until then, confirmed means effective.
 func (r Routes) Confirmations(ctx context.Context) (func(context.Context, entry.LSN) error, error) {
 	region := r.region

@@ -11,9 +11,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/globals"
 	"quorate/sidecar/config"
-	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/monitor"
 )
 
 // Logical decoding does not show commands on roles and settings. So no position is confirmed

@@ -17,12 +17,12 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/doubt"
 	"quorate/sidecar/health"
-	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
 	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/sidecarpb"
 )
 

@@ -14,10 +14,10 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
-	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/pgservertest"
 	"quorate/sidecar/replaystop"
+	"quorate/sidecar/shard/monitor"
 )
 
 var ownServers postgrestest.Shared

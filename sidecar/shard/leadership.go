@@ -12,7 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/credentials"
-	"quorate/sidecar/monitor"
+	"quorate/sidecar/shard/monitor"
 )
 
 // logLeaders logs every change of the leader with its reason, until ctx ends, in regions

@@ -11,9 +11,9 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/monitor"
 	"quorate/sidecar/pacing"
 	"quorate/sidecar/replaystop"
+	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shardlog"
 )
 

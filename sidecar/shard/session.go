@@ -15,8 +15,8 @@ import (
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
-	"quorate/sidecar/monitor"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/shard/monitor"
 )
 
 // Session is a shard's part of one connection to PostgreSQL. It has two goroutines: RunRoles moves

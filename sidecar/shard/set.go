@@ -20,11 +20,11 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
-	"quorate/sidecar/monitor"
 	"quorate/sidecar/pacing"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
+	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shardlog"
 	"quorate/tracing"
 )

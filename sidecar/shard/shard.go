@@ -11,7 +11,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/ledger"
-	"quorate/sidecar/monitor"
+	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shardlog"
 	"quorate/tracing/recent"
 )

@@ -7,10 +7,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/recovery/recoverypb"
-	"quorate/sidecar/verifypb"
 )
 
 // Recorder records in the history that a method begins, and returns the function that records its result.

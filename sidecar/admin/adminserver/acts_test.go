@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/credentials"
-	"quorate/sidecar/verifypb"
 )
 
 func TestWhatIsAnAct(t *testing.T) {

@@ -12,12 +12,12 @@ import (
 
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/archiver/archiverpb"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/history/historypb"
 	"quorate/sidecar/replicationslots/slotspb"
 	"quorate/sidecar/sidecarpb"
-	"quorate/sidecar/verifypb"
 )
 
 // roles says which role a method needs. What is not listed needs RoleAdmin.

@@ -15,8 +15,8 @@ import (
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/admin/admintest"
+	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/credentials"
-	"quorate/sidecar/verifypb"
 )
 
 // verification accepts every request.

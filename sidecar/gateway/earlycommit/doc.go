@@ -1,4 +1,4 @@
-// Package early lets a transaction with quorate.commit = early release its locks before a majority of
+// Package earlycommit lets a transaction with quorate.commit = early release its locks before a majority of
 // the regions has it, and keeps the gateways' clients from learning of it until then.
 //
 // It works in the region of the server, on the connections that the sidecar opens for clients. So it
@@ -22,4 +22,4 @@
 //   - While the region is in doubt (see package doubt), a Conn holds results within transactions too.
 //   - A transaction that has changed roles does not commit early.
 //   - A Conn holds at most heldBytesMax, for at most holdMax.
-package early
+package earlycommit

@@ -15,8 +15,8 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/sidecar/doubt"
-	"quorate/sidecar/early"
-	"quorate/sidecar/notify/notifypb"
+	"quorate/sidecar/gateway/earlycommit"
+	"quorate/sidecar/gateway/notify/notifypb"
 )
 
 // stateEvery is the interval of heartbeats on a stream.
@@ -80,7 +80,7 @@ func (h *Hub) serve(ctx context.Context, changes <-chan *notifypb.Change, emit f
 type source struct {
 	hub     *Hub
 	conn    *pgx.Conn
-	early   *early.Waiter
+	early   *earlycommit.Waiter
 	emit    func(*notifypb.Event) error
 	version uint64
 	readers bool

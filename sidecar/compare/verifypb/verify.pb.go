@@ -490,7 +490,7 @@ const file_verify_proto_rawDesc = "" +
 	"\x06Verify\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x012\xa6\x01\n" +
 	"\vComparisons\x12J\n" +
 	"\bOutcomes\x12\x1f.quorate.verify.OutcomesRequest\x1a\x1d.quorate.verify.OutcomesReply\x12K\n" +
-	"\vVerifyShard\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x01B\x1aZ\x18quorate/sidecar/verifypbb\x06proto3"
+	"\vVerifyShard\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x01B\"Z quorate/sidecar/compare/verifypbb\x06proto3"
 
 var (
 	file_verify_proto_rawDescOnce sync.Once

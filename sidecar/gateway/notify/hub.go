@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/early"
-	"quorate/sidecar/notify/notifypb"
+	"quorate/sidecar/gateway/earlycommit"
+	"quorate/sidecar/gateway/notify/notifypb"
 )
 
 // unheardMax is how long a region may be known as a leader without its stream. What is known may be
@@ -27,7 +27,7 @@ type Config struct {
 	// Fresh returns when this region shows every commit that was acknowledged before a time.
 	Fresh   func(ctx context.Context, since time.Time) error
 	Connect func(context.Context) (*pgx.Conn, error) // to the replicated database; nil in a witness
-	Early   *early.Keeper
+	Early   *earlycommit.Keeper
 	Dial    func(region string) (*grpc.ClientConn, error)
 	Logger  *slog.Logger
 }

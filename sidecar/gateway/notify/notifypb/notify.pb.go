@@ -402,7 +402,7 @@ const file_notify_proto_rawDesc = "" +
 	"FreshReply2\x8f\x01\n" +
 	"\rNotifications\x12;\n" +
 	"\x06Listen\x12\x16.quorate.notify.Change\x1a\x15.quorate.notify.Event(\x010\x01\x12A\n" +
-	"\x05Fresh\x12\x1c.quorate.notify.FreshRequest\x1a\x1a.quorate.notify.FreshReplyB!Z\x1fquorate/sidecar/notify/notifypbb\x06proto3"
+	"\x05Fresh\x12\x1c.quorate.notify.FreshRequest\x1a\x1a.quorate.notify.FreshReplyB)Z'quorate/sidecar/gateway/notify/notifypbb\x06proto3"
 
 var (
 	file_notify_proto_rawDescOnce sync.Once

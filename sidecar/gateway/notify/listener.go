@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/notify/notifypb"
+	"quorate/sidecar/gateway/notify/notifypb"
 )
 
 const (

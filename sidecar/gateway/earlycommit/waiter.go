@@ -1,4 +1,4 @@
-package early
+package earlycommit
 
 import (
 	"context"
