@@ -34,12 +34,13 @@ func (t *target) loadOwner(ctx context.Context, conn *pgx.Conn) error {
 		`+typesUsed+`,
 		types AS (SELECT oid FROM used WHERE oid >= 16384),
 		expressions (text) AS (
-			SELECT conbin::text FROM pg_constraint WHERE conrelid IN (SELECT oid FROM tree) OR contypid IN (SELECT oid FROM types)
-			UNION ALL SELECT concat(indexprs::text, indpred::text) FROM pg_index WHERE indrelid IN (SELECT oid FROM tree)
+			SELECT conbin::text FROM pg_constraint WHERE conrelid = ANY (ARRAY (TABLE tree))
+			UNION ALL SELECT conbin::text FROM pg_constraint WHERE contypid = ANY (ARRAY (TABLE types))
+			UNION ALL SELECT concat(indexprs::text, indpred::text) FROM pg_index WHERE indrelid = ANY (ARRAY (TABLE tree))
 			UNION ALL SELECT stxexprs::text FROM pg_statistic_ext WHERE stxrelid IN (SELECT oid FROM tree)
 			UNION ALL SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid IN (SELECT oid FROM tree)
 			UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-			           WHERE a.attgenerated <> '' AND d.adrelid IN (SELECT oid FROM tree)),
+			           WHERE a.attgenerated <> '' AND d.adrelid = ANY (ARRAY (TABLE tree))),
 		called (oid) AS (
 			SELECT f[1]::oid FROM expressions, regexp_matches(text, ':funcid (\d+)', 'g') f
 			UNION SELECT oprcode FROM pg_operator WHERE oid IN (SELECT f[1]::oid FROM expressions, regexp_matches(text, ':opno (\d+)', 'g') f)

@@ -126,7 +126,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	}
 	t.trees = slices.ContainsFunc(t.columns, func(c targetColumn) bool { return c.typ == "pg_node_tree" })
 	// Include unique indexes of partitions, because they also apply to rows that are
-	// inserted through the root.
+	// inserted through the root. The cast keeps the planner from reading all indexes in their order.
 	rows, err = query(ctx, conn, `
 		SELECT i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1, i.indisexclusion,
 		       ARRAY (SELECT coalesce(a.attname::text, '') FROM generate_series(0, i.indnkeyatts - 1) k
@@ -137,8 +137,9 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		                       WHERE c.oid = i.indclass[k] AND c.opcmethod = (SELECT oid FROM pg_am WHERE amname = 'btree') AND m.amopstrategy = 3), '')
 		                FROM generate_series(0, i.indnkeyatts - 1) k ORDER BY k)
 		  FROM pg_index i
-		 WHERE (i.indrelid = $1 OR i.indrelid IN (SELECT relid FROM pg_partition_tree($1)) AND NOT EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = i.indexrelid))
-		   AND (i.indisunique OR i.indisexclusion) ORDER BY i.indexrelid`, t.oid)
+		 WHERE i.indrelid = ANY (ARRAY (SELECT relid::oid FROM pg_partition_tree($1::oid) UNION SELECT $1))
+		   AND (i.indrelid = $1 OR NOT EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = i.indexrelid))
+		   AND (i.indisunique OR i.indisexclusion) ORDER BY i.indexrelid::int8`, t.oid)
 	if err == nil {
 		t.indexes, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (x targetIndex, err error) {
 			err = row.Scan(&x.primary, &x.deferred, &x.partial, &x.exclusion, &x.columns, &x.operators)
