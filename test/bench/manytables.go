@@ -11,7 +11,7 @@ import (
 // manyTables measures a failover with ten tables that have a serial key and a row each, and then in the
 // same cluster with 10 000. It has three regions, because each must create all tables.
 func (b *bench) manyTables(ctx context.Context) error {
-	const few, perCommit = 10, 100
+	const few, perCommit, settleEvery = 10, 100, 1000
 	many, kills := 10_000, min(b.kills, 7)
 	if b.short {
 		many, kills = 1000, min(kills, 3)
@@ -31,8 +31,13 @@ func (b *bench) manyTables(ctx context.Context) error {
 			return 0, err
 		}
 		for ; made < tables; made = min(made+perCommit, tables) {
-			err := exec1(ctx, c.dsn(), fmt.Sprintf(`DO $$ BEGIN FOR i IN %d..%d LOOP
-				EXECUTE format('CREATE TABLE t%%s (id serial PRIMARY KEY)', i); EXECUTE format('INSERT INTO t%%s DEFAULT VALUES', i); END LOOP; END $$`, made+1, min(made+perCommit, tables)))
+			err := exec1(ctx, c.dsn(), fmt.Sprintf(`DO $$ BEGIN
+				FOR i IN %[1]d..%[2]d LOOP EXECUTE format('CREATE TABLE t%%s (id serial PRIMARY KEY)', i); END LOOP;
+				FOR i IN %[1]d..%[2]d LOOP EXECUTE format('INSERT INTO t%%s DEFAULT VALUES', i); END LOOP; END $$`, made+1, min(made+perCommit, tables)))
+			if err == nil && made%settleEvery < perCommit {
+				b.progress("  %d tables", made)
+				err = c.settle(ctx) // followers take longer than the leader
+			}
 			if err != nil {
 				return 0, err
 			}
