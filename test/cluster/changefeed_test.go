@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,9 +21,7 @@ import (
 // jetStream connects to the change feed's server in a region.
 func (c *Cluster) jetStream(t *testing.T, region string) jetstream.JetStream {
 	t.Helper()
-	certificates := sandbox.CertificateDir(c.Dir)
-	nc, err := nats.Connect(c.Region(region).NATSURL, nats.RootCAs(filepath.Join(certificates, "ca.crt")),
-		nats.ClientCert(filepath.Join(certificates, "feed.crt"), filepath.Join(certificates, "feed.key")))
+	nc, err := c.connectToFeed(region)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,101 +31,6 @@ func (c *Cluster) jetStream(t *testing.T, region string) jetstream.JetStream {
 		t.Fatal(err)
 	}
 	return js
-}
-
-// feedMessage is what the tests read in a message of the change feed.
-type feedMessage struct {
-	Slot    uint64
-	Op      string
-	Schema  string
-	Table   string
-	New     map[string]string
-	Shard   string
-	Step    string
-	After   uint64
-	Schemas []string
-	DDL     json.RawMessage
-}
-
-// readFeed returns what a stream holds at the moment.
-func readFeed(ctx context.Context, js jetstream.JetStream, name string) ([]feedMessage, error) {
-	// A request made while JetStream elects its leader is never answered.
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
-	defer cancel()
-	stream, err := js.Stream(ctx, name)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	info, err := stream.Info(ctx)
-	if err != nil {
-		return nil, err
-	}
-	consumer, err := stream.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{})
-	if err != nil {
-		return nil, err
-	}
-	var all []feedMessage
-	messages, err := consumer.Messages()
-	if err != nil {
-		return nil, err
-	}
-	defer messages.Stop()
-	for uint64(len(all)) < info.State.Msgs {
-		m, err := messages.Next(jetstream.NextContext(ctx))
-		if err != nil {
-			return nil, fmt.Errorf("%s: message %d of %d: %w", name, len(all)+1, info.State.Msgs, err)
-		}
-		var one feedMessage
-		if err := json.Unmarshal(m.Data(), &one); err != nil {
-			return nil, fmt.Errorf("%s: %s: %w", name, m.Data(), err)
-		}
-		all = append(all, one)
-	}
-	return all, nil
-}
-
-// changesOf puts the changes of a shard's table together from main's stream and its own, as
-// a consumer does that needs them in order.
-func changesOf(ctx context.Context, js jetstream.JetStream, shard, schema, table string) ([]feedMessage, error) {
-	main, err := readFeed(ctx, js, "quorate_demo_main")
-	if err != nil {
-		return nil, err
-	}
-	var own []feedMessage
-	if slices.ContainsFunc(main, func(m feedMessage) bool { return m.Shard == shard && m.Step == "apart" }) {
-		if own, err = readFeed(ctx, js, "quorate_demo_"+shard); err != nil {
-			return nil, err
-		}
-	}
-	var changes []feedMessage
-	apart := false
-	for _, m := range main {
-		switch {
-		case m.Op == "gap":
-			return nil, errors.New("main's stream has a gap")
-		case m.Schema == schema && m.Table == table:
-			if apart {
-				return nil, fmt.Errorf("slot %d of main has a change of %s, which has a log of its own", m.Slot, shard)
-			}
-			changes = append(changes, m)
-		case m.Shard == shard && m.Step == "apart":
-			apart = true
-			from := slices.IndexFunc(own, func(o feedMessage) bool { return o.Step == "opened" && o.After == m.Slot })
-			if from < 0 {
-				return nil, fmt.Errorf("the stream of %s does not go on from slot %d of main", shard, m.Slot)
-			}
-			for own = own[from+1:]; len(own) > 0 && own[0].Step != "closed"; own = own[1:] {
-				if own[0].Schema == schema && own[0].Table == table {
-					changes = append(changes, own[0])
-				}
-			}
-		case m.Shard == shard && m.Step == "folded":
-			if apart = false; len(own) == 0 || own[0].Slot != m.After {
-				return nil, fmt.Errorf("main goes on from slot %d of %s, where its stream does not end", m.After, shard)
-			}
-		}
-	}
-	return changes, nil
 }
 
 // checkFeed compares the change feed with what the clients were told: in each client's order,

@@ -54,6 +54,9 @@ func StateOf(ctx context.Context, dsn string) (State, error) {
 	return s, err
 }
 
+// Compare returns nil if two states are equal.
+func (want State) Compare(got State) error { return compareStates(want, got) }
+
 // Differences returns nil if a restored database has this state. The server's roles count only if
 // they were restored.
 func (want State) Differences(ctx context.Context, dsn string, roles bool) error {
