@@ -167,7 +167,7 @@ step-many-groups:
 step-speed:
 	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed
 step-chaos:
-	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release -chaos.members
+	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release
 step-chaos-mutants:
 	@$(GO_TEST) -timeout 3h -run '^TestMutants$$' ./test/chaos -chaos.mutants
 
@@ -282,12 +282,15 @@ fuzz: ## each fuzz test, for FUZZTIME
 		done; \
 	done
 
-# Faults against real processes for DURATION, drawn from SEED (one at random if none is given): also at chosen
-# moments, of disks, and changes of members. CHAOS: further flags, such as -chaos.only=partition.
+# Faults against real processes, also at chosen moments and of disks. SEED (one at random if none is given) draws half of
+# the features and of the faults. It and the next ones, SEEDS in all, each run for DURATION. After a failure, runs with
+# fewer features begin for SHRINK. CHAOS: further flags, such as -chaos.only=partition or -chaos.features=roles,shards.
 DURATION ?= 10m
-chaos: setup build ## faults against real processes, for DURATION
+SEEDS ?= 1
+SHRINK ?= 1h
+chaos: setup build ## faults against real processes: SEEDS mixes of features, each for DURATION
 	@go test -c -o bin/chaos.test ./test/chaos
-	@cd test/chaos && ../../bin/chaos.test -test.run '^TestChaos$$' -test.v -test.timeout 24h -chaos.points -chaos.disks -chaos.members -chaos.duration=$(DURATION) \
+	@cd test/chaos && ../../bin/chaos.test -test.run '^TestChaos$$' -test.v -test.timeout 24h -chaos.points -chaos.disks -chaos.duration=$(DURATION) -chaos.seeds=$(SEEDS) -chaos.shrink=$(SHRINK) \
 		-chaos.seed=$${SEED:-$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')} $(CHAOS)
 
 # Safeguards switched off one by one, each of which a run must notice; about an hour. CHAOS=-chaos.mutant=fence: some.

@@ -23,20 +23,26 @@ import (
 )
 
 var (
-	seed      = flag.Uint64("chaos.seed", 0, "draw the faults from this seed; 0 takes the fixed one of the suite")
-	duration  = flag.Duration("chaos.duration", 60*time.Second, "begin rounds for so long")
-	only      = flag.String("chaos.only", "", "only kinds of faults whose name contains this")
+	seed      = flag.Uint64("chaos.seed", 0, "draw the features and the faults from this seed; 0 takes the fixed ones of the suite")
+	seeds     = flag.Uint64("chaos.seeds", 1, "with -chaos.seed: play so many seeds, from that one on")
+	duration  = flag.Duration("chaos.duration", 0, "begin rounds of each seed for so long; 0: one short round, or a minute with -chaos.release")
+	only      = flag.String("chaos.only", "", "all kinds of faults whose name contains this, instead of the seed's half")
 	wan       = flag.String("chaos.wan", "none", "delay between the regions: none or global")
 	quorate   = flag.String("chaos.quorate", "", "run this daemon instead of the one that is shipped")
-	withDisks = flag.Bool("chaos.disks", false, "disks that fail, too; needs root and /dev/fuse")
+	withDisks = flag.Bool("chaos.disks", false, "disks that fail, too, where there are five regions; needs root and /dev/fuse")
 	verbose   = flag.Bool("chaos.verbose", false, "tell what happened, also if all was well")
 	keep      = flag.Bool("chaos.keep", false, "keep the logs of a run that was good, too")
 )
 
+// The fixed seeds. TestFixedSeedsCoverTheFeatures and TestFixedSeedsKillALeader say what they must have.
+var (
+	suiteSeeds   = []uint64{449512, 5022077, 11731544}
+	releaseSeeds = []uint64{207, 398}
+)
+
 const (
-	suiteSeed   = 1
-	shardsSeed  = 1008
-	roundLength = 18 * time.Second
+	roundLength      = 18 * time.Second
+	shortRoundLength = 12 * time.Second
 )
 
 // options configure a cluster that soon reaches its limits: small fragments, and small
@@ -52,121 +58,158 @@ func options() cluster.Options {
 	}
 }
 
-// TestChaos is the suite: the seed decides which faults come.
+// game is what one run plays.
+type game struct {
+	seed     uint64
+	features features
+	duration time.Duration // for which it begins rounds
+
+	spoils bool // it ends with corruptions that the checks must notice
+}
+
+// TestChaos is the suite: a seed decides which features are used, and which faults come. It ends at the first
+// seed that fails.
 func TestChaos(t *testing.T) {
 	t.Parallel()
-	play(t, cmp.Or(*seed, suiteSeed), *duration)
-}
-
-// TestChaosOfShards is one round of it with three shards. It is not parallel to others,
-// because it changes a flag that they read.
-func TestChaosOfShards(t *testing.T) {
 	postgrestest.SkipIfShort(t)
-	defer func(before int) { *shards = before }(*shards)
-	*shards = 3
-	play(t, cmp.Or(*seed, shardsSeed), 0)
-}
-
-// play has a cluster under faults drawn from a seed, and begins rounds for so long.
-func play(t *testing.T, s uint64, duration time.Duration) {
-	postgrestest.SkipIfShort(t)
-	t.Logf("seed %d", s)
-	defer t.Logf("seed %d: make chaos SEED=%d DURATION=%v CHAOS=-chaos.shards=%d", s, s, duration, *shards)
-	drawn := matching(kinds)
-	if *shards > 1 {
-		drawn = append(drawn, matching(shardKinds)...)
+	played, length := suiteSeeds, shortRoundLength
+	if *release {
+		played, length = slices.Concat(suiteSeeds, releaseSeeds), time.Minute
 	}
+	if *seed != 0 {
+		played = nil
+		for n := range *seeds {
+			played = append(played, *seed+n)
+		}
+	}
+	for i, s := range played {
+		on, err := featuresOf(s, *chosenFeatures)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(kindsOf(s, on, *only)) == 0 {
+			t.Fatalf("with the features %v, no kind of fault has %q in its name", on, *only)
+		}
+		g, begun := game{seed: s, features: on, duration: cmp.Or(*duration, length), spoils: i == 0}, time.Now()
+		if !t.Run(fmt.Sprint("seed_", s), g.play) && !*keep {
+			reportShortest(t, g, time.Since(begun))
+			return
+		}
+	}
+}
+
+// play has a cluster under the game's faults.
+func (g game) play(t *testing.T) {
+	t.Logf("seed %d, features %v", g.seed, g.features)
+	defer t.Logf("seed %d: %s", g.seed, g.command())
 	var dir string
 	t.Cleanup(func() { // after the cluster is down
 		if left := processesIn(dir); len(left) > 0 {
 			t.Errorf("left running after the end: %v", left)
 		}
 	})
-	o := options()
-	o.Backup, o.Settings["backup.image_every"] = true, imageEvery.String()
-	o.Settings["backup.store"] = flakyStore(t, s)
-	if *withPoints {
-		drawn = append(drawn, matching(slices.Concat(pointKinds(), clockKinds))...)
-		if o.Quorate == "" {
-			o.Quorate = buildOverlay(t, t.TempDir())
-		}
-		o.PostgresBin = buildServers(t)
-	}
-	if *shards > 1 {
-		o.Regions = max(*shards, 3)
-	}
-	if *withMembers {
-		o.Regions = max(o.Regions, 5)
-		drawn = append(drawn, matching(memberKinds)...)
-	}
-	var failing *disks
-	if *withDisks {
-		o.Regions = 5
-		failing = mountDisks(t)
-		failing.settings(o.Settings)
-		drawn = append(drawn, matching(diskKinds)...)
-	}
-	if len(drawn) == 0 {
-		t.Fatalf("no kind of fault has %q in its name", *only)
-	}
-	r := startUnderFaults(t, o)
-	c := r.Cluster
-	dir = c.Dir
-	r.disks = failing
+	r := g.start(t)
+	dir = r.Dir
 	defer r.report()
-	if *withMembers {
-		r.adopt()
-	}
-	r.works = workloads(r)
-	if *shards > 1 {
-		r.split(*shards)
-	}
-	if *withUpkeep {
-		r.works = append(r.works, upkeep{})
-		c.Exec(c.Leader(), upkeep{}.unpublished()...)
-	}
-	c.Exec(c.Leader(), "CREATE SCHEMA grown") // apart from what the subscriber gets
-	c.LoadAwkward(c.DSN(c.Leader())+"?search_path=grown", awkward.Few)
-	var known []*moments
-	for i, s := range r.shards {
-		known = append(known, &moments{run: s})
-		s.works = append(s.works, known[i])
-		for _, w := range s.works {
-			c.Exec(c.Leader(), append([]string{"SET search_path = " + s.schema()}, w.schema()...)...)
+	r.prepare()
+	rng, drawn := rand.New(rand.NewPCG(g.seed, 0)), kindsOf(g.seed, g.features, *only)
+	for last := false; !last; {
+		p := draw(rng, min(roundLength, max(g.duration, shortRoundLength)), drawn)
+		r.note("round %d:%v", r.rounds+1, p)
+		kept := r.round(rng.Uint64(), p)
+		if last = time.Since(r.begun) >= g.duration; kept && last {
+			kept = r.finish(t.Context(), rng)
 		}
-	}
-	if *withSubscriber {
-		r.subscriber = r.subscribe()
-	}
-	c.AwaitEqual()
-	c.Backup(true)
-	rng := rand.New(rand.NewPCG(s, 0))
-	for round := 1; round == 1 || time.Since(r.begun) < duration; round++ {
-		p := draw(rng, roundLength, drawn)
-		r.note("round %d:%v", round, p)
-		if !r.round(rng.Uint64(), p) {
-			t.Logf("round %d of seed %d failed; its plan:%v", round, s, p)
+		if !kept || !r.resetAll(t.Context()) {
+			t.Logf("round %d of seed %d failed; its plan:%v", r.rounds, g.seed, p)
 			return
 		}
 	}
-	c.Exec(c.Leader(), "SET search_path = grown", awkward.Upkeep)
-	c.AwaitEqual()
-	r.restoreMoments(rng, known)
-	if err := r.canTell(t.Context()); err != nil {
-		t.Error(err)
+	if g.spoils {
+		if err := r.canTell(t.Context()); err != nil {
+			t.Error(err)
+		}
 	}
 	if *keep {
 		t.Errorf("logs are kept as asked for")
 	}
 }
 
-func matching(kinds []kind) (found []kind) {
-	for _, k := range kinds {
-		if strings.Contains(k.name, *only) {
-			found = append(found, k)
+// start starts the cluster that the game's features need.
+func (g game) start(t *testing.T) *run {
+	o := options()
+	o.Regions, o.Feed = g.features.regions(), g.features.has(withFeed)
+	if g.features.has(withBackups) {
+		o.Backup, o.Settings["backup.image_every"] = true, imageEvery.String()
+		o.Settings["backup.store"] = flakyStore(t, g.seed)
+	}
+	if *withPoints {
+		if o.Quorate == "" {
+			o.Quorate = buildOverlay(t, t.TempDir())
+		}
+		o.PostgresBin = buildServers(t)
+	}
+	var failing *disks
+	if g.features.hasFailingDisks() {
+		failing = mountDisks(t)
+		failing.settings(o.Settings)
+	}
+	r := startUnderFaults(t, o)
+	r.features, r.disks = g.features, failing
+	return r
+}
+
+// prepare makes the shards, the workloads' tables, the subscriber and the first image.
+func (r *run) prepare() {
+	if r.features.has(withMembers) {
+		r.adopt()
+	}
+	r.works = workloads(r)
+	if r.features.has(withShards) {
+		r.split(*shards)
+	}
+	if r.features.has(withManyRoles) {
+		r.Exec(r.Leader(), manyRoles)
+	}
+	if r.features.has(withAwkward) {
+		r.loadAwkward()
+	}
+	for _, s := range r.shards {
+		statements := []string{"SET search_path = " + s.schema()}
+		for _, w := range s.works {
+			statements = append(statements, schemaOf(w)...)
+		}
+		r.Exec(r.Leader(), statements...)
+	}
+	if r.features.has(withSubscriber) {
+		r.subscriber = r.subscribe()
+	}
+	r.AwaitEqual()
+	if r.features.has(withBackups) {
+		r.Backup(true)
+	}
+}
+
+// finish checks the feed and the backups, before the last round's rows are deleted. It reports whether all
+// promises were kept.
+func (r *run) finish(ctx context.Context, rng *rand.Rand) bool {
+	if r.features.has(withAwkward) {
+		r.Exec(r.Leader(), "SET search_path = grown", awkward.Upkeep)
+		r.AwaitEqual()
+		if r.features.has(withBackups) { // for the restore
+			r.checked = r.checkEverything(ctx)
 		}
 	}
-	return found
+	if r.features.has(withFeed) {
+		for _, s := range r.shards {
+			workloadOf[*feed](s).checkStreams(ctx)
+		}
+	}
+	if r.features.has(withBackups) && r.checked != nil {
+		r.restoreEverything(ctx, r.checked)
+		r.restoreMoments(rng)
+	}
+	return r.broken() == 0
 }
 
 // round runs a plan under load, and reports whether all promises were kept.
@@ -211,6 +254,12 @@ func (r *run) round(seed uint64, p plan) bool {
 	r.recovered = append(r.recovered, time.Since(mended))
 	r.mu.Unlock()
 	sleep(ctx, time.Second)
+	for _, s := range r.shards {
+		if err := r.eventually(ctx, *within, s.stamps.allWorked); err != nil {
+			r.violate("%s: %v in this round, not even %v after the faults: %s", s.shard, err, *within, r.states(ctx))
+			return false
+		}
+	}
 	l.stop()
 	stopped = true
 	r.note("the clients have ended")
@@ -237,7 +286,7 @@ func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
 // inflict does one fault of a plan. It returns an error if the fault did not come about.
 func (r *run) inflict(ctx context.Context, f fault) error {
 	var k kind
-	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(), clockKinds, diskKinds) {
+	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds) {
 		if k.name == f.kind {
 			break
 		}
@@ -287,6 +336,7 @@ func (r *run) check(ctx context.Context) bool {
 		r.violate("the regions are not equal %v after the faults: %v; %s", *within, err, r.states(ctx))
 		return false
 	}
+	r.checked = r.checkEverything(ctx)
 	for _, s := range r.shards {
 		conn, err := connect(ctx, s.tables(r.Names[0]), nil)
 		if err == nil {
@@ -308,6 +358,12 @@ func (r *run) check(ctx context.Context) bool {
 	if err != nil {
 		r.violate("%v", err)
 	}
+	return r.broken() == before
+}
+
+// resetAll prepares all shards for the next round, and reports whether they took the writes.
+func (r *run) resetAll(ctx context.Context) bool {
+	before := r.broken()
 	for _, s := range r.shards {
 		if err := r.eventually(ctx, *within, s.reset); err != nil {
 			r.violate("%s: not writable after the checks: %v", s.shard, err)

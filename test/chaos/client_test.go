@@ -33,6 +33,15 @@ var leaderNamed = regexp.MustCompile(`^The leader of shard \w+ is region (\w+)\.
 // patience is how long a client waits for a transaction before it gives up.
 const patience = 4 * time.Second
 
+// longPatience is that of a gateway's client whose COMMIT waits. It outlasts the faults, because a client that
+// gives up cancels its COMMIT.
+const longPatience = 5 * patience
+
+// isolationLevels are drawn for each transaction of the load.
+var isolationLevels = []string{readCommitted, readCommitted, "REPEATABLE READ", "SERIALIZABLE"}
+
+const readCommitted = "READ COMMITTED"
+
 // client is one session that follows the leader as an application would, trying
 // the regions in turn. It is used by one goroutine.
 type client struct {
@@ -47,7 +56,10 @@ type client struct {
 	unwaited bool // the transaction's commit does not
 	collides bool // its transactions may find a key that is there already
 
-	early     bool // it goes through a gateway, with quorate.commit = early
+	gaveUp bool // it has run out of patience with the transaction
+
+	gateway   bool // it goes through a gateway
+	early     bool // and has quorate.commit = early
 	permitted bool // the transaction is known to commit early
 }
 
@@ -70,8 +82,8 @@ func connect(ctx context.Context, dsn string, warned *atomic.Bool) (*pgx.Conn, e
 // ready returns true when the client has a session, preferably in the region that last
 // acknowledged another client's write, and false when ctx ends.
 func (c *client) ready(ctx context.Context) bool {
-	if c.early {
-		return c.readyEarly(ctx)
+	if c.gateway {
+		return c.readyAtGateway(ctx)
 	}
 	for ctx.Err() == nil {
 		if c.conn != nil && !c.conn.IsClosed() {
@@ -96,6 +108,32 @@ func (c *client) ready(ctx context.Context) bool {
 	return false
 }
 
+// readyAtGateway is ready for a client of the gateways. Its region stays empty: the gateway chooses the server.
+// Now and then it changes gateways, so that it follows the leader.
+func (c *client) readyAtGateway(ctx context.Context) bool {
+	if c.rng.IntN(20) == 0 {
+		c.drop()
+	}
+	commit := ""
+	if c.early {
+		commit = "&quorate.commit=early"
+	}
+	for ctx.Err() == nil && (c.conn == nil || c.conn.IsClosed()) {
+		var err error
+		if c.conn, err = connect(ctx, c.run.gateway(c.run.someGateway(c.rng), "gateway", "")+commit, &c.warned); err != nil {
+			sleep(ctx, 50*time.Millisecond)
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// rest pauses for up to so long. Tests of a single server do not pause.
+func (c *client) rest(ctx context.Context, most time.Duration) {
+	if c.run.Cluster != nil {
+		sleep(ctx, time.Duration(c.rng.Int64N(int64(most))))
+	}
+}
+
 // drop leaves the session and the region: the client continues in another one.
 func (c *client) drop() {
 	if c.conn != nil {
@@ -111,11 +149,24 @@ func (c *client) drop() {
 var errRollBack = errors.New("meant to be rolled back")
 
 // transact runs steps once in a transaction, and returns what is known of its outcome.
-// The context limits only the wait for a session.
+// The context limits only the wait for a session. Clients of the load use every isolation level.
 func (c *client) transact(ctx context.Context, steps func(ctx context.Context, conn *pgx.Conn) error) outcome {
+	isolation := readCommitted
+	if c.loose || c.gateway {
+		isolation = isolationLevels[c.rng.IntN(len(isolationLevels))]
+	}
+	result := c.transactAt(ctx, isolation, steps)
+	if result == acknowledged && isolation != readCommitted {
+		c.run.count("acknowledged at "+isolation, 1)
+	}
+	return result
+}
+
+// transactAt is transact at one isolation level.
+func (c *client) transactAt(ctx context.Context, isolation string, steps func(ctx context.Context, conn *pgx.Conn) error) outcome {
 	return c.attempt(ctx, func(ctx context.Context) outcome {
 		region := c.region
-		_, err := c.conn.Exec(ctx, "BEGIN")
+		_, err := c.conn.Exec(ctx, "BEGIN ISOLATION LEVEL "+isolation)
 		if err == nil {
 			err = steps(ctx, c.conn)
 		}
@@ -158,9 +209,15 @@ func (c *client) attempt(ctx context.Context, do func(ctx context.Context) outco
 	}
 	c.warned.Store(false)
 	c.unwaited = false
-	opCtx, cancel := context.WithTimeout(context.Background(), patience)
+	limit := patience
+	if c.gateway && !c.early {
+		limit = longPatience
+	}
+	opCtx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	return do(opCtx)
+	result := do(opCtx)
+	c.gaveUp = opCtx.Err() != nil
+	return result
 }
 
 // committed judges the answer to what commits.
@@ -171,6 +228,8 @@ func (c *client) committed(region string, err error) outcome {
 		return unknown
 	case err == nil && c.early:
 		c.run.count("acknowledged with quorate.commit = early", 1)
+		return acknowledged
+	case err == nil && c.gateway: // it waits on after a cancel
 		return acknowledged
 	case err == nil && !c.warned.Load():
 		c.run.leads(region)
@@ -205,6 +264,9 @@ func (c *client) failed(ctx context.Context, err error) {
 		if _, err := c.conn.Exec(ctx, "ROLLBACK"); err != nil {
 			c.drop()
 		}
+	}
+	if errors.As(err, &pg) {
+		c.run.count("errors "+pg.Code, 1)
 	}
 	if errors.As(err, &pg) && pg.Code == "23505" && !c.collides {
 		c.run.violate("a key was there already: %s %s", pg.Message, pg.Detail)

@@ -63,6 +63,7 @@ type history struct {
 	replaced bool // replaced is true if the database has another incarnation.
 	causes   []cause
 	lines    []logLine
+	features features
 }
 
 // logLine has the fields of a sidecar's log line that say why a database is replaced.
@@ -84,7 +85,7 @@ func (r *run) readHistories(ctx context.Context) (map[string]history, error) {
 			return nil, fmt.Errorf("%s: %w", region, err)
 		}
 		log = log[:bytes.LastIndexByte(log, '\n')+1]
-		h := history{replaced: incarnation != r.copies.incarnations[region], causes: r.copies.causes[region]}
+		h := history{replaced: incarnation != r.copies.incarnations[region], causes: r.copies.causes[region], features: r.features}
 		for text := range bytes.Lines(log[r.copies.judged[region]:]) {
 			var line logLine
 			_ = json.Unmarshal(text, &line) // A line of plain text gives no reason.
@@ -123,6 +124,19 @@ func (r *run) checkCopies(ctx context.Context) {
 // creates tables, shapes writes to twin, and shards are folded and unfolded.
 var beyondRepair = regexp.MustCompile(`the schema was changed|table \S*\btwin\b\S* has no key|shards were placed elsewhere|commits of a shard have moved to another log`)
 
+// beyondRepairWith matches the further limits that some features reach. The rows of CREATE TABLE AS precede its command.
+var beyondRepairWith = map[feature]*regexp.Regexp{
+	withLargeObjects: regexp.MustCompile(`it changed a large object`),
+	withDDL:          regexp.MustCompile(`a command refilled a relation|table \S*\baltered\b\S*o_\d+\S* (has no key|does not exist)`),
+	withUpkeep:       regexp.MustCompile(`a command refilled a relation`),
+}
+
+func (h history) isBeyondRepair(reason string) bool {
+	return beyondRepair.MatchString(reason) || slices.ContainsFunc(h.features, func(f feature) bool {
+		return beyondRepairWith[f] != nil && beyondRepairWith[f].MatchString(reason)
+	})
+}
+
 var slotGone = regexp.MustCompile(`replication slot \S+ is gone`)
 
 // explain returns why the region has taken a new copy, or "" if it has taken none. It returns an error if
@@ -138,7 +152,7 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 		case slotGone.MatchString(text):
 			explained = slices.Contains(h.causes, slotDropped)
 		case strings.HasPrefix(line.Msg, "cannot repair the database row by row"):
-			explained = beyondRepair.MatchString(text)
+			explained = h.isBeyondRepair(text)
 		case strings.HasPrefix(line.Msg, "region too far behind"):
 			explained = truncated || slices.Contains(h.causes, wiped)
 		case strings.HasPrefix(line.Msg, "database must be re-seeded"):
@@ -172,18 +186,20 @@ func TestCopiesAreJudged(t *testing.T) {
 		history             history
 		truncated, accepted bool
 	}{
-		{"a repair", history{false, nil, []logLine{divergent}}, false, true},
-		{"no reason", history{true, nil, nil}, true, false},
-		{"a wipe", history{true, []cause{wiped}, []logLine{behind}}, false, true},
-		{"a server that seems restored", history{true, nil, []logLine{mismatch("it was restored or replaced")}}, false, false},
-		{"a schema change", history{true, nil, []logLine{divergent, noRepair("the schema was changed")}}, false, true},
-		{"the table without a key", history{true, nil, []logLine{divergent, noRepair("table public.twin has no key")}}, false, true},
-		{"another table", history{true, nil, []logLine{divergent, noRepair("table public.account has no key")}}, false, false},
-		{"a conflict beside a wipe", history{true, []cause{wiped}, []logLine{divergent, noRepair("conflict in slot 7")}}, false, false},
-		{"a dropped slot", history{true, []cause{slotDropped}, []logLine{slot}}, false, true},
-		{"a slot that no fault has dropped", history{true, nil, []logLine{slot}}, false, false},
-		{"a log at its limit", history{true, nil, []logLine{behind}}, true, true},
-		{"a log that was truncated too soon", history{true, nil, []logLine{behind}}, false, false},
+		{"a repair", history{false, nil, []logLine{divergent}, nil}, false, true},
+		{"no reason", history{true, nil, nil, nil}, true, false},
+		{"a wipe", history{true, []cause{wiped}, []logLine{behind}, nil}, false, true},
+		{"a server that seems restored", history{true, nil, []logLine{mismatch("it was restored or replaced")}, nil}, false, false},
+		{"a schema change", history{true, nil, []logLine{divergent, noRepair("the schema was changed")}, nil}, false, true},
+		{"the table without a key", history{true, nil, []logLine{divergent, noRepair("table public.twin has no key")}, nil}, false, true},
+		{"another table", history{true, nil, []logLine{divergent, noRepair("table public.account has no key")}, nil}, false, false},
+		{"a conflict beside a wipe", history{true, []cause{wiped}, []logLine{divergent, noRepair("conflict in slot 7")}, nil}, false, false},
+		{"a large object", history{true, nil, []logLine{divergent, noRepair("it changed a large object")}, features{withLargeObjects}}, false, true},
+		{"a large object that nobody writes", history{true, nil, []logLine{divergent, noRepair("it changed a large object")}, features{withDDL}}, false, false},
+		{"a dropped slot", history{true, []cause{slotDropped}, []logLine{slot}, nil}, false, true},
+		{"a slot that no fault has dropped", history{true, nil, []logLine{slot}, nil}, false, false},
+		{"a log at its limit", history{true, nil, []logLine{behind}, nil}, true, true},
+		{"a log that was truncated too soon", history{true, nil, []logLine{behind}, nil}, false, false},
 	} {
 		if _, err := c.history.explain(c.truncated); (err == nil) != c.accepted {
 			t.Errorf("%s: got %v, want accepted = %t", c.name, err, c.accepted)

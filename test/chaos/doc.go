@@ -1,5 +1,10 @@
 // Package chaos tries to make the product lose data: it injects faults, drawn from a
-// seed, into five regions of real processes, while clients write and record every answer.
+// seed, into regions of real processes, while clients write and record every answer.
+//
+// The seed switches on half of the features, which features_test.go lists, and half of the
+// kinds of faults, so that rare pairs get their turn. Clients share their objects, and draw
+// an isolation level for each transaction. After a failure, the suite searches for the
+// shortest set of features that still fails.
 //
 // A run is a series of rounds. In each round, faults are injected one at a time and
 // together while clients write. Then all faults end, the regions become equal, and the
@@ -28,7 +33,16 @@
 //     balances agree with it in every read of any region;
 //   - rows that are hard to replay or to restore are the same in every region, and no
 //     read finds a child without its parent;
-//   - a PostgreSQL server that subscribes to the cluster has the same rows;
+//   - acknowledged commands on roles, schema changes and writes to large objects have
+//     taken effect; REASSIGN OWNED and DROP OWNED have reached what was there before
+//     them, and nothing that came after;
+//   - no gateway has shown, or notified of, a commit that waited and is lost;
+//   - a listener has read or heard every row, each notification once and in its sender's
+//     order;
+//   - all regions have the same schema, owners, grants, roles and large objects, and at
+//     the end of the run so has a restore;
+//   - a PostgreSQL server that subscribes to the cluster has the same rows, and the change
+//     feed has each change of the lists once and in order;
 //   - the cluster takes writes again, no process runs that should not, and the log and
 //     the WAL that replication slots retain return to their normal size;
 //   - no region's replay has stopped, and no region has taken a new copy of the database
@@ -44,8 +58,8 @@
 // One transaction in sixteen sets synchronous_commit to another value than on. If it does
 // not wait for a quorum, its outcome counts as unknown.
 //
-// The suite is itself tested. judges_test.go corrupts tables, and a healthy cluster, in
-// ways that must never happen, and expects each check to report it. table_test.go lists
+// The suite is itself tested. judges_test.go and stampjudges_test.go corrupt databases in
+// ways that must never happen, and expect each check to report it. table_test.go lists
 // safeguards of the product, each with the scenario or run that notices its absence. With
 // -chaos.mutants they are switched off one by one in a separate binary, built from changed
 // copies of the sources. Without flags the tests only check that these changes still apply;

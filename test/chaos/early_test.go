@@ -63,25 +63,19 @@ func (s *survivors) check(r *run, what string, value int64, there bool) {
 
 // joinEarly adds clients that commit early through the gateways, and readers of what they write.
 func (r *run) joinEarly(ctx context.Context, l *load, seed uint64) {
-	const firstID = 100
+	const firstID = 200
 	id := firstID
 	for _, w := range r.works {
 		clients := 0
 		switch w.(type) {
 		case *bank: // when the leader is cut off, some find their accounts locked by a COMMIT that waits
 			clients = max(4/len(r.shards), 1)
-		case *lists, *registers:
+		case *lists, *registers, throughGateways:
 			clients = 1
 		}
 		for range clients {
 			id++
-			c := &client{run: r, id: id, rng: rand.New(rand.NewPCG(seed, uint64(id))), early: true}
-			l.waiting.Go(func() {
-				defer c.drop()
-				for ctx.Err() == nil {
-					w.step(ctx, c)
-				}
-			})
+			l.run(ctx, w, &client{run: r, id: id, rng: rand.New(rand.NewPCG(seed, uint64(id))), gateway: true, early: true})
 		}
 	}
 	for i, port := range []string{"gateway", "gateway_read"} {
@@ -107,7 +101,7 @@ const newestValues = `SELECT ARRAY(SELECT id FROM transfer ORDER BY id DESC LIMI
 
 // readNewest reads through a port of a region for a while, in transactions that end in various ways.
 func (r *run) readNewest(ctx context.Context, region, port string, rng *rand.Rand) {
-	if reserved := r.reserved.Load(); reserved != nil && *reserved == region {
+	if r.isReserved(region) {
 		return
 	}
 	conn, err := connect(ctx, r.gateway(region, port, ""), nil)
@@ -130,21 +124,6 @@ func (r *run) readNewest(ctx context.Context, region, port string, rng *rand.Ran
 			r.survivors.read(values, port+" of "+region)
 		}
 	}
-}
-
-// readyEarly is ready for a client that commits early. Its region stays empty: the gateway chooses the server.
-// Now and then it changes gateways, so that it follows the leader.
-func (c *client) readyEarly(ctx context.Context) bool {
-	if c.rng.IntN(20) == 0 {
-		c.drop()
-	}
-	for ctx.Err() == nil && (c.conn == nil || c.conn.IsClosed()) {
-		var err error
-		if c.conn, err = connect(ctx, c.run.gateway(c.run.someGateway(c.rng), "gateway", "")+"&quorate.commit=early", &c.warned); err != nil {
-			sleep(ctx, 50*time.Millisecond)
-		}
-	}
-	return ctx.Err() == nil
 }
 
 // notePermit finds out whether the running transaction will commit early.

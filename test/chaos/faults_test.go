@@ -50,6 +50,8 @@ var kinds = []kind{
 	{"terminate sessions", 2, both, endWaits("pg_terminate_backend", "true")},
 	{"transfer", 5, []role{anybody}, transfer},
 	{"transfer storm", 3, []role{anybody}, transferStorm},
+	{"crash while cut off", 3, []role{leader}, crashWhileCutOff},
+	{"replay held up", 3, []role{follower}, holdUpReplay},
 	{"wipe", 1, []role{follower, leader}, wipe},
 }
 
@@ -207,6 +209,9 @@ func lossy(ctx context.Context, r *run, f fault) (func(context.Context) error, e
 func shutdown(sig syscall.Signal) injection {
 	return func(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 		region := r.regionOf(ctx, f)
+		if sig == syscall.SIGINT { // it terminates the sessions one by one
+			defer r.noteInterruption()
+		}
 		err := r.StopPostgres(ctx, region, sig)
 		if err != nil {
 			// A fast shutdown waits for WAL that the sidecar has not confirmed.
@@ -226,12 +231,55 @@ func (r *run) maintenance(ctx context.Context, region, sql string, into ...any) 
 
 // beside is maintenance for what may take its time.
 func (r *run) beside(ctx context.Context, region, sql string, into ...any) error {
-	conn, err := pgx.Connect(ctx, strings.TrimSuffix(r.DSN(region), "/app")+"/postgres?synchronous_commit=local&application_name=nemesis")
+	conn, err := pgx.Connect(ctx, r.besideDSN(region))
 	if err != nil {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	return conn.QueryRow(ctx, sql).Scan(into...)
+}
+
+func (r *run) besideDSN(region string) string {
+	return strings.TrimSuffix(r.DSN(region), "/app") + "/postgres?synchronous_commit=local&application_name=nemesis"
+}
+
+// execBeside runs a command in that other database.
+func (r *run) execBeside(ctx context.Context, region, sql string) error {
+	conn, err := pgx.Connect(ctx, r.besideDSN(region)+"&default_transaction_read_only=off")
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	_, err = conn.Exec(ctx, sql)
+	return err
+}
+
+// crashWhileCutOff has a leader's machine crash and start again while COMMITs wait for a majority that it cannot
+// reach. Its server then shows their rows.
+func crashWhileCutOff(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
+	region := r.regionOf(ctx, f)
+	if err := r.Partition(ctx, region); err != nil {
+		return r.heal(region), err
+	}
+	sleep(ctx, 300*time.Millisecond)
+	err := r.Kill(ctx, region, []sandbox.Part{sandbox.Both, sandbox.Postgres}[f.n%2])
+	startCtx, cancel := context.WithTimeout(ctx, stepWithin)
+	defer cancel()
+	err = errors.Join(err, r.StartRegion(startCtx, region))
+	sleep(ctx, 3*time.Second) // for readers to come back
+	return func(ctx context.Context) error { return errors.Join(r.Heal(ctx, region), r.StartRegion(ctx, region)) }, err
+}
+
+// holdUpReplay has a reader lock a table in a follower, which then has the log and does not show it.
+func holdUpReplay(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	conn, err := connect(ctx, r.shards[f.n/3%len(r.shards)].tables(r.regionOf(ctx, f)), nil)
+	if err != nil {
+		return nil, err
+	}
+	_, err = conn.Exec(ctx, `BEGIN; LOCK list IN SHARE MODE`)
+	return conn.Close, err
 }
 
 // loseSlot drops a region's replication slot while its sidecar is down, so that the
@@ -269,6 +317,7 @@ func killBackend(ctx context.Context, r *run, f fault) (func(context.Context) er
 func endWaits(how, which string) injection {
 	return func(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 		region := r.regionOf(ctx, f)
+		defer r.noteInterruption()
 		ended := 0
 		until := time.Now().Add(min(f.hold, time.Second))
 		for time.Now().Before(until) && ended < 8 {

@@ -41,7 +41,7 @@ func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
-	l := r.start(suiteSeed)
+	l := r.start(1)
 	defer func() { l.stop() }()
 	for _, p := range steps {
 		if r.broken() > 0 {
@@ -51,6 +51,7 @@ func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)
 	}
 	l.stop()
 	r.check(ctx)
+	r.resetAll(ctx)
 }
 
 // killAtStep kills the sidecar that comes to a step, and starts it again when the others have

@@ -36,6 +36,7 @@ func TestWorkloadsNotice(t *testing.T) {
 		return 0
 	}
 	quiet := newRun(t, nil)
+	quiet.features = features{withSequences, withOutcomes, withFragments}
 	for _, w := range workloads(quiet) {
 		exec(w.schema()...)
 	}

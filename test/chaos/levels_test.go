@@ -115,7 +115,7 @@ func (w *levels) through(ctx context.Context, region string, writer int) {
 	}
 	for ; ctx.Err() == nil; sleep(ctx, 50*time.Millisecond) {
 		for _, level := range []string{"linearizable", "bounded:" + staleness.String(), "own"} {
-			if reserved := w.run.reserved.Load(); reserved != nil && *reserved == region {
+			if w.run.isReserved(region) {
 				continue
 			}
 			conn := open("gateway_read", level)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -18,8 +17,6 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/test/cluster"
 )
-
-var withMembers = flag.Bool("chaos.members", false, "changes of members and of the lease, too")
 
 // memberKinds are an operator's commands, given while other faults last.
 var memberKinds = []kind{
@@ -60,8 +57,8 @@ func pointBefore(file, source, name string) edit {
 // TestKilledAtEachStepOfMemberChange kills the sidecar that acts at each step of removing a region and
 // of adding it again, while clients write in two shards.
 func TestKilledAtEachStepOfMemberChange(t *testing.T) {
-	if !*withMembers && !*release {
-		t.Skip("NOT RUN: builds a second sidecar; give -chaos.release or -chaos.members")
+	if !*release {
+		t.Skip("NOT RUN: builds a second sidecar; give -chaos.release")
 	}
 	steps := slices.DeleteFunc(slices.Clone(memberPoints), func(p point) bool { return !strings.Contains(p.name, *only) })
 	killAtEachStep(t, 4, steps, (*run).adopt)

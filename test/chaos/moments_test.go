@@ -62,7 +62,7 @@ func (w *moments) step(ctx context.Context, c *client) {
 
 func (w *moments) take(ctx context.Context, c *client) {
 	m := moment{shard: w.run}
-	result := c.transact(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	result := c.transactAt(ctx, readCommitted, func(ctx context.Context, conn *pgx.Conn) error {
 		err := conn.QueryRow(ctx, `INSERT INTO moment VALUES ($1) RETURNING quorate.transaction_id()`, w.run.values.Add(1)).Scan(&m.id)
 		if err == nil {
 			err = w.lock(ctx, conn)
@@ -151,12 +151,13 @@ func flakyStore(t *testing.T, seed uint64) string {
 }
 
 // restoreMoments restores random moments of the run from the store alone, and compares them.
-func (r *run) restoreMoments(rng *rand.Rand, of []*moments) {
+func (r *run) restoreMoments(rng *rand.Rand) {
 	// Faults may have let none come about.
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	var all []moment
-	for _, w := range of {
+	for _, s := range r.shards {
+		w := workloadOf[*moments](s)
 		for c := (&client{run: w.run, rng: rng, region: r.Names[0]}); len(w.taken) == 0 && ctx.Err() == nil; c.drop() {
 			w.take(ctx, c)
 		}
@@ -188,7 +189,7 @@ func (m moment) compare(ctx context.Context, dsn string) error {
 		return err
 	}
 	defer conn.Close(ctx)
-	if *withUpkeep {
+	if m.shard.features.has(withUpkeep) {
 		if err := (upkeep{}).check(ctx, m.shard, conn); err != nil {
 			return err
 		}

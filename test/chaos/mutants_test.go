@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -57,7 +58,8 @@ func TestMutants(t *testing.T) {
 		case w.scenario != "":
 			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestScenarios$/^"+w.scenario+"$")...)
 		case w.faults != "":
-			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestChaos$", "-chaos.only="+w.faults, "-chaos.duration=70s", fmt.Sprintf("-chaos.shards=%d", max(w.shards, 1)))...)
+			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestChaos$", "-chaos.seed=1", "-chaos.only="+w.faults, "-chaos.duration=70s",
+				"-chaos.features="+cmp.Or(w.features, featuresOfRows(w.shards).String()), fmt.Sprint("-chaos.shards=", cmp.Or(w.shards, 2)))...)
 		}
 		directory, name, _ := strings.Cut(w.test, " ")
 		if tests[directory] == "" {
@@ -88,11 +90,7 @@ func TestMutants(t *testing.T) {
 			}
 			return "", took
 		}
-		for _, m := range kept.FindAllStringSubmatch(string(out), -1) {
-			if dir := m[1] + m[2]; strings.HasPrefix(dir, "/tmp/quorate-cluster-") || strings.HasPrefix(dir, "/tmp/quorate-upgrade-") {
-				os.RemoveAll(dir)
-			}
-		}
+		removeKeptLogs(string(out))
 		if m := broken.FindStringSubmatch(string(out)); m != nil {
 			return m[1], took
 		}
@@ -140,13 +138,35 @@ func TestMutants(t *testing.T) {
 	t.Logf("safeguards switched off: %d, noticed: %d", played, caught)
 }
 
+// removeKeptLogs removes the directories that the output of a failed test names.
+func removeKeptLogs(output string) {
+	for _, m := range kept.FindAllStringSubmatch(output, -1) {
+		if dir := m[1] + m[2]; strings.HasPrefix(dir, "/tmp/quorate-cluster-") || strings.HasPrefix(dir, "/tmp/quorate-upgrade-") {
+			os.RemoveAll(dir)
+		}
+	}
+}
+
+// featuresOfRows are those of the rounds for a mutant that names none: the workloads that write rows.
+func featuresOfRows(shards int) features {
+	on := features{withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withSubscriber, withBackups, withAwkward}
+	if shards > 1 {
+		return append(on, withShards)
+	}
+	return append(on, withFiveRegions, withShapes, withPgbench)
+}
+
 // way is one way to search for a mutant; the other fields are empty.
 type way struct {
 	scenario, faults, test string
-	shards                 int // with faults
+	shards                 int    // with faults
+	features               string // with faults; empty: featuresOfRows
 }
 
 func (w way) String() string {
+	if w.features != "" {
+		return "faults: " + w.faults + "; features: " + strings.ReplaceAll(w.features, ",", ", ")
+	}
 	if w.faults != "" {
 		return "faults: " + w.faults
 	}
@@ -156,7 +176,11 @@ func (w way) String() string {
 func (m mutant) ways() []way {
 	var ways []way
 	if m.scenario != "" || m.faults != "" {
-		ways = append(ways, way{scenario: m.scenario, faults: m.faults, shards: m.shards})
+		w := way{scenario: m.scenario, faults: m.faults, shards: m.shards}
+		if m.features != nil {
+			w.features = m.features.String()
+		}
+		ways = append(ways, w)
 	}
 	for _, test := range m.tests {
 		ways = append(ways, way{test: test})

@@ -91,13 +91,13 @@ var pointEdits = []edit{
 
 // pointKinds are the faults at chosen moments. They need a daemon that contains the
 // points.
-func pointKinds() []kind {
+func pointKinds(on features) []kind {
 	var out []kind
 	due := points
-	if *shards > 1 {
+	if on.has(withShards) {
 		due = append(slices.Clip(due), shardPoints...)
 	}
-	if *withMembers {
+	if on.removesMembers() {
 		due = append(slices.Clip(due), memberPoints...)
 	}
 	for _, p := range due {

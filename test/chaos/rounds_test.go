@@ -27,11 +27,30 @@ func TestEveryPlanHasACertainFault(t *testing.T) {
 			t.Errorf("no kind of fault is named %q", name)
 		}
 	}
-	every := slices.Concat(kinds, shardKinds, memberKinds, pointKinds(), clockKinds, diskKinds)
+	every := slices.Concat(kinds, shardKinds, memberKinds, pointKinds(features{withShards, withMembers}), clockKinds, diskKinds)
 	for seed := range uint64(2000) {
 		p := draw(rand.New(rand.NewPCG(seed, 0)), roundLength, every)
 		if !slices.ContainsFunc(p, func(f fault) bool { return isCertain(f.kind) }) {
 			t.Fatalf("seed %d: every fault of this plan may fail to come about:%v", seed, p)
 		}
+	}
+}
+
+// TestFixedSeedsKillALeader checks the only round of each fixed seed. A new kind of fault changes these plans.
+func TestFixedSeedsKillALeader(t *testing.T) {
+	if *withPoints || *withDisks {
+		t.Skip("NOT RUN: the fixed seeds are chosen for the kinds of faults that need no flag")
+	}
+	folds := false
+	for _, seed := range suiteSeeds {
+		on, _ := featuresOf(seed, "")
+		p := draw(rand.New(rand.NewPCG(seed, 0)), shortRoundLength, kindsOf(seed, on, ""))
+		if !slices.ContainsFunc(p, func(f fault) bool { return f.role == leader && strings.HasPrefix(f.kind, "kill ") && isCertain(f.kind) }) {
+			t.Errorf("seed %d kills no leader; choose another:%v", seed, p)
+		}
+		folds = folds || slices.ContainsFunc(p, func(f fault) bool { return f.kind == "fold" })
+	}
+	if !folds {
+		t.Error("no seed folds a shard")
 	}
 }

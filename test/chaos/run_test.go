@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -23,7 +25,8 @@ type run struct {
 	*journal
 	shard  string // and the schema of its tables
 	works  []workload
-	shards []*run // all of the cluster, main first
+	stamps *stamps // the first of them
+	shards []*run  // all of the cluster, main first
 
 	locking atomic.Bool // a moment is being taken: clients begin nothing
 
@@ -37,6 +40,10 @@ type run struct {
 type journal struct {
 	t     testing.TB
 	begun time.Time
+
+	features features
+	checked  cluster.State // of all regions at the last check; nil: they differ
+
 	disks *disks // nil: all logs lie in their regions' directories
 
 	subscriber *cluster.Subscriber // nil: none
@@ -48,6 +55,8 @@ type journal struct {
 
 	rounds    int // that have begun
 	survivors survivors
+
+	interrupted atomic.Int64 // see lastInterruption
 
 	combining atomic.Bool            // a combined fault is in progress
 	reserved  atomic.Pointer[string] // the region in which only that fault reads through the gateway
@@ -62,7 +71,7 @@ type journal struct {
 
 func newRun(t testing.TB, c *cluster.Cluster) *run {
 	r := &run{Cluster: c, shard: mainShard, journal: &journal{t: t, begun: time.Now(), counts: map[string]int{}, faults: map[string]int{}}}
-	r.shards = []*run{r}
+	r.shards, r.stamps = []*run{r}, newStamps(r)
 	return r
 }
 
@@ -127,6 +136,13 @@ func (r *run) lastAcknowledged() time.Time {
 
 func (r *run) at() time.Duration { return time.Since(r.begun).Round(time.Millisecond) }
 
+// noteInterruption takes in that a fault has cancelled or terminated sessions of clients until now. A COMMIT that
+// is interrupted shows its rows at once, even through a gateway.
+func (r *run) noteInterruption() { r.interrupted.Store(int64(time.Since(r.begun) + time.Second)) }
+
+// lastInterruption returns the time of the run after which no COMMIT was interrupted by a fault.
+func (r *run) lastInterruption() time.Duration { return time.Duration(r.interrupted.Load()) }
+
 // violationsMax limits how many violations a run reports: the first ones say enough.
 const violationsMax = 20
 
@@ -163,6 +179,12 @@ func (r *run) report() {
 	r.t.Helper()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.Cluster != nil { // its directory is kept if the test fails
+		timeline := strings.Join(slices.Concat(r.notes, []string{""}, r.violations), "\n") + "\n"
+		if err := os.WriteFile(filepath.Join(r.Dir, "timeline.log"), []byte(timeline), 0o644); err != nil {
+			r.t.Error(err)
+		}
+	}
 	if len(r.violations) > 0 || *verbose {
 		r.t.Logf("what happened:\n%s", strings.Join(r.notes, "\n"))
 	}
@@ -206,17 +228,54 @@ type workload interface {
 	reset() []string
 }
 
-func workloads(r *run) []workload {
-	return append(inShards(r), newShapes(r), newTPCB(r))
+// throughGateways is a workload that also has clients of the gateways, and one that commits early.
+type throughGateways interface{ gatewayClients() int }
+
+// watcher is a workload with further sessions in each region's gateway. watch is one session.
+type watcher interface {
+	watch(ctx context.Context, region string, rng *rand.Rand)
 }
 
-// inShards are the workloads for each of several shards, with what only main can have.
-func inShards(r *run) []workload {
-	w := []workload{newBank(r), newLists(r), newRegisters(r), newTickets(r), newReceipts(r), newLevels(r)}
-	if r.shard == mainShard {
-		w = append(w, newLarge(r)) // it changes the schema
+// schemaOf returns the statements that make a workload's objects in the cluster. Some workloads have objects
+// that the subscriber must not have.
+func schemaOf(w workload) []string {
+	if w, ok := w.(interface{ unpublished() []string }); ok {
+		return slices.Concat(w.unpublished(), w.(workload).schema())
 	}
-	return w
+	return w.schema()
+}
+
+// workloads returns those of a shard for the run's features, in the order of their checks.
+func workloads(r *run) []workload {
+	all := []workload{r.stamps, newBank(r), newLists(r), newRegisters(r)}
+	const everyShard, mainOnly = false, true
+	for _, w := range []struct {
+		feature  feature
+		mainOnly bool
+		make     func() workload
+	}{
+		{withSequences, everyShard, func() workload { return newTickets(r) }},
+		{withOutcomes, everyShard, func() workload { return newReceipts(r) }},
+		{withReads, everyShard, func() workload { return newLevels(r) }},
+		{withReads, everyShard, func() workload { return newLostCommits(r) }},
+		{withRoles, everyShard, func() workload { return newRoles(r) }},
+		{withListeners, everyShard, func() workload { return newListeners(r) }},
+		{withFeed, everyShard, func() workload { return newFeed(r) }},
+		{withFragments, mainOnly, func() workload { return newLarge(r) }},
+		{withShapes, mainOnly, func() workload { return newShapes(r) }},
+		{withPgbench, mainOnly, func() workload { return newTPCB(r) }},
+		{withOwners, mainOnly, func() workload { return newOwners(r) }},
+		{withDDL, mainOnly, func() workload { return newDDL(r) }},
+		{withLargeObjects, mainOnly, func() workload { return newLargeObjects(r) }},
+		{withUpkeep, mainOnly, func() workload { return upkeep{} }},
+		{withAwkward, mainOnly, func() workload { return newAwkwardRows(r) }},
+		{withBackups, everyShard, func() workload { return &moments{run: r} }},
+	} {
+		if r.features.has(w.feature) && (!w.mainOnly || r.shard == mainShard) {
+			all = append(all, w.make())
+		}
+	}
+	return all
 }
 
 // load runs the clients of workloads, and readers in all regions, until stop is called.
@@ -230,7 +289,7 @@ func (r *run) start(seed uint64) *load {
 	l := &load{cancel: cancel}
 	for i, s := range r.shards {
 		s.join(ctx, l, seed+uint64(i))
-		if r.rounds%2 == 1 { // in the others the gateways hold no answers
+		if r.features.has(withEarlyCommits) && r.rounds%2 == 1 { // in the others the gateways hold no answers
 			s.joinEarly(ctx, l, seed+uint64(i))
 		}
 	}
@@ -243,30 +302,58 @@ func (r *run) join(ctx context.Context, l *load, seed uint64) {
 	r.lastAck = time.Now() // the checks since the last round are no pause of the cluster
 	r.mu.Unlock()
 	id := 0
+	nextRNG := func() *rand.Rand { id++; return rand.New(rand.NewPCG(seed, uint64(id))) }
+	share := func(clients int) int { return (clients + len(r.shards) - 1) / len(r.shards) }
 	for _, w := range r.works {
-		for range (w.clients() + len(r.shards) - 1) / len(r.shards) {
-			id++
-			c := &client{run: r, id: id, rng: rand.New(rand.NewPCG(seed, uint64(id))), region: r.Names[id%len(r.Names)], loose: true}
-			l.waiting.Go(func() {
-				defer func() {
-					if c.conn != nil {
-						c.drop()
-					}
-				}()
-				for ctx.Err() == nil {
-					w.step(ctx, c)
-				}
-			})
+		for range share(w.clients()) {
+			rng := nextRNG()
+			l.run(ctx, w, &client{run: r, id: id, rng: rng, region: r.Names[id%len(r.Names)], loose: true})
+		}
+		if through, ok := w.(throughGateways); ok {
+			for range share(through.gatewayClients()) {
+				rng := nextRNG()
+				l.run(ctx, w, &client{run: r, id: id, rng: rng, gateway: true})
+			}
 		}
 	}
 	for i, region := range r.Names {
 		l.waiting.Go(func() { r.readAll(ctx, region) })
 		for _, w := range r.works {
-			if levels, ok := w.(*levels); ok {
-				l.waiting.Go(func() { levels.through(ctx, region, -1-i) })
+			switch w := w.(type) {
+			case *levels:
+				l.waiting.Go(func() { w.through(ctx, region, -1-i) })
+			case watcher:
+				rng := nextRNG()
+				l.waiting.Go(func() {
+					for ; ctx.Err() == nil; sleep(ctx, 200*time.Millisecond) {
+						if !r.isReserved(region) {
+							w.watch(ctx, region, rng)
+						}
+					}
+				})
 			}
 		}
 	}
+}
+
+// isReserved reports whether only a combined fault may read through a region's gateway.
+func (r *run) isReserved(region string) bool {
+	reserved := r.reserved.Load()
+	return reserved != nil && *reserved == region
+}
+
+// run has a client step until ctx ends.
+func (l *load) run(ctx context.Context, w workload, c *client) {
+	l.waiting.Go(func() {
+		defer func() {
+			if c.conn != nil {
+				c.drop()
+			}
+		}()
+		for ctx.Err() == nil {
+			w.step(ctx, c)
+		}
+	})
 }
 
 func (l *load) stop() {

@@ -12,16 +12,16 @@ import (
 	"quorate/sidecar/admin/adminpb"
 )
 
-var shards = flag.Int("chaos.shards", 1, "so many shards, each with workloads of its own and led in a region of its own, and faults that move them")
+var shards = flag.Int("chaos.shards", 3, "with the feature shards: so many, each with workloads of its own and led in a region of its own")
 
 const mainShard = "main"
 
-// split gives the run several shards, each with workloads that such a cluster can bear.
+// split gives the run several shards, each with workloads of its own.
 func (r *run) split(shards int) {
-	r.works = inShards(r)
 	for n := 1; n < shards; n++ {
 		s := &run{Cluster: r.Cluster, journal: r.journal, shard: fmt.Sprintf("s%d", n)}
-		s.works = inShards(s)
+		s.shards, s.stamps = r.shards, newStamps(s)
+		s.works = workloads(s)
 		r.shards = append(r.shards, s)
 		r.Exec(r.Leader(), "CREATE SCHEMA "+s.shard)
 		r.Eventually(time.Minute, "create shard "+s.shard, func(ctx context.Context) error {

@@ -2,13 +2,10 @@ package chaos
 
 import (
 	"context"
-	"flag"
 	"fmt"
 
 	"quorate/test/cluster"
 )
-
-var withSubscriber = flag.Bool("chaos.subscriber", true, "a PostgreSQL server subscribes to all shards, and must equal the cluster after each round")
 
 // subscribe starts a server that follows the workloads' tables through the cluster's replication slots. Its
 // copies run while the first faults come.

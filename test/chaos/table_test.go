@@ -4,15 +4,17 @@ import "slices"
 
 // mutant is a safeguard of the product that is switched off.
 type mutant struct {
-	name   string
-	breaks string
-	edits  []edit
+	name    string
+	breaks  string
+	edits   []edit
+	objects []edit // of replication/catalog/objects, by the name of a file; they need no ON
 	// What notices: a directed scenario; rounds of the suite with faults whose names
 	// contain faults; and each of these tests of other packages, by the package's
 	// directory and the test's name.
 	scenario string
 	faults   string
-	shards   int // of these rounds; 0: one
+	shards   int      // of these rounds; 0: one
+	features features // of these rounds; nil: those of featuresOfRows
 	tests    []string
 }
 

@@ -2,14 +2,11 @@ package chaos
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 )
-
-var withUpkeep = flag.Bool("chaos.upkeep", false, "a job drops partitions, empties a table and refreshes a view; a former leader is then seeded more often than repaired")
 
 // upkeep is a job that voids images. Its tables are in a schema that the subscriber does not follow, and
 // all show the hour that upkeep_hour has. A moment covers that table, and so the others too.

@@ -1,0 +1,208 @@
+package chaos
+
+import (
+	"crypto/sha256"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var chosenFeatures = flag.String("chaos.features", "", "these features, separated by commas, or all, or none; empty: the seed draws half of them")
+
+// feature is a part of the product, or a kind of client, that a run may use. Transfers, lists and
+// registers are in every run.
+type feature string
+
+const (
+	withFiveRegions  feature = "five-regions"
+	withShards       feature = "shards"
+	withMembers      feature = "members"
+	withEarlyCommits feature = "early"
+	withReads        feature = "reads"
+	withSequences    feature = "sequences"
+	withOutcomes     feature = "outcomes"
+	withFragments    feature = "large-transactions"
+	withShapes       feature = "shapes"
+	withPgbench      feature = "pgbench"
+	withRoles        feature = "roles"
+	withManyRoles    feature = "many-roles"
+	withLeftovers    feature = "leftovers"
+	withOwners       feature = "owners"
+	withDDL          feature = "ddl"
+	withLargeObjects feature = "large-objects"
+	withListeners    feature = "listeners"
+	withSubscriber   feature = "subscriber"
+	withFeed         feature = "feed"
+	withBackups      feature = "backups"
+	withUpkeep       feature = "upkeep"
+	withAwkward      feature = "awkward"
+)
+
+// everyFeature has them all. README.md describes each.
+var everyFeature = features{
+	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
+	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,
+}
+
+// features are those that are switched on.
+type features []feature
+
+func (on features) has(f feature) bool { return slices.Contains(on, f) }
+
+// String returns the value of -chaos.features for them.
+func (on features) String() string {
+	if len(on) == 0 {
+		return "none"
+	}
+	names := make([]string, len(on))
+	for i, f := range on {
+		names[i] = string(f)
+	}
+	return strings.Join(names, ",")
+}
+
+// featuresOf returns the features that a value of -chaos.features names, or else those of the seed.
+func featuresOf(seed uint64, names string) (features, error) {
+	switch names {
+	case "":
+		return slices.DeleteFunc(slices.Clone(everyFeature), func(f feature) bool { return !switchesOn(seed, string(f)) }), nil
+	case "all":
+		return everyFeature, nil
+	case "none":
+		return nil, nil
+	}
+	var on features
+	for name := range strings.SplitSeq(names, ",") {
+		if !everyFeature.has(feature(name)) {
+			return nil, fmt.Errorf("no feature is named %q; there are %v", name, everyFeature)
+		}
+		on = append(on, feature(name))
+	}
+	return on, nil
+}
+
+// switchesOn tosses a seed's coin for a feature or a kind of fault. The result does not depend on which
+// others exist, so a seed keeps its choices when the suite grows.
+func switchesOn(seed uint64, name string) bool {
+	return sha256.Sum256(fmt.Appendf(nil, "%d %s", seed, name))[0]&1 == 1
+}
+
+func (on features) regions() int {
+	switch {
+	case on.has(withFiveRegions), on.has(withMembers):
+		return max(*shards, 5)
+	case on.has(withShards):
+		return max(*shards, 3)
+	}
+	return 3
+}
+
+// hasFailingDisks reports whether the logs lie on disks that can fail. These are laid out for five regions.
+func (on features) hasFailingDisks() bool { return *withDisks && on.regions() >= 5 }
+
+// removesMembers is false beside the feed: NATS admits a server of the same name again only after five minutes.
+func (on features) removesMembers() bool { return on.has(withMembers) && !on.has(withFeed) }
+
+// possibleKinds returns the kinds of faults that a run with these features can have.
+func (on features) possibleKinds() []kind {
+	possible := slices.Clone(kinds)
+	if on.has(withShards) {
+		possible = append(possible, shardKinds...)
+	}
+	if *withPoints {
+		possible = slices.Concat(possible, pointKinds(on), clockKinds)
+	}
+	if on.has(withMembers) {
+		possible = append(possible, memberKinds...)
+	}
+	if on.hasFailingDisks() {
+		possible = append(possible, diskKinds...)
+	}
+	impossible := map[string]bool{
+		"move unseen":              !on.has(withReads),
+		"move around a stall":      !on.has(withSequences),
+		"member removed and added": !on.removesMembers(),
+	}
+	return slices.DeleteFunc(possible, func(k kind) bool { return impossible[k.name] })
+}
+
+// kindsOf returns the kinds of faults whose names contain only. If that is empty, it returns the seed's half of
+// the possible kinds, with one that is certain to come about.
+func kindsOf(seed uint64, on features, only string) []kind {
+	if only != "" {
+		return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool { return !strings.Contains(k.name, only) })
+	}
+	certain := certainKinds[seed%uint64(len(certainKinds))]
+	return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool { return k.name != certain && !switchesOn(seed, k.name) })
+}
+
+// Every pair of features, and every feature with every kind of fault, has its turn within a few dozen seeds.
+func TestSeedsMixEverything(t *testing.T) {
+	const seeds = 80
+	met, switchedOn := map[[2]string]bool{}, 0
+	for seed := uint64(1); seed <= seeds; seed++ {
+		on, _ := featuresOf(seed, "")
+		switchedOn += len(on)
+		drawn := kindsOf(seed, on, "")
+		if !slices.ContainsFunc(drawn, func(k kind) bool { return isCertain(k.name) }) {
+			t.Errorf("seed %d has no kind of fault that is certain to come about", seed)
+		}
+		for _, f := range on {
+			for _, other := range on {
+				met[[2]string{string(f), string(other)}] = true
+			}
+			for _, k := range drawn {
+				met[[2]string{string(f), k.name}] = true
+			}
+		}
+	}
+	if share := 100 * switchedOn / (seeds * len(everyFeature)); share < 45 || share > 55 {
+		t.Errorf("the seeds switch on %d %% of the features", share)
+	}
+	for _, f := range everyFeature {
+		for _, other := range everyFeature {
+			if !met[[2]string{string(f), string(other)}] {
+				t.Errorf("no seed has %s with %s", f, other)
+			}
+		}
+		for _, k := range kinds {
+			if !met[[2]string{string(f), k.name}] {
+				t.Errorf("no seed has %s with the fault %q", f, k.name)
+			}
+		}
+	}
+}
+
+// The fixed seeds leave no feature out. After adding one, choose seeds that pass this test.
+func TestFixedSeedsCoverTheFeatures(t *testing.T) {
+	cover := func(seeds []uint64, together ...feature) {
+		t.Helper()
+		if !slices.ContainsFunc(seeds, func(seed uint64) bool {
+			on, _ := featuresOf(seed, "")
+			return !slices.ContainsFunc(together, func(f feature) bool { return !on.has(f) })
+		}) {
+			t.Errorf("none of the seeds %v has %v", seeds, features(together))
+		}
+	}
+	for _, f := range everyFeature {
+		if f != withMembers { // changes of members take long
+			cover(suiteSeeds, f)
+		}
+	}
+	cover(suiteSeeds, withShards, withEarlyCommits, withReads, withSequences, withSubscriber, withBackups)
+	cover(suiteSeeds, withRoles, withLeftovers, withOwners, withLargeObjects, withBackups)
+	cover(releaseSeeds, withMembers, withShards)
+}
+
+func TestFeaturesAreReadBack(t *testing.T) {
+	for _, want := range []features{nil, {withFeed}, everyFeature} {
+		if got, err := featuresOf(1, want.String()); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%v is read as %v, %v", want, got, err)
+		}
+	}
+	if _, err := featuresOf(1, "feed,fead"); err == nil {
+		t.Error("an unknown feature was accepted")
+	}
+}
