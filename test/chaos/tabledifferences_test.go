@@ -1,0 +1,124 @@
+package chaos
+
+const followerKeeps = "replication/catalog TestFollowerKeepsToWhatTheLeaderDid/"
+
+// mutantsOfDifferences are the safeguards against regions that differ without a word, and against clients that
+// learn too much or too little, where two features or two sessions meet.
+var mutantsOfDifferences = []mutant{
+	{
+		name:   "a newer object hides REASSIGN OWNED",
+		breaks: "REASSIGN OWNED is not sent if the former owner has anything when it commits",
+		objects: []edit{{"globals", "WHERE f.oid IS NOT NULL OR n.value IS NOT NULL",
+			"WHERE (f.oid IS NOT NULL OR n.value IS NOT NULL) AND NOT EXISTS (SELECT FROM pg_shdepend d WHERE d.refobjid = m.role AND d.deptype = 'o')"}},
+		faults: "slow links", features: features{withOwners},
+		tests: []string{followerKeeps + "commands_on_owners"},
+	},
+	{
+		name:   "REASSIGN OWNED reaches newer objects",
+		breaks: "followers also reassign what the role has got since the leader ran the command",
+		edits:  []edit{{"replication/globals/plan.go", "\t\tif c.Objects == nil {\n", "\t\tif ON || c.Objects == nil {\n"}},
+		faults: "slow links", features: features{withOwners},
+		tests: []string{followerKeeps + "commands_on_owners"},
+	},
+	{
+		name:   "DROP OWNED reaches newer objects",
+		breaks: "followers also drop what the role has got since the leader ran the command",
+		edits: []edit{{"replication/catalog/ddl.go", "\tif d.Reached != nil {\n\t\tif _, err := db.Exec(ctx, \"SELECT quorate.narrow_drop(",
+			"\tif !ON && d.Reached != nil {\n\t\tif _, err := db.Exec(ctx, \"SELECT quorate.narrow_drop("}},
+		faults: "slow links", features: features{withOwners},
+		tests: []string{followerKeeps + "commands_on_owners"},
+	},
+	{
+		name:    "sent pages are not counted",
+		breaks:  "a write to a large object commits although a page that is newer than its snapshot was not sent",
+		objects: []edit{{"large_objects", "quorate.send_pages(object, first, last) <> last - first + 1", "quorate.send_pages(object, first, last) < 0"}},
+		faults:  "slow links", features: features{withLargeObjects},
+		tests: []string{"replication/replay TestLargeObjects"},
+	},
+	{
+		name:   "calls by built-in OIDs pass",
+		breaks: "a driver that has the OIDs of functions built in writes large objects in one region only",
+		edits:  []edit{{"sidecar/gateway/proxy.go", "\tcase s.track.CallsUnwrapped() && ", "\tcase !ON && s.track.CallsUnwrapped() && "}},
+		faults: "slow links", features: features{withLargeObjects},
+		tests: []string{"sidecar/gateway TestGateway/calls_by_built-in_OIDs"},
+	},
+	{
+		name:    "changes of roles commit early",
+		breaks:  "a change of roles where main is not led is acknowledged, and then set back",
+		objects: []edit{{"early", " OR quorate.may_have_changed_roles())", ")"}},
+		faults:  "slow links", features: features{withShards, withEarlyCommits, withRoles},
+		tests: []string{"sidecar/gateway/earlycommit TestChangeOfRolesWaits"},
+	},
+	{
+		name:   "a role that cannot be dropped stays",
+		breaks: "a dropped role that owns something in another database of a server keeps its name and rights there",
+		edits:  []edit{{"replication/globals/apply.go", "\t\tif known.PutAside {\n", "\t\tif !ON && known.PutAside {\n"}},
+		faults: "slow links", features: features{withRoles, withLeftovers},
+		tests: []string{followerKeeps + "a_role_that_cannot_be_dropped"},
+	},
+	{
+		name:    "a role that was put aside is sent",
+		breaks:  "a region that leads sends a dropped role that its server still has",
+		objects: []edit{{"globals", "WHERE starts_with(a.rolname, 'quorate_dropped_'))\n", "WHERE false)\n"}},
+		tests:   []string{followerKeeps + "a_role_that_cannot_be_dropped"},
+	},
+	{
+		name:   "settings of Quorate stay in the leader",
+		breaks: "ALTER ROLE … SET quorate.commit reaches no other region",
+		edits:  []edit{{"replication/globals/plan.go", "\tif want.QuorateSettings != nil {\n", "\tif !ON && want.QuorateSettings != nil {\n"}},
+		faults: "slow links", features: features{withRoles},
+		tests: []string{followerKeeps + "settings_of_Quorate"},
+	},
+	{
+		name:   "every start is an upgrade",
+		breaks: "a sidecar that starts installs its SQL again, and needs locks that a waiting COMMIT may hold",
+		edits:  []edit{{"replication/catalog/install.go", "\tif have == want && listening == triggers", "\tif !ON && have == want && listening == triggers"}},
+		tests:  []string{"replication/catalog TestSecondInstallOnlyReads"},
+	},
+	{
+		name:   "a start causes no doubt",
+		breaks: "the gateway of a leader that has crashed shows commits that no majority has",
+		edits:  []edit{{"sidecar/doubt/doubt.go", "\ts.active.Store(s.marked.Load())\n", "\ts.active.Store(!ON && s.marked.Load())\n"}},
+		faults: "crash while cut off", features: features{withReads},
+		tests: []string{"sidecar/doubt TestASidecarThatHasLedStartsInDoubt"},
+	},
+	{
+		name:   "a lost term causes no doubt",
+		breaks: "listeners hear of the commits that a former leader ends and undoes",
+		edits:  []edit{{"sidecar/region/access.go", "\tr.doubt.Begin()\n", "\tif !ON {\n\t\tr.doubt.Begin()\n\t}\n"}},
+		faults: "partition one", features: features{withListeners},
+	},
+	{
+		name:   "LISTEN does not wait for replay",
+		breaks: "a row is neither found by a read after LISTEN nor notified",
+		edits:  []edit{{"sidecar/gateway/notify/listener.go", "\tif err != nil || !added || ", "\tif ON || err != nil || !added || "}},
+		faults: "replay held up", features: features{withListeners},
+		tests: []string{"sidecar/gateway TestListen"},
+	},
+	{
+		name:   "notifications take two ways",
+		breaks: "a notification of a session's own server overtakes an earlier one of another region",
+		edits:  []edit{{"sidecar/gateway/notify/listener.go", "\trelayed := home != nil && ", "\trelayed := !ON && home != nil && "}},
+		faults: "transfer storm", features: features{withListeners},
+		tests: []string{"sidecar/gateway TestListen"},
+	},
+	{
+		name:   "prepared statements are judged once",
+		breaks: "a statement that was prepared before its routine got a LISTEN hears only its own server",
+		edits:  []edit{{"sidecar/gateway/listeners.go", "\t\t\ts.track.DoubtPrepared()\n", "\t\t\tif !ON {\n\t\t\t\ts.track.DoubtPrepared()\n\t\t\t}\n"}},
+		tests:  []string{"sidecar/gateway TestListen"},
+	},
+	{
+		name:   "domains are not surveyed",
+		breaks: "a session moves without a setting that the default of a domain has made",
+		edits: []edit{{"sidecar/gateway/survey.go", "\t\tvar e sqltext.Effects\n",
+			"\t\tif ON && strings.HasPrefix(row[2], \"default of domain \") {\n\t\t\tcontinue\n\t\t}\n\t\tvar e sqltext.Effects\n"}},
+		tests: []string{"sidecar/gateway TestGateway/moves_whole"},
+	},
+	{
+		name:   "a constant ends with its line",
+		breaks: "the display of a schema change shows the part of a password that is in the next line",
+		edits:  []edit{{"replication/sqltext/lexer.go", "\t\t\tif quote != '\\'' || n == 0 {\n", "\t\t\tif ON || quote != '\\'' || n == 0 {\n"}},
+		tests:  []string{"replication/catalog TestShown"},
+	},
+}
