@@ -65,6 +65,9 @@ func (l *Loaded) replay(ctx context.Context) error {
 		return err
 	}
 	roles := &roleKeeper{carry: l.cfg.Roles, ofImage: l.Manifest.Globals}
+	if err := roles.prepare(ctx, conn); err != nil {
+		return fmt.Errorf("create the cluster's roles: %w", err)
+	}
 	r, err := l.newReplayer(roles)
 	if err != nil {
 		return err

@@ -34,6 +34,19 @@ func (k *roleKeeper) recall(ctx context.Context, conn *pgx.Conn) (keptRoles, err
 	return kept, err
 }
 
+// prepare creates the missing roles before replay begins. Unless roles are carried, the image has only
+// brought those that its objects name, and any entry may name another, as the owner of a large object does.
+func (k *roleKeeper) prepare(ctx context.Context, conn *pgx.Conn) error {
+	if k.carry {
+		return nil
+	}
+	kept, err := k.recall(ctx, conn)
+	if err != nil {
+		return err
+	}
+	return createRoles(ctx, conn, kept.State)
+}
+
 // apply is the handler of a State.
 func (k *roleKeeper) apply(ctx context.Context, conn *pgx.Conn, content []byte) error {
 	want, err := globals.Decode(content)
@@ -151,9 +164,6 @@ func (k *roleKeeper) around(ddl shardlog.ReplayHandler) shardlog.ReplayHandler {
 			return err
 		}
 		kept, err := k.recall(ctx, conn)
-		if err == nil {
-			err = createRoles(ctx, conn, kept.State) // the image has only those that its objects name
-		}
 		if err != nil {
 			return err
 		}

@@ -161,15 +161,19 @@ func restoresToTargets(t *testing.T, r restoring) {
 	r.wantRefusal(1, "belongs to a region", r.DSN(leader)+"2", "--latest")
 }
 
-// mindsWhatIsLeftOut restores across the renaming of a role, and one table whose new column got its value from another.
+// mindsWhatIsLeftOut restores a large object of a role that the image does not name, across the renaming of a role,
+// and one table whose new column got its value from another.
 func mindsWhatIsLeftOut(t *testing.T, r restoring) {
 	leader := r.Leader()
-	r.Exec(leader, "CREATE ROLE clerk", "CREATE TABLE tenants AS SELECT 7 AS id", "CREATE TABLE notes AS SELECT 1 AS n", "GRANT SELECT ON notes TO clerk",
+	r.Exec(leader, "CREATE ROLE clerk", "CREATE ROLE uploader", "CREATE TABLE tenants AS SELECT 7 AS id", "CREATE TABLE notes AS SELECT 1 AS n", "GRANT SELECT ON notes TO clerk",
 		`CREATE FUNCTION first_tenant() RETURNS int STABLE LANGUAGE plpgsql AS
 		 'DECLARE id int; BEGIN SELECT t.id INTO STRICT id FROM public.tenants t; RETURN id; EXCEPTION WHEN no_data_found THEN RETURN NULL; END'`)
 	r.Backup(true)
+	upload := r.commit(leader, "SET LOCAL ROLE uploader", "SELECT lo_from_bytea(4711, 'a file')", "RESET ROLE")
 	r.Exec(leader, "ALTER ROLE clerk RENAME TO teller", "ALTER TABLE notes ADD tenant int DEFAULT first_tenant()")
 	r.Backup(false)
+	r.restore("uploaded", "--slot", upload.id)
+	r.wantTrue("uploaded", "SELECT lomowner = 'uploader'::regrole AND lo_get(oid) = 'a file' FROM pg_largeobject_metadata WHERE oid = 4711")
 	if out := r.restore("looked_up", "--latest", "--table", "notes"); !strings.Contains(out, `role "clerk" was renamed to "teller"`) {
 		t.Errorf("no note about the grants of the renamed role in:\n%s", out)
 	}
@@ -180,7 +184,7 @@ func mindsWhatIsLeftOut(t *testing.T, r restoring) {
 	fill(t, t.Context(), other.spare.DSN("postgres"), "CREATE ROLE teller")
 	other.restore("renamed", "--latest", "--roles", "--table", "tenants")
 	other.wantTrue("renamed", "SELECT has_table_privilege('teller', 'notes', 'SELECT') AND to_regrole('clerk') IS NULL")
-	r.Exec(leader, "DROP TABLE notes, tenants", "DROP FUNCTION first_tenant")
+	r.Exec(leader, "DROP TABLE notes, tenants", "DROP FUNCTION first_tenant", "SELECT lo_unlink(4711)")
 }
 
 // goesOnFromTheNextImage follows the advice that a restore gives when the server refuses an entry.
