@@ -12,10 +12,7 @@ import (
 // awkwardRows writes to the awkward database. That is in schema grown, apart from what the subscriber gets.
 type awkwardRows struct{ run *run }
 
-func newAwkwardRows(r *run) awkwardRows {
-	r.stamps.expect("writes to the awkward database")
-	return awkwardRows{r}
-}
+func (awkwardRows) expected() []string { return []string{"writes to the awkward database"} }
 
 func (r *run) loadAwkward() {
 	r.Exec(r.Leader(), "CREATE SCHEMA grown")

@@ -254,16 +254,10 @@ func (r *run) round(seed uint64, p plan) bool {
 	r.recovered = append(r.recovered, time.Since(mended))
 	r.mu.Unlock()
 	sleep(ctx, time.Second)
-	for _, s := range r.shards {
-		if err := r.eventually(ctx, *within, s.stamps.allWorked); err != nil {
-			r.violate("%s: %v in this round, not even %v after the faults: %s", s.shard, err, *within, r.states(ctx))
-			return false
-		}
-	}
 	l.stop()
 	stopped = true
 	r.note("the clients have ended")
-	return r.check(ctx)
+	return r.makeUp(ctx, ^seed) && r.check(ctx)
 }
 
 // inflictAll does the faults of a plan, each at its time, and reports whether any came about.

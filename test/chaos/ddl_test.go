@@ -47,10 +47,7 @@ type schemaObject struct {
 
 func (o *schemaObject) name() string { return fmt.Sprint("o_", o.created.value) }
 
-func newDDL(r *run) *ddl {
-	r.stamps.expect("schema changes")
-	return &ddl{run: r}
-}
+func (w *ddl) expected() []string { return []string{"schema changes"} }
 
 func (w *ddl) schema() []string    { return nil }
 func (w *ddl) clients() int        { return 2 }

@@ -50,10 +50,7 @@ func (x cellWrite) bytes() []byte {
 	return bytes.Repeat(binary.BigEndian.AppendUint64(nil, uint64(x.fill)), x.to-x.from)
 }
 
-func newLargeObjects(r *run) *largeObjects {
-	r.stamps.expect("changes of large objects")
-	return &largeObjects{run: r}
-}
+func (w *largeObjects) expected() []string { return []string{"changes of large objects"} }
 
 func (w *largeObjects) schema() []string    { return nil }
 func (w *largeObjects) clients() int        { return 3 }

@@ -30,10 +30,7 @@ type listening struct {
 	heard []int64
 }
 
-func newListeners(r *run) *listeners {
-	r.stamps.expect("notifications heard")
-	return &listeners{run: r}
-}
+func (w *listeners) expected() []string { return []string{"notifications heard"} }
 
 func (w *listeners) schema() []string    { return nil }
 func (w *listeners) clients() int        { return 1 }

@@ -37,11 +37,7 @@ type possession struct {
 	owner int
 }
 
-func newOwners(r *run) *owners {
-	r.stamps.expect("objects of owners")
-	r.stamps.expect("retirements of owners")
-	return &owners{run: r}
-}
+func (w *owners) expected() []string { return []string{"objects of owners", "retirements of owners"} }
 
 func (w *owners) schema() []string    { return nil }
 func (w *owners) clients() int        { return 2 }

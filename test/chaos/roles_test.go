@@ -56,7 +56,6 @@ const personNames = `^(person|renamed)_[0-9]+$`
 
 func newRoles(r *run) *roles {
 	if r.shard == mainShard {
-		r.stamps.expect("commands on roles")
 		return &roles{r, &people{}}
 	}
 	return &roles{r, workloadOf[*roles](r.shards[0]).people}
@@ -70,6 +69,13 @@ func (w *roles) clients() int {
 		return 0
 	}
 	return 2
+}
+
+func (w *roles) expected() []string {
+	if w.run.shard != mainShard {
+		return nil
+	}
+	return []string{"commands on roles"}
 }
 
 func (w *roles) unpublished() []string {

@@ -257,18 +257,18 @@ func workloads(r *run) []workload {
 		{withSequences, everyShard, func() workload { return newTickets(r) }},
 		{withOutcomes, everyShard, func() workload { return newReceipts(r) }},
 		{withReads, everyShard, func() workload { return newLevels(r) }},
-		{withReads, everyShard, func() workload { return newLostCommits(r) }},
+		{withReads, everyShard, func() workload { return lostCommits{r} }},
 		{withRoles, everyShard, func() workload { return newRoles(r) }},
-		{withListeners, everyShard, func() workload { return newListeners(r) }},
+		{withListeners, everyShard, func() workload { return &listeners{run: r} }},
 		{withFeed, everyShard, func() workload { return newFeed(r) }},
 		{withFragments, mainOnly, func() workload { return newLarge(r) }},
 		{withShapes, mainOnly, func() workload { return newShapes(r) }},
 		{withPgbench, mainOnly, func() workload { return newTPCB(r) }},
-		{withOwners, mainOnly, func() workload { return newOwners(r) }},
-		{withDDL, mainOnly, func() workload { return newDDL(r) }},
-		{withLargeObjects, mainOnly, func() workload { return newLargeObjects(r) }},
+		{withOwners, mainOnly, func() workload { return &owners{run: r} }},
+		{withDDL, mainOnly, func() workload { return &ddl{run: r} }},
+		{withLargeObjects, mainOnly, func() workload { return &largeObjects{run: r} }},
 		{withUpkeep, mainOnly, func() workload { return upkeep{} }},
-		{withAwkward, mainOnly, func() workload { return newAwkwardRows(r) }},
+		{withAwkward, mainOnly, func() workload { return awkwardRows{r} }},
 		{withBackups, everyShard, func() workload { return &moments{run: r} }},
 	} {
 		if r.features.has(w.feature) && (!w.mainOnly || r.shard == mainShard) {
@@ -288,7 +288,10 @@ func (r *run) start(seed uint64) *load {
 	ctx, cancel := context.WithCancel(context.Background())
 	l := &load{cancel: cancel}
 	for i, s := range r.shards {
-		s.join(ctx, l, seed+uint64(i))
+		s.join(ctx, l, seed+uint64(i), s.works)
+		for _, region := range r.Names {
+			l.waiting.Go(func() { s.readAll(ctx, region) })
+		}
 		if r.features.has(withEarlyCommits) && r.rounds%2 == 1 { // in the others the gateways hold no answers
 			s.joinEarly(ctx, l, seed+uint64(i))
 		}
@@ -296,15 +299,15 @@ func (r *run) start(seed uint64) *load {
 	return l
 }
 
-// join starts the clients and readers of one shard.
-func (r *run) join(ctx context.Context, l *load, seed uint64) {
+// join starts the clients of some workloads of one shard.
+func (r *run) join(ctx context.Context, l *load, seed uint64, works []workload) {
 	r.mu.Lock()
 	r.lastAck = time.Now() // the checks since the last round are no pause of the cluster
 	r.mu.Unlock()
 	id := 0
 	nextRNG := func() *rand.Rand { id++; return rand.New(rand.NewPCG(seed, uint64(id))) }
 	share := func(clients int) int { return (clients + len(r.shards) - 1) / len(r.shards) }
-	for _, w := range r.works {
+	for _, w := range works {
 		for range share(w.clients()) {
 			rng := nextRNG()
 			l.run(ctx, w, &client{run: r, id: id, rng: rng, region: r.Names[id%len(r.Names)], loose: true})
@@ -317,8 +320,7 @@ func (r *run) join(ctx context.Context, l *load, seed uint64) {
 		}
 	}
 	for i, region := range r.Names {
-		l.waiting.Go(func() { r.readAll(ctx, region) })
-		for _, w := range r.works {
+		for _, w := range works {
 			switch w := w.(type) {
 			case *levels:
 				l.waiting.Go(func() { w.through(ctx, region, -1-i) })

@@ -17,7 +17,7 @@ func TestStampedWorkloadsNotice(t *testing.T) {
 	conn := postgrestest.Connect(t, server, "postgres")
 	r := newRun(t, nil)
 	r.features = features{withLargeObjects}
-	r.works = []workload{r.stamps, newRoles(r), newOwners(r), newDDL(r), newLargeObjects(r)}
+	r.works = []workload{r.stamps, newRoles(r), &owners{run: r}, &ddl{run: r}, &largeObjects{run: r}}
 	session := &client{run: r, rng: rand.New(rand.NewPCG(1, 1)), conn: conn, region: "here"}
 	for _, w := range r.works {
 		postgrestest.Exec(t, conn, schemaOf(w)...)
@@ -31,7 +31,7 @@ func TestStampedWorkloadsNotice(t *testing.T) {
 			t.Errorf("%d %s; see %s", n, what, server.LogFile())
 		}
 	}
-	if err := r.stamps.allWorked(ctx); err != nil {
+	if err := r.allWorked(ctx); err != nil {
 		t.Error(err)
 	}
 	judge := func(t *testing.T, want string) {

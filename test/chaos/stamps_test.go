@@ -18,11 +18,10 @@ import (
 type stamps struct {
 	run *run
 
-	mu       sync.Mutex
-	written  map[int64]*stamp
-	shown    map[int64]sighting
-	expected []string        // the kinds of work that each round must have
-	done     map[string]bool // those that this round has had
+	mu      sync.Mutex
+	written map[int64]*stamp
+	shown   map[int64]sighting
+	done    map[string]bool // the kinds of work that this round has had
 }
 
 // stamp is one transaction. Only its client uses it until the clients have ended.
@@ -96,10 +95,6 @@ func statements(format string, args ...any) func(context.Context, *pgx.Conn) err
 	}
 }
 
-// expect makes each round last until it has had work of this kind. A workload whose statements all fail would
-// otherwise pass its checks.
-func (w *stamps) expect(work string) { w.expected = append(w.expected, work) }
-
 func (w *stamps) worked(work string) {
 	w.run.count(work, 1)
 	w.mu.Lock()
@@ -107,16 +102,52 @@ func (w *stamps) worked(work string) {
 	w.done[work] = true
 }
 
-// allWorked returns an error if the round has not had some work that is expected.
-func (w *stamps) allWorked(context.Context) error {
+// demanding is a workload of which each round must have some kinds of work. A workload whose statements all
+// fail would otherwise pass its checks.
+type demanding interface{ expected() []string }
+
+// missing returns the kinds of a workload's work that the round has not had.
+func (w *stamps) missing(of workload) []string {
+	d, ok := of.(demanding)
+	if !ok {
+		return nil
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, work := range w.expected {
-		if !w.done[work] {
-			return fmt.Errorf("there were no %s", work)
+	return slices.DeleteFunc(d.expected(), func(work string) bool { return w.done[work] })
+}
+
+// allWorked returns an error if the round has not had some work that is expected.
+func (r *run) allWorked(context.Context) error {
+	for _, s := range r.shards {
+		for _, w := range s.works {
+			if missing := s.stamps.missing(w); len(missing) > 0 {
+				return fmt.Errorf("%s had no %s", s.shard, missing[0])
+			}
 		}
 	}
 	return nil
+}
+
+// makeUp runs those workloads alone that have got nothing done beside the others and the faults, until they have.
+// It reports whether they have.
+func (r *run) makeUp(ctx context.Context, seed uint64) bool {
+	missing := r.allWorked(ctx)
+	if missing == nil {
+		return true
+	}
+	r.note("%v: these clients go on alone", missing)
+	loadCtx, cancel := context.WithCancel(ctx)
+	l := &load{cancel: cancel}
+	defer l.stop()
+	for i, s := range r.shards {
+		s.join(loadCtx, l, seed+uint64(i), slices.DeleteFunc(slices.Clone(s.works), func(w workload) bool { return len(s.stamps.missing(w)) == 0 }))
+	}
+	err := r.eventually(ctx, *within, r.allWorked)
+	if err != nil {
+		r.violate("%v in this round, not even %v after the faults and the other clients: %s", err, *within, r.states(ctx))
+	}
+	return err == nil
 }
 
 // show takes in that a gateway has told a client of stamps.
@@ -164,10 +195,7 @@ func (w *stamps) check(ctx context.Context, r *run, conn *pgx.Conn) error {
 // while their leader is cut off, and its readers stay in their regions.
 type lostCommits struct{ run *run }
 
-func newLostCommits(r *run) lostCommits {
-	r.stamps.expect("reads of stamps")
-	return lostCommits{r}
-}
+func (lostCommits) expected() []string { return []string{"reads of stamps"} }
 
 func (lostCommits) schema() []string                             { return nil }
 func (lostCommits) reset() []string                              { return nil }
