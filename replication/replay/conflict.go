@@ -77,6 +77,8 @@ func isLockConflict(err error) bool {
 	switch pg.Code {
 	case "55P03", "40P01", "40001": // lock_not_available, deadlock_detected, serialization_failure
 		return true
+	case "XX000": // Another session has changed the same row of a catalog. PostgreSQL never translates this message.
+		return strings.HasPrefix(pg.Message, "tuple concurrently ")
 	}
 	return false
 }

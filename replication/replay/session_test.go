@@ -273,6 +273,35 @@ func TestReaderInTheWay(t *testing.T) {
 	}
 }
 
+// PostgreSQL takes no lock on a role or a function that it alters. The second of two commands fails
+// when the first commits, and that says nothing of the entry.
+func TestCatalogRowChangedMeanwhile(t *testing.T) {
+	p := newPair(t)
+	p.both(`CREATE FUNCTION f() RETURNS int RETURN 1`)
+	p.do(`SELECT pg_logical_emit_message(true, 'quorate.ddl', 'ALTER FUNCTION public.f COST 7')`)
+	cfg, batch := p.config(), p.transactions()
+	cfg.LockTimeout, cfg.MaxReaderDelay = time.Minute, time.Hour
+	s, err := Connect(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	other := postgrestest.Connect(t, p.server, p.destDB)
+	postgrestest.Exec(t, other, "BEGIN", "ALTER FUNCTION f COST 3")
+	applied := make(chan error, 1)
+	go func() { applied <- s.Apply(t.Context(), batch) }()
+	for len(applied) == 0 && !one[bool](t, other, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))") {
+		time.Sleep(5 * time.Millisecond)
+	}
+	postgrestest.Exec(t, other, "COMMIT")
+	if err := <-applied; err != nil {
+		t.Fatal(err)
+	}
+	if cost := one[float32](t, other, "SELECT procost FROM pg_proc WHERE oid = 'f'::regproc"); cost != 7 {
+		t.Errorf("the function costs %v, want the entry's 7", cost)
+	}
+}
+
 // A transaction of a shard that this region leads has read a table and waits in COMMIT. Its
 // rows become visible if it is terminated, and no other region may have them yet.
 func TestAlterBehindCommit(t *testing.T) {
