@@ -34,10 +34,16 @@ var (
 	keep      = flag.Bool("chaos.keep", false, "keep the logs of a run that was good, too")
 )
 
-// The fixed seeds. TestFixedSeedsCoverTheFeatures and TestFixedSeedsKillALeader say what they must have.
+// TestFixedSeedsCoverTheFeatures and TestFixedSeedsKillALeader say what the fixed seeds must have.
 var (
-	suiteSeeds   = []uint64{449512, 5022077, 11731544}
-	releaseSeeds = []uint64{207, 398}
+	// shortGames are played without flags. They name their features, so that a new one does not make them longer.
+	shortGames = []game{
+		{seed: 449512, features: features{withFiveRegions, withEarlyCommits, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
+			withLargeObjects, withListeners, withSubscriber, withAwkward}},
+		{seed: 5022077, features: features{withShards, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withSubscriber, withBackups}},
+	}
+	// releaseSeeds draw their features.
+	releaseSeeds = []uint64{449512, 5022077, 11731544, 207, 398}
 )
 
 const (
@@ -72,30 +78,47 @@ type game struct {
 func TestChaos(t *testing.T) {
 	t.Parallel()
 	postgrestest.SkipIfShort(t)
-	played, length := suiteSeeds, shortRoundLength
-	if *release {
-		played, length = slices.Concat(suiteSeeds, releaseSeeds), time.Minute
-	}
-	if *seed != 0 {
-		played = nil
-		for n := range *seeds {
-			played = append(played, *seed+n)
+	for i, g := range chosenGames(t) {
+		if len(kindsOf(g.seed, g.features, *only)) == 0 {
+			t.Fatalf("with the features %v, no kind of fault has %q in its name", g.features, *only)
 		}
-	}
-	for i, s := range played {
-		on, err := featuresOf(s, *chosenFeatures)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(kindsOf(s, on, *only)) == 0 {
-			t.Fatalf("with the features %v, no kind of fault has %q in its name", on, *only)
-		}
-		g, begun := game{seed: s, features: on, duration: cmp.Or(*duration, length), spoils: i == 0}, time.Now()
-		if !t.Run(fmt.Sprint("seed_", s), g.play) && !*keep {
+		g.spoils = i == 0
+		if begun := time.Now(); !t.Run(fmt.Sprint("seed_", g.seed), g.play) && !*keep {
 			reportShortest(t, g, time.Since(begun))
 			return
 		}
 	}
+}
+
+// chosenGames returns the games that the flags ask for.
+func chosenGames(t *testing.T) (games []game) {
+	length := shortRoundLength
+	if *release {
+		length = time.Minute
+	}
+	switch {
+	case *seed != 0:
+		for n := range *seeds {
+			games = append(games, game{seed: *seed + n})
+		}
+	case *release:
+		for _, s := range releaseSeeds {
+			games = append(games, game{seed: s})
+		}
+	default:
+		games = slices.Clone(shortGames)
+	}
+	for i := range games {
+		g := &games[i]
+		g.duration = cmp.Or(*duration, length)
+		if g.features == nil || *chosenFeatures != "" {
+			var err error
+			if g.features, err = featuresOf(g.seed, *chosenFeatures); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	return games
 }
 
 // play has a cluster under the game's faults.

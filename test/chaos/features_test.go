@@ -175,25 +175,29 @@ func TestSeedsMixEverything(t *testing.T) {
 	}
 }
 
-// The fixed seeds leave no feature out. After adding one, choose seeds that pass this test.
+// The seeds of a release leave no feature out. After adding one, choose seeds that pass this test.
+// The short games have all the workloads that write rows.
 func TestFixedSeedsCoverTheFeatures(t *testing.T) {
-	cover := func(seeds []uint64, together ...feature) {
+	cover := func(together ...feature) {
 		t.Helper()
-		if !slices.ContainsFunc(seeds, func(seed uint64) bool {
+		if !slices.ContainsFunc(releaseSeeds, func(seed uint64) bool {
 			on, _ := featuresOf(seed, "")
 			return !slices.ContainsFunc(together, func(f feature) bool { return !on.has(f) })
 		}) {
-			t.Errorf("none of the seeds %v has %v", seeds, features(together))
+			t.Errorf("none of the seeds %v has %v", releaseSeeds, features(together))
 		}
 	}
 	for _, f := range everyFeature {
-		if f != withMembers { // changes of members take long
-			cover(suiteSeeds, f)
+		cover(f)
+	}
+	cover(withShards, withEarlyCommits, withReads, withSequences, withSubscriber, withBackups)
+	cover(withRoles, withLeftovers, withOwners, withLargeObjects, withBackups)
+	cover(withMembers, withShards)
+	for _, f := range slices.Concat(featuresOfRows(1), featuresOfRows(3)) {
+		if !slices.ContainsFunc(shortGames, func(g game) bool { return g.features.has(f) }) {
+			t.Errorf("no short game has %s", f)
 		}
 	}
-	cover(suiteSeeds, withShards, withEarlyCommits, withReads, withSequences, withSubscriber, withBackups)
-	cover(suiteSeeds, withRoles, withLeftovers, withOwners, withLargeObjects, withBackups)
-	cover(releaseSeeds, withMembers, withShards)
 }
 
 func TestFeaturesAreReadBack(t *testing.T) {

@@ -36,17 +36,16 @@ func TestEveryPlanHasACertainFault(t *testing.T) {
 	}
 }
 
-// TestFixedSeedsKillALeader checks the only round of each fixed seed. A new kind of fault changes these plans.
+// TestFixedSeedsKillALeader checks the only round of each short game. A new kind of fault changes these plans.
 func TestFixedSeedsKillALeader(t *testing.T) {
 	if *withPoints || *withDisks {
 		t.Skip("NOT RUN: the fixed seeds are chosen for the kinds of faults that need no flag")
 	}
 	folds := false
-	for _, seed := range suiteSeeds {
-		on, _ := featuresOf(seed, "")
-		p := draw(rand.New(rand.NewPCG(seed, 0)), shortRoundLength, kindsOf(seed, on, ""))
+	for _, g := range shortGames {
+		p := draw(rand.New(rand.NewPCG(g.seed, 0)), shortRoundLength, kindsOf(g.seed, g.features, ""))
 		if !slices.ContainsFunc(p, func(f fault) bool { return f.role == leader && strings.HasPrefix(f.kind, "kill ") && isCertain(f.kind) }) {
-			t.Errorf("seed %d kills no leader; choose another:%v", seed, p)
+			t.Errorf("seed %d kills no leader; choose another:%v", g.seed, p)
 		}
 		folds = folds || slices.ContainsFunc(p, func(f fault) bool { return f.kind == "fold" })
 	}
