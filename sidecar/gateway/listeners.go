@@ -43,8 +43,9 @@ func (l *leaders) all() notify.Leaders {
 // listenersEvery is how often the database is searched for routines that run LISTEN.
 const listenersEvery = time.Second
 
-// askListeners returns the numbers of the routines that may run LISTEN or UNLISTEN themselves.
-const askListeners = `SELECT pg_catalog.string_agg(p.oid::pg_catalog.text, ',') FROM ` + userRoutines + `
+// askListeners returns the numbers of the routines that may run LISTEN or UNLISTEN themselves. OFFSET 0
+// keeps the server from searching the text of Quorate's own routines first, which takes milliseconds.
+const askListeners = `SELECT pg_catalog.string_agg(p.oid::pg_catalog.text, ',') FROM (SELECT p.oid, p.prosrc FROM ` + userRoutines + ` OFFSET 0) p
 	WHERE p.prosrc OPERATOR(pg_catalog.~*) '\m(un)?listen\M'`
 
 // listenRoutines are the routines whose call may change a session's channels. The server does not
