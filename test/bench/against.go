@@ -17,39 +17,60 @@ type variant struct {
 	env string // NAME=VALUE; empty: none
 }
 
+// is says what the variant is, for the table.
+func (v variant) is() string {
+	return strings.Join(strings.Fields("Quorate with "+v.env+" "+v.bin), " ")
+}
+
 // against measures what a change costs or gains: Quorate takes turns with a variant of itself.
 func (b *bench) against(ctx context.Context) error {
 	if b.variant == (variant{}) {
 		return errors.New("give -against-bin or -against-env")
 	}
-	return errors.Join(b.againstWith(ctx, sandbox.WANNone, "local"), b.againstWith(ctx, sandbox.WANGlobal, "wan"))
+	return errors.Join(
+		b.besideVariant(ctx, "local", sandbox.WANNone, replicas, b.commitsAgainst),
+		b.besideVariant(ctx, "wan", sandbox.WANGlobal, replicas, b.commitsAgainst),
+		b.besideVariant(ctx, "visible", sandbox.WANNone, 3, b.visibleAgainst))
 }
 
-func (b *bench) againstWith(ctx context.Context, wan, name string) error {
-	var both []contender
+// besideVariant starts Quorate and its variant, and measures the figures whose names begin with name.
+func (b *bench) besideVariant(ctx context.Context, name, wan string, regions int, measure func(context.Context, string, [2]*quorateCluster) error) error {
+	var both [2]*quorateCluster
 	for i, v := range []variant{{}, b.variant} {
-		c, err := b.startVariant(ctx, v, filepath.Join(b.dir, fmt.Sprintf("against-%s-%d", name, i)), wan)
+		c, err := b.startVariant(ctx, v, filepath.Join(b.dir, fmt.Sprintf("against-%s-%d", name, i)), wan, regions)
 		if err != nil {
 			return fmt.Errorf("start quorate: %w", err)
 		}
 		defer c.stop()
-		if err := exec1(ctx, c.dsn(), insertTable); err != nil {
+		if err := execAll(ctx, c.dsn(), insertTable, probeTable); err != nil {
 			return err
 		}
-		both = append(both, c)
+		both[i] = c
 	}
-	peerIs := strings.TrimSpace("Quorate with " + b.variant.env + " " + b.variant.bin)
+	return measure(ctx, "against_"+name, both)
+}
+
+func (b *bench) commitsAgainst(ctx context.Context, name string, both [2]*quorateCluster) error {
 	for _, clients := range b.scalingClients {
-		results, err := b.turns(ctx, both, insert, clients, b.loadTurns)
+		results, err := b.turns(ctx, []contender{both[0], both[1]}, insert, clients, b.loadTurns)
 		if err != nil {
 			return err
 		}
-		b.report.add(results[0].beside(results[1], fmt.Sprintf("against_%s_%d", name, clients), "", peerIs))
+		b.report.add(results[0].beside(results[1], fmt.Sprintf("%s_%d", name, clients), "", b.variant.is()))
+		if clients == 1 {
+			b.report.add(figure{name: name + "_p50", quorate: results[0].p(0.5), peer: results[1].p(0.5), unit: "ms", peerIs: b.variant.is()})
+		}
 	}
 	return nil
 }
 
-func (b *bench) startVariant(ctx context.Context, v variant, dir, wan string) (_ *quorateCluster, err error) {
+func (b *bench) visibleAgainst(ctx context.Context, name string, both [2]*quorateCluster) error {
+	ways := [2]probePath{both[0].probePath(), both[1].probePath()}
+	ways[1].is = b.variant.is()
+	return b.visibleBeside(ctx, ways, name, "")
+}
+
+func (b *bench) startVariant(ctx context.Context, v variant, dir, wan string, regions int) (_ *quorateCluster, err error) {
 	other := *b
 	if v.bin != "" {
 		if other.bin, err = filepath.Abs(v.bin); err != nil {
@@ -63,5 +84,5 @@ func (b *bench) startVariant(ctx context.Context, v variant, dir, wan string) (_
 		}
 		defer os.Unsetenv(name)
 	}
-	return other.startQuorate(ctx, dir, wan, 5)
+	return other.startQuorate(ctx, dir, wan, regions)
 }

@@ -11,16 +11,17 @@ import (
 const (
 	visibleClients = 8
 	probeEvery     = 20 * time.Millisecond
+	probeTable     = "CREATE TABLE probes (n int PRIMARY KEY)"
 )
 
 // visible measures how long after its INSERT was sent a row can be read in another region,
 // while other clients commit a tenth and half as often as they could.
 func (b *bench) visible(ctx context.Context, ours *quorateCluster, native *subscription) error {
 	ways := [2]probePath{
-		{ours.dsn(), ours.dsns[ours.names[len(ours.names)-1]]},
-		{native.publisher.DSN(benchDatabase), native.subscriber.DSN(benchDatabase)},
+		ours.probePath(),
+		{write: native.publisher.DSN(benchDatabase), read: native.subscriber.DSN(benchDatabase), is: "native logical replication", settle: ours.settle},
 	}
-	for _, sql := range []string{insertTable, "CREATE TABLE probes (n int PRIMARY KEY)"} {
+	for _, sql := range []string{insertTable, probeTable} {
 		for _, dsn := range []string{ways[0].write, ways[1].write, ways[1].read} {
 			if err := exec1(ctx, dsn, sql); err != nil {
 				return err
@@ -30,26 +31,40 @@ func (b *bench) visible(ctx context.Context, ours *quorateCluster, native *subsc
 	if err := native.refresh(ctx); err != nil {
 		return err
 	}
+	return b.visibleBeside(ctx, ways, "visible", "<=2")
+}
+
+// visibleBeside measures at both loads. lightTarget is for the median at the lower one.
+func (b *bench) visibleBeside(ctx context.Context, ways [2]probePath, name, lightTarget string) error {
 	most, err := b.pgbench(ctx, ways[0].write, insert, visibleClients, b.latencySeconds)
 	if err != nil {
 		return err
 	}
-	if err := b.visibleUnder(ctx, ours, ways, "visible_light", most.perSecond/10, "<=2", 0); err != nil {
+	if err := b.visibleUnder(ctx, ways, name+"_light", most.perSecond/10, lightTarget, 0); err != nil {
 		return err
 	}
-	return b.visibleUnder(ctx, ours, ways, "visible", most.perSecond/2, "", 1<<30)
+	return b.visibleUnder(ctx, ways, name, most.perSecond/2, "", 1<<30)
 }
 
 // probePath is where rows are written, and where they are read.
-type probePath struct{ write, read string }
+type probePath struct {
+	write, read string
+	is          string                      // what carries them, for the table
+	settle      func(context.Context) error // precedes each turn
+}
+
+// probePath leads from the leader to the last region.
+func (c *quorateCluster) probePath() probePath {
+	return probePath{write: c.dsn(), read: c.dsns[c.names[len(c.names)-1]], is: c.is(), settle: c.settle}
+}
 
 // visibleUnder measures while clients commit at a rate. target is for the median; the keys of the
 // probes begin at firstKey.
-func (b *bench) visibleUnder(ctx context.Context, ours *quorateCluster, ways [2]probePath, name string, rate float64, target string, firstKey int) error {
+func (b *bench) visibleUnder(ctx context.Context, ways [2]probePath, name string, rate float64, target string, firstKey int) error {
 	var took [2][]time.Duration
 	for range b.latencyRounds {
 		for i, way := range ways {
-			if err := ours.settle(ctx); err != nil {
+			if err := way.settle(ctx); err != nil {
 				return err
 			}
 			seconds := 2 * b.latencySeconds
@@ -68,14 +83,13 @@ func (b *bench) visibleUnder(ctx context.Context, ours *quorateCluster, ways [2]
 			}
 			took[i] = append(took[i], times...)
 		}
-		b.progress("  visible elsewhere: quorate after %.1f ms, natively after %.1f ms", millis(percentile(took[0], 0.5)), millis(percentile(took[1], 0.5)))
+		b.progress("  visible elsewhere: quorate after %.1f ms, the peer after %.1f ms", millis(percentile(took[0], 0.5)), millis(percentile(took[1], 0.5)))
 	}
-	const peerIs = "native logical replication"
 	for _, p := range []struct {
 		name, target string
 		of           float64
 	}{{"_p50", target, 0.5}, {"_p99", "", 0.99}} {
-		b.report.add(figure{name: name + p.name, target: p.target, quorate: millis(percentile(took[0], p.of)), peer: millis(percentile(took[1], p.of)), unit: "ms", peerIs: peerIs})
+		b.report.add(figure{name: name + p.name, target: p.target, quorate: millis(percentile(took[0], p.of)), peer: millis(percentile(took[1], p.of)), unit: "ms", peerIs: ways[1].is})
 	}
 	b.report.note("%s: rows were seen elsewhere while %d clients committed %.0f times a second", name, visibleClients, rate)
 	return nil
