@@ -13,7 +13,10 @@ def retry(connection, url, work):
                 connection = psycopg.connect(url, autocommit=True)
             with connection.transaction():
                 return connection, work(connection)
-        except (psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction):
+        except psycopg.errors.ReadOnlySqlTransaction:
+            connection.close()  # This session is in a region that does not lead.
+            time.sleep(0.2)
+        except psycopg.OperationalError:
             time.sleep(0.2)
 # end
 
