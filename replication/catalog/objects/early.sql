@@ -1,5 +1,5 @@
 -- With quorate.commit = early, COMMIT releases its locks without waiting, and the sidecar holds back
--- the answers of all gateway sessions instead: see package early. It must know that before the commit
+-- the answers of all gateway sessions instead: see package earlycommit. It must know that before the commit
 -- is visible, so a transaction needs a permit.
 
 -- early_permit holds until when transactions may commit early, in microseconds. Reading it takes a lock

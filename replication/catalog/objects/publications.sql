@@ -58,7 +58,7 @@ BEGIN
 END $$;
 
 -- table_facts returns the facts of some tables or, for null, of all. Row filters are written with
--- the settings of package textform, under which they are read.
+-- sqltext.TextFormSettings, under which they are read.
 CREATE OR REPLACE FUNCTION quorate.table_facts(among oid[]) RETURNS TABLE (object oid, digest text, fact jsonb)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = 'UTC' SET extra_float_digits = 3 SET bytea_output = 'hex'

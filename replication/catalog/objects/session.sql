@@ -49,7 +49,7 @@ $$;
 
 -- tell_session puts the session's settings into its transaction, as far as they differ
 -- from those that it last announced. Replay begins each transaction with
--- textform.Settings. The function has a search_path of its own; package replay says
+-- sqltext.TextFormSettings. The function has a search_path of its own; package replay says
 -- why.
 CREATE OR REPLACE FUNCTION quorate.tell_session() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
