@@ -30,6 +30,7 @@ type DDL struct {
 	Sequences json.RawMessage   `json:"sequences,omitempty"` // that it altered, with their values; see quorate.altered_sequences
 	Types     json.RawMessage   `json:"types,omitempty"`     // that it created, with their OIDs; see quorate.type_numbers
 	Reached   []string          `json:"reached,omitzero"`    // by DROP OWNED; nil: all that the roles have. See quorate.dropped_or_revoked
+	Validated json.RawMessage   `json:"validated,omitempty"` // constraints whose rows the leader has checked; see quorate.validated
 
 	// Of a command in the log of a shard beside main; see quorate.send_own.
 	Schema string `json:"schema"` // one of the shard's
@@ -134,6 +135,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	if d.Reached != nil {
 		if _, err := db.Exec(ctx, "SELECT quorate.narrow_drop($1, $2, $3)", d.Statement, d.Role, d.Reached); err != nil {
 			return fmt.Errorf("keep %s to what it has reached on the leader: %w", d.Tag, err)
+		}
+	}
+	if d.Validated != nil {
+		if _, err := db.Exec(ctx, "SELECT quorate.replay_validated($1)", string(d.Validated)); err != nil {
+			return fmt.Errorf("mark the constraints that the leader has validated: %w", err)
 		}
 	}
 	known := true

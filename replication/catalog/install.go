@@ -45,6 +45,7 @@ var objectFiles = []string{
 	"key",
 	"ddl",
 	"type_numbers",
+	"validation",
 	"ddl_end",
 	"confine",
 	"replay",

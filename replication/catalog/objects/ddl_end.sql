@@ -301,6 +301,9 @@ BEGIN
             effects := jsonb_strip_nulls(jsonb_build_object('missing', quorate.missing_values(tables),
                 'empties', CASE WHEN refills IS NOT NULL THEN quorate.emptied_first(refills, false) END));
         END IF;
+        IF text_of ~* '\mvalidate\M' THEN
+            effects := effects || jsonb_strip_nulls(jsonb_build_object('validated', quorate.validated(tables)));
+        END IF;
         IF pg_my_temp_schema() <> 0 AND text_of ~* '\mpg_temp\M' THEN
             text_of := quorate.with_temporary_functions(text_of);
         END IF;

@@ -1,0 +1,43 @@
+-- VALIDATE CONSTRAINT reads a whole table beside its writers. Replay is the only writer of other
+-- regions, so there the same scan would stop everything. The leader has checked the rows: its
+-- message lists the constraints, and replay marks them valid before it runs the command.
+
+-- validated lists the valid constraints of tables and their descendants that this transaction has
+-- written, and perhaps some that others have written while it ran. It leaves out the parts of a
+-- foreign key, which have other names in each region.
+CREATE OR REPLACE FUNCTION quorate.validated(tables oid[]) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT jsonb_agg(jsonb_build_object('table', k.conrelid::regclass::text, 'name', k.conname, 'kind', k.contype))
+      FROM quorate.family(tables) f JOIN pg_constraint k ON k.conrelid = f JOIN pg_class c ON c.oid = f
+     WHERE k.contype IN ('c', 'f', 'n') AND k.convalidated AND k.conparentid = 0 AND age(k.xmin) <= 0 AND c.relpersistence <> 't'
+$$;
+
+-- replay_validated marks the listed constraints valid. If one of them is missing, or is not
+-- enforced yet, it marks none, and the command reads the rows: PostgreSQL does not descend from a
+-- constraint that is valid already.
+CREATE OR REPLACE FUNCTION quorate.replay_validated(listed jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    named oid[] := ARRAY(
+        SELECT k.oid FROM jsonb_array_elements(listed) l
+          JOIN pg_constraint k ON k.conrelid = to_regclass(l->>'table') AND k.conname = (l->>'name')::name AND k.contype::text = l->>'kind'
+         WHERE to_jsonb(k)->>'conenforced' IS DISTINCT FROM 'false'); -- a column from PostgreSQL 18 on
+    item  record;
+BEGIN
+    IF cardinality(named) <> jsonb_array_length(listed) OR quorate.lost_features() ? 'table_changes' THEN
+        RETURN;
+    END IF;
+    FOR item IN
+        WITH RECURSIVE part (oid) AS (SELECT unnest(named) UNION SELECT k.oid FROM pg_constraint k JOIN part p ON k.conparentid = p.oid)
+        SELECT c.oid::regclass AS relation, c.relkind, array_agg(k.oid) AS constraints
+          FROM part p JOIN pg_constraint k ON k.oid = p.oid JOIN pg_class c ON c.oid = k.conrelid WHERE NOT k.convalidated GROUP BY 1, 2 ORDER BY 1
+    LOOP
+        IF item.relkind <> 'f' THEN -- LOCK refuses a foreign table
+            EXECUTE format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE', item.relation);
+        END IF;
+        UPDATE pg_constraint k SET convalidated = true WHERE k.oid = ANY (item.constraints);
+        UPDATE pg_class c SET relchecks = c.relchecks WHERE c.oid = item.relation; -- makes sessions reload the constraints
+    END LOOP;
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.validated(oid[]), quorate.replay_validated(jsonb) FROM PUBLIC;
