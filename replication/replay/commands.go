@@ -25,6 +25,7 @@ func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []by
 	if _, err := a.s.conn.PgConn().Exec(a.ctx, planningDefault()).ReadAll(); err != nil {
 		return err
 	}
+	defer a.s.beginStep()()
 	if err := run(a.ctx, a.s.conn, content); err != nil {
 		// Unless the connection broke or another session is in the way, the command
 		// would fail again, for example because of a missing role.

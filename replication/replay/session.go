@@ -110,6 +110,7 @@ type Session struct {
 	retries    atomic.Uint64
 	spent      spent
 	blocker    atomic.Pointer[Blocker]
+	stepBegun  atomic.Pointer[time.Time] // see StandsStill
 
 	mu     sync.Mutex // held by Apply, Export and Close; taken before that of admin
 	ended  bool       // closed, by Close or after an error

@@ -111,6 +111,7 @@ type RegionStatus struct {
 	LogLevelMax int                    `json:"-"`                     // the highest log level that this region supports; 0: not known
 	Decoding    bool                   `json:"-"`                     // the server still has to decode a large transaction that replay wrote: elected now, the region would take writes only after that
 	Unfit       string                 `json:"-"`                     // why it should not lead, although it is healthy; empty: it may
+	StandsStill bool                   `json:"-"`                     // its replay waits for a lock or runs one long command
 	Drained     bool                   `json:"-"`                     // known of this region only
 	Unapplied   string                 `json:"unapplied,omitempty"`   // the last entry that replay could not apply there, and how that was resolved; empty: none recently
 	Standing    string                 `json:"standing,omitempty"`    // a Standing constant; empty: it takes part, or is only down

@@ -290,7 +290,7 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		Incarnation: paxosgroup.Incarnation(r.Incarnation), Kind: r.Kind, Base: paxosgroup.Slot(r.Base), Durable: paxosgroup.Slot(r.Durable),
 		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),
-		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit,
+		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill,
 	}
 }
 
@@ -303,6 +303,6 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 		Healthy: s.Healthy, Health: s.Health, LeaseDurationNs: int64(lease),
 		Kind: s.Kind, Base: uint64(s.Base), Durable: uint64(s.Durable), FeedNext: uint64(s.FeedNext), Discarded: s.Discarded,
 		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax),
-		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit,
+		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill,
 	}
 }

@@ -34,6 +34,11 @@ func (f followers) replaying(id paxosgroup.ReplicaID) bool {
 	})
 }
 
+// standsStill reports whether the replay of a replica would gain nothing from fewer commits.
+func (f followers) standsStill(id paxosgroup.ReplicaID) bool {
+	return slices.ContainsFunc(f, func(r admin.RegionStatus) bool { return r.ReplicaID == id && replays(r) && r.StandsStill })
+}
+
 // stranded is the leader's alarm when no other database follows and copies of its own fail;
 // "": that is not so.
 func (f followers) stranded() (text, fix string) {

@@ -41,6 +41,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 		LogLevel: known.LogLevel, LogLevelMax: catalog.LevelMax,
 		Lag: s.view.chosenAt.lag(s.role.applied, s.view.learned, time.Now()), Decoding: s.set.decoding(), Unfit: known.Unfit,
 	}
+	r.StandsStill = s.session != nil && s.session.replay.StandsStill()
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
 	r.LagSlots = uint64(st.Chosen - min(st.Chosen, s.role.applied))
 	r.CaughtUp = s.role.applied >= st.Chosen && s.readable()

@@ -15,14 +15,20 @@ import (
 // standsAfter is how long replay may stand still and count, unless its region says that it is at work.
 const standsAfter = 5 * time.Second
 
+// catchUpShare is how fast a database must make up for a standstill before writers are slowed for
+// it: by the time that passes, divided by this.
+const catchUpShare = 4
+
 // pacer tells a leader how far behind the databases are that it needs.
 type pacer struct {
-	seen map[paxosgroup.ReplicaID]progress
+	seen   map[paxosgroup.ReplicaID]progress
+	looked time.Time
 }
 
 type progress struct {
 	applied paxosgroup.Slot
-	moved   time.Time // when replay was last seen to get that far; zero: not yet
+	moved   time.Time     // when replay was last seen to get that far; zero: not yet
+	excused time.Duration // the part of its lag that is left from standstills
 }
 
 // lag returns the lag of the slowest database in the fastest majority, which includes
@@ -30,11 +36,15 @@ type progress struct {
 // is down, stopped, being re-seeded or held by an image, because slower writes would not help. One that
 // follows counts, however long a batch takes. Also left out is one whose sidecar
 // has just started: it reports slot 0 until it knows its database, and then where that
-// stands. behind returns how long ago the slot after the given one was chosen.
+// stands. Nor does a database count while its replay waits for a lock or runs one long
+// command, and the lag from that counts only if replay is slow to make up for it.
+// behind returns how long ago the slot after the given one was chosen.
 func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behind func(applied paxosgroup.Slot) time.Duration) time.Duration {
 	if p.seen == nil {
 		p.seen = make(map[paxosgroup.ReplicaID]progress)
 	}
+	passed := min(now.Sub(p.looked), standsAfter) // since the last look, unless the region did not lead then
+	p.looked = now
 	var lags []time.Duration
 	for _, peer := range st.Peers {
 		if m, ok := st.Membership.Member(peer.ID); !ok || m.Kind != paxosgroup.Voter {
@@ -46,11 +56,17 @@ func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behin
 			if was.applied == 0 || peer.Applied < was.applied {
 				moved = time.Time{}
 			}
-			was = progress{peer.Applied, moved}
-			p.seen[peer.ID] = was
+			was.applied, was.moved = peer.Applied, moved
 		}
-		if lag := behind(peer.Applied); lag == 0 || now.Sub(was.moved) < standsAfter || peer.Applied != 0 && others.replaying(peer.ID) {
-			lags = append(lags, lag)
+		lag, still := behind(peer.Applied), others.standsStill(peer.ID)
+		if still {
+			was.excused = min(was.excused+passed, lag)
+		} else {
+			was.excused = min(max(was.excused-passed/catchUpShare, 0), lag)
+		}
+		p.seen[peer.ID] = was
+		if lag == 0 || !still && (now.Sub(was.moved) < standsAfter || peer.Applied != 0 && others.replaying(peer.ID)) {
+			lags = append(lags, lag-was.excused)
 		}
 	}
 	needed := cluster.DatabasesOf(st.Membership) / 2 // beside the leader's own

@@ -7,6 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/replay"
+	"quorate/sidecar/admin"
 )
 
 // TestPacerLag: the leader delays its writers by the slowest of the databases that make
@@ -87,4 +88,36 @@ func TestHeldUp(t *testing.T) {
 			t.Errorf("%s: %s", text, fix)
 		}
 	})
+}
+
+// Writers pay neither for a standstill of replay nor for the lag that it leaves, unless replay
+// fails to make up for it.
+func TestPacerLagOfStandstill(t *testing.T) {
+	const stands, limit = 60, 10 * time.Second
+	for _, tc := range []struct {
+		name   string
+		rate   paxosgroup.Slot // applied in a second afterwards, in which one is chosen
+		slowed bool
+	}{{"catches up", 2, false}, {"only keeps pace", 1, true}} {
+		t.Run(tc.name, func(t *testing.T) {
+			st := paxosgroup.Status{Membership: paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Kind: paxosgroup.Voter}, {ID: 2, Kind: paxosgroup.Voter}}}}
+			st.Peers = []paxosgroup.PeerStatus{{ID: 2, Applied: 100}}
+			var p pacer
+			slowed := false
+			for now := range paxosgroup.Slot(4 * stands) {
+				if now >= stands {
+					st.Peers[0].Applied = min(st.Peers[0].Applied+tc.rate, 100+now)
+				}
+				others := followers{{ReplicaID: 2, Reachable: true, State: admin.StateFollowing, StandsStill: now > 2 && now < stands}}
+				lag := p.lag(st, others, time.Unix(int64(now), 0), func(applied paxosgroup.Slot) time.Duration { return time.Duration(100+now-applied) * time.Second })
+				if lag > limit && now <= stands {
+					t.Fatalf("after %d s of standstill the lag that counts is %v", now, lag)
+				}
+				slowed = slowed || lag > limit
+			}
+			if slowed != tc.slowed {
+				t.Errorf("writers were slowed: %v", slowed)
+			}
+		})
+	}
 }

@@ -771,6 +771,7 @@ type RegionReply struct {
 	Unapplied       string                 `protobuf:"bytes,30,opt,name=unapplied,proto3" json:"unapplied,omitempty"`                                       // the last entry that replay could not apply, and what became of it; empty: none of late
 	Decoding        bool                   `protobuf:"varint,32,opt,name=decoding,proto3" json:"decoding,omitempty"`                                        // its server still has to decode a large transaction that replay wrote
 	Unfit           string                 `protobuf:"bytes,33,opt,name=unfit,proto3" json:"unfit,omitempty"`                                               // why it should not lead, although it is healthy
+	StandsStill     bool                   `protobuf:"varint,40,opt,name=stands_still,json=standsStill,proto3" json:"stands_still,omitempty"`               // its replay waits for a lock or runs one long command
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -999,6 +1000,13 @@ func (x *RegionReply) GetUnfit() string {
 		return x.Unfit
 	}
 	return ""
+}
+
+func (x *RegionReply) GetStandsStill() bool {
+	if x != nil {
+		return x.StandsStill
+	}
+	return false
 }
 
 type TransferRequest struct {
@@ -1381,7 +1389,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xad\x06\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xd0\x06\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1412,7 +1420,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x1f \x03(\tR\amembers\x12\x1c\n" +
 	"\tunapplied\x18\x1e \x01(\tR\tunapplied\x12\x1a\n" +
 	"\bdecoding\x18  \x01(\bR\bdecoding\x12\x14\n" +
-	"\x05unfit\x18! \x01(\tR\x05unfit\"n\n" +
+	"\x05unfit\x18! \x01(\tR\x05unfit\x12!\n" +
+	"\fstands_still\x18( \x01(\bR\vstandsStill\"n\n" +
 	"\x0fTransferRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x0e\n" +
