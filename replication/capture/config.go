@@ -30,6 +30,9 @@ type Config struct {
 	// Unawaited is called within a transaction whose COMMIT does not wait for the stream,
 	// because a gateway waits instead; nil: nobody wants to know.
 	Unawaited func()
+	// HeldUp is called after a large transaction for which another commit has waited a second or
+	// more; nil: nobody wants to know.
+	HeldUp func(Holdup)
 
 	// OneLog reports whether changes in two schemas belong in one log. A transaction with
 	// others has passed the fence by force: it is announced to Torn, and then its Digest

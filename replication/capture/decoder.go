@@ -40,6 +40,7 @@ type decoder struct {
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
 	foreign          func(schema string) // called for transactions that replay wrote here; may be nil
+	holdups          holdups
 
 	tx transaction
 }
@@ -65,6 +66,7 @@ func newDecoder(h Handler, fragmentBytesMax int, newestXid, attempt uint64) *dec
 		handler: h, fragmentBytesMax: fragmentBytesMax,
 		xids: xidExtender{newest: newestXid}, attempt: attempt,
 		builder: entry.NewBuilder(), local: make(map[uint32]bool), schemas: make(map[uint32]string),
+		holdups: holdups{names: make(map[uint32]string)},
 	}
 }
 
@@ -120,6 +122,7 @@ func (d *decoder) onBegin(m []byte) error {
 		CommitTime: wireTime(m[9:]),
 	}}
 	d.builder.Begin()
+	d.holdups.begin()
 	return nil
 }
 
@@ -152,6 +155,8 @@ func (d *decoder) onRelation(m []byte) error {
 	}
 	delete(d.local, id)
 	d.schemas[id] = string(schema)
+	name, _, _ := bytes.Cut(rest, []byte{0})
+	d.holdups.names[id] = string(schema) + "." + string(name)
 	return d.builder.Define(m)
 }
 
@@ -185,6 +190,7 @@ func (d *decoder) onChange(ctx context.Context, m []byte) error {
 	} else if id := binary.BigEndian.Uint32(m[1:]); id != d.tx.relation || d.tx.disposition == 0 {
 		d.belongs(id)
 		d.tx.relation = id
+		d.holdups.change(id)
 	}
 	return d.keep(ctx, m)
 }
@@ -340,6 +346,7 @@ func (d *decoder) fragment(ctx context.Context, body []byte) error {
 	}
 	if d.tx.fragments == 0 {
 		d.attempt++
+		d.holdups.begun = time.Now()
 	}
 	d.tx.fragments++
 	return d.handler.Entry(ctx, entry.Payload{
@@ -392,6 +399,7 @@ func (d *decoder) onCommit(ctx context.Context, m []byte) error {
 		d.unawaited() // only now: the message may have come before Handler.Begin
 	}
 	d.proposed = end
+	d.holdups.commit(h, tx.fragments > 0)
 	if tx.fragments == 0 {
 		return d.handler.Entry(ctx, entry.Payload{Type: entry.TypeTransaction, Header: h, Body: d.builder.Body()})
 	}

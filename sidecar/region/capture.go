@@ -37,6 +37,13 @@ func (r *Region) noteUnawaited() {
 	r.ledger.Capturing.Unawaited = true
 }
 
+// noteHoldup tells operators which transaction has made other commits wait.
+func (r *Region) noteHoldup(h capture.Holdup) {
+	r.metrics.holdups.Inc()
+	r.log.Warn("a large transaction held up other commits: write it in smaller batches", "transaction", h.Header.Xid, "tables", h.Tables,
+		"changes", h.Header.Changes, "bytes", h.Header.BodyBytes, "waited", h.Waited.Round(time.Millisecond))
+}
+
 // Entry implements capture.Handler: it gathers one payload of a commit, to be proposed.
 func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()

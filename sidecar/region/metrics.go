@@ -14,6 +14,7 @@ type metrics struct {
 	commitSeconds prometheus.Histogram
 	notWaiting    prometheus.Counter
 	healed        prometheus.Counter
+	holdups       prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -27,6 +28,10 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		healed: f.NewCounter(prometheus.CounterOpts{
 			Name: "quorate_replay_images_total",
 			Help: "Times that this region's database was replaced by another region's image because replay had stopped.",
+		}),
+		holdups: f.NewCounter(prometheus.CounterOpts{
+			Name: "quorate_large_transaction_holdups_total",
+			Help: "Large transactions of this region behind which another commit waited for a second or more.",
 		}),
 		notWaiting: f.NewCounter(prometheus.CounterOpts{
 			Name: "quorate_commits_not_waiting_seen_total",
