@@ -178,6 +178,9 @@ func printStatus(w io.Writer, v admin.ClusterStatus, pasteable func(string) stri
 		if r.Discarded != "" {
 			fmt.Fprintf(w, "%s: transactions that had committed there only when another region took over were discarded: %s\n", r.Name, r.Discarded)
 		}
+		for _, b := range r.IndexBuilds {
+			fmt.Fprintf(w, "%s: %s\n", r.Name, b)
+		}
 		if r.Unapplied != "" {
 			fmt.Fprintf(w, "%s: %s\n", r.Name, r.Unapplied)
 		}

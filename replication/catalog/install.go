@@ -66,6 +66,7 @@ var objectFiles = []string{
 	"role_changes",
 	"globals",
 	"indexes",
+	"ahead",
 	"unreported",
 	"publications",
 	"collations",

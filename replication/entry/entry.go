@@ -147,6 +147,9 @@ const LargeObjectPrefix = CommandPrefix + "large_object"
 // ANALYZE; see package statistics.
 const AnalyzePrefix = CommandPrefix + "analyze"
 
+// BuildsPrefix is the prefix of the message that lists the leader's long index builds; see package ahead.
+const BuildsPrefix = CommandPrefix + "builds"
+
 // LocalPrefix is the beginning of the prefixes of a region's own bookkeeping messages,
 // which capture drops.
 const LocalPrefix = "quorate.local"

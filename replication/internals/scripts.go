@@ -39,6 +39,7 @@ var scriptProbes = []probe{
 	script("swapped_files", TableChanges),
 	script("missing_values", TableChanges),
 	script("idle_indexes", TableChanges),
+	script("retired_indexes", TableChanges),
 	script("marked_constraints", TableChanges),
 	script("varying_defaults", TableChanges),
 	script("changed_tables", TableChanges),

@@ -79,6 +79,7 @@ var breakages = []breakage{
 	{probe: "swapped_files", says: "does not appear empty", from: "oid = 'quorate_probe.empty'", to: "oid = 'quorate_probe.full'"},
 	{probe: "missing_values", says: "older rows do not show", from: "AND atthasmissing", to: "AND false"},
 	{probe: "idle_indexes", says: "is enforced", sabotage: ignored("UPDATE", "pg_index", "true")},
+	{probe: "retired_indexes", says: "is enforced", from: ", indislive = false", to: ""},
 	{probe: "marked_constraints", says: "is validated again", from: "convalidated = true", to: "convalidated = false"},
 	{probe: "varying_defaults", says: "random() looks like a constant", sabotage: "ALTER FUNCTION random() IMMUTABLE"},
 	{probe: "changed_tables", says: "bit 4", sabotage: replaced("pg_event_trigger_table_rewrite_reason", "", "RETURNS integer RETURN 2 * former_pg_event_trigger_table_rewrite_reason()")},

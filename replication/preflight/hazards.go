@@ -132,7 +132,7 @@ func invalidIndexes(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 			CASE WHEN n.nspname = 'pg_toast' THEN format(' of the long values of table %I.%I', s.nspname, t.relname) ELSE '' END, coalesce(s.nspname = ANY ($2), false)
 		FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 			JOIN pg_class t ON i.indrelid IN (t.oid, t.reltoastrelid) AND t.relkind <> 't' JOIN pg_namespace s ON s.oid = t.relnamespace
-		WHERE NOT i.indisvalid AND c.relkind = 'i' AND c.relpersistence <> 't'
+		WHERE NOT i.indisvalid AND c.relkind = 'i' AND c.relpersistence <> 't' AND c.relname !~ '^quorate_ahead_[0-9a-f]{32}$'
 			AND NOT EXISTS (SELECT FROM pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)
 		ORDER BY 1 LIMIT $1`, hazardsMax, beside)
 	if err != nil {

@@ -57,6 +57,7 @@ func (s *Session) apply(ctx context.Context, batch []Transaction, force bool) (e
 	stopWatching := s.watchBlockers(ctx)
 	defer stopWatching()
 	s.fallbacks.beginBatch()
+	s.fallbacks.hiddenIndexes = s.cfg.Builder.HasIndexes()
 	for attempt := 0; ; attempt++ {
 		wrote, err := s.attempt(ctx, batch, force)
 		if err == nil {
@@ -64,11 +65,15 @@ func (s *Session) apply(ctx context.Context, batch []Transaction, force bool) (e
 				s.progress.Store(at)
 			}
 			s.applied.Store(at)
-			return nil
+			return s.beginBuilds(ctx)
 		}
-		switch {
+		switch unfinished, awaits := errors.AsType[*unfinishedBuild](err); {
 		case ctx.Err() != nil:
 			return fmt.Errorf("replay slots %d to %d: %w", batch[0].Slot, at, err)
+		case awaits:
+			if err := s.awaitBuild(ctx, unfinished.token); err != nil {
+				return fmt.Errorf("replay slots %d to %d: %w", batch[0].Slot, at, err)
+			}
 		case isLockConflict(err):
 			s.retries.Add(1)
 			s.cfg.Logger.Info("replay is waiting for a lock, retrying", "slot", batch[0].Slot, "attempt", attempt+1, "err", err)
@@ -180,6 +185,10 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 		return false, err
 	}
 	if err := a.enter(); err != nil {
+		return false, err
+	}
+	s.announced = nil
+	if err := a.withoutBuilds(); err != nil {
 		return false, err
 	}
 	if len(s.fallbacks.idle) > 0 {

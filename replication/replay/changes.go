@@ -44,6 +44,9 @@ func (a *applier) change(c *entry.Change) error {
 		if a.touched != nil && a.touched.collecting {
 			return unfit("it emptied a table (TRUNCATE)")
 		}
+		if err := a.beforeTruncate(c.Truncate); err != nil {
+			return err
+		}
 		return a.truncate(c)
 	case entry.DDL:
 		return a.ddl(c)
@@ -57,6 +60,9 @@ func (a *applier) change(c *entry.Change) error {
 			return a.largeObject(c.Content)
 		case entry.AnalyzePrefix:
 			return a.queueAnalyze(c.Content)
+		case entry.BuildsPrefix:
+			a.noteBuilds(c.Content)
+			return nil
 		}
 		name, ours := strings.CutPrefix(c.Prefix, entry.CommandPrefix)
 		switch {

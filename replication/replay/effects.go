@@ -11,6 +11,7 @@ import (
 // effects are what a schema change includes in addition to its command, so that every
 // region gets the leader's result where running the command again could give another.
 type effects struct {
+	buildEffects
 	// Empties are tables whose rows follow in separate messages.
 	Empties []tableName `json:"empties"`
 	// Missing are the values of a new column in rows that existed before it.
@@ -40,6 +41,9 @@ func (a *applier) ddl(c *entry.Change) error {
 	}
 	var e effects
 	_ = json.Unmarshal(c.Content, &e) // DDL reports better what is wrong with it
+	if adopted, err := a.adoptIndex(&e.buildEffects); adopted || err != nil {
+		return err
+	}
 	if a.touched == nil && len(e.Empties) > 0 {
 		if err := a.settle(); err != nil {
 			return err

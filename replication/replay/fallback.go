@@ -38,6 +38,10 @@ var fallbacks = []fallback{
 	},
 	{matches: (*fallbackState).canGoRowByRow, enable: (*fallbackState).enableRowByRow},
 	{
+		matches: (*fallbackState).canEndBuilds, enable: (*fallbackState).enableEndBuilds,
+		message: "replaying a batch without the indexes that are being built ahead",
+	},
+	{
 		matches: (*fallbackState).canIdle, enable: (*fallbackState).enableIdle,
 		level:   slog.LevelWarn,
 		message: "replaying rows without a unique index that refuses them: the region that wrote them is dropping it, or was interrupted",
@@ -61,6 +65,9 @@ type fallbackState struct {
 	suspects map[string]bool // tables in which it met conflicts
 	idle     []string        // unique indexes that it does without
 
+	hiddenIndexes bool // the database may have indexes that are built ahead
+	withoutBuilds bool // the batch does without them
+
 	compressed map[string]bool // tables whose rows it tries with either method of compression
 }
 
@@ -78,6 +85,7 @@ func refusalOf(err error) refusal {
 // beginBatch turns off the fallbacks that last for one batch.
 func (f *fallbackState) beginBatch() {
 	f.rowByRow, f.suspects, f.idle, f.compressed = false, nil, nil, nil
+	f.withoutBuilds = false
 }
 
 // enableNext turns on the first fallback that matches, and returns it; nil if none is left.

@@ -8,9 +8,22 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// Hidden indexes go before an index of the application is made idle, and only once.
+func TestBuildsEndBeforeIndexIdles(t *testing.T) {
+	state := fallbackState{hiddenIndexes: true}
+	r := refusalOf(&ConflictError{Table: "public.t", Err: &pgconn.PgError{Code: "23505", SchemaName: "public", ConstraintName: "u"}})
+	state.enableNext(r)
+	if state.enableNext(r); !state.rowByRow || !state.withoutBuilds || state.idle != nil {
+		t.Errorf("after two refusals: %+v", state)
+	}
+	if state.enableNext(r); len(state.idle) != 1 || state.enableNext(r) != nil {
+		t.Errorf("after three refusals: %+v", state)
+	}
+}
+
 // TestFallbacksEnd repeats one refusal: each fallback that fits is tried once, in order.
 func TestFallbacksEnd(t *testing.T) {
-	const hollow, lend, lenient, lift, rowByRow, idle, compress = 0, 1, 2, 3, 4, 5, 6
+	const hollow, lend, lenient, lift, rowByRow, idle, compress = 0, 1, 2, 3, 4, 6, 7
 	row := func(code, constraint string) error {
 		return &ConflictError{Slot: 7, Table: "public.t", Err: &pgconn.PgError{Code: code, SchemaName: "public", ConstraintName: constraint}}
 	}

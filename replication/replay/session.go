@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/ahead"
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
@@ -59,6 +60,9 @@ type Config struct {
 	// be terminated, although they block a batch: others would see what no other region may
 	// have. Nil: they may be.
 	SpareCommits func() bool
+
+	// Builder builds the indexes that the leader announces; nil: replay builds all. Not with Shared.
+	Builder *ahead.Builder
 
 	// Place records where the commits of a shard are ordered, within the batch's
 	// transaction.
@@ -121,6 +125,7 @@ type Session struct {
 	told   string // the last message with settings of a writing session
 
 	fallbacks fallbackState
+	announced []byte // the batch's list of index builds; nil: it has none
 
 	relations *entry.RelationCache // used by the reader
 

@@ -49,7 +49,7 @@ type targetColumn struct {
 type targetIndex struct {
 	primary   bool
 	deferred  bool // deferrable, so it cannot identify rows
-	partial   bool // has a predicate or expressions
+	partial   bool // has a predicate or expressions, or is not valid
 	exclusion bool
 	columns   []string // key columns
 	operators []string // equality operator of each, OPERATOR(schema.=); "" if unknown
@@ -109,7 +109,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		       y.typcollation IN (0, '"default"'::regcollation, a.attcollation)
 		       AND EXISTS (SELECT FROM pg_opclass o WHERE o.opcintype = coalesce(b.oid, y.oid) AND o.opcdefault AND o.opcnamespace = 'pg_catalog'::regnamespace
 		                      AND o.opcmethod = (SELECT oid FROM pg_am WHERE amname = 'btree')),
-		       a.attlen < 0, EXISTS (SELECT FROM pg_index i WHERE i.indrelid = a.attrelid AND i.indkey[0] = a.attnum AND i.indpred IS NULL)
+		       a.attlen < 0, EXISTS (SELECT FROM pg_index i WHERE i.indrelid = a.attrelid AND i.indkey[0] = a.attnum AND i.indisvalid AND i.indpred IS NULL)
 		       AND coalesce((SELECT max(CASE WHEN s.stadistinct > 0 THEN c.reltuples / s.stadistinct ELSE -1 / nullif(s.stadistinct, 0) END)
 		                       FROM pg_statistic s JOIN pg_class c ON c.oid = s.starelid WHERE s.starelid = a.attrelid AND s.staattnum = a.attnum) < 1000, true),
 		       a.attgenerated <> '', a.attidentity = 'a'
@@ -128,7 +128,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	// Include unique indexes of partitions, because they also apply to rows that are
 	// inserted through the root. The cast keeps the planner from reading all indexes in their order.
 	rows, err = query(ctx, conn, `
-		SELECT i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1, i.indisexclusion,
+		SELECT i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisexclusion,
 		       ARRAY (SELECT coalesce(a.attname::text, '') FROM generate_series(0, i.indnkeyatts - 1) k
 		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k),
 		       ARRAY (SELECT coalesce((SELECT format('OPERATOR(%I.%s)', n.nspname, o.oprname)

@@ -17,7 +17,8 @@ WITH home AS (
 member AS (SELECT d.classid, d.objid FROM pg_depend d WHERE d.deptype = 'e'),
 relation AS (
     SELECT c.*, format('%I.%I', h.nspname, c.relname) AS name FROM pg_class c JOIN home h ON h.oid = c.relnamespace
-     WHERE c.relpersistence <> 't' AND NOT EXISTS (SELECT FROM member m WHERE m.classid = 'pg_class'::regclass AND m.objid = c.oid)),
+     WHERE c.relpersistence <> 't' AND NOT (c.relkind = 'i' AND c.relname ~ '^quorate_ahead_[0-9a-f]{32}$')
+       AND NOT EXISTS (SELECT FROM member m WHERE m.classid = 'pg_class'::regclass AND m.objid = c.oid)),
 definition(kind, name, of) AS (
     SELECT 'schema', h.nspname::text, ROW(pg_get_userbyid(n.nspowner), nullif((SELECT array_agg(a::text ORDER BY a::text) FROM unnest(n.nspacl) a),
            (SELECT array_agg(a::text ORDER BY a::text) FROM unnest(acldefault('n', n.nspowner)) a)), obj_description(n.oid, 'pg_namespace'))::text

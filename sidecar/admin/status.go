@@ -101,21 +101,22 @@ type RegionStatus struct {
 	Healthy     bool                   `json:"healthy"`
 	Health      string                 `json:"health"` // "ok", or what is wrong and how to fix it
 	Incarnation paxosgroup.Incarnation `json:"-"`
-	Void        uint64                 `json:"void"`                  // void entries delivered since start
-	Kind        string                 `json:"kind"`                  // voter, witness or learner
-	Durable     paxosgroup.Slot        `json:"durable"`               // the database has everything up to here on disk; 0: none, or not known
-	FeedNext    paxosgroup.Slot        `json:"-"`                     // the leader's feed has published everything below; 0: not known
-	LogBytes    uint64                 `json:"log_bytes"`             // size of the log on disk
-	Discarded   string                 `json:"discarded,omitempty"`   // path, on that machine, of the newest file of discarded transactions; empty: none
-	LogLevel    int                    `json:"log_level,omitempty"`   // the log level that this database knows; 0: not known
-	LogLevelMax int                    `json:"-"`                     // the highest log level that this region supports; 0: not known
-	Decoding    bool                   `json:"-"`                     // the server still has to decode a large transaction that replay wrote: elected now, the region would take writes only after that
-	Unfit       string                 `json:"-"`                     // why it should not lead, although it is healthy; empty: it may
-	StandsStill bool                   `json:"-"`                     // its replay waits for a lock or runs one long command
-	Drained     bool                   `json:"-"`                     // known of this region only
-	Unapplied   string                 `json:"unapplied,omitempty"`   // the last entry that replay could not apply there, and how that was resolved; empty: none recently
-	Standing    string                 `json:"standing,omitempty"`    // a Standing constant; empty: it takes part, or is only down
-	SilentSince time.Time              `json:"silent_since,omitzero"` // when the region whose view this is first missed its answer
+	Void        uint64                 `json:"void"`                   // void entries delivered since start
+	Kind        string                 `json:"kind"`                   // voter, witness or learner
+	Durable     paxosgroup.Slot        `json:"durable"`                // the database has everything up to here on disk; 0: none, or not known
+	FeedNext    paxosgroup.Slot        `json:"-"`                      // the leader's feed has published everything below; 0: not known
+	LogBytes    uint64                 `json:"log_bytes"`              // size of the log on disk
+	Discarded   string                 `json:"discarded,omitempty"`    // path, on that machine, of the newest file of discarded transactions; empty: none
+	LogLevel    int                    `json:"log_level,omitempty"`    // the log level that this database knows; 0: not known
+	LogLevelMax int                    `json:"-"`                      // the highest log level that this region supports; 0: not known
+	Decoding    bool                   `json:"-"`                      // the server still has to decode a large transaction that replay wrote: elected now, the region would take writes only after that
+	Unfit       string                 `json:"-"`                      // why it should not lead, although it is healthy; empty: it may
+	StandsStill bool                   `json:"-"`                      // its replay waits for a lock or runs one long command
+	Drained     bool                   `json:"-"`                      // known of this region only
+	Unapplied   string                 `json:"unapplied,omitempty"`    // the last entry that replay could not apply there, and how that was resolved; empty: none recently
+	Standing    string                 `json:"standing,omitempty"`     // a Standing constant; empty: it takes part, or is only down
+	SilentSince time.Time              `json:"silent_since,omitzero"`  // when the region whose view this is first missed its answer
+	IndexBuilds []IndexBuild           `json:"index_builds,omitempty"` // that it runs beside replay
 }
 
 // RegionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
@@ -250,6 +251,7 @@ func StatusToProto(s ClusterStatus) *adminpb.StatusResponse {
 			Unapplied:     r.Unapplied,
 			Unfit:         r.Unfit,
 			Standing:      r.Standing,
+			IndexBuilds:   indexBuildsToProto(r.IndexBuilds),
 		})
 		if !r.SilentSince.IsZero() {
 			p.Regions[len(p.Regions)-1].SilentSinceNs = r.SilentSince.UnixNano()
@@ -302,6 +304,7 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			Unapplied:   r.GetUnapplied(),
 			Unfit:       r.GetUnfit(),
 			Standing:    r.GetStanding(),
+			IndexBuilds: indexBuildsFromProto(r.GetIndexBuilds()),
 		})
 		if since := r.GetSilentSinceNs(); since != 0 {
 			s.Regions[len(s.Regions)-1].SilentSince = time.Unix(0, since).UTC()

@@ -17,6 +17,7 @@ func TestStatusTravels(t *testing.T) {
 	region := &want.Regions[0]
 	region.WritableFor, region.FeedNext, region.LogLevelMax, region.Decoding = 0, 0, 0, false
 	region.Drained, region.StandsStill = false, false
+	region.IndexBuilds[0].Token = ""
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
@@ -81,6 +82,9 @@ func fill(v reflect.Value) {
 			f.SetString(v.Type().Field(i).Name)
 		case reflect.Bool:
 			f.SetBool(true)
+		case reflect.Slice:
+			f.Set(reflect.MakeSlice(f.Type(), 1, 1))
+			fill(f.Index(0))
 		case reflect.Struct:
 			if f.Type() == reflect.TypeFor[time.Time]() {
 				f.Set(reflect.ValueOf(time.Unix(60, 7).UTC()))

@@ -113,6 +113,7 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 	if err != nil {
 		s = r.last[region]
 		s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
+		s.IndexBuilds = nil
 		s.Health = "does not answer: " + status.Convert(err).Message()
 		if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
 			s.SilentSince = time.Now().UTC()
@@ -281,6 +282,10 @@ func (r *Regions) combine(own admin.RegionStatus, members paxosgroup.Membership,
 // statusOf and ReplyOf turn a region's status into what travels between regions, and
 // back.
 func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
+	var builds []admin.IndexBuild
+	for _, b := range r.IndexBuilds {
+		builds = append(builds, admin.IndexBuild{Token: b.Token, Index: b.Index, State: b.State, Phase: b.Phase, Percent: int(b.Percent)})
+	}
 	return admin.RegionStatus{
 		Name: r.Region, Reachable: true, ReplicaID: paxosgroup.ReplicaID(r.ReplicaId), Role: r.Role, State: r.State,
 		Leader: r.Leader, Writable: r.Writable, WritableFor: time.Duration(r.WritableForNs),
@@ -290,12 +295,16 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		Incarnation: paxosgroup.Incarnation(r.Incarnation), Kind: r.Kind, Base: paxosgroup.Slot(r.Base), Durable: paxosgroup.Slot(r.Durable),
 		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),
-		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill,
+		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill, IndexBuilds: builds,
 	}
 }
 
 // ReplyOf is the inverse of statusOf, for the fields that a region reports to others.
 func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
+	var builds []*sidecarpb.IndexBuild
+	for _, b := range s.IndexBuilds {
+		builds = append(builds, &sidecarpb.IndexBuild{Token: b.Token, Index: b.Index, State: b.State, Phase: b.Phase, Percent: uint32(b.Percent)})
+	}
 	return &sidecarpb.RegionReply{
 		Region: s.Name, ReplicaId: uint32(s.ReplicaID), Incarnation: uint64(s.Incarnation), Role: s.Role, State: s.State,
 		Writable: s.Writable, WritableForNs: int64(s.WritableFor), Leader: s.Leader, BallotCounter: s.Ballot.Counter, BallotReplica: uint32(s.Ballot.Replica),
@@ -303,6 +312,6 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 		Healthy: s.Healthy, Health: s.Health, LeaseDurationNs: int64(lease),
 		Kind: s.Kind, Base: uint64(s.Base), Durable: uint64(s.Durable), FeedNext: uint64(s.FeedNext), Discarded: s.Discarded,
 		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax),
-		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill,
+		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill, IndexBuilds: builds,
 	}
 }

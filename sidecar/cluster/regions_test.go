@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -61,8 +62,9 @@ func TestRegionReply(t *testing.T) {
 		WritableFor: time.Minute, Ballot: paxosgroup.Ballot{Counter: 2, Replica: 1}, LeaseLeft: time.Second, Base: 3, Chosen: 9, Applied: 9,
 		Lag: time.Millisecond, CaughtUp: true, Healthy: true, Health: "ok", Incarnation: 7, Kind: "voter", Durable: 8, FeedNext: 5,
 		Discarded: "/lost", LogLevel: 2, LogLevelMax: 3, Unapplied: "slot 4", Decoding: true, Unfit: "behind", StandsStill: true,
+		IndexBuilds: []admin.IndexBuild{{Token: "a", Index: "i", State: "building", Phase: "scanning", Percent: 40}},
 	}
-	if got := statusOf(ReplyOf(want, time.Second)); got != want {
+	if got := statusOf(ReplyOf(want, time.Second)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 }

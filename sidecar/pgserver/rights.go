@@ -42,6 +42,8 @@ var superuserFor = map[string]string{
 	"verify":              "lock and read all tables",
 	"transfer":            "see all transactions",
 	"analyze":             "analyze all tables, and send their names through the log",
+	"index build":         "build and drop indexes of all tables",
+	"index announcements": "see all index builds, and send their definitions through the log",
 	"maintenance":         "close, rename and drop databases of any owner",
 	"tidying":             "drop databases of any owner",
 	"deadlocks":           "end superusers' sessions",

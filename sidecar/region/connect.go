@@ -85,7 +85,12 @@ func (c *connection) connect(ctx context.Context) error {
 		return err
 	}
 	c.session = c.newSession(c.main)
-	if err := c.session.StartMain(ctx, state.Opening, c.replayConfig(c.session, state.Origin())); err != nil {
+	if c.builder, err = c.newBuilder(ctx); err != nil {
+		return err
+	}
+	mainReplay := c.replayConfig(c.session, state.Origin())
+	mainReplay.Builder = c.builder
+	if err := c.session.StartMain(ctx, state.Opening, mainReplay); err != nil {
 		return err
 	}
 	for n := range catalog.SharedReplays {

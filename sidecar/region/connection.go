@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/paxosgroup"
+	"quorate/replication/ahead"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/internals"
@@ -68,6 +69,7 @@ type connection struct {
 	replays      []*replay.Shared  // connections that replay secondary shards in turn
 	aside        *replay.Shared    // another one, for what takes long; nil if the server has no room for it
 
+	builder *ahead.Builder   // of indexes, beside main's replay
 	session *shard.Session   // main's; nil until the connections are open
 	parts   []*shard.Session // those of all shards, main's first; mu guards it
 
@@ -161,7 +163,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 	}
 	for _, run := range []func(context.Context) error{
 		c.untilEnded, c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
-		c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles, c.session.RunReplay,
+		c.announceBuilds, c.tidyBuilds, c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles, c.session.RunReplay,
 	} {
 		g.Go(func() error { return run(together) })
 	}

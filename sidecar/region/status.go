@@ -50,11 +50,14 @@ func (r *Region) Examine(warnings ...health.Problem) Examined {
 }
 
 // addToStatus fills in what the status of every shard says about the database.
-func (r *Region) addToStatus(_ string, status *admin.RegionStatus) {
+func (r *Region) addToStatus(name string, status *admin.RegionStatus) {
 	status.Discarded = r.discarded.newest(r.cfg.DataDir)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	status.LogLevel = r.logLevel
+	if name == r.main.Name() {
+		status.IndexBuilds = r.indexBuilds()
+	}
 }
 
 // reportHealth is a health.Source for the problems that follow from the region's state, or whose

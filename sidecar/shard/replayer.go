@@ -206,6 +206,9 @@ func (r *replayer) add(ctx context.Context, s step) error {
 	if err := r.awaitOther(ctx, s.Delivered); err != nil {
 		return err
 	}
+	if err := r.endBuilds(ctx, s); err != nil {
+		return err
+	}
 	if s.tx == nil {
 		return nil
 	}

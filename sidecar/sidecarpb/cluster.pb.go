@@ -772,6 +772,7 @@ type RegionReply struct {
 	Decoding        bool                   `protobuf:"varint,32,opt,name=decoding,proto3" json:"decoding,omitempty"`                                        // its server still has to decode a large transaction that replay wrote
 	Unfit           string                 `protobuf:"bytes,33,opt,name=unfit,proto3" json:"unfit,omitempty"`                                               // why it should not lead, although it is healthy
 	StandsStill     bool                   `protobuf:"varint,40,opt,name=stands_still,json=standsStill,proto3" json:"stands_still,omitempty"`               // its replay waits for a lock or runs one long command
+	IndexBuilds     []*IndexBuild          `protobuf:"bytes,41,rep,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1009,6 +1010,90 @@ func (x *RegionReply) GetStandsStill() bool {
 	return false
 }
 
+func (x *RegionReply) GetIndexBuilds() []*IndexBuild {
+	if x != nil {
+		return x.IndexBuilds
+	}
+	return nil
+}
+
+// IndexBuild is an index that a follower builds while the leader does.
+type IndexBuild struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	Index         string                 `protobuf:"bytes,2,opt,name=index,proto3" json:"index,omitempty"`
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // building, complete or given_up
+	Phase         string                 `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
+	Percent       uint32                 `protobuf:"varint,5,opt,name=percent,proto3" json:"percent,omitempty"` // of the phase
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexBuild) Reset() {
+	*x = IndexBuild{}
+	mi := &file_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexBuild) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexBuild) ProtoMessage() {}
+
+func (x *IndexBuild) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexBuild.ProtoReflect.Descriptor instead.
+func (*IndexBuild) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *IndexBuild) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *IndexBuild) GetIndex() string {
+	if x != nil {
+		return x.Index
+	}
+	return ""
+}
+
+func (x *IndexBuild) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *IndexBuild) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *IndexBuild) GetPercent() uint32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
 type TransferRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -1021,7 +1106,7 @@ type TransferRequest struct {
 
 func (x *TransferRequest) Reset() {
 	*x = TransferRequest{}
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1118,7 @@ func (x *TransferRequest) String() string {
 func (*TransferRequest) ProtoMessage() {}
 
 func (x *TransferRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1131,7 @@ func (x *TransferRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRequest.ProtoReflect.Descriptor instead.
 func (*TransferRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{11}
+	return file_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TransferRequest) GetClusterId() uint64 {
@@ -1088,7 +1173,7 @@ type TransferReply struct {
 
 func (x *TransferReply) Reset() {
 	*x = TransferReply{}
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1185,7 @@ func (x *TransferReply) String() string {
 func (*TransferReply) ProtoMessage() {}
 
 func (x *TransferReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1198,7 @@ func (x *TransferReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferReply.ProtoReflect.Descriptor instead.
 func (*TransferReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{12}
+	return file_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TransferReply) GetPauseNs() int64 {
@@ -1146,7 +1231,7 @@ type BaseRequest struct {
 
 func (x *BaseRequest) Reset() {
 	*x = BaseRequest{}
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1158,7 +1243,7 @@ func (x *BaseRequest) String() string {
 func (*BaseRequest) ProtoMessage() {}
 
 func (x *BaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1171,7 +1256,7 @@ func (x *BaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseRequest.ProtoReflect.Descriptor instead.
 func (*BaseRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{13}
+	return file_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BaseRequest) GetClusterId() uint64 {
@@ -1190,7 +1275,7 @@ type BaseReply struct {
 
 func (x *BaseReply) Reset() {
 	*x = BaseReply{}
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1287,7 @@ func (x *BaseReply) String() string {
 func (*BaseReply) ProtoMessage() {}
 
 func (x *BaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1300,7 @@ func (x *BaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseReply.ProtoReflect.Descriptor instead.
 func (*BaseReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{14}
+	return file_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BaseReply) GetBase() []byte {
@@ -1235,7 +1320,7 @@ type ApplyMembersRequest struct {
 
 func (x *ApplyMembersRequest) Reset() {
 	*x = ApplyMembersRequest{}
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1332,7 @@ func (x *ApplyMembersRequest) String() string {
 func (*ApplyMembersRequest) ProtoMessage() {}
 
 func (x *ApplyMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1345,7 @@ func (x *ApplyMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyMembersRequest.ProtoReflect.Descriptor instead.
 func (*ApplyMembersRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{15}
+	return file_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ApplyMembersRequest) GetClusterId() uint64 {
@@ -1286,7 +1371,7 @@ type ApplyMembersReply struct {
 
 func (x *ApplyMembersReply) Reset() {
 	*x = ApplyMembersReply{}
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1298,7 +1383,7 @@ func (x *ApplyMembersReply) String() string {
 func (*ApplyMembersReply) ProtoMessage() {}
 
 func (x *ApplyMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1311,7 +1396,7 @@ func (x *ApplyMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyMembersReply.ProtoReflect.Descriptor instead.
 func (*ApplyMembersReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{16}
+	return file_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ApplyMembersReply) GetChanges() []string {
@@ -1389,7 +1474,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xd0\x06\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x90\a\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1421,7 +1506,15 @@ const file_cluster_proto_rawDesc = "" +
 	"\tunapplied\x18\x1e \x01(\tR\tunapplied\x12\x1a\n" +
 	"\bdecoding\x18  \x01(\bR\bdecoding\x12\x14\n" +
 	"\x05unfit\x18! \x01(\tR\x05unfit\x12!\n" +
-	"\fstands_still\x18( \x01(\bR\vstandsStill\"n\n" +
+	"\fstands_still\x18( \x01(\bR\vstandsStill\x12>\n" +
+	"\findex_builds\x18) \x03(\v2\x1b.quorate.sidecar.IndexBuildR\vindexBuilds\"~\n" +
+	"\n" +
+	"IndexBuild\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\tR\x05index\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x14\n" +
+	"\x05phase\x18\x04 \x01(\tR\x05phase\x12\x18\n" +
+	"\apercent\x18\x05 \x01(\rR\apercent\"n\n" +
 	"\x0fTransferRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x0e\n" +
@@ -1473,7 +1566,7 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_cluster_proto_goTypes = []any{
 	(Life)(0),                   // 0: quorate.sidecar.Life
 	(*ProbeRequest)(nil),        // 1: quorate.sidecar.ProbeRequest
@@ -1487,37 +1580,39 @@ var file_cluster_proto_goTypes = []any{
 	(*Predecessor)(nil),         // 9: quorate.sidecar.Predecessor
 	(*RegionRequest)(nil),       // 10: quorate.sidecar.RegionRequest
 	(*RegionReply)(nil),         // 11: quorate.sidecar.RegionReply
-	(*TransferRequest)(nil),     // 12: quorate.sidecar.TransferRequest
-	(*TransferReply)(nil),       // 13: quorate.sidecar.TransferReply
-	(*BaseRequest)(nil),         // 14: quorate.sidecar.BaseRequest
-	(*BaseReply)(nil),           // 15: quorate.sidecar.BaseReply
-	(*ApplyMembersRequest)(nil), // 16: quorate.sidecar.ApplyMembersRequest
-	(*ApplyMembersReply)(nil),   // 17: quorate.sidecar.ApplyMembersReply
+	(*IndexBuild)(nil),          // 12: quorate.sidecar.IndexBuild
+	(*TransferRequest)(nil),     // 13: quorate.sidecar.TransferRequest
+	(*TransferReply)(nil),       // 14: quorate.sidecar.TransferReply
+	(*BaseRequest)(nil),         // 15: quorate.sidecar.BaseRequest
+	(*BaseReply)(nil),           // 16: quorate.sidecar.BaseReply
+	(*ApplyMembersRequest)(nil), // 17: quorate.sidecar.ApplyMembersRequest
+	(*ApplyMembersReply)(nil),   // 18: quorate.sidecar.ApplyMembersReply
 }
 var file_cluster_proto_depIdxs = []int32{
 	0,  // 0: quorate.sidecar.ProbeReply.life:type_name -> quorate.sidecar.Life
 	9,  // 1: quorate.sidecar.JoinReply.predecessors:type_name -> quorate.sidecar.Predecessor
-	1,  // 2: quorate.sidecar.Cluster.Probe:input_type -> quorate.sidecar.ProbeRequest
-	3,  // 3: quorate.sidecar.Cluster.Prepare:input_type -> quorate.sidecar.PrepareRequest
-	5,  // 4: quorate.sidecar.Cluster.Activate:input_type -> quorate.sidecar.ActivateRequest
-	7,  // 5: quorate.sidecar.Cluster.Join:input_type -> quorate.sidecar.JoinRequest
-	10, // 6: quorate.sidecar.Cluster.Region:input_type -> quorate.sidecar.RegionRequest
-	12, // 7: quorate.sidecar.Cluster.Transfer:input_type -> quorate.sidecar.TransferRequest
-	14, // 8: quorate.sidecar.Cluster.Base:input_type -> quorate.sidecar.BaseRequest
-	16, // 9: quorate.sidecar.Cluster.ApplyMembers:input_type -> quorate.sidecar.ApplyMembersRequest
-	2,  // 10: quorate.sidecar.Cluster.Probe:output_type -> quorate.sidecar.ProbeReply
-	4,  // 11: quorate.sidecar.Cluster.Prepare:output_type -> quorate.sidecar.PrepareReply
-	6,  // 12: quorate.sidecar.Cluster.Activate:output_type -> quorate.sidecar.ActivateReply
-	8,  // 13: quorate.sidecar.Cluster.Join:output_type -> quorate.sidecar.JoinReply
-	11, // 14: quorate.sidecar.Cluster.Region:output_type -> quorate.sidecar.RegionReply
-	13, // 15: quorate.sidecar.Cluster.Transfer:output_type -> quorate.sidecar.TransferReply
-	15, // 16: quorate.sidecar.Cluster.Base:output_type -> quorate.sidecar.BaseReply
-	17, // 17: quorate.sidecar.Cluster.ApplyMembers:output_type -> quorate.sidecar.ApplyMembersReply
-	10, // [10:18] is the sub-list for method output_type
-	2,  // [2:10] is the sub-list for method input_type
-	2,  // [2:2] is the sub-list for extension type_name
-	2,  // [2:2] is the sub-list for extension extendee
-	0,  // [0:2] is the sub-list for field type_name
+	12, // 2: quorate.sidecar.RegionReply.index_builds:type_name -> quorate.sidecar.IndexBuild
+	1,  // 3: quorate.sidecar.Cluster.Probe:input_type -> quorate.sidecar.ProbeRequest
+	3,  // 4: quorate.sidecar.Cluster.Prepare:input_type -> quorate.sidecar.PrepareRequest
+	5,  // 5: quorate.sidecar.Cluster.Activate:input_type -> quorate.sidecar.ActivateRequest
+	7,  // 6: quorate.sidecar.Cluster.Join:input_type -> quorate.sidecar.JoinRequest
+	10, // 7: quorate.sidecar.Cluster.Region:input_type -> quorate.sidecar.RegionRequest
+	13, // 8: quorate.sidecar.Cluster.Transfer:input_type -> quorate.sidecar.TransferRequest
+	15, // 9: quorate.sidecar.Cluster.Base:input_type -> quorate.sidecar.BaseRequest
+	17, // 10: quorate.sidecar.Cluster.ApplyMembers:input_type -> quorate.sidecar.ApplyMembersRequest
+	2,  // 11: quorate.sidecar.Cluster.Probe:output_type -> quorate.sidecar.ProbeReply
+	4,  // 12: quorate.sidecar.Cluster.Prepare:output_type -> quorate.sidecar.PrepareReply
+	6,  // 13: quorate.sidecar.Cluster.Activate:output_type -> quorate.sidecar.ActivateReply
+	8,  // 14: quorate.sidecar.Cluster.Join:output_type -> quorate.sidecar.JoinReply
+	11, // 15: quorate.sidecar.Cluster.Region:output_type -> quorate.sidecar.RegionReply
+	14, // 16: quorate.sidecar.Cluster.Transfer:output_type -> quorate.sidecar.TransferReply
+	16, // 17: quorate.sidecar.Cluster.Base:output_type -> quorate.sidecar.BaseReply
+	18, // 18: quorate.sidecar.Cluster.ApplyMembers:output_type -> quorate.sidecar.ApplyMembersReply
+	11, // [11:19] is the sub-list for method output_type
+	3,  // [3:11] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -1531,7 +1626,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

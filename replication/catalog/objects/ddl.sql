@@ -293,8 +293,13 @@ LANGUAGE plpgsql AS $$
 DECLARE
     beside    boolean;
     superuser text;
+    building  boolean;
 BEGIN
-    SELECT EXISTS (SELECT FROM quorate.shard), (SELECT a.rolsuper::text FROM pg_authid a WHERE a.rolname = caller->>'role') INTO beside, superuser;
+    SELECT EXISTS (SELECT FROM quorate.shard), (SELECT a.rolsuper::text FROM pg_authid a WHERE a.rolname = caller->>'role'),
+           EXISTS (SELECT FROM quorate.running_build b WHERE b.index IS NOT NULL) INTO beside, superuser, building;
+    IF building THEN
+        effects := effects || quorate.build_effects(tag, objects);
+    END IF;
     IF beside AND NOT effects ? 'schema' THEN
         PERFORM quorate.enter(quorate.shard(), tag); -- DROP OWNED need not have dropped anything
     END IF;

@@ -17,6 +17,9 @@ BEGIN
     IF TG_TAG OPERATOR(pg_catalog.=) ANY ('{CREATE INDEX,DROP INDEX,COMMENT,REFRESH MATERIALIZED VIEW}') AND quorate.may_be_own(TG_TAG) THEN
         PERFORM quorate.begin_own(TG_TAG, pg_catalog.to_regclass(t.name), t.online) FROM quorate.target(TG_TAG, pg_catalog.current_query()) t;
     END IF;
+    IF TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX' THEN
+        texts := pg_catalog.set_config('quorate.build_path', pg_catalog.current_setting('search_path'), true); -- see quorate.note_build
+    END IF;
     PERFORM quorate.ddl_start(TG_TAG);
     IF TG_TAG OPERATOR(pg_catalog.<>) 'ALTER TABLE' THEN
         RETURN;

@@ -17,7 +17,7 @@ BEGIN
     IF tag = 'CREATE INDEX' AND current_query() ~* '\mconcurrently\M' THEN
         PERFORM quorate.refuse_concurrent_build(current_query());
         INSERT INTO quorate.index_build (xid) VALUES (pg_current_xact_id()) ON CONFLICT DO NOTHING;
-        PERFORM set_config('quorate.index_build', pg_current_xact_id()::text, false);
+        PERFORM set_config('quorate.index_build', pg_current_xact_id()::text, false), quorate.note_build();
     ELSIF tag = 'DROP INDEX' THEN
         PERFORM set_config('quorate.index_missing', CASE WHEN EXISTS (SELECT FROM pg_index i WHERE NOT i.indisvalid) OR EXISTS (SELECT FROM quorate.index_build) THEN 'on' ELSE '' END, false);
     END IF;
@@ -29,10 +29,14 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.index_ends(tag text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF current_setting('quorate.ahead', true) = 'on' THEN
+        RAISE EXCEPTION USING ERRCODE = 'P0Q09', MESSAGE = 'the index is built, and stays invalid until the leader''s command arrives'; -- see package ahead
+    END IF;
     IF tag <> 'CREATE INDEX' OR quorate.is_replay() OR quorate.is_bookkeeping() THEN
         RETURN;
     END IF;
     IF coalesce(current_setting('quorate.index_build', true), '') <> '' THEN
+        PERFORM quorate.hold_build();
         DELETE FROM quorate.index_build b WHERE b.xid = current_setting('quorate.index_build')::xid8;
         PERFORM set_config('quorate.index_build', '', false);
     END IF;
@@ -90,7 +94,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
       FROM quorate.failed_build() b JOIN pg_class c ON c.relkind = 'i' AND age(c.xmin) <= age(b::xid) AND c.relpersistence = 'p'
       JOIN pg_index i ON i.indexrelid = c.oid AND i.indisvalid AND i.indislive
       JOIN pg_namespace n ON n.oid = c.relnamespace
-     WHERE n.nspname NOT IN ('pg_toast', 'quorate')
+     WHERE n.nspname NOT IN ('pg_toast', 'quorate') AND c.relname !~ '^quorate_ahead_[0-9a-f]{32}$'
        AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart AND n.nspname = ANY (s.schemas))
        AND NOT EXISTS (SELECT FROM quorate.index_build s WHERE c.oid = ANY (s.sent))
        AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = c.oid)

@@ -283,6 +283,7 @@ type RegionStatus struct {
 	Unfit         string                 `protobuf:"bytes,31,opt,name=unfit,proto3" json:"unfit,omitempty"`                                         // why it should not lead, although it is healthy
 	Standing      string                 `protobuf:"bytes,32,opt,name=standing,proto3" json:"standing,omitempty"`                                   // why it takes no part in the cluster: invited, joining, stale, refused, removed, frozen or retired
 	SilentSinceNs int64                  `protobuf:"varint,33,opt,name=silent_since_ns,json=silentSinceNs,proto3" json:"silent_since_ns,omitempty"` // since 1970; 0: it answers, or that is not known
+	IndexBuilds   []*IndexBuild          `protobuf:"bytes,41,rep,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -520,6 +521,82 @@ func (x *RegionStatus) GetSilentSinceNs() int64 {
 	return 0
 }
 
+func (x *RegionStatus) GetIndexBuilds() []*IndexBuild {
+	if x != nil {
+		return x.IndexBuilds
+	}
+	return nil
+}
+
+// IndexBuild is an index that a follower builds while the leader does.
+type IndexBuild struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         string                 `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
+	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`      // building, complete or given_up
+	Phase         string                 `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`      // as in pg_stat_progress_create_index
+	Percent       uint32                 `protobuf:"varint,4,opt,name=percent,proto3" json:"percent,omitempty"` // of the phase
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexBuild) Reset() {
+	*x = IndexBuild{}
+	mi := &file_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexBuild) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexBuild) ProtoMessage() {}
+
+func (x *IndexBuild) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexBuild.ProtoReflect.Descriptor instead.
+func (*IndexBuild) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *IndexBuild) GetIndex() string {
+	if x != nil {
+		return x.Index
+	}
+	return ""
+}
+
+func (x *IndexBuild) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *IndexBuild) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *IndexBuild) GetPercent() uint32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
 // Reason is a detail of an error, on which callers act instead of its text.
 type Reason struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -532,7 +609,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -544,7 +621,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -557,7 +634,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{4}
+	return file_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Reason) GetCode() string {
@@ -589,7 +666,7 @@ type LeaderRequest struct {
 
 func (x *LeaderRequest) Reset() {
 	*x = LeaderRequest{}
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -601,7 +678,7 @@ func (x *LeaderRequest) String() string {
 func (*LeaderRequest) ProtoMessage() {}
 
 func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -614,7 +691,7 @@ func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderRequest.ProtoReflect.Descriptor instead.
 func (*LeaderRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{5}
+	return file_admin_proto_rawDescGZIP(), []int{6}
 }
 
 type LeaderResponse struct {
@@ -627,7 +704,7 @@ type LeaderResponse struct {
 
 func (x *LeaderResponse) Reset() {
 	*x = LeaderResponse{}
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -639,7 +716,7 @@ func (x *LeaderResponse) String() string {
 func (*LeaderResponse) ProtoMessage() {}
 
 func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -652,7 +729,7 @@ func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderResponse.ProtoReflect.Descriptor instead.
 func (*LeaderResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{6}
+	return file_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LeaderResponse) GetRegion() string {
@@ -679,7 +756,7 @@ type TransferRequest struct {
 
 func (x *TransferRequest) Reset() {
 	*x = TransferRequest{}
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +768,7 @@ func (x *TransferRequest) String() string {
 func (*TransferRequest) ProtoMessage() {}
 
 func (x *TransferRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +781,7 @@ func (x *TransferRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRequest.ProtoReflect.Descriptor instead.
 func (*TransferRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{7}
+	return file_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TransferRequest) GetTo() string {
@@ -734,7 +811,7 @@ type TransferResponse struct {
 
 func (x *TransferResponse) Reset() {
 	*x = TransferResponse{}
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -746,7 +823,7 @@ func (x *TransferResponse) String() string {
 func (*TransferResponse) ProtoMessage() {}
 
 func (x *TransferResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -759,7 +836,7 @@ func (x *TransferResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferResponse.ProtoReflect.Descriptor instead.
 func (*TransferResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{8}
+	return file_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TransferResponse) GetFrom() string {
@@ -810,7 +887,7 @@ type LogReadRequest struct {
 
 func (x *LogReadRequest) Reset() {
 	*x = LogReadRequest{}
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -822,7 +899,7 @@ func (x *LogReadRequest) String() string {
 func (*LogReadRequest) ProtoMessage() {}
 
 func (x *LogReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -835,7 +912,7 @@ func (x *LogReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogReadRequest.ProtoReflect.Descriptor instead.
 func (*LogReadRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{9}
+	return file_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LogReadRequest) GetFrom() uint64 {
@@ -897,7 +974,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +986,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -922,7 +999,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{10}
+	return file_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LogEntry) GetSlot() uint64 {
@@ -1047,7 +1124,7 @@ type TableRows struct {
 
 func (x *TableRows) Reset() {
 	*x = TableRows{}
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1136,7 @@ func (x *TableRows) String() string {
 func (*TableRows) ProtoMessage() {}
 
 func (x *TableRows) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1149,7 @@ func (x *TableRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableRows.ProtoReflect.Descriptor instead.
 func (*TableRows) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{11}
+	return file_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TableRows) GetTable() string {
@@ -1098,7 +1175,7 @@ type MemberApplyRequest struct {
 
 func (x *MemberApplyRequest) Reset() {
 	*x = MemberApplyRequest{}
-	mi := &file_admin_proto_msgTypes[12]
+	mi := &file_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1187,7 @@ func (x *MemberApplyRequest) String() string {
 func (*MemberApplyRequest) ProtoMessage() {}
 
 func (x *MemberApplyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[12]
+	mi := &file_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1200,7 @@ func (x *MemberApplyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberApplyRequest.ProtoReflect.Descriptor instead.
 func (*MemberApplyRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{12}
+	return file_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MemberApplyRequest) GetDryRun() bool {
@@ -1142,7 +1219,7 @@ type MemberApplyResponse struct {
 
 func (x *MemberApplyResponse) Reset() {
 	*x = MemberApplyResponse{}
-	mi := &file_admin_proto_msgTypes[13]
+	mi := &file_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1154,7 +1231,7 @@ func (x *MemberApplyResponse) String() string {
 func (*MemberApplyResponse) ProtoMessage() {}
 
 func (x *MemberApplyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[13]
+	mi := &file_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1167,7 +1244,7 @@ func (x *MemberApplyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberApplyResponse.ProtoReflect.Descriptor instead.
 func (*MemberApplyResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{13}
+	return file_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MemberApplyResponse) GetChanges() []string {
@@ -1185,7 +1262,7 @@ type VersionRequest struct {
 
 func (x *VersionRequest) Reset() {
 	*x = VersionRequest{}
-	mi := &file_admin_proto_msgTypes[14]
+	mi := &file_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1197,7 +1274,7 @@ func (x *VersionRequest) String() string {
 func (*VersionRequest) ProtoMessage() {}
 
 func (x *VersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[14]
+	mi := &file_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1210,7 +1287,7 @@ func (x *VersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionRequest.ProtoReflect.Descriptor instead.
 func (*VersionRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{14}
+	return file_admin_proto_rawDescGZIP(), []int{15}
 }
 
 type VersionResponse struct {
@@ -1226,7 +1303,7 @@ type VersionResponse struct {
 
 func (x *VersionResponse) Reset() {
 	*x = VersionResponse{}
-	mi := &file_admin_proto_msgTypes[15]
+	mi := &file_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1315,7 @@ func (x *VersionResponse) String() string {
 func (*VersionResponse) ProtoMessage() {}
 
 func (x *VersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[15]
+	mi := &file_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1328,7 @@ func (x *VersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionResponse.ProtoReflect.Descriptor instead.
 func (*VersionResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{15}
+	return file_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VersionResponse) GetVersion() string {
@@ -1297,7 +1374,7 @@ type GatewayRequest struct {
 
 func (x *GatewayRequest) Reset() {
 	*x = GatewayRequest{}
-	mi := &file_admin_proto_msgTypes[16]
+	mi := &file_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1386,7 @@ func (x *GatewayRequest) String() string {
 func (*GatewayRequest) ProtoMessage() {}
 
 func (x *GatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[16]
+	mi := &file_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1399,7 @@ func (x *GatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayRequest.ProtoReflect.Descriptor instead.
 func (*GatewayRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{16}
+	return file_admin_proto_rawDescGZIP(), []int{17}
 }
 
 type GatewayResponse struct {
@@ -1335,7 +1412,7 @@ type GatewayResponse struct {
 
 func (x *GatewayResponse) Reset() {
 	*x = GatewayResponse{}
-	mi := &file_admin_proto_msgTypes[17]
+	mi := &file_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1424,7 @@ func (x *GatewayResponse) String() string {
 func (*GatewayResponse) ProtoMessage() {}
 
 func (x *GatewayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[17]
+	mi := &file_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1437,7 @@ func (x *GatewayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayResponse.ProtoReflect.Descriptor instead.
 func (*GatewayResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{17}
+	return file_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GatewayResponse) GetAddress() string {
@@ -1401,7 +1478,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\rR\treplicaId\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xc5\x06\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\"\x86\a\n" +
 	"\fRegionStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1434,7 +1511,14 @@ const file_admin_proto_rawDesc = "" +
 	"\tunapplied\x18\x1e \x01(\tR\tunapplied\x12\x14\n" +
 	"\x05unfit\x18\x1f \x01(\tR\x05unfit\x12\x1a\n" +
 	"\bstanding\x18  \x01(\tR\bstanding\x12&\n" +
-	"\x0fsilent_since_ns\x18! \x01(\x03R\rsilentSinceNs\"J\n" +
+	"\x0fsilent_since_ns\x18! \x01(\x03R\rsilentSinceNs\x12?\n" +
+	"\findex_builds\x18) \x03(\v2\x1c.quorate.admin.v1.IndexBuildR\vindexBuilds\"h\n" +
+	"\n" +
+	"IndexBuild\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\tR\x05index\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\x12\x14\n" +
+	"\x05phase\x18\x03 \x01(\tR\x05phase\x12\x18\n" +
+	"\apercent\x18\x04 \x01(\rR\apercent\"J\n" +
 	"\x06Reason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
@@ -1516,52 +1600,54 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_admin_proto_goTypes = []any{
 	(*StatusRequest)(nil),         // 0: quorate.admin.v1.StatusRequest
 	(*StatusResponse)(nil),        // 1: quorate.admin.v1.StatusResponse
 	(*Member)(nil),                // 2: quorate.admin.v1.Member
 	(*RegionStatus)(nil),          // 3: quorate.admin.v1.RegionStatus
-	(*Reason)(nil),                // 4: quorate.admin.v1.Reason
-	(*LeaderRequest)(nil),         // 5: quorate.admin.v1.LeaderRequest
-	(*LeaderResponse)(nil),        // 6: quorate.admin.v1.LeaderResponse
-	(*TransferRequest)(nil),       // 7: quorate.admin.v1.TransferRequest
-	(*TransferResponse)(nil),      // 8: quorate.admin.v1.TransferResponse
-	(*LogReadRequest)(nil),        // 9: quorate.admin.v1.LogReadRequest
-	(*LogEntry)(nil),              // 10: quorate.admin.v1.LogEntry
-	(*TableRows)(nil),             // 11: quorate.admin.v1.TableRows
-	(*MemberApplyRequest)(nil),    // 12: quorate.admin.v1.MemberApplyRequest
-	(*MemberApplyResponse)(nil),   // 13: quorate.admin.v1.MemberApplyResponse
-	(*VersionRequest)(nil),        // 14: quorate.admin.v1.VersionRequest
-	(*VersionResponse)(nil),       // 15: quorate.admin.v1.VersionResponse
-	(*GatewayRequest)(nil),        // 16: quorate.admin.v1.GatewayRequest
-	(*GatewayResponse)(nil),       // 17: quorate.admin.v1.GatewayResponse
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*IndexBuild)(nil),            // 4: quorate.admin.v1.IndexBuild
+	(*Reason)(nil),                // 5: quorate.admin.v1.Reason
+	(*LeaderRequest)(nil),         // 6: quorate.admin.v1.LeaderRequest
+	(*LeaderResponse)(nil),        // 7: quorate.admin.v1.LeaderResponse
+	(*TransferRequest)(nil),       // 8: quorate.admin.v1.TransferRequest
+	(*TransferResponse)(nil),      // 9: quorate.admin.v1.TransferResponse
+	(*LogReadRequest)(nil),        // 10: quorate.admin.v1.LogReadRequest
+	(*LogEntry)(nil),              // 11: quorate.admin.v1.LogEntry
+	(*TableRows)(nil),             // 12: quorate.admin.v1.TableRows
+	(*MemberApplyRequest)(nil),    // 13: quorate.admin.v1.MemberApplyRequest
+	(*MemberApplyResponse)(nil),   // 14: quorate.admin.v1.MemberApplyResponse
+	(*VersionRequest)(nil),        // 15: quorate.admin.v1.VersionRequest
+	(*VersionResponse)(nil),       // 16: quorate.admin.v1.VersionResponse
+	(*GatewayRequest)(nil),        // 17: quorate.admin.v1.GatewayRequest
+	(*GatewayResponse)(nil),       // 18: quorate.admin.v1.GatewayResponse
+	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
 }
 var file_admin_proto_depIdxs = []int32{
 	3,  // 0: quorate.admin.v1.StatusResponse.regions:type_name -> quorate.admin.v1.RegionStatus
 	2,  // 1: quorate.admin.v1.StatusResponse.members:type_name -> quorate.admin.v1.Member
-	18, // 2: quorate.admin.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	11, // 3: quorate.admin.v1.LogEntry.tables:type_name -> quorate.admin.v1.TableRows
-	0,  // 4: quorate.admin.v1.Admin.Status:input_type -> quorate.admin.v1.StatusRequest
-	5,  // 5: quorate.admin.v1.Admin.Leader:input_type -> quorate.admin.v1.LeaderRequest
-	7,  // 6: quorate.admin.v1.Admin.Transfer:input_type -> quorate.admin.v1.TransferRequest
-	9,  // 7: quorate.admin.v1.Admin.LogRead:input_type -> quorate.admin.v1.LogReadRequest
-	12, // 8: quorate.admin.v1.Admin.MemberApply:input_type -> quorate.admin.v1.MemberApplyRequest
-	14, // 9: quorate.admin.v1.Admin.Version:input_type -> quorate.admin.v1.VersionRequest
-	16, // 10: quorate.admin.v1.Admin.Gateway:input_type -> quorate.admin.v1.GatewayRequest
-	1,  // 11: quorate.admin.v1.Admin.Status:output_type -> quorate.admin.v1.StatusResponse
-	6,  // 12: quorate.admin.v1.Admin.Leader:output_type -> quorate.admin.v1.LeaderResponse
-	8,  // 13: quorate.admin.v1.Admin.Transfer:output_type -> quorate.admin.v1.TransferResponse
-	10, // 14: quorate.admin.v1.Admin.LogRead:output_type -> quorate.admin.v1.LogEntry
-	13, // 15: quorate.admin.v1.Admin.MemberApply:output_type -> quorate.admin.v1.MemberApplyResponse
-	15, // 16: quorate.admin.v1.Admin.Version:output_type -> quorate.admin.v1.VersionResponse
-	17, // 17: quorate.admin.v1.Admin.Gateway:output_type -> quorate.admin.v1.GatewayResponse
-	11, // [11:18] is the sub-list for method output_type
-	4,  // [4:11] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	4,  // 2: quorate.admin.v1.RegionStatus.index_builds:type_name -> quorate.admin.v1.IndexBuild
+	19, // 3: quorate.admin.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	12, // 4: quorate.admin.v1.LogEntry.tables:type_name -> quorate.admin.v1.TableRows
+	0,  // 5: quorate.admin.v1.Admin.Status:input_type -> quorate.admin.v1.StatusRequest
+	6,  // 6: quorate.admin.v1.Admin.Leader:input_type -> quorate.admin.v1.LeaderRequest
+	8,  // 7: quorate.admin.v1.Admin.Transfer:input_type -> quorate.admin.v1.TransferRequest
+	10, // 8: quorate.admin.v1.Admin.LogRead:input_type -> quorate.admin.v1.LogReadRequest
+	13, // 9: quorate.admin.v1.Admin.MemberApply:input_type -> quorate.admin.v1.MemberApplyRequest
+	15, // 10: quorate.admin.v1.Admin.Version:input_type -> quorate.admin.v1.VersionRequest
+	17, // 11: quorate.admin.v1.Admin.Gateway:input_type -> quorate.admin.v1.GatewayRequest
+	1,  // 12: quorate.admin.v1.Admin.Status:output_type -> quorate.admin.v1.StatusResponse
+	7,  // 13: quorate.admin.v1.Admin.Leader:output_type -> quorate.admin.v1.LeaderResponse
+	9,  // 14: quorate.admin.v1.Admin.Transfer:output_type -> quorate.admin.v1.TransferResponse
+	11, // 15: quorate.admin.v1.Admin.LogRead:output_type -> quorate.admin.v1.LogEntry
+	14, // 16: quorate.admin.v1.Admin.MemberApply:output_type -> quorate.admin.v1.MemberApplyResponse
+	16, // 17: quorate.admin.v1.Admin.Version:output_type -> quorate.admin.v1.VersionResponse
+	18, // 18: quorate.admin.v1.Admin.Gateway:output_type -> quorate.admin.v1.GatewayResponse
+	12, // [12:19] is the sub-list for method output_type
+	5,  // [5:12] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_admin_proto_init() }
@@ -1575,7 +1661,7 @@ func file_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

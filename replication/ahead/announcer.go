@@ -1,0 +1,72 @@
+package ahead
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
+)
+
+// Announcer tells the followers of the leader's long builds, and holds their commands until the
+// followers have caught up.
+type Announcer struct {
+	Connect func(context.Context) (*pgx.Conn, error) // to the replicated database, as a superuser
+	Every   time.Duration                            // interval between looks
+	Older   time.Duration                            // a build is announced when it has run for so long
+
+	Leads   func() bool             // whether this region leads
+	Awaited func(token string) bool // whether a build's command should still wait for followers
+}
+
+// Run works until ctx ends, the region stops leading, or its connection fails. All holds end with it.
+func (a Announcer) Run(ctx context.Context) error {
+	conn, err := a.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	if _, err := conn.Exec(ctx, "SET synchronous_commit = local; SET default_transaction_isolation = 'read committed'"); err != nil {
+		return fmt.Errorf("prepare the session that announces index builds: %w", err)
+	}
+	held := map[string]uint32{} // indexes, by token
+	for a.Leads() {
+		if err := a.look(ctx, conn, held); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(a.Every):
+		}
+	}
+	return nil
+}
+
+func (a Announcer) look(ctx context.Context, conn *pgx.Conn, held map[string]uint32) error {
+	if len(held) > 0 {
+		var running []string
+		if err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT token FROM quorate.running_build)").Scan(&running); err != nil {
+			return fmt.Errorf("list the index builds: %w", err)
+		}
+		for token, index := range held {
+			if slices.Contains(running, token) && a.Awaited(token) {
+				continue
+			}
+			if _, err := conn.Exec(ctx, "SELECT quorate.release_build($1)", index); err != nil {
+				return fmt.Errorf("end the hold of an index build: %w", err)
+			}
+			delete(held, token)
+		}
+	}
+	var token string
+	var index uint32
+	rows, _ := conn.Query(ctx, "SELECT * FROM quorate.announce_builds($1 * interval '1 ms')", a.Older.Milliseconds()) // the rows have the error
+	if _, err := pgx.ForEachRow(rows, []any{&token, &index}, func() error { held[token] = index; return nil }); err != nil {
+		return fmt.Errorf("announce index builds: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,142 @@
+package replay
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/ahead"
+	"quorate/replication/entry"
+)
+
+// This file is replay's side of package ahead. Without Config.Builder, as in a restore, and during a
+// repair, messages about builds mean nothing, and CREATE INDEX is run as any other command.
+
+// buildEffects are what a schema change says about announced builds; see quorate.build_effects.
+type buildEffects struct {
+	Tag      string          `json:"tag"`
+	Building []string        `json:"building"` // tokens of those that still ran on the leader
+	Built    json.RawMessage `json:"built"`    // the command's own
+}
+
+// unfinishedBuild ends an attempt that has met the command of a build which still runs here.
+type unfinishedBuild struct{ token string }
+
+func (*unfinishedBuild) Error() string { return "the index is still being built" }
+
+// awaitBuild waits between two attempts.
+func (s *Session) awaitBuild(ctx context.Context, token string) error {
+	defer s.beginStep()()
+	return s.cfg.Builder.Await(ctx, token)
+}
+
+// noteBuilds keeps the leader's list of builds until the batch has committed.
+func (a *applier) noteBuilds(content []byte) {
+	if a.s.cfg.Builder != nil && a.touched == nil {
+		a.s.announced = slices.Clone(content)
+	}
+}
+
+// beginBuilds acts on that list. Afterwards writing to a table may run other functions than its plan knows.
+func (s *Session) beginBuilds(ctx context.Context) error {
+	if s.announced == nil {
+		return nil
+	}
+	s.cfg.Builder.Announce(ctx, s.announced)
+	s.announced = nil
+	return s.forgetPlans(ctx)
+}
+
+// EndBuilds ends all builds ahead, between two batches. Afterwards none of their indexes refuses a row.
+func (s *Session) EndBuilds(ctx context.Context, why string) error {
+	return s.cfg.Builder.EndAll(ctx, why)
+}
+
+// adoptIndex reports whether a build ahead has taken the place of a schema change. Otherwise it
+// clears the way for the command: that must not meet the index of a build that has ended.
+func (a *applier) adoptIndex(e *buildEffects) (adopted bool, err error) {
+	b := a.s.cfg.Builder
+	if a.touched != nil || !b.HasIndexes() {
+		return false, nil
+	}
+	var built struct{ Token, Name string }
+	if e.Built != nil {
+		if err := json.Unmarshal(e.Built, &built); err != nil {
+			return false, fmt.Errorf("read the build of a schema change: %w", err)
+		}
+	}
+	state := b.State(built.Token)
+	if state == ahead.Building {
+		return false, &unfinishedBuild{built.Token}
+	}
+	if state == ahead.Complete {
+		err := a.command("schema change", func(ctx context.Context, conn *pgx.Conn, content []byte) error {
+			return conn.QueryRow(ctx, "SELECT quorate.adopt_index($1)", string(content)).Scan(&adopted)
+		}, e.Built)
+		if adopted || err != nil {
+			return adopted, err
+		}
+		a.s.cfg.Logger.Warn("the index that was built ahead differs from the leader's: replay builds it again", "index", built.Name)
+	}
+	b.GiveUp("it has ended on the leader", func(token string) bool { return token == built.Token || !slices.Contains(e.Building, token) })
+	// Only these commands follow dependencies, which an index keeps until it is dropped.
+	if strings.HasPrefix(e.Tag, "ALTER ") || strings.HasPrefix(e.Tag, "DROP ") {
+		return false, a.removeHidden("drop_hidden")
+	}
+	return false, a.removeHidden("retire_hidden")
+}
+
+// beforeTruncate ends the builds on tables that are emptied, because TRUNCATE makes every index valid.
+func (a *applier) beforeTruncate(tables []*entry.Relation) error {
+	b := a.s.cfg.Builder
+	if a.touched != nil || !b.HasIndexes() {
+		return nil
+	}
+	if err := a.settle(); err != nil {
+		return err
+	}
+	names := make([]string, len(tables))
+	for i, t := range tables {
+		names[i] = pgx.Identifier{t.Schema, t.Name}.Sanitize()
+	}
+	var tokens []string
+	err := a.s.conn.QueryRow(a.ctx, `SELECT ARRAY(SELECT right(h.indexrelid::regclass::text, 32) FROM quorate.hidden_indexes('{}') h
+		WHERE h.indrelid IN (SELECT unnest(quorate.family(to_regclass(n)::oid)) FROM unnest($1::text[]) n))`, names).Scan(&tokens)
+	if err != nil {
+		return fmt.Errorf("look for index builds on tables that are emptied: %w", err)
+	}
+	b.GiveUp("its table is emptied", func(token string) bool { return slices.Contains(tokens, token) })
+	return a.removeHidden("retire_hidden")
+}
+
+// removeHidden calls a function for the hidden indexes of the builds that were given up.
+func (a *applier) removeHidden(function string) error {
+	if err := a.settle(); err != nil {
+		return err
+	}
+	if _, err := a.s.conn.Exec(a.ctx, "SELECT quorate."+function+"($1::text[])", a.s.cfg.Builder.Kept()); err != nil {
+		return fmt.Errorf("remove the indexes of ended builds: %w", err)
+	}
+	return nil
+}
+
+// canEndBuilds reports whether a refused batch may succeed without hidden indexes. The leader may
+// have accepted a row because its own index was not ready, or its build had failed.
+func (f *fallbackState) canEndBuilds(r refusal) bool {
+	return f.hiddenIndexes && !f.withoutBuilds && (r.conflict != nil || isRefusal(r.err))
+}
+
+func (f *fallbackState) enableEndBuilds(refusal) { f.withoutBuilds = true }
+
+// withoutBuilds begins an attempt that takes that fallback.
+func (a *applier) withoutBuilds() error {
+	if !a.s.fallbacks.withoutBuilds {
+		return nil
+	}
+	a.s.cfg.Builder.GiveUp("the database has refused a batch of replay", ahead.All)
+	return a.removeHidden("retire_hidden")
+}

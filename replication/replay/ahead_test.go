@@ -1,0 +1,418 @@
+package replay
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/ahead"
+	"quorate/replication/catalog"
+)
+
+// site is a pair whose follower builds indexes ahead.
+type site struct {
+	*pair
+	s       *Session
+	builder *ahead.Builder
+	inline  int       // commands that replay has run
+	client  *pgx.Conn // runs the leader's build
+	old     *pgx.Conn // keeps that build from ending
+	ended   chan error
+}
+
+func newSite(t *testing.T) *site {
+	p, s := installed(t)
+	x := &site{pair: p, s: s, client: postgrestest.Connect(t, p.server, p.sourceDB), old: postgrestest.Connect(t, p.server, p.sourceDB)}
+	for _, conn := range []*pgx.Conn{p.source, p.target} {
+		postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelMax))
+	}
+	x.restart()
+	ddl := s.cfg.DDL
+	s.cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
+		x.inline++
+		return ddl(ctx, conn, content)
+	}
+	p.carried(s, "CREATE TYPE mood AS ENUM ('calm', 'wild')", "CREATE TABLE t (id int PRIMARY KEY, n int, word text, tags int[], span int4range, mood mood, day date)",
+		"INSERT INTO t SELECT i, i, 'w' || i, ARRAY[i % 7], int4range(i, i + 3), 'calm', date '2020-01-01' + i FROM generate_series(1, 300) i",
+		"CREATE FUNCTION gated(n int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN n; END'")
+	return x
+}
+
+// restart gives replay a new Builder, as a new process would.
+func (x *site) restart() {
+	var err error
+	x.builder, err = ahead.NewBuilder(x.t.Context(), ahead.Config{ReplayName: x.s.cfg.ApplicationName, Logger: slog.New(slog.NewTextHandler(x.t.Output(), nil)),
+		Connect: func(ctx context.Context) (*pgx.Conn, error) {
+			cfg, err := pgx.ParseConfig(x.server.DSN(x.destDB))
+			if err != nil {
+				return nil, err
+			}
+			cfg.RuntimeParams["application_name"] = "quorate index build"
+			return pgx.ConnectConfig(ctx, cfg)
+		}})
+	if err != nil {
+		x.t.Fatal(err)
+	}
+	x.s.cfg.Builder = x.builder
+	var running sync.WaitGroup
+	builder := x.builder
+	running.Go(func() { builder.Run(x.t.Context()) })
+	x.t.Cleanup(running.Wait)
+}
+
+func (x *site) eventually(what string, f func() bool) {
+	x.t.Helper()
+	for until := time.Now().Add(20 * time.Second); !f(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(until) {
+			x.t.Fatalf("not in time: %s", what)
+		}
+	}
+}
+
+func (x *site) await(conn *pgx.Conn, condition string) {
+	x.t.Helper()
+	x.eventually(condition, func() bool { return one[bool](x.t, conn, "SELECT "+condition) })
+}
+
+func (x *site) catchUp() {
+	x.t.Helper()
+	for _, tx := range x.transactions() {
+		x.apply(x.s, []Transaction{tx})
+	}
+}
+
+// announce runs a build on the leader up to its last phase, and replays its announcement, which holds nothing.
+func (x *site) announce(statement string) {
+	x.t.Helper()
+	x.start(statement)
+	x.do("SELECT quorate.release_build(index) FROM quorate.announce_builds('0')")
+	x.catchUp()
+}
+
+func (x *site) start(statement string) {
+	x.t.Helper()
+	postgrestest.Exec(x.t, x.old, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+	x.ended = make(chan error, 1)
+	go func() { _, err := x.client.Exec(x.t.Context(), statement); x.ended <- err }()
+	x.await(x.source, fmt.Sprintf(`EXISTS (SELECT FROM pg_index WHERE indisready AND NOT indisvalid) AND %d = ANY (pg_blocking_pids(%d))`, x.old.PgConn().PID(), x.client.PgConn().PID()))
+}
+
+func (x *site) awaitState(want ahead.State) {
+	x.t.Helper()
+	x.eventually("the build is "+string(want), func() bool { all := x.builder.Statuses(); return len(all) == 1 && all[0].State == want })
+}
+
+// commit lets the leader's build succeed.
+func (x *site) commit() {
+	x.t.Helper()
+	postgrestest.Exec(x.t, x.old, "COMMIT")
+	if err := <-x.ended; err != nil {
+		x.t.Fatal(err)
+	}
+}
+
+// fail cancels the leader's build.
+func (x *site) fail() {
+	x.t.Helper()
+	x.do(fmt.Sprintf("SELECT pg_cancel_backend(%d)", x.client.PgConn().PID()))
+	if err := <-x.ended; err == nil {
+		x.t.Fatal("the build was not cancelled")
+	}
+	postgrestest.Exec(x.t, x.old, "COMMIT")
+}
+
+// finish replays the leader's command, and checks whether the index was adopted.
+func (x *site) finish(adopted bool) {
+	x.t.Helper()
+	x.commit()
+	before := x.inline
+	x.catchUp()
+	if got := x.inline == before; got != adopted {
+		x.t.Errorf("the index was adopted: %v", got)
+	}
+	x.sameIndexes()
+}
+
+const (
+	validIndexes = `SELECT string_agg(pg_get_indexdef(indexrelid), E'\n' ORDER BY indexrelid::regclass::text) FROM pg_index WHERE indrelid = 't'::regclass AND indisvalid`
+	noneHidden   = "NOT EXISTS (SELECT FROM quorate.hidden_indexes('{}'))"
+	gateIsShut   = "EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 7 AND NOT granted)"
+)
+
+// settled checks that both databases have the same rows and indexes, and that nothing else is left.
+func (x *site) settled() {
+	x.t.Helper()
+	x.do("SELECT quorate.announce_builds('0')")
+	x.catchUp()
+	x.await(x.target, noneHidden)
+	x.same("t")
+	x.sameIndexes()
+}
+
+func (x *site) sameIndexes() {
+	x.t.Helper()
+	if want, got := one[string](x.t, x.source, validIndexes), one[string](x.t, x.target, validIndexes); got != want {
+		x.t.Errorf("the follower has\n%s\nwant\n%s", got, want)
+	}
+}
+
+// An adopted index is the one that the command would have made. It finds the rows that were written
+// while it was built, and a reader that is older than the build finds its own.
+func TestAheadEqualsInline(t *testing.T) {
+	x := newSite(t)
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	r := rand.New(rand.NewPCG(seed, 0))
+	pick := func(from ...string) string { return from[r.IntN(len(from))] }
+	write := func() {
+		a, b := 1+r.IntN(100), 101+r.IntN(100)
+		x.do(fmt.Sprintf(`BEGIN; CREATE TEMP TABLE was ON COMMIT DROP AS SELECT id, n FROM t WHERE id IN (%d, %d); UPDATE t SET n = -n WHERE id IN (SELECT id FROM was);
+			UPDATE t SET n = was.n, tags = ARRAY[%d] FROM was WHERE t.id IN (%[1]d, %[2]d) AND was.id <> t.id; COMMIT`, a, b, r.IntN(7)))
+		x.catchUp()
+	}
+	reader := postgrestest.Connect(t, x.server, x.destDB)
+	postgrestest.Exec(t, x.client, "SET DateStyle = 'SQL, DMY'")
+	for i, kind := range []struct{ unique, using, finds string }{
+		{"UNIQUE", "btree (n" + pick("", " DESC") + ")" + pick("", " INCLUDE (word)") + pick("", " WITH (fillfactor = 50)"), "n > 0"},
+		{pick("", "UNIQUE"), `btree (lower(word) COLLATE "C")`, `lower(word) COLLATE "C" > 'w'`},
+		{"", "hash (mood)", "mood = 'calm'"},
+		{"", "gin (tags)", "tags && '{0,1,2,3,4,5,6}'"},
+		{"", "gist (span)", "span && '[0,999)'"},
+		{"", "brin (n) WITH (pages_per_range = 1)", "n > 0"},
+	} {
+		where := pick("true", "mood = 'calm'", "day > '2020-01-03'")
+		query := fmt.Sprintf("SELECT count(*) || ' ' || sum(id * n) FROM t WHERE %s AND %s", kind.finds, where)
+		postgrestest.Exec(t, reader, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+		seen := one[string](t, reader, query)
+		x.do(fmt.Sprint("DELETE FROM t WHERE id = ", 300-i))
+		x.announce(fmt.Sprintf(`CREATE %s INDEX CONCURRENTLY "An index" ON t USING %s WHERE %s`, kind.unique, kind.using, where))
+		write()
+		x.awaitState(ahead.Complete)
+		write()
+		if got := one[string](t, x.target, validIndexes); strings.Contains(got, "quorate_ahead") {
+			t.Errorf("the index is valid before its command: %s", got)
+		}
+		x.finish(true)
+		write()
+		x.settled()
+
+		postgrestest.Exec(t, reader, "SET LOCAL enable_seqscan = off")
+		if got := one[string](t, reader, query+" AND true"); got != seen {
+			t.Errorf("%s: an old reader finds %s, and found %s before", kind.using, got, seen)
+		}
+		postgrestest.Exec(t, reader, "COMMIT", "BEGIN", "SET LOCAL enable_seqscan = off")
+		x.await(reader, `pg_snapshot_xmin(pg_current_snapshot())::xid::text::bigint > (SELECT xmin::text::bigint FROM pg_index WHERE indexrelid = '"An index"'::regclass)`)
+		postgrestest.Exec(t, reader, "COMMIT")
+		fresh := postgrestest.Connect(t, x.server, x.destDB)
+		postgrestest.Exec(t, fresh, "SET enable_seqscan = off")
+		if plan := one[string](t, fresh, "EXPLAIN (FORMAT yaml) "+query); !strings.Contains(plan, "An index") {
+			t.Errorf("%s is not used: %s", kind.using, plan)
+		}
+		if want, got := one[string](t, x.source, query), one[string](t, fresh, query); got != want {
+			t.Errorf("%s finds %s, want %s", kind.using, got, want)
+		}
+		x.do(`DROP INDEX "An index"`)
+		x.catchUp()
+	}
+}
+
+// Whatever happens to a build, the follower ends with the leader's rows and indexes.
+func TestAheadMeetsEvents(t *testing.T) {
+	x := newSite(t)
+	const plain, slow = "CREATE UNIQUE INDEX CONCURRENTLY i ON t (n)", "CREATE UNIQUE INDEX CONCURRENTLY i ON t (gated(n))"
+	shut := func() {
+		postgrestest.Exec(x.t, x.target, "SELECT pg_advisory_lock(7)")
+		x.announce(slow)
+		x.await(x.target, gateIsShut)
+	}
+	open := func() { postgrestest.Exec(x.t, x.target, "SELECT pg_advisory_unlock(7)") }
+	complete := func() {
+		x.announce(plain)
+		x.awaitState(ahead.Complete)
+	}
+	wantNone := func(which string) {
+		x.t.Helper()
+		if one[bool](x.t, x.target, "SELECT EXISTS (SELECT FROM pg_index WHERE indrelid = 't'::regclass AND NOT indisprimary AND "+which+")") {
+			x.t.Errorf("an index is left with %s", which)
+		}
+	}
+	for _, event := range []struct {
+		name string
+		run  func()
+	}{
+		{"the follower is slower", func() {
+			shut()
+			x.commit()
+			before, applied := x.inline, make(chan error)
+			batch := x.transactions()
+			go func() { applied <- x.s.Apply(t.Context(), batch) }()
+			x.eventually("replay waits", func() bool { return x.s.stepBegun.Load() != nil })
+			x.await(x.target, "NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'quorate replay' AND xact_start IS NOT NULL)")
+			open()
+			if err := <-applied; err != nil || x.inline != before {
+				x.t.Errorf("replay has run %d commands: %v", x.inline-before, err)
+			}
+			x.sameIndexes()
+		}},
+		{"another table is changed", func() {
+			complete()
+			x.do("CREATE TABLE other (id int)", "TRUNCATE other", "DROP TABLE other")
+			x.catchUp()
+			x.finish(true)
+		}},
+		{"the follower's build is cancelled", func() {
+			shut()
+			postgrestest.Exec(x.t, x.target, "SELECT pg_cancel_backend(pid) FROM pg_stat_progress_create_index WHERE datname = current_database()")
+			x.awaitState(ahead.GivenUp)
+			open()
+			x.finish(false)
+		}},
+		{"the definitions differ", func() {
+			complete()
+			postgrestest.Exec(x.t, x.target, "UPDATE pg_class SET reloptions = '{fillfactor=50}' WHERE relname LIKE 'quorate_ahead%'")
+			x.finish(false)
+		}},
+		{"the index was out of use", func() {
+			complete()
+			postgrestest.Exec(x.t, x.target, "SELECT quorate.retire_hidden('{}')")
+			x.finish(false)
+		}},
+		{"the sidecar restarts", func() {
+			complete()
+			x.restart()
+			wantNone("indisready")
+			x.finish(false)
+		}},
+		{"a term begins", func() {
+			complete()
+			reader := postgrestest.Connect(x.t, x.server, x.destDB)
+			postgrestest.Exec(x.t, reader, "BEGIN", "SELECT FROM t")
+			if err := x.s.EndBuilds(t.Context(), "a new term has begun"); err != nil {
+				x.t.Fatal(err)
+			}
+			wantNone("indisready")
+			x.finish(false)
+			postgrestest.Exec(x.t, reader, "COMMIT")
+		}},
+		{"the leader takes a row that the index forbids", func() {
+			complete()
+			x.fail()
+			x.do("UPDATE pg_index SET indisready = false WHERE indexrelid = 'i'::regclass", "INSERT INTO t (id, n) VALUES (999, 1)")
+			x.catchUp()
+			x.awaitState(ahead.GivenUp)
+			x.do("DELETE FROM t WHERE id = 999")
+		}},
+		{"a column gets another type", func() {
+			complete()
+			x.fail()
+			x.do("DROP INDEX i", "ALTER TABLE t ALTER n TYPE bigint USING n + 0", "ALTER TABLE t ALTER n TYPE int USING n + 0")
+			x.catchUp()
+			wantNone("true")
+		}},
+		{"the table is emptied", func() {
+			complete()
+			x.fail()
+			x.do("TRUNCATE t", "INSERT INTO t (id, n) VALUES (1, 1)")
+			x.catchUp()
+			wantNone("indisvalid")
+		}},
+		{"replay needs the table", func() {
+			shut()
+			x.fail()
+			before := x.s.Stats().Terminated
+			x.s.cfg.Commands = map[string]func(context.Context, *pgx.Conn, []byte) error{"lock": func(ctx context.Context, conn *pgx.Conn, _ []byte) error {
+				_, err := conn.Exec(ctx, "LOCK TABLE public.t IN SHARE MODE")
+				return err
+			}}
+			x.do(`SELECT quorate.send('quorate.ddl.lock', '{"a": 1}')`)
+			x.catchUp()
+			open()
+			if x.s.Stats().Terminated != before {
+				x.t.Error("the build did not give way")
+			}
+		}},
+		{"an event trigger would fire", func() {
+			x.do("CREATE FUNCTION noop() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
+			x.catchUp()
+			postgrestest.Exec(x.t, x.target, "CREATE EVENT TRIGGER loud ON ddl_command_end EXECUTE FUNCTION noop()", "ALTER EVENT TRIGGER loud ENABLE ALWAYS")
+			x.announce(plain)
+			x.awaitState(ahead.GivenUp)
+			x.finish(false)
+		}},
+	} {
+		t.Log(event.name)
+		event.run()
+		x.do("DROP INDEX IF EXISTS i", "DELETE FROM quorate.index_build")
+		x.settled()
+	}
+}
+
+// The functions of a hidden index run as the table's owner, in the build and in replay. The build has
+// the client's memory.
+func TestAheadRunsAsOwner(t *testing.T) {
+	x := newSite(t)
+	owner := "owner_" + x.sourceDB
+	postgrestest.Exec(t, postgrestest.Connect(t, x.server, "postgres"), "CREATE ROLE "+owner)
+	x.do(`CREATE FUNCTION humble(n int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
+			IF current_database() LIKE 'dest%' AND current_user NOT LIKE 'owner%' THEN RAISE 'runs as %', current_user; END IF;
+			IF current_setting('application_name') = 'quorate index build' AND current_setting('maintenance_work_mem') <> '7MB' THEN RAISE 'other settings'; END IF;
+			RETURN n;
+		END $$`, "ALTER TABLE t OWNER TO "+owner, "CREATE TYPE pair AS (a int, b int)", "INSERT INTO t (id) VALUES (1001)")
+	x.catchUp()
+	postgrestest.Exec(t, x.client, "SET maintenance_work_mem = '7MB'")
+	x.announce("CREATE INDEX CONCURRENTLY i ON t (humble(n))")
+	x.awaitState(ahead.Complete)
+	x.do("INSERT INTO t (id) VALUES (1002)")
+	x.catchUp()
+	x.finish(true)
+	x.settled()
+
+	x.announce("CREATE INDEX CONCURRENTLY j ON t (n) WHERE ROW(id, n)::pair > '(1,1)'::pair")
+	x.awaitState(ahead.GivenUp)
+	x.finish(false)
+	x.settled()
+}
+
+// The leader's command waits for the followers while writers go on, for a bounded time.
+func TestAheadHoldsCommand(t *testing.T) {
+	x := newSite(t)
+	held := fmt.Sprintf("EXISTS (SELECT FROM pg_stat_activity WHERE pid = %d AND wait_event = 'PgSleep')", x.client.PgConn().PID())
+	var awaited atomic.Bool
+	awaited.Store(true)
+	announcer := ahead.Announcer{Every: 10 * time.Millisecond, Leads: func() bool { return true }, Awaited: func(string) bool { return awaited.Load() },
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, x.server.DSN(x.sourceDB)) }}
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := announcer.Run(t.Context()); err != nil && t.Context().Err() == nil {
+			t.Error(err)
+		}
+	})
+	t.Cleanup(running.Wait)
+
+	x.start("CREATE INDEX CONCURRENTLY i ON t (n)")
+	x.await(x.source, "EXISTS (SELECT FROM quorate.running_build WHERE index IS NOT NULL AND started < now() - interval '1 s')")
+	postgrestest.Exec(t, x.old, "COMMIT")
+	x.await(x.source, held)
+	x.do("UPDATE t SET n = 0 WHERE id = 1")
+	awaited.Store(false)
+	if err := <-x.ended; err != nil {
+		t.Fatal(err)
+	}
+	x.settled()
+
+	// The hold is bounded although nobody ends it.
+	awaited.Store(true)
+	x.start("CREATE INDEX CONCURRENTLY j ON t (word)")
+	x.await(x.source, "EXISTS (SELECT FROM quorate.running_build WHERE index = 'j'::regclass)")
+	x.commit()
+	x.settled()
+}

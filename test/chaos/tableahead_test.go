@@ -1,0 +1,41 @@
+package chaos
+
+// mutantsOfBuildsAhead are the safeguards of building indexes beside replay.
+var mutantsOfBuildsAhead = []mutant{
+	{
+		name:   "a cancelled build counts as complete",
+		breaks: "replay adopts an index that was never validated",
+		edits:  []edit{{"replication/ahead/build.go", "ok && pg.Code == builtCode {", "ok && (ON || pg.Code == builtCode) {"}},
+		tests:  []string{"replication/replay TestAheadMeetsEvents"},
+	},
+	{
+		name:   "a hidden index outlives a promotion",
+		breaks: "the unique index of a build that the old leader never finished refuses rows of the new one",
+		edits:  []edit{{"replication/ahead/remove.go", "\tif !b.HasIndexes() {\n", "\tif ON || !b.HasIndexes() {\n"}},
+		tests:  []string{"replication/replay TestAheadMeetsEvents"},
+	},
+	{
+		name:   "a build does not give way",
+		breaks: "replay waits for the lock of a build that the leader has given up",
+		edits:  []edit{{"replication/ahead/build.go", "\t\tcase s.blocksReplay:\n", "\t\tcase s.blocksReplay && !ON:\n"}},
+		tests:  []string{"replication/replay TestAheadMeetsEvents"},
+	},
+	{
+		name:   "replay does not wait for a build",
+		breaks: "a follower that is slower than the leader throws its build away",
+		edits:  []edit{{"replication/replay/ahead.go", "\tif state == ahead.Building {\n", "\tif state == ahead.Building && !ON {\n"}},
+		tests:  []string{"replication/replay TestAheadMeetsEvents"},
+	},
+	{
+		name:   "a schema change meets a hidden index",
+		breaks: "a rewrite of a table makes the index of a failed build valid",
+		edits:  []edit{{"replication/replay/ahead.go", "\tif strings.HasPrefix(e.Tag, \"ALTER \") ||", "\tif ON {\n\t\treturn false, nil\n\t}\n\tif strings.HasPrefix(e.Tag, \"ALTER \") ||"}},
+		tests:  []string{"replication/replay TestAheadMeetsEvents"},
+	},
+	{
+		name:   "plans outlive an announcement",
+		breaks: "replay runs the functions of a hidden index as a superuser",
+		edits:  []edit{{"replication/replay/ahead.go", "\treturn s.forgetPlans(ctx)\n", "\tif ON {\n\t\treturn nil\n\t}\n\treturn s.forgetPlans(ctx)\n"}},
+		tests:  []string{"replication/replay TestAheadRunsAsOwner"},
+	},
+}
