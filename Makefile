@@ -193,8 +193,8 @@ bench-failover: setup build ## failover, transfer and repair times
 	go run ./test/bench -only '^(failover|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
 
 # How fast a follower applies a backlog, beside native logical replication.
-bench-replay: setup build ## replay beside native logical replication
-	go run ./test/bench -only '^replay$$'
+bench-replay: setup build ## replay beside native logical replication; migrations beside a physical standby
+	go run ./test/bench -only '^(replay|migration)$$'
 
 # Backups and restores of 1 GB and 10 GB beside pgBackRest; an hour, and 50 GB of disk. SHORT=1: small ones, in four minutes.
 # Other sizes: BENCH='-backup-scales 67 -backup-transactions 200000'.

@@ -81,7 +81,12 @@ func (c *quorateCluster) writeBulk(ctx context.Context, after int) error {
 }
 
 // commitsDuring returns how long each of a client's commits took while work ran; at least one.
-func commitsDuring(ctx context.Context, dsn string, work func() error) (took []time.Duration, err error) {
+func commitsDuring(ctx context.Context, dsn string, work func() error) ([]time.Duration, error) {
+	return commitsEvery(ctx, dsn, 5*time.Millisecond, work)
+}
+
+// commitsEvery is commitsDuring with a given pause between two commits.
+func commitsEvery(ctx context.Context, dsn string, pause time.Duration, work func() error) (took []time.Duration, err error) {
 	conn, err := pgx.Connect(ctx, dsn)
 	if err != nil {
 		return nil, err
@@ -96,7 +101,7 @@ func commitsDuring(ctx context.Context, dsn string, work func() error) (took []t
 		begun := time.Now()
 		_, err = conn.Exec(ctx, smallCommit)
 		took = append(took, time.Since(begun))
-		sleep(ctx, 5*time.Millisecond)
+		sleep(ctx, pause)
 	}
 	return took, errors.Join(err, <-worked)
 }
