@@ -137,6 +137,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 			return fmt.Errorf("keep %s to what it has reached on the leader: %w", d.Tag, err)
 		}
 	}
+	if d.Tag == "CREATE INDEX" && len(d.Objects) > 0 {
+		if _, err := db.Exec(ctx, "SELECT quorate.drop_interrupted($1)", d.Objects[0].Identity); err != nil {
+			return fmt.Errorf("drop what an interrupted build has left of index %s: %w", d.Objects[0].Identity, err)
+		}
+	}
 	if d.Validated != nil {
 		if _, err := db.Exec(ctx, "SELECT quorate.replay_validated($1)", string(d.Validated)); err != nil {
 			return fmt.Errorf("mark the constraints that the leader has validated: %w", err)

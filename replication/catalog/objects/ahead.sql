@@ -147,8 +147,9 @@ BEGIN
     ELSIF EXISTS (SELECT FROM pg_event_trigger e JOIN pg_proc p ON p.oid = e.evtfoid
                    WHERE e.evtenabled IN ('A', 'R') AND p.pronamespace <> 'quorate_fence'::regnamespace AND e.evtname <> '~quorate_number_types') THEN
         RETURN 'an event trigger of the application is ENABLE ALWAYS or ENABLE REPLICA';
-    ELSIF EXISTS (SELECT FROM pg_class t JOIN pg_class c ON c.relnamespace = t.relnamespace WHERE t.oid = to_regclass(build->'shape'->>'table') AND c.relname = (build->>'name')::name) THEN
-        RETURN 'its name is taken';
+    ELSIF EXISTS (SELECT FROM pg_class t JOIN pg_namespace n ON n.oid = t.relnamespace JOIN quorate.shard s ON s.apart AND n.nspname = ANY (s.schemas)
+                   WHERE t.oid = to_regclass(build->'shape'->>'table')) THEN
+        RETURN 'its table has moved to a shard with a log of its own'; -- which this region may lead
     ELSIF (build->'computed')::boolean AND path ~* ',.*pg_catalog' THEN
         RETURN 'its search_path has other schemas before pg_catalog';
     ELSIF EXISTS (SELECT FROM jsonb_array_elements_text(build->'constants') n WHERE NOT EXISTS (
@@ -162,10 +163,11 @@ BEGIN
             RAISE LOG 'the index is built without % = %: %', item.key, item.value, SQLERRM; -- as in quorate.replay
         END;
     END LOOP;
-    -- After deadlock_timeout autovacuum gives way.
+    -- After deadlock_timeout autovacuum gives way. The build ends when the sidecar is gone.
     PERFORM set_config('default_tablespace', build->'shape'->>'tablespace', false), set_config('quorate.bookkeeping', 'on', false), set_config('quorate.ahead', 'on', false),
             set_config('session_replication_role', 'replica', false), set_config('synchronous_commit', 'local', false), set_config('deadlock_timeout', '100ms', false),
-            set_config('lock_timeout', '0', false), set_config('search_path', concat_ws(', ', 'pg_catalog', nullif(btrim(path), '')), false);
+            set_config('lock_timeout', '0', false), set_config('client_connection_check_interval', '500ms', false),
+            set_config('search_path', concat_ws(', ', 'pg_catalog', nullif(btrim(path), '')), false);
     RETURN NULL;
 END $$;
 
@@ -177,6 +179,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping =
 DECLARE
     relation CONSTANT regclass := to_regclass(built->'shape'->>'table');
     hidden   regclass;
+    wanted   text;
     silenced jsonb;
 BEGIN
     IF relation IS NULL THEN
@@ -188,6 +191,11 @@ BEGIN
     IF hidden IS NULL OR quorate.index_shape(hidden) <> built->'shape' THEN
         RETURN false;
     END IF;
+    SELECT format('%s.%I', c.relnamespace::regnamespace, built->>'name') INTO wanted FROM pg_class c WHERE c.oid = relation;
+    PERFORM quorate.drop_interrupted(wanted);
+    IF to_regclass(wanted) IS NOT NULL THEN
+        RETURN false;
+    END IF;
     silenced := quorate.silence_event_triggers();
     EXECUTE format('ALTER INDEX %s RENAME TO %I', hidden, built->>'name');
     UPDATE pg_index i SET indisvalid = true, indcheckxmin = true WHERE i.indexrelid = hidden;
@@ -197,12 +205,14 @@ BEGIN
 END $$;
 
 -- retire_hidden takes hidden indexes out of use for good, without waiting for a reader: nothing
--- opens an index that is not live, and no command makes it live again.
+-- opens an index that is not live, and no command makes it live again. The lock, which drop_hidden takes
+-- too, keeps replay and the sidecar's tidying from writing the same rows of the catalogs at once.
 CREATE OR REPLACE FUNCTION quorate.retire_hidden(kept text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     item record;
 BEGIN
+    LOCK TABLE quorate.running_build IN SHARE UPDATE EXCLUSIVE MODE;
     FOR item IN SELECT h.indexrelid, h.indrelid FROM quorate.hidden_indexes(kept) h WHERE h.indislive LOOP
         UPDATE pg_index i SET indisvalid = false, indisready = false, indislive = false WHERE i.indexrelid = item.indexrelid;
         UPDATE pg_class c SET relhasindex = true WHERE c.oid = item.indrelid; -- makes sessions list the indexes again
@@ -211,16 +221,10 @@ END $$;
 
 -- drop_hidden drops hidden indexes, which locks their tables.
 CREATE OR REPLACE FUNCTION quorate.drop_hidden(kept text[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
-DECLARE
-    names    CONSTANT text := (SELECT string_agg(h.indexrelid::regclass::text, ', ') FROM quorate.hidden_indexes(kept) h);
-    silenced jsonb;
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF names IS NOT NULL THEN
-        silenced := quorate.silence_event_triggers();
-        EXECUTE 'DROP INDEX IF EXISTS ' || names;
-        PERFORM quorate.wake_event_triggers(silenced), set_config('quorate.dropped', '', true), set_config('quorate.dropped_names', '', true);
-    END IF;
+    LOCK TABLE quorate.running_build IN SHARE UPDATE EXCLUSIVE MODE;
+    PERFORM quorate.drop_here(h.indexrelid) FROM quorate.hidden_indexes(kept) h;
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.index_shape(oid), quorate.note_build(), quorate.running_builds(), quorate.announce_builds(interval), quorate.release_build(oid), quorate.hold_build(),

@@ -134,4 +134,23 @@ BEGIN
     EXECUTE format('DROP INDEX %s', index);
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.drop_invalid_index(regclass), quorate.index_ends(text), quorate.as_elsewhere(text, text), quorate.about_invalid_index(text), quorate.failed_build(), quorate.mended_indexes(), quorate.keep_indexes() FROM PUBLIC;
+-- drop_here drops an index in this region alone, and no event trigger learns of it.
+CREATE OR REPLACE FUNCTION quorate.drop_here(index regclass) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
+DECLARE
+    silenced CONSTANT jsonb := quorate.silence_event_triggers();
+BEGIN
+    EXECUTE format('DROP INDEX %s', index);
+    PERFORM quorate.wake_event_triggers(silenced), set_config('quorate.dropped', '', true), set_config('quorate.dropped_names', '', true);
+END $$;
+
+-- drop_interrupted frees the name of an index that the leader has created. A former leader may have
+-- an invalid index of that name, from a build that was interrupted and is now repeated.
+CREATE OR REPLACE FUNCTION quorate.drop_interrupted(name text) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM quorate.drop_here(c.oid) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+      WHERE i.indexrelid = to_regclass(name) AND NOT i.indisvalid AND c.relkind = 'i' AND NOT c.relispartition;
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.drop_here(regclass), quorate.drop_interrupted(text), quorate.drop_invalid_index(regclass), quorate.index_ends(text), quorate.as_elsewhere(text, text), quorate.about_invalid_index(text), quorate.failed_build(), quorate.mended_indexes(), quorate.keep_indexes() FROM PUBLIC;
