@@ -24,8 +24,8 @@ const (
 var ErrRemnants = errors.New("the database takes writes, but still has objects of Quorate")
 
 // Remove is the part of Uninstall that concerns this database alone. It takes no lock on a table of the
-// application that stops readers or writers, unless the table uses an object of schema quorate. It can
-// be repeated after any interruption.
+// application that stops readers or writers, unless the table uses an object of schema quorate or has
+// the index of an unfinished build ahead. It can be repeated after any interruption.
 func Remove(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 	if err := disarm(ctx, conn, o); err != nil {
 		return err
@@ -49,8 +49,16 @@ func disarm(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 		if _, err := tx.Exec(ctx, letAllPass); err != nil {
 			return fmt.Errorf("open the fence for good: %w", err)
 		}
+		if _, err := tx.Exec(ctx, forHiddenIndexes("retire_hidden")); err != nil {
+			return fmt.Errorf("take the indexes of unfinished builds out of use: %w", err)
+		}
 		return nil
 	})
+}
+
+// forHiddenIndexes calls a function of ahead.sql, if the database has it, for the indexes that a stopped sidecar was building.
+func forHiddenIndexes(function string) string {
+	return fmt.Sprintf("DO $$ BEGIN IF to_regprocedure('quorate.%s(text[])') IS NOT NULL THEN PERFORM quorate.%[1]s('{}'); END IF; END $$", function)
 }
 
 // letAllPass removes the wrappers of built-in functions, and empties the functions behind all fences.
@@ -173,12 +181,12 @@ func awaitFormerWriters(ctx context.Context, conn *pgx.Conn) error {
 func dropSchemas(ctx context.Context, conn *pgx.Conn) error {
 	return persist(ctx, func() (string, error) {
 		err := bookkeeping(ctx, conn, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL deadlock_timeout = 50; DROP SCHEMA IF EXISTS quorate_fence, %s, quorate CASCADE;
-				DROP FUNCTION IF EXISTS pg_catalog.quorate_number_types()`, removeLock.Milliseconds(), SlotSchema))
+			_, err := tx.Exec(ctx, fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL deadlock_timeout = 50; %s; DROP SCHEMA IF EXISTS quorate_fence, %s, quorate CASCADE;
+				DROP FUNCTION IF EXISTS pg_catalog.quorate_number_types()`, removeLock.Milliseconds(), forHiddenIndexes("drop_hidden"), SlotSchema))
 			return err
 		})
 		if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "55P03" || pg.Code == "40P01") {
-			return "a transaction that uses schema quorate does not end", nil
+			return "a transaction that uses schema quorate, or a table with an index quorate_ahead_…, does not end", nil
 		}
 		if err != nil {
 			return "", fmt.Errorf("drop the schemas: %w", err)
