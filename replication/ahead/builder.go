@@ -198,7 +198,7 @@ func (b *Builder) giveUp(x *build, why string) {
 	b.markGivenUp(x)
 }
 
-// markGivenUp does both in one step, so that whoever sees either the count or the state sees the other.
+// markGivenUp does both in one step, so that a caller who sees either the count or the state sees the other.
 func (b *Builder) markGivenUp(x *build) {
 	x.update(func(s *Status) {
 		if s.State != GivenUp {

@@ -39,7 +39,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 		Ballot: st.Ballot, Base: st.Base, Chosen: st.Chosen, Applied: s.role.applied, Incarnation: s.database.Incarnation(), Void: st.Void,
 		Durable: s.role.durable, FeedNext: known.FeedNext, LogBytes: uint64(s.disk.Bytes()), Discarded: known.Discarded,
 		LogLevel: known.LogLevel, LogLevelMax: catalog.LevelMax,
-		Lag: s.view.chosenAt.lag(s.role.applied, s.view.learned, time.Now()), Decoding: s.set.decoding(), Unfit: known.Unfit,
+		Lag: s.view.chosenAt.lag(s.role.applied, s.view.learned, time.Now()), Decoding: s.set.decoding(), Unfit: known.Unfit, IndexBuilds: known.IndexBuilds,
 	}
 	r.StandsStill = s.session != nil && s.session.replay.StandsStill()
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
