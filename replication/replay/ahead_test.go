@@ -340,6 +340,28 @@ func TestAheadMeetsEvents(t *testing.T) {
 				x.t.Error("the build did not give way")
 			}
 		}},
+		{"this region has led an interrupted build", func() {
+			interrupted := func() {
+				postgrestest.Exec(x.t, x.target, "BEGIN", "SET LOCAL quorate.bookkeeping = on", "CREATE INDEX i ON t (word)",
+					"UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'i'::regclass", "COMMIT")
+			}
+			interrupted()
+			complete()
+			x.finish(true)
+			x.do("DROP INDEX i")
+			x.catchUp()
+			interrupted()
+			x.do("CREATE INDEX IF NOT EXISTS i ON t (n)")
+			x.catchUp()
+			x.sameIndexes()
+		}},
+		{"the table's shard has moved", func() {
+			postgrestest.Exec(x.t, x.target, "SET application_name = 'quorate test'", "INSERT INTO quorate.shard VALUES ('eu', 2, '{public}', 'r2', true, 1, 0)")
+			x.announce(plain)
+			x.awaitState(ahead.GivenUp)
+			postgrestest.Exec(x.t, x.target, "DELETE FROM quorate.shard")
+			x.finish(false)
+		}},
 		{"an event trigger would fire", func() {
 			x.do("CREATE FUNCTION noop() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
 			x.catchUp()
@@ -380,6 +402,17 @@ func TestAheadRunsAsOwner(t *testing.T) {
 	x.awaitState(ahead.GivenUp)
 	x.finish(false)
 	x.settled()
+
+	// A database that leaves the cluster keeps no hidden index.
+	x.announce("CREATE UNIQUE INDEX CONCURRENTLY k ON t (n)")
+	x.awaitState(ahead.Complete)
+	if err := catalog.Remove(t.Context(), x.target, catalog.UninstallOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if one[bool](t, x.target, "SELECT EXISTS (SELECT FROM pg_class WHERE relname LIKE 'quorate_ahead%')") {
+		t.Error("a hidden index has outlasted the removal of Quorate")
+	}
+	x.fail()
 }
 
 // The leader's command waits for the followers while writers go on, for a bounded time.
