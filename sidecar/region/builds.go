@@ -50,7 +50,7 @@ func (c *connection) announceBuilds(ctx context.Context) error {
 			return nil
 		case <-time.After(announceEvery):
 		}
-		if err != nil && pgsession.RedactError(err).Error() != logged {
+		if err != nil && announcer.Leads() && pgsession.RedactError(err).Error() != logged {
 			logged = pgsession.RedactError(err).Error()
 			c.log.Warn("cannot announce index builds, retrying", "err", logged)
 		}
