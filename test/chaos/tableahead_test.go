@@ -38,4 +38,28 @@ var mutantsOfBuildsAhead = []mutant{
 		edits:  []edit{{"replication/replay/ahead.go", "\treturn s.forgetPlans(ctx)\n", "\tif ON {\n\t\treturn nil\n\t}\n\treturn s.forgetPlans(ctx)\n"}},
 		tests:  []string{"replication/replay TestAheadRunsAsOwner"},
 	},
+	{
+		name:    "old readers use an adopted index",
+		breaks:  "a reader that is older than the build misses rows",
+		objects: []edit{{"ahead", "indisvalid = true, indcheckxmin = true", "indisvalid = true"}},
+		tests:   []string{"replication/replay TestAheadEqualsInline"},
+	},
+	{
+		name:    "definitions are not compared",
+		breaks:  "replay adopts another index than the leader has",
+		objects: []edit{{"ahead", " OR quorate.index_shape(hidden) <> built->'shape'", ""}},
+		tests:   []string{"replication/replay TestAheadMeetsEvents"},
+	},
+	{
+		name:    "a retired index is adopted",
+		breaks:  "replay adopts an index that has missed rows",
+		objects: []edit{{"ahead", " AND i.indislive AND i.indisready AND NOT i.indisvalid;", ";"}},
+		tests:   []string{"replication/replay TestAheadMeetsEvents"},
+	},
+	{
+		name:    "a child's constraint is left out",
+		breaks:  "the constraint of a partition stays invalid in followers",
+		objects: []edit{{"validation", "quorate.family(tables) f", "unnest(tables) f"}},
+		tests:   []string{"replication/replay TestValidationIsNotRepeated"},
+	},
 }
