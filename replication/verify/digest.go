@@ -101,15 +101,26 @@ func digest(ctx context.Context, conn *pgx.Conn, p *Part) (count int64, sum stri
 
 // each returns the rows of a part's range, or the objects of the schema, by key.
 func each(ctx context.Context, conn *pgx.Conn, p *Part) ([]Row, error) {
-	if p.Kind != Objects {
-		row, err := rowDigest(ctx, conn, p.Table)
-		if err != nil {
-			return nil, err
-		}
-		return read[Row](ctx, conn, p.Table, fmt.Sprintf("SELECT ARRAY[%s]::text[] AS key, %s::text AS digest FROM %s t WHERE %s ORDER BY %s",
-			p.Table.keyTexts(), row, p.Table.from(), p.bounds(), p.Table.keyColumns()))
+	if p.Kind == Objects {
+		return objects(ctx, conn, p.Names, false)
 	}
-	rows, err := conn.Query(ctx, schemaQuery)
+	return keyed(ctx, conn, p, "ALL")
+}
+
+// keyed returns the first rows of a part's range by key. limit is the argument of LIMIT.
+func keyed(ctx context.Context, conn *pgx.Conn, p *Part, limit string) ([]Row, error) {
+	row, err := rowDigest(ctx, conn, p.Table)
+	if err != nil {
+		return nil, err
+	}
+	return read[Row](ctx, conn, p.Table, fmt.Sprintf("SELECT ARRAY[%s]::text[] AS key, %s::text AS digest FROM %s t WHERE %s ORDER BY %s LIMIT %s",
+		p.Table.keyTexts(), row, p.Table.from(), p.bounds(), p.Table.keyColumns(), limit))
+}
+
+// objects returns the objects of the schema. schema.sql describes the arguments.
+func objects(ctx context.Context, conn *pgx.Conn, names []string, loosely bool) ([]Row, error) {
+	// Without a prepared statement the planner knows the names, and skips the other definitions.
+	rows, err := conn.Query(ctx, schemaQuery, pgx.QueryExecModeDescribeExec, names, loosely)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,10 @@
 //   - A part is bounded in rows, and so is the time for which writers wait for it.
 //   - Only a part of kind Repair changes rows: those of its range become the leader's.
 //
+// A Reader computes the same digests at no particular slot, outside the log and without keeping
+// anybody waiting. What two Readers see may differ by the commits between them, so that it proves
+// no difference.
+//
 // Ranges are those of the primary key, in the order of its index. Where two regions
 // sort text differently, a row may fall into another range and is then told as a
 // difference, which it is: queries there give other results.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/jackc/pgx/v5"
 )
 
 // Large objects are compared as two tables: the list with their owners, privileges and comments,
@@ -16,9 +18,9 @@ var (
 var errLargeObjectList = errors.New("only the contents of large objects can be repaired, not their existence, owners or privileges: seed the region again")
 
 // largeObjects returns these tables, if they belong to the shard and there is a large object.
-func (l *Leader) largeObjects(ctx context.Context, shard string) ([]Table, error) {
+func largeObjects(ctx context.Context, conn *pgx.Conn, shard string) ([]Table, error) {
 	var compared bool
-	err := l.conn.QueryRow(ctx, `SELECT $1 IN ('', quorate.shard()) AND l.level >= 6 AND EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata) FROM quorate.level l`, shard).Scan(&compared)
+	err := conn.QueryRow(ctx, `SELECT $1 IN ('', quorate.shard()) AND l.level >= 6 AND EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata) FROM quorate.level l`, shard).Scan(&compared)
 	if err != nil {
 		return nil, fmt.Errorf("look for large objects: %w", err)
 	}

@@ -25,6 +25,9 @@ const (
 	// Locking a busy table is retried; writers queue during each attempt.
 	lockTimeout = 2 * time.Second
 	lockTries   = 10
+	// The same for a Leader that nobody has asked for, and how long one of its statements may take.
+	briefLockTimeout = 100 * time.Millisecond
+	briefStatement   = 2 * time.Second
 )
 
 // SkippedError: one table could not be read. The others can be compared all the same.
@@ -39,6 +42,8 @@ type Leader struct {
 	conn   *pgx.Conn
 	run    string
 	number int
+
+	lockTimeout time.Duration
 }
 
 // NewLeader prepares a run over conn, a superuser's connection that only the Leader may
@@ -47,7 +52,14 @@ func NewLeader(ctx context.Context, conn *pgx.Conn, run string) (*Leader, error)
 	if _, err := conn.PgConn().Exec(ctx, "SET default_transaction_read_only = off; SET search_path = pg_catalog").ReadAll(); err != nil {
 		return nil, err
 	}
-	return &Leader{conn: conn, run: run}, nil
+	return &Leader{conn: conn, run: run, lockTimeout: lockTimeout}, nil
+}
+
+// BeBrief makes the Leader give up rather than keep writers waiting for long.
+func (l *Leader) BeBrief(ctx context.Context) error {
+	l.lockTimeout = briefLockTimeout
+	_, err := l.conn.Exec(ctx, fmt.Sprintf("SET statement_timeout = %d", briefStatement.Milliseconds()))
+	return err
 }
 
 // Sent returns the number of the last part.
@@ -57,7 +69,50 @@ func (l *Leader) Sent() int { return l.number }
 // views; shard is empty for all shards. Partitions belong to their root, unless these have
 // rows in several shards.
 func (l *Leader) Tables(ctx context.Context, shard string) ([]Table, error) {
-	rows, err := l.conn.Query(ctx, `
+	return allTables(ctx, l.conn, shard)
+}
+
+func allTables(ctx context.Context, conn *pgx.Conn, shard string) ([]Table, error) {
+	tables, err := listTables(ctx, conn, shard, Table{})
+	if err != nil {
+		return nil, err
+	}
+	large, err := largeObjects(ctx, conn, shard)
+	return append(tables, large...), err
+}
+
+// Find returns the table of a part from another region, if it belongs to the shard.
+func (l *Leader) Find(ctx context.Context, shard string, p *Part) (*Table, error) {
+	return find(ctx, l.conn, shard, p)
+}
+
+// find returns this database's description of a part's table, which must be equal to the part's. Statements
+// are made from a description, and a call, unlike the log, is not signed.
+func find(ctx context.Context, conn *pgx.Conn, shard string, p *Part) (*Table, error) {
+	named := p.Table
+	if named == nil || named.Name == "" {
+		return nil, errors.New("a part to be compared names no table")
+	}
+	for _, bound := range [][]string{p.After, p.Through} {
+		if bound != nil && len(bound) != len(named.Key) {
+			return nil, fmt.Errorf("the range of a part does not fit the key of %s", named)
+		}
+	}
+	tables, err := listTables(ctx, conn, shard, *named)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range append(tables, largeObjectList, largeObjectPages) {
+		if t.Equal(named) {
+			return &t, nil
+		}
+	}
+	return nil, fmt.Errorf("there is no table %s with that primary key", named)
+}
+
+// listTables leaves out large objects. If named has a name, it lists that table at most.
+func listTables(ctx context.Context, conn *pgx.Conn, shard string, named Table) ([]Table, error) {
+	rows, err := conn.Query(ctx, `
 		SELECT n.nspname::text, c.relname::text, c.relkind = 'r', c.relkind <> 'm',
 		       ARRAY(SELECT a.attname::text FROM unnest(i.indkey::int2[]) WITH ORDINALITY k(n, o) JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = k.n ORDER BY k.o),
 		       ARRAY(SELECT pg_catalog.format_type(a.atttypid, -1) FROM unnest(i.indkey::int2[]) WITH ORDINALITY k(n, o) JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = k.n ORDER BY k.o)
@@ -66,7 +121,8 @@ func (l *Leader) Tables(ctx context.Context, shard string) ([]Table, error) {
 		 WHERE c.relkind IN ('r', 'p', 'm') AND CASE WHEN c.oid IN (SELECT p.relation FROM quorate.spanning p) THEN c.relkind = 'r' ELSE NOT c.relispartition END AND c.relpersistence = 'p' AND c.relispopulated
 		   AND n.nspname NOT LIKE 'pg\_%' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence')
 		   AND ($1 = '' OR quorate.log_of(quorate.shard_of(c.oid::regclass)) = $1)
-		 ORDER BY 1, 2`, shard)
+		   AND ($3::name = '' OR n.nspname = $2::name AND c.relname = $3::name)
+		 ORDER BY 1, 2`, pgx.QueryExecModeDescribeExec, shard, named.Schema, named.Name)
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
@@ -77,8 +133,7 @@ func (l *Leader) Tables(ctx context.Context, shard string) ([]Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
-	large, err := l.largeObjects(ctx, shard)
-	return append(tables, large...), err
+	return tables, nil
 }
 
 // Rows sends the digest of the next rows of a table after a key, and returns the part.
@@ -98,7 +153,7 @@ func (l *Leader) rows(ctx context.Context, p *Part, rowsMax int, end []string) (
 	return p, l.send(ctx, p, func() error {
 		var err error
 		if len(p.Table.Key) > 0 {
-			if p.Through, err = l.through(ctx, p, rowsMax, end); err != nil {
+			if p.Through, err = through(ctx, l.conn, p, rowsMax, end); err != nil {
 				return err
 			}
 		}
@@ -114,10 +169,10 @@ func (l *Leader) rows(ctx context.Context, p *Part, rowsMax int, end []string) (
 }
 
 // through determines the last key of a part.
-func (l *Leader) through(ctx context.Context, p *Part, rowsMax int, end []string) ([]string, error) {
+func through(ctx context.Context, conn *pgx.Conn, p *Part, rowsMax int, end []string) ([]string, error) {
 	within := *p
 	within.Through = end
-	last, err := read[Row](ctx, l.conn, p.Table, fmt.Sprintf("SELECT ARRAY[%s] AS key FROM %s t WHERE %s ORDER BY %s OFFSET %d LIMIT 1",
+	last, err := read[Row](ctx, conn, p.Table, fmt.Sprintf("SELECT ARRAY[%s] AS key FROM %s t WHERE %s ORDER BY %s OFFSET %d LIMIT 1",
 		p.Table.keyTexts(), p.Table.from(), within.bounds(), p.Table.keyColumns(), rowsMax-1))
 	if err != nil || len(last) == 0 {
 		return end, err
@@ -152,9 +207,9 @@ func (l *Leader) values(ctx context.Context, p *Part) error {
 	return nil
 }
 
-// Schema sends the digests of all definitions.
-func (l *Leader) Schema(ctx context.Context) (*Part, error) {
-	p := &Part{Kind: Objects, Server: major(l.conn)}
+// Schema sends the digests of the definitions with these names, or of all.
+func (l *Leader) Schema(ctx context.Context, names ...string) (*Part, error) {
+	p := &Part{Kind: Objects, Server: major(l.conn), Names: names}
 	return p, l.send(ctx, p, func() (err error) {
 		p.Each, err = each(ctx, l.conn, p)
 		return err
@@ -186,11 +241,17 @@ func (l *Leader) send(ctx context.Context, p *Part, look func() error) error {
 	}
 }
 
+// sendThroughFence sends a message about table $3, or about no table, if this region takes the writes of that shard.
+// Otherwise the commit would be in no term, and the region would need a repair. The fence cannot close from then until
+// the commit, so it is passed last.
+const sendThroughFence = `SELECT CASE WHEN quorate.gate(shard) IS NULL THEN quorate.refuse(shard, 'a comparison') ELSE quorate.send($1, $2) END
+	FROM quorate.shard_of($3::text::regclass) shard`
+
 func (l *Leader) sendOnce(ctx context.Context, p *Part, look func() error) error {
 	return pgx.BeginFunc(ctx, l.conn, func(tx pgx.Tx) error {
 		// The part need not be on disk in other regions, and the lock must not last for
 		// a round trip.
-		begin := settings + fmt.Sprintf("; SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '%dms'", lockTimeout.Milliseconds())
+		begin := settings + fmt.Sprintf("; SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '%dms'", l.lockTimeout.Milliseconds())
 		if p.Table != nil && p.Table.Locks {
 			begin += "; LOCK TABLE " + p.Table.locked() + " IN SHARE MODE"
 		}
@@ -205,7 +266,11 @@ func (l *Leader) sendOnce(ctx context.Context, p *Part, look func() error) error
 		if err != nil {
 			return err
 		}
-		if _, err := tx.Exec(ctx, "SELECT quorate.send($1, $2)", entry.VerifyPrefix, string(content)); err != nil {
+		var table *string
+		if p.Table != nil {
+			table = new(p.Table.quoted())
+		}
+		if _, err := tx.Exec(ctx, sendThroughFence, entry.VerifyPrefix, string(content), table); err != nil {
 			return fmt.Errorf("send part %d: %w", p.Number, err)
 		}
 		l.number = p.Number

@@ -3,6 +3,7 @@ package verify
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // Command is the name of the messages that carry parts in the log; see
@@ -27,6 +28,8 @@ type Part struct {
 	Number  int    `json:"number"` // 1, 2, 3, … within the run
 	Kind    Kind   `json:"kind"`
 	Server  int    `json:"server,omitempty"` // for Objects: the major version of the leader's PostgreSQL
+	// Names restricts Objects to those with these names. An older version compares all objects.
+	Names []string `json:"names,omitempty"`
 
 	Table *Table `json:"table,omitempty"`
 	// After (exclusive) and Through are the keys that limit the range; nil is the
@@ -50,6 +53,11 @@ type Table struct {
 }
 
 func (t *Table) String() string { return t.Schema + "." + t.Name }
+
+// Equal reports whether both are the same table with the same key.
+func (t *Table) Equal(other *Table) bool {
+	return t.Schema == other.Schema && t.Name == other.Name && t.Only == other.Only && slices.Equal(t.Key, other.Key) && slices.Equal(t.Types, other.Types)
+}
 
 // Row is a row, or an object of the schema, by its key and digest.
 type Row struct {

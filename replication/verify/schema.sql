@@ -11,6 +11,10 @@
 -- The second digest is equal in all major versions. From 16 on a view of one relation names its
 -- columns without that, 17 adds MAINTAIN to all other privileges on a table, and 18 lists NOT NULL
 -- as constraints of tables, which have no second digest. 17 lists it as one of domains.
+-- $1 restricts the objects to those with these names, unless it is null. With $2 the first digest leaves out what
+-- a restore, and so seeding, changes in the text of expressions: casts, which move into an array; the names that AS gives,
+-- which constants gain; and parentheses and spaces, because (a AND b) AND c, as BETWEEN makes it, becomes one list.
+-- Options are sorted then, too.
 WITH home AS (
     SELECT n.oid, n.nspname FROM pg_namespace n
      WHERE n.nspname NOT LIKE 'pg\_%' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence')),
@@ -26,7 +30,7 @@ definition(kind, name, of) AS (
     UNION ALL
     SELECT 'relation', r.name, ROW(r.relkind, r.relpersistence, pg_get_userbyid(r.relowner), CASE WHEN r.relreplident = 'f' AND NOT EXISTS (
                SELECT FROM pg_index i WHERE i.indrelid = r.oid AND i.indisprimary AND i.indimmediate) THEN 'd' ELSE r.relreplident END, r.relrowsecurity, r.relforcerowsecurity,
-           r.relispopulated, r.reloptions, nullif((SELECT array_agg(a::text ORDER BY a::text) FROM unnest(r.relacl) a),
+           r.relispopulated, CASE WHEN $2::boolean THEN (SELECT array_agg(o ORDER BY o COLLATE "C") FROM unnest(r.reloptions) o) ELSE r.reloptions END, nullif((SELECT array_agg(a::text ORDER BY a::text) FROM unnest(r.relacl) a),
                (SELECT array_agg(a::text ORDER BY a::text) FROM unnest(acldefault(CASE r.relkind WHEN 'S' THEN 's'::"char" ELSE 'r' END, r.relowner)) a)), obj_description(r.oid, 'pg_class'),
            CASE WHEN r.relkind IN ('v', 'm') THEN pg_get_viewdef(r.oid) END, CASE WHEN r.relkind = 'p' THEN pg_get_partkeydef(r.oid) END,
            pg_get_expr(r.relpartbound, r.oid), (SELECT array_agg(i.inhparent::regclass::text ORDER BY i.inhseqno) FROM pg_inherits i WHERE i.inhrelid = r.oid))::text
@@ -55,7 +59,7 @@ definition(kind, name, of) AS (
       FROM relation r JOIN pg_rewrite w ON w.ev_class = r.oid AND w.rulename <> '_RETURN'
     UNION ALL
     SELECT 'policy', format('%s.%I', r.name, p.polname), ROW(p.polcmd, p.polpermissive, pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid),
-           (SELECT array_agg(CASE o WHEN 0 THEN 'public' ELSE pg_get_userbyid(o) END) FROM unnest(p.polroles) o))::text
+           (SELECT array_agg(CASE o WHEN 0 THEN 'public' ELSE pg_get_userbyid(o) END ORDER BY pg_get_userbyid(o)) FROM unnest(p.polroles) o))::text
       FROM relation r JOIN pg_policy p ON p.polrelid = r.oid
     UNION ALL
     SELECT 'statistics', format('%I.%I', h.nspname, s.stxname), ROW(pg_get_statisticsobjdef(s.oid), pg_get_userbyid(s.stxowner))::text
@@ -85,7 +89,10 @@ definition(kind, name, of) AS (
     SELECT 'default privileges', format('%s %s %s', pg_get_userbyid(d.defaclrole), d.defaclobjtype, coalesce(h.nspname::text, '')),
            (SELECT array_agg(a::text ORDER BY a::text) FROM unnest(d.defaclacl) a)::text
       FROM pg_default_acl d LEFT JOIN home h ON h.oid = d.defaclnamespace)
-SELECT ARRAY[d.kind, d.name], hashtextextended(t.of COLLATE "C", 0)::text,
+SELECT ARRAY[d.kind, d.name], hashtextextended(CASE WHEN NOT $2::boolean THEN t.of ELSE translate(
+           CASE WHEN t.of NOT LIKE '%::%' AND t.of NOT LIKE '% AS %' THEN t.of ELSE regexp_replace(t.of,
+               $re$::(?:""[^"]+""|[\w.])+(?: varying| precision)?(?:\([0-9,]+\))?(?: with(?:out)? time zone)?(?:\[\])*| AS (?:""[^"]+""|\w+)$re$, '', 'g') END,
+           E'() \n', '') END COLLATE "C", 0)::text,
        CASE WHEN d.kind <> 'constraint' OR d.of NOT LIKE '("NOT NULL %' THEN hashtextextended(
            regexp_replace(CASE WHEN d.kind = 'relation' AND d.of ~ '^\([vm],' THEN regexp_replace(t.of, $re$(\w+|""[^"]+"")\.(?=[\w"])|(?<=\() (?=VALUES)$re$, '', 'g') ELSE t.of END,
                $re$(=a\*?r\*?w\*?d\*?D\*?x\*?t\*?)m\*?/$re$, '\1/', 'g') COLLATE "C", 0)::text ELSE '' END
@@ -94,4 +101,5 @@ SELECT ARRAY[d.kind, d.name], hashtextextended(t.of COLLATE "C", 0)::text,
        LATERAL (SELECT CASE WHEN n.of NOT LIKE '%ARRAY[%::character varying%' THEN n.of ELSE
            regexp_replace(regexp_replace(n.of, $re$\(('(?:[^']|'')*'::character varying)\)::text$re$, '\1', 'g'),
                $re$\((ARRAY\[(?:'(?:[^']|'')*'::character varying(?:, )?)+\])\)::text\[\]$re$, '\1', 'g') END AS of) t
+ WHERE $1::text[] IS NULL OR d.name = ANY ($1)
  ORDER BY d.kind, d.name COLLATE "C"

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
@@ -42,7 +43,8 @@ func newTwo(t *testing.T, both ...string) *two {
 	}
 	postgrestest.Exec(t, p.here, "CREATE TABLE quorate.sent (n serial, content text)", "ALTER FUNCTION quorate.send(text, text) RENAME TO send_to_log",
 		"CREATE FUNCTION quorate.send(text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO quorate.sent (content) VALUES (content)'",
-		"UPDATE quorate.level SET level = 6", "CREATE OR REPLACE FUNCTION quorate.shard() RETURNS text LANGUAGE sql AS $$ SELECT 'main' $$")
+		"UPDATE quorate.level SET level = 6", "CREATE OR REPLACE FUNCTION quorate.shard() RETURNS text LANGUAGE sql AS $$ SELECT 'main' $$",
+		"SELECT quorate.open_fence('main', 1, 1)")
 	postgrestest.Exec(t, p.here, both...)
 	postgrestest.Exec(t, p.there, both...)
 	var err error
@@ -314,5 +316,21 @@ func TestTableThatCannotBeRead(t *testing.T) {
 		if skipped != (table.Name == "broken") || err != nil && !strings.Contains(err.Error(), table.String()) {
 			t.Errorf("%s: %v", &table, err)
 		}
+	}
+}
+
+// A part that commits after the fence has closed is in no term, and costs its region a repair.
+func TestClosedFenceRefusesParts(t *testing.T) {
+	p := newTwo(t, "CREATE TABLE t (id int PRIMARY KEY)")
+	postgrestest.Exec(t, p.here, "SELECT quorate.close_fence('main', 1, 1)")
+	_, rows := p.leader.Rows(t.Context(), p.table("t"), nil)
+	_, schema := p.leader.Schema(t.Context())
+	for _, err := range []error{rows, schema} {
+		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "25006" {
+			t.Errorf("got %v, want 25006", err)
+		}
+	}
+	if sent := p.compared(); len(sent) != 0 {
+		t.Errorf("%d parts were sent", len(sent))
 	}
 }
