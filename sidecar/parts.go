@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/control"
 	"quorate/sidecar/health"
+	"quorate/sidecar/patrol"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/region"
 	"quorate/sidecar/replicationslots"
@@ -34,6 +35,7 @@ type parts struct {
 	records   *cluster.Records      // nil until join
 	placer    *control.Placer
 	comparer  *compare.Comparer
+	patrol    *patrol.Patrol
 	feed      *changefeed.Feed
 	slots     *replicationslots.Service // nil until keepReplicationSlots
 	remote    *shardlog.Remote
@@ -51,10 +53,16 @@ func (p *process) newParts(c shard.Config) *parts {
 		shards.AddToStatus(feed.AddToStatus)
 		r.Health().AddSource(feed.ReportHealth)
 	}
+	comparer := compare.New(p.cfg, c.ClusterID, shards, outcomes)
+	patrolling := patrol.New(patrol.Config{Region: p.cfg, ClusterID: c.ClusterID, Shards: shards, Database: r, Doubt: p.gateway.Doubt(),
+		Comparer: comparer, Registry: p.registry, Logger: p.log})
+	shards.AddToStatus(patrolling.AddToStatus)
+	r.Health().AddSource(patrolling.ReportHealth)
 	return &parts{
 		cfg: p.cfg, clusterID: c.ClusterID, region: r, main: shards.Main(), feed: feed,
 		placer:   control.NewPlacer(p.cfg, c.ClusterID, shards, c.Clients),
-		comparer: compare.New(p.cfg, c.ClusterID, shards, outcomes),
+		comparer: comparer,
+		patrol:   patrolling,
 		remote:   &shardlog.Remote{Clients: p.peers, ClusterID: c.ClusterID, Region: p.cfg.Region},
 	}
 }
@@ -73,6 +81,7 @@ func (p *parts) register(server *grpc.Server) {
 	p.region.Register(server)
 	p.placer.Register(server)
 	p.comparer.Register(server)
+	p.patrol.Register(server)
 	p.slots.Register(server)
 	p.remote.Register(server, func(name string) (shardlog.Group, error) {
 		s, err := p.region.Shards().Find(name)
@@ -104,6 +113,7 @@ func (p *parts) run(ctx context.Context, db *pgserver.Server, member *cluster.Me
 		g.Go(func() error { return p.archiver.Run(ctx) })
 	}
 	g.Go(func() error { return p.slots.Run(ctx) })
+	g.Go(func() error { return p.patrol.Run(ctx) })
 	g.Go(func() error { return p.records.Run(ctx) })
 	greeter := &cluster.Greeter{Member: member, Main: cluster.ShardGroup{Group: p.main.Group(), Peers: p.main.Peers(), Log: p.main.Logger()}, Health: p.region.Health()}
 	g.Go(func() error { return greeter.Run(ctx) })

@@ -174,6 +174,9 @@ func printStatus(w io.Writer, v admin.ClusterStatus, pasteable func(string) stri
 	if v.Backup != nil {
 		fmt.Fprintf(w, "backups: %s\n", summarizeBackups(*v.Backup))
 	}
+	if c := v.Comparison(); c != (admin.Comparison{}) {
+		fmt.Fprintf(w, "comparison: %s\n", printable(oneLine.Replace(c.String())))
+	}
 	for _, r := range v.Regions {
 		if r.Discarded != "" {
 			fmt.Fprintf(w, "%s: transactions that had committed there only when another region took over were discarded: %s\n", r.Name, r.Discarded)

@@ -34,6 +34,13 @@ groups:
           summary: "Only the database at {{ $labels.instance }} works, and copies of it fail"
           description: "Commits go on, but no region can take over if this one is lost."
           runbook: docs/troubleshooting.md#no-follower-can-be-seeded
+      - alert: QuorateRegionsDiffer
+        expr: max by (job) (quorate_regions_differ) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The regions' databases differ"
+          description: "Reads give other answers in some regions, and a change of leader may lose data. Nothing is repaired by itself."
+          runbook: docs/troubleshooting.md#regions-differ
       - alert: QuorateDown
         expr: up{job=~"quorate.*"} == 0
         for: 1m

@@ -131,6 +131,24 @@ tests:
       - expr: count(ALERTS{alertname="QuorateNoFollowerSeedable",alertstate="firing"}) or vector(0)
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: QuorateRegionsDiffer
+    interval: 1m
+    input_series:
+      - {series: 'quorate_regions_differ{job="quorate",instance="a"}', values: '1x20'}
+      - {series: 'quorate_regions_differ{job="quorate",instance="b"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateRegionsDiffer",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: QuorateRegionsDiffer, all is well
+    interval: 1m
+    input_series:
+      - {series: 'quorate_regions_differ{job="quorate",instance="a"}', values: '0x20'}
+      - {series: 'quorate_regions_differ{job="quorate",instance="b"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateRegionsDiffer",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: QuorateReplayStopped
     interval: 1m
     input_series:

@@ -117,6 +117,7 @@ type RegionStatus struct {
 	Standing    string                 `json:"standing,omitempty"`     // a Standing constant; empty: it takes part, or is only down
 	SilentSince time.Time              `json:"silent_since,omitzero"`  // when the region whose view this is first missed its answer
 	IndexBuilds []IndexBuild           `json:"index_builds,omitempty"` // that it runs beside replay
+	Comparison  Comparison             `json:"comparison,omitzero"`    // of all regions, as this one last heard
 }
 
 // RegionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
@@ -252,6 +253,9 @@ func StatusToProto(s ClusterStatus) *adminpb.StatusResponse {
 			Unfit:         r.Unfit,
 			Standing:      r.Standing,
 			IndexBuilds:   indexBuildsToProto(r.IndexBuilds),
+			EqualAtNs:     r.Comparison.EqualAtNanoseconds(),
+			RegionsDiffer: r.Comparison.Differ,
+			Comparison:    r.Comparison.Note,
 		})
 		if !r.SilentSince.IsZero() {
 			p.Regions[len(p.Regions)-1].SilentSinceNs = r.SilentSince.UnixNano()
@@ -305,6 +309,7 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			Unfit:       r.GetUnfit(),
 			Standing:    r.GetStanding(),
 			IndexBuilds: indexBuildsFromProto(r.GetIndexBuilds()),
+			Comparison:  ComparisonOf(r),
 		})
 		if since := r.GetSilentSinceNs(); since != 0 {
 			s.Regions[len(s.Regions)-1].SilentSince = time.Unix(0, since).UTC()

@@ -37,25 +37,11 @@ const (
 // verify compares the shard's tables in every other region with those in this one, which
 // leads it.
 func (c *Comparer) verify(ctx context.Context, s *shard.Shard, r *verifypb.VerifyRequest, tell func(*verifypb.TableResult) error) error {
-	now := s.Snapshot()
-	if now.Session == nil || !now.Writable {
-		return &admin.NotLeaderError{Leader: s.Leader()}
-	}
-	conn, err := now.Session.Server().Connect(ctx, "verify")
+	run, end, err := c.begin(ctx, s)
 	if err != nil {
 		return err
 	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	run := &verifyRun{peers: s.Peers(), mainPeers: c.shards.Main().Peers(), clusterID: c.clusterID, name: pgserver.NewIncarnation().String()}
-	if run.leader, err = verify.NewLeader(ctx, conn, run.name); err != nil {
-		return err
-	}
-	for _, region := range c.cfg.Current().Regions {
-		if region.HasDatabase() && region.Name != c.cfg.Region {
-			run.regions = append(run.regions, &comparedRegion{name: region.Name})
-		}
-	}
-	run.leaveOutSilent(ctx)
+	defer end()
 	var all []verify.Table
 	if len(r.Tables) > 0 {
 		if all, err = run.leader.Tables(ctx, ""); err != nil {
@@ -85,6 +71,31 @@ func (c *Comparer) verify(ctx context.Context, s *shard.Shard, r *verifypb.Verif
 		}
 	}
 	return nil
+}
+
+// begin begins a run for a shard that this region leads. The caller must call end.
+func (c *Comparer) begin(ctx context.Context, s *shard.Shard) (run *verifyRun, end func(), err error) {
+	now := s.Snapshot()
+	if now.Session == nil || !now.Writable {
+		return nil, nil, &admin.NotLeaderError{Leader: s.Leader()}
+	}
+	conn, err := now.Session.Server().Connect(ctx, "verify")
+	if err != nil {
+		return nil, nil, err
+	}
+	end = func() { conn.Close(context.WithoutCancel(ctx)) }
+	run = &verifyRun{peers: s.Peers(), mainPeers: c.shards.Main().Peers(), clusterID: c.clusterID, name: pgserver.NewIncarnation().String()}
+	if run.leader, err = verify.NewLeader(ctx, conn, run.name); err != nil {
+		end()
+		return nil, nil, err
+	}
+	for _, region := range c.cfg.Current().Regions {
+		if region.HasDatabase() && region.Name != c.cfg.Region {
+			run.regions = append(run.regions, &comparedRegion{name: region.Name})
+		}
+	}
+	run.leaveOutSilent(ctx)
+	return run, end, nil
 }
 
 // verifyRun is one run on the leader.

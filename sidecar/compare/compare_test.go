@@ -47,6 +47,17 @@ func TestOutcomesOfRunsAtOnce(t *testing.T) {
 	}
 }
 
+func TestOutcomesOfALongRunOutlastShortOnes(t *testing.T) {
+	c := &Outcomes{}
+	for i := 1; i <= 2*runsMax; i++ {
+		c.add(verify.Outcome{Run: "long", Number: i, Equal: i > 1})
+		c.add(verify.Outcome{Run: string(rune('a' + i)), Number: 1})
+	}
+	if reply, err := c.report(t.Context(), &verifypb.OutcomesRequest{Run: "long"}); err != nil || len(reply.Unequal) != 1 {
+		t.Errorf("%v, %v; want the first part, which differs", reply, err)
+	}
+}
+
 // A comparison waits for a region that stops answering for some seconds, and not again in the
 // next run. One that answers is compared.
 func TestVerifyWithoutSilentRegions(t *testing.T) {

@@ -2,6 +2,7 @@ package compare
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -14,11 +15,11 @@ import (
 // run for a shard begins before a region that was left out has replayed main's.
 type Outcomes struct {
 	mu   sync.Mutex
-	runs []*ownOutcomes // the newest last
+	runs []*ownOutcomes // the one that was used last is the last
 }
 
 // runsMax bounds the runs whose outcomes are kept.
-const runsMax = 4
+const runsMax = 16
 
 // ownOutcomes are those of one run.
 type ownOutcomes struct {
@@ -53,8 +54,10 @@ func (c *Outcomes) add(o verify.Outcome) {
 	own := c.of(o.Run)
 	if own == nil {
 		own = &ownOutcomes{run: o.Run}
-		c.runs = append(c.runs[max(0, len(c.runs)-runsMax+1):], own)
 	}
+	// A long run must outlast the short ones that begin meanwhile.
+	others := slices.DeleteFunc(c.runs, func(other *ownOutcomes) bool { return other == own })
+	c.runs = append(others[max(0, len(others)-runsMax+1):], own)
 	if o.Number <= own.done {
 		return // the batch is being applied again after a failed attempt
 	}

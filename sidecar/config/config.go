@@ -67,6 +67,7 @@ type Config struct {
 	Replay         Replay         `yaml:"replay"`
 	Snapshot       Snapshot       `yaml:"snapshot"`
 	Rewind         Rewind         `yaml:"rewind"`
+	Verify         Verify         `yaml:"verify"`
 	Tracing        Tracing        `yaml:"tracing"`
 	Feed           Feed           `yaml:"feed"`
 	Backup         Backup         `yaml:"backup"`
@@ -311,6 +312,14 @@ type Rewind struct {
 	FilesMax int `yaml:"files_max"`
 }
 
+// Verify is the comparison of the regions that the sidecars run by themselves.
+type Verify struct {
+	// Every is the interval between the beginnings of two passes over all rows. A pass that needs
+	// more time at its share of a processor takes longer. 0s: the sidecars compare neither rows
+	// nor definitions. The value of the region that leads counts, so set the same in every region.
+	Every time.Duration `yaml:"every"`
+}
+
 // Tracing is the export of trace spans.
 type Tracing struct {
 	// OTLP is the OTLP/gRPC endpoint, http://host:port or https://host:port;
@@ -404,6 +413,7 @@ func Default() Config {
 		Replay:         Replay{BatchBytesMax: 4 << 20, LockTimeout: time.Second, MaxReaderDelay: 30 * time.Second, MaxLag: 10 * time.Second, Heal: true},
 		Snapshot:       Snapshot{Parallel: 4},
 		Rewind:         Rewind{RowsMax: 200_000, BytesMax: 64 << 20, FilesMax: 32},
+		Verify:         Verify{Every: 24 * time.Hour},
 		Tracing:        Tracing{SampleRatio: 1},
 		Feed:           Feed{MaxAge: 24 * time.Hour, MaxBytes: 1 << 30},
 		Backup:         Backup{ImageEvery: 24 * time.Hour, LogEvery: 10 * time.Second, Keep: 14 * 24 * time.Hour},

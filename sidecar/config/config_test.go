@@ -77,6 +77,7 @@ func TestEverySetting(t *testing.T) {
 		Replay:         Replay{BatchBytesMax: 2 << 20, LockTimeout: 250 * time.Millisecond, MaxReaderDelay: 3 * time.Second, MaxLag: 4 * time.Second, Heal: false},
 		Snapshot:       Snapshot{Parallel: 9},
 		Rewind:         Rewind{RowsMax: 7, BytesMax: 3 << 20, FilesMax: 3},
+		Verify:         Verify{Every: time.Hour},
 		Tracing:        Tracing{OTLP: "http://127.0.0.1:4317", SampleRatio: 0.25},
 		Feed:           Feed{Enabled: true, ExternalURL: "nats://n:4222", MaxAge: time.Hour, MaxBytes: 2 << 30},
 		Backup:         Backup{Store: "s3://backups/c", Recipients: []string{recipient}, IdentityFile: "/k", ImageEvery: time.Hour, LogEvery: time.Minute, Keep: 48 * time.Hour},

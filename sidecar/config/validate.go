@@ -85,6 +85,9 @@ func (d *decoder) validate(c Config) {
 	between(d, "rewind.rows_max", c.Rewind.RowsMax, 0, 10_000_000)
 	between(d, "rewind.bytes_max", c.Rewind.BytesMax, 1<<20, 4<<30)
 	between(d, "rewind.files_max", c.Rewind.FilesMax, 1, 10_000)
+	if c.Verify.Every != 0 {
+		between(d, "verify.every", c.Verify.Every, time.Second, 365*24*time.Hour)
+	}
 	d.tracing(c.Tracing)
 	d.feed(c)
 	d.backup(c.Backup)

@@ -13,15 +13,16 @@ import (
 
 // The codes of admin.Condition, beside the standings of the region that was asked. They are stable.
 const (
-	ConditionOK           = "ok"
-	ConditionStarting     = "starting"
-	ConditionMajorityLost = "majority_lost"
-	ConditionNoneCanLead  = "none_can_lead"
-	ConditionElecting     = "electing"
-	ConditionJoining      = "joining"
-	ConditionRegionsDown  = "regions_down"
-	ConditionNoSuccessor  = "no_successor"
-	ConditionAttention    = "attention"
+	ConditionOK            = "ok"
+	ConditionStarting      = "starting"
+	ConditionMajorityLost  = "majority_lost"
+	ConditionNoneCanLead   = "none_can_lead"
+	ConditionElecting      = "electing"
+	ConditionJoining       = "joining"
+	ConditionRegionsDown   = "regions_down"
+	ConditionNoSuccessor   = "no_successor"
+	ConditionRegionsDiffer = "regions_differ"
+	ConditionAttention     = "attention"
 )
 
 const showFindings = "paxosctl doctor"
@@ -32,6 +33,9 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 	leader, led := leaderOf(v)
 	if !led {
 		return withoutLeader(v)
+	}
+	if leader.Comparison.Differ {
+		return admin.Condition{Code: ConditionRegionsDiffer, Severity: SeverityError, Summary: "the regions differ: " + leader.Comparison.Note, Next: showFindings}
 	}
 	warning := func(code, next, summary string) admin.Condition {
 		return admin.Condition{Code: code, Severity: SeverityWarning, Summary: summary, Next: next}

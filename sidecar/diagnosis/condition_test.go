@@ -68,6 +68,18 @@ func TestCondition(t *testing.T) {
 	}
 }
 
+// A difference ranks above a region that is down. The doctor has it from HEALTH, and not as a finding about the quorum.
+func TestConditionOfRegionsThatDiffer(t *testing.T) {
+	differ := func(r regions) { r[0].Comparison = admin.Comparison{Differ: true, Note: "rows of public.t"} }
+	got := ConditionOf(three(func(r regions) { differ(r); r[2].Reachable = false }))
+	if want := (admin.Condition{Code: ConditionRegionsDiffer, Severity: SeverityError, Summary: "the regions differ: rows of public.t", Next: "paxosctl doctor"}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if found := Findings(nil, QuorumOf(three(differ), nil)); len(found) != 0 {
+		t.Errorf("doctor finds %v", found)
+	}
+}
+
 func TestJoiningRegionIsNotCalledDead(t *testing.T) {
 	v := three(func(regions) {})
 	v.Regions = append(v.Regions, admin.RegionStatus{Name: "r4", Kind: "learner", Standing: admin.StandingJoining, Health: "43 %"})

@@ -51,7 +51,7 @@ func (q Quorum) Spare() int { return q.spare(q.Voting, q.Leaders) }
 
 // Findings reports a cluster that survives fewer failures than it was made for.
 func (q Quorum) Findings() []*diagnosispb.Finding {
-	if c := ConditionOf(q.status); len(q.status.Regions) > 0 && c.Severity == SeverityError && c.Code != ConditionStarting {
+	if c := ConditionOf(q.status); len(q.status.Regions) > 0 && c.Severity == SeverityError && c.Code != ConditionStarting && c.Code != ConditionRegionsDiffer {
 		if c.Next == showFindings { // these are the findings
 			c.Next = health.ShowLog
 		}

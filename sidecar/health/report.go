@@ -11,7 +11,8 @@ type Kind int
 
 // Alarms: the cluster is in danger, although this region works and must go on getting clients.
 const (
-	SecondCluster Kind = iota
+	RegionsDiffer Kind = iota
+	SecondCluster
 	NoFollowerLeft
 
 	// Faults keep the region from working.
@@ -55,6 +56,7 @@ const (
 	LogLevel
 	StrayRoles
 	RolesNotApplied
+	RegionsMayDiffer
 	FollowersBehind
 	Membership
 

@@ -60,6 +60,16 @@ func (r *Region) addToStatus(name string, status *admin.RegionStatus) {
 	}
 }
 
+// RolesNotApplied describes the leader's roles and settings that this region could not apply; empty if there are none.
+func (r *Region) RolesNotApplied() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.carried.problems) == 0 || r.main.Writable() {
+		return ""
+	}
+	return r.carried.problems[0].What
+}
+
 // reportHealth is a health.Source for the problems that follow from the region's state, or whose
 // text depends on the time.
 func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {

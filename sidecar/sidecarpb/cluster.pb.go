@@ -773,6 +773,9 @@ type RegionReply struct {
 	Unfit           string                 `protobuf:"bytes,33,opt,name=unfit,proto3" json:"unfit,omitempty"`                                               // why it should not lead, although it is healthy
 	StandsStill     bool                   `protobuf:"varint,40,opt,name=stands_still,json=standsStill,proto3" json:"stands_still,omitempty"`               // its replay waits for a lock or runs one long command
 	IndexBuilds     []*IndexBuild          `protobuf:"bytes,41,rep,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
+	EqualAtNs       int64                  `protobuf:"varint,50,opt,name=equal_at_ns,json=equalAtNs,proto3" json:"equal_at_ns,omitempty"` // this and the next two: see admin.Comparison
+	RegionsDiffer   bool                   `protobuf:"varint,51,opt,name=regions_differ,json=regionsDiffer,proto3" json:"regions_differ,omitempty"`
+	Comparison      string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1015,6 +1018,27 @@ func (x *RegionReply) GetIndexBuilds() []*IndexBuild {
 		return x.IndexBuilds
 	}
 	return nil
+}
+
+func (x *RegionReply) GetEqualAtNs() int64 {
+	if x != nil {
+		return x.EqualAtNs
+	}
+	return 0
+}
+
+func (x *RegionReply) GetRegionsDiffer() bool {
+	if x != nil {
+		return x.RegionsDiffer
+	}
+	return false
+}
+
+func (x *RegionReply) GetComparison() string {
+	if x != nil {
+		return x.Comparison
+	}
+	return ""
 }
 
 // IndexBuild is an index that a follower builds while the leader does.
@@ -1474,7 +1498,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x90\a\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xf7\a\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1507,7 +1531,12 @@ const file_cluster_proto_rawDesc = "" +
 	"\bdecoding\x18  \x01(\bR\bdecoding\x12\x14\n" +
 	"\x05unfit\x18! \x01(\tR\x05unfit\x12!\n" +
 	"\fstands_still\x18( \x01(\bR\vstandsStill\x12>\n" +
-	"\findex_builds\x18) \x03(\v2\x1b.quorate.sidecar.IndexBuildR\vindexBuilds\"~\n" +
+	"\findex_builds\x18) \x03(\v2\x1b.quorate.sidecar.IndexBuildR\vindexBuilds\x12\x1e\n" +
+	"\vequal_at_ns\x182 \x01(\x03R\tequalAtNs\x12%\n" +
+	"\x0eregions_differ\x183 \x01(\bR\rregionsDiffer\x12\x1e\n" +
+	"\n" +
+	"comparison\x184 \x01(\tR\n" +
+	"comparison\"~\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x14\n" +

@@ -284,6 +284,9 @@ type RegionStatus struct {
 	Standing      string                 `protobuf:"bytes,32,opt,name=standing,proto3" json:"standing,omitempty"`                                   // why it takes no part in the cluster: invited, joining, stale, refused, removed, frozen or retired
 	SilentSinceNs int64                  `protobuf:"varint,33,opt,name=silent_since_ns,json=silentSinceNs,proto3" json:"silent_since_ns,omitempty"` // since 1970; 0: it answers, or that is not known
 	IndexBuilds   []*IndexBuild          `protobuf:"bytes,41,rep,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
+	EqualAtNs     int64                  `protobuf:"varint,50,opt,name=equal_at_ns,json=equalAtNs,proto3" json:"equal_at_ns,omitempty"` // since 1970: when the last pass began that found everything equal; 0: none has
+	RegionsDiffer bool                   `protobuf:"varint,51,opt,name=regions_differ,json=regionsDiffer,proto3" json:"regions_differ,omitempty"`
+	Comparison    string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"` // what else there is to say about the comparison of the regions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -526,6 +529,27 @@ func (x *RegionStatus) GetIndexBuilds() []*IndexBuild {
 		return x.IndexBuilds
 	}
 	return nil
+}
+
+func (x *RegionStatus) GetEqualAtNs() int64 {
+	if x != nil {
+		return x.EqualAtNs
+	}
+	return 0
+}
+
+func (x *RegionStatus) GetRegionsDiffer() bool {
+	if x != nil {
+		return x.RegionsDiffer
+	}
+	return false
+}
+
+func (x *RegionStatus) GetComparison() string {
+	if x != nil {
+		return x.Comparison
+	}
+	return ""
 }
 
 // IndexBuild is an index that a follower builds while the leader does.
@@ -1478,7 +1502,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\rR\treplicaId\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"\x86\a\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xed\a\n" +
 	"\fRegionStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1512,7 +1536,12 @@ const file_admin_proto_rawDesc = "" +
 	"\x05unfit\x18\x1f \x01(\tR\x05unfit\x12\x1a\n" +
 	"\bstanding\x18  \x01(\tR\bstanding\x12&\n" +
 	"\x0fsilent_since_ns\x18! \x01(\x03R\rsilentSinceNs\x12?\n" +
-	"\findex_builds\x18) \x03(\v2\x1c.quorate.admin.v1.IndexBuildR\vindexBuilds\"h\n" +
+	"\findex_builds\x18) \x03(\v2\x1c.quorate.admin.v1.IndexBuildR\vindexBuilds\x12\x1e\n" +
+	"\vequal_at_ns\x182 \x01(\x03R\tequalAtNs\x12%\n" +
+	"\x0eregions_differ\x183 \x01(\bR\rregionsDiffer\x12\x1e\n" +
+	"\n" +
+	"comparison\x184 \x01(\tR\n" +
+	"comparison\"h\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\tR\x05index\x12\x14\n" +

@@ -279,6 +279,266 @@ func (x *Difference) GetWhat() string {
 	return ""
 }
 
+type DecideRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         string                 `protobuf:"bytes,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Part          []byte                 `protobuf:"bytes,2,opt,name=part,proto3" json:"part,omitempty"` // a verify.Part in JSON, without digests
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DecideRequest) Reset() {
+	*x = DecideRequest{}
+	mi := &file_verify_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DecideRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DecideRequest) ProtoMessage() {}
+
+func (x *DecideRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_verify_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DecideRequest.ProtoReflect.Descriptor instead.
+func (*DecideRequest) Descriptor() ([]byte, []int) {
+	return file_verify_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *DecideRequest) GetShard() string {
+	if x != nil {
+		return x.Shard
+	}
+	return ""
+}
+
+func (x *DecideRequest) GetPart() []byte {
+	if x != nil {
+		return x.Part
+	}
+	return nil
+}
+
+type LookRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Parts         []byte                 `protobuf:"bytes,2,opt,name=parts,proto3" json:"parts,omitempty"` // a list of verify.Part in JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookRequest) Reset() {
+	*x = LookRequest{}
+	mi := &file_verify_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookRequest) ProtoMessage() {}
+
+func (x *LookRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_verify_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookRequest.ProtoReflect.Descriptor instead.
+func (*LookRequest) Descriptor() ([]byte, []int) {
+	return file_verify_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LookRequest) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *LookRequest) GetParts() []byte {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+type LookReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Readings      []byte                 `protobuf:"bytes,1,opt,name=readings,proto3" json:"readings,omitempty"`            // a verify.Reading for each part, in JSON
+	CostNs        int64                  `protobuf:"varint,2,opt,name=cost_ns,json=costNs,proto3" json:"cost_ns,omitempty"` // see Cost of verify.Reader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookReply) Reset() {
+	*x = LookReply{}
+	mi := &file_verify_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookReply) ProtoMessage() {}
+
+func (x *LookReply) ProtoReflect() protoreflect.Message {
+	mi := &file_verify_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookReply.ProtoReflect.Descriptor instead.
+func (*LookReply) Descriptor() ([]byte, []int) {
+	return file_verify_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *LookReply) GetReadings() []byte {
+	if x != nil {
+		return x.Readings
+	}
+	return nil
+}
+
+func (x *LookReply) GetCostNs() int64 {
+	if x != nil {
+		return x.CostNs
+	}
+	return 0
+}
+
+type ExchangeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	State         []byte                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"` // a patrol.State in JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeRequest) Reset() {
+	*x = ExchangeRequest{}
+	mi := &file_verify_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeRequest) ProtoMessage() {}
+
+func (x *ExchangeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_verify_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeRequest.ProtoReflect.Descriptor instead.
+func (*ExchangeRequest) Descriptor() ([]byte, []int) {
+	return file_verify_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ExchangeRequest) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *ExchangeRequest) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+type ExchangeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         []byte                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	Roles         string                 `protobuf:"bytes,2,opt,name=roles,proto3" json:"roles,omitempty"` // how the region's roles differ from those in the log; empty: they do not
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeReply) Reset() {
+	*x = ExchangeReply{}
+	mi := &file_verify_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeReply) ProtoMessage() {}
+
+func (x *ExchangeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_verify_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeReply.ProtoReflect.Descriptor instead.
+func (*ExchangeReply) Descriptor() ([]byte, []int) {
+	return file_verify_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ExchangeReply) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *ExchangeReply) GetRoles() string {
+	if x != nil {
+		return x.Roles
+	}
+	return ""
+}
+
 type OutcomesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Run           string                 `protobuf:"bytes,1,opt,name=run,proto3" json:"run,omitempty"`
@@ -289,7 +549,7 @@ type OutcomesRequest struct {
 
 func (x *OutcomesRequest) Reset() {
 	*x = OutcomesRequest{}
-	mi := &file_verify_proto_msgTypes[4]
+	mi := &file_verify_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -301,7 +561,7 @@ func (x *OutcomesRequest) String() string {
 func (*OutcomesRequest) ProtoMessage() {}
 
 func (x *OutcomesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_verify_proto_msgTypes[4]
+	mi := &file_verify_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -314,7 +574,7 @@ func (x *OutcomesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomesRequest.ProtoReflect.Descriptor instead.
 func (*OutcomesRequest) Descriptor() ([]byte, []int) {
-	return file_verify_proto_rawDescGZIP(), []int{4}
+	return file_verify_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OutcomesRequest) GetRun() string {
@@ -341,7 +601,7 @@ type OutcomesReply struct {
 
 func (x *OutcomesReply) Reset() {
 	*x = OutcomesReply{}
-	mi := &file_verify_proto_msgTypes[5]
+	mi := &file_verify_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +613,7 @@ func (x *OutcomesReply) String() string {
 func (*OutcomesReply) ProtoMessage() {}
 
 func (x *OutcomesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_verify_proto_msgTypes[5]
+	mi := &file_verify_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +626,7 @@ func (x *OutcomesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomesReply.ProtoReflect.Descriptor instead.
 func (*OutcomesReply) Descriptor() ([]byte, []int) {
-	return file_verify_proto_rawDescGZIP(), []int{5}
+	return file_verify_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *OutcomesReply) GetDone() uint32 {
@@ -395,7 +655,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_verify_proto_msgTypes[6]
+	mi := &file_verify_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -407,7 +667,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_verify_proto_msgTypes[6]
+	mi := &file_verify_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -420,7 +680,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_verify_proto_rawDescGZIP(), []int{6}
+	return file_verify_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Outcome) GetNumber() uint32 {
@@ -475,6 +735,23 @@ const file_verify_proto_rawDesc = "" +
 	"Difference\x12\x10\n" +
 	"\x03key\x18\x01 \x03(\tR\x03key\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\"9\n" +
+	"\rDecideRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\tR\x05shard\x12\x12\n" +
+	"\x04part\x18\x02 \x01(\fR\x04part\"B\n" +
+	"\vLookRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
+	"\x05parts\x18\x02 \x01(\fR\x05parts\"@\n" +
+	"\tLookReply\x12\x1a\n" +
+	"\breadings\x18\x01 \x01(\fR\breadings\x12\x17\n" +
+	"\acost_ns\x18\x02 \x01(\x03R\x06costNs\"F\n" +
+	"\x0fExchangeRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\fR\x05state\";\n" +
+	"\rExchangeReply\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\fR\x05state\x12\x14\n" +
+	"\x05roles\x18\x02 \x01(\tR\x05roles\"9\n" +
 	"\x0fOutcomesRequest\x12\x10\n" +
 	"\x03run\x18\x01 \x01(\tR\x03run\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\rR\x05after\"V\n" +
@@ -487,10 +764,14 @@ const file_verify_proto_rawDesc = "" +
 	"\brepaired\x18\x03 \x01(\x04R\brepaired\x12<\n" +
 	"\vdifferences\x18\x04 \x03(\v2\x1a.quorate.verify.DifferenceR\vdifferences2V\n" +
 	"\fVerification\x12F\n" +
-	"\x06Verify\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x012\xa6\x01\n" +
+	"\x06Verify\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x012\xec\x01\n" +
 	"\vComparisons\x12J\n" +
 	"\bOutcomes\x12\x1f.quorate.verify.OutcomesRequest\x1a\x1d.quorate.verify.OutcomesReply\x12K\n" +
-	"\vVerifyShard\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x01B\"Z quorate/sidecar/compare/verifypbb\x06proto3"
+	"\vVerifyShard\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x01\x12D\n" +
+	"\x06Decide\x12\x1d.quorate.verify.DecideRequest\x1a\x1b.quorate.verify.TableResult2\x94\x01\n" +
+	"\x06Patrol\x12>\n" +
+	"\x04Look\x12\x1b.quorate.verify.LookRequest\x1a\x19.quorate.verify.LookReply\x12J\n" +
+	"\bExchange\x12\x1f.quorate.verify.ExchangeRequest\x1a\x1d.quorate.verify.ExchangeReplyB\"Z quorate/sidecar/compare/verifypbb\x06proto3"
 
 var (
 	file_verify_proto_rawDescOnce sync.Once
@@ -504,32 +785,43 @@ func file_verify_proto_rawDescGZIP() []byte {
 	return file_verify_proto_rawDescData
 }
 
-var file_verify_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_verify_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_verify_proto_goTypes = []any{
 	(*VerifyRequest)(nil),   // 0: quorate.verify.VerifyRequest
 	(*TableResult)(nil),     // 1: quorate.verify.TableResult
 	(*RegionResult)(nil),    // 2: quorate.verify.RegionResult
 	(*Difference)(nil),      // 3: quorate.verify.Difference
-	(*OutcomesRequest)(nil), // 4: quorate.verify.OutcomesRequest
-	(*OutcomesReply)(nil),   // 5: quorate.verify.OutcomesReply
-	(*Outcome)(nil),         // 6: quorate.verify.Outcome
+	(*DecideRequest)(nil),   // 4: quorate.verify.DecideRequest
+	(*LookRequest)(nil),     // 5: quorate.verify.LookRequest
+	(*LookReply)(nil),       // 6: quorate.verify.LookReply
+	(*ExchangeRequest)(nil), // 7: quorate.verify.ExchangeRequest
+	(*ExchangeReply)(nil),   // 8: quorate.verify.ExchangeReply
+	(*OutcomesRequest)(nil), // 9: quorate.verify.OutcomesRequest
+	(*OutcomesReply)(nil),   // 10: quorate.verify.OutcomesReply
+	(*Outcome)(nil),         // 11: quorate.verify.Outcome
 }
 var file_verify_proto_depIdxs = []int32{
-	2, // 0: quorate.verify.TableResult.regions:type_name -> quorate.verify.RegionResult
-	3, // 1: quorate.verify.RegionResult.differences:type_name -> quorate.verify.Difference
-	6, // 2: quorate.verify.OutcomesReply.unequal:type_name -> quorate.verify.Outcome
-	3, // 3: quorate.verify.Outcome.differences:type_name -> quorate.verify.Difference
-	0, // 4: quorate.verify.Verification.Verify:input_type -> quorate.verify.VerifyRequest
-	4, // 5: quorate.verify.Comparisons.Outcomes:input_type -> quorate.verify.OutcomesRequest
-	0, // 6: quorate.verify.Comparisons.VerifyShard:input_type -> quorate.verify.VerifyRequest
-	1, // 7: quorate.verify.Verification.Verify:output_type -> quorate.verify.TableResult
-	5, // 8: quorate.verify.Comparisons.Outcomes:output_type -> quorate.verify.OutcomesReply
-	1, // 9: quorate.verify.Comparisons.VerifyShard:output_type -> quorate.verify.TableResult
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	2,  // 0: quorate.verify.TableResult.regions:type_name -> quorate.verify.RegionResult
+	3,  // 1: quorate.verify.RegionResult.differences:type_name -> quorate.verify.Difference
+	11, // 2: quorate.verify.OutcomesReply.unequal:type_name -> quorate.verify.Outcome
+	3,  // 3: quorate.verify.Outcome.differences:type_name -> quorate.verify.Difference
+	0,  // 4: quorate.verify.Verification.Verify:input_type -> quorate.verify.VerifyRequest
+	9,  // 5: quorate.verify.Comparisons.Outcomes:input_type -> quorate.verify.OutcomesRequest
+	0,  // 6: quorate.verify.Comparisons.VerifyShard:input_type -> quorate.verify.VerifyRequest
+	4,  // 7: quorate.verify.Comparisons.Decide:input_type -> quorate.verify.DecideRequest
+	5,  // 8: quorate.verify.Patrol.Look:input_type -> quorate.verify.LookRequest
+	7,  // 9: quorate.verify.Patrol.Exchange:input_type -> quorate.verify.ExchangeRequest
+	1,  // 10: quorate.verify.Verification.Verify:output_type -> quorate.verify.TableResult
+	10, // 11: quorate.verify.Comparisons.Outcomes:output_type -> quorate.verify.OutcomesReply
+	1,  // 12: quorate.verify.Comparisons.VerifyShard:output_type -> quorate.verify.TableResult
+	1,  // 13: quorate.verify.Comparisons.Decide:output_type -> quorate.verify.TableResult
+	6,  // 14: quorate.verify.Patrol.Look:output_type -> quorate.verify.LookReply
+	8,  // 15: quorate.verify.Patrol.Exchange:output_type -> quorate.verify.ExchangeReply
+	10, // [10:16] is the sub-list for method output_type
+	4,  // [4:10] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_verify_proto_init() }
@@ -543,9 +835,9 @@ func file_verify_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_verify_proto_rawDesc), len(file_verify_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   12,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_verify_proto_goTypes,
 		DependencyIndexes: file_verify_proto_depIdxs,

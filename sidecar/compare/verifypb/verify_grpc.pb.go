@@ -136,6 +136,7 @@ var Verification_ServiceDesc = grpc.ServiceDesc{
 const (
 	Comparisons_Outcomes_FullMethodName    = "/quorate.verify.Comparisons/Outcomes"
 	Comparisons_VerifyShard_FullMethodName = "/quorate.verify.Comparisons/VerifyShard"
+	Comparisons_Decide_FullMethodName      = "/quorate.verify.Comparisons/Decide"
 )
 
 // ComparisonsClient is the client API for Comparisons service.
@@ -148,6 +149,8 @@ type ComparisonsClient interface {
 	Outcomes(ctx context.Context, in *OutcomesRequest, opts ...grpc.CallOption) (*OutcomesReply, error)
 	// VerifyShard is Verification.Verify for the tables of one shard, which this region leads.
 	VerifyShard(ctx context.Context, in *VerifyRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TableResult], error)
+	// Decide compares one small part through the log of a shard that this region leads.
+	Decide(ctx context.Context, in *DecideRequest, opts ...grpc.CallOption) (*TableResult, error)
 }
 
 type comparisonsClient struct {
@@ -187,6 +190,16 @@ func (c *comparisonsClient) VerifyShard(ctx context.Context, in *VerifyRequest, 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Comparisons_VerifyShardClient = grpc.ServerStreamingClient[TableResult]
 
+func (c *comparisonsClient) Decide(ctx context.Context, in *DecideRequest, opts ...grpc.CallOption) (*TableResult, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TableResult)
+	err := c.cc.Invoke(ctx, Comparisons_Decide_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ComparisonsServer is the server API for Comparisons service.
 // All implementations must embed UnimplementedComparisonsServer
 // for forward compatibility.
@@ -197,6 +210,8 @@ type ComparisonsServer interface {
 	Outcomes(context.Context, *OutcomesRequest) (*OutcomesReply, error)
 	// VerifyShard is Verification.Verify for the tables of one shard, which this region leads.
 	VerifyShard(*VerifyRequest, grpc.ServerStreamingServer[TableResult]) error
+	// Decide compares one small part through the log of a shard that this region leads.
+	Decide(context.Context, *DecideRequest) (*TableResult, error)
 	mustEmbedUnimplementedComparisonsServer()
 }
 
@@ -212,6 +227,9 @@ func (UnimplementedComparisonsServer) Outcomes(context.Context, *OutcomesRequest
 }
 func (UnimplementedComparisonsServer) VerifyShard(*VerifyRequest, grpc.ServerStreamingServer[TableResult]) error {
 	return status.Error(codes.Unimplemented, "method VerifyShard not implemented")
+}
+func (UnimplementedComparisonsServer) Decide(context.Context, *DecideRequest) (*TableResult, error) {
+	return nil, status.Error(codes.Unimplemented, "method Decide not implemented")
 }
 func (UnimplementedComparisonsServer) mustEmbedUnimplementedComparisonsServer() {}
 func (UnimplementedComparisonsServer) testEmbeddedByValue()                     {}
@@ -263,6 +281,24 @@ func _Comparisons_VerifyShard_Handler(srv interface{}, stream grpc.ServerStream)
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Comparisons_VerifyShardServer = grpc.ServerStreamingServer[TableResult]
 
+func _Comparisons_Decide_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DecideRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ComparisonsServer).Decide(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Comparisons_Decide_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ComparisonsServer).Decide(ctx, req.(*DecideRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Comparisons_ServiceDesc is the grpc.ServiceDesc for Comparisons service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -274,6 +310,10 @@ var Comparisons_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "Outcomes",
 			Handler:    _Comparisons_Outcomes_Handler,
 		},
+		{
+			MethodName: "Decide",
+			Handler:    _Comparisons_Decide_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -282,5 +322,153 @@ var Comparisons_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
+	Metadata: "verify.proto",
+}
+
+const (
+	Patrol_Look_FullMethodName     = "/quorate.verify.Patrol/Look"
+	Patrol_Exchange_FullMethodName = "/quorate.verify.Patrol/Exchange"
+)
+
+// PatrolClient is the client API for Patrol service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Patrol is served at listen.peer, for the region that leads main; see sidecar/patrol.
+type PatrolClient interface {
+	// Look reads parts of the database once it shows all commits that were acknowledged.
+	Look(ctx context.Context, in *LookRequest, opts ...grpc.CallOption) (*LookReply, error)
+	// Exchange leaves both regions with the newer of their states.
+	Exchange(ctx context.Context, in *ExchangeRequest, opts ...grpc.CallOption) (*ExchangeReply, error)
+}
+
+type patrolClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewPatrolClient(cc grpc.ClientConnInterface) PatrolClient {
+	return &patrolClient{cc}
+}
+
+func (c *patrolClient) Look(ctx context.Context, in *LookRequest, opts ...grpc.CallOption) (*LookReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LookReply)
+	err := c.cc.Invoke(ctx, Patrol_Look_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *patrolClient) Exchange(ctx context.Context, in *ExchangeRequest, opts ...grpc.CallOption) (*ExchangeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExchangeReply)
+	err := c.cc.Invoke(ctx, Patrol_Exchange_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// PatrolServer is the server API for Patrol service.
+// All implementations must embed UnimplementedPatrolServer
+// for forward compatibility.
+//
+// Patrol is served at listen.peer, for the region that leads main; see sidecar/patrol.
+type PatrolServer interface {
+	// Look reads parts of the database once it shows all commits that were acknowledged.
+	Look(context.Context, *LookRequest) (*LookReply, error)
+	// Exchange leaves both regions with the newer of their states.
+	Exchange(context.Context, *ExchangeRequest) (*ExchangeReply, error)
+	mustEmbedUnimplementedPatrolServer()
+}
+
+// UnimplementedPatrolServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedPatrolServer struct{}
+
+func (UnimplementedPatrolServer) Look(context.Context, *LookRequest) (*LookReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Look not implemented")
+}
+func (UnimplementedPatrolServer) Exchange(context.Context, *ExchangeRequest) (*ExchangeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Exchange not implemented")
+}
+func (UnimplementedPatrolServer) mustEmbedUnimplementedPatrolServer() {}
+func (UnimplementedPatrolServer) testEmbeddedByValue()                {}
+
+// UnsafePatrolServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to PatrolServer will
+// result in compilation errors.
+type UnsafePatrolServer interface {
+	mustEmbedUnimplementedPatrolServer()
+}
+
+func RegisterPatrolServer(s grpc.ServiceRegistrar, srv PatrolServer) {
+	// If the following call panics, it indicates UnimplementedPatrolServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Patrol_ServiceDesc, srv)
+}
+
+func _Patrol_Look_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LookRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PatrolServer).Look(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Patrol_Look_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PatrolServer).Look(ctx, req.(*LookRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Patrol_Exchange_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExchangeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PatrolServer).Exchange(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Patrol_Exchange_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PatrolServer).Exchange(ctx, req.(*ExchangeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Patrol_ServiceDesc is the grpc.ServiceDesc for Patrol service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Patrol_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "quorate.verify.Patrol",
+	HandlerType: (*PatrolServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Look",
+			Handler:    _Patrol_Look_Handler,
+		},
+		{
+			MethodName: "Exchange",
+			Handler:    _Patrol_Exchange_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "verify.proto",
 }

@@ -1,5 +1,5 @@
 // The header, the cluster's condition, and the four figures below it.
-import {badge, copyable, count, duration, html, muted, plain, plural, show, svg} from './dom.js';
+import {badge, copyable, count, duration, html, moment, muted, note, plain, plural, show, svg} from './dom.js';
 
 export const historySpan = 60000; // ms that the charts cover
 
@@ -14,10 +14,12 @@ export function showOverview({state, viewer, history}) {
   show('cluster', state.cluster);
   show('source', `live, as ${state.source} sees it`);
   show('verdict', !leader ? badge('bad', 'No leader known')
+    : leader.comparison?.differ ? badge('bad', 'Regions differ')
     : leaderless ? badge('bad', `${plural(leaderless, 'shard')} without a leader`)
     : unwell ? badge('warn', `${plural(unwell, 'region')} ${unwell === 1 ? 'needs' : 'need'} attention`)
     : badge('good', 'All regions healthy'));
   showCondition(state.condition, viewer);
+  showComparison((leader ?? state.regions.find(r => r.name === state.source))?.comparison ?? {});
 
   const {per_second, p50_ms, p99_ms, regions} = state.activity;
   const uncounted = state.regions.filter(r => r.reachable && !regions[r.name] && state.shards.some(s => s.leader === r.name));
@@ -33,6 +35,11 @@ export function showOverview({state, viewer, history}) {
       chart(history, ['per_second'], count)),
     figure('Commit latency, median', duration(p50_ms), p99_ms != null && `p99 ${duration(p99_ms)}`,
       chart(history, ['p50_ms', 'p99_ms'], duration)));
+}
+
+function showComparison({equal_at, differ, note: more}) {
+  show('comparison', note(differ && [badge('bad', 'regions differ'), ' '],
+    equal_at ? `Everything was last found equal on ${moment(equal_at)}` : 'No pass has found everything equal yet', more ? `; ${plain(more)}.` : '.'));
 }
 
 function showCondition({severity, summary, next}, viewer) {
