@@ -166,6 +166,9 @@ func (g game) start(t *testing.T) *run {
 		o.Backup, o.Settings["backup.image_every"] = true, imageEvery.String()
 		o.Settings["backup.store"] = flakyStore(t, g.seed)
 	}
+	if g.features.has(withComparison) {
+		o.Settings["verify.every"] = "5s"
+	}
 	if *withPoints {
 		if o.Quorate == "" {
 			o.Quorate = buildOverlay(t, t.TempDir())
@@ -368,6 +371,7 @@ func (r *run) check(ctx context.Context) bool {
 	}
 	r.checkSubscriber(ctx)
 	r.checkCopies(ctx)
+	r.checkAlarms()
 	err := r.eventually(ctx, time.Minute, r.normal)
 	if errors.Is(err, errLogKept) && r.eventually(ctx, *within, r.pushLog) == nil {
 		err = r.eventually(ctx, time.Minute, r.normal)

@@ -43,6 +43,7 @@
 //     the end of the run so has a restore;
 //   - a PostgreSQL server that subscribes to the cluster has the same rows, and the change
 //     feed has each change of the lists once and in order;
+//   - no sidecar's own comparison has raised the alarm that the regions differ;
 //   - the cluster takes writes again, no process runs that should not, and the log and
 //     the WAL that replication slots retain return to their normal size;
 //   - no region's replay has stopped, and no region has taken a new copy of the database

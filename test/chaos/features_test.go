@@ -38,12 +38,14 @@ const (
 	withBackups      feature = "backups"
 	withUpkeep       feature = "upkeep"
 	withAwkward      feature = "awkward"
+	withComparison   feature = "comparison"
 )
 
 // everyFeature has them all. README.md describes each.
 var everyFeature = features{
 	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,
+	withComparison,
 }
 
 // features are those that are switched on.
