@@ -395,6 +395,9 @@ func TestAheadRunsAsOwner(t *testing.T) {
 	x.awaitState(ahead.Complete)
 	x.do("INSERT INTO t (id) VALUES (1002)")
 	x.catchUp()
+	if x.s.Stats().Retries > 0 { // a second attempt reads the table's definition again
+		t.Error("replay has first run the function as a superuser")
+	}
 	x.finish(true)
 	x.settled()
 
