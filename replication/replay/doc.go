@@ -10,6 +10,8 @@
 //   - Once: progress is read only after the origin was set up in the same session, and
 //     no other session can hold the origin then. A batch at or below it is refused. A
 //     position in a row moves only from where this session saw it.
+//   - Committed: a move of the origin counts only if its transaction has committed, because
+//     a rollback can move it too. See rollback.go.
 //   - Clean: after any error the connection is closed and never used again. The origin's
 //     LSN is a session variable that a rollback does not reset, so the next write of that
 //     session would commit the position of changes that were rolled back. For the same

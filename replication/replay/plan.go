@@ -64,6 +64,7 @@ type planCache struct {
 	wide       bool     // they are on the session's search_path
 
 	position, forcedPosition *statement
+	notedPosition            *statement
 	sharedPosition           *statement
 	confine, confineLending  *statement
 }
@@ -71,7 +72,7 @@ type planCache struct {
 func newPlanCache(statements *int) *planCache {
 	return &planCache{statements: statements, plans: make(map[*entry.Relation]*plan), targets: make(map[[2]string]*target),
 		position: &statement{sql: positionSQL}, forcedPosition: &statement{sql: forcedPositionSQL}, sharedPosition: &statement{sql: sharedPositionSQL},
-		confine: confining("confine"), confineLending: confining("run_with_loans")}
+		notedPosition: &statement{sql: notedPositionSQL}, confine: confining("confine"), confineLending: confining("run_with_loans")}
 }
 
 // full reports whether the cache must be emptied before it grows further.

@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"quorate/replication/pgsession"
 	"strconv"
 	"time"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
 )
 
 // The second column says whether the commit will write a record at all; without one the
@@ -17,6 +18,8 @@ import (
 const (
 	positionSQL       = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), pg_current_xact_id_if_assigned()::text"
 	forcedPositionSQL = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), pg_current_xact_id()::text"
+	// This one is for a database with Quorate's schema: see rollback.go.
+	notedPositionSQL = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), xid FROM quorate.note_move($1::pg_lsn, $3) xid"
 	// The origin of a shared connection only marks what was replayed, and has the time.
 	sharedPositionSQL = "SELECT pg_replication_origin_xact_setup('0/0', $1::timestamptz), quorate.move_position($2, $3, $4, $5)"
 )
@@ -28,17 +31,29 @@ func (s *Session) moving(slot uint64, at time.Time, force bool) (*statement, [][
 		return s.plans.sharedPosition, [][]byte{committed, []byte(s.cfg.Origin), strconv.AppendUint(nil, s.progress.Load(), 10),
 			strconv.AppendUint(nil, slot, 10), strconv.AppendBool(nil, force)}
 	}
-	st := s.plans.position
-	if force {
-		st = s.plans.forcedPosition
+	params := [][]byte{[]byte(pglogrepl.LSN(slot).String()), committed}
+	switch {
+	case s.notesMoves:
+		return s.plans.notedPosition, append(params, strconv.AppendBool(nil, force))
+	case force:
+		return s.plans.forcedPosition, params
 	}
-	return st, [][]byte{[]byte(pglogrepl.LSN(slot).String()), committed}
+	return s.plans.position, params
 }
 
-// Progress reads the slot of an origin from any session; 0 if there is no such origin
+// Progress reads the slot of main's origin from any session; 0 if there is no such origin
 // or no progress. With flush it first flushes the commit that set it; without, that
-// commit may be neither visible nor on disk yet.
+// commit may not be on disk yet.
 func Progress(ctx context.Context, conn *pgx.Conn, origin string, flush bool) (uint64, error) {
+	slot, err := originProgress(ctx, conn, origin, flush)
+	if err != nil {
+		return 0, err
+	}
+	slot, _, err = committedProgress(ctx, conn, slot)
+	return slot, err
+}
+
+func originProgress(ctx context.Context, conn *pgx.Conn, origin string, flush bool) (uint64, error) {
 	var lsn *string
 	const q = `SELECT CASE WHEN pg_replication_origin_oid($1) IS NOT NULL THEN pg_replication_origin_progress($1, $2)::text END`
 	if err := conn.QueryRow(ctx, q, origin, flush).Scan(&lsn); err != nil {
@@ -140,7 +155,7 @@ func (s *Session) flushedRow(ctx context.Context, conn *pgx.Conn) (uint64, error
 		if c == nil {
 			continue
 		}
-		if _, err := Progress(ctx, conn, c.holder.cfg.Origin, true); err != nil {
+		if _, err := originProgress(ctx, conn, c.holder.cfg.Origin, true); err != nil {
 			return 0, fmt.Errorf("replay: %w", err)
 		}
 	}

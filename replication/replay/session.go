@@ -124,6 +124,8 @@ type Session struct {
 	plans  *planCache
 	told   string // the last message with settings of a writing session
 
+	notesMoves bool // the database can note the moves of the origin: see rollback.go
+
 	fallbacks fallbackState
 	announced []byte // the batch's list of index builds; nil: it has none
 
@@ -271,6 +273,9 @@ func (s *Session) connect(ctx context.Context) (uint64, error) {
 		return 0, fmt.Errorf("connect to the local database: %w", err)
 	}
 	progress, err := s.setup(ctx, conn)
+	if err == nil {
+		progress, err = s.takeBackRollback(ctx, conn, progress)
+	}
 	if err != nil {
 		pgsession.Close(conn)
 		return 0, err

@@ -22,7 +22,7 @@ tests=(TestFailover TestRewind/repair_meets_later_insert TestRewind/what_rows_ca
 if [ "$set" = short ]; then
 	parts+=(./replication/catalog ./replication/preflight ./replication/replay ./snapshot)
 	tests+=(TestLargeBatchIsNotPublished TestTableFirstMetInALargeBatchIsPublishedAfterwards TestRenamedSchemas TestProbePrograms)
-	tests+=(TestDDL TestFence TestWaitingCommits TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
+	tests+=(TestDDL TestBatchEndsInItsCommit TestFence TestWaitingCommits TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
 else
 	whole+=(./replication/{catalog,preflight,pgsession,replay,sequence,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
 fi
