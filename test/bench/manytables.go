@@ -42,11 +42,11 @@ func (b *bench) manyTables(ctx context.Context) error {
 				return 0, err
 			}
 		}
-		if err := c.decoded(ctx); err != nil {
-			return 0, err
-		}
 		var all []float64
 		for range kills {
+			if err := c.leadFirstAtRest(ctx); err != nil {
+				return 0, err
+			}
 			took, err := b.kill(ctx, c)
 			if err != nil {
 				return 0, err
@@ -67,4 +67,16 @@ func (b *bench) manyTables(ctx context.Context) error {
 	b.report.add(figure{name: fmt.Sprintf("failover_%d_tables", many), quorate: withMany, peer: withFew, target: "<=1.25", unit: "s",
 		peerIs: fmt.Sprintf("the same cluster with %d tables; medians of %d kills", few, kills)})
 	return nil
+}
+
+// leadFirstAtRest is leadFirst, and returns when the followers have replayed what the transfer wrote: a new
+// leader marks all sequences before its first commit. A kill before that would measure this backlog too.
+func (c *quorateCluster) leadFirstAtRest(ctx context.Context) error {
+	if err := c.leadFirst(ctx); err != nil {
+		return err
+	}
+	if err := exec1(ctx, c.dsn(), "INSERT INTO t1 DEFAULT VALUES"); err != nil {
+		return err
+	}
+	return c.decoded(ctx)
 }
