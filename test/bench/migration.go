@@ -68,7 +68,7 @@ func (b *bench) migration(ctx context.Context) error {
 		{"index", "CREATE INDEX CONCURRENTLY ON orders (note)"},
 		{"validation", "ALTER TABLE orders VALIDATE CONSTRAINT noted"},
 		{"slow_index", "CREATE INDEX CONCURRENTLY ON few (sleeps(id))"},
-		{"large", fmt.Sprintf("UPDATE orders SET amount = amount + 1 WHERE id <= %d", largeRows)},
+		{"large", largeUpdate},
 	} {
 		var seen [2]experience
 		for i, m := range both {
@@ -79,6 +79,9 @@ func (b *bench) migration(ctx context.Context) error {
 		b.reportMigration(step.name, seen[0], seen[1])
 	}
 	q.stop()
+	if err := b.large(ctx, c); err != nil {
+		return err
+	}
 	return b.failoverAfterBuild(ctx, c)
 }
 

@@ -149,7 +149,7 @@ func (b *bench) slotBacklog(ctx context.Context, both [2]publisher) error {
 		defer conn.Close(ctx)
 		begun, commits := time.Now(), 0
 		// Nothing is confirmed, so each round reads the same.
-		err = consume(ctx, conn, "backlog", false, func() bool { commits++; return commits < b.backlogTransactions })
+		err = consume(ctx, conn, "backlog", "inserts", false, func() bool { commits++; return commits < b.backlogTransactions })
 		return float64(commits) / time.Since(begun).Seconds(), err
 	})
 	for _, p := range both {
@@ -159,8 +159,8 @@ func (b *bench) slotBacklog(ctx context.Context, both [2]publisher) error {
 }
 
 // consume reads a slot, and calls more at each commit. If it confirms, it does so once a second.
-func consume(ctx context.Context, conn *pgconn.PgConn, slot string, confirms bool, more func() bool) error {
-	err := pglogrepl.StartReplication(ctx, conn, slot, 0, pglogrepl.StartReplicationOptions{PluginArgs: []string{"proto_version '1'", "publication_names 'inserts'"}})
+func consume(ctx context.Context, conn *pgconn.PgConn, slot, publication string, confirms bool, more func() bool) error {
+	err := pglogrepl.StartReplication(ctx, conn, slot, 0, pglogrepl.StartReplicationOptions{PluginArgs: []string{"proto_version '1'", "publication_names '" + publication + "'"}})
 	if err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func (b *bench) costWith(ctx context.Context, p publisher, consumers int) (float
 		}
 		running.Go(func() {
 			defer conn.Close(ctx)
-			stop(consume(reading, conn, slot, true, func() bool { received.Add(1); return true }))
+			stop(consume(reading, conn, slot, "inserts", true, func() bool { received.Add(1); return true }))
 		})
 	}
 	// A stream loads catalogs at its first row, which is no cost of later commits.
