@@ -75,7 +75,7 @@ RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
 GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
-HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|Runbooks|SlotsFollowTheMembers|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
+HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
 LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
