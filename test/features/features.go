@@ -62,6 +62,11 @@ var All = []Feature{
 		`ALTER TABLE "marked as read" RENAME CONSTRAINT named TO "is positive"`, `CREATE TABLE copy (LIKE "marked as read" INCLUDING ALL)`, "CREATE TABLE child (more int) INHERITS (copy)",
 		"DO $$ BEGIN EXECUTE 'ALTER TABLE child ADD a int; ALTER TABLE child ADD b int'; END $$", "DROP TABLE child",
 	}},
+	{Name: "`VALIDATE CONSTRAINT` of a table", Way: Replicated, SQL: []string{
+		"CREATE TABLE validated_later (id int PRIMARY KEY, parent int)", "INSERT INTO validated_later VALUES (1, 1)",
+		"ALTER TABLE validated_later ADD CONSTRAINT positive CHECK (id > 0) NOT VALID, ADD CONSTRAINT known FOREIGN KEY (parent) REFERENCES validated_later NOT VALID",
+		"ALTER TABLE validated_later VALIDATE CONSTRAINT positive", "ALTER TABLE validated_later VALIDATE CONSTRAINT known",
+	}},
 	{Name: "`ADD COLUMN … DEFAULT now()`, `CURRENT_TIMESTAMP`", Way: Replicated, SQL: []string{
 		"CREATE TABLE account (id int PRIMARY KEY)", "INSERT INTO account VALUES (1), (2)",
 		`ALTER TABLE account ADD COLUMN "createdAt" timestamp(3) NOT NULL DEFAULT CURRENT_TIMESTAMP`, `ALTER TABLE account ALTER COLUMN "createdAt" SET DATA TYPE timestamptz`, "INSERT INTO account VALUES (3)",
