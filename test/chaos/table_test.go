@@ -148,9 +148,17 @@ var mutantsOfOneLog = []mutant{
 		name:   "a position of its own",
 		breaks: "replay's position is not committed together with the rows",
 		edits: []edit{
-			{"replication/replay/position.go", "\tst := s.plans.position\n", "\tst := s.plans.position\n\tif ON {\n\t\tst = &statement{sql: \"SELECT $1::pg_lsn, coalesce(pg_current_xact_id_if_assigned()::text, $2::text)\"}\n\t}\n"},
+			{"replication/replay/position.go", "\tcase s.notesMoves:\n", "\tcase ON && !force:\n\t\treturn &statement{sql: \"SELECT $1::pg_lsn, coalesce(pg_current_xact_id_if_assigned()::text, $2::text)\"}, params\n\tcase s.notesMoves:\n"},
 		},
 		faults: "PostgreSQL",
+	},
+	{
+		name:   "a rollback moves the position",
+		breaks: "replay skips a batch whose session ended just before its commit",
+		edits: []edit{
+			{"replication/replay/rollback.go", "err == nil && !noted {", "err == nil && (ON || !noted) {"},
+		},
+		tests: []string{"replication/replay TestBatchEndsInItsCommit"},
 	},
 	{
 		name:   "any term of one's own will do",
