@@ -2,6 +2,7 @@ package replay
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -23,6 +24,7 @@ type site struct {
 	*pair
 	s       *Session
 	builder *ahead.Builder
+	kill    func()    // ends builder as the death of its process would
 	inline  int       // commands that replay has run
 	client  *pgx.Conn // runs the leader's build
 	old     *pgx.Conn // keeps that build from ending
@@ -49,9 +51,16 @@ func newSite(t *testing.T) *site {
 
 // restart gives replay a new Builder, as a new process would.
 func (x *site) restart() {
+	if x.kill != nil {
+		x.kill() // or its tidying would take the next Builder's indexes for leftovers
+	}
 	var err error
+	var dead atomic.Bool
 	x.builder, err = ahead.NewBuilder(x.t.Context(), ahead.Config{ReplayName: x.s.cfg.ApplicationName, Logger: slog.New(slog.NewTextHandler(x.t.Output(), nil)),
 		Connect: func(ctx context.Context) (*pgx.Conn, error) {
+			if dead.Load() {
+				return nil, errors.New("the process is dead")
+			}
 			cfg, err := pgx.ParseConfig(x.server.DSN(x.destDB))
 			if err != nil {
 				return nil, err
@@ -65,7 +74,13 @@ func (x *site) restart() {
 	x.s.cfg.Builder = x.builder
 	var running sync.WaitGroup
 	builder := x.builder
-	running.Go(func() { builder.Run(x.t.Context()) })
+	ctx, cancel := context.WithCancel(x.t.Context())
+	running.Go(func() { builder.Run(ctx) })
+	x.kill = func() {
+		dead.Store(true)
+		cancel()
+		running.Wait()
+	}
 	x.t.Cleanup(running.Wait)
 }
 
