@@ -84,7 +84,7 @@ func passedOn() (flags []string) {
 	return flags
 }
 
-// command returns the command that plays the game again. make chaos adds kinds of faults unless it is told not to.
+// command returns the command that plays the game again. By default, make chaos adds further kinds of faults.
 func (g game) command() string {
 	flags := []string{"-chaos.features=" + g.features.String(), fmt.Sprint("-chaos.points=", *withPoints), fmt.Sprint("-chaos.disks=", *withDisks)}
 	for _, f := range passedOn() {
