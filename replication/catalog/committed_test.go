@@ -99,6 +99,58 @@ func TestWaitingCommits(t *testing.T) {
 	postgrestest.Exec(t, open, "COMMIT", "SELECT 'uncommitted'::regrole")
 }
 
+// The sidecar has sent a REASSIGN OWNED and recorded the new owner, and the command's COMMIT still waits. A schema
+// change of another session must not take this for a reassignment to the former owner.
+func TestSchemaChangeBesideWaitingReassignment(t *testing.T) {
+	one, two := postgrestest.Start(t, nil), postgrestest.Start(t, nil)
+	own, client := leader(t, one, "app")
+	follower := region(t, two, "app")
+	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')")
+	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
+	postgrestest.Exec(t, client, "SET synchronous_commit = local", "UPDATE quorate.level SET level = 6", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t ()", "ALTER TABLE t OWNER TO owner",
+		"ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
+	if _, err := c.Announce(ctx(t), true); err != nil {
+		t.Fatal(err)
+	}
+	carry(t, own, follower)
+	// begin returns when a command has ended or its session has some wait event.
+	begin := func(session *pgx.Conn, sql, event string) <-chan error {
+		ended, waits := make(chan error, 1), fmt.Sprintf("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = %d AND wait_event = '%s')", session.PgConn().PID(), event)
+		go func() {
+			_, err := session.Exec(t.Context(), sql)
+			ended <- err
+		}()
+		for len(ended) == 0 && !query[bool](t, own, waits) {
+			time.Sleep(time.Millisecond)
+		}
+		return ended
+	}
+	session := postgrestest.Connect(t, one, "app")
+	postgrestest.Exec(t, session, "SET synchronous_commit = on", "BEGIN", "REASSIGN OWNED BY owner TO heir")
+	// With this table as its recorded object, the former owner would not be seen to lose the other one again.
+	postgrestest.Exec(t, client, "CREATE TABLE newer ()", "ALTER TABLE newer OWNER TO owner")
+	reassigned := begin(session, "COMMIT", "SyncRep")
+	waiting, err := c.Waiting(ctx(t), nil)
+	if err != nil || len(waiting) != 1 {
+		t.Fatalf("%v wait: %v", waiting, err)
+	}
+	if _, err := c.Announce(ctx(t), false); err != nil {
+		t.Fatal(err)
+	}
+	created := begin(client, "CREATE TABLE other ()", "PgSleep")
+	if err := c.End(ctx(t), waiting); err != nil {
+		t.Fatal(err)
+	}
+	<-reassigned
+	if err := <-created; err != nil {
+		t.Fatal(err)
+	}
+	problems := carry(t, own, follower)
+	if got := query[string](t, follower, "SELECT relowner::regrole::text FROM pg_class WHERE relname = 't'"); got != "heir" || len(problems) > 0 {
+		t.Errorf("the follower's table belongs to %s, want heir; problems: %v", got, problems)
+	}
+}
+
 // TestSettle: where the WAL cannot tell, no commit is missed, however long it takes to its wait. A
 // transaction that waits for its client is left alone.
 func TestSettle(t *testing.T) {

@@ -296,6 +296,27 @@ BEGIN
     END LOOP;
 END $$;
 
+-- reassigned_since_sent is reassigned for a client. The sidecar records the new owner while the COMMIT of
+-- a REASSIGN OWNED still waits. Other sessions see the former owner until it returns, which looks like a
+-- reassignment in the other direction. So the list counts only if the sidecar has sent nothing since the wait.
+CREATE OR REPLACE FUNCTION quorate.reassigned_since_sent() RETURNS jsonb
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    sender xid;
+    list   jsonb;
+BEGIN
+    FOR attempt IN 1..100 LOOP
+        sender := (SELECT g.xmin FROM quorate.globals g);
+        PERFORM quorate.await_sent(false);
+        list := quorate.reassigned();
+        IF list IS NULL OR sender = (SELECT g.xmin FROM quorate.globals g) THEN
+            RETURN list;
+        END IF;
+    END LOOP;
+    RAISE serialization_failure USING MESSAGE = 'could not serialize access due to a concurrent change of roles or settings',
+        HINT = 'The transaction might succeed if retried.';
+END $$;
+
 -- send_globals sends the state with this transaction if it has changed since it was
 -- last sent, and reports whether it did. DDL calls it, because it may need a role that its
 -- own transaction has made. It inserts a row into quorate.sent_with_ddl, and as long as there
@@ -352,10 +373,14 @@ BEGIN
         PERFORM quorate.await_sent(false);
         mark := quorate.globals_mark();
     END IF;
-    SELECT * INTO last FROM quorate.globals;
     IF quorate.gave_away() THEN
         reassigned := quorate.reassigned();
     END IF;
+    IF client AND reassigned IS NOT NULL THEN
+        reassigned := quorate.reassigned_since_sent();
+        mark := quorate.globals_mark();
+    END IF;
+    SELECT * INTO last FROM quorate.globals;
     IF EXISTS (SELECT FROM quorate.index_build) THEN
         indexes := (SELECT jsonb_agg(m.content) FROM quorate.mended_indexes() m);
     END IF;
@@ -483,7 +508,7 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_of(text[]), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid),
-    quorate.sent_names(), quorate.reassigned(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals_of(text[], text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
+    quorate.sent_names(), quorate.reassigned(), quorate.reassigned_since_sent(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals_of(text[], text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
 REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look, quorate.sent_by_clients, quorate.sent_ahead FROM PUBLIC;
 -- CREATE OR REPLACE leaves them to the role of an earlier installation, which may be no superuser now.
 ALTER VIEW quorate.standing OWNER TO CURRENT_USER;
