@@ -28,6 +28,8 @@ type listening struct {
 	where string
 	read  []int64 // after LISTEN
 	heard []int64
+	// unseen was heard, and the next read did not show it.
+	unseen []int64
 }
 
 func (w *listeners) expected() []string { return []string{"notifications heard"} }
@@ -95,7 +97,7 @@ func (w *listeners) watch(ctx context.Context, region string, rng *rand.Rand) {
 			return
 		}
 		if !shown {
-			w.run.violate("%s has heard of stamp %d, and its next read does not show it", l.where, value)
+			l.unseen = append(l.unseen, value)
 		}
 	}
 }
@@ -109,7 +111,8 @@ func (w *listeners) check(_ context.Context, r *run, _ *pgx.Conn) error {
 }
 
 // check wants each notification once. If the session has heard one, then it has read, or heard before, all that
-// was acknowledged to the same sender earlier.
+// was acknowledged to the same sender earlier. A commit that has not waited for a majority may be notified before
+// any other region shows it.
 func (l *listening) check(r *run, sent []*stamp) {
 	place, read := map[int64]int{}, map[int64]bool{}
 	for i, value := range l.heard {
@@ -125,11 +128,20 @@ func (l *listening) check(r *run, sent []*stamp) {
 	for _, s := range slices.Backward(sent) {
 		at, heard := place[s.value]
 		next, followed := following[s.session]
+		// A gateway acknowledges a cancelled COMMIT when it is effective, but the server has notified by then.
+		waited := s.outcome == acknowledged && (!s.awaited || s.call > r.lastInterruption())
+		if slices.Contains(l.unseen, s.value) {
+			if waited {
+				r.violate("%s has heard of stamp %d, and its next read does not show it", l.where, s.value)
+			} else {
+				r.count("notifications ahead of their rows", 1)
+			}
+		}
 		switch {
 		case !followed || s.outcome != acknowledged:
 		case heard && at > place[next]:
 			r.violate("%s has heard of stamp %d before %d, which its sender had sent first", l.where, next, s.value)
-		case !heard && !read[s.value]:
+		case waited && !heard && !read[s.value]:
 			r.violate("%s has neither read nor heard of stamp %d, and has heard of %d of the same sender", l.where, s.value, next)
 		}
 		if heard {
@@ -143,21 +155,24 @@ func TestListenersNotice(t *testing.T) {
 	sent := []*stamp{
 		{value: 1, session: one, outcome: acknowledged}, {value: 2, session: another, outcome: acknowledged},
 		{value: 3, session: one, outcome: aborted}, {value: 4, session: one, outcome: acknowledged}, {value: 5, session: one, outcome: acknowledged},
+		{value: 6, session: another, outcome: unknown},
 	}
 	for _, c := range []struct {
-		read, heard []int64
-		want        string
+		read, heard, unseen []int64
+		want                string
 	}{
-		{nil, []int64{1, 4, 2, 5}, ""},
-		{[]int64{1, 4}, []int64{4, 5}, ""},
-		{nil, []int64{1}, ""},
-		{nil, []int64{4, 5}, "neither read nor heard of stamp 1"},
-		{nil, []int64{1, 5}, "neither read nor heard of stamp 4"},
-		{nil, []int64{1, 5, 4}, "stamp 5 before 4"},
-		{nil, []int64{1, 1}, "twice"},
+		{nil, []int64{1, 4, 2, 5}, nil, ""},
+		{[]int64{1, 4}, []int64{4, 5}, nil, ""},
+		{nil, []int64{1}, nil, ""},
+		{nil, []int64{4, 5}, nil, "neither read nor heard of stamp 1"},
+		{nil, []int64{1, 5}, nil, "neither read nor heard of stamp 4"},
+		{nil, []int64{1, 5, 4}, nil, "stamp 5 before 4"},
+		{nil, []int64{1, 1}, nil, "twice"},
+		{nil, []int64{2, 6}, []int64{6}, ""},
+		{nil, []int64{2, 6}, []int64{2}, "stamp 2, and its next read does not show it"},
 	} {
 		r := newRun(t, nil)
-		(&listening{read: c.read, heard: c.heard}).check(r, sent)
+		(&listening{read: c.read, heard: c.heard, unseen: c.unseen}).check(r, sent)
 		if found := strings.Join(r.violations, "\n"); c.want == "" && found != "" || !strings.Contains(found, c.want) {
 			t.Errorf("read %v, heard %v: found %q, want %q", c.read, c.heard, found, c.want)
 		}
