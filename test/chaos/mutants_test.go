@@ -52,18 +52,22 @@ func TestMutants(t *testing.T) {
 		t.Fatal(err)
 	}
 	tests := map[string]string{} // binaries by their package's directory
-	command := func(ctx context.Context, w way) *exec.Cmd {
-		own := []string{"-test.v", "-test.timeout=9m", "-chaos.quorate=" + binary, "-chaos.directed", "-chaos.within=25s"}
+	dir := t.TempDir()
+	command := func(ctx context.Context, w way, length time.Duration) *exec.Cmd {
+		own := []string{"-test.v", "-test.timeout=9m", "-chaos.quorate=" + binary, "-chaos.directed", "-chaos.within=" + withinForMutants().String()}
 		switch {
 		case w.scenario != "":
 			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestScenarios$/^"+w.scenario+"$")...)
 		case w.faults != "":
-			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestChaos$", "-chaos.seed=1", "-chaos.only="+w.faults, "-chaos.duration=70s",
+			return exec.CommandContext(ctx, self, append(own, "-test.run=^TestChaos$", "-chaos.seed=1", "-chaos.only="+w.faults, "-chaos.duration="+length.String(),
 				"-chaos.features="+cmp.Or(w.features, featuresOfRows(w.shards).String()), fmt.Sprint("-chaos.shards=", cmp.Or(w.shards, 2)))...)
 		}
 		directory, name, _ := strings.Cut(w.test, " ")
 		if tests[directory] == "" {
-			tests[directory] = buildTests(t, t.TempDir(), directory)
+			// In a subtest, because a test that has failed builds nothing.
+			if !t.Run("build "+directory, func(t *testing.T) { tests[directory] = buildTests(t, dir, directory) }) {
+				t.FailNow()
+			}
 		}
 		cmd := exec.CommandContext(ctx, tests[directory], "-test.v", "-test.timeout=9m", "-test.run=^"+strings.ReplaceAll(name, "/", "$/^")+"$")
 		cmd.Dir = filepath.Join(root, directory)
@@ -75,7 +79,11 @@ func TestMutants(t *testing.T) {
 	play := func(number int, w way) (noticed string, took time.Duration) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		cmd := command(ctx, w)
+		length := 70 * time.Second
+		if number == 0 {
+			length = cmp.Or(*duration, length)
+		}
+		cmd := command(ctx, w, length)
 		cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", mutantVariable, number), cluster.DaemonVariable+"="+binary)
 		begun := time.Now()
 		out, err := cmd.CombinedOutput()
@@ -90,7 +98,11 @@ func TestMutants(t *testing.T) {
 			}
 			return "", took
 		}
-		removeKeptLogs(string(out))
+		if *keep || number == 0 {
+			t.Logf("%s:\n%s", w, out)
+		} else {
+			removeKeptLogs(string(out))
+		}
 		if m := broken.FindStringSubmatch(string(out)); m != nil {
 			return m[1], took
 		}
@@ -136,6 +148,18 @@ func TestMutants(t *testing.T) {
 		}
 	}
 	t.Logf("safeguards switched off: %d, noticed: %d", played, caught)
+}
+
+// withinForMutants is how long the runs of mutants wait for the cluster. Many mutants are noticed only when that time is over,
+// so it is short unless -chaos.within is given.
+func withinForMutants() time.Duration {
+	d := 25 * time.Second
+	flag.Visit(func(f *flag.Flag) {
+		if f.Name == "chaos.within" {
+			d = *within
+		}
+	})
+	return d
 }
 
 // removeKeptLogs removes the directories that the output of a failed test names.

@@ -84,7 +84,7 @@ func buildOverlay(t testing.TB, dir string) string {
 // buildTests does the same with the tests of a package.
 func buildTests(t testing.TB, dir, directory string) string {
 	t.Helper()
-	return buildChanged(t, dir, "package.test", "test", "-c", "quorate/"+directory)
+	return buildChanged(t, dir, strings.ReplaceAll(directory, "/", "_")+".test", "test", "-c", "quorate/"+directory)
 }
 
 func buildChanged(t testing.TB, dir, name, command string, args ...string) string {
