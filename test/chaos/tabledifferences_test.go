@@ -99,8 +99,7 @@ var mutantsOfDifferences = []mutant{
 		name:   "notifications take two ways",
 		breaks: "a notification of a session's own server overtakes an earlier one of another region",
 		edits:  []edit{{"sidecar/gateway/notify/listener.go", "\trelayed := home != nil && ", "\trelayed := !ON && home != nil && "}},
-		faults: "transfer storm", features: features{withListeners},
-		tests: []string{"sidecar/gateway TestListen"},
+		tests:  []string{"sidecar/gateway TestListen"},
 	},
 	{
 		name:   "prepared statements are judged once",
