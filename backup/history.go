@@ -58,6 +58,13 @@ func (l *Log) Continue(images ...Image) {
 	l.sortClaims()
 }
 
+// ContinueLog is Continue for a log outside the archive that has a link at a slot. A HistoriesError
+// names its holder as Other.
+func (l *Log) ContinueLog(holder string, group paxosgroup.GroupID, slot paxosgroup.Slot, link Link) {
+	l.claim(group, claim{slot, link, holder})
+	l.sortClaims()
+}
+
 // checkLinks compares a piece with all that other objects claim about its slots, and about the one
 // before them. A reader goes from one piece to another only where the first one ends, so pieces that
 // pass cannot give it a mixture. Without decode, claims between the piece's ends are left out.

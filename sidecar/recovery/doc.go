@@ -18,5 +18,7 @@
 //     completed at the next start, before the log is opened.
 //   - A replica retires only if the plan knew it. No plan is made while a survivor is called by a
 //     region that knows later members.
+//   - No entry is taken from an archive that contradicts a survivor's link, or that its cluster has
+//     refused to continue.
 //   - A retired region never takes part again, and keeps its database closed.
 package recovery

@@ -141,7 +141,7 @@ func (c *Coordinator) plan(ctx context.Context, o Options, reports []*report) (*
 	var err error
 	p.Plan, err = merge.Merge(p.holders)
 	if p.Plan != nil && p.summary.Store != "" && !o.WithoutStore {
-		if err := c.addStore(ctx, p); err != nil {
+		if err := c.addStore(ctx, p, reports); err != nil {
 			return nil, fmt.Errorf("read the backup store, which may have entries that no survivor has: %w; to do without it, plan with --without-store", err)
 		}
 		p.Plan, err = merge.Merge(p.holders)

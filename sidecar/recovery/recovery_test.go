@@ -38,8 +38,7 @@ func (s *survivor) must(err error) {
 	}
 }
 
-// newSurvivor has ten chosen entries and an accepted one in each of two groups.
-func newSurvivor(t *testing.T, dirs int) *survivor {
+func newEmptySurvivor(t *testing.T, dirs int) *survivor {
 	s := &survivor{t: t, cfg: &config.Config{Region: "r3", DataDir: t.TempDir(), Log: config.Log{SegmentBytes: 64 << 10}}}
 	if s.cfg.Log.Dir = t.TempDir(); dirs > 1 {
 		s.cfg.Log.Dirs = []string{s.cfg.Log.Dir, t.TempDir()}
@@ -47,6 +46,12 @@ func newSurvivor(t *testing.T, dirs int) *survivor {
 	s.must(cluster.BeginAnew(s.cfg.DataDir, &cluster.Identity{ClusterID: oldID, Region: "r3", ReplicaID: 3}))
 	s.start()
 	t.Cleanup(func() { s.close(); s.log.Close() })
+	return s
+}
+
+// newSurvivor has ten chosen entries and an accepted one in each of two groups.
+func newSurvivor(t *testing.T, dirs int) *survivor {
+	s := newEmptySurvivor(t, dirs)
 	ballot := paxosgroup.Ballot{Counter: 1, Replica: 1}
 	for g := paxosgroup.GroupID(1); g <= 2; g++ {
 		records := []paxosgroup.Record{{Kind: paxosgroup.RecordBase, Base: &paxosgroup.Base{}}}
@@ -93,7 +98,7 @@ func (s *survivor) freezeFor(attempt uint64, lost ...string) error {
 
 func (s *survivor) prepareAs(attempt, clusterID uint64) {
 	s.t.Helper()
-	logs, err := s.scan()
+	logs, _, err := s.scan()
 	s.must(err)
 	holders := []merge.Holder{{Name: "r3", Logs: logs, Database: true}}
 	p, err := merge.Merge(holders)

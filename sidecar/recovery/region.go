@@ -15,7 +15,6 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
-	"quorate/sidecar/recovery/merge"
 	"quorate/sidecar/recovery/recoverypb"
 )
 
@@ -42,7 +41,7 @@ type Region struct {
 	apart bool // this run takes no part in the cluster
 
 	working  sync.Mutex // held during a step or a survey; taken before mu
-	scanners map[paxosgroup.GroupID]*merge.Scanner
+	scanners map[paxosgroup.GroupID]*scanner
 	draft    *draft // nil unless new logs are being written
 
 	mu    sync.Mutex
@@ -59,7 +58,7 @@ func Open(cfg Config) (*Region, error) {
 	if id, _ := cfg.Member.Current(); s.Phase != running && (id == nil || id.ClusterID != s.ClusterID) {
 		return nil, fmt.Errorf("%s in data_dir %s does not belong to %s: move data_dir and the log away, and the region joins as a new replica", stateFile, cfg.Region.DataDir, cluster.IdentityFile)
 	}
-	return &Region{cfg: cfg, state: s, apart: s.Phase != running, scanners: map[paxosgroup.GroupID]*merge.Scanner{}}, nil
+	return &Region{cfg: cfg, state: s, apart: s.Phase != running, scanners: map[paxosgroup.GroupID]*scanner{}}, nil
 }
 
 // Apart says why this run must take no part in the cluster; empty if it may.

@@ -1,8 +1,11 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"quorate/backup"
 	"quorate/paxosgroup"
@@ -13,8 +16,9 @@ import (
 const storeHolder = "the backup store"
 
 // addStore adds the entries of the archive that the survivors lack: those beyond their chosen prefix,
-// and those between a database and the other logs. Only these are decrypted.
-func (c *Coordinator) addStore(ctx context.Context, p *plan) error {
+// and those between a database and the other logs. Only these are decrypted. Entries of another
+// history than the survivors' are refused.
+func (c *Coordinator) addStore(ctx context.Context, p *plan, reports []*report) error {
 	archive, err := c.OpenStore(p.summary.Store, p.summary.ClusterID)
 	if err != nil {
 		return err
@@ -38,6 +42,11 @@ func (c *Coordinator) addStore(ctx context.Context, p *plan) error {
 	if len(p.archive.Problems) > 0 {
 		p.summary.Warnings = append(p.summary.Warnings, fmt.Sprintf("%d objects in the store cannot be used, such as %s", len(p.archive.Problems), p.archive.Problems[0]))
 	}
+	for _, r := range reports {
+		for g, link := range r.Links {
+			p.archive.ContinueLog(r.Name, g, r.Logs[g].Chosen, link)
+		}
+	}
 	holder := merge.Holder{Name: storeHolder, Logs: map[paxosgroup.GroupID]*merge.Log{}}
 	reach, _ := p.archive.Reach(after)
 	for g, name := range p.archive.Shards() {
@@ -49,7 +58,17 @@ func (c *Coordinator) addStore(ctx context.Context, p *plan) error {
 			return err
 		}
 		holder.Logs[g], err = new(merge.Scanner).Scan(paxosgroup.Restored{Base: base, Chosen: reach[g]}, archived(p.archive.Group(ctx, g)))
+		if parted, ok := errors.AsType[*backup.HistoriesError](err); ok && slices.Contains(namesOf(reports), parted.Other) {
+			return fmt.Errorf("it holds another history than region %s, as after the cluster's disks were set back: shard %s differs at slot %d or earlier", parted.Other, name, parted.Slot)
+		}
 		if err != nil {
+			return err
+		}
+	}
+	// A survivor may lag behind the slot at which the histories part, or state no links.
+	if len(holder.Logs) > 0 {
+		notes, _, err := archive.Notes(ctx)
+		if err = cmp.Or(err, notes.Abandoned(p.archive)); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/backup"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/replay"
@@ -36,6 +37,7 @@ type report struct {
 	MaySwitch []string // see state
 
 	Shards    map[paxosgroup.GroupID]string
+	Links     links    // none from an older sidecar
 	Unfit     string   // why its database cannot go on
 	Answering []string // of the regions that were called lost
 	Ahead     []string // see cluster.Evidence
@@ -76,7 +78,7 @@ func (r *Region) survey(ctx context.Context, logs bool, lost []string) (*report,
 		rep.Database = err == nil
 	}
 	var err error
-	if rep.Logs, err = r.scan(); err != nil {
+	if rep.Logs, rep.Links, err = r.scan(); err != nil {
 		return nil, err
 	}
 	calls := r.cfg.Peers.Callers().Evidence(id, merge.Newest(merge.Main, []merge.Holder{rep.Holder}).Epoch)
@@ -86,27 +88,52 @@ func (r *Region) survey(ctx context.Context, logs bool, lost []string) (*report,
 
 const mainShard = "main"
 
-func (r *Region) scan() (map[paxosgroup.GroupID]*merge.Log, error) {
+// links identify the histories of a region's logs, each at its last chosen slot.
+type links map[paxosgroup.GroupID]backup.Link
+
+// scanner describes one log, and keeps the link of the last entry that it has read.
+type scanner struct {
+	merge.Scanner
+	link backup.Link
+	at   paxosgroup.Slot
+}
+
+func newScanner() *scanner {
+	s := &scanner{}
+	s.Visit = func(entries []paxosgroup.Delivered) {
+		if entries[0].Slot != s.at+1 {
+			s.link = backup.Link{}
+		}
+		s.link, s.at = s.link.Extended(entries), entries[len(entries)-1].Slot
+	}
+	return s
+}
+
+func (r *Region) scan() (map[paxosgroup.GroupID]*merge.Log, links, error) {
 	r.working.Lock()
 	defer r.working.Unlock()
 	_, log := r.now()
 	if log == nil {
-		return nil, errStarting
+		return nil, nil, errStarting
 	}
 	stored, err := log.Stored()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	logs := map[paxosgroup.GroupID]*merge.Log{}
+	logs, ends := map[paxosgroup.GroupID]*merge.Log{}, links{}
 	for g, now := range stored {
 		if r.scanners[g] == nil {
-			r.scanners[g] = &merge.Scanner{}
+			r.scanners[g] = newScanner()
 		}
-		if logs[g], err = r.scanners[g].Scan(now, log.Group(g)); err != nil {
-			return nil, fmt.Errorf("read the log of group %d: %w", g, err)
+		s := r.scanners[g]
+		if logs[g], err = s.Scan(now, log.Group(g)); err != nil {
+			return nil, nil, fmt.Errorf("read the log of group %d: %w", g, err)
+		}
+		if s.at == logs[g].Chosen {
+			ends[g] = s.link
 		}
 	}
-	return logs, nil
+	return logs, ends, nil
 }
 
 // databaseWithin bounds the questions to PostgreSQL.

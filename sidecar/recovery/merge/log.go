@@ -56,6 +56,9 @@ func (l *Log) note(slot paxosgroup.Slot, payload []byte) error {
 // Scanner describes a log again and again, and reads each chosen entry only once. The zero value
 // is ready.
 type Scanner struct {
+	// Visit, if set, is given the entries that are read, with their verdicts.
+	Visit func([]paxosgroup.Delivered)
+
 	history *paxosgroup.History
 	seen    Log
 }
@@ -63,16 +66,21 @@ type Scanner struct {
 // Scan describes the log that has this state, and whose chosen entries are in store.
 func (s *Scanner) Scan(state paxosgroup.Restored, store paxosgroup.Storage) (*Log, error) {
 	if s.history == nil || s.history.Last < state.Base.Slot || s.history.Last > state.Chosen {
-		*s = Scanner{history: paxosgroup.NewHistory(state.Base)}
+		s.history, s.seen = paxosgroup.NewHistory(state.Base), Log{}
 	}
 	h := s.history
 	err := each(store, h.Last+1, state.Chosen, func(batch []paxosgroup.SlotEntry) error {
-		for _, e := range batch {
-			if h.Add(e.Entry) == paxosgroup.Effective && e.Entry.Kind == paxosgroup.KindData {
+		judged := make([]paxosgroup.Delivered, len(batch))
+		for i, e := range batch {
+			judged[i] = paxosgroup.Delivered{Slot: e.Slot, Entry: e.Entry, Verdict: h.Add(e.Entry)}
+			if judged[i].Verdict == paxosgroup.Effective && e.Entry.Kind == paxosgroup.KindData {
 				if err := s.seen.note(e.Slot, e.Entry.Payload); err != nil {
 					return err
 				}
 			}
+		}
+		if s.Visit != nil {
+			s.Visit(judged)
 		}
 		return nil
 	})
