@@ -65,6 +65,14 @@ func (b *backend) stand(standing string) {
 	b.standing = standing
 }
 
+// hasLeft is gateway.Config.HasLeft.
+func (b *backend) hasLeft() bool {
+	b.mu.Lock()
+	retired := b.standing == admin.StandingRetired
+	b.mu.Unlock()
+	return retired || b.regions.HasLeft()
+}
+
 func (b *backend) run(s *parts) {
 	b.mu.Lock()
 	b.parts = s

@@ -167,7 +167,8 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	// Connections of their own, so that results of queries hold up nothing else.
 	carriers := cluster.NewClients(&cfg, p.access)
 	defer carriers.Close()
-	p.gateway = gateway.New(gateway.Config{Region: &cfg, Database: p.db, Prober: p.prober, Peers: carriers, Keeper: p.access.Keeper(), Registry: p.registry, Logger: log})
+	p.gateway = gateway.New(gateway.Config{Region: &cfg, Database: p.db, Prober: p.prober, Peers: carriers, Keeper: p.access.Keeper(), Registry: p.registry, Logger: log,
+		HasLeft: p.back.hasLeft})
 	if err := p.gateway.Listen(); err != nil {
 		return err
 	}

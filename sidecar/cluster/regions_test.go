@@ -55,6 +55,28 @@ func TestLeaderless(t *testing.T) {
 	})
 }
 
+func TestHasLeft(t *testing.T) {
+	r := NewRegions(&config.Config{Region: "r3"}, nil)
+	down, refusal := errors.New("it is down"), status.Error(codes.PermissionDenied, "not in the list of regions")
+	left := func(want bool, when string) {
+		t.Helper()
+		if r.HasLeft() != want {
+			t.Errorf("%s: HasLeft is %v", when, !want)
+		}
+	}
+	r.note("r1", 1, nil, down)
+	left(false, "no region answers")
+	r.note("r1", 1, nil, refusal)
+	r.note("r2", 1, ReplyOf(admin.RegionStatus{Name: "r2", Role: admin.RoleFollower}, 0), nil)
+	left(false, "one region refuses it, and another answers")
+	r.note("r2", 1, nil, refusal)
+	left(true, "all refuse it")
+	reply := ReplyOf(admin.RegionStatus{Name: "r1", Role: admin.RoleLeader, LeaseLeft: time.Second}, 0)
+	reply.Members = []string{"r1", "r2"}
+	r.note("r1", 1, reply, nil)
+	left(true, "the leader does not count it")
+}
+
 // TestRegionReply: the other regions learn all of a region's status that they use.
 func TestRegionReply(t *testing.T) {
 	want := admin.RegionStatus{

@@ -10,6 +10,10 @@ import (
 func (r *Regions) ownStanding() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return r.ownStandingLocked()
+}
+
+func (r *Regions) ownStandingLocked() string {
 	led := time.Since(r.lead.at) <= leadingFor
 	switch record := r.cfg.Record(); {
 	case r.stale:
@@ -20,6 +24,25 @@ func (r *Regions) ownStanding() string {
 		return admin.StandingRefused
 	}
 	return ""
+}
+
+// HasLeft reports whether this region, which knows no leader, was removed or replaced. The refusal of a region that
+// is itself out of date does not count while another region answers.
+func (r *Regions) HasLeft() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch r.ownStandingLocked() {
+	case admin.StandingRemoved:
+		return true
+	case admin.StandingRefused:
+		for name, s := range r.now {
+			if s.Reachable && name != r.cfg.Region {
+				return false
+			}
+		}
+		return true
+	}
+	return false
 }
 
 func (r *Regions) setStale(stale bool) {

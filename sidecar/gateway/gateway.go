@@ -30,6 +30,9 @@ type Config struct {
 	Keeper   *credentials.Keeper // nil: no TLS
 	Registry prometheus.Registerer
 	Logger   *slog.Logger
+	// HasLeft reports whether the region was removed or replaced, or has retired. It is asked only while no leader is
+	// known, and may be nil.
+	HasLeft func() bool
 }
 
 // Gateway takes clients' sessions to the region where they belong.

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 	"weak"
@@ -328,13 +329,25 @@ func gauge(t *testing.T, g *Gateway, name string) float64 {
 
 func TestNoLeader(t *testing.T) {
 	t.Parallel()
-	all := start(t, func(g *Gateway) { g.leaderWait = 100 * time.Millisecond })
+	var left atomic.Bool
+	all := start(t, func(g *Gateway) { g.leaderWait, g.cfg.HasLeft = 100*time.Millisecond, left.Load })
 	for leader, want := range map[string]string{"": "no region leads", oldRegion: "too old"} {
 		all.elect("r1")
 		all.elect(leader)
 		_, err := pgx.Connect(t.Context(), all.dsn("r1", "client:secret", ""))
 		if code(err) != codeCannotConnectNow || !strings.Contains(fmt.Sprintf("%+v", err)+detail(err), want) || hint(err) == "" {
 			t.Errorf("leader %q: %v %s", leader, err, detail(err))
+		}
+	}
+
+	// A region that has left sends all clients on, as soon as it knows no leader.
+	left.Store(true)
+	all.elect("r1")
+	connect(t, all.readDSN("r1", "client:secret"))
+	all.elect("")
+	for _, dsn := range []string{all.dsn("r1", "client:secret", ""), all.readDSN("r1", "client:secret")} {
+		if _, err := pgx.Connect(t.Context(), dsn); code(err) != codeCannotConnectNow || !strings.Contains(err.Error(), "has left the cluster") {
+			t.Errorf("in a region that has left: %v", err)
 		}
 	}
 }

@@ -88,6 +88,12 @@ func (g *Gateway) beginLogin(ctx, life context.Context, region string, o loginRe
 // route begins a log-in where the session belongs. For one that writes it waits for a
 // region that takes writes. The session lives no longer than ctx.
 func (g *Gateway) route(ctx context.Context, o loginRequest) (attempt, leadership, error) {
+	if _, known, _ := g.leaders.get(mainShard); !known && g.cfg.HasLeft != nil && g.cfg.HasLeft() {
+		// No leader will come, and the database is ever further behind. This code sends drivers to their next host.
+		r := refuse(codeCannotConnectNow, "region %s has left the cluster, or the other regions refuse it", g.cfg.Region.Region)
+		r.hint = "Connect to another region. If this one was removed or replaced, take it out of the list of hosts."
+		return nil, leadership{}, r
+	}
 	if !o.writes {
 		a, err := g.local.beginLogin(ctx, o)
 		return a, leadership{region: g.cfg.Region.Region}, err
