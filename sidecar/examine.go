@@ -127,7 +127,7 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, replicati
 		return false
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	_, problems, err := preflight.Check(ctx, conn, preflight.CheckOptions{ReplicationSlot: replicationSlot, Scratch: db.Scratch()})
+	problems, err := db.Problems(ctx, conn, preflight.CheckOptions{ReplicationSlot: replicationSlot})
 	hazards, hazardsErr := preflight.Hazards(ctx, conn)
 	for _, p := range append(problems, hazards...) {
 		severity := diagnosis.SeverityWarning

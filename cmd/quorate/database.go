@@ -107,7 +107,7 @@ func withDatabase(ctx context.Context, cfg config.Config, f func(*pgx.Conn) erro
 
 // checkServer prints what is wrong with the server and how to fix it.
 func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out io.Writer) error {
-	info, problems, err := preflight.Check(ctx, conn, preflight.CheckOptions{Scratch: cfg.Scratch()})
+	info, problems, err := preflight.Check(ctx, conn, preflight.CheckOptions{Standby: cfg.ApplicationName, Scratch: cfg.Scratch()})
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,9 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -34,6 +36,7 @@ func (p Problem) String() string { return p.Text + ": " + p.Mend }
 // CheckOptions adjust Check.
 type CheckOptions struct {
 	ReplicationSlot string          // ours, not counted as one still needed; empty: the existing one
+	Standby         string          // the name under which the sidecar confirms commits; empty: the default
 	Guarded         bool            // the caller uses catalog.GuardNeighbours: the other databases are not checked
 	Scratch         catalog.Scratch // other databases that may hold tables
 }
@@ -101,7 +104,8 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	if err != nil {
 		return fail("settings", err)
 	}
-	checkSettings(settings, add)
+	standby := cmp.Or(o.Standby, catalog.ApplicationName)
+	checkSettings(settings, standby, add)
 
 	var senders, slots, origins, connections, reserved int
 	var oursExists bool
@@ -163,7 +167,7 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 			return fail("other databases", err)
 		}
 	}
-	if err := checkUsers(ctx, conn, add); err != nil {
+	if err := checkUsers(ctx, conn, standby, add); err != nil {
 		return fail("other users of the server", err)
 	}
 	return info, problems, nil
@@ -227,7 +231,7 @@ func checkVirtualColumns(ctx context.Context, conn *pgx.Conn, add addProblem) er
 }
 
 // checkUsers looks for who else could confirm commits of this server, or write to the database.
-func checkUsers(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+func checkUsers(ctx context.Context, conn *pgx.Conn, standby string, add addProblem) error {
 	rows, err := conn.Query(ctx, `SELECT rolname FROM pg_roles WHERE (rolreplication OR rolsuper) AND rolcanlogin AND rolname NOT IN (current_user, session_user) ORDER BY 1`)
 	if err != nil {
 		return err
@@ -253,14 +257,12 @@ func checkUsers(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 		add(true, "subscriptions", fmt.Sprintf("subscription %s writes to this database without going through the log", name), "DROP SUBSCRIPTION "+pgx.Identifier{name}.Sanitize())
 	}
 
-	value := ""
-	if err := conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names')").Scan(&value); err != nil {
-		return err
+	_, err = catalog.IsSynchronous(ctx, conn, standby)
+	if foreign, ok := errors.AsType[*catalog.ForeignStandbysError](err); ok {
+		add(true, "synchronous_standby_names", foreign.Error(), "ALTER SYSTEM RESET synchronous_standby_names, then SELECT pg_reload_conf()")
+		return nil
 	}
-	if v := strings.Trim(value, `"`); v != "" && !strings.HasPrefix(v, catalog.ApplicationName) {
-		add(true, "synchronous_standby_names", (&catalog.ForeignStandbysError{Value: value}).Error(), "ALTER SYSTEM RESET synchronous_standby_names, then SELECT pg_reload_conf()")
-	}
-	return nil
+	return err
 }
 
 // checkNeighbours looks for tables in the other databases of the server.

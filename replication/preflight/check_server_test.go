@@ -3,11 +3,13 @@ package preflight_test
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/preflight"
 )
 
 func TestCheckWithoutTheCommandLine(t *testing.T) {
@@ -59,4 +61,31 @@ func TestCheckOfOutputPlugins(t *testing.T) {
 	alter, _, _ := strings.Cut(expect(false), ", then ")
 	apply(alter, `test_decoding, "Not pgoutput", pgoutput`)
 	expect(true)
+}
+
+// The check accepts only the values of synchronous_standby_names that the sidecar accepts.
+func TestCheckOfTheStandbysName(t *testing.T) {
+	t.Parallel()
+	own := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres")
+	for _, tc := range []struct {
+		value, standby string
+		fit            bool
+	}{
+		{`quorate`, "", true},
+		{`"quorate-eu"`, "quorate-eu", true},
+		{`quorate_eu`, "", false},
+		{`quorate`, "quorate_eu", false},
+		{`quorate, spare`, "", false},
+	} {
+		postgrestest.Exec(t, own, "ALTER SYSTEM SET synchronous_standby_names = '"+tc.value+"'", "SELECT pg_reload_conf()")
+		for value, within := "", ctx(t); value != tc.value; time.Sleep(5 * time.Millisecond) {
+			if err := own.QueryRow(within, "SHOW synchronous_standby_names").Scan(&value); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, problems, err := preflight.Check(ctx(t), own, preflight.CheckOptions{Standby: tc.standby})
+		if refused := slices.Contains(problemNames(t, problems, true), "synchronous_standby_names"); err != nil || refused == tc.fit {
+			t.Errorf("%s for a sidecar named %q: %v, %v", tc.value, tc.standby, problems, err)
+		}
+	}
 }

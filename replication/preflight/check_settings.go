@@ -10,7 +10,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/catalog"
 	"quorate/replication/sqltext"
 )
 
@@ -72,7 +71,7 @@ func systemCanBeAltered(settings map[string]serverSetting) bool {
 	return settings["allow_alter_system"].value != "off"
 }
 
-func checkSettings(settings map[string]serverSetting, add addProblem) {
+func checkSettings(settings map[string]serverSetting, standby string, add addProblem) {
 	for _, want := range []struct{ name, value, why string }{
 		{"wal_level", "logical", "logical decoding needs it"},
 		{"fsync", "on", "a crash would lose what was acknowledged"},
@@ -86,13 +85,16 @@ func checkSettings(settings map[string]serverSetting, add addProblem) {
 		}
 	}
 	checkOutputPlugins(settings, add)
+	if settings["track_counts"].value == "off" {
+		add(false, "track_counts", "track_counts is off: other regions do not repeat ANALYZE, and quorate.commit = early has no effect", mend(settings, "track_counts", "on"))
+	}
 	if systemCanBeAltered(settings) {
 		return
 	}
 	if settings["synchronous_standby_names"].value == "" {
 		add(true, "allow_alter_system", "allow_alter_system is off, and synchronous_standby_names is not set: commits would not wait for the other regions",
 			fmt.Sprintf("set synchronous_standby_names = '%s' (postgres.application_name, if that is another) in postgresql.conf, then SELECT pg_reload_conf(); "+
-				"from then on commits wait until the sidecar runs", catalog.ApplicationName))
+				"from then on commits wait until the sidecar runs", standby))
 		return
 	}
 	add(false, "allow_alter_system", "allow_alter_system is off: postgres.default_read_only has no effect, and nextval is not refused where the region does not lead",

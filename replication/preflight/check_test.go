@@ -65,7 +65,7 @@ func TestCheckOfAnUnfitServer(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "replica", "fsync": "off", "full_page_writes": "off", "max_prepared_transactions": "5",
 		"max_slot_wal_keep_size": "100MB", "max_replication_slots": "0", "max_wal_senders": "1", "superuser_reserved_connections": "0", "max_connections": "20",
-		"synchronous_standby_names": "walreceiver"})
+		"synchronous_standby_names": "walreceiver", "track_counts": "off"})
 	_, problems, err := preflight.Check(ctx(t), postgrestest.Connect(t, s, "postgres"), preflight.CheckOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestCheckOfAnUnfitServer(t *testing.T) {
 	if got := problemNames(t, problems, true); !slices.Equal(got, want) {
 		t.Errorf("faults %q, want %q", got, want)
 	}
-	if got := problemNames(t, problems, false); !slices.Equal(got, []string{"max_connections", "superuser_reserved_connections"}) {
+	if got := problemNames(t, problems, false); !slices.Equal(got, []string{"max_connections", "superuser_reserved_connections", "track_counts"}) {
 		t.Errorf("warnings %q", got)
 	}
 }

@@ -165,8 +165,7 @@ func quoted(name string) string { return pgx.Identifier{name}.Sanitize() }
 // Check returns an error if the server cannot keep the guarantees. warn receives problems that are
 // not fatal.
 func (db *Server) Check(ctx context.Context, conn *pgx.Conn, o preflight.CheckOptions, warn func(preflight.Problem)) error {
-	o.Scratch = db.Scratch()
-	_, problems, err := preflight.Check(ctx, conn, o)
+	problems, err := db.Problems(ctx, conn, o)
 	if err != nil {
 		return err
 	}
@@ -179,6 +178,13 @@ func (db *Server) Check(ctx context.Context, conn *pgx.Conn, o preflight.CheckOp
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// Problems returns what preflight.Check finds under this region's configuration.
+func (db *Server) Problems(ctx context.Context, conn *pgx.Conn, o preflight.CheckOptions) ([]preflight.Problem, error) {
+	o.Standby, o.Scratch = db.app, db.Scratch()
+	_, problems, err := preflight.Check(ctx, conn, o)
+	return problems, err
 }
 
 // Scratch names the other databases that may hold tables.
