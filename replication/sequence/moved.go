@@ -40,6 +40,11 @@ const findQuery = listQuery + ` AND c.oid IN (SELECT pg_catalog.pg_filenode_rela
 func (s *Sampler) Moved(ctx context.Context, changed bool) (Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.changes != nil && s.recalls() && time.Since(s.noticed) >= relistEvery {
+		if err := s.noticeChanges(ctx); err != nil {
+			return Sample{}, err
+		}
+	}
 	return s.moved(ctx, changed)
 }
 
@@ -106,6 +111,9 @@ func (s *Sampler) place(ctx context.Context, moves []move, sample *Sample) error
 // add adds a state to the sample, replacing an older one of the same sequence.
 func (s *Sampler) add(sample *Sample, state State) {
 	s.last[state.OID] = state
+	if s.rests[state.OID] == AtMark {
+		s.rests[state.OID] = LeftMark
+	}
 	if sample.at == nil {
 		sample.at = make(map[uint32]int)
 	}
@@ -149,6 +157,7 @@ func (s *Sampler) relist(ctx context.Context, sample *Sample) error {
 	}
 	for oid, d := range before {
 		delete(s.last, oid)
+		delete(s.rests, oid)
 		sample.gone = append(sample.gone, name{d.Schema, d.Name})
 	}
 	return nil

@@ -18,14 +18,18 @@ import (
 func (s *Sampler) recalls() bool { return s.follow && len(s.files) > chunk }
 
 // Recall is Sample for the beginning of a term. Like Moved, it includes all that was handed out with a record in
-// the WAL that is on disk. It reads only the sequences of which the WAL says nothing.
-func (s *Sampler) Recall(ctx context.Context) (Sample, error) {
+// the WAL that is on disk. It reads only the sequences of which the WAL says nothing, and its states say which
+// sequences are still where ForgetUnmoved has found them. changed is as for Moved.
+func (s *Sampler) Recall(ctx context.Context, changed bool) (Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.recalls() {
 		return s.sample(ctx)
 	}
-	moved, err := s.moved(ctx, true) // replay may have changed the catalogs
+	if err := s.noticeChanges(ctx); err != nil {
+		return Sample{}, err
+	}
+	moved, err := s.moved(ctx, changed)
 	if err != nil || moved.Whole {
 		return moved, err
 	}
@@ -43,9 +47,14 @@ func (s *Sampler) Recall(ctx context.Context) (Sample, error) {
 		}
 		if known {
 			s.last[d.OID], s.bounded = state, s.bounded || state.Locked
+			if !state.Locked {
+				state.Rest = s.rests[d.OID]
+			}
 			all.States = append(all.States, state)
 		}
 	}
+	clear(s.rests)
+	s.recheck = true // marks under a wrong name would reach no sequence, so a term does not rely on Changes for long
 	return all, nil
 }
 
@@ -74,7 +83,11 @@ func (s *Sampler) ForgetUnmoved(ctx context.Context, conn *pgx.Conn, in Schemas)
 	// The end of ctx must not close the Sampler's connection.
 	own, cancel := context.WithTimeout(context.WithoutCancel(ctx), standingWithin)
 	defer cancel()
-	moved, err := s.moved(own, len(in.Only)+len(in.Except) > 0) // replay may have moved a sequence to another schema
+	var moved Sample
+	err := s.noticeChanges(own)
+	if err == nil {
+		moved, err = s.moved(own, false)
+	}
 	if err != nil || moved.Whole {
 		s.follow = false // Restore and the next sample read all sequences, and report what is wrong
 		return nil
@@ -90,10 +103,16 @@ func (s *Sampler) ForgetUnmoved(ctx context.Context, conn *pgx.Conn, in Schemas)
 			sequences, files, values = append(sequences, d.OID), append(files, state.File), append(values, state.LastValue)
 		}
 	}
-	_, err = conn.Exec(ctx, `DELETE FROM quorate.last_mark m USING ROWS FROM (pg_catalog.unnest($1::oid[]), pg_catalog.unnest($2::oid[]), pg_catalog.unnest($3::int8[])) s (sequence, file, value)
-		WHERE (m.sequence, m.file, m.value) = (s.sequence, s.file, s.value)`, pgx.QueryExecModeDescribeExec, sequences, files, values)
+	var unmoved []uint32
+	err = conn.QueryRow(ctx, `WITH forgotten AS (
+		DELETE FROM quorate.last_mark m USING ROWS FROM (pg_catalog.unnest($1::oid[]), pg_catalog.unnest($2::oid[]), pg_catalog.unnest($3::int8[])) s (sequence, file, value)
+		WHERE (m.sequence, m.file, m.value) = (s.sequence, s.file, s.value) RETURNING m.sequence)
+		SELECT ARRAY(SELECT sequence FROM forgotten)`, pgx.QueryExecModeDescribeExec, sequences, files, values).Scan(&unmoved)
 	if err != nil {
 		return fmt.Errorf("forget the marks of sequences that have not moved: %w", err)
+	}
+	for _, oid := range unmoved {
+		s.rests[oid] = AtMark
 	}
 	return nil
 }

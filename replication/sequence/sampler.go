@@ -44,6 +44,12 @@ type Sampler struct {
 	looked     time.Time       // when waiting and locked ones were last checked
 	bounded    bool            // a sequence was locked when it should have been read
 	unreported Sample          // moves that ForgetUnmoved has seen, for the next sample
+
+	// For promotions; see Recall.
+	changes *Changes
+	noticed time.Time       // when changes were last looked at
+	recheck bool            // list the sequences at the next such look in any case
+	rests   map[uint32]Rest // by OID
 }
 
 // definition is a sequence's definition in the catalogs.
@@ -88,7 +94,7 @@ func newSampler(ctx context.Context, conn *pgx.Conn, readsWAL bool) (*Sampler, e
 			return nil, fmt.Errorf("set up sequence sampling: %w", err)
 		}
 	}
-	s := &Sampler{conn: conn.PgConn(), last: make(map[uint32]State), wal: wal{conn: conn.PgConn()}, waiting: make(map[file]move)}
+	s := &Sampler{conn: conn.PgConn(), last: make(map[uint32]State), wal: wal{conn: conn.PgConn()}, waiting: make(map[file]move), rests: make(map[uint32]Rest)}
 	_, err := s.conn.Prepare(ctx, listStatement, listQuery+" ORDER BY c.oid", nil)
 	if err == nil {
 		_, err = s.conn.Prepare(ctx, findStatement, findQuery, nil)
@@ -119,6 +125,10 @@ func (s *Sampler) IsClosed() bool {
 func (s *Sampler) Visible(ctx context.Context, xids []uint64) ([]uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.visible(ctx, xids)
+}
+
+func (s *Sampler) visible(ctx context.Context, xids []uint64) ([]uint64, error) {
 	const query = `SELECT x FROM pg_catalog.unnest($1::pg_catalog.xid8[]) AS x
 		WHERE pg_catalog.pg_visible_in_snapshot(x, pg_catalog.pg_current_snapshot())`
 	list := []byte{'{'}
@@ -161,6 +171,7 @@ func (s *Sampler) Sample(ctx context.Context) (Sample, error) {
 func (s *Sampler) sample(ctx context.Context) (Sample, error) {
 	// Sequences that move while they are read are in the next sample as well.
 	s.follow, s.unreported = false, Sample{}
+	clear(s.rests)
 	readsWAL := s.wal.reader != nil
 	if readsWAL {
 		if err := s.wal.begin(ctx); err != nil {
@@ -395,7 +406,7 @@ func readQuery(defs []definition) string {
 }
 
 func (d *definition) state() State {
-	return State{OID: d.OID, File: d.File.node, Schema: d.Schema, Name: d.Name, Increment: d.Increment, Min: d.Min, Max: d.Max}
+	return State{OID: d.OID, File: d.File.node, Schema: d.Schema, Name: d.Name, Start: d.Start, Increment: d.Increment, Min: d.Min, Max: d.Max}
 }
 
 // results reads the rows of one statement of a pipeline and the sync after it.

@@ -22,16 +22,30 @@ type State struct {
 	OID          uint32
 	File         uint32 // its relfilenode, which changes with its definition and with RESTART
 	Schema, Name string
+	Start        int64
 	Increment    int64 // below zero: descending
 	Min, Max     int64
 	LastValue    int64
 	LogCount     int64 // number of values that will be handed out without a WAL record
 	Called       bool  // LastValue was handed out
 	Locked       bool  // could not be read: LastValue is a bound, not a reading
+	Rest         Rest  // only in a sample of Recall
 }
 
+// Rest says what has become of a sequence that a promotion found at its last mark.
+type Rest uint8
+
+const (
+	NoRest   Rest = iota // the promotion did not find it there
+	AtMark               // it is still there, so that mark covers it
+	LeftMark             // it has moved since, in either direction
+)
+
+// untouched reports whether the sequence is as CREATE SEQUENCE leaves it in every region.
+func (s *State) untouched() bool { return !s.Called && s.LastValue == s.Start }
+
 // reach returns the last value that was handed out, or will be without a WAL record. If
-// none was, it returns the value before the first.
+// none was, it returns the first.
 func (s *State) reach() int64 {
 	if !s.Called {
 		return s.LastValue

@@ -28,15 +28,23 @@ const (
 	// next WAL record of nextval, of 32 values, needs no new one.
 	shortRange  = 1 << 16
 	marginShort = 64
+
+	// Sequences that rest at the marks of an earlier term get their margins in batches, because
+	// followers take a while to set thousands of them, and cannot take over meanwhile.
+	restingBatch = 500
+	restingEvery = 100 * time.Millisecond
 )
 
 // Tracker knows the chosen marks of this database's own term, and decides which must be
 // chosen next. It is not safe for concurrent use. A new term starts with a new Tracker,
-// which requests a mark for each sequence that was used.
+// which requests a mark for each sequence that was used. No commit waits for those of
+// the sequences that are AtMark.
 type Tracker struct {
 	sequences map[name]*tracked
 	open      map[name]struct{}        // those that moved and may not be covered yet
 	tighten   func(schema string) bool // see Tightened; nil once that is done
+	resting   []name                   // covered by a mark of an earlier term, but without a margin
+	roused    time.Time                // when the last batch of these was taken, or they were found
 }
 
 type name struct{ schema, name string }
@@ -75,9 +83,14 @@ func (t *Tracker) Need(sample Sample) []entry.Mark {
 	for i := range sample.States {
 		s := &sample.States[i]
 		key := name{s.Schema, s.Name}
-		t.of(key, s).state = *s
-		t.open[key] = struct{}{}
+		e := t.of(key, s)
+		if e.state = *s; e.inherit(s) {
+			t.resting, t.roused = append(t.resting, key), sample.At
+		} else {
+			t.open[key] = struct{}{}
+		}
 	}
+	t.rouse(sample.At)
 	var tighten func(string) bool
 	if sample.Whole {
 		tighten, t.tighten = t.tighten, nil
@@ -97,6 +110,36 @@ func (t *Tracker) Need(sample Sample) []entry.Mark {
 		return cmp.Or(strings.Compare(a.Schema, b.Schema), strings.Compare(a.Name, b.Name))
 	})
 	return marks
+}
+
+// inherit takes over what a promotion knows of a sequence that is new to the Tracker, and reports
+// whether the mark of an earlier term covers it. Its next nextval writes WAL, and so is in a sample.
+func (e *tracked) inherit(s *State) bool {
+	if e.hasSeen || e.hasChosen || e.hasProposed || e.reset {
+		return false
+	}
+	switch s.Rest {
+	case AtMark:
+		e.chosen, e.hasChosen = s.reach(), true
+		e.seen, e.file, e.hasSeen = s.reach(), s.File, true
+	case LeftMark:
+		e.reset = true // it may have been set back to its start
+	}
+	return e.hasChosen
+}
+
+// rouse opens the next batch of resting sequences, if that is due.
+func (t *Tracker) rouse(at time.Time) {
+	if len(t.resting) == 0 || at.Sub(t.roused) < restingEvery {
+		return
+	}
+	batch := min(len(t.resting), restingBatch)
+	for _, key := range t.resting[:batch] {
+		if t.sequences[key] != nil {
+			t.open[key] = struct{}{}
+		}
+	}
+	t.resting, t.roused = t.resting[batch:], at
 }
 
 // forget removes the sequences that no longer exist.
@@ -150,13 +193,10 @@ func (e *tracked) need(s *State, at time.Time) (int64, bool) {
 			return e.ask(s, reach, at), true
 		}
 	}
-	if !s.Called && !e.reset {
-		return 0, false // no value was handed out yet; the first one writes WAL
-	}
 	if !e.covers(s) {
 		return e.ask(s, reach, at), true
 	}
-	if e.tight {
+	if e.tight || !s.Called { // the first value writes WAL
 		return 0, false
 	}
 	// More than half of the margin is used, and no farther mark is in flight.
@@ -204,7 +244,8 @@ func (e *tracked) covers(s *State) bool {
 	if e.reset {
 		return false
 	}
-	return !s.Called || e.hasChosen && !s.beyond(s.reach(), e.chosen)
+	// A sequence that has handed out nothing needs a mark all the same, if setval has moved it.
+	return s.untouched() || e.hasChosen && !s.beyond(s.reach(), e.chosen)
 }
 
 // Chosen records marks of this database's own term that are effective.

@@ -11,7 +11,7 @@ import (
 var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func ascending(last, log int64, called bool) State {
-	return State{OID: 1, Schema: "public", Name: "s", Increment: 1, Min: 1, Max: math.MaxInt64, LastValue: last, LogCount: log, Called: called}
+	return State{OID: 1, Schema: "public", Name: "s", Start: 1, Increment: 1, Min: 1, Max: math.MaxInt64, LastValue: last, LogCount: log, Called: called}
 }
 
 func sampleOf(at time.Duration, s State) Sample {
@@ -204,5 +204,20 @@ func TestMarkComesBackAfterALock(t *testing.T) {
 	}
 	if again := tr.Need(s); len(again) != 0 {
 		t.Fatalf("asks again while it is on its way: %v", again)
+	}
+}
+
+// setval(…, false) hands out no value, but the next leader must go on from there.
+func TestSetvalThatHandsOutNothingGetsAMark(t *testing.T) {
+	for name, before := range map[string][]State{"new": nil, "unused": {ascending(1, 0, false)}, "used": {ascending(1, 32, true)}} {
+		tr := NewTracker()
+		settle(t, tr, Sample{At: start, Whole: true, States: before})
+		set := sampleOf(time.Second, ascending(500_000, 0, false))
+		if marks := settle(t, tr, set); len(marks) != 1 || marks[0].Value != 500_000 {
+			t.Errorf("%s: marks %v, want one at 500000", name, marks)
+		}
+		if marks := settle(t, tr, set); len(marks) != 0 {
+			t.Errorf("%s: marked again: %v", name, marks)
+		}
 	}
 }

@@ -94,13 +94,13 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 			continue
 		}
 		// Earlier samples left out what was not in their scope.
-		var all func(context.Context) (sequence.Sample, error)
+		take := sampler.Moved
 		if told != nil && len(told.Led) == 0 && len(led) > 0 {
-			all = sampler.Recall // the first commit of the term waits for it
+			take = sampler.Recall // the first commit of the term waits for it
 		} else if told == nil || !sc.Same(*told) {
-			all = sampler.Sample
+			take = func(ctx context.Context, _ bool) (sequence.Sample, error) { return sampler.Sample(ctx) }
 		}
-		sample, visible, err := sampleBehind(ctx, sampler, ddl, all)
+		sample, visible, err := sampleBehind(ctx, sampler, ddl, take)
 		sampled = time.Now()
 		if ended := sampling.Outcome(sampler, err); ended != nil {
 			return endOf(ctx, ended)
@@ -191,20 +191,16 @@ func (r *Region) useUpStrays(ctx context.Context, conn *pgx.Conn, sample sequenc
 	return err
 }
 
-// sampleBehind samples with all, or if that is nil the sequences that have moved. It also returns which
+// sampleBehind samples with take, which learns whether the schema has changed. It also returns which
 // of the transactions that changed the schema have a known outcome, because a new or
 // renamed sequence is visible only after its COMMIT is released.
-func sampleBehind(ctx context.Context, sampler *sequence.Sampler, ddl []uint64, all func(context.Context) (sequence.Sample, error)) (sample sequence.Sample, visible []uint64, err error) {
+func sampleBehind(ctx context.Context, sampler *sequence.Sampler, ddl []uint64, take func(context.Context, bool) (sequence.Sample, error)) (sample sequence.Sample, visible []uint64, err error) {
 	if len(ddl) > 0 {
 		if visible, err = sampler.Visible(ctx, ddl); err != nil {
 			return sample, nil, err
 		}
 	}
-	if all != nil {
-		sample, err = all(ctx)
-	} else {
-		sample, err = sampler.Moved(ctx, len(visible) > 0)
-	}
+	sample, err = take(ctx, len(visible) > 0)
 	return sample, visible, err
 }
 

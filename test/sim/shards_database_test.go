@@ -224,7 +224,7 @@ func (db *database) sample(at time.Time) sequence.Sample {
 	sample := sequence.Sample{At: at, Whole: true}
 	for shard, value := range db.sequence {
 		sample.States = append(sample.States, sequence.State{
-			OID: uint32(shard + 1), Schema: shardSchema[shard], Name: "id", Increment: 1, Min: 1, Max: sequenceMax, LastValue: max(value, 1), Called: value > 0,
+			OID: uint32(shard + 1), Schema: shardSchema[shard], Name: "id", Start: 1, Increment: 1, Min: 1, Max: sequenceMax, LastValue: max(value, 1), Called: value > 0,
 		})
 	}
 	return sample
