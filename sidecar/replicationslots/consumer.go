@@ -132,7 +132,9 @@ func (c *consumer) drop(ctx context.Context, name string, busy func(holder *cons
 		return err
 	}
 	if !u.temporary {
-		_, err = s.change(ctx, func(*registry) (*record, error) { return &record{Drop: slot.id()}, nil })
+		_, err = s.change(ctx, func(*registry) (*record, error) {
+			return &record{Drop: slot.id(), Revivable: !c.operator && copiesTable(name)}, nil
+		})
 	}
 	s.uses.forget(u) // if it stays, the registry has it
 	if err == nil {
@@ -236,6 +238,9 @@ func (r *reading) awaitStart(ctx context.Context, start uint64) error {
 // stream serves a START_REPLICATION.
 func (c *consumer) stream(ctx context.Context, conn net.Conn, command walsend.StartReplication, timeout time.Duration, settings map[string]string) error {
 	s := c.service
+	if err := c.revive(ctx, command.Slot); err != nil {
+		return err
+	}
 	r, err := c.open(context.WithoutCancel(ctx), command.Slot) // the last confirmation may need entries after the session has ended
 	if err != nil {
 		return err

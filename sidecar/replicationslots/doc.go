@@ -8,6 +8,7 @@
 //   - The registry is a function of main's effective entries. A region saves it before its log is truncated, and
 //     takes it from another region if its log begins later. A region that does not know it serves nothing.
 //   - Creating and dropping return when their record is effective. Temporary slots are in the leader's memory only.
+//   - The slot of a subscriber's table copy comes back if that subscriber reads it after dropping it: see revive.
 //   - A slot begins exactly where its snapshot ends, and its recorded position is never ahead of its consumer's.
 //   - The current position is at or above every acknowledged commit and every confirmed position, and later
 //     snapshots have all commits up to it. No position divides a large transaction.

@@ -41,7 +41,7 @@ type progress struct {
 	Publications []string `json:"publications,omitempty"` // that it has asked for last
 }
 
-// record is one change of the registry. Exactly one field is set.
+// record is one change of the registry. Exactly one field is set, apart from Revivable.
 type record struct {
 	Allow    *allowance `json:"allow,omitempty"`
 	Disallow string     `json:"disallow,omitempty"`
@@ -49,6 +49,8 @@ type record struct {
 	Advance  []advance  `json:"advance,omitempty"`
 	Lose     *slotID    `json:"lose,omitempty"`
 	Drop     *slotID    `json:"drop,omitempty"`
+	// Revivable goes with Drop; see revival.go.
+	Revivable bool `json:"revivable,omitempty"`
 }
 
 type allowance struct {
@@ -69,7 +71,7 @@ type advance struct {
 	progress
 }
 
-// registry is what main's log says about replication slots up to a slot. Its maps are shared between copies, and
+// registry is what main's log says about replication slots up to a slot. Its maps and lists are shared between copies, and
 // never changed.
 type registry struct {
 	Through paxosgroup.Slot    `json:"through"`
@@ -77,6 +79,7 @@ type registry struct {
 	Roles   map[string]grant   `json:"roles,omitempty"`
 	Slots   map[string]Slot    `json:"slots,omitempty"`
 	Shards  map[string]history `json:"shards,omitempty"`
+	Dropped []Slot             `json:"dropped,omitempty"` // that can be revived, the newest last
 }
 
 func with[V any](m map[string]V, key string, value V) map[string]V {
@@ -112,6 +115,7 @@ func (r *registry) apply(at paxosgroup.Slot, change *record) {
 			s := *change.Create
 			s.Created = at
 			r.Slots = with(r.Slots, s.Name, s)
+			r.forgetDropped(s.Name)
 		}
 	case change.Lose != nil:
 		if s, ok := r.find(change.Lose); ok {
@@ -119,8 +123,11 @@ func (r *registry) apply(at paxosgroup.Slot, change *record) {
 			r.Slots = with(r.Slots, s.Name, s)
 		}
 	case change.Drop != nil:
-		if _, ok := r.find(change.Drop); ok {
-			r.Slots = without(r.Slots, change.Drop.Name)
+		if s, ok := r.find(change.Drop); ok {
+			r.Slots = without(r.Slots, s.Name)
+			if change.Revivable {
+				r.rememberDropped(s)
+			}
 		}
 	case len(change.Advance) > 0:
 		r.Slots = maps.Clone(r.Slots)

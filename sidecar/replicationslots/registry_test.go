@@ -3,7 +3,9 @@ package replicationslots
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
+	"strings"
 	"testing"
 
 	"quorate/paxosgroup"
@@ -122,5 +124,41 @@ func TestSlotsOfTheClusterBeforeARecoveryAreLost(t *testing.T) {
 	}
 	if err := s.readable(&Slot{ClusterID: 2}); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestDroppedSlotsOfTableCopiesCanBeRevived(t *testing.T) {
+	r, at := &registry{Roles: map[string]grant{"copier": {}, "other": {}}}, paxosgroup.Slot(0)
+	apply := func(change *record) {
+		at++
+		r.apply(at, change)
+	}
+	createAndDrop := func(name, facts string, revivable bool) {
+		apply(&record{Create: &Slot{Name: name, Role: "copier", progress: progressAt(7, facts)}})
+		apply(&record{Drop: &slotID{name, at}, Revivable: revivable})
+	}
+	const name = "pg_1_sync_2_3"
+	createAndDrop(name, "facts", true)
+	if r.revival(name, "other") != nil {
+		t.Error("another role revives the slot")
+	}
+	apply(r.revival(name, "copier"))
+	if got := r.Slots[name]; !reflect.DeepEqual(got.progress, progressAt(7, "facts")) || r.revival(name, "copier") != nil {
+		t.Errorf("the revived slot is %+v, and %d slots are remembered", got, len(r.Dropped))
+	}
+	apply(&record{Drop: &slotID{name, at}})
+	if r.revival(name, "copier") != nil {
+		t.Error("the slot can be revived after a final drop")
+	}
+
+	for i := range droppedMax + 1 {
+		createAndDrop(fmt.Sprint("pg_1_sync_2_", i), "", true)
+	}
+	if len(r.Dropped) != droppedMax || r.revival("pg_1_sync_2_0", "copier") != nil {
+		t.Errorf("%d slots are remembered, from %s on", len(r.Dropped), r.Dropped[0].Name)
+	}
+	createAndDrop(name, strings.Repeat("x", droppedBytesMax+1), true)
+	if len(r.Dropped) != 1 || r.revival(name, "copier") == nil {
+		t.Errorf("%d slots are remembered with one of many facts; want that one alone", len(r.Dropped))
 	}
 }

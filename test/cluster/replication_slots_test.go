@@ -248,6 +248,14 @@ func TestReplicationSlots(t *testing.T) {
 	createSlot(t, c.replicate("counter"), "numbered", "", "nothing")
 	c.awaitListed("by_sql: ok", "numbered: ok", "shop: ok")
 
+	// A subscriber drops the slot of a table's copy. If a change of leader costs it the answer, it reads that slot again.
+	const ofCopy = "pg_1_sync_2_3"
+	copying := c.replicate("copier", follower)
+	createSlot(t, copying, ofCopy, "", "nothing")
+	c.Exec(leader, "INSERT INTO t VALUES ('during the copy')")
+	wantRow(t, copying, "DROP_REPLICATION_SLOT "+ofCopy, "")
+	c.awaitListed("by_sql: ok", "numbered: ok", "shop: ok")
+
 	// Another region continues at the recorded positions, except for a consumer that knows OIDs.
 	c.HandOver(follower)
 	c.Exec(follower, "INSERT INTO t VALUES ('after the transfer')")
@@ -260,6 +268,13 @@ func TestReplicationSlots(t *testing.T) {
 			t.Errorf("slot %s sends again what was recorded as consumed", slot)
 		}
 	}
+	copying = c.replicate("copier", leader)
+	if err := startStream(t.Context(), copying, ofCopy, 0); err != nil {
+		t.Fatalf("read the dropped slot of a table's copy: %v", err)
+	}
+	receiveUntil(t, copying, "during the copy")
+	c.ctl("slot", "drop", ofCopy, "--force")
+	wantCode(t, "a slot that the operator has dropped", startStream(t.Context(), c.replicate("copier", leader), ofCopy, 0), "42704")
 	wantCode(t, "by-number in another region", startStream(t.Context(), c.replicate("counter"), "numbered", 0), "57P03")
 	c.awaitListed("by_sql: ok", "numbered: waiting", "shop: ok")
 	c.ctl("slot", "drop", "shop", "--force")
