@@ -19,6 +19,8 @@
 //     sequences are read. That never waits for a lock: a transaction that holds a
 //     sequence may itself be waiting for this sample's confirmation. A sequence that
 //     is locked is answered for by a bound far ahead of what was last seen of it.
+//   - No commit of a new term waits for the sequences that rest at the marks of the term
+//     before. See Sampler.Recall.
 //
 // Limits, which PostgreSQL sets and the margin of the marks makes small:
 // nextval writes WAL for 32 values at a time; a session that takes one of them

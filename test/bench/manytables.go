@@ -70,7 +70,7 @@ func (b *bench) manyTables(ctx context.Context) error {
 }
 
 // leadFirstAtRest is leadFirst, and returns when the followers have replayed what the transfer wrote: a new
-// leader marks all sequences before its first commit. A kill before that would measure this backlog too.
+// leader gives all sequences new margins. A kill before that would measure this backlog too.
 func (c *quorateCluster) leadFirstAtRest(ctx context.Context) error {
 	if err := c.leadFirst(ctx); err != nil {
 		return err
