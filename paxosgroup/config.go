@@ -34,6 +34,10 @@ type Config struct {
 
 	// EarlierLease is how long such a lease may last, if LeaseDuration was longer then.
 	EarlierLease time.Duration
+
+	// AtRisk reports whether the replica's database may hold commits that another leader, in
+	// this group or any other, is free to make void. Nil means never. See Replica.abstains.
+	AtRisk func(now Instant) bool
 }
 
 func (c *Config) fillDefaults() {

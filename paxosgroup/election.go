@@ -112,9 +112,18 @@ func (r *Replica) canCampaign() bool {
 	return r.membership.leads(r.cfg.ID) && r.electable && r.now >= r.restartUntil && !r.fetch.image
 }
 
+// abstains reports whether the replica leaves the election to others, because its term would
+// follow that of another database while its own is at risk. Otherwise the databases could make
+// each other divergent, until none is left to repair them from. A successor that the leader has
+// named does not abstain.
+func (r *Replica) abstains() bool {
+	followsAnother := !r.judge.Term.IsZero() && r.judge.Incarnation != r.incarnation
+	return r.cfg.AtRisk != nil && followsAnother && r.candidacy.released.IsZero() && r.cfg.AtRisk(r.now)
+}
+
 func (r *Replica) onElectionTimeout() {
 	r.leader = Ballot{}
-	if !r.canCampaign() || r.now < r.leaseHonouredUntil() || r.awaitsPreferred() {
+	if !r.canCampaign() || r.now < r.leaseHonouredUntil() || r.awaitsPreferred() || r.abstains() {
 		r.resetElection(r.now)
 		return
 	}
@@ -197,7 +206,7 @@ func (r *Replica) failCandidacy() {
 }
 
 func (r *Replica) tickCandidate() {
-	if r.now >= r.candidacy.until || !r.canCampaign() {
+	if r.now >= r.candidacy.until || !r.canCampaign() || r.abstains() {
 		r.failCandidacy()
 	}
 }
@@ -359,6 +368,10 @@ func (r *Replica) checkPhase1() {
 		return
 	}
 	if r.stage == preparing {
+		if r.abstains() { // a lease may have ended since the pre-vote; the next tick ends the candidacy
+			r.lead.phase1 = false
+			return
+		}
 		r.stage = proposing
 		r.beginLeading()
 	}

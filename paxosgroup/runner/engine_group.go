@@ -13,7 +13,7 @@ import (
 )
 
 // EngineGroup is one group of an Engine. It is not safe for concurrent use either,
-// except for Read, Chosen, BaseAt, NeedsSnapshot and SetApplied.
+// except for Read, Chosen, BaseAt, NeedsSnapshot, SetApplied and SetUnsettled.
 type EngineGroup struct {
 	engine  *Engine
 	shell   *Group // nil without a Runner
@@ -41,6 +41,7 @@ type EngineGroup struct {
 	reported  atomic.Bool // a reader has reported that the log has stopped
 	applied   atomic.Uint64
 	needImage atomic.Bool
+	unsettled atomic.Bool // see SetUnsettled
 
 	guard   sync.Locker // guards what other goroutines may read
 	recent  recent
@@ -97,6 +98,7 @@ func (e *Engine) newGroup(now paxosgroup.Instant, gc GroupConfig, guard sync.Loc
 	if g.beat == 0 {
 		g.beat = 100 * time.Millisecond
 	}
+	gc.Core.AtRisk = g.atRisk
 	core, err := paxosgroup.New(gc.Core, restored, g.storage, now)
 	if err != nil {
 		return fail(err)
@@ -440,6 +442,21 @@ func (g *EngineGroup) SetElectable(now paxosgroup.Instant, ok bool) {
 	g.electable = ok
 	g.core.SetElectable(now, ok && !g.full)
 	g.engine.touch(g)
+}
+
+// SetUnsettled sets whether the database may hold commits of this group that are not effective,
+// or may still get some. It costs one atomic store.
+func (g *EngineGroup) SetUnsettled(on bool) { g.unsettled.Store(on) }
+
+// atRisk is paxosgroup.Config.AtRisk of g, which does not lead: the database is unsettled in a
+// group in which no lease keeps other leaders out.
+func (g *EngineGroup) atRisk(now paxosgroup.Instant) bool {
+	for _, other := range g.engine.order {
+		if other.unsettled.Load() && (other == g || other.failure != nil || other.core.LeaseUntil() <= now) {
+			return true
+		}
+	}
+	return false
 }
 
 // SetIncarnation sets the incarnation for openings.

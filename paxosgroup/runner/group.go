@@ -133,6 +133,9 @@ func (g *Group) SetIncarnation(i paxosgroup.Incarnation) {
 	g.runner.tell(func(paxosgroup.Instant) { g.engine.SetIncarnation(i) })
 }
 
+// SetUnsettled is EngineGroup.SetUnsettled.
+func (g *Group) SetUnsettled(on bool) { g.engine.SetUnsettled(on) }
+
 // SetApplied sets the slot that peers are told is applied here. It costs one atomic
 // store.
 func (g *Group) SetApplied(s paxosgroup.Slot) { g.engine.SetApplied(s) }

@@ -101,4 +101,5 @@ func (s *Shard) Join(group *runner.Group) {
 	s.group = group
 	s.recent.Begin(group.Status().Chosen)
 	group.SetElectable(false)
+	group.SetUnsettled(true)
 }

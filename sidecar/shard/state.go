@@ -122,6 +122,7 @@ func (s *Shard) Snapshot() Snapshot {
 // was known.
 func (s *Shard) BeginIncarnation(inc paxosgroup.Incarnation, base paxosgroup.Base, ground cluster.Checkpoint) {
 	s.role = roleState{state: s.role.state}
+	s.setSettled(false)
 	s.account = ledger.NewAccount(s.groupID, ground.EffectiveLSN)
 	s.view = logView{learned: base.Slot, ground: ground, lastForeign: ground.LastForeign, chosenAt: s.view.chosenAt}
 	// If the log begins within a term, its opening entry has been truncated.
@@ -131,15 +132,26 @@ func (s *Shard) BeginIncarnation(inc paxosgroup.Incarnation, base paxosgroup.Bas
 	s.incarnation = inc
 }
 
+// setSettled also tells the group, because a region that is unsettled in one shard, and has no
+// lease there, must not end another region's term in any shard.
+func (s *Shard) setSettled(settled bool) {
+	s.role.settled = settled
+	if s.group != nil {
+		s.group.SetUnsettled(!settled)
+	}
+}
+
 // connected begins a session, in which the database was found with this opening and this fence.
 func (s *Shard) connected(opened opening, open bool) {
-	s.role.state, s.role.opened, s.role.open, s.role.settled = admin.StateStarting, opened, open, false
+	s.role.state, s.role.opened, s.role.open = admin.StateStarting, opened, open
+	s.setSettled(false)
 }
 
 // disconnected ends a session: nothing is proposed any more.
 func (s *Shard) disconnected() {
 	s.stopProposing()
-	s.role.settled, s.role.open, s.session = false, false, nil
+	s.role.open, s.session = false, nil
+	s.setSettled(false)
 }
 
 // stopProposing ends the proposals of this region's term, and any plan to resume them.
@@ -167,7 +179,8 @@ func (s *Shard) StartOver() {
 
 // beginDemotion begins to settle after another region's opening.
 func (s *Shard) beginDemotion() {
-	s.role.state, s.role.settled = admin.StateDemoting, false
+	s.role.state = admin.StateDemoting
+	s.setSettled(false)
 	s.stopProposing()
 }
 
@@ -178,13 +191,19 @@ func (s *Shard) beginHandOver() { s.role.state = admin.StateDemoting }
 func (s *Shard) FenceClosed() { s.role.open = false }
 
 // fenceYielded is FenceClosed in a planned transfer, with commits still in flight.
-func (s *Shard) fenceYielded() { s.role.open, s.role.settled = false, false }
+func (s *Shard) fenceYielded() {
+	s.role.open = false
+	s.setSettled(false)
+}
 
 // fenceOpened records that the fence is open.
 func (s *Shard) fenceOpened(now time.Time) { s.role.open, s.role.openSince = true, now }
 
 // follow lets replay continue: every local commit is known to be effective.
-func (s *Shard) follow() { s.role.state, s.role.settled = admin.StateFollowing, true }
+func (s *Shard) follow() {
+	s.role.state = admin.StateFollowing
+	s.setSettled(true)
+}
 
 // logClosed is follow for the leader of a shard whose commits main's log orders next.
 func (s *Shard) logClosed() {
@@ -204,7 +223,8 @@ func (s *Shard) endPromotion() {
 
 // beginTerm begins to propose in a term that follows another region's. The fence opens afterwards.
 func (s *Shard) beginTerm(o opening) {
-	s.role.opened, s.role.proposing, s.account.Unproposed, s.role.settled = o, o.term, false, false
+	s.role.opened, s.role.proposing, s.account.Unproposed = o, o.term, false
+	s.setSettled(false)
 }
 
 // abandonTerm takes beginTerm back, because the fence did not open.
@@ -215,7 +235,7 @@ func (s *Shard) abandonTerm(before opening) {
 // ResumeTerm continues in a new term, with no other region's term since the fence was opened. If
 // commits were captured and not chosen, the stream must start over first.
 func (s *Shard) ResumeTerm(ballot paxosgroup.Ballot) {
-	s.role.settled = false
+	s.setSettled(false)
 	if s.account.Unproposed || s.Unresolved() > 0 {
 		s.role.restart = ballot
 	} else {
@@ -237,7 +257,7 @@ func (s *Shard) Quarantine() {
 // BeginRepair is Quarantine that also keeps replay from continuing.
 func (s *Shard) BeginRepair() {
 	s.Quarantine()
-	s.role.settled = false
+	s.setSettled(false)
 }
 
 // BeginSeeding records that the database is being replaced.

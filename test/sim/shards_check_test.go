@@ -256,6 +256,17 @@ func (c *shardCheck) pauses(dbs []*database) {
 	}
 }
 
+// someSource checks that a database without divergent commits is left. The others are repaired
+// with its rows.
+func (c *shardCheck) someSource(dbs []*database) {
+	divergent := func(t *transaction) bool {
+		return t != nil && t.log != noLog && !t.effective && !t.undone && c.never(t)
+	}
+	if !slices.ContainsFunc(dbs, func(db *database) bool { return !slices.ContainsFunc(db.wal, divergent) }) {
+		c.w.fail("every database is divergent, so none can be repaired")
+	}
+}
+
 // outcomes checks, once all is quiet, that each commit is effective or has the outcome never. Only
 // a database that was replaced may have taken the answer with it.
 func (c *shardCheck) outcomes(dbs []*database) {

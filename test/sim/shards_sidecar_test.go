@@ -139,6 +139,9 @@ func (r *region) step() {
 			return
 		}
 	}
+	for _, s := range sc.shards {
+		s.group().SetUnsettled(!s.settled)
+	}
 }
 
 // wake makes the tasks check what they wait for.

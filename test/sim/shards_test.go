@@ -34,6 +34,7 @@ type shardPlan struct {
 	faultEvery time.Duration
 	faultLasts time.Duration
 	favourite  string // if set, the only point at which faults are aimed
+	blackouts  bool   // the only fault is that all regions are cut off at once; some database must survive it
 
 	watch func(*world, map[string]int) // as in plan
 }
@@ -81,6 +82,9 @@ var narrowPlans = map[string]func(*shardPlan){
 		if p.favourite != "" {
 			p.favourite = []string{"changed proposed", "changed effective", "dropped proposed", "dropped effective"}[len(p.favourite)%4]
 		}
+	},
+	"all_leases_end": func(p *shardPlan) {
+		p.blackouts, p.stall, p.writeEvery, p.readEvery, p.networkMax, p.length = true, 0, 80*ms, time.Minute, 40*ms, 15*time.Second
 	},
 	"slow_start": func(p *shardPlan) {
 		p.faults, p.faultEvery = []string{"connection lost"}, 600*ms
@@ -176,6 +180,38 @@ func (c *cluster) strike(r *region) {
 	c.check.trace("r%d: %s", r.h.id, f.name)
 	c.check.did[f.name]++
 	f.strike(r, 20*time.Millisecond+c.w.random(c.plan.faultLasts))
+}
+
+// blackout cuts all links for longer than a lease, if each region leads a shard that is apart.
+// Otherwise it works toward that.
+func (c *cluster) blackout() {
+	var leaders []*region
+	for log := range shardCount {
+		s := c.leader(log)
+		if s == nil || len(c.w.cut) > 0 {
+			return
+		}
+		if log != mainShard && !s.placed.Apart {
+			c.actors.spawn(func(t *task) { c.moveShard(t, log) })
+			return
+		}
+		if slices.Contains(leaders, s.sc.r) {
+			to := c.pick(func(r *region) bool { return !slices.Contains(leaders, r) })
+			s.ask(func(t *task, ballot paxosgroup.Ballot) { s.handOver(t, to.h.id, ballot) })
+			return
+		}
+		if !s.open {
+			return
+		}
+		leaders = append(leaders, s.sc.r)
+	}
+	c.check.did["blackouts"]++
+	lasts := 500*ms + c.w.random(300*ms)
+	for _, a := range c.regions {
+		for _, b := range c.regions {
+			c.cutFor(link{a.h.id, b.h.id}, lasts)
+		}
+	}
 }
 
 func (c *cluster) cutFor(l link, d time.Duration) {
@@ -465,7 +501,9 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 	for _, h := range w.begin().hosts {
 		c.regions = append(c.regions, &region{c: c, h: h, schemas: [shardCount][]string{shardSchema[:1], shardSchema[1:2], shardSchema[2:]}, db: newDatabase(c.check, h.id, 0)})
 	}
-	c.actors.spawn(c.operate)
+	if !c.plan.blackouts {
+		c.actors.spawn(c.operate)
+	}
 	if c.plan.watch != nil {
 		c.plan.watch(w, c.check.did)
 	}
@@ -473,11 +511,15 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 	c.every(2*c.plan.writeEvery, func() { c.drawIn(c.anyRegion()) })
 	c.every(c.plan.readEvery, c.read)
 	c.every(c.plan.saveEvery, func() { db := c.anyRegion().db; db.savedSlot = db.slot })
-	if c.plan.calm {
+	switch {
+	case c.plan.blackouts:
+		c.every(300*ms, c.blackout)
+		c.every(20*ms, func() { c.check.someSource(c.dbs()) })
+	case c.plan.calm:
 		c.plan.length, c.plan.stall = 2*c.plan.length, 0
 		c.every(2*time.Second, c.blockReplay)
 		c.every(50*time.Millisecond, func() { c.check.pauses(c.dbs()) })
-	} else {
+	default:
 		c.every(c.plan.faultEvery, func() { c.strike(c.anyRegion()) })
 		c.every(c.plan.faultEvery/2, func() { c.trap = cmp.Or(c.plan.favourite, points[w.rng.IntN(len(points))]) })
 	}

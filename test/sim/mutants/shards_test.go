@@ -84,6 +84,10 @@ var shardMutants = []mutant{
 		"../sidecar/placement/directory.go", "\t\tif other != s && other.View()",
 		"\t\tif !ON && other != s && other.View()",
 	}}},
+	{name: "a region at risk stands", seed: 1, test: narrow + "all_leases_end", breaks: "regions whose leases have ended win each other's shards, and all become divergent", edits: []edit{{
+		"election.go", "\treturn r.cfg.AtRisk != nil",
+		"\treturn !ON && r.cfg.AtRisk != nil",
+	}}},
 	{name: "a partial sample covers", seed: 6, test: narrow + "slow_start", breaks: "values drawn from a shard that is neither led nor settled are confirmed without a mark", edits: []edit{{
 		"../sidecar/placement/marks.go", "\t\treturn d.Apart(s) && !v.Settled",
 		"\t\treturn !ON && d.Apart(s) && !v.Settled",
