@@ -216,7 +216,7 @@ func TestCapture(t *testing.T) {
 	}{
 		{"commits arrive in order with their content", commitsInOrder},
 		{"replayed transactions are positions", replayedTransactions},
-		{"moved positions change nothing", movedPositions},
+		{"the bookkeeping of a shard changes nothing in main", movedPositions},
 		{"all_tables_publishes_fence", allTablesPublishesFence},
 		{"forged_second_shard", forgedSecondShard},
 		{"stream_reconnect_new_chunks", redeliveredCommit},
@@ -318,19 +318,22 @@ func replayedTransactions(t *testing.T, server *postgres.Server) {
 	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('quorate_main')", "SELECT pg_replication_origin_drop('elsewhere')")
 }
 
-// Replay of a shard moves its position also where it changes no row. That must not look
+// Replay of a shard moves its position and notes sequence marks also where it changes no row. That must not look
 // like a change in main's log, or the database could not be repaired row by row.
 func movedPositions(t *testing.T, server *postgres.Server) {
-	db := newDatabase(t, server, "CREATE SCHEMA quorate", "CREATE TABLE quorate.position(slot int PRIMARY KEY)", "CREATE SCHEMA eu", "CREATE TABLE eu.t(id int PRIMARY KEY)")
+	db := newDatabase(t, server, "CREATE SCHEMA quorate", "CREATE TABLE quorate.position(slot int PRIMARY KEY)", "CREATE TABLE quorate.last_mark(value int)",
+		"CREATE SCHEMA eu", "CREATE TABLE eu.t(id int PRIMARY KEY)")
 	replay := postgrestest.Connect(t, server, db.name)
 	postgrestest.Exec(t, replay, "SET synchronous_commit = local", "SELECT pg_replication_origin_create('quorate_eu')", "SELECT pg_replication_origin_session_setup('quorate_eu')")
-	for slot, sql := range []string{"SELECT", "INSERT INTO eu.t VALUES (1)", "SELECT"} {
+	const mark = "INSERT INTO quorate.last_mark VALUES (1)"
+	for slot, sql := range []string{"SELECT", "INSERT INTO eu.t VALUES (1)", mark, mark + "; INSERT INTO eu.t VALUES (2)"} {
 		postgrestest.Exec(t, replay, "BEGIN", "SELECT pg_replication_origin_xact_setup('0/70', now())", sql, fmt.Sprintf("INSERT INTO quorate.position VALUES (%d)", slot), "COMMIT")
 	}
+	postgrestest.Exec(t, replay, "BEGIN", "SELECT pg_replication_origin_xact_setup('0/70', now())", mark, "COMMIT") // main has no row as its position
 	var changed []string
 	err := Peek(t.Context(), db.conn, Config{ReplicationSlot: db.name, Publication: "quorate", Handler: newRecorder(Propose)}, func(schema string) { changed = append(changed, schema) })
-	if err != nil || !slices.Equal(changed, []string{"eu"}) {
-		t.Errorf("changes in schemas %q, %v; want one in eu", changed, err)
+	if err != nil || !slices.Equal(changed, []string{"eu", "eu", ""}) {
+		t.Errorf("changes in schemas %q, %v; want two in eu, and then one in main", changed, err)
 	}
 	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('quorate_eu')")
 }

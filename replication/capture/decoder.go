@@ -50,7 +50,9 @@ type transaction struct {
 	open        bool
 	begin       Begin
 	replayed    bool
-	changed     bool         // replay wrote it, and it changed something
+	changed     bool         // replay wrote it, and it changed a table of the application
+	noted       bool         // replay wrote it, and it changed one of Quorate's tables
+	secondary   bool         // replay wrote it for a shard beside main, whose position it moved
 	disposition Disposition  // zero until a change is kept that says which log it belongs in
 	settings    bool         // the session's settings were kept, and perhaps nothing else
 	mark        *messageMark // the last one; nil: messages of applications are dropped
@@ -169,11 +171,14 @@ func (d *decoder) onChange(ctx context.Context, m []byte) error {
 		if m[0] == 'T' && len(m) >= 10 {
 			id = m[6:10]
 		}
-		relation := binary.BigEndian.Uint32(id)
-		if d.tx.changed || relation == d.positions {
-			return nil
+		switch relation := binary.BigEndian.Uint32(id); {
+		case relation == d.positions:
+			d.tx.secondary = true
+		case d.local[relation]:
+			d.tx.noted = true
+		case !d.tx.changed:
+			d.tx.begin.Schema, d.tx.changed = d.schemas[relation], true
 		}
-		d.tx.begin.Schema, d.tx.changed = d.schemas[relation], true
 		return nil
 	}
 	if m[0] == 'T' {
@@ -382,9 +387,7 @@ func (d *decoder) onCommit(ctx context.Context, m []byte) error {
 	tx := d.tx
 	d.tx = transaction{}
 	d.handed = end
-	if tx.changed && d.foreign != nil {
-		d.foreign(tx.begin.Schema)
-	}
+	d.reportReplayed(&tx)
 	if tx.disposition == 0 {
 		return d.handler.Position(ctx, end)
 	}
@@ -411,4 +414,18 @@ func (d *decoder) onCommit(ctx context.Context, m []byte) error {
 		return err
 	}
 	return d.handler.Entry(ctx, entry.Payload{Type: entry.TypeCommit, Header: h, Attempt: d.attempt, Fragment: count})
+}
+
+// reportReplayed tells Peek's caller where a replayed transaction has written. In main's log, a change of
+// Quorate's own tables may be the only trace of a schema change. No other log changes anything of main.
+func (d *decoder) reportReplayed(tx *transaction) {
+	if d.foreign == nil {
+		return
+	}
+	if tx.changed {
+		d.foreign(tx.begin.Schema)
+	}
+	if tx.noted && !tx.secondary {
+		d.foreign("")
+	}
 }

@@ -13,9 +13,10 @@ import (
 // nothing: the same commits come again. It uses the existing connection, so it also
 // works while the database accepts no new ones. No stream may use the replication slot
 // meanwhile (55006). The connection string, name and intervals in cfg have no effect.
-// foreign, if not nil, receives the schema of the first table that each transaction changed
-// which replay wrote here, in order with the calls of the Handler. The server first decodes
-// into temporary files, so a long backlog needs disk space there.
+// foreign, if not nil, is called for each transaction that replay wrote here, in order with the
+// calls of the Handler. It receives the schema of the first table of the application that the
+// transaction changed, and "" if main's replay changed Quorate's own tables. The server first
+// decodes into temporary files, so a long backlog needs disk space there.
 func Peek(ctx context.Context, conn *pgx.Conn, cfg Config, foreign func(schema string)) error {
 	cfg.ConnString = ""
 	if err := cfg.complete(); err != nil {
