@@ -233,7 +233,7 @@ type Log struct {
 	Dir string `yaml:"dir"`
 	// Dirs is a list of absolute paths of directories on different disks, instead of
 	// dir. Each disk flushes separately, and losing one stops only the groups on it.
-	// New groups go to the directory with the fewest. You can add a directory, and
+	// New groups go to the directory with the fewest groups. You can add a directory, and
 	// remove one that holds no group.
 	Dirs []string `yaml:"dirs,omitempty"`
 	// SegmentBytes is the size of each log file.
