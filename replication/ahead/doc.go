@@ -17,4 +17,5 @@
 //   - A build gives way when replay waits for its lock, and replay waits for a build only outside a
 //     transaction, because a concurrent build waits for transactions.
 //   - When EndAll has returned, no hidden index can refuse a row.
+//   - A former leader hides the indexes of its clients' failed builds before it applies another region's entries.
 package ahead

@@ -46,6 +46,10 @@ func (b *Builder) EndAll(ctx context.Context, why string) error {
 	return b.withConn(ctx, func(conn *pgx.Conn) error { return retire(ctx, conn, nil) })
 }
 
+// NoteLeftover has Run drop an index that the caller's open transaction has hidden. That transaction
+// holds the lock of quorate.retire_hidden, so Run does not miss the index.
+func (b *Builder) NoteLeftover() { b.leftovers.Add(1) }
+
 // Run drops the indexes of builds that were given up. When ctx ends it ends all builds.
 func (b *Builder) Run(ctx context.Context) {
 	for pause := dropPauseMin; ; {

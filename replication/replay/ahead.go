@@ -53,7 +53,29 @@ func (s *Session) beginBuilds(ctx context.Context) error {
 
 // EndBuilds ends all builds ahead, between two batches. Afterwards none of their indexes refuses a row.
 func (s *Session) EndBuilds(ctx context.Context, why string) error {
+	s.follows.Store(false)
 	return s.cfg.Builder.EndAll(ctx, why)
+}
+
+// hideUnfinished precedes the first entries of another region after this one may have led. The indexes
+// that its clients' failed builds have left exist only here: they could refuse these entries, and TRUNCATE
+// would make them valid. So they go the way of a build ahead that was given up.
+func (a *applier) hideUnfinished() error {
+	if a.s.cfg.Builder == nil {
+		return nil
+	}
+	if err := a.pl.drain(); err != nil {
+		return err
+	}
+	var names []string
+	if err := a.s.conn.QueryRow(a.ctx, "SELECT ARRAY(SELECT quorate.hide_unfinished())").Scan(&names); err != nil {
+		return fmt.Errorf("take the indexes of failed builds out of use: %w", err)
+	}
+	if len(names) > 0 {
+		a.s.cfg.Builder.NoteLeftover()
+		a.s.cfg.Logger.Info("dropping invalid indexes that only this region has: repeat their CREATE INDEX CONCURRENTLY on the leader", "indexes", names)
+	}
+	return nil
 }
 
 // adoptIndex reports whether a build ahead has taken the place of a schema change. Otherwise it

@@ -467,3 +467,62 @@ func TestAheadHoldsCommand(t *testing.T) {
 	x.commit()
 	x.settled()
 }
+
+// A region that follows again drops what its clients' failed builds have left, because no other
+// region has these indexes.
+func TestFormerLeaderDropsFailedBuilds(t *testing.T) {
+	x := newSite(t)
+	client, old := postgrestest.Connect(t, x.server, x.destDB), postgrestest.Connect(t, x.server, x.destDB)
+	ballot := int64(1)
+	// led runs statements on the follower while it leads. The last one is a build that outlasts the term.
+	led := func(statements ...string) {
+		t.Helper()
+		ballot += 2
+		if err := catalog.OpenFence(t.Context(), x.target, catalog.DefaultShard, ballot, 2); err != nil {
+			t.Fatal(err)
+		}
+		last := len(statements) - 1
+		for _, sql := range statements[:last] {
+			_, _ = client.Exec(t.Context(), sql) // builds are meant to fail
+		}
+		postgrestest.Exec(t, old, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+		building, ended := postgrestest.Connect(t, x.server, x.destDB), make(chan error, 1)
+		pid := building.PgConn().PID()
+		go func() { _, err := building.Exec(t.Context(), statements[last]); ended <- err }()
+		x.await(x.target, fmt.Sprintf("%d = ANY (pg_blocking_pids(%d))", old.PgConn().PID(), pid))
+		if err := x.s.ForceProgress(t.Context(), []Transaction{{Slot: x.slot + 1}}); err != nil { // as a leader does
+			t.Fatal(err)
+		}
+		x.slot++
+		x.await(x.target, "to_regclass('i') IS NOT NULL")
+		postgrestest.Exec(t, x.target, fmt.Sprintf("SELECT quorate.close_fence('main', %d, 1)", ballot+1))
+		if err := x.s.EndBuilds(t.Context(), "a new term has begun"); err != nil {
+			t.Fatal(err)
+		}
+		x.do("UPDATE t SET word = word || 'x' WHERE id = 1")
+		x.catchUp()
+		postgrestest.Exec(t, old, "COMMIT")
+		if err := <-ended; err == nil {
+			t.Fatal("the build has succeeded")
+		}
+	}
+
+	led("CREATE INDEX CONCURRENTLY i ON t (gated(n))")
+	x.do("DROP FUNCTION gated")
+	x.catchUp()
+	x.settled()
+
+	led("CREATE UNIQUE INDEX CONCURRENTLY twice ON t (mood)", "ALTER INDEX twice RENAME TO renamed", "CREATE INDEX CONCURRENTLY i ON t (n)")
+	postgrestest.Exec(t, x.target, "REINDEX TABLE t")
+	x.do("TRUNCATE t", "INSERT INTO t (id, mood) VALUES (1, 'calm'), (2, 'calm')")
+	x.catchUp()
+	x.settled()
+
+	// All regions have an index whose DROP INDEX CONCURRENTLY was interrupted.
+	x.do("CREATE INDEX everywhere ON t (day)")
+	x.catchUp()
+	led("UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'everywhere'::regclass", "CREATE INDEX CONCURRENTLY i ON t (n)")
+	x.do("DROP INDEX everywhere")
+	x.catchUp()
+	x.settled()
+}

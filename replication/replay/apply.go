@@ -65,6 +65,9 @@ func (s *Session) apply(ctx context.Context, batch []Transaction, force bool) (e
 				s.progress.Store(at)
 			}
 			s.applied.Store(at)
+			if !force {
+				s.follows.Store(true)
+			}
 			return s.beginBuilds(ctx)
 		}
 		switch unfinished, awaits := errors.AsType[*unfinishedBuild](err); {
@@ -188,6 +191,11 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 		return false, err
 	}
 	s.announced = nil
+	if !force && !s.follows.Load() { // a leader forces its progress too
+		if err := a.hideUnfinished(); err != nil {
+			return false, err
+		}
+	}
 	if err := a.withoutBuilds(); err != nil {
 		return false, err
 	}

@@ -99,6 +99,9 @@ func (s *Session) repair(ctx context.Context, r *Repair) (Repaired, error) {
 			return Repaired{}, err
 		}
 	}
+	if err := a.hideUnfinished(); err != nil {
+		return Repaired{}, err
+	}
 	a.touched.collecting = true
 	for i := range r.Undo {
 		if err := a.transaction(&r.Undo[i]); err != nil {

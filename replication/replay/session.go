@@ -127,7 +127,8 @@ type Session struct {
 	notesMoves bool // the database can note the moves of the origin: see rollback.go
 
 	fallbacks fallbackState
-	announced []byte // the batch's list of index builds; nil: it has none
+	announced []byte      // the batch's list of index builds; nil: it has none
+	follows   atomic.Bool // a batch of another region was applied since the last term began
 
 	relations *entry.RelationCache // used by the reader
 

@@ -142,8 +142,8 @@ func indexBuildsMeetFaults(t *testing.T, c *Cluster) {
 	c.awaitIndex("migrated_n", "indisvalid", c.Names...)
 	settled()
 
-	// The new leader takes a row that its hidden index forbade. Then the client repeats its command, and
-	// the former leader replays it beside the invalid index of the first attempt.
+	// The new leader takes a row that its hidden index forbade. The former leader drops the invalid
+	// index of the first attempt, and the client repeats its command.
 	for name, change := range map[string]func(from string){
 		"leadership is transferred": func(from string) { c.HandOver(c.other(from), "--force") },
 		"the leader is killed": func(from string) {
@@ -159,6 +159,7 @@ func indexBuildsMeetFaults(t *testing.T, c *Cluster) {
 		leader = c.Leader()
 		c.Exec(leader, duplicate, mend)
 		c.AwaitEqual()
+		c.awaitInEach("to_regclass('migrated_n') IS NULL", c.Names)
 		c.holdBuild("migrated_n", "migrated (n)").finish()
 		c.awaitIndex("migrated_n", adoptedIndex, c.Others(leader)...)
 		settled()

@@ -79,6 +79,42 @@ BEGIN
     RETURN coalesce(made = invalid, false);
 END $$;
 
+-- unfinished_indexes lists the invalid indexes that recorded builds have created, and that no other
+-- region has. An index keeps its dependency on the table when it is renamed or altered.
+CREATE OR REPLACE FUNCTION quorate.unfinished_indexes() RETURNS TABLE (xid xid8, index oid, relation oid)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
+    SELECT b.xid, i.indexrelid, i.indrelid FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid, quorate.index_build b
+     WHERE NOT i.indisvalid AND c.relkind = 'i' AND NOT EXISTS (SELECT FROM quorate.index_build s WHERE i.indexrelid = ANY (s.sent))
+       AND b.xid::xid = ANY (ARRAY(SELECT d.xmin FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = i.indexrelid AND d.refclassid = 'pg_class'::regclass));
+END $$;
+
+-- hide_unfinished turns these indexes into hidden ones that are out of use, in a region that follows
+-- again, and returns their names. It waits for no reader. A build that has outlasted the term is ended.
+CREATE OR REPLACE FUNCTION quorate.hide_unfinished() RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    item record;
+BEGIN
+    IF NOT EXISTS (SELECT FROM quorate.index_build) THEN
+        RETURN;
+    END IF;
+    FOR item IN SELECT * FROM quorate.unfinished_indexes() LOOP
+        LOCK TABLE quorate.running_build IN SHARE UPDATE EXCLUSIVE MODE; -- as in quorate.retire_hidden
+        PERFORM pg_stat_clear_snapshot();
+        PERFORM pg_terminate_backend(l.pid, 2000) FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
+          WHERE l.relation = item.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
+            AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.query !~* '^\s*(vacuum|analyze)\M';
+        UPDATE pg_index i SET indisready = false, indislive = false WHERE i.indexrelid = item.index AND NOT i.indisvalid;
+        CONTINUE WHEN NOT FOUND;
+        RETURN NEXT item.index::regclass::text;
+        UPDATE pg_class c SET relname = 'quorate_ahead_' || replace(gen_random_uuid()::text, '-', '') WHERE c.oid = item.index;
+        UPDATE pg_class c SET relhasindex = true WHERE c.oid = item.relation; -- makes sessions list the indexes again
+        DELETE FROM quorate.index_build b WHERE b.xid = item.xid;
+    END LOOP;
+END $$;
+
 -- failed_build returns the oldest build that did not succeed.
 CREATE OR REPLACE FUNCTION quorate.failed_build() RETURNS xid8
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS
@@ -153,4 +189,5 @@ BEGIN
       WHERE i.indexrelid = to_regclass(name) AND NOT i.indisvalid AND c.relkind = 'i' AND NOT c.relispartition;
 END $$;
 
+REVOKE ALL ON FUNCTION quorate.unfinished_indexes(), quorate.hide_unfinished() FROM PUBLIC;
 REVOKE ALL ON FUNCTION quorate.drop_here(regclass), quorate.drop_interrupted(text), quorate.drop_invalid_index(regclass), quorate.index_ends(text), quorate.as_elsewhere(text, text), quorate.about_invalid_index(text), quorate.failed_build(), quorate.mended_indexes(), quorate.keep_indexes() FROM PUBLIC;
