@@ -526,3 +526,56 @@ func TestFormerLeaderDropsFailedBuilds(t *testing.T) {
 	x.catchUp()
 	x.settled()
 }
+
+// PostgreSQL releases the table before a concurrent build commits. A command that has waited for
+// the table may then reach the log first.
+func TestBuildIsOvertaken(t *testing.T) {
+	x := newSite(t)
+	other := postgrestest.Connect(t, x.server, x.sourceDB)
+	owner := "heir_" + x.sourceDB
+	postgrestest.Exec(t, postgrestest.Connect(t, x.server, "postgres"), "CREATE ROLE "+owner, "CREATE ROLE former_"+owner)
+	x.do("CREATE SCHEMA s", "GRANT ALL ON SCHEMA s TO PUBLIC", "CREATE TABLE s.u (a int, b text)", "ALTER TABLE s.u OWNER TO former_"+owner, "CREATE MATERIALIZED VIEW m AS SELECT 1 AS a")
+	x.catchUp()
+	const indexes = `SELECT string_agg(pg_get_indexdef(indexrelid), E'\n' ORDER BY indexrelid::regclass::text) FROM pg_index WHERE indexrelid::regclass::text ~ '\mi\d'`
+	for i, tc := range []struct {
+		set, on, queued string
+		announced       bool
+	}{
+		{"", "t (n)", "ALTER TABLE t RENAME n TO k", false},
+		{"", "t (k)", "ALTER TABLE t RENAME k TO n", true},
+		{"SET default_transaction_isolation = 'repeatable read'", "t (n)", "ALTER TABLE t RENAME n TO k; ALTER TABLE t RENAME id TO n", false},
+		{"", "t (gated(n))", "ALTER FUNCTION gated RENAME TO opened", false},
+		{"", "m (a)", "ALTER MATERIALIZED VIEW m RENAME a TO b", false},
+		{"SET ROLE former_" + owner, "s.u (a)", "ALTER TABLE s.u OWNER TO " + owner, false},
+		{"SET standard_conforming_strings = off", `s.u (a) TABLESPACE pg_default WHERE b <> '\\'`, "ALTER TABLE s.u RENAME TO v", false},
+		{"", "s.v (a)", "ALTER SCHEMA s RENAME TO z", false},
+		{"", "t (day)", "ALTER TABLE t DROP day", true},
+	} {
+		t.Log(tc.queued)
+		postgrestest.Exec(t, x.client, "RESET ALL; RESET ROLE; "+tc.set)
+		statement := fmt.Sprintf("CREATE INDEX CONCURRENTLY i%d ON %s", i, tc.on)
+		if tc.announced {
+			x.announce(statement)
+			x.awaitState(ahead.Complete)
+			x.restart() // so that replay runs the command
+		} else {
+			x.start(statement)
+		}
+		queued := make(chan error, 1)
+		go func() { _, err := other.Exec(t.Context(), tc.queued); queued <- err }()
+		x.eventually("the command waits or has ended", func() bool {
+			return len(queued) > 0 || one[bool](t, x.source, "SELECT wait_event IN ('relation', 'PgSleep') IS TRUE FROM pg_stat_activity WHERE pid = $1", other.PgConn().PID())
+		})
+		x.commit()
+		// PostgreSQL cannot drop an index whose build has not committed.
+		if err := <-queued; err != nil && !strings.Contains(tc.queued, "DROP") {
+			t.Fatal(err)
+		} else if err != nil {
+			t.Log(err)
+		}
+		x.settled()
+		if want, got := one[string](t, x.source, indexes), one[string](t, x.target, indexes); got != want {
+			t.Fatalf("the follower has\n%s\nwant\n%s", got, want)
+		}
+	}
+}

@@ -86,8 +86,8 @@ CREATE OR REPLACE FUNCTION quorate.release_build(index oid) RETURNS boolean
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT pg_advisory_unlock('quorate.running_build'::regclass::oid::integer, index::integer) $$;
 
 -- hold_build keeps an announced build from committing until the sidecar releases it, or is gone.
--- The command has given up its lock on the table, and takes it again so that no schema change gets
--- ahead of it. The hold lasts no longer than the build did, and never makes the command fail.
+-- The command has given up its lock on the table, and takes it again so that no other build or
+-- schema change begins meanwhile. The hold lasts no longer than the build did, and never makes the command fail.
 CREATE OR REPLACE FUNCTION quorate.hold_build() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -442,6 +442,10 @@ BEGIN
     IF tag LIKE 'DROP %' AND tag <> 'DROP OWNED' THEN
         text_of := quorate.exact_drop(tag, text_of, names, made.temps);
     END IF;
+    IF tag = 'CREATE INDEX' AND current_setting('quorate.overtaken', true) = 'true' THEN
+        PERFORM set_config('quorate.overtaken', '', true);
+        SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
+    END IF;
     PERFORM quorate.lock_role_names(text_of, caller->>'role');
     text_of := quorate.portable_statement(tag, caller, text_of, made.tables);
     collected := quorate.collect_effects(tag, caller, made.tables, rewritten, traits.missing, text_of);

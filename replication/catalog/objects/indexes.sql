@@ -18,8 +18,80 @@ BEGIN
         PERFORM quorate.refuse_concurrent_build(current_query());
         INSERT INTO quorate.index_build (xid) VALUES (pg_current_xact_id()) ON CONFLICT DO NOTHING;
         PERFORM set_config('quorate.index_build', pg_current_xact_id()::text, false), quorate.note_build();
+        PERFORM set_config('quorate.index_horizon', pg_snapshot_xmin(pg_current_snapshot())::text, false); -- see quorate.was_overtaken
     ELSIF tag = 'DROP INDEX' THEN
         PERFORM set_config('quorate.index_missing', CASE WHEN EXISTS (SELECT FROM pg_index i WHERE NOT i.indisvalid) OR EXISTS (SELECT FROM quorate.index_build) THEN 'on' ELSE '' END, false);
+    END IF;
+END $$;
+
+-- lock_again locks the table of a concurrent build against renaming. PostgreSQL has released the table before
+-- the event trigger, so a command that has waited for it goes first. A stronger lock would deadlock with a second build.
+-- LOCK refuses materialized views, whereas PREPARE locks any relation and runs nothing.
+CREATE OR REPLACE FUNCTION quorate.lock_again(relation regclass) RETURNS void
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    name text;
+BEGIN
+    FOR attempt IN 1..10 LOOP
+        name := relation::text;
+        BEGIN
+            EXECUTE format('PREPARE quorate_%1$s AS SELECT FROM ONLY %2$s; DEALLOCATE quorate_%1$s', pg_current_xact_id(), name);
+            IF to_regclass(name) = relation THEN
+                RETURN;
+            END IF;
+        EXCEPTION WHEN undefined_table OR invalid_schema_name THEN
+            NULL; -- it was renamed meanwhile
+        END;
+    END LOOP;
+    RAISE serialization_failure USING MESSAGE = format('could not serialize access: table %s was renamed again and again', relation),
+        HINT = 'Drop the invalid index, and repeat the command.';
+END $$;
+
+-- was_overtaken reports whether something that the command of a concurrent build names may have been
+-- altered since the build began. Its locks keep these names until the command is in the log.
+-- A command that drops or rebuilds the index waits for this transaction. The longer deadlock_timeout
+-- makes that command fail, and not the finished build.
+CREATE OR REPLACE FUNCTION quorate.was_overtaken(index oid) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 AS $$
+DECLARE
+    relation CONSTANT oid := (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = index);
+    horizon  CONSTANT xid := nullif(current_setting('quorate.index_horizon', true), '')::xid8::xid; -- null if the build began before an upgrade
+    writers  xid[];
+    writer   xid;
+    used     record;
+BEGIN
+    PERFORM set_config('deadlock_timeout', least(3 * s.setting::bigint, 2147483647)::text, true) FROM pg_settings s WHERE s.name = 'deadlock_timeout';
+    PERFORM quorate.lock_again(relation);
+    IF horizon IS NULL OR current_setting('transaction_isolation') <> 'read committed' THEN
+        RETURN true; -- an older snapshot does not show the catalogs as they are
+    END IF;
+    writers := ARRAY(SELECT c.xmin FROM pg_class c WHERE c.oid = relation UNION ALL SELECT a.xmin FROM pg_attribute a WHERE a.attrelid = relation);
+    FOR used IN SELECT d.refclassid::regclass AS catalog, d.refobjid AS id FROM pg_depend d
+                 WHERE d.classid = 'pg_class'::regclass AND d.objid IN (index, relation) AND d.refclassid <> 'pg_class'::regclass LOOP
+        EXECUTE format('SELECT o.xmin FROM %s o WHERE o.oid = $1 FOR KEY SHARE', used.catalog) INTO writer USING used.id;
+        writers := writers || writer;
+    END LOOP;
+    RETURN EXISTS (SELECT FROM unnest(writers || ARRAY(SELECT n.xmin FROM pg_namespace n WHERE n.nspname !~ '^pg_')) w WHERE age(w) <= age(horizon));
+END $$;
+
+-- as_built returns the command of a build that was overtaken, with the present names. Another role
+-- may own the table by now.
+CREATE OR REPLACE FUNCTION quorate.as_built(INOUT caller jsonb, INOUT statement text)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET DateStyle = 'ISO' SET IntervalStyle = 'postgres' SET extra_float_digits = 3 AS $$
+DECLARE
+    built record;
+BEGIN
+    SELECT pg_get_indexdef(c.oid) AS definition, coalesce(' WHERE ' || pg_get_expr(i.indpred, i.indrelid), '') AS predicate, s.spcname, t.relowner INTO built
+      FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'i' JOIN pg_index i ON i.indexrelid = c.oid JOIN pg_class t ON t.oid = i.indrelid
+      JOIN pg_tablespace s ON s.oid = coalesce(nullif(c.reltablespace, 0), (SELECT b.dattablespace FROM pg_database b WHERE b.datname = current_database()));
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    statement := CASE WHEN statement !~* '\mtablespace\M' THEN built.definition
+                      ELSE format('%s TABLESPACE %I%s', left(built.definition, length(built.definition) - length(built.predicate)), built.spcname, built.predicate) END;
+    caller := caller || '{"standard_conforming_strings": "on"}';
+    IF NOT pg_has_role(caller->>'role', built.relowner, 'USAGE') THEN
+        caller := caller || jsonb_build_object('role', pg_get_userbyid(built.relowner));
     END IF;
 END $$;
 
@@ -36,6 +108,7 @@ BEGIN
         RETURN;
     END IF;
     IF coalesce(current_setting('quorate.index_build', true), '') <> '' THEN
+        PERFORM set_config('quorate.overtaken', quorate.was_overtaken(c.objid)::text, true) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'index';
         PERFORM quorate.hold_build();
         DELETE FROM quorate.index_build b WHERE b.xid = current_setting('quorate.index_build')::xid8;
         PERFORM set_config('quorate.index_build', '', false);
@@ -189,5 +262,5 @@ BEGIN
       WHERE i.indexrelid = to_regclass(name) AND NOT i.indisvalid AND c.relkind = 'i' AND NOT c.relispartition;
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.unfinished_indexes(), quorate.hide_unfinished() FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.lock_again(regclass), quorate.was_overtaken(oid), quorate.as_built(jsonb, text), quorate.unfinished_indexes(), quorate.hide_unfinished() FROM PUBLIC;
 REVOKE ALL ON FUNCTION quorate.drop_here(regclass), quorate.drop_interrupted(text), quorate.drop_invalid_index(regclass), quorate.index_ends(text), quorate.as_elsewhere(text, text), quorate.about_invalid_index(text), quorate.failed_build(), quorate.mended_indexes(), quorate.keep_indexes() FROM PUBLIC;
