@@ -579,3 +579,26 @@ func TestBuildIsOvertaken(t *testing.T) {
 		}
 	}
 }
+
+// A build gives the leader's sidecar nothing to send, until its index has become valid without a command in the log.
+func TestBuildLeavesGlobalsAtRest(t *testing.T) {
+	x := newSite(t)
+	want := func(changed bool, when string) {
+		t.Helper()
+		if got, err := catalog.GlobalsChanged(t.Context(), x.source); err != nil || got != changed {
+			t.Errorf("%s there is something to send: %v, %v", when, got, err)
+		}
+	}
+	for _, mend := range []string{"REINDEX INDEX i", "REINDEX INDEX CONCURRENTLY i", "TRUNCATE t"} {
+		x.do("DROP INDEX IF EXISTS i", "SELECT quorate.announce_globals(false, '{}')")
+		want(false, "at first")
+		x.start("CREATE INDEX CONCURRENTLY i ON t (n)")
+		want(false, "during a build")
+		x.do("CREATE TEMP TABLE beside (id int)", "CREATE INDEX ON beside (id)", "DROP TABLE beside")
+		want(false, "after another index")
+		x.fail()
+		want(false, "after the failure")
+		x.do(mend)
+		want(true, "after "+mend)
+	}
+}

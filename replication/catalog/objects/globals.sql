@@ -472,11 +472,21 @@ BEGIN
     PERFORM quorate.note_owned(); -- for roles without a recorded object
 END $$;
 
+-- builds_ended reports whether the index of a recorded build has become valid or is gone: see
+-- indexes.sql. A later record that lists indexes is that of a command which succeeded.
+CREATE OR REPLACE FUNCTION quorate.builds_ended() RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM quorate.index_build b WHERE (b.sent = '{}' OR b.xid = (SELECT min(o.xid) FROM quorate.index_build o))
+                      AND b.xid NOT IN (SELECT u.xid FROM quorate.unfinished_indexes() u));
+END $$;
+REVOKE ALL ON FUNCTION quorate.builds_ended() FROM PUBLIC;
+
 -- globals_look tells whether announce_globals has anything to do. The sidecar asks many times a
--- second while clients write: the server keeps the plan of a view, and calls no function.
+-- second while clients write: the server keeps the plan of a view, and usually calls no function.
 CREATE OR REPLACE VIEW quorate.globals_look AS
     SELECT s.mark IS DISTINCT FROM (SELECT g.mark FROM quorate.globals g)
-           OR EXISTS (SELECT FROM quorate.sent_by_clients) OR EXISTS (SELECT FROM quorate.index_build) OR EXISTS (SELECT FROM quorate.given)
+           OR EXISTS (SELECT FROM quorate.sent_by_clients) OR EXISTS (SELECT FROM quorate.index_build) AND quorate.builds_ended() OR EXISTS (SELECT FROM quorate.given)
            OR EXISTS (SELECT FROM pg_catalog.pg_event_trigger e WHERE e.evtname ~ '^[!~]quorate' AND e.evtenabled <> 'A') AS changed,
            pg_snapshot_xmin(pg_current_snapshot()) AS finished, pg_snapshot_xmax(pg_current_snapshot()) AS next -- read by released sidecars
       FROM quorate.standing s;
