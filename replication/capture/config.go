@@ -31,7 +31,7 @@ type Config struct {
 	// because a gateway waits instead; nil: nobody wants to know.
 	Unawaited func()
 	// HeldUp is called after a large transaction for which another commit has waited a second or
-	// more; nil: nobody wants to know.
+	// more, by the read loop or by Stream.Confirm; nil: nobody wants to know.
 	HeldUp func(Holdup)
 
 	// OneLog reports whether changes in two schemas belong in one log. A transaction with

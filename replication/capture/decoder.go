@@ -68,7 +68,7 @@ func newDecoder(h Handler, fragmentBytesMax int, newestXid, attempt uint64) *dec
 		handler: h, fragmentBytesMax: fragmentBytesMax,
 		xids: xidExtender{newest: newestXid}, attempt: attempt,
 		builder: entry.NewBuilder(), local: make(map[uint32]bool), schemas: make(map[uint32]string),
-		holdups: holdups{names: make(map[uint32]string)},
+		holdups: holdups{names: make(map[uint32]string), received: time.Now()},
 	}
 }
 
@@ -351,7 +351,6 @@ func (d *decoder) fragment(ctx context.Context, body []byte) error {
 	}
 	if d.tx.fragments == 0 {
 		d.attempt++
-		d.holdups.begun = time.Now()
 	}
 	d.tx.fragments++
 	return d.handler.Entry(ctx, entry.Payload{

@@ -2,6 +2,8 @@ package capture
 
 import (
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/replication/entry"
@@ -12,26 +14,39 @@ const (
 	holdupMin = time.Second
 	// holdupTablesMax bounds the tables that are named.
 	holdupTablesMax = 10
+	// suspectsMax bounds the large transactions that are watched at a time. Further ones are not reported.
+	suspectsMax = 64
 )
 
-// Holdup is a large transaction behind which another commit has waited. The server sends one
-// transaction at a time, so the wait is at least as long as the rest of the transfer.
+// Holdup is a large transaction behind which another commit has waited. Commits are sent and
+// confirmed in order, so that wait lasts until the large transaction is confirmed.
 type Holdup struct {
 	Header entry.Header
 	Tables []string      // the first that it changed, with their schemas
-	Waited time.Duration // by the next commit
+	Waited time.Duration // by the next commit, which has waited longest
 }
 
-// holdups notices such transactions. It reads the clock only for those in fragments.
+// suspect is a large transaction that is not confirmed yet, or that no commit has followed yet.
+type suspect struct {
+	Holdup
+	from      time.Time // when it was committed, and all earlier commits had been received
+	next      time.Time // when the next transaction was committed
+	confirmed time.Time
+}
+
+// holdups notices such transactions. Only confirm may be called beside the read loop.
 type holdups struct {
 	report func(Holdup)      // nil: nobody wants to know
 	names  map[uint32]string // of relations
 
 	relations []uint32  // of the transaction being received
-	begun     time.Time // its first fragment
+	received  time.Time // the previous commit, or the start of the stream
 
-	last        *Holdup   // the previous commit, if it was large
-	from, until time.Time // when that was received
+	watching atomic.Bool // there are suspects
+
+	mu       sync.Mutex
+	suspects []suspect
+	released time.Time // when the previous suspect was confirmed
 }
 
 // begin forgets the tables of the previous transaction.
@@ -44,20 +59,54 @@ func (h *holdups) change(relation uint32) {
 	}
 }
 
-// commit notes the end of a transaction that is proposed, and reports the previous one if this one
-// has waited for it.
+// commit notes the end of a transaction that is about to be proposed.
 func (h *holdups) commit(header entry.Header, large bool) {
-	if last := h.last; last != nil {
-		h.last = nil
-		if last.Waited = min(h.until.Sub(h.from), h.until.Sub(header.CommitTime)); last.Waited >= holdupMin {
-			h.report(*last)
-		}
-	}
-	if !large || h.report == nil {
+	previous := h.received
+	h.received = time.Now()
+	if h.report == nil || !large && !h.watching.Load() {
 		return
 	}
-	h.last, h.from, h.until = &Holdup{Header: header}, h.begun, time.Now()
-	for _, relation := range h.relations {
-		h.last.Tables = append(h.last.Tables, h.names[relation])
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if n := len(h.suspects); n > 0 && h.suspects[n-1].next.IsZero() {
+		h.suspects[n-1].next = header.CommitTime
 	}
+	if large && len(h.suspects) < suspectsMax {
+		s := suspect{Holdup: Holdup{Header: header}, from: latest(previous, header.CommitTime)}
+		for _, relation := range h.relations {
+			s.Tables = append(s.Tables, h.names[relation])
+		}
+		h.suspects = append(h.suspects, s)
+	}
+	h.judge()
 }
+
+// confirm notes that the commits up to lsn are released.
+func (h *holdups) confirm(lsn entry.LSN) {
+	if !h.watching.Load() {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := range h.suspects {
+		if s := &h.suspects[i]; s.confirmed.IsZero() && s.Header.EndLSN <= lsn {
+			s.confirmed = time.Now()
+		}
+	}
+	h.judge()
+}
+
+// judge reports or forgets the suspects of which all is known. The caller holds mu.
+func (h *holdups) judge() {
+	for len(h.suspects) > 0 && !h.suspects[0].confirmed.IsZero() && !h.suspects[0].next.IsZero() {
+		s := h.suspects[0]
+		h.suspects = slices.Delete(h.suspects, 0, 1)
+		if s.Waited = s.confirmed.Sub(latest(s.from, s.next, h.released)); s.Waited >= holdupMin {
+			h.report(s.Holdup)
+		}
+		h.released = s.confirmed
+	}
+	h.watching.Store(len(h.suspects) > 0)
+}
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
