@@ -158,6 +158,7 @@ func crowdedConsole(markup string) *console.Console {
 	r[1].Health, r[1].Unapplied, r[1].Discarded = "ok, but "+markup, markup, markup
 	r[2].Health = "ok, but loading an image from region us-east-1: 43 % of the data, 61.3 MiB"
 	r[3].Kind, r[3].Role, r[3].State = "witness", admin.RoleWitness, admin.StateWitness
+	r[4].IndexBuilds = []admin.IndexBuild{{Index: markup, State: "given_up"}}
 	r[6].Reachable, r[6].Healthy, r[6].Health = false, false, "does not answer: connection refused"
 	shards := &adminpb.ShardListResponse{Shards: []*adminpb.Shard{{Name: admin.MainShard}}}
 	for i := range 200 {
@@ -198,6 +199,7 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 	page.Await(textOf("#findings code"), markup)
 	page.Await(textOf("#cluster"), markup)
 	page.Await("document.querySelector('#work progress').value", "43")
+	page.Await(textOf("#work")+".includes('has given up building index <img')", "true")
 	page.Await(textOf("[data-leader=''] .muted"), "40 shards") // their leader does not answer
 	page.Await(textOf("#backups code"), markup)
 	page.Await(textOf("#slots td:nth-child(2)"), markup)

@@ -97,7 +97,12 @@ function showWork({state, viewer}) {
       items.push(item([regionName(state, r.name), ' ', badge('warn', work)],
         html('progress', {max: 100, value: r.health.match(/(\d+) % of the data/)?.[1], 'aria-label': `${r.name} is ${work}`}), note(r.health)));
     }
-    for (const build of (r.index_builds ?? []).filter(b => b.state !== 'given_up')) {
+    for (const build of r.index_builds ?? []) {
+      if (build.state === 'given_up') {
+        items.push(item([regionName(state, r.name), ' has given up building index ', html('code', {}, build.index)],
+          note('Its log says why. It will build the index after the leader, and apply nothing else meanwhile.')));
+        continue;
+      }
       const complete = build.state === 'complete';
       items.push(item([regionName(state, r.name), complete ? ' has built index ' : ' builds index ', html('code', {}, build.index)],
         html('progress', {max: 100, value: complete ? 100 : build.percent, 'aria-label': `${r.name} builds index ${build.index}`}), note(complete ? 'It waits for the leader.' : build.phase ?? '')));
