@@ -136,4 +136,7 @@ func TestOwnersWithoutRights(t *testing.T) {
 	if here != there {
 		t.Errorf("rights are %s, at the source %s", here, there)
 	}
+	// The table's ACL was empty, and must still be one that the server can use.
+	p.do(`GRANT SELECT ON app.t TO ` + other)
+	p.apply(s, p.transactions())
 }

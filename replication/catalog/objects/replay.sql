@@ -122,6 +122,13 @@ BEGIN
     END LOOP;
 END $$;
 
+-- acl_constant returns an ACL as an expression. The literal '{}' has no dimension, and the server fails
+-- on such an ACL whenever it checks a right. The default ACL of a column is empty, and has one.
+CREATE OR REPLACE FUNCTION quorate.acl_constant(acl aclitem[]) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN cardinality(acl) = 0 THEN 'acldefault(''c'', 0)' ELSE quote_nullable(acl) END
+$$;
+
 -- lend gives a role a right that it misses, and returns the statements that take it
 -- back. Objects are named without their schema, as in the server's messages, so there
 -- may be several. Of tables it lends only the role's own.
@@ -132,20 +139,20 @@ DECLARE
 BEGIN
     CASE kind
     WHEN 'schema' THEN
-        SELECT array_agg(format('UPDATE pg_namespace SET nspacl = %L WHERE oid = %s', n.nspacl, n.oid)) INTO repay FROM pg_namespace n WHERE n.nspname = object;
+        SELECT array_agg(format('UPDATE pg_namespace SET nspacl = %s WHERE oid = %s', quorate.acl_constant(n.nspacl), n.oid)) INTO repay FROM pg_namespace n WHERE n.nspname = object;
         UPDATE pg_namespace n SET nspacl = coalesce(n.nspacl, acldefault('n', n.nspowner))
             || ARRAY[makeaclitem(role, n.nspowner, 'CREATE', false), makeaclitem(role, n.nspowner, 'USAGE', false)] WHERE n.nspname = object;
     WHEN 'database' THEN
-        SELECT array_agg(format('UPDATE pg_database SET datacl = %L WHERE oid = %s', d.datacl, d.oid)) INTO repay FROM pg_database d WHERE d.datname = current_database();
+        SELECT array_agg(format('UPDATE pg_database SET datacl = %s WHERE oid = %s', quorate.acl_constant(d.datacl), d.oid)) INTO repay FROM pg_database d WHERE d.datname = current_database();
         UPDATE pg_database d SET datacl = coalesce(d.datacl, acldefault('d', d.datdba)) || makeaclitem(role, d.datdba, 'CREATE', false)
          WHERE d.datname = current_database();
     WHEN 'function' THEN
-        SELECT array_agg(format('UPDATE pg_proc SET proacl = %L WHERE oid = %s', p.proacl, p.oid)) INTO repay
+        SELECT array_agg(format('UPDATE pg_proc SET proacl = %s WHERE oid = %s', quorate.acl_constant(p.proacl), p.oid)) INTO repay
           FROM pg_proc p JOIN pg_roles r ON r.oid = p.proowner WHERE p.proname = object AND NOT r.rolsuper;
         UPDATE pg_proc p SET proacl = coalesce(p.proacl, acldefault('f', p.proowner)) || makeaclitem(role, p.proowner, 'EXECUTE', false)
           FROM pg_roles r WHERE r.oid = p.proowner AND p.proname = object AND NOT r.rolsuper;
     ELSE
-        SELECT array_agg(format('UPDATE pg_class SET relacl = %L, relforcerowsecurity = %L WHERE oid = %s', c.relacl, c.relforcerowsecurity, c.oid)) INTO repay
+        SELECT array_agg(format('UPDATE pg_class SET relacl = %s, relforcerowsecurity = %L WHERE oid = %s', quorate.acl_constant(c.relacl), c.relforcerowsecurity, c.oid)) INTO repay
           FROM pg_class c WHERE c.relname = object AND c.relowner = role AND c.relkind IN ('r', 'p', 'm');
         UPDATE pg_class c SET relacl = NULL, relforcerowsecurity = false WHERE c.relname = object AND c.relowner = role AND c.relkind IN ('r', 'p', 'm');
     END CASE;
@@ -177,4 +184,4 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.replay(text, boolean, jsonb, text), quorate.replay_own(text, jsonb, text), quorate.run(text, text), quorate.run_with_loans(oid, text, text, bigint),
-    quorate.lend(oid, text, text), quorate.silence_event_triggers(), quorate.wake_event_triggers(jsonb) FROM PUBLIC;
+    quorate.acl_constant(aclitem[]), quorate.lend(oid, text, text), quorate.silence_event_triggers(), quorate.wake_event_triggers(jsonb) FROM PUBLIC;
