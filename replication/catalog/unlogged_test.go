@@ -27,7 +27,9 @@ func TestEmptyUnlogged(t *testing.T) {
 		INSERT INTO lasting VALUES (2); INSERT INTO read VALUES (1);
 		CREATE TRIGGER fail BEFORE TRUNCATE ON refers EXECUTE FUNCTION fail(); ALTER TABLE refers ENABLE ALWAYS TRIGGER fail;
 		CREATE TRIGGER fail BEFORE DELETE ON read EXECUTE FUNCTION fail(); ALTER TABLE read ENABLE ALWAYS TRIGGER fail;
-		CREATE RULE keep AS ON DELETE TO read DO INSTEAD NOTHING; ALTER TABLE read ENABLE ALWAYS RULE keep`)
+		CREATE RULE keep AS ON DELETE TO read DO INSTEAD NOTHING; ALTER TABLE read ENABLE ALWAYS RULE keep;
+		CREATE ROLE keeper; CREATE FUNCTION same(n int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN n; END'; CREATE INDEX ON read (same(id));
+		ALTER TABLE read OWNER TO keeper, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY`)
 	place(t, own, apart(eu), apart(us))
 	openGate(t, own, apart(eu), 1, 0)
 	if err := catalog.CloseFence(ctx(t), own, "main", 1, 1, 0); err != nil {

@@ -57,9 +57,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- run_as_owner runs a statement on a table with the rights of its owner. Without constraint_exclusion
--- the planner evaluates no CHECK of a partition.
+-- the planner evaluates no CHECK of a partition. Without row_security a policy that binds the owner
+-- raises an error instead of hiding rows, and run_with_loans then lifts it for the statement.
 CREATE OR REPLACE FUNCTION quorate.run_as_owner(relation regclass, statement text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion = off SET row_security = off AS $$
 DECLARE
     owner CONSTANT oid := quorate.ordinary_owner(relation);
     paths CONSTANT text[] := quorate.give_paths(relation);
