@@ -137,6 +137,9 @@ func (h history) isBeyondRepair(reason string) bool {
 	})
 }
 
+// mismatchMsg begins the line in which a sidecar says what is wrong with its own database.
+const mismatchMsg = "database does not match the log"
+
 var slotGone = regexp.MustCompile(`replication slot \S+ is gone`)
 
 // explain returns why the region has taken a new copy, or "" if it has taken none. It returns an error if
@@ -148,8 +151,9 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 	}
 	for _, line := range h.lines {
 		var explained bool
+		own := strings.HasPrefix(line.Msg, mismatchMsg) || strings.HasPrefix(line.Msg, "database must be re-seeded") // Other lines may quote another region.
 		switch text := line.Err + line.Reason; {
-		case slotGone.MatchString(text):
+		case own && slotGone.MatchString(text):
 			explained = slices.Contains(h.causes, slotDropped)
 		case strings.HasPrefix(line.Msg, "cannot repair the database row by row"):
 			explained = h.isBeyondRepair(text)
@@ -164,7 +168,7 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 		}
 	}
 	if h.replaced && explanation == "" {
-		i := slices.IndexFunc(h.lines, func(l logLine) bool { return strings.HasPrefix(l.Msg, "database does not match the log") })
+		i := slices.IndexFunc(h.lines, func(l logLine) bool { return strings.HasPrefix(l.Msg, mismatchMsg) })
 		if i < 0 {
 			return "", errors.New("its log gives no reason")
 		}
@@ -175,12 +179,13 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 
 // TestCopiesAreJudged checks that a copy is accepted only with its explanation.
 func TestCopiesAreJudged(t *testing.T) {
-	mismatch := func(why string) logLine { return logLine{Msg: "database does not match the log", Reason: why} }
+	mismatch := func(why string) logLine { return logLine{Msg: mismatchMsg, Reason: why} }
 	noRepair := func(why string) logLine {
 		return logLine{Msg: "cannot repair the database row by row: re-seeding it", Err: why}
 	}
 	divergent, slot := mismatch("1 transaction had not reached a majority"), mismatch("replication slot quorate_1 is gone")
 	behind := logLine{Msg: "region too far behind"}
+	quoted := logLine{Msg: "cannot hand leadership back to the preferred region, retrying", Err: "region r3 cannot lead: replication slot quorate_3 is gone"}
 	for _, c := range []struct {
 		name                string
 		history             history
@@ -198,6 +203,8 @@ func TestCopiesAreJudged(t *testing.T) {
 		{"a large object that nobody writes", history{true, nil, []logLine{divergent, noRepair("it changed a large object")}, features{withDDL}}, false, false},
 		{"a dropped slot", history{true, []cause{slotDropped}, []logLine{slot}, nil}, false, true},
 		{"a slot that no fault has dropped", history{true, nil, []logLine{slot}, nil}, false, false},
+		{"the slot of another region", history{false, nil, []logLine{quoted}, nil}, false, true},
+		{"a copy beside the slot of another region", history{true, []cause{slotDropped}, []logLine{quoted}, nil}, false, false},
 		{"a log at its limit", history{true, nil, []logLine{behind}, nil}, true, true},
 		{"a log that was truncated too soon", history{true, nil, []logLine{behind}, nil}, false, false},
 	} {
