@@ -17,7 +17,7 @@ func (a *applier) change(c *entry.Change) error {
 			return nil
 		}
 		p, err := a.plan(c.Relation)
-		if a.touched == nil && isMissing(err) {
+		if isMissing(err) {
 			a.wait(c.Relation)
 			return nil
 		}
@@ -318,7 +318,7 @@ func (a *applier) truncate(c *entry.Change) error {
 			continue
 		}
 		p, err := a.plan(rel)
-		if a.touched == nil && isMissing(err) {
+		if isMissing(err) {
 			a.wait(rel)
 			continue
 		}

@@ -14,7 +14,7 @@ func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []by
 	if a.touched != nil {
 		// In the log, the command may read rows that are missing here, or change their
 		// structure.
-		return unfit("the schema was changed")
+		return errSchemaChanged
 	}
 	if err := a.settle(); err != nil {
 		return err

@@ -49,7 +49,8 @@ func (a *applier) lift(t *target) error {
 	if t.judged {
 		return nil
 	}
-	t.judged, t.lends = true, a.s.fallbacks.lends[t.shown]
+	// A repair is not repeated with fallbacks, so it lends rights and disables constraints from the start.
+	t.judged, t.lends = true, a.touched != nil || a.s.fallbacks.lends[t.shown]
 	if err := a.readLeniently(t); err != nil {
 		return err
 	}

@@ -48,6 +48,8 @@ func (e *UnfitError) Error() string { return "cannot be repaired row by row: " +
 
 func unfit(format string, args ...any) error { return &UnfitError{fmt.Sprintf(format, args...)} }
 
+var errSchemaChanged = unfit("the schema was changed")
+
 // Rows are requested, and deleted, in parts with this many keys, or this many bytes of
 // them.
 const (
@@ -86,6 +88,11 @@ func (s *Session) Repair(ctx context.Context, r Repair) (Repaired, error) {
 }
 
 func (s *Session) repair(ctx context.Context, r *Repair) (Repaired, error) {
+	for i := range r.Undo {
+		if err := s.refuseSchemaChange(&r.Undo[i]); err != nil {
+			return Repaired{}, fmt.Errorf("transaction %d: %w", r.Undo[i].Payload.Header.Xid, err)
+		}
+	}
 	a := &applier{s: s, ctx: ctx, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}, touched: newTouched(r.RowsMax)}
 	defer a.pl.copied() // after an error
 	for _, t := range s.plans.targets {
@@ -145,6 +152,30 @@ func (s *Session) repair(ctx context.Context, r *Repair) (Repaired, error) {
 	}
 	_, err := s.commit(ctx, &Transaction{Slot: r.Slot, CommitTime: time.Now()}, true)
 	return done, err
+}
+
+// refuseSchemaChange fails if a commit to undo has changed the schema. The rows before that change may
+// no longer fit their tables, which would look like a conflict.
+func (s *Session) refuseSchemaChange(t *Transaction) error {
+	r := entry.NewReader(s.relations)
+	read := func(body []byte) error {
+		for r.Feed(body); ; {
+			c, ok, err := r.Next()
+			if err != nil || !ok {
+				return err
+			}
+			if c.Op == entry.DDL {
+				return errSchemaChanged
+			}
+		}
+	}
+	switch {
+	case t.Payload.Type == entry.TypeTransaction:
+		return read(t.Payload.Body)
+	case t.Fragments != nil:
+		return t.Fragments(read)
+	}
+	return nil
 }
 
 // restore inserts the touched rows of a table as they are at the slot.
