@@ -47,13 +47,13 @@ const (
 	committedWithin = 2 * time.Second // from a commit's record in the WAL to its wait
 )
 
-// Waiting returns those of some transactions that wait for the sidecar; nil stands for all. Their
+// Waiting returns those of some transactions that wait for the sidecar, each once; nil stands for all. Their
 // commits are in the WAL. It returns when each of them waits or has ended.
 func (c *Committed) Waiting(ctx context.Context, xids []uint64) (waiting []uint64, err error) {
 	for begun := time.Now(); ; {
 		var all, running []uint64
 		err := c.Exporter.QueryRow(ctx, `SELECT ARRAY(SELECT w.xid FROM (`+waitingCommits+`) w),
-			ARRAY(SELECT x FROM pg_catalog.unnest($1::bigint[]) x WHERE NOT pg_catalog.pg_visible_in_snapshot(x::text::xid8, pg_catalog.pg_current_snapshot()))`, xids).Scan(&all, &running)
+			ARRAY(SELECT DISTINCT x FROM pg_catalog.unnest($1::bigint[]) x WHERE NOT pg_catalog.pg_visible_in_snapshot(x::text::xid8, pg_catalog.pg_current_snapshot()))`, xids).Scan(&all, &running)
 		if err != nil {
 			return nil, fmt.Errorf("look for commits that wait: %w", err)
 		}

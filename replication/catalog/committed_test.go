@@ -134,6 +134,10 @@ func TestSchemaChangeBesideWaitingReassignment(t *testing.T) {
 	if err != nil || len(waiting) != 1 {
 		t.Fatalf("%v wait: %v", waiting, err)
 	}
+	// The sidecar adds those that wait to its list in each round, and later examines every entry.
+	if again, err := c.Waiting(ctx(t), slices.Repeat(waiting, 2)); err != nil || !slices.Equal(again, waiting) {
+		t.Fatalf("of %v named twice, %v wait: %v", waiting, again, err)
+	}
 	if _, err := c.Announce(ctx(t), false); err != nil {
 		t.Fatal(err)
 	}
