@@ -39,7 +39,7 @@ const (
 // guards its fields.
 type carriedGlobals struct {
 	refused  bool                    // a session was ended because it had changed them here: they must be set back
-	draining bool                    // the fence is closed for a hand-over, and commits in flight are still sent
+	draining bool                    // the fence is closed for a hand-over or about to open again, and changes are still sent
 	sending  bool                    // a state is being sent
 	sentTo   entry.LSN               // behind the last one that was
 	applied  *catalog.AppliedGlobals // the last state that was applied here; nil: not known, or this region leads main

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"quorate/replication/entry"
+	"quorate/sidecar/admin"
 )
 
 var errNotConfirmable = errors.New("the connection to PostgreSQL has ended, or the database must be repaired")
@@ -18,7 +19,7 @@ func (r Routes) LeadsOneLog() bool {
 		switch {
 		case s.Writable():
 			led++
-		case !s.Settled() || s.FenceOpen() || !s.Proposing().IsZero():
+		case !s.Settled() || s.FenceOpen() || !s.Proposing().IsZero() || s.State() == admin.StatePromoting:
 			return false
 		}
 	}

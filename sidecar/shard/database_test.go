@@ -50,6 +50,8 @@ func (testConnection) SetReadOnlyDefault(context.Context, *Session, bool) error 
 
 func (testConnection) NoteLeading() error { return nil }
 
+func (testConnection) DrainGlobals(bool) {}
+
 func (testConnection) RestoreSequences(ctx context.Context, conn *pgx.Conn, in sequence.Schemas) error {
 	return sequence.Restore(ctx, conn, in)
 }

@@ -87,7 +87,7 @@ func (se *Session) reopenFence(ctx context.Context, ballot paxosgroup.Ballot) er
 	case open:
 		return se.openMissing(ctx, ballot)
 	}
-	return se.openFence(ctx, ballot, 0)
+	return se.openFenceAgain(ctx, ballot)
 }
 
 // closeGates is the opposite of openGates. When it returns nil, no transaction is running that could

@@ -118,6 +118,11 @@ func (se *Session) moveSequences(ctx context.Context) (last uint64, err error) {
 
 // openTerm opens the fence in a term for which the database is ready.
 func (se *Session) openTerm(ctx context.Context, o opening) error {
+	// Before the term begins: until then the region judges changes of roles as a follower, and so
+	// goes on confirming commits.
+	if err := se.drainEarlyCommits(ctx); err != nil {
+		return err
+	}
 	// From here on captured commits are proposed, before the fence opens, and no image
 	// is being exported that assumes a follower.
 	if err := se.shard.LockApplying(ctx); err != nil {
@@ -154,13 +159,30 @@ func (se *Session) openTerm(ctx context.Context, o opening) error {
 	return nil
 }
 
-// openFence opens the fence, and records the horizon for writers from now on. 0 keeps
-// the current one, because no other region's term came since.
-func (se *Session) openFence(ctx context.Context, ballot paxosgroup.Ballot, horizon uint64) error {
-	// A transaction in this log could take effect although an early commit of another one, which it has read, is lost.
+// drainEarlyCommits precedes the opening of a fence. A transaction in this log could take effect although an
+// early commit of another one, which it has read, is lost.
+func (se *Session) drainEarlyCommits(ctx context.Context) error {
 	if err := se.set.clients.DrainEarlyCommits(ctx); err != nil {
+		return fmt.Errorf("wait until early commits are confirmed: %w", err)
+	}
+	return nil
+}
+
+// openFenceAgain opens the fence if no other region's term came since it was last open.
+func (se *Session) openFenceAgain(ctx context.Context, ballot paxosgroup.Ballot) error {
+	if se.shard.IsMain() { // no commit is confirmed before the roles that it may have changed are sent
+		se.conn.DrainGlobals(true)
+		defer se.conn.DrainGlobals(false)
+	}
+	if err := se.drainEarlyCommits(ctx); err != nil {
 		return err
 	}
+	return se.openFence(ctx, ballot, 0)
+}
+
+// openFence opens the fence, and records the horizon for writers from now on. 0 keeps
+// the current one, because no other region's term came since. The caller has drained early commits.
+func (se *Session) openFence(ctx context.Context, ballot paxosgroup.Ballot, horizon uint64) error {
 	if err := se.conn.NoteLeading(); err != nil {
 		return err
 	}

@@ -368,7 +368,7 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 	if err != nil {
 		return err
 	}
-	if err := se.openFence(ctx, ballot, 0); err != nil {
+	if err := se.openFenceAgain(ctx, ballot); err != nil {
 		return err
 	}
 	se.mu.Update(se.shard.Lead)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/deploy/sandbox"
 	"quorate/test/endings"
 )
 
@@ -131,10 +132,65 @@ func TestEarlyCommitsInShards(t *testing.T) {
 		must(t, inShard, "COMMIT; SELECT pg_sleep(0.05)")
 	}
 
+	s.takesMainBesideRoleChange(other)
+
 	c.ctl("shard", "fold", "eu")
 	s.beginEarly(inShard, "INSERT INTO eu.sink VALUES (4)")
 	must(t, inShard, "COMMIT")
 	c.AwaitEqual()
+	s.resumesAfterCrash()
+}
+
+// takesMainBesideRoleChange has a region that commits early in eu become the leader of main, while its clients
+// change roles. These commits must not keep the early ones from being confirmed.
+func (s *earlyScene) takesMainBesideRoleChange(other string) {
+	must(s.t, s.Connect(s.leader), "CREATE ROLE visitor")
+	s.ctl("leader", "transfer", "--to", other)
+	s.AwaitEqual()
+	holder, err := pgx.Connect(s.t.Context(), s.GatewayAt(s.leader, "gateway", "")+"?quorate.commit=early&quorate.shard=eu")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer holder.Close(s.t.Context())
+	s.beginEarly(holder, "INSERT INTO eu.sink VALUES (5)") // which makes the promotion wait for two seconds
+	ctx, stop := context.WithCancel(s.t.Context())
+	s.running.Go(func() {
+		for n := 0; ctx.Err() == nil; n++ {
+			if conn, err := pgx.Connect(ctx, s.DSN(s.leader)); err == nil {
+				_, _ = conn.Exec(ctx, fmt.Sprint("ALTER ROLE visitor CONNECTION LIMIT ", n)) // refused until the region leads main
+				conn.Close(ctx)
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
+	defer s.running.Wait()
+	defer stop()
+	s.ctl("leader", "transfer", "--to", s.leader)
+	if leader := s.Leader(); leader != s.leader {
+		s.t.Fatalf("%s has given main up to %s", s.leader, leader)
+	}
+}
+
+// resumesAfterCrash crashes the leader's server during early commits, when no other region can lead.
+func (s *earlyScene) resumesAfterCrash() {
+	s.beginEarly(s.open(s.leader, "gateway", "", "early"), "INSERT INTO sink VALUES (6)")
+	for _, region := range append(s.Others(s.leader), s.leader) {
+		s.KillNow(region, sandbox.Postgres)
+	}
+	s.StartAgain(s.leader)
+	s.Eventually(time.Minute, "a write after the crash", func(ctx context.Context) error {
+		conn, err := pgx.Connect(ctx, s.DSN(s.leader))
+		if err != nil {
+			return err
+		}
+		defer conn.Close(ctx)
+		_, err = conn.Exec(ctx, "INSERT INTO sink VALUES (7)")
+		return err
+	})
+	for _, region := range s.Others(s.leader) {
+		s.StartAgain(region)
+	}
+	s.AwaitEqual()
 }
 
 func (s *earlyScene) open(region, port, level, commit string) *pgx.Conn {
