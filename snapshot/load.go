@@ -40,6 +40,9 @@ type LoadConfig struct {
 	// Create, if set, creates the database when its properties have arrived from the
 	// source. An error ends the load before anything is fetched.
 	Create func(context.Context, Manifest) error
+	// Brings, if set, receives the names of the image's roles before the server gets them. They
+	// stay if the load fails. An error ends the load.
+	Brings func(roles []string) error
 	// Prepare, if set, receives the empty database first. It creates what the image
 	// omits, and what objects of the application may refer to.
 	Prepare func(context.Context, *pgx.Conn) error
@@ -671,6 +674,11 @@ func (l *loader) applyGlobals(ctx context.Context, conn *pgx.Conn) error {
 	}
 	want.WithoutRoles, want.DatabaseOnly = want.WithoutRoles || l.cfg.WithoutRoles, l.cfg.DatabaseOnly
 	l.globals = want
+	if roles, _ := want.Names(); l.cfg.Brings != nil && !want.WithoutRoles {
+		if err := l.cfg.Brings(roles); err != nil {
+			return err
+		}
+	}
 	want.EventTriggers = nil // they come with the schema
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		outcome, err := globals.Apply(ctx, tx, want, globals.Known{})

@@ -43,6 +43,7 @@ type Config struct {
 
 	// All of these may be nil.
 	Create   func(context.Context, snapshot.Database) error // creates Database
+	Brings   func(roles []string) error                     // as in snapshot.LoadConfig
 	Accept   func(*Plan) error                              // is asked before anything is loaded
 	Progress func(Progress)                                 // must be quick, and safe for concurrent use
 	Compared func(verify.Part, verify.Outcome)              // has the digests in the log evaluated
@@ -250,7 +251,7 @@ func (l *Loaded) loadImage(ctx context.Context, s *server) error {
 		Client: cfg.Archive.ImageClient(l.Plan.Image), ClusterID: cfg.Archive.ClusterID(), Resume: cfg.attempt(l.Plan.Image.ID).key(),
 		ConnString: withDatabase(cfg.Server, cfg.Database), Name: cfg.Name, BinDir: cfg.BinDir, Dir: filepath.Join(dir, "schema"),
 		Streams: cfg.Jobs, Jobs: cfg.Jobs, WithoutRoles: !cfg.Roles, DatabaseOnly: !cfg.Roles, Logger: cfg.Logger,
-		Prepare: catalog.Prepare, Found: l.install,
+		Brings: cfg.Brings, Prepare: catalog.Prepare, Found: l.install,
 		Progress: func(p snapshot.Progress) { cfg.Progress(Progress{Phase: p.Phase, Image: p}) },
 		Create: func(ctx context.Context, m snapshot.Manifest) error {
 			switch {

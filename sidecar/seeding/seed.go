@@ -39,8 +39,6 @@ type Seeder struct {
 	CPUs      interface{ UseAll() (release func()) }
 	Say       func(note string) // reports progress
 	Progress  *Progress         // kept up to date
-
-	storedRoles []string // that an abandoned load from the backup store has brought
 }
 
 // Seed replaces the replicated database by an image of a healthy region, taken at the
@@ -170,7 +168,7 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 			}
 			return s.Server.CreateSeed(ctx, m.Database)
 		},
-		WithoutRoles: !s.Region.ReplicateRoles, Prepare: catalog.Prepare, Progress: s.Progress.note,
+		WithoutRoles: !s.Region.ReplicateRoles, Brings: s.noteRoles, Prepare: catalog.Prepare, Progress: s.Progress.note,
 		Found: func(ctx context.Context, m snapshot.Manifest) error {
 			return s.found(ctx, &image, logLevelOf(ctx, s.Peers, s.ClusterID, region), m)
 		},
@@ -206,7 +204,11 @@ func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapsh
 	if err != nil {
 		return err
 	}
-	applied, err := catalog.KeepGlobals(ctx, to, m.Globals, slices.Concat(led, s.earlierRoles(ctx), s.storedRoles))
+	brought, err := s.broughtRoles()
+	if err != nil {
+		return err
+	}
+	applied, err := catalog.KeepGlobals(ctx, to, m.Globals, slices.Concat(led, s.earlierRoles(ctx), brought))
 	if err != nil || m.Globals.Owner == "" { // a source of an old version does not say
 		return err
 	}
@@ -273,6 +275,7 @@ func (s *Seeder) Place(ctx context.Context, image Image) error {
 	if err := s.Server.Swap(ctx); err != nil {
 		return err
 	}
+	s.forgetRoles()
 	s.Logger.Info("database seeded", "peer_region", image.From, "slot", image.Base.Slot, "incarnation", image.incarnation.String())
 	return nil
 }

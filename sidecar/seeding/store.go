@@ -12,7 +12,6 @@ import (
 
 	"quorate/backup"
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/restore"
@@ -31,6 +30,9 @@ const (
 
 // Join is Seed for a region without a log. It prefers the backup store, if it can read that.
 func (s *Seeder) Join(ctx context.Context) (Bases, error) {
+	if err := s.noteSeedRoles(ctx); err != nil { // of an earlier process
+		return nil, err
+	}
 	if b := s.Region.Backup; b.Enabled() && (b.IdentityFile != "" || b.Plain) {
 		image, err := s.loadStored(ctx)
 		if err == nil {
@@ -113,7 +115,7 @@ func (l storedLoad) load(ctx context.Context) (Image, error) {
 	cfg := restore.Config{
 		Archive: l.archive, Target: restore.Target{Kind: restore.Tail},
 		Server: l.Server.SeedDSN(), Database: l.Server.SeedName(), Name: l.Server.DatabaseName(), BinDir: bin, Jobs: l.Region.Snapshot.Parallel,
-		Roles: l.Region.ReplicateRoles, Region: l.Region.Region, Create: l.Server.CreateSeed, Logger: l.Logger,
+		Roles: l.Region.ReplicateRoles, Region: l.Region.Region, Create: l.Server.CreateSeed, Brings: l.noteRoles, Logger: l.Logger,
 		Progress: func(p restore.Progress) {
 			if p.Phase == restore.PhaseLog {
 				l.Progress.noteLog(p.Slots, p.SlotsTotal)
@@ -249,9 +251,8 @@ func (l storedLoad) serverRoles(ctx context.Context) (roles []string, _ error) {
 // giveUp drops the seed database, and the roles that came with it: the cluster may have dropped
 // them since the image, and their passwords would work here for ever.
 func (l storedLoad) giveUp(ctx context.Context, before []string) error {
-	if seed, err := l.Server.ConnectToSeed(ctx); err == nil {
-		l.storedRoles, _ = catalog.ReplicatedRoles(ctx, seed) // there are none before the image is complete
-		seed.Close(ctx)
+	if err := l.noteSeedRoles(ctx); err != nil {
+		return err
 	}
 	if err := restore.Discard(ctx, restore.Config{Server: l.Server.SeedDSN(), Database: l.Server.SeedName()}); err != nil {
 		return err
@@ -261,6 +262,5 @@ func (l storedLoad) giveUp(ctx context.Context, before []string) error {
 		return err
 	}
 	roles = slices.DeleteFunc(roles, func(role string) bool { return slices.Contains(before, role) })
-	l.storedRoles = append(l.storedRoles, roles...)
-	return l.Server.DropRoles(ctx, roles)
+	return errors.Join(l.noteRoles(roles), l.Server.DropRoles(ctx, roles))
 }

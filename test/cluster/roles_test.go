@@ -235,3 +235,35 @@ func (c *Cluster) awaitRoles() {
 		return nil
 	})
 }
+
+// A load that fails leaves its image's roles in the server. Those that the cluster drops before the
+// next load are dropped there too, also if the sidecar has started again in between.
+func TestRolesOfFailedLoad(t *testing.T) {
+	c := Start(t, Options{Regions: 3})
+	leader := c.Leader()
+	joiner := c.Others(leader)[0]
+	c.Exec(leader, "CREATE ROLE gone LOGIN PASSWORD 'secret'", "CREATE TABLE t (n int PRIMARY KEY)", "INSERT INTO t VALUES (1)",
+		"CREATE FUNCTION fails_in_seed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1 / (current_database() !~ ''seed'')::int; END'",
+		"CREATE INDEX obstacle ON t (fails_in_seed(n))")
+	c.AwaitEqual()
+	c.Do("wipe", func(ctx context.Context) error { return c.Wipe(ctx, joiner) })
+	c.StartAgain(joiner)
+	awaitRoles := func(want string) {
+		t.Helper()
+		c.Eventually(time.Minute, "the roles "+want, func(ctx context.Context) error {
+			conn, err := pgx.Connect(ctx, c.DSN(joiner))
+			if err != nil {
+				return err
+			}
+			defer conn.Close(ctx)
+			return conn.QueryRow(ctx, "SELECT FROM pg_roles WHERE rolname IN ('gone', 'later') HAVING string_agg(rolname, ' ') = $1", want).Scan()
+		})
+	}
+	awaitRoles("gone")
+	c.KillNow(joiner, sandbox.Sidecar)
+	c.Exec(leader, "DROP ROLE gone", "CREATE ROLE later", "DROP INDEX obstacle")
+	c.AwaitEqual(c.Others(joiner)...)
+	c.StartAgain(joiner)
+	awaitRoles("later")
+	c.AwaitEqual()
+}

@@ -1,0 +1,72 @@
+package seeding
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"quorate/replication/catalog"
+	"quorate/replication/durable"
+)
+
+// broughtFile in data_dir names the roles that loads have brought since the database was last replaced. Roles
+// belong to the server, so they outlast a load that fails, and the cluster may drop them before the next one.
+// The new database records them as replicated, and so drops those that its image lacks.
+const broughtFile = "seeded-roles.json"
+
+func (s *Seeder) broughtPath() string { return filepath.Join(s.Region.DataDir, broughtFile) }
+
+// broughtRoles returns the roles that broughtFile names.
+func (s *Seeder) broughtRoles() (roles []string, _ error) {
+	content, err := os.ReadFile(s.broughtPath())
+	if err == nil {
+		err = json.Unmarshal(content, &roles)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read which roles earlier loads have brought, in %s: %w", s.broughtPath(), err)
+	}
+	return roles, nil
+}
+
+// noteRoles adds roles to broughtFile.
+func (s *Seeder) noteRoles(roles []string) error {
+	if len(roles) == 0 || !s.Region.ReplicateRoles {
+		return nil
+	}
+	earlier, err := s.broughtRoles()
+	if err != nil {
+		return err
+	}
+	content, err := json.Marshal(slices.Compact(slices.Sorted(slices.Values(append(earlier, roles...)))))
+	if err == nil {
+		err = durable.WriteBytes(s.broughtPath(), content)
+	}
+	if err != nil {
+		return fmt.Errorf("note which roles a load brings: %w", err)
+	}
+	return nil
+}
+
+// noteSeedRoles notes the roles that a seed database has recorded, before that is dropped: the archived log
+// brings others than the image. There are none before the image is complete.
+func (s *Seeder) noteSeedRoles(ctx context.Context) error {
+	seed, err := s.Server.ConnectToSeed(ctx)
+	if err != nil {
+		return nil
+	}
+	defer seed.Close(context.WithoutCancel(ctx))
+	roles, _ := catalog.ReplicatedRoles(ctx, seed)
+	return s.noteRoles(roles)
+}
+
+// forgetRoles removes broughtFile, when the database that has recorded its roles is in service.
+func (s *Seeder) forgetRoles() {
+	if err := os.Remove(s.broughtPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.Logger.Warn("cannot remove the list of roles that seeding has brought", "err", err)
+	}
+}
