@@ -9,6 +9,10 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
+// EveryShard is the name under which a repair is recorded that has left nothing to undo in any log.
+// PostgreSQL may send an undone commit again after its shard has moved to another log.
+const EveryShard = ""
+
 // RecordRepair records, in the transaction open on conn, that this transaction undoes
 // those commits of an incarnation up to lsn that are not effective, and brings the
 // database to a slot.
@@ -22,11 +26,12 @@ func RecordRepair(ctx context.Context, conn *pgx.Conn, shard string, incarnation
 	return nil
 }
 
-// ReadRepaired returns the position up to which commits of an incarnation were undone;
-// zero if none were.
+// ReadRepaired returns the position up to which commits of an incarnation were undone,
+// in the shard's log or in all logs; zero if none were.
 func ReadRepaired(ctx context.Context, conn *pgx.Conn, shard string, incarnation uint64) (pglogrepl.LSN, error) {
 	var text string
-	err := conn.QueryRow(ctx, "SELECT lsn::text FROM quorate.repair WHERE shard = $1 AND incarnation = $2", shard, int64(incarnation)).Scan(&text)
+	err := conn.QueryRow(ctx, "SELECT lsn::text FROM quorate.repair WHERE shard IN ($1, $2) AND incarnation = $3 ORDER BY repair.lsn DESC LIMIT 1",
+		shard, EveryShard, int64(incarnation)).Scan(&text)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return 0, nil
 	}

@@ -69,7 +69,9 @@
 // the repair is repeated. After the commit, the record of the repair applies to undone
 // commits that the server sends again, without comparing their content: the record follows
 // them in the same WAL, so a server with the record has these very commits. A server that
-// was restored to an earlier state has no record, and finds them divergent again.
+// was restored to an earlier state has no record, and finds them divergent again. With
+// shards, each log is repaired in a transaction of its own, and the last of them records the
+// position for all logs: a shard may be folded or unfolded before its commits are sent again.
 //
 // Positions at or above a divergent commit are confirmed only after the repair. Before it
 // began, the database was closed and every client session terminated: a session that waits

@@ -281,8 +281,10 @@ func (c *connection) undoWith(ctx context.Context, found *rewind.Collector, regi
 	if !release() {
 		return done, &sourceError{opening.Err()}
 	}
+	left := len(due)
 	for part, commits := range due {
-		one, err := part.UndoCommits(ctx, commits, slots[part.Shard().Name()], rows)
+		left--
+		one, err := part.UndoCommits(ctx, commits, slots[part.Shard().Name()], rows, left == 0)
 		done.Touched, done.Restored, done.Tables = done.Touched+one.Touched, done.Restored+one.Restored, done.Tables+one.Tables
 		if err != nil {
 			return done, err

@@ -119,7 +119,8 @@ func (se *Session) AwaitRowsAt(ctx context.Context, slot paxosgroup.Slot) error 
 }
 
 // UndoCommits repairs what belongs to this shard's log, with another region's rows at a slot.
-func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slot paxosgroup.Slot, rows *snapshot.Rows) (replay.Repaired, error) {
+// final says that no other log has commits left to undo.
+func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slot paxosgroup.Slot, rows *snapshot.Rows, final bool) (replay.Repaired, error) {
 	undo := make([]replay.Transaction, len(commits))
 	for i := range commits {
 		undo[i] = commits[i].Transaction()
@@ -130,12 +131,23 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 	if err := se.raiseToLastMarks(ctx); err != nil {
 		return replay.Repaired{}, err
 	}
-	se.mu.Update(func() { se.set.Directory().EndTenure(se.shard, true) })
+	lastOfAll := last
+	se.mu.Update(func() {
+		se.set.Directory().EndTenure(se.shard, true)
+		for _, s := range se.set.running {
+			lastOfAll = max(lastOfAll, s.account.Repaired)
+		}
+	})
 	done, err := se.replay.Repair(ctx, replay.Repair{
 		Undo: undo, Slot: uint64(slot), RowsMax: se.cfg.Rewind.RowsMax,
 		Log:  func(yield func(*replay.Transaction) error) error { return se.logged(slot, yield) },
 		Rows: rows.Copy,
 		Record: func(ctx context.Context, conn *pgx.Conn) error {
+			if final {
+				if err := catalog.RecordRepair(ctx, conn, catalog.EveryShard, uint64(se.database.Incarnation()), lastOfAll, 0); err != nil {
+					return err
+				}
+			}
 			return catalog.RecordRepair(ctx, conn, se.shard.name, uint64(se.database.Incarnation()), last, uint64(slot))
 		},
 	})

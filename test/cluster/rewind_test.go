@@ -269,6 +269,8 @@ func repairAmongReplays(t *testing.T, c *Cluster) {
 	}
 	anywhere := func(statements ...string) { c.execAnywhere(c.without(leader), statements...) }
 	c.AwaitEqual()
+	slot := query[string](c, leader, "SELECT slot_name::text FROM pg_replication_slots WHERE database = 'app'")
+	c.Exec(leader, "SELECT pg_copy_logical_replication_slot('"+slot+"', 'earlier')")
 	reader := c.Connect(leader)
 	must(t, reader, "BEGIN", "LOCK TABLE us.orders IN SHARE MODE")
 	anywhere("INSERT INTO us.orders VALUES (0, 'late')")
@@ -302,6 +304,27 @@ func repairAmongReplays(t *testing.T, c *Cluster) {
 	if got := strings.Count(c.discarded(o.region), "COMMIT;"); got != 5 {
 		t.Errorf("the file holds %d transactions, want 5", got)
 	}
+	// The server sends the undone commits again, as after a crash. Those of eu are then main's.
+	if out, err := c.Paxosctl("shard", "fold", "eu"); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	c.AwaitEqual()
+	c.KillNow(o.region, sandbox.Sidecar)
+	c.Eventually(30*time.Second, "the replication slot to be free", func(ctx context.Context) error {
+		_, err := queryIn[string](ctx, c.DSN(o.region), "SELECT pg_drop_replication_slot('"+slot+"')::text")
+		return err
+	})
+	c.Exec(o.region, "SELECT pg_copy_logical_replication_slot('earlier', '"+slot+"')", "SELECT pg_drop_replication_slot('earlier')")
+	c.StartAgain(o.region)
+	c.AwaitEqual()
+	c.Eventually(30*time.Second, "the undone commits to be confirmed again", func(ctx context.Context) error {
+		past, err := queryIn[bool](ctx, c.DSN(o.region), "SELECT bool_and(s.confirmed_flush_lsn > r.lsn) FROM pg_replication_slots s, quorate.repair r WHERE s.database = 'app'")
+		if err != nil || !past {
+			return fmt.Errorf("the replication slot is past them: %t, %w", past, err)
+		}
+		return nil
+	})
+	o.repaired()
 }
 
 // execAnywhere runs statements in the one of some regions that takes these writes.
