@@ -331,8 +331,10 @@ func movedPositions(t *testing.T, server *postgres.Server) {
 	}
 	postgrestest.Exec(t, replay, "BEGIN", "SELECT pg_replication_origin_xact_setup('0/70', now())", mark, "COMMIT") // main has no row as its position
 	var changed []string
-	err := Peek(t.Context(), db.conn, Config{ReplicationSlot: db.name, Publication: "quorate", Handler: newRecorder(Propose)}, func(schema string) { changed = append(changed, schema) })
-	if err != nil || !slices.Equal(changed, []string{"eu", "eu", ""}) {
+	err := Peek(t.Context(), db.conn, Config{ReplicationSlot: db.name, Publication: "quorate", Handler: newRecorder(Propose)}, func(schema string, secondary bool) {
+		changed = append(changed, fmt.Sprintf("%s:%t", schema, secondary))
+	})
+	if err != nil || !slices.Equal(changed, []string{"eu:true", "eu:true", ":false"}) {
 		t.Errorf("changes in schemas %q, %v; want two in eu, and then one in main", changed, err)
 	}
 	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('quorate_eu')")

@@ -39,7 +39,7 @@ type decoder struct {
 	unawaited        func()
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
-	foreign          func(schema string) // called for transactions that replay wrote here; may be nil
+	foreign          func(schema string, secondary bool) // called for transactions that replay wrote here; may be nil
 	holdups          holdups
 
 	tx transaction
@@ -422,9 +422,9 @@ func (d *decoder) reportReplayed(tx *transaction) {
 		return
 	}
 	if tx.changed {
-		d.foreign(tx.begin.Schema)
+		d.foreign(tx.begin.Schema, tx.secondary)
 	}
 	if tx.noted && !tx.secondary {
-		d.foreign("")
+		d.foreign("", false)
 	}
 }

@@ -15,9 +15,10 @@ import (
 // meanwhile (55006). The connection string, name and intervals in cfg have no effect.
 // foreign, if not nil, is called for each transaction that replay wrote here, in order with the
 // calls of the Handler. It receives the schema of the first table of the application that the
-// transaction changed, and "" if main's replay changed Quorate's own tables. The server first
-// decodes into temporary files, so a long backlog needs disk space there.
-func Peek(ctx context.Context, conn *pgx.Conn, cfg Config, foreign func(schema string)) error {
+// transaction changed, and "" if main's replay changed Quorate's own tables. secondary says that
+// the transaction came from the log of a shard beside main. The server first decodes into
+// temporary files, so a long backlog needs disk space there.
+func Peek(ctx context.Context, conn *pgx.Conn, cfg Config, foreign func(schema string, secondary bool)) error {
 	cfg.ConnString = ""
 	if err := cfg.complete(); err != nil {
 		return fmt.Errorf("peek: %w", err)

@@ -14,7 +14,7 @@ func TestTableFirstMetInALargeBatchIsPublishedAfterwards(t *testing.T) {
 	c.apply(c.session, c.large())
 	postgrestest.Exec(t, c.target, "INSERT INTO eu.t VALUES (-1, 0); UPDATE eu.t SET n = 1 WHERE id = -1; DELETE FROM eu.t WHERE id = -1")
 	var local counter
-	err := capture.Peek(t.Context(), c.target, capture.Config{ReplicationSlot: c.slotName, Publication: "quorate", Handler: &local}, func(string) {})
+	err := capture.Peek(t.Context(), c.target, capture.Config{ReplicationSlot: c.slotName, Publication: "quorate", Handler: &local}, func(string, bool) {})
 	if err != nil || len(local.changes) != 1 || local.changes[0] != 3 {
 		t.Errorf("local commits have %v changes, want one with 3: %v", local.changes, err)
 	}

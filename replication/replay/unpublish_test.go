@@ -121,7 +121,7 @@ func TestLargeBatchIsNotPublished(t *testing.T) {
 	var local counter
 	var replayed []string
 	err := capture.Peek(t.Context(), c.target, capture.Config{ReplicationSlot: c.slotName, Publication: "quorate", Handler: &local},
-		func(schema string) { replayed = append(replayed, schema) })
+		func(schema string, _ bool) { replayed = append(replayed, schema) })
 	if want := []int{3, 3, 9, 3}; err != nil || !slices.Equal(local.changes, want) {
 		t.Errorf("local commits have %v changes, want %v: %v", local.changes, want, err)
 	}

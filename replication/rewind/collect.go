@@ -18,6 +18,7 @@ var ErrStranger = errors.New("the server sends a commit that differs from the on
 // Commit is a divergent commit.
 type Commit struct {
 	Log    string // that it belongs to, see Collector.Judge
+	Schema string // of its first change
 	Header entry.Header
 	Bodies [][]byte // of its entry, or of the fragments, in order
 }
@@ -48,6 +49,8 @@ type Collector struct {
 	Judge func(b capture.Begin) (log string, known bool)
 	// LogOf names the log that the tables of a schema belong to; nil: there is one log.
 	LogOf func(schema string) string
+	// ShardOf names the shard of a schema, whether it is apart or folded; nil: there is one shard.
+	ShardOf func(schema string) string
 	// Known reports whether the latest commit whose outcome is known is the expected one.
 	Known func(h entry.Header) bool
 	// BytesMax limits the total size of the bodies that are kept.
@@ -65,11 +68,13 @@ type Collector struct {
 	bytes  int64
 	open   *Commit // the one being received in fragments
 	log    string  // of the one being received
+	schema string  // of the one being received
 	judged bool
 }
 
 // Begin implements capture.Handler.
 func (c *Collector) Begin(b capture.Begin) capture.Disposition {
+	c.schema = b.Schema
 	if c.log, c.judged = c.Judge(b); c.judged || c.Full {
 		return capture.Digest
 	}
@@ -79,7 +84,7 @@ func (c *Collector) Begin(b capture.Begin) capture.Disposition {
 // Entry implements capture.Handler.
 func (c *Collector) Entry(_ context.Context, p entry.Payload) error {
 	if c.open == nil {
-		c.open = &Commit{Log: c.log}
+		c.open = &Commit{Log: c.log, Schema: c.schema}
 	}
 	if p.Type != entry.TypeCommit && !c.Full {
 		c.bytes += int64(len(p.Body))
@@ -115,12 +120,13 @@ func (c *Collector) Position(context.Context, entry.LSN) error { return nil }
 func (c *Collector) Drained(context.Context) error { return nil }
 
 // Replayed is capture.Peek's foreign.
-func (c *Collector) Replayed(schema string) {
-	log := ""
-	if c.LogOf != nil {
-		log = c.LogOf(schema)
+func (c *Collector) Replayed(schema string, secondary bool) {
+	beneath := func(d Commit) bool { return c.LogOf == nil || d.Log == c.LogOf(schema) }
+	if secondary && c.ShardOf != nil {
+		// The shard may have been folded since. Its own log has still written nothing of main.
+		beneath = func(d Commit) bool { return c.ShardOf(d.Schema) == c.ShardOf(schema) }
 	}
-	if c.Full || slices.ContainsFunc(c.Commits, func(d Commit) bool { return d.Log == log }) {
+	if c.Full || slices.ContainsFunc(c.Commits, beneath) {
 		c.Followed = true
 	}
 }

@@ -57,6 +57,23 @@ func (d Directory[S]) LogOf(schema string) S {
 	return d.main()
 }
 
+// ShardOf returns the shard that has a schema, whether it is apart or folded.
+func (d Directory[S]) ShardOf(schema string) S {
+	for _, s := range d.Known[1:] {
+		if slices.Contains(s.View().Schemas, schema) {
+			return s
+		}
+	}
+	return d.main()
+}
+
+// Moved reports whether the shard of a schema has a placement that the database has not recorded.
+// Then the database's commits in that schema were made for another log than LogOf names.
+func (d Directory[S]) Moved(schema string) bool {
+	v := d.ShardOf(schema).View()
+	return v.Recorded < v.Placed.Decided
+}
+
 // LogOfCommit returns the shard whose log holds a commit, or is to hold it. PostgreSQL may
 // send a commit again after its shard has changed logs, so every log is searched.
 func (d Directory[S]) LogOfCommit(schema string, c ledger.Commit) S {

@@ -43,6 +43,19 @@ func TestGatesCloseAfterAMove(t *testing.T) {
 	}
 }
 
+func TestMoved(t *testing.T) {
+	d, main, eu := withShard(Record{Decided: 9})
+	if d.ShardOf("eu") != eu || d.ShardOf("public") != main {
+		t.Error("a folded shard does not keep its schemas")
+	}
+	if eu.view.Recorded = 7; !d.Moved("eu") || d.Moved("public") {
+		t.Error("a fold that the database lacks does not concern exactly the schemas of that shard")
+	}
+	if eu.view.Recorded = 9; d.Moved("eu") {
+		t.Error("a fold that the database has recorded counts as a move")
+	}
+}
+
 func TestMayRepair(t *testing.T) {
 	for _, tc := range []struct {
 		name    string

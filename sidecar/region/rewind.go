@@ -95,6 +95,7 @@ func (c *connection) rewind(ctx context.Context, why string, from entry.LSN) err
 	c.mu.Lock()
 	missed := from > 0 && !found.Full && (len(found.Commits) == 0 || found.Commits[0].Header.EndLSN > from) &&
 		!slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return from <= s.Account().Repaired || s.Account().Own.EndsAt(from) })
+	moved := slices.ContainsFunc(found.Commits, func(d rewind.Commit) bool { return c.shards.Directory().Moved(d.Schema) })
 	c.mu.Unlock()
 	if missed {
 		// Someone has moved the slot. The database holds commits before that position,
@@ -114,6 +115,8 @@ func (c *connection) rewind(ctx context.Context, why string, from entry.LSN) err
 		switch {
 		case found.Full:
 			return c.giveUp(fmt.Errorf("the transactions to undo are larger than rewind.bytes_max"))
+		case moved: // The position of one log says nothing about the rows that another has ordered.
+			return c.giveUp(shard.ErrCommitsMoved)
 		case found.Followed:
 			return c.giveUp(errors.New("transactions of other regions were applied on top of those to undo"))
 		}
@@ -169,6 +172,10 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.shards.Directory().LogOf(schema).Name()
+	}, ShardOf: func(schema string) string {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.shards.Directory().ShardOf(schema).Name()
 	}, Known: func(h entry.Header) bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()

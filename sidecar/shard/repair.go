@@ -22,6 +22,9 @@ import (
 // errMoved: a repair has moved the database to another slot than replay expected.
 var errMoved = errors.New("the database was repaired")
 
+// ErrCommitsMoved is why a repair cannot pass the fold or unfold of a shard.
+var ErrCommitsMoved error = &replay.UnfitError{Why: "commits of a shard have moved to another log meanwhile"}
+
 // repair copies the rows that the stopped entry changes from a region that has applied
 // it, and brings the database to the later slot of those rows.
 func (r *replayer) repair(ctx context.Context) error {
@@ -131,9 +134,9 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 	if err := se.raiseToLastMarks(ctx); err != nil {
 		return replay.Repaired{}, err
 	}
+	se.mu.Update(func() { se.set.Directory().EndTenure(se.shard, true) })
 	lastOfAll := last
 	se.mu.Update(func() {
-		se.set.Directory().EndTenure(se.shard, true)
 		for _, s := range se.set.running {
 			lastOfAll = max(lastOfAll, s.account.Repaired)
 		}
@@ -174,7 +177,7 @@ func (se *Session) logged(upTo paxosgroup.Slot, yield func(*replay.Transaction) 
 				return nil
 			}
 			if d.Verdict == paxosgroup.Effective && d.Entry.Incarnation != se.database.Incarnation() && entry.IsPlacement(d.Entry.Payload) {
-				return &replay.UnfitError{Why: "commits of a shard have moved to another log meanwhile"}
+				return ErrCommitsMoved
 			}
 			tx, err := se.transaction(d)
 			if err != nil {

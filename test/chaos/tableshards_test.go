@@ -209,7 +209,7 @@ var mutantsOfShards = []mutant{
 		name:   "any replay stands in the way",
 		breaks: "commits of one shard cannot be undone once entries of another were applied behind them",
 		edits: []edit{
-			{"replication/rewind/collect.go", "return d.Log == log })", "return ON || d.Log == log })"},
+			{"replication/rewind/collect.go", "slices.ContainsFunc(c.Commits, beneath) {", "ON && len(c.Commits) > 0 || slices.ContainsFunc(c.Commits, beneath) {"},
 		},
 		tests: []string{"replication/rewind TestReplayedOnTop", "test/cluster TestRewind/repair_among_replays"},
 	},

@@ -30,6 +30,7 @@ func TestRewind(t *testing.T) {
 	c.scenario(t, "what rows cannot say", notByRows)
 	c.scenario(t, "repair_among_replays", repairAmongReplays)
 	c.scenario(t, "redelivered_from_before_unfold", redeliveredFromBeforeUnfold)
+	c.scenario(t, "folded_before_the_repair", foldedBeforeTheRepair)
 }
 
 // cutOff describes a leader that was cut off while clients wait in COMMIT there.
@@ -325,6 +326,49 @@ func repairAmongReplays(t *testing.T, c *Cluster) {
 		return nil
 	})
 	o.repaired()
+}
+
+// foldedBeforeTheRepair cuts off the leader of a shard with a commit, behind which it replays one of
+// main. The shard is folded meanwhile. That is why the region needs a copy: main's replay was in order.
+func foldedBeforeTheRepair(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	region := c.other(leader)
+	c.Exec(leader, "CREATE SCHEMA asia", "CREATE TABLE asia.orders (id int PRIMARY KEY)", "CREATE TABLE behind (id int PRIMARY KEY)")
+	if out, err := c.Paxosctl("shard", "create", "asia", "--schema", "asia", "--leader", region); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	c.execAnywhere([]string{region}, "INSERT INTO asia.orders VALUES (1)")
+	c.AwaitEqual()
+	await := func(what, sql string) {
+		c.Eventually(30*time.Second, what, func(ctx context.Context) error {
+			if n, err := queryIn[int](ctx, c.DSN(region), sql); err != nil || n == 0 {
+				return fmt.Errorf("%d rows, %w", n, err)
+			}
+			return nil
+		})
+	}
+	reader, writer := c.Connect(region), c.Connect(region)
+	must(t, reader, "BEGIN", "LOCK TABLE behind IN SHARE MODE")
+	c.Exec(leader, "INSERT INTO behind VALUES (1)")
+	await("replay of main to wait for the reader", "SELECT count(*)::int FROM pg_locks WHERE NOT granted AND relation = 'behind'::regclass")
+	c.AllowCopy(region)
+	c.Do("partition", func(ctx context.Context) error { return c.Partition(ctx, region) })
+	must(t, writer, "SET synchronous_commit = local", "INSERT INTO asia.orders VALUES (2)")
+	must(t, reader, "ROLLBACK")
+	await("replay of main behind the commit", "SELECT count(*)::int FROM behind")
+	c.KillNow(region, sandbox.Sidecar)
+	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
+	c.Eventually(time.Minute, "the fold", func(context.Context) error {
+		if out, err := c.Paxosctl("shard", "fold", "asia"); err != nil && !strings.Contains(out, "already") {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+	c.StartAgain(region)
+	c.AwaitEqual()
+	if c.logged(region, "applied on top") > 0 {
+		t.Errorf("%s blames the replay of main for its copy", region)
+	}
 }
 
 // execAnywhere runs statements in the one of some regions that takes these writes.
