@@ -214,6 +214,22 @@ func TestListen(t *testing.T) {
 		}
 	})
 
+	// The leader's server has notified of such a commit, early or in doubt, and no other region shows it yet.
+	t.Run("LISTEN returns when the commits that the leader shows are effective", func(t *testing.T) {
+		h, returned, leader := reader(t), make(chan error, 1), all.gateways["r1"].Doubt()
+		leader.Begin()
+		notify(t, r1, "new", "before LISTEN")
+		go func() { returned <- h.run(t.Context(), "LISTEN new") }()
+		time.Sleep(500 * time.Millisecond)
+		early := len(returned) > 0
+		leader.End()
+		if err := <-returned; err != nil || early {
+			t.Errorf("returned before a commit that has notified was effective: %v; %v", early, err)
+		}
+		notify(t, r1, "new", "heard")
+		h.hears(t, "heard")
+	})
+
 	t.Run("its own server does not overtake another", func(t *testing.T) {
 		h := reader(t)
 		h.must(t, "LISTEN c")

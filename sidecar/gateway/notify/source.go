@@ -89,7 +89,7 @@ type source struct {
 const setUp = `SELECT set_config('client_encoding', current_setting('server_encoding'), false); LISTEN "` + CutChannel + `"`
 
 func (s *source) run(ctx context.Context, changes <-chan *notifypb.Change) error {
-	for commands := setUp; ; {
+	for commands, listens := setUp, false; ; {
 		state, changed := s.hub.state()
 		// The server delivers all that was committed before it answers.
 		if _, err := s.conn.PgConn().Exec(ctx, commands).ReadAll(); err != nil {
@@ -99,6 +99,13 @@ func (s *source) run(ctx context.Context, changes <-chan *notifypb.Change) error
 		end()
 		if err := s.forward(ctx, over); err != nil {
 			return err
+		}
+		// The server has notified of an early commit before that is effective. If that was before the LISTEN, the
+		// listener must read its rows, and its home waits only for effective commits.
+		if listens && s.early.Due() {
+			if err := s.early.Await(ctx); err != nil {
+				return fmt.Errorf("wait until the commits before a LISTEN are effective: %w", err)
+			}
 		}
 		if s.early.Discarded() {
 			return doubt.ErrDiscarded // the next stream has a new session
@@ -111,7 +118,7 @@ func (s *source) run(ctx context.Context, changes <-chan *notifypb.Change) error
 		if err != nil {
 			return err
 		}
-		commands = s.take(change)
+		commands, listens = s.take(change), len(change.GetListen()) > 0
 	}
 }
 
