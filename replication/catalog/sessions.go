@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 )
 
@@ -115,10 +116,11 @@ func SignalAll(ctx context.Context, conn *pgx.Conn, database string) error {
 }
 
 // signalEach and nameOfEach are the parts of a query for signals.signal that terminate the
-// sessions t.
+// sessions t. The second column says whether a session has its signal; null: it has written, and was spared.
 const (
-	signalEach = ` SELECT s.session, CASE WHEN s.session = ANY ($2::text[]) OR t.backend_type = ` + cron + ` THEN true ELSE pg_terminate_backend(t.pid) END`
-	nameOfEach = `LATERAL (SELECT t.pid || ' ' || extract(epoch FROM t.backend_start) AS session) s`
+	signalEach = ` SELECT s.session, CASE WHEN t.backend_type = ` + cron + ` THEN false WHEN s.session = ANY ($2::text[]) THEN true
+		WHEN $3::bool OR NOT EXISTS (SELECT FROM pg_stat_get_activity(t.pid) w WHERE w.backend_xid IS NOT NULL) THEN pg_terminate_backend(t.pid) END`
+	nameOfEach = `LATERAL (SELECT ` + pgsession.Name + ` AS session) s`
 )
 
 // signalled are the sessions that this process has terminated: several callers may want
@@ -131,7 +133,8 @@ type signals struct {
 }
 
 // signal runs a query that finds sessions and terminates those that are not in its
-// second parameter. It returns all that it found.
+// second parameter. It returns all that it found. A session that has written may be in COMMIT, so
+// it is terminated only after pgsession.Interrupt.
 func (s *signals) signal(ctx context.Context, conn *pgx.Conn, query, database string) ([]string, error) {
 	select {
 	case s.turn <- struct{}{}:
@@ -140,18 +143,36 @@ func (s *signals) signal(ctx context.Context, conn *pgx.Conn, query, database st
 		return nil, ctx.Err()
 	}
 	maps.DeleteFunc(s.at, func(_ string, at time.Time) bool { return time.Since(at) > time.Hour })
-	rows, err := conn.Query(ctx, query, database, slices.Collect(maps.Keys(s.at)))
-	if err != nil {
-		return nil, err
+	found, spared, err := s.pass(ctx, conn, query, database, false)
+	if err != nil || !spared {
+		return found, err
 	}
-	var found []string
+	done := pgsession.Interrupt(ctx)
+	more, _, err := s.pass(ctx, conn, query, database, true)
+	done(slices.DeleteFunc(slices.Clone(more), func(session string) bool { return s.at[session].IsZero() }))
+	found = append(found, more...)
+	slices.Sort(found)
+	return slices.Compact(found), err
+}
+
+// pass runs the query once. Without writers it spares the sessions that have written, and reports whether there are any.
+func (s *signals) pass(ctx context.Context, conn *pgx.Conn, query, database string, writers bool) (found []string, spared bool, err error) {
+	rows, err := conn.Query(ctx, query, database, slices.Collect(maps.Keys(s.at)), writers)
+	if err != nil {
+		return nil, false, err
+	}
 	var session string
-	_, err = pgx.ForEachRow(rows, []any{&session, nil}, func() error {
+	var terminated *bool
+	_, err = pgx.ForEachRow(rows, []any{&session, &terminated}, func() error {
+		if terminated == nil {
+			spared = true
+			return nil
+		}
 		found = append(found, session)
-		if _, before := s.at[session]; !before {
+		if _, before := s.at[session]; !before && *terminated {
 			s.at[session] = time.Now()
 		}
 		return nil
 	})
-	return found, err
+	return found, spared, err
 }

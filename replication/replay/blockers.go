@@ -3,6 +3,10 @@ package replay
 import (
 	"context"
 	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
 )
 
 // A look at the locks costs about as much as a small batch, and on a busy machine many
@@ -105,30 +109,48 @@ func (s *Session) endBlockers(ctx context.Context, end bool) (*Blocker, error) {
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
 	spare := s.cfg.SpareCommits != nil && s.cfg.SpareCommits()
+	if !end || !spare {
+		first, _, err := s.askBlockers(ctx, conn, end, spare)
+		return first, err
+	}
+	// A session in the way may be about to commit in a shard that this region leads.
+	if first, _, err := s.askBlockers(ctx, conn, false, spare); first == nil || err != nil {
+		return first, err
+	}
+	done := pgsession.Interrupt(ctx)
+	first, writers, err := s.askBlockers(ctx, conn, true, spare)
+	done(writers)
+	return first, err
+}
+
+// askBlockers runs the query of endBlockers. writers are the terminated sessions that had written.
+func (s *Session) askBlockers(ctx context.Context, conn *pgx.Conn, end, spare bool) (first *Blocker, writers []string, err error) {
 	// Pid 0 stands for a prepared transaction, which cannot be terminated.
 	rows, err := conn.Query(ctx, `
-		SELECT b.pid, coalesce(a.usename, ''), coalesce(a.application_name, ''), coalesce(a.state, ''), coalesce(left(a.query, 200), ''), $2::bool AND CASE WHEN $3 AND a.wait_event IS NOT DISTINCT FROM 'SyncRep' THEN false ELSE pg_terminate_backend(b.pid) END
+		SELECT b.pid, coalesce(a.usename, ''), coalesce(a.application_name, ''), coalesce(a.state, ''), coalesce(left(a.query, 200), ''), $2::bool AND CASE WHEN $3 AND a.wait_event IS NOT DISTINCT FROM 'SyncRep' THEN false ELSE pg_terminate_backend(b.pid) END,
+		       ARRAY(SELECT `+pgsession.Name+` FROM pg_stat_get_activity(b.pid) t WHERE t.backend_xid IS NOT NULL)
 		  FROM (SELECT DISTINCT pid FROM unnest(pg_blocking_pids($1::int4)) pid WHERE pid > 0) b LEFT JOIN pg_stat_activity a ON a.pid = b.pid`,
 		int32(s.replayPID.Load()), end, spare)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer rows.Close()
-	var first *Blocker
 	for rows.Next() {
 		b := &Blocker{}
 		var query string
 		var ended bool
-		if err := rows.Scan(&b.PID, &b.User, &b.Application, &b.State, &query, &ended); err != nil {
-			return first, err
+		var written []string
+		if err := rows.Scan(&b.PID, &b.User, &b.Application, &b.State, &query, &ended, &written); err != nil {
+			return first, writers, err
 		}
 		if first == nil {
 			first = b
 		}
 		if ended {
+			writers = append(writers, written...)
 			s.terminated.Add(1)
 			s.cfg.Logger.Warn("terminated a session that blocked replay", "pid", b.PID, "application", b.Application, "query", query)
 		}
 	}
-	return first, rows.Err()
+	return first, writers, rows.Err()
 }

@@ -9,6 +9,8 @@
 //
 //   - A file in data_dir exists from before a fence opens until all commits of the region are effective
 //     and all fences are closed. A sidecar that finds the file begins in doubt.
+//   - From before the sidecar terminates a session that may be in COMMIT, a region that has led is in doubt. That
+//     doubt lasts at least until the region has accounted for the session.
 //   - A View's Await ends well only when there is no doubt, and no commit was discarded since the View was made.
 package doubt
 
@@ -20,6 +22,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -42,6 +45,9 @@ type State struct {
 
 	mu      sync.Mutex
 	changed chan struct{} // closed when active or discards has changed
+
+	interrupting int      // calls of Interrupt that are not done
+	interrupted  []string // their sessions, until Account
 }
 
 // New returns the State of a sidecar that starts.
@@ -94,8 +100,44 @@ func (s *State) Active() bool { return s.active.Load() }
 // Begin says that it may from now on.
 func (s *State) Begin() { s.update(func() { s.active.Store(true) }) }
 
-// End says that all commits which the database shows are effective.
-func (s *State) End() { s.update(func() { s.active.Store(false) }) }
+// End says that all commits which the database shows are effective, except those of interrupted sessions that
+// are not accounted for. It reports whether there are none, so that the doubt is over.
+func (s *State) End() (over bool) {
+	s.update(func() {
+		if over = s.interrupting == 0 && len(s.interrupted) == 0; over {
+			s.active.Store(false)
+		}
+	})
+	return over
+}
+
+// Interrupt is the region's pgsession.Interrupter. It begins a doubt if the region has led.
+func (s *State) Interrupt() (done func(sessions []string)) {
+	if !s.HasLed() {
+		return func([]string) {}
+	}
+	s.update(func() {
+		s.interrupting++
+		s.active.Store(true)
+	})
+	return func(sessions []string) {
+		s.update(func() {
+			s.interrupting--
+			s.interrupted = append(s.interrupted, sessions...)
+		})
+	}
+}
+
+// Account passes the interrupted sessions to include, if there are any. That returns true if the next call of End
+// will speak of their commits too. One goroutine at a time may call Account.
+func (s *State) Account(include func(sessions []string) bool) {
+	s.mu.Lock()
+	sessions := slices.Clone(s.interrupted)
+	s.mu.Unlock()
+	if len(sessions) > 0 && include(sessions) {
+		s.update(func() { s.interrupted = slices.Delete(s.interrupted, 0, len(sessions)) })
+	}
+}
 
 // Discard says that commits in doubt are undone. The Views that exist fail from now on.
 func (s *State) Discard() {
@@ -114,7 +156,7 @@ func (s *State) update(change func()) {
 	s.changed = make(chan struct{})
 }
 
-// Changed returns a channel that is closed at the next call of Begin, End or Discard.
+// Changed returns a channel that is closed when the State may have changed.
 func (s *State) Changed() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -3,6 +3,7 @@ package doubt
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 )
 
@@ -19,6 +20,34 @@ func TestASidecarThatHasLedStartsInDoubt(t *testing.T) {
 		if err := s.NoteFollowing(func() bool { return follows }); err != nil || New(dir).Active() == follows {
 			t.Errorf("follows is %v, and so is the doubt of the next process: %v", follows, err)
 		}
+	}
+}
+
+func TestAnInterruptionIsADoubtUntilItIsAccountedFor(t *testing.T) {
+	s := New(t.TempDir())
+	if s.Interrupt()([]string{"follower's"}); s.Active() {
+		t.Error("a region that has not led is in doubt")
+	}
+	if err := s.NoteLeading(); err != nil {
+		t.Fatal(err)
+	}
+	done := s.Interrupt()
+	if s.End() || !s.Active() {
+		t.Error("no doubt while sessions are terminated")
+	}
+	done([]string{"first"})
+	if s.Account(func([]string) bool { return false }); s.End() {
+		t.Error("no doubt while a session runs")
+	}
+	s.Account(func([]string) bool {
+		s.Interrupt()([]string{"second"})
+		return true
+	})
+	if s.End() {
+		t.Error("no doubt after a session that came later")
+	}
+	if s.Account(func(sessions []string) bool { return slices.Equal(sessions, []string{"second"}) }); !s.End() || s.Active() {
+		t.Error("the doubt lasts")
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
 )
 
 const (
@@ -31,19 +33,50 @@ const Vetting = "vetting"
 // hold up another session of the sidecar, which may be one that it needs to start.
 //
 // These functions are not in the WHERE clause, because they would run there before the
-// join, and also hit lock holders that are still at work.
-const deadlocked = `WITH session AS MATERIALIZED (SELECT pid, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL)),
+// join, and also hit lock holders that are still at work. Unless $2 is true, it terminates nothing.
+const deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL) t),
 	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name = $1),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
 		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock'
 			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + Vetting + `'))
 		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
 	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1)),
-	waiting AS MATERIALIZED (SELECT pid, upkeep
-		FROM (SELECT pid, query ~* '^\s*(VACUUM|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep FROM session
+	waiting AS MATERIALIZED (SELECT pid, name, upkeep
+		FROM (SELECT pid, name, query ~* '^\s*(VACUUM|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep FROM session
 			WHERE wait_event = 'SyncRep' AND pid IN (SELECT pid FROM blocking UNION SELECT pid FROM hindering)) w
 		WHERE upkeep OR pid IN (SELECT pid FROM blocking))
-	SELECT pid, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) ELSE pg_terminate_backend(pid) END FROM waiting`
+	SELECT pid, name, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) WHEN $2::bool THEN pg_terminate_backend(pid) END FROM waiting`
+
+// breakOnce runs the query deadlocked. It returns the processes that it has terminated, and those whose wait it has cancelled.
+func (db *Server) breakOnce(ctx context.Context, conn *pgx.Conn) (ended, freed []int, err error) {
+	var sessions []string
+	pass := func(terminate bool) error {
+		ended, sessions = nil, nil
+		rows, err := conn.Query(ctx, deadlocked, db.app, terminate)
+		if err != nil {
+			return err
+		}
+		var pid int
+		var name string
+		var upkeep bool
+		_, err = pgx.ForEachRow(rows, []any{&pid, &name, &upkeep, nil}, func() error {
+			if upkeep {
+				freed = append(freed, pid)
+			} else {
+				ended, sessions = append(ended, pid), append(sessions, name)
+			}
+			return nil
+		})
+		return err
+	}
+	if err := pass(false); err != nil || len(ended) == 0 {
+		return nil, freed, err
+	}
+	done := pgsession.Interrupt(ctx)
+	err = pass(true)
+	done(sessions)
+	return ended, freed, err
+}
 
 // DeadlocksBroken returns how many sessions BreakDeadlocks has ended.
 func (db *Server) DeadlocksBroken() uint64 {
@@ -80,21 +113,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 				return err
 			}
 		}
-		rows, err := conn.Query(ctx, deadlocked, db.app)
-		if err != nil {
-			return err
-		}
-		var ended, freed []int
-		var pid int
-		var upkeep bool
-		_, err = pgx.ForEachRow(rows, []any{&pid, &upkeep, nil}, func() error {
-			if upkeep {
-				freed = append(freed, pid)
-			} else {
-				ended = append(ended, pid)
-			}
-			return nil
-		})
+		ended, freed, err := db.breakOnce(ctx, conn)
 		if len(freed) > 0 {
 			again = deadlocksAgain
 			db.log.Info("VACUUM or REINDEX went on before other regions had confirmed it: it had locked a table that replication needs", "pids", freed)

@@ -5,12 +5,13 @@ import (
 	"slices"
 	"time"
 
+	"quorate/replication/entry"
 	"quorate/sidecar/shard"
 )
 
-// A doubt (see package doubt) begins when a region that has led starts or loses its server, and when the
-// database is closed to clients. It ends when the commits from before the connection are confirmed, and
-// the database is open again.
+// A doubt (see package doubt) begins when a region that has led starts, loses its server or terminates a session
+// that has written, and when the database is closed to clients. It ends when the commits from before the connection
+// and those of the terminated sessions are confirmed, and the database is open again.
 
 const (
 	// doubtLook is how often a region in doubt looks whether the doubt is over, unless it is woken.
@@ -32,10 +33,19 @@ func (c *connection) resolveDoubts(ctx context.Context) error {
 	}()
 	tick := time.NewTicker(ledLook)
 	defer tick.Stop()
+	shown := c.flushed // the database may show commits up to here that are not effective
 	for ctx.Err() == nil {
 		changed := state.Changed()
 		if state.Active() {
-			c.endDoubt(ctx)
+			state.Account(func(sessions []string) bool {
+				end, err := c.server.PositionAfter(ctx, sessions)
+				if err != nil {
+					c.log.Debug("cannot tell when the commits of terminated sessions are effective, retrying", "err", err)
+				}
+				shown = max(shown, end)
+				return end != 0
+			})
+			c.endDoubt(ctx, shown)
 			continue
 		}
 		if err := c.keepLedMarker(); err != nil {
@@ -50,11 +60,11 @@ func (c *connection) resolveDoubts(ctx context.Context) error {
 	return nil
 }
 
-// endDoubt ends the doubt if it is over within doubtLook.
-func (c *connection) endDoubt(ctx context.Context) {
+// endDoubt ends the doubt if it is over within doubtLook, and otherwise takes that long. The commits up to shown must be confirmed.
+func (c *connection) endDoubt(ctx context.Context, shown entry.LSN) {
 	r := c.region
 	over := func() bool {
-		return r.stream != nil && r.stream.Confirmed() >= c.flushed && !r.Blocked() && r.Divergence() == ""
+		return r.stream != nil && r.stream.Confirmed() >= shown && !r.Blocked() && r.Divergence() == ""
 	}
 	look, cancel := context.WithTimeout(ctx, doubtLook)
 	defer cancel()
@@ -62,9 +72,10 @@ func (c *connection) endDoubt(ctx context.Context) {
 		return
 	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if ctx.Err() == nil && over() {
-		r.doubt.End()
+	ended := ctx.Err() == nil && over() && r.doubt.End()
+	c.mu.Unlock()
+	if !ended {
+		<-look.Done()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
+	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/compare"
@@ -107,7 +108,7 @@ func New(c Config) *Region {
 
 // Run runs the shards and the database until ctx ends. db is nil in a witness.
 func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
-	g, ctx := errgroup.WithContext(ctx)
+	g, ctx := errgroup.WithContext(pgsession.WithInterrupter(ctx, r.doubt.Interrupt))
 	g.Go(func() error { return r.shards.Run(ctx, member) })
 	if db != nil {
 		g.Go(func() error { return r.runIncarnations(ctx, db, member) })

@@ -155,6 +155,43 @@ func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 		}
 		return nil
 	})
+	t.Run("the rows of a refused transaction are not shown before a majority has them", func(t *testing.T) { refusedRowsAreHeldBack(t, c.in(t)) })
+}
+
+// refusedRowsAreHeldBack has r2, which leads only the shard eu, terminate sessions that have written a row there and changed a role.
+func refusedRowsAreHeldBack(t *testing.T, c *Cluster) {
+	reader, err := pgx.Connect(t.Context(), c.GatewayAt("r2", "gateway_read", "local"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close(context.Background())
+	writeAndRead := func(id int, within time.Duration) (shown bool, err error) {
+		if _, err := c.Connect("r2").Exec(t.Context(), fmt.Sprintf("INSERT INTO eu.orders VALUES (%d); CREATE ROLE refused_%[1]d", id)); err == nil {
+			t.Fatal("r2 acknowledged a change that it sets back")
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), within)
+		defer cancel()
+		for !shown && err == nil {
+			err = reader.QueryRow(ctx, "SELECT EXISTS (SELECT FROM eu.orders WHERE id = $1)", id).Scan(&shown)
+		}
+		return shown, err
+	}
+	if shown, err := writeAndRead(1001, time.Minute); !shown {
+		t.Fatalf("a row that a majority has: %v", err)
+	}
+	c.Do("partition", func(ctx context.Context) error { return c.Partition(ctx, "r2") })
+	if shown, _ := writeAndRead(1002, time.Second); shown {
+		t.Error("the gateway of r2 shows a row that no majority has")
+	}
+	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
+	c.Eventually(time.Minute, "the gateway of r2 to answer again", func(ctx context.Context) error {
+		conn, err := pgx.Connect(ctx, c.GatewayAt("r2", "gateway_read", "linearizable"))
+		if err != nil {
+			return err
+		}
+		defer conn.Close(context.WithoutCancel(ctx))
+		return conn.Ping(ctx)
+	})
 }
 
 // shownNowhere searches every log file of the cluster's processes. It leaves out the
