@@ -3,6 +3,7 @@ package verify
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -54,7 +55,7 @@ func (p *Part) compare(ctx context.Context, conn *pgx.Conn, out *Outcome) error 
 	} else {
 		all = differences(p.Table.String(), p.Each, here)
 	}
-	out.Equal = len(all) == 0
+	out.Equal = !slices.ContainsFunc(all, func(d Difference) bool { return d.What != Respelled })
 	out.Differences = all[:min(len(all), DifferencesMax)]
 	if p.Kind != Repair {
 		return nil

@@ -102,9 +102,29 @@ func digest(ctx context.Context, conn *pgx.Conn, p *Part) (count int64, sum stri
 // each returns the rows of a part's range, or the objects of the schema, by key.
 func each(ctx context.Context, conn *pgx.Conn, p *Part) ([]Row, error) {
 	if p.Kind == Objects {
-		return objects(ctx, conn, p.Names, false)
+		return objectsBothWays(ctx, conn, p.Names)
 	}
 	return keyed(ctx, conn, p, "ALL")
+}
+
+// objectsBothWays returns the objects of the schema with their exact and their loose digests.
+func objectsBothWays(ctx context.Context, conn *pgx.Conn, names []string) ([]Row, error) {
+	all, err := objects(ctx, conn, names, false)
+	if err != nil {
+		return nil, err
+	}
+	loosely, err := objects(ctx, conn, names, true)
+	if err != nil {
+		return nil, err
+	}
+	loose := make(map[[2]string]string, len(loosely))
+	for _, o := range loosely {
+		loose[[2]string(o.Key)] = o.Digest
+	}
+	for i := range all {
+		all[i].Loose = loose[[2]string(all[i].Key)]
+	}
+	return all, nil
 }
 
 // keyed returns the first rows of a part's range by key. limit is the argument of LIMIT.
@@ -146,19 +166,23 @@ func portable(objects []Row) (all []Row) {
 	return all
 }
 
-// differences compares the leader's rows with those here.
+// differences compares the leader's rows with those here. Objects that are only Respelled come last.
 func differences(of string, there, here []Row) (out []Difference) {
 	id := func(key []string) string { return strings.Join(key, "\x00") }
-	mine := make(map[string]string, len(here))
+	mine := make(map[string]Row, len(here))
 	for _, r := range here {
-		mine[id(r.Key)] = r.Digest
+		mine[id(r.Key)] = r
 	}
+	var respelled []Difference
 	for _, r := range there {
-		digest, ok := mine[id(r.Key)]
+		own, ok := mine[id(r.Key)]
 		switch {
 		case !ok:
 			out = append(out, Difference{of, r.Key, Missing})
-		case digest != r.Digest:
+		case own.Digest == r.Digest:
+		case r.Loose != "" && own.Loose == r.Loose:
+			respelled = append(respelled, Difference{of, r.Key, Respelled})
+		default:
 			out = append(out, Difference{of, r.Key, Different})
 		}
 		delete(mine, id(r.Key))
@@ -168,5 +192,5 @@ func differences(of string, there, here []Row) (out []Difference) {
 			out = append(out, Difference{of, r.Key, Extra})
 		}
 	}
-	return out
+	return append(out, respelled...)
 }

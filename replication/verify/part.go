@@ -65,15 +65,18 @@ type Row struct {
 	Digest string   `json:"digest"`
 	// Portable is the digest, for Objects, that all major versions of PostgreSQL agree on;
 	// empty if others do not list the object.
-	Portable string             `json:"portable,omitempty"`
-	Values   map[string]*string `json:"values,omitempty"` // for Repair: by column, nil is NULL
+	Portable string `json:"portable,omitempty"`
+	// Loose is the digest, for Objects, without what a restore changes in the text of a definition. It is
+	// empty in the parts of an older version.
+	Loose  string             `json:"loose,omitempty"`
+	Values map[string]*string `json:"values,omitempty"` // for Repair: by column, nil is NULL
 }
 
 // Difference is a difference between a region and the leader.
 type Difference struct {
 	Table string // or the kind of an object
 	Key   []string
-	What  string // missing, extra, different
+	What  string // one of the kinds below
 }
 
 // The kinds of differences.
@@ -81,6 +84,9 @@ const (
 	Missing   = "missing"   // the leader has it, the region does not
 	Extra     = "extra"     // the region has it, the leader does not
 	Different = "different" // both have it, with other values
+	// Respelled does not make a region unequal. PostgreSQL prints some definitions differently once they were
+	// restored from a dump, and seeding restores one.
+	Respelled = "equal but for casts, parentheses or names after AS, which seeding changes"
 )
 
 // Outcome is the result of comparing one part in one region.

@@ -165,6 +165,7 @@ func TestReaderAfterRestore(t *testing.T) {
 		"CREATE INDEX ON t (id) WHERE name NOT IN ('a', 'b') OR id NOT BETWEEN 1 AND 2 OR id = 7",
 		"CREATE POLICY p ON t TO restored_b, restored_a USING (EXISTS (SELECT 'a' WHERE name IN (name, 'b')))",
 		"CREATE VIEW joined AS SELECT 'a' AS kind, id FROM t UNION ALL SELECT 'b', NULL UNION ALL SELECT NULL, (SELECT 1.5::int)",
+		"CREATE VIEW nested AS SELECT id FROM (SELECT id FROM t UNION ALL SELECT NULL) u",
 		"CREATE VIEW checked WITH (check_option = local, security_barrier) AS SELECT id FROM t",
 		"CREATE FUNCTION f() RETURNS text BEGIN ATOMIC SELECT 'a'; END",
 		`DO $$ DECLARE v record; BEGIN
@@ -191,8 +192,20 @@ func TestReaderAfterRestore(t *testing.T) {
 	if found := differing(); len(found) != 0 {
 		t.Fatalf("a restore has changed %v", found)
 	}
+	throughTheLog := func() Outcome {
+		if _, err := p.leader.Schema(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return p.compared()[0]
+	}
+	if o := throughTheLog(); !o.Equal || !slices.ContainsFunc(o.Differences, func(d Difference) bool { return d.Key[1] == "public.t.t_check" && d.What == Respelled }) {
+		t.Errorf("after a restore, the comparison through the log gives %+v, want equal schemas and the check with BETWEEN as respelled", o)
+	}
 	postgrestest.Exec(t, p.there, "ALTER POLICY p ON t TO restored_a", "ALTER VIEW joined RENAME kind TO sort", "CREATE OR REPLACE FUNCTION f() RETURNS text BEGIN ATOMIC SELECT 'b'; END")
 	if found := differing(); len(found) != 4 {
 		t.Errorf("found %v, want the policy, two columns and the function", found)
+	}
+	if o := throughTheLog(); o.Equal || o.Differences[0].What == Respelled {
+		t.Errorf("the comparison through the log gives %+v, want the true differences first", o)
 	}
 }

@@ -311,7 +311,8 @@ func (r *comparedRegion) result(first, last int) *verifypb.RegionResult {
 		if o.Problem != "" {
 			problems = append(problems, o.Problem)
 		}
-		if o.Repaired == 0 || o.Problem != "" {
+		respelled := len(o.Differences) > 0 && !slices.ContainsFunc(o.Differences, func(d *verifypb.Difference) bool { return d.What != verify.Respelled })
+		if o.Repaired == 0 && !respelled || o.Problem != "" {
 			out.Equal = false
 		}
 	}

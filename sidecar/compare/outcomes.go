@@ -62,7 +62,7 @@ func (c *Outcomes) add(o verify.Outcome) {
 		return // the batch is being applied again after a failed attempt
 	}
 	own.done = o.Number
-	if (!o.Equal || o.Repaired > 0) && len(own.unequal) < unequalMax {
+	if (!o.Equal || o.Repaired > 0 || len(o.Differences) > 0) && len(own.unequal) < unequalMax {
 		own.unequal = append(own.unequal, o)
 	}
 }

@@ -58,7 +58,8 @@ func TestVerify(t *testing.T) {
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE stock (id int PRIMARY KEY, n int NOT NULL, label text)",
-		"INSERT INTO stock SELECT g, 0, repeat('x', g % 50) FROM generate_series(1, 25000) g", "CREATE TABLE note (t text)")
+		"INSERT INTO stock SELECT g, 0, repeat('x', g % 50) FROM generate_series(1, 25000) g", "CREATE TABLE note (t text)",
+		"ALTER TABLE note ADD CONSTRAINT known CHECK (t BETWEEN 'a' AND 'z' AND t <> '')")
 
 	// Writers continue throughout: each range is compared at one slot, so they cause no
 	// differences.
@@ -91,7 +92,8 @@ func TestVerify(t *testing.T) {
 	if code, tables = c.verify("--addr", asked.Address("admin")); code != 0 || len(tables) < 3 {
 		t.Errorf("asked in region %s: exit code %d, %v", other, code, tables)
 	}
-	c.behindReplay(other, "UPDATE stock SET label = 'changed' WHERE id = 7", "DELETE FROM stock WHERE id = 12000", "INSERT INTO stock VALUES (99999, 1, 'only here')")
+	c.behindReplay(other, "UPDATE stock SET label = 'changed' WHERE id = 7", "DELETE FROM stock WHERE id = 12000", "INSERT INTO stock VALUES (99999, 1, 'only here')",
+		"ALTER TABLE note DROP CONSTRAINT known, ADD CONSTRAINT known CHECK (t >= 'a' AND t <= 'z' AND t <> '')") // as seeding would restore it
 	code, tables = c.verify("public.stock")
 	found := map[string]string{}
 	for _, r := range tables["public.stock"].Regions {
@@ -109,8 +111,8 @@ func TestVerify(t *testing.T) {
 	if code, tables = c.verify("public.stock", "--repair"); code != 0 {
 		t.Errorf("repair: exit code %d, %v", code, tables)
 	}
-	if code, tables = c.verify(); code != 0 {
-		t.Errorf("after the repair: exit code %d, %v", code, tables)
+	if code, tables = c.verify(); code != 0 || !strings.Contains(fmt.Sprint(tables["schema"]), "public.note.known") {
+		t.Errorf("after the repair, with a constraint that is respelled: exit code %d, %v", code, tables)
 	}
 	close(stop)
 	if err := <-written; err != nil {
