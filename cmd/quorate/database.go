@@ -117,6 +117,9 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 		if lost, untried, err = probeServer(ctx, cfg); err != nil {
 			return err
 		}
+	}
+	// An operator wants these before the restart that wal_level needs.
+	if !slices.ContainsFunc(problems, func(p preflight.Problem) bool { return p.Fatal && (p.Name == "version" || p.Name == "privileges") }) {
 		changes, err := preflight.Adoption(ctx, conn)
 		if err != nil {
 			return err
@@ -159,6 +162,20 @@ func probeServer(ctx context.Context, cfg config.Postgres) (lost internals.Repor
 	return probing.Check(ctx, db)
 }
 
+// withRecord returns the configuration with the regions of the cluster record, which the file of the first
+// region does not list. If data_dir has no readable record, it returns that of the file.
+func withRecord(cfg config.Config) *config.Config {
+	file := cfg
+	id, err := cluster.LoadIdentity(cfg.DataDir)
+	if err == nil {
+		_, err = cluster.OpenDirectory(&cfg, id)
+	}
+	if err != nil {
+		return &file
+	}
+	return cfg.Current()
+}
+
 func checkCommand() *cobra.Command {
 	return command("check", "Check the configuration and the server",
 		`Check the configuration with the files and directories that it names, then the server
@@ -168,7 +185,8 @@ the sidecar, on its machine.`,
 		`  quorate check --config /etc/quorate/region.yaml`,
 		func(cmd *cobra.Command, cfg config.Config) error {
 			out := cmd.OutOrStdout()
-			for _, w := range append(cfg.Warnings(), foreignAddresses(cfg.Listen)...) {
+			recorded := withRecord(cfg)
+			for _, w := range append(recorded.Warnings(), foreignAddresses(cfg.Listen)...) {
 				fmt.Fprintf(out, "warning: %s\n", w)
 			}
 			if open := cfg.OpenPorts(); open != "" {
@@ -182,7 +200,7 @@ the sidecar, on its machine.`,
 			if err := errors.Join(err, wrong); err != nil {
 				return &usageError{err}
 			}
-			fmt.Fprintf(out, "configuration: region %s of cluster %s, %d regions: ok\n", cfg.Region, cfg.Cluster, len(cfg.Regions))
+			fmt.Fprintf(out, "configuration: region %s of cluster %s, %d regions: ok\n", cfg.Region, cfg.Cluster, len(recorded.Regions))
 			checkFeedStore(cmd.Context(), cfg, out)
 			if !cfg.Own().HasDatabase() {
 				fmt.Fprintln(out, "a witness has no database: nothing else to check")

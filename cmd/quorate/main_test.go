@@ -114,8 +114,9 @@ func TestExitCodes(t *testing.T) {
 func TestUnfitServer(t *testing.T) {
 	server := postgrestest.Start(t, map[string]string{"wal_level": "replica"})
 	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE DATABASE app")
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "app"), "CREATE TABLE keyless (v int)")
 	out, err := execute(t, "check", "--config", configFile(t, server.DSN("app")))
-	if exitCode(err) != exitUnfit || !strings.Contains(out, "error: wal_level: ") || !strings.Contains(out, "fix: ") {
+	if exitCode(err) != exitUnfit || !strings.Contains(out, "error: wal_level: ") || !strings.Contains(out, "fix: ") || !strings.Contains(out, "warning: tables_without_key: ") {
 		t.Errorf("got %v, %s", err, out)
 	}
 }

@@ -27,7 +27,7 @@ It logs to stderr.`,
 			log := newLogger(cfg)
 			build := admin.Build()
 			log.Info("sidecar starting", "region", cfg.Region, "version", build.Version, "commit", build.Commit)
-			for _, w := range cfg.Warnings() {
+			for _, w := range withRecord(cfg).Warnings() {
 				log.Warn(w, "region", cfg.Region)
 			}
 			if open := cfg.OpenPorts(); open != "" {

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -313,6 +314,10 @@ func TestInitAndJoinWithoutTLS(t *testing.T) {
 	c.Exec("r1", "INSERT INTO kept VALUES (3)")
 	c.awaitSameRows("r1", "r2")
 	r2.consumes(3, false)
+	// The file of r1 lists only r1.
+	if told, _ := exec.CommandContext(t.Context(), Daemon(t), "check", "--config", filepath.Join(r1.dir, "region.yaml")).CombinedOutput(); !strings.Contains(string(told), "2 regions: ok") || strings.Contains(string(told), "one voter") {
+		t.Errorf("quorate check does not count the regions of the cluster record:\n%s", told)
+	}
 
 	stale.start()
 	stale.sidecar.await(t, "region r2 is another machine")
