@@ -18,11 +18,12 @@ func memberCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "member",
 		Aliases: []string{"members"},
-		Short:   "Show and change the voters and the quorums",
+		Short:   "Add, replace, drain or remove regions",
 		Long: `Show and change the members of the cluster, their kinds (voter, witness, learner) and
 the sizes of the quorums.
 
-All but list and apply need a cluster record (paxosctl cluster). Without one, edit
+A cluster that quorate init has made keeps its members in a cluster record, which these
+commands change. A cluster without a record takes only list and apply: there, edit
 region.yaml in every region, restart the sidecars one after the other, and run paxosctl
 member apply.`,
 		Args: usage(cobra.NoArgs),
