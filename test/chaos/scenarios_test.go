@@ -32,6 +32,8 @@ var scenarios = []struct {
 	{"nextval_only_failover", nextvalOnlyFailover},
 	{"repair_meets_later_insert", repairMeetsLaterInsert},
 	{"undone_and_handed_over_again", undoneAndHandedOverAgain},
+	{"crash_of_a_cut_off_leader", crashOfACutOffLeader},
+	{"notification_of_a_deposed_leader", notificationOfADeposedLeader},
 }
 
 // scenarioWithin ends the clients of a scenario that hangs. A client that gave up sooner would

@@ -2,6 +2,9 @@ package chaos
 
 const followerKeeps = "replication/catalog TestFollowerKeepsToWhatTheLeaderDid/"
 
+// noDoubtAtInterrupt lets the sidecar terminate a session in COMMIT without a doubt.
+var noDoubtAtInterrupt = edit{"sidecar/doubt/doubt.go", "\tif !s.HasLed() {\n", "\tif ON {\n\t\treturn func([]string) {}\n\t}\n\tif !s.HasLed() {\n"}
+
 // mutantsOfDifferences are the safeguards against regions that differ without a word, and against clients that
 // learn too much or too little, where two features or two sessions meet.
 var mutantsOfDifferences = []mutant{
@@ -76,17 +79,29 @@ var mutantsOfDifferences = []mutant{
 		tests:  []string{"replication/catalog TestSecondInstallOnlyReads"},
 	},
 	{
-		name:   "a start causes no doubt",
-		breaks: "the gateway of a leader that has crashed shows commits that no majority has",
-		edits:  []edit{{"sidecar/doubt/doubt.go", "\ts.active.Store(s.marked.Load())\n", "\ts.active.Store(!ON && s.marked.Load())\n"}},
-		faults: "crash while cut off", features: features{withReads},
-		tests: []string{"sidecar/doubt TestASidecarThatHasLedStartsInDoubt"},
+		name:     "a start causes no doubt",
+		breaks:   "the gateway of a leader that has crashed shows commits that no majority has",
+		edits:    []edit{{"sidecar/doubt/doubt.go", "\ts.active.Store(s.marked.Load())\n", "\ts.active.Store(!ON && s.marked.Load())\n"}},
+		scenario: "crash_of_a_cut_off_leader",
+		tests:    []string{"sidecar/doubt TestASidecarThatHasLedStartsInDoubt"},
 	},
 	{
-		name:   "a lost term causes no doubt",
-		breaks: "listeners hear of the commits that a former leader ends and undoes",
-		edits:  []edit{{"sidecar/region/access.go", "\tr.doubt.Begin()\n", "\tif !ON {\n\t\tr.doubt.Begin()\n\t}\n"}},
-		faults: "partition one", features: features{withListeners},
+		name:     "a lost term causes no doubt",
+		breaks:   "listeners hear of the commits that a former leader ends and undoes",
+		edits:    []edit{{"sidecar/region/access.go", "\tr.doubt.Begin()\n", "\tif !ON {\n\t\tr.doubt.Begin()\n\t}\n"}, noDoubtAtInterrupt},
+		scenario: "notification_of_a_deposed_leader",
+	},
+	{
+		name:   "an ended COMMIT causes no doubt",
+		breaks: "the gateway shows the rows of a session that the sidecar has ended in COMMIT, although no majority has them",
+		edits:  []edit{noDoubtAtInterrupt},
+		tests:  []string{"test/cluster TestRolesWhereOnlyAShardIsLed"},
+	},
+	{
+		name:   "LISTEN does not wait for early commits",
+		breaks: "the row of an early commit is neither found by a read after LISTEN nor notified",
+		edits:  []edit{{"sidecar/gateway/notify/source.go", "\t\tif listens && ", "\t\tif !ON && listens && "}},
+		tests:  []string{"sidecar/gateway TestListen"},
 	},
 	{
 		name:   "LISTEN does not wait for replay",
