@@ -97,7 +97,7 @@ func (c *client) ready(ctx context.Context) bool {
 			at := slices.Index(c.run.Names, c.region)
 			c.region = c.run.Names[(at+1)%len(c.run.Names)]
 		}
-		conn, err := connect(ctx, c.run.tables(c.region), &c.warned)
+		conn, err := c.connectToMember(ctx)
 		if err == nil {
 			c.conn = conn
 			return true
@@ -106,6 +106,22 @@ func (c *client) ready(ctx context.Context) bool {
 		sleep(ctx, time.Duration(10+c.rng.IntN(40))*time.Millisecond)
 	}
 	return false
+}
+
+// connectToMember opens a session in the client's region. A server that was wiped is a plain one until it has its
+// copy. It would acknowledge a command on roles, and nothing is promised for that.
+func (c *client) connectToMember(ctx context.Context) (*pgx.Conn, error) {
+	conn, err := connect(ctx, c.run.tables(c.region), &c.warned)
+	if err != nil || c.run.Cluster == nil {
+		return conn, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if _, err := conn.Exec(ctx, `SELECT 'quorate.identity'::regclass`); err != nil {
+		conn.Close(ctx)
+		return nil, err
+	}
+	return conn, nil
 }
 
 // readyAtGateway is ready for a client of the gateways. Its region stays empty: the gateway chooses the server.
