@@ -1,7 +1,10 @@
 package catalog_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -24,6 +27,14 @@ func TestOverlappingTransactions(t *testing.T) {
 	postgrestest.Exec(t, client, "CREATE TABLE a ()", `CREATE SCHEMA "to all"`, `CREATE TABLE "to all"."b ""c" (id serial)`, "CREATE VIEW v AS SELECT 1 AS x",
 		"CREATE FUNCTION f(int, text[]) RETURNS int LANGUAGE sql AS 'SELECT 1'", "CREATE PROCEDURE p(int) LANGUAGE sql AS 'SELECT 1'", "CREATE AGGREGATE total(int) (sfunc = int4pl, stype = int)", "CREATE SCHEMA empty",
 		"CREATE TABLE named (id serial PRIMARY KEY, n int UNIQUE CHECK (n > 0) CHECK (n > 0) CHECK (n < 9), f int REFERENCES named); CREATE INDEX ON named (n); ALTER TABLE named RENAME TO former", "CREATE TABLE source (id serial PRIMARY KEY, n int UNIQUE)", "CREATE TABLE bare (n int)")
+	follow := func(t *testing.T) {
+		t.Helper()
+		for _, content := range captured(t, own) {
+			if err := pgx.BeginFunc(ctx(t), replay, func(tx pgx.Tx) error { return catalog.ReplayDDL(ctx(t), tx, content) }); err != nil {
+				t.Fatalf("%s: %v", content, err)
+			}
+		}
+	}
 	for _, tc := range []struct{ command, meanwhile string }{
 		{`GRANT SELECT, INSERT ON ALL TABLES IN SCHEMA public, "to all", empty TO reader WITH GRANT OPTION`, "CREATE TABLE younger (id serial)"},
 		{`REVOKE INSERT ON ALL TABLES IN SCHEMA public FROM reader; GRANT USAGE ON ALL SEQUENCES IN SCHEMA "to all" TO reader, PUBLIC`, "CREATE TABLE another ()"},
@@ -40,13 +51,66 @@ func TestOverlappingTransactions(t *testing.T) {
 		postgrestest.Exec(t, client, "BEGIN", tc.command)
 		postgrestest.Exec(t, other, tc.meanwhile)
 		postgrestest.Exec(t, client, "COMMIT")
-		for _, content := range captured(t, own) {
-			if err := pgx.BeginFunc(ctx(t), replay, func(tx pgx.Tx) error { return catalog.ReplayDDL(ctx(t), tx, content) }); err != nil {
-				t.Fatalf("%s: %v", content, err)
-			}
-		}
+		follow(t)
 		if got, want := schemaOf(t, s, "to_there"), schemaOf(t, s, "from_here"); got != want {
 			t.Errorf("%s: schemas differ (- leader, + follower):\n%s", tc.command, differences(want, got))
 		}
 	}
+
+	// The server alone lets both commands of these pairs commit, with the removal first.
+	const enum, function = "CREATE TYPE @.e AS ENUM ('a')", "CREATE FUNCTION @.f() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 1'"
+	for i, tc := range []struct{ setup, command, removal string }{
+		{enum, "ALTER TYPE @.e ADD VALUE IF NOT EXISTS 'b'", "DROP TYPE @.e"},
+		{enum, "ALTER TYPE @.e ADD VALUE 'b'", "DROP TYPE @.e; " + enum},
+		{enum, "ALTER TYPE @.e ADD VALUE 'b'", "ALTER TYPE @.e RENAME TO other"},
+		{enum, "CREATE TABLE @.t (e @.e[])", "DROP TYPE @.e"},
+		{"CREATE DOMAIN @.d int", "ALTER DOMAIN @.d ADD CHECK (VALUE > 0)", "DROP DOMAIN @.d"},
+		{function, "CREATE VIEW @.v AS SELECT @.f()", "DROP FUNCTION @.f"},
+		{function + "; CREATE TABLE @.t (n int)", "ALTER TABLE @.t ALTER n SET DEFAULT @.f()", "DROP FUNCTION @.f"},
+		{"SELECT", function, "DROP SCHEMA @"},
+		{"CREATE TEXT SEARCH CONFIGURATION @.c (PARSER = default)", "ALTER TEXT SEARCH CONFIGURATION @.c ADD MAPPING FOR word WITH simple", "DROP TEXT SEARCH CONFIGURATION @.c"},
+	} {
+		for j, order := range [][2]string{{tc.removal, tc.command}, {tc.command, tc.removal}} {
+			in := strings.NewReplacer("@", fmt.Sprintf("s%d_%d", i, j)).Replace
+			t.Run(in(order[0]+", "+order[1]), func(t *testing.T) {
+				postgrestest.Exec(t, client, in("CREATE SCHEMA @"), in(tc.setup), "BEGIN", in(order[0]))
+				overtake(t, own, client, other, in(order[1]), j == 0)
+				follow(t)
+			})
+		}
+	}
+	if got, want := schemaOf(t, s, "to_there"), schemaOf(t, s, "from_here"); got != want {
+		t.Errorf("schemas differ (- leader, + follower):\n%s", differences(want, got))
+	}
+}
+
+// overtake runs a command in a transaction of second, beside the open one of first. Unless the command
+// waits, firstWins says which of the two commits first. The command may fail.
+func overtake(t *testing.T, watcher, first, second *pgx.Conn, command string, firstWins bool) {
+	t.Helper()
+	postgrestest.Exec(t, second, "BEGIN")
+	pid, done := second.PgConn().PID(), make(chan struct{})
+	go func() {
+		defer close(done)
+		_, _ = second.Exec(ctx(t), command)
+	}()
+	for waits := false; !waits; {
+		select {
+		case <-done:
+			if firstWins {
+				first, second = second, first
+			}
+			postgrestest.Exec(t, second, "COMMIT")
+			postgrestest.Exec(t, first, "COMMIT")
+			return
+		case <-time.After(5 * time.Millisecond):
+		}
+		err := watcher.QueryRow(ctx(t), "SELECT wait_event_type IN ('Lock', 'Timeout') IS TRUE FROM pg_stat_activity WHERE pid = $1", pid).Scan(&waits)
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	postgrestest.Exec(t, first, "COMMIT")
+	<-done
+	postgrestest.Exec(t, second, "COMMIT")
 }

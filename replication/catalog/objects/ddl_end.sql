@@ -172,6 +172,8 @@ BEGIN
     IF NOT lasting AND tag <> 'DROP OWNED' -- which revokes privileges too
        AND (temps OR tag LIKE 'CREATE %' OR tag LIKE 'DROP %' OR tag LIKE 'ALTER %' AND text_of ~* '\mif\s+exists\M') THEN
         RETURN NULL; -- only temporary objects, or IF EXISTS or IF NOT EXISTS left nothing to do
+    ELSIF NOT lasting AND tag IN ('ALTER TYPE', 'ALTER DOMAIN') THEN
+        PERFORM quorate.refuse_overtaken(); -- the server does not notice that the type is gone, but no longer lists it
     END IF;
     RETURN text_of;
 END $$;
@@ -406,6 +408,9 @@ BEGIN
 
     IF made.ours THEN
         PERFORM quorate.refuse_ours();
+    END IF;
+    IF made.lasting THEN
+        PERFORM quorate.lock_objects(tag);
     END IF;
     IF tag IN ('CREATE TABLE', 'ALTER TABLE') THEN
         -- Most tables have only built-in types that are not made of others.

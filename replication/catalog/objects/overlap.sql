@@ -74,4 +74,69 @@ BEGIN
         END IF;
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION quorate.named_grant(text), quorate.take_names() FROM PUBLIC;
+
+-- lock_object keeps an object from being dropped before this transaction ends, and fails if another
+-- transaction has dropped it. pg_get_object_address takes the lock.
+CREATE OR REPLACE FUNCTION quorate.lock_object(class oid, object oid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    known record := pg_identify_object_as_address(class, object, 0);
+BEGIN
+    IF known.type = 'operator' AND cardinality(known.object_args) = 1 THEN
+        RETURN; -- the server cannot look up a prefix operator by its address
+    END IF;
+    IF known.object_names IS NULL OR (pg_get_object_address(known.type, known.object_names, known.object_args)).objid <> object THEN
+        PERFORM quorate.refuse_overtaken();
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION quorate.refuse_overtaken() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RAISE serialization_failure USING MESSAGE = 'could not serialize access: an object of this command was renamed or dropped meanwhile',
+        HINT = 'The transaction might succeed if retried.';
+END $$;
+
+-- lock_objects locks what a command has altered, and the objects on which its result depends. The server
+-- does that for relations only. It lets another transaction drop a type, a function or a schema meanwhile
+-- and commit first, and then no other region could repeat the command.
+CREATE OR REPLACE FUNCTION quorate.lock_objects(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    classes CONSTANT oid[] := '{pg_type,pg_proc,pg_namespace,pg_collation,pg_operator,pg_opclass,pg_opfamily,pg_ts_config,pg_ts_dict,pg_ts_parser,
+        pg_ts_template,pg_foreign_server,pg_foreign_data_wrapper,pg_language,pg_am}'::regclass[];
+    made  record;
+    used  record;
+    named record;
+BEGIN
+    FOR made IN SELECT DISTINCT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.objid IS NOT NULL LOOP
+        IF tag LIKE 'ALTER %' AND made.classid = ANY (classes) THEN
+            PERFORM quorate.lock_object(made.classid, made.objid);
+            IF made.classid = 'pg_type'::regclass THEN -- whose renaming takes no lock on the object
+                SELECT t.typname, t.typnamespace INTO named FROM pg_type t WHERE t.oid = made.objid;
+                IF FOUND THEN
+                    PERFORM FROM pg_type t WHERE t.oid = made.objid AND t.typname = named.typname AND t.typnamespace = named.typnamespace FOR KEY SHARE;
+                    IF NOT FOUND THEN
+                        PERFORM quorate.refuse_overtaken();
+                    END IF;
+                END IF;
+            END IF;
+        END IF;
+        -- The server sees older dependencies when it drops an object. But only the lock on a schema
+        -- makes its renaming wait, see await_ddl; for a relation the server takes the locks that do.
+        FOR used IN
+            SELECT d.refclassid, d.refobjid FROM pg_depend d
+             WHERE d.classid = made.classid AND d.objid = made.objid AND d.refclassid = ANY (classes)
+               AND CASE WHEN d.refclassid = 'pg_namespace'::regclass THEN made.classid <> 'pg_class'::regclass ELSE age(d.xmin) <= 0 END
+            UNION
+            -- Its new parts: defaults, constraints, the rule of a view, the attributes of a type.
+            SELECT d.refclassid, d.refobjid FROM pg_depend part JOIN pg_depend d ON d.classid = part.classid AND d.objid = part.objid
+             WHERE part.refclassid = made.classid AND part.refobjid = made.objid AND part.deptype IN ('a', 'i') AND age(d.xmin) <= 0
+               AND d.refclassid = ANY (classes) AND d.refclassid <> 'pg_namespace'::regclass AND d.deptype = 'n' AND d.classid <> 'pg_trigger'::regclass
+            ORDER BY 1, 2
+        LOOP
+            PERFORM quorate.lock_object(used.refclassid, used.refobjid);
+        END LOOP;
+    END LOOP;
+END $$;
+REVOKE ALL ON FUNCTION quorate.named_grant(text), quorate.take_names(), quorate.lock_object, quorate.refuse_overtaken, quorate.lock_objects FROM PUBLIC;
