@@ -67,7 +67,9 @@ func TestOverlappingTransactions(t *testing.T) {
 		{"CREATE DOMAIN @.d int", "ALTER DOMAIN @.d ADD CHECK (VALUE > 0)", "DROP DOMAIN @.d"},
 		{function, "CREATE VIEW @.v AS SELECT @.f()", "DROP FUNCTION @.f"},
 		{function + "; CREATE TABLE @.t (n int)", "ALTER TABLE @.t ALTER n SET DEFAULT @.f()", "DROP FUNCTION @.f"},
+		{"CREATE SEQUENCE @.s", "CREATE TABLE @.t (n int DEFAULT nextval('@.s'))", "DROP SEQUENCE @.s"},
 		{"SELECT", function, "DROP SCHEMA @"},
+		{"SELECT", "ALTER DEFAULT PRIVILEGES IN SCHEMA @ GRANT SELECT ON TABLES TO reader", "DROP SCHEMA @"},
 		{"CREATE TEXT SEARCH CONFIGURATION @.c (PARSER = default)", "ALTER TEXT SEARCH CONFIGURATION @.c ADD MAPPING FOR word WITH simple", "DROP TEXT SEARCH CONFIGURATION @.c"},
 	} {
 		for j, order := range [][2]string{{tc.removal, tc.command}, {tc.command, tc.removal}} {

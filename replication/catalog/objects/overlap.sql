@@ -85,6 +85,9 @@ BEGIN
     IF known.type = 'operator' AND cardinality(known.object_args) = 1 THEN
         RETURN; -- the server cannot look up a prefix operator by its address
     END IF;
+    IF known.type = 'sequence' AND known.object_names IS NOT NULL THEN -- that function releases the lock on a relation
+        EXECUTE format('SELECT FROM %I.%I WHERE false', VARIADIC known.object_names);
+    END IF;
     IF known.object_names IS NULL OR (pg_get_object_address(known.type, known.object_names, known.object_args)).objid <> object THEN
         PERFORM quorate.refuse_overtaken();
     END IF;
@@ -132,11 +135,15 @@ BEGIN
             -- Its new parts: defaults, constraints, the rule of a view, the attributes of a type.
             SELECT d.refclassid, d.refobjid FROM pg_depend part JOIN pg_depend d ON d.classid = part.classid AND d.objid = part.objid
              WHERE part.refclassid = made.classid AND part.refobjid = made.objid AND part.deptype IN ('a', 'i') AND age(d.xmin) <= 0
-               AND d.refclassid = ANY (classes) AND d.refclassid <> 'pg_namespace'::regclass AND d.deptype = 'n' AND d.classid <> 'pg_trigger'::regclass
+               AND d.refclassid <> 'pg_namespace'::regclass AND d.deptype = 'n' AND d.classid <> 'pg_trigger'::regclass
+               AND (d.refclassid = ANY (classes) OR d.classid = 'pg_attrdef'::regclass AND d.refclassid = 'pg_class'::regclass) -- nextval('name') takes no lock
             ORDER BY 1, 2
         LOOP
             PERFORM quorate.lock_object(used.refclassid, used.refobjid);
         END LOOP;
     END LOOP;
+    IF tag = 'ALTER DEFAULT PRIVILEGES' THEN -- which reports no object
+        PERFORM quorate.lock_object('pg_namespace'::regclass, a.defaclnamespace) FROM pg_default_acl a WHERE a.defaclnamespace <> 0 AND age(a.xmin) <= 0;
+    END IF;
 END $$;
 REVOKE ALL ON FUNCTION quorate.named_grant(text), quorate.take_names(), quorate.lock_object, quorate.refuse_overtaken, quorate.lock_objects FROM PUBLIC;
