@@ -145,3 +145,42 @@ func notificationOfADeposedLeader(t *testing.T, r *run) {
 	r.Exec(r.Leader(), `NOTIFY jobs, 'last'`)
 	hearing.Wait()
 }
+
+// A session notifies, its shard is handed over, and it notifies again. In the shard's new region the first
+// notification still waits, because the replay of main is held up. A listener there must hear the two in their order.
+func notificationBehindReplay(t *testing.T, r *run) {
+	r.split(2)
+	r.Eventually(time.Minute, "a region for each shard", r.spread)
+	lead, moved, home := r.Names[0], r.shards[1], r.Names[2]
+	r.Exec(lead, `CREATE TABLE job (id int PRIMARY KEY)`)
+	r.AwaitEqual()
+	ctx, cancel := context.WithTimeout(context.Background(), scenarioWithin)
+	defer cancel()
+	must := func(conn *pgx.Conn, sql string) {
+		if _, err := conn.Exec(ctx, sql); err != nil {
+			t.Fatalf("%s: %v", sql, err)
+		}
+	}
+	sender, err := pgx.Connect(ctx, moved.gateway(home, "gateway", ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sender.Close(context.Background())
+	listener, blocker := r.listenAt(t, home), r.Connect(home)
+	must(blocker, `BEGIN; SELECT FROM job`) // a hand-over would end a session with a stronger lock
+	r.Exec(lead, `TRUNCATE job`)
+	must(sender, `NOTIFY jobs, 'first'`)
+	r.Eventually(time.Minute, "the hand-over", func(ctx context.Context) error { return moved.handShard(ctx, home) })
+	r.Eventually(time.Minute, "the sender in "+home, func(ctx context.Context) error {
+		return sender.QueryRow(ctx, `SELECT true WHERE current_setting('port') = $1`, fmt.Sprint(blocker.Config().Port)).Scan(new(bool))
+	})
+	must(sender, `NOTIFY jobs, 'second'`)
+	sleep(ctx, time.Second) // for it to overtake
+	must(blocker, `COMMIT`)
+	if heard, err := hearUntil(ctx, listener, "second"); err != nil {
+		t.Fatalf("the listener has heard %q: %v", heard, err)
+	} else if !slices.Equal(heard, []string{"first", "second"}) {
+		r.violate("a listener in %s has heard %q of a session that has sent first and second", home, heard)
+	}
+	r.same()
+}

@@ -34,6 +34,7 @@ var scenarios = []struct {
 	{"undone_and_handed_over_again", undoneAndHandedOverAgain},
 	{"crash_of_a_cut_off_leader", crashOfACutOffLeader},
 	{"notification_of_a_deposed_leader", notificationOfADeposedLeader},
+	{"notification_behind_replay", notificationBehindReplay},
 }
 
 // scenarioWithin ends the clients of a scenario that hangs. A client that gave up sooner would

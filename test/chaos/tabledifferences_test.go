@@ -111,10 +111,11 @@ var mutantsOfDifferences = []mutant{
 		tests: []string{"sidecar/gateway TestListen"},
 	},
 	{
-		name:   "notifications take two ways",
-		breaks: "a notification of a session's own server overtakes an earlier one of another region",
-		edits:  []edit{{"sidecar/gateway/notify/listener.go", "\trelayed := home != nil && ", "\trelayed := !ON && home != nil && "}},
-		tests:  []string{"sidecar/gateway TestListen"},
+		name:     "notifications take two ways",
+		breaks:   "a notification of a session's own server overtakes an earlier one of another region",
+		edits:    []edit{{"sidecar/gateway/notify/listener.go", "\trelayed := home != nil && ", "\trelayed := !ON && home != nil && "}},
+		scenario: "notification_behind_replay",
+		tests:    []string{"sidecar/gateway TestListen"},
 	},
 	{
 		name:   "prepared statements are judged once",
