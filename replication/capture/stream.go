@@ -143,7 +143,9 @@ func quoteLiteral(s string) string { return `'` + strings.ReplaceAll(s, `'`, `''
 func (s *Stream) Confirm(lsn entry.LSN) {
 	s.raise(&s.confirmed, lsn)
 	s.rounds.confirm(lsn, time.Now())
-	s.decoder.holdups.confirm(lsn)
+	if s.decoder != nil { // the zero Stream only records positions
+		s.decoder.holdups.confirm(lsn)
+	}
 }
 
 // ConfirmApplied is Confirm for COMMITs with synchronous_commit = remote_apply, if
