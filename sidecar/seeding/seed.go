@@ -200,7 +200,11 @@ func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapsh
 	if err := s.placeShards(ctx, to, image); err != nil {
 		return err
 	}
-	led, err := pgserver.RolesOfFormerLeader(ctx, s.Region, to)
+	// They are noted, because SaveRoles below makes them look like the server's own to a further load.
+	unacknowledged, err := pgserver.UnacknowledgedRoles(ctx, s.Region, to)
+	if err == nil {
+		err = s.noteRoles(unacknowledged)
+	}
 	if err != nil {
 		return err
 	}
@@ -208,7 +212,7 @@ func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapsh
 	if err != nil {
 		return err
 	}
-	applied, err := catalog.KeepGlobals(ctx, to, m.Globals, slices.Concat(led, s.earlierRoles(ctx), brought))
+	applied, err := catalog.KeepGlobals(ctx, to, m.Globals, slices.Concat(s.earlierRoles(ctx), brought))
 	if err != nil || m.Globals.Owner == "" { // a source of an old version does not say
 		return err
 	}

@@ -266,4 +266,16 @@ func TestRolesOfFailedLoad(t *testing.T) {
 	c.StartAgain(joiner)
 	awaitRoles("later")
 	c.AwaitEqual()
+
+	// A role that this server alone has got since the last State goes too, although the database is replaced first.
+	c.AllowCopy(joiner)
+	c.KillNow(joiner, sandbox.Sidecar)
+	c.Eventually(30*time.Second, "the replication slot to be free", func(ctx context.Context) error {
+		_, err := queryIn[string](ctx, c.DSN(joiner), "SELECT count(pg_drop_replication_slot(slot_name)::text)::text FROM pg_replication_slots")
+		return err
+	})
+	must(t, c.Connect(joiner), asOperator+"; SET synchronous_commit = local; COMMIT; CREATE ROLE gone LOGIN")
+	c.StartAgain(joiner)
+	awaitRoles("later")
+	c.AwaitEqual()
 }
