@@ -114,7 +114,10 @@ func (l *listening) turn() bool {
 
 	var err error
 	if doubts.Routines {
-		err = l.gateway.learnListeners(server.rows, false)
+		var names []string
+		if names, err = findListeners(server.rows); err == nil {
+			l.gateway.learnListeners(names, false)
+		}
 	}
 	if err == nil && (doubts.Channels || recheck) {
 		var late error

@@ -79,23 +79,53 @@ func (r *listenRoutines) update(names []string, complete bool) (fresh []string) 
 	return fresh
 }
 
-// learnListeners searches a database for those routines. Sessions that may have called a new one
-// already are asked for their channels.
-func (g *Gateway) learnListeners(ask func(statement string, arguments ...[]string) ([][]string, error), complete bool) error {
+// asker runs a statement in a database, and returns its rows.
+type asker func(statement string, arguments ...[]string) ([][]string, error)
+
+// findListeners searches a database for those routines, and for all that may call them.
+func findListeners(ask asker) (names []string, _ error) {
 	rows, err := ask(askListeners, nil)
-	var names []string
 	if err == nil && len(rows) == 1 && rows[0][0] != "" {
 		rows, err = ask(surveyCallers, []string{"{" + rows[0][0] + "}"})
 		for _, row := range rows {
 			names = append(names, row[0])
 		}
 	}
+	return names, err
+}
+
+// routinesDigest changes with any routine that is not built in.
+const routinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(oid, ' ', xmin), 0)))
+	FROM pg_catalog.pg_proc WHERE oid >= 16384`
+
+// listenerSearch is findListeners for one connection. It searches again only when a routine has changed,
+// because the search for callers reads the text of every routine once for each one that it finds.
+type listenerSearch struct {
+	digest string
+	names  []string
+}
+
+func (s *listenerSearch) find(ask asker) ([]string, error) {
+	rows, err := ask(routinesDigest, nil) // first, so that a change during the search leads to another
 	if err != nil {
-		return err
+		return nil, err
 	}
+	if digest := rows[0][0]; digest != s.digest {
+		names, err := findListeners(ask)
+		if err != nil {
+			return nil, err
+		}
+		s.digest, s.names = digest, names
+	}
+	return slices.Clone(s.names), nil
+}
+
+// learnListeners takes the result of a search. Sessions that may have called a new routine already are asked
+// for their channels.
+func (g *Gateway) learnListeners(names []string, complete bool) {
 	fresh := g.listenRoutines.update(names, complete)
 	if len(fresh) == 0 {
-		return nil
+		return
 	}
 	for _, s := range g.sessions.every() {
 		s.mu.Lock()
@@ -108,7 +138,6 @@ func (g *Gateway) learnListeners(ask func(statement string, arguments ...[]strin
 		}
 		s.mu.Unlock()
 	}
-	return nil
 }
 
 func (s *sessions) every() []*session {
@@ -117,9 +146,10 @@ func (s *sessions) every() []*session {
 	return slices.Collect(maps.Values(s.all))
 }
 
-// watchListeners runs learnListeners in this region's database, until ctx ends.
+// watchListeners searches this region's database for routines that listen, until ctx ends.
 func (g *Gateway) watchListeners(ctx context.Context) {
 	var conn *pgx.Conn
+	var search listenerSearch
 	ask := func(statement string, arguments ...[]string) (rows [][]string, err error) {
 		ctx, cancel := context.WithTimeout(ctx, askWithin)
 		defer cancel()
@@ -143,9 +173,12 @@ func (g *Gateway) watchListeners(ctx context.Context) {
 			conn, err = g.cfg.Database.Connect(ctx, "notifications")
 		}
 		if conn != nil {
-			if err = g.learnListeners(ask, true); err != nil {
+			var names []string
+			if names, err = search.find(ask); err == nil {
+				g.learnListeners(names, true)
+			} else {
 				pgsession.Close(conn)
-				conn = nil
+				conn, search = nil, listenerSearch{}
 			}
 		}
 		if ctx.Err() != nil && conn == nil {
