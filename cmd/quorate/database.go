@@ -166,14 +166,19 @@ func probeServer(ctx context.Context, cfg config.Postgres) (lost internals.Repor
 // region does not list. If data_dir has no readable record, it returns that of the file.
 func withRecord(cfg config.Config) *config.Config {
 	file := cfg
-	id, err := cluster.LoadIdentity(cfg.DataDir)
-	if err == nil {
-		_, err = cluster.OpenDirectory(&cfg, id)
-	}
-	if err != nil {
+	if followRecord(&cfg) != nil {
 		return &file
 	}
 	return cfg.Current()
+}
+
+// followRecord makes cfg follow the copy of the cluster record in data_dir, if there is one.
+func followRecord(cfg *config.Config) error {
+	id, err := cluster.LoadIdentity(cfg.DataDir)
+	if err == nil {
+		_, err = cluster.OpenDirectory(cfg, id)
+	}
+	return err
 }
 
 func checkCommand() *cobra.Command {

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
 )
@@ -113,11 +112,7 @@ func stopWrites(ctx context.Context, db *pgserver.Server, conn *pgx.Conn) error 
 
 // isOnlyDatabase reports whether this region is known to be the only one of its cluster with a database.
 func isOnlyDatabase(cfg config.Config) bool {
-	id, err := cluster.LoadIdentity(cfg.DataDir)
-	if err == nil {
-		_, err = cluster.OpenDirectory(&cfg, id)
-	}
-	if err != nil || cfg.ClusterRecord && cfg.Record() == nil {
+	if followRecord(&cfg) != nil || cfg.ClusterRecord && cfg.Record() == nil {
 		return false // the cluster may have outgrown the file
 	}
 	regions := cfg.Staying()
