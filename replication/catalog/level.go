@@ -31,8 +31,12 @@ const LevelRecords = 7
 // LevelChangedRoles is the log level from which on a state of roles may have only those that have changed.
 const LevelChangedRoles = 8
 
+// LevelGateways is the log level from which on transactions may name the relayed session that wrote
+// them, and members may be gateways.
+const LevelGateways = 9
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelChangedRoles
+const LevelMax = LevelGateways
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.

@@ -77,10 +77,21 @@ func TestSameServerLevelRaisesTheVersion(t *testing.T) {
 			t.Errorf("version %d, want 10", got)
 		}
 	}
+	for level := catalog.LevelSameServer + 1; level <= catalog.LevelMax; level++ {
+		if err := catalog.RaiseLevel(ctx(t), raised, level); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := query[int](t, raised, "SELECT max(version) FROM quorate.version"), 10+level-catalog.LevelSameServer; got != want {
+			t.Errorf("version %d at level %d, want %d", got, level, want)
+		}
+	}
+	if err := catalog.Install(ctx(t), raised, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+		t.Errorf("this binary does not know the version of its own level: %v", err)
+	}
 }
 
 func TestLevelAmong(t *testing.T) {
-	for readByAll, want := range map[int][2]int{1: {1, 1}, 2: {2, 2}, 3: {2, 3}, 4: {2, 3}, 5: {2, 5}, 6: {6, 6}, 7: {7, 7}, 8: {8, 8}, 9: {8, 8}} {
+	for readByAll, want := range map[int][2]int{1: {1, 1}, 2: {2, 2}, 3: {2, 3}, 4: {2, 3}, 5: {2, 5}, 6: {6, 6}, 7: {7, 7}, 8: {8, 8}, 9: {9, 9}, 10: {9, 9}} {
 		if got := [2]int{catalog.LevelAmong(readByAll, false), catalog.LevelAmong(readByAll, true)}; got != want {
 			t.Errorf("all read level %d: %v without and with shards, want %v", readByAll, got, want)
 		}

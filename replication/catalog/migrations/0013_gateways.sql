@@ -1,0 +1,1 @@
+-- Version 13 stores nothing. It is to log level 9 what version 10 is to level 6.
