@@ -14,7 +14,7 @@ func kindOf(kind string) paxosgroup.MemberKind {
 	switch kind {
 	case config.KindWitness:
 		return paxosgroup.Witness
-	case config.KindLearner:
+	case config.KindLearner, config.KindGateway:
 		return paxosgroup.Learner
 	}
 	return paxosgroup.Voter

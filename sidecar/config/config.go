@@ -184,7 +184,7 @@ type Region struct {
 	Name string `yaml:"name"`
 	// Kind is the region's kind: voter has log, vote and database; witness has log and
 	// vote, but no PostgreSQL; learner has log and database, but no vote, and never
-	// leads.
+	// leads; [gateway](../guides/members.md#add-a-gateway) has only the log, and serves applications.
 	Kind string `yaml:"kind,omitempty"`
 	// Peer is the host:port of its sidecar's listen.peer, as reached from this region.
 	Peer string `yaml:"peer"`
@@ -442,6 +442,7 @@ const (
 	KindVoter   = "voter"
 	KindWitness = "witness"
 	KindLearner = "learner"
+	KindGateway = "gateway"
 )
 
 // Values of peer_compression.
@@ -452,10 +453,13 @@ const (
 )
 
 // Votes reports whether the region has a vote.
-func (r Region) Votes() bool { return r.Kind != KindLearner }
+func (r Region) Votes() bool { return r.Kind != KindLearner && r.Kind != KindGateway }
 
 // HasDatabase reports whether the region has a PostgreSQL server.
-func (r Region) HasDatabase() bool { return r.Kind != KindWitness }
+func (r Region) HasDatabase() bool { return r.Kind != KindWitness && r.Kind != KindGateway }
+
+// IsGateway reports whether the region has neither a vote nor a database.
+func (r Region) IsGateway() bool { return r.Kind == KindGateway }
 
 // voters counts the regions that vote, and those of them that have a database.
 func (c Config) voters() (voters, databases int) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -287,7 +288,7 @@ func TestQuorums(t *testing.T) {
 		}
 		return text
 	}
-	const v, w, l = KindVoter, KindWitness, KindLearner
+	const v, w, l, g = KindVoter, KindWitness, KindLearner, KindGateway
 	five := regions(v, v, v, v, v)
 	for _, tc := range []struct {
 		name string
@@ -314,7 +315,14 @@ func TestQuorums(t *testing.T) {
 			"f: durability_regions: missing; phase 1 of 3 and phase 2 of 3 among 5 voters, 2 of them with a database, survive the loss of 1 regions, majorities would survive 2: set durability_regions: 1 to accept that"},
 		{"learners do not count", regions(v, v, v, l, l), ""},
 		{"a leader needs a database and a vote", regions(w, l, w), "f:5: regions: none is a voter with a database: no region could lead"},
-		{"no such kind", regions(v, v, "arbiter"), `f:8: regions[2].kind: "arbiter" is not one of voter, witness, learner`},
+		{"no such kind", regions(v, v, "arbiter"), `f:8: regions[2].kind: "arbiter" is not one of voter, witness, learner, gateway`},
+		{"gateways do not count", regions(v, v, v, g, g) + "durability_regions: 1\nconsensus: {phase1_quorum: 2, phase2_quorum: 2}\n", ""},
+		{"a gateway has no database", strings.Replace(regions(g, v), "postgres: {dsn: postgres://127.0.0.1/app}\n", "", 1), ""},
+		{"a gateway neither leads nor applies", regions(v, g) + "preferred_leader: r2\nremote_apply_regions: [r2]\n",
+			"f:8: preferred_leader: \"r2\" is a gateway, which cannot lead\nf:9: remote_apply_regions[0]: \"r2\" has no database to apply to"},
+		{"a gateway has no feed", regions(v) + "  - {name: g, peer: \"g:1\", kind: gateway, nats_route: \"g:2\"}\n", "f:7: regions[1].nats_route: a gateway holds no copy of the feed; leave this out"},
+		{"gateways come on top of the regions", regions(append(slices.Repeat([]string{v}, regionsMax), slices.Repeat([]string{g}, gatewaysMax)...)...), ""},
+		{"and have a limit too", regions(append([]string{v}, slices.Repeat([]string{g}, gatewaysMax+1)...)...), "f:5: regions: 17 gateways; at most 16 are possible"},
 		{"a witness applies nothing", regions(v, v, w) + "remote_apply_regions: [r2, r3, r4]\n", "f:9: remote_apply_regions[1]: \"r3\" has no database to apply to\nf:9: remote_apply_regions[2]: \"r4\" is not listed in regions"},
 		{"a witness is not preferred as leader", regions(v, v, w) + "preferred_leader: r3\n", `f:9: preferred_leader: "r3" is a witness, which cannot lead`},
 		{"a witness has no database", strings.Replace(strings.Replace(regions(v, v, w), "region: r1", "region: r3", 1), "postgres: {dsn: postgres://127.0.0.1/app}\n", "", 1), ""},

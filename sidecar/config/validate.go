@@ -18,7 +18,8 @@ import (
 
 const (
 	nameLengthMax = 32
-	regionsMax    = 9
+	regionsMax    = 9 // without gateways
+	gatewaysMax   = 16
 	logDirsMax    = 64
 	// windowBytesLimit keeps a promise message, which may carry about twice the window,
 	// within the largest message between sidecars (64 MiB).
@@ -195,8 +196,12 @@ func (d *decoder) regions(c Config) {
 		d.report("regions", "missing; list every region with name and peer, this one included")
 		return
 	}
-	if len(c.Regions) > regionsMax {
-		d.report("regions", "%d regions; at most %d are possible", len(c.Regions), regionsMax)
+	others := len(slices.DeleteFunc(slices.Clone(c.Regions), Region.IsGateway))
+	if others > regionsMax {
+		d.report("regions", "%d regions; at most %d are possible", others, regionsMax)
+	}
+	if gateways := len(c.Regions) - others; gateways > gatewaysMax {
+		d.report("regions", "%d gateways; at most %d are possible", gateways, gatewaysMax)
 	}
 	names, peers, routes := map[string]int{}, map[string]int{}, map[string]int{}
 	for i, r := range c.Regions {
@@ -204,7 +209,7 @@ func (d *decoder) regions(c Config) {
 		d.name(key+".name", r.Name)
 		d.address(key+".peer", r.Peer)
 		if r.Kind != "" {
-			d.oneOf(key+".kind", r.Kind, KindVoter, KindWitness, KindLearner)
+			d.oneOf(key+".kind", r.Kind, KindVoter, KindWitness, KindLearner, KindGateway)
 		}
 		if first, ok := names[r.Name]; ok && r.Name != "" {
 			d.report(key+".name", "%q is listed twice; first as regions[%d]", r.Name, first)
@@ -217,6 +222,10 @@ func (d *decoder) regions(c Config) {
 			peers[r.Peer] = i
 		}
 		if r.NATSRoute == "" {
+			continue
+		}
+		if r.IsGateway() {
+			d.report(key+".nats_route", "a gateway holds no copy of the feed; leave this out")
 			continue
 		}
 		d.address(key+".nats_route", r.NATSRoute)
@@ -235,7 +244,7 @@ func (d *decoder) regions(c Config) {
 		}
 	} else if !ok {
 		d.report("preferred_leader", "%q is not listed in regions", c.PreferredLeader)
-	} else if kind := c.Regions[i].Kind; kind == KindWitness || kind == KindLearner {
+	} else if kind := c.Regions[i].Kind; kind == KindWitness || kind == KindLearner || kind == KindGateway {
 		d.report("preferred_leader", "%q is a %s, which cannot lead", c.PreferredLeader, kind)
 	}
 	switch c.PeerCompression {
@@ -325,7 +334,7 @@ func (d *decoder) listen(c Config) {
 	if c.Listen.PostgresRead != "" {
 		check("listen.postgres_read", c.Listen.PostgresRead)
 		if !c.Own().HasDatabase() {
-			d.report("listen.postgres_read", "a witness has no database to read; leave this out")
+			d.report("listen.postgres_read", "a %s has no database to read; leave this out", c.Own().Kind)
 		}
 	}
 	if c.embedsFeed() && c.Own().HasDatabase() {
