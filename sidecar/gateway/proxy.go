@@ -64,6 +64,10 @@ func (s *session) up() {
 			s.kept = len(p) > 0
 			s.changed.Wait()
 		}
+		if s.ended { // what had to wait would be offered again and again
+			s.mu.Unlock()
+			return
+		}
 		kept := s.kept
 		p, rest := s.upwards(&in, p)
 		if rest {

@@ -88,9 +88,6 @@ func (s *state) deferStatement(p *prepared, q *question) bool {
 
 // reprepare is upwards for a message that may need a deferred statement. The caller holds mu.
 func (s *session) reprepare(in *buffer, p []byte) (up []byte, rest bool) {
-	if s.ended {
-		return nil, false
-	}
 	own, short, err := s.track.Reprepare(p)
 	if err != nil {
 		why := refuse(codeAdminShutdown, "terminating connection because the session cannot continue in region %s, which leads now", s.backend.region)
