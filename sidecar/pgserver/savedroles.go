@@ -3,7 +3,9 @@ package pgserver
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -32,41 +34,64 @@ func SaveRoles(cfg *config.Config, applied *catalog.AppliedGlobals) error {
 	return durable.WriteBytes(filepath.Join(cfg.DataDir, rolesFile), b)
 }
 
-// UnacknowledgedRoles returns the roles of a server that must go unless the leader has them. The database that
-// would tell is closed when it is replaced.
-//
-// A region that led main last has sent all its roles, so those that the next leader lacks were never acknowledged.
-// In any other region, these are the roles that were created since it applied a State.
-func UnacknowledgedRoles(ctx context.Context, cfg *config.Config, conn *pgx.Conn) ([]string, error) {
-	saved, err := LoadRoles(cfg)
-	if err != nil || !cfg.ReplicateRoles {
-		return nil, nil
-	}
-	var present map[uint32]string
-	if err := conn.QueryRow(ctx, "SELECT coalesce(jsonb_object_agg(oid, rolname), '{}') FROM pg_catalog.pg_roles WHERE oid >= 16384").Scan(&present); err != nil {
-		return nil, fmt.Errorf("list the roles of the server: %w", err)
-	}
-	if saved.Mark == RolesOfLeader.Mark {
-		return slices.Sorted(maps.Values(present)), nil
-	}
-	return createdSince(saved.Roles, present), nil
+// ServerRoles divides the roles of a server whose database is replaced.
+type ServerRoles struct {
+	Own   []string // were there before the region joined, and stay
+	Other []string // must go unless the leader has them
 }
 
-// createdSince names the roles that a server has got since it had those of before. If no role has kept its oid and
-// its name, it may be another server, whose roles are its own.
-func createdSince(before, present map[uint32]string) (created []string) {
-	sameServer := false
+// DivideRoles reads the roles of a server, and divides them by rolesFile, because the database that would tell is
+// closed when it is replaced. last is the server on which the region has last run; nil: there was none.
+func DivideRoles(ctx context.Context, cfg *config.Config, conn *pgx.Conn, last *Mark) (ServerRoles, error) {
+	saved, err := RolesBeforeSeeding(cfg)
+	if err != nil {
+		return ServerRoles{}, err
+	}
+	var present map[uint32]string
+	var system string
+	err = conn.QueryRow(ctx, `SELECT coalesce(jsonb_object_agg(oid, rolname), '{}'), (SELECT system_identifier::text FROM pg_catalog.pg_control_system())
+		FROM pg_catalog.pg_roles WHERE oid >= 16384`).Scan(&present, &system)
+	if err != nil {
+		return ServerRoles{}, fmt.Errorf("list the roles of the server: %w", err)
+	}
+	return divideRoles(saved, present, last != nil && last.System == system), nil
+}
+
+// RolesBeforeSeeding returns what rolesFile holds; nil if there is none, or roles are not replicated.
+func RolesBeforeSeeding(cfg *config.Config) (*catalog.AppliedGlobals, error) {
+	saved, err := LoadRoles(cfg)
+	switch {
+	case !cfg.ReplicateRoles || errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("cannot tell which roles of this server the cluster has dropped: %w; remove %s, and after seeding drop the roles that the leader lacks",
+			err, filepath.Join(cfg.DataDir, rolesFile))
+	}
+	return &saved, nil
+}
+
+// divideRoles counts a role as the server's own only if the last State did not have it, and it was not created since.
+// A region that led main last has sent all its roles. Oids tell nothing if the server may be another one.
+func divideRoles(saved *catalog.AppliedGlobals, present map[uint32]string, sameServer bool) (roles ServerRoles) {
+	if saved == nil {
+		return ServerRoles{Own: slices.Sorted(maps.Values(present))}
+	}
 	for oid, name := range present {
-		sameServer = sameServer || before[oid] == name
-		if before[oid] == "" {
-			created = append(created, name)
+		sameServer = sameServer || saved.Roles[oid] == name
+	}
+	sent := map[string]bool{}
+	for _, role := range saved.State.Roles {
+		sent[role.Name] = true
+	}
+	for _, oid := range slices.Sorted(maps.Keys(present)) {
+		name, was := present[oid], saved.Roles[oid]
+		if saved.Mark == RolesOfLeader.Mark || sent[name] || sameServer && (was == "" || sent[was]) {
+			roles.Other = append(roles.Other, name)
+		} else {
+			roles.Own = append(roles.Own, name)
 		}
 	}
-	if !sameServer {
-		return nil
-	}
-	slices.Sort(created)
-	return created
+	return roles
 }
 
 // LoadRoles returns what was saved last. The error is fs.ErrNotExist if nothing was.

@@ -6,12 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/replication/catalog"
 	"quorate/replication/durable"
+	"quorate/replication/globals"
+	"quorate/sidecar/pgserver"
 )
 
 // broughtFile in data_dir names the roles that loads have brought since the database was last replaced. Roles
@@ -50,6 +55,40 @@ func (s *Seeder) noteRoles(roles []string) error {
 		return fmt.Errorf("note which roles a load brings: %w", err)
 	}
 	return nil
+}
+
+// keepRoles has a seed database record the roles of its image, and those that must go unless the leader has them.
+func (s *Seeder) keepRoles(ctx context.Context, seed *pgx.Conn, image globals.State) error {
+	id, _ := s.Member.Current()
+	present, err := pgserver.DivideRoles(ctx, s.Region, seed, id.Server)
+	if err != nil {
+		return err
+	}
+	if err := s.noteRoles(present.Other); err != nil {
+		return err
+	}
+	brought, err := s.broughtRoles()
+	if err != nil {
+		return err
+	}
+	doubtful := slices.Concat(s.earlierRoles(ctx), brought)
+	applied, err := catalog.KeepGlobals(ctx, seed, image, doubtful)
+	if err != nil || image.Owner == "" { // a source of an old version does not say
+		return err
+	}
+	// The file must not pass a role off as the server's own, because the region may be seeded again before it has dropped it.
+	stays := map[string]bool{}
+	for _, name := range present.Own {
+		stays[name] = true
+	}
+	for _, name := range doubtful {
+		delete(stays, name)
+	}
+	for _, role := range image.Roles {
+		stays[role.Name] = true
+	}
+	maps.DeleteFunc(applied.Roles, func(_ uint32, name string) bool { return !stays[name] })
+	return pgserver.SaveRoles(s.Region, &applied)
 }
 
 // noteSeedRoles notes the roles that a seed database has recorded, before that is dropped: the archived log

@@ -141,6 +141,9 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 	if err != nil {
 		return image, err
 	}
+	if _, err := pgserver.RolesBeforeSeeding(s.Region); err != nil { // not only after the load
+		return image, err
+	}
 	if err := s.Server.Tidy(ctx); err != nil {
 		return image, err
 	}
@@ -200,23 +203,7 @@ func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapsh
 	if err := s.placeShards(ctx, to, image); err != nil {
 		return err
 	}
-	// They are noted, because SaveRoles below makes them look like the server's own to a further load.
-	unacknowledged, err := pgserver.UnacknowledgedRoles(ctx, s.Region, to)
-	if err == nil {
-		err = s.noteRoles(unacknowledged)
-	}
-	if err != nil {
-		return err
-	}
-	brought, err := s.broughtRoles()
-	if err != nil {
-		return err
-	}
-	applied, err := catalog.KeepGlobals(ctx, to, m.Globals, slices.Concat(s.earlierRoles(ctx), brought))
-	if err != nil || m.Globals.Owner == "" { // a source of an old version does not say
-		return err
-	}
-	return pgserver.SaveRoles(s.Region, &applied)
+	return s.keepRoles(ctx, to, m.Globals)
 }
 
 // placeShards records the shards of an image, and where it is in their logs.

@@ -268,14 +268,17 @@ func TestRolesOfFailedLoad(t *testing.T) {
 	c.AwaitEqual()
 
 	// A role that this server alone has got since the last State goes too, although the database is replaced first.
+	// So does one that the cluster drops meanwhile.
 	c.AllowCopy(joiner)
 	c.KillNow(joiner, sandbox.Sidecar)
+	c.Exec(leader, "DROP ROLE later")
+	c.AwaitEqual(c.Others(joiner)...)
 	c.Eventually(30*time.Second, "the replication slot to be free", func(ctx context.Context) error {
 		_, err := queryIn[string](ctx, c.DSN(joiner), "SELECT count(pg_drop_replication_slot(slot_name)::text)::text FROM pg_replication_slots")
 		return err
 	})
 	must(t, c.Connect(joiner), asOperator+"; SET synchronous_commit = local; COMMIT; CREATE ROLE gone LOGIN")
 	c.StartAgain(joiner)
-	awaitRoles("later")
+	c.awaitRoles()
 	c.AwaitEqual()
 }
