@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-kubernetes test-alerts demo demo-down bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -38,8 +38,15 @@ test-package: ## the .deb in a new Debian; needs root
 test-machines: ## the .deb on four machines with systemd; needs root
 	@test/package/machines.sh
 
+# Without a container engine. Helm and the API server come from conda-forge; see test/kubernetes/fetch.sh.
+test-chart: setup report ## the Helm chart: drawn values, rendered regions as processes, and a real API server
+	+@$(call steps,step-chart)
+
+step-chart:
+	@$(GO_TEST) -timeout 30m ./test/kubernetes -kubernetes.server -kubernetes.seeds=20
+
 # Three regions in the Kubernetes cluster that kubectl reaches, with postgres:VERSION and quorate:VERSION.
-test-kubernetes: ## three regions in a Kubernetes cluster
+test-kubernetes: build ## three regions in a Kubernetes cluster
 	@test/kubernetes/run.sh $(VERSION)
 
 # The alerts of deploy/prometheus: they fire on their faults, in a real Prometheus that watches a sandbox. Needs root.
@@ -147,10 +154,10 @@ step-raft:
 step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
-test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
+test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-generating step-race-units step-race-servers step-release step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-generating step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
 
 step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)

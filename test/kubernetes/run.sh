@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Three regions by deploy/kubernetes/region.yaml, each in a namespace of the Kubernetes cluster that kubectl
-# reaches: a session goes on writing while the leader's pod is deleted, and a region that lost its volumes
-# is seeded. Takes some minutes, and deletes the namespaces afterwards.
+# Three regions by the Helm chart, each in a namespace of the Kubernetes cluster that kubectl reaches: a
+# session goes on writing while the leader's pod is deleted, a region that lost its volumes is seeded, and a
+# region is upgraded. Takes some minutes, needs the cluster's DNS, and deletes the namespaces afterwards.
 #
 # run.sh [VERSION]   of the images postgres:VERSION and quorate:VERSION (see make image), which the nodes
 #                    must have or find; by default 18
@@ -13,6 +13,7 @@ version=${1:-18}
 fail() { echo "test-kubernetes: $*" >&2; exit 1; }
 say() { echo "$(date +%T) $*"; }
 command -v kubectl >/dev/null || fail "needs kubectl, and a cluster that it reaches"
+command -v helm >/dev/null || fail "needs helm; test/kubernetes/fetch.sh helm prints a directory that has it"
 space=quorate-test-$$
 work=$(mktemp -d)
 
@@ -60,17 +61,38 @@ volumes() {
 	done
 }
 
+# certify N SECRET HOLDER…: a Secret with a certificate from paxosctl cert issue.
+certify() {
+	local n=$1 secret=$2 dir=$work/$1-$2
+	shift 2
+	bin/paxosctl cert issue --ca-dir "$work/ca" --out "$dir" "$@" >/dev/null
+	kubectl -n "$space-$n" create secret generic "$secret" --from-file="$work/ca/ca.crt" \
+		--from-file=tls.crt="$(ls "$dir"/*.key | sed 's/key$/crt/')" --from-file=tls.key="$(ls "$dir"/*.key)" >/dev/null
+}
+
+# release N install|upgrade ARGUMENT…
+release() {
+	local n=$1 command=$2
+	shift 2
+	helm -n "$space-$n" "$command" quorate deploy/kubernetes/chart -f "$work/values.yaml" --set "region=r$n" "$@" >/dev/null
+}
+
 say "three regions"
+bin/paxosctl cert init main --ca-dir "$work/ca" >/dev/null
+cat >"$work/values.yaml" <<-VALUES
+	cluster: main
+	regions: [{name: r1, peer: "quorate-peers.$space-1:7460"}, {name: r2, peer: "quorate-peers.$space-2:7460"}, {name: r3, peer: "quorate-peers.$space-3:7460"}]
+	tls: {secret: quorate-tls}
+	postgres: {version: $version}
+VALUES
 for n in 1 2 3; do
 	kubectl create ns "$space-$n" >/dev/null
+	kubectl label ns "$space-$n" pod-security.kubernetes.io/enforce=restricted >/dev/null
 	kubectl -n "$space-$n" create secret generic postgres --from-literal=password=secret >/dev/null
-	kubectl -n "$space-$n" create service clusterip quorate-peers --tcp=7460 --save-config >/dev/null
-	address=$(kubectl -n "$space-$n" get service quorate-peers -o jsonpath='{.spec.clusterIP}')
-	echo "s/r$n.example.com/$address/; s/\(postgres\|quorate\):18/\1:$version/" >>"$work/edit"
+	certify $n quorate-tls --region r$n
+	certify $n quorate-tls-paxosctl --role read
 	[ -z "${VOLUMES:-}" ] || volumes $n
-done
-for n in 1 2 3; do
-	sed -f "$work/edit" -e "s/^    region: r1$/    region: r$n/" deploy/kubernetes/region.yaml | kubectl -n "$space-$n" apply -f - >/dev/null
+	release $n install
 done
 until_true 300 "a cluster of three healthy regions" healthy
 
@@ -101,4 +123,9 @@ kubectl -n "$space-3" scale statefulset quorate --replicas=1 >/dev/null
 until_true 180 "the region is seeded" healthy
 rows=$(kubectl -n "$space-3" exec quorate-0 -c postgres -- psql -U postgres app -Atc 'SELECT count(*) FROM orders')
 [ "$rows" = 300 ] || fail "the seeded region has $rows of 300 rows"
+
+say "a region is upgraded"
+release 3 upgrade --set config.logging.level=debug --wait || fail "the upgrade: $(kubectl -n "$space-3" logs job/quorate-check)"
+until_true 120 "the region is back" healthy
+helm -n "$space-3" test quorate --logs || fail "paxosctl doctor has findings"
 say "passed"
