@@ -2,6 +2,8 @@
 # server's version, so it begins with the server's image.
 ARG BASE
 FROM ${BASE}
+# The official image has no CA certificates, and backups to S3 need them.
+RUN test -s /etc/ssl/certs/ca-certificates.crt || { apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists/*; }
 COPY quorate paxosctl /usr/local/bin/
 RUN install -d -o postgres -g postgres -m 700 /var/lib/quorate
 USER postgres
