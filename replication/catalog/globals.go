@@ -89,8 +89,8 @@ func GlobalsMarks(ctx context.Context, conn *pgx.Conn) (recorded, current int64,
 // ApplyGlobals applies a State that the leader sent to this server and database. It
 // runs within the open transaction of a session that replays it, or that retries it.
 //
-// before is what was applied last, nil if that is not known. With created, roles and
-// event triggers that were created on this server since then are dropped, unless the
+// before is what was applied to this server last or, failing that, at another time; nil if nothing is known. With
+// created, roles and event triggers that were created on this server since then are dropped, unless the
 // leader has them too, and what REASSIGN OWNED has given away here is given back. A role that
 // cannot be dropped is put aside.
 func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, before *AppliedGlobals, created bool) (AppliedGlobals, globals.Outcome, error) {
@@ -118,13 +118,15 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 		known.EventTriggers = append(slices.Delete(known.EventTriggers, led, led+1), now.EventTriggers...)
 		known.Roles = slices.AppendSeq(known.Roles, maps.Values(now.Roles))
 	}
-	if before != nil && before.Mark == now.Mark {
-		known.Before, known.Failed = &before.State, before.Failed
+	if before != nil && created { // the server's own roles are in every earlier result
 		for oid, name := range now.Roles {
-			if created && before.Roles[oid] == "" && recorded[oid] == "" {
+			if before.Roles[oid] == "" && recorded[oid] == "" {
 				known.Roles = append(known.Roles, name)
 			}
 		}
+	}
+	if before != nil && before.Mark == now.Mark {
+		known.Before, known.Failed = &before.State, before.Failed
 		for _, name := range now.EventTriggers {
 			if created && !slices.Contains(before.EventTriggers, name) {
 				known.EventTriggers = append(known.EventTriggers, name)

@@ -78,6 +78,14 @@ func TestGlobalsChangedHereAlone(t *testing.T) {
 	if owner := query[string](t, client, "SELECT tableowner::text FROM pg_tables WHERE tablename = 'ledger'"); owner != "team" {
 		t.Errorf("the table of the role that was renamed belongs to %s", owner)
 	}
+	t.Run("a new role after a crash has left an older result", func(t *testing.T) {
+		applied.Mark++
+		postgrestest.Exec(t, client, "CREATE ROLE only_here LOGIN")
+		apply(t, leaders, true)
+		if left := query[string](t, client, "SELECT string_agg(rolname, ' ') FROM pg_roles WHERE rolname IN ('local', 'only_here')"); left != "local" {
+			t.Errorf("the server has the roles %s, want only its own", left)
+		}
+	})
 	t.Run("what a role owned", func(t *testing.T) {
 		postgrestest.Exec(t, client, "CREATE TABLE heirs (id int)", "ALTER TABLE heirs OWNER TO clerk", "CREATE SCHEMA room AUTHORIZATION team", "CREATE TABLE room.t (id serial PRIMARY KEY, w text)",
 			"CREATE VIEW room.v AS SELECT 1 AS one", "CREATE MATERIALIZED VIEW room.m AS SELECT 1 AS one", "CREATE SEQUENCE room.s", "CREATE TYPE room.pair AS (a int)", "CREATE TYPE room.mood AS ENUM ('ok')",

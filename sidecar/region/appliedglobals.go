@@ -212,6 +212,11 @@ func (c *connection) applyState(ctx context.Context, conn globals.Conn, want glo
 	c.mu.Lock()
 	before := c.region.carried.applied
 	c.mu.Unlock()
+	if before == nil { // a file that a crash has left out of date still says which roles are the server's own
+		if saved, err := pgserver.LoadRoles(c.cfg); err == nil {
+			before = &saved
+		}
+	}
 	applied, outcome, err := catalog.ApplyGlobals(ctx, conn, want, before, true)
 	if err != nil {
 		return err

@@ -187,7 +187,8 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 	}
 	r.mu.Update(func() {
 		if was := r.database.incarnation; was != 0 && was != inc {
-			r.doubt.Discard() // with the former database
+			r.doubt.Discard()       // with the former database
+			r.carried.applied = nil // which may have been in another server
 		}
 		r.database, *r.ledger, *r.shards.Marks(), r.held = database{incarnation: inc}, shard.Ledger{}, placement.Marks{}, false
 	})
