@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -242,11 +243,15 @@ func (c *Committed) awaitSenders(ctx context.Context) error {
 
 // Changes reports whether commits that wait change what would be set back to the leader's
 // State: see globals.Differs. applied is what this server applied last; nil if that is not known.
+//
+// A commit that only writes a replicated role again counts too. It may repeat a command that was refused
+// here and is about to be set back, or one that the leader has overruled since.
 func (c *Committed) Changes(ctx context.Context, waiting []uint64, applied *AppliedGlobals, withoutRoles bool) (bool, error) {
 	defer c.rollBack(ctx)
 	err := c.Include(ctx, waiting)
 	var states [2]globals.State
 	var given [2]int
+	var stamps [2]map[string]int64
 	for i, conn := range []*pgx.Conn{c.Exporter, c.Importer} {
 		var content []byte
 		if err == nil {
@@ -256,12 +261,13 @@ func (c *Committed) Changes(ctx context.Context, waiting []uint64, applied *Appl
 			states[i], err = globals.Decode(content)
 		}
 		if err == nil && !withoutRoles {
-			err = conn.QueryRow(ctx, "SELECT count(*) FROM quorate.given").Scan(&given[i])
+			err = conn.QueryRow(ctx, "SELECT (SELECT count(*) FROM quorate.given), jsonb_object_agg(s.name, s.stamp) FROM quorate.role_stamps() s").Scan(&given[i], &stamps[i])
 		}
 	}
 	if err != nil {
 		return false, fmt.Errorf("look whether a commit changes roles or settings: %w", err)
 	}
+	same := reflect.DeepEqual(states[0], states[1])
 	var local []string // roles that this server had before it joined
 	if applied != nil {
 		leaders, _ := applied.State.Names()
@@ -269,7 +275,10 @@ func (c *Committed) Changes(ctx context.Context, waiting []uint64, applied *Appl
 		states[0] = states[0].SharedWith(applied.State)
 		states[1] = states[1].SharedWith(applied.State)
 	}
-	return given[1] > given[0] || globals.Differs(states[0], states[1], local, withoutRoles), nil
+	repeats := same && slices.ContainsFunc(states[1].Roles, func(r globals.Role) bool {
+		return stamps[0][r.Name] != stamps[1][r.Name] && !r.Own && !slices.Contains(local, r.Name)
+	})
+	return repeats || given[1] > given[0] || globals.Differs(states[0], states[1], local, withoutRoles), nil
 }
 
 func (c *Committed) rollBack(ctx context.Context) {

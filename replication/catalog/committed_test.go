@@ -58,6 +58,7 @@ func TestWaitingCommits(t *testing.T) {
 		{"app", "CREATE EVENT TRIGGER e ON table_rewrite EXECUTE FUNCTION nothing()", "EXISTS (SELECT FROM pg_event_trigger WHERE evtname = 'e')"},
 		{"postgres", "ALTER DATABASE app CONNECTION LIMIT 70", "(SELECT datconnlimit = 70 FROM pg_database WHERE datname = 'app')"},
 		{"app", "ALTER ROLE heir IN DATABASE postgres SET work_mem = '5MB'", "EXISTS (SELECT FROM pg_db_role_setting WHERE setrole = 'heir'::regrole)"},
+		{"app", "ALTER ROLE heir IN DATABASE postgres SET work_mem = '5MB'", "EXISTS (SELECT FROM pg_db_role_setting WHERE setrole = 'heir'::regrole)"}, // the same again
 		{"app", "GRANT pg_read_all_data TO pg_monitor", "pg_has_role('pg_monitor', 'pg_read_all_data', 'MEMBER')"},
 		{"app", "DO $$ BEGIN INSERT INTO t VALUES (3); EXCEPTION WHEN division_by_zero THEN END $$", ""},
 	} {

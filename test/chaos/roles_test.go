@@ -151,6 +151,10 @@ func (w *roles) step(ctx context.Context, c *client) {
 	}
 	w.people.mu.Lock()
 	defer w.people.mu.Unlock()
+	// A GRANT that a region has refused is visible there until it is set back. Another one writes nothing meanwhile.
+	if command == grantRole && w.run.shard != mainShard && p.done[command.name] == unknown {
+		return
+	}
 	if result != aborted && p.done[command.name] != acknowledged {
 		p.done[command.name] = result
 	}
