@@ -114,6 +114,6 @@ func (r restart) checkOthers(v admin.ClusterStatus, reports []*diagnosispb.Repor
 	if q.Voters > 0 && q.Spare() >= 0 {
 		return nil
 	}
-	return errors.Join(append([]error{fmt.Errorf("without region %s writes could stop: they need %d healthy voters, one of which can lead, and the others have %d, of which %d can lead",
-		r.region, max(q.Phase1, q.Phase2), q.Voting, q.Leaders)}, faults...)...)
+	return errors.Join(append([]error{fmt.Errorf("without region %s writes could stop: they need %s, one of which can lead, and the others have %d, of which %d can lead",
+		r.region, diagnosis.Counted(max(q.Phase1, q.Phase2), "healthy voter"), q.Voting, q.Leaders)}, faults...)...)
 }
