@@ -43,7 +43,7 @@ test-chart: setup report ## the Helm chart: drawn values, rendered regions as pr
 	+@$(call steps,step-chart)
 
 step-chart:
-	@$(GO_TEST) -timeout 30m ./test/kubernetes -kubernetes.server -kubernetes.seeds=20
+	@$(GO_TEST) -timeout 30m ./test/kubernetes -kubernetes.server
 
 # Three regions in the Kubernetes cluster that kubectl reaches, with postgres:VERSION and quorate:VERSION.
 test-kubernetes: build ## three regions in a Kubernetes cluster
