@@ -64,6 +64,12 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	}
 	postgrestest.Exec(t, client, "GRANT EXECUTE ON FUNCTION lo_import(text) TO plain")
 
+	// Default privileges can leave a new object without any. The server must be able to check such an ACL.
+	postgrestest.Exec(t, own, `SELECT quorate.replay_large_object('{"op": "create", "oid": 6, "owner": "postgres", "acl": "{}"}')`)
+	if n := query[int](t, own, "SELECT count(*)::int FROM pg_largeobject_metadata m, aclexplode(m.lomacl) WHERE m.oid = 6"); n != 0 {
+		t.Errorf("an object without privileges has %d", n)
+	}
+
 	if err := catalog.Uninstall(ctx(t), own, catalog.UninstallOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -230,14 +230,14 @@ BEGIN
         PERFORM lo_close(descriptor);
     WHEN 'create' THEN
         owner := quote_ident(message->>'owner')::regrole;
-        acl := message->>'acl';
+        acl := CASE message->>'acl' WHEN '{}' THEN acldefault('c', 0) ELSE (message->>'acl')::aclitem[] END; -- see acl_constant
         IF EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = object) THEN -- older than the installation, and here only
             PERFORM quorate.replay_large_object(message || '{"op": "unlink"}');
         END IF;
         INSERT INTO pg_largeobject_metadata (oid, lomowner, lomacl) VALUES (object, owner, acl);
         INSERT INTO pg_shdepend (dbid, classid, objid, objsubid, refclassid, refobjid, deptype)
         SELECT d.oid, class, object, 0, 'pg_authid'::regclass, r.role, CASE r.role WHEN owner THEN 'o' ELSE 'a' END::"char"
-          FROM pg_database d, (SELECT owner UNION SELECT unnest(ARRAY[a.grantor, a.grantee]) FROM aclexplode(nullif(acl, '{}')) a) r (role)
+          FROM pg_database d, (SELECT owner UNION SELECT unnest(ARRAY[a.grantor, a.grantee]) FROM aclexplode(acl) a) r (role)
          WHERE d.datname = current_database() AND r.role >= 16384;
         PERFORM quorate.note_large_object_owner(owner);
     WHEN 'unlink' THEN
