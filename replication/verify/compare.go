@@ -41,7 +41,11 @@ func (p *Part) compare(ctx context.Context, conn *pgx.Conn, out *Outcome) error 
 		out.Equal = count == p.Count && sum == p.Digest
 		return err
 	}
-	here, err := each(ctx, conn, p)
+	read := each
+	if p.Kind == Objects {
+		read = objectsAgainst
+	}
+	here, err := read(ctx, conn, p)
 	if err != nil {
 		return err
 	}
@@ -55,7 +59,7 @@ func (p *Part) compare(ctx context.Context, conn *pgx.Conn, out *Outcome) error 
 	} else {
 		all = differences(p.Table.String(), p.Each, here)
 	}
-	out.Equal = !slices.ContainsFunc(all, func(d Difference) bool { return d.What != Respelled })
+	out.Equal = OnlyRespelled(all, func(d Difference) string { return d.What })
 	out.Differences = all[:min(len(all), DifferencesMax)]
 	if p.Kind != Repair {
 		return nil
@@ -124,4 +128,9 @@ func columnTypes(ctx context.Context, conn *pgx.Conn, t *Table) (map[string]stri
 	var name, typ string
 	_, err = pgx.ForEachRow(rows, []any{&name, &typ}, func() error { types[name] = typ; return nil })
 	return types, err
+}
+
+// OnlyRespelled reports whether no difference makes a region unequal. what returns the field What of one.
+func OnlyRespelled[D any](differences []D, what func(D) string) bool {
+	return !slices.ContainsFunc(differences, func(d D) bool { return what(d) != Respelled })
 }

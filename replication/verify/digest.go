@@ -113,9 +113,33 @@ func objectsBothWays(ctx context.Context, conn *pgx.Conn, names []string) ([]Row
 	if err != nil {
 		return nil, err
 	}
-	loosely, err := objects(ctx, conn, names, true)
+	return all, addLoose(ctx, conn, all, names)
+}
+
+// objectsAgainst returns the objects of the schema. Only those that differ from the leader's get a loose digest,
+// because replay waits meanwhile.
+func objectsAgainst(ctx context.Context, conn *pgx.Conn, p *Part) ([]Row, error) {
+	here, err := objects(ctx, conn, p.Names, false)
 	if err != nil {
 		return nil, err
+	}
+	var names []string
+	for _, d := range differences("", p.Each, here) {
+		if d.What == Different {
+			names = append(names, d.Key[1])
+		}
+	}
+	if len(names) == 0 {
+		return here, nil
+	}
+	return here, addLoose(ctx, conn, here, names)
+}
+
+// addLoose gives the objects with some names their loose digests; nil stands for all names.
+func addLoose(ctx context.Context, conn *pgx.Conn, all []Row, names []string) error {
+	loosely, err := objects(ctx, conn, names, true)
+	if err != nil {
+		return err
 	}
 	loose := make(map[[2]string]string, len(loosely))
 	for _, o := range loosely {
@@ -124,7 +148,7 @@ func objectsBothWays(ctx context.Context, conn *pgx.Conn, names []string) ([]Row
 	for i := range all {
 		all[i].Loose = loose[[2]string(all[i].Key)]
 	}
-	return all, nil
+	return nil
 }
 
 // keyed returns the first rows of a part's range by key. limit is the argument of LIMIT.

@@ -311,7 +311,7 @@ func (r *comparedRegion) result(first, last int) *verifypb.RegionResult {
 		if o.Problem != "" {
 			problems = append(problems, o.Problem)
 		}
-		respelled := len(o.Differences) > 0 && !slices.ContainsFunc(o.Differences, func(d *verifypb.Difference) bool { return d.What != verify.Respelled })
+		respelled := len(o.Differences) > 0 && verify.OnlyRespelled(o.Differences, (*verifypb.Difference).GetWhat)
 		if o.Repaired == 0 && !respelled || o.Problem != "" {
 			out.Equal = false
 		}
