@@ -115,6 +115,9 @@ func (b *backend) outside() admin.RegionStatus {
 	b.mu.Lock()
 	own := admin.RegionStatus{Name: b.cfg.Region, Reachable: true, State: admin.StateStarting, Role: admin.RoleFollower, Health: note, Standing: b.standing}
 	b.mu.Unlock()
+	if b.cfg.Own().IsGateway() { // a region of unknown kind is taken for a voter
+		own.Kind = config.KindGateway
+	}
 	if b.stopped {
 		own.State = admin.StateStopped
 	} else if loading := cmp.Or(b.seeding.Problem(), b.seeding.String()); loading != "" {
@@ -160,7 +163,7 @@ func (b *backend) Fresh(ctx context.Context) (paxosgroup.Slot, error) {
 	case s == nil:
 		return 0, errors.New(note)
 	case !b.cfg.Own().HasDatabase():
-		return 0, errors.New("a witness has no database")
+		return 0, fmt.Errorf("a %s has no database", b.cfg.Own().Kind)
 	}
 	return s.region.Shards().Fresh(ctx)
 }

@@ -63,7 +63,8 @@ func (p *process) newParts(c shard.Config) *parts {
 		placer:   control.NewPlacer(p.cfg, c.ClusterID, shards, c.Clients),
 		comparer: comparer,
 		patrol:   patrolling,
-		remote:   &shardlog.Remote{Clients: p.peers, ClusterID: c.ClusterID, Region: p.cfg.Region},
+		remote: &shardlog.Remote{Clients: p.peers, ClusterID: c.ClusterID, Region: p.cfg.Region,
+			IsGateway: func(m paxosgroup.Member) bool { return cluster.IsGateway(p.cfg, m) }},
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
 )
 
@@ -52,7 +53,7 @@ func (p *process) startReplica(id cluster.Identity) (*replica, error) {
 	}
 	r := &replica{id: id, member: p.member, lives: known, life: past, flushed: flushed, timings: timings, earlierLease: earlierLease}
 	if err := known.Meet(id.ReplicaID, past); errors.Is(err, peer.ErrSuperseded) {
-		if len(cfg.Current().Regions) == 1 {
+		if len(cfg.Names(func(r config.Region) bool { return r.Name != cfg.Region && !r.IsGateway() })) == 0 {
 			return nil, fmt.Errorf("%w, and there is no other region to join: restore the latest content of data_dir %s and of the log in %s", err, cfg.DataDir, cfg.Log.Where())
 		}
 		return nil, r.supersede("according to this region's own records, " + err.Error())

@@ -23,9 +23,9 @@ var (
 )
 
 var (
-	roles  = []string{admin.RoleLeader, admin.RoleCandidate, admin.RoleFollower, admin.RoleLearner, admin.RoleWitness}
+	roles  = []string{admin.RoleLeader, admin.RoleCandidate, admin.RoleFollower, admin.RoleLearner, admin.RoleWitness, admin.RoleGateway}
 	states = []string{admin.StateStarting, admin.StateSeeding, admin.StateFollowing, admin.StatePromoting, admin.StateLeading,
-		admin.StateDemoting, admin.StateRepairing, admin.StateStopped, admin.StateWitness}
+		admin.StateDemoting, admin.StateRepairing, admin.StateStopped, admin.StateWitness, admin.StateGateway}
 )
 
 // Describe implements prometheus.Collector.

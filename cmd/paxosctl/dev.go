@@ -119,6 +119,7 @@ r1 in Frankfurt:
 		Example: `  paxosctl dev up --wan global --detach
   paxosctl dev up --wan global --phase1 4 --phase2 2 --durability-regions 1
   paxosctl dev up --witness r5
+  paxosctl dev up --regions 4 --gateway r4
   paxosctl dev up --shard eu:r1 --shard us:r5
   psql "$(paxosctl dev dsn)"
   paxosctl dev kill r1
@@ -136,6 +137,7 @@ r1 in Frankfurt:
 	ordinaryRole := f.Bool("ordinary-role", false, "have the sidecars log in as a role that is no superuser")
 	witnesses := f.StringSlice("witness", nil, "`regions` that vote without a database, separated by commas; fixed at creation")
 	learners := f.StringSlice("learner", nil, "`regions` with a database and no vote; fixed at creation")
+	gateways := f.StringSlice("gateway", nil, "`regions` with neither a database nor a vote, which only serve applications; fixed at creation")
 	phase1 := f.Int("phase1", 0, "number of voters that elect a leader; 0: a majority; fixed at creation")
 	phase2 := f.Int("phase2", 0, "number of voters that must have a commit on disk; 0: a majority; fixed at creation")
 	durability := f.Int("durability-regions", 0, "`number` of regions that may be lost for good, if kinds and quorums allow less than a minority of the voters")
@@ -161,7 +163,7 @@ r1 in Frankfurt:
 		o.Backup = ifGiven(cmd, "backup", backups)
 		o.TLS = ifGiven(cmd, "tls", withTLS)
 		o.OrdinaryRole = ifGiven(cmd, "ordinary-role", ordinaryRole)
-		o.Witnesses, o.Learners = *witnesses, *learners
+		o.Witnesses, o.Learners, o.Gateways = *witnesses, *learners, *gateways
 		o.Phase1 = ifGiven(cmd, "phase1", phase1)
 		o.Phase2 = ifGiven(cmd, "phase2", phase2)
 		o.DurabilityRegions = ifGiven(cmd, "durability-regions", durability)
@@ -480,7 +482,7 @@ func dsnOf(cmd *cobra.Command, region ...string) (string, error) {
 		return "", coded(exitUsage, "%w", err)
 	}
 	if !r.HasDatabase() {
-		return "", coded(exitUsage, "region %s is a witness: it has no database", r.Name)
+		return "", coded(exitUsage, "region %s is a %s: it has no database", r.Name, r.Kind)
 	}
 	return r.DSN(), nil
 }

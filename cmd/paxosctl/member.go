@@ -19,8 +19,8 @@ func memberCommand(a *addressing) *cobra.Command {
 		Use:     "member",
 		Aliases: []string{"members"},
 		Short:   "Add, replace, drain or remove regions",
-		Long: `Show and change the members of the cluster, their kinds (voter, witness, learner) and
-the sizes of the quorums.
+		Long: `Show and change the members of the cluster, their kinds (voter, witness, learner,
+gateway) and the sizes of the quorums.
 
 A cluster that quorate init has made keeps its members in a cluster record, which these
 commands change. A cluster without a record takes only list, check and apply: there,

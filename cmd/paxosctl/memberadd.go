@@ -47,13 +47,15 @@ func memberAddCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add REGION ... --peer HOST:PORT ...",
 		Short: "Add regions to the cluster",
-		Long:  "Add regions to the cluster. Each is seeded, and gets its vote when it has caught up." + invitationHelp + changeHelp,
+		Long: `Add regions to the cluster. Each is seeded, and gets its vote when it has caught up.
+A gateway has no database and no vote: it takes the sessions of applications to the leader.` + invitationHelp + changeHelp,
 		Example: `  paxosctl member add r4 --peer r4.example.com:7460 --ca-dir ca
-  paxosctl member add r4 r5 --peer 10.4.0.5:7460 --peer 10.5.0.5:7460 --ca-dir ca`,
+  paxosctl member add r4 r5 --peer 10.4.0.5:7460 --peer 10.5.0.5:7460 --ca-dir ca
+  paxosctl member add app1 --kind gateway --peer 10.1.0.20:7460 --ca-dir ca`,
 		Args: usage(cobra.MinimumNArgs(1)),
 	}
 	in := newInviter(cmd, a)
-	cmd.Flags().StringVar(&in.kind, "kind", config.KindVoter, "their `kind`: voter, witness or learner")
+	cmd.Flags().StringVar(&in.kind, "kind", config.KindVoter, "their `kind`: voter, witness, learner or gateway")
 	return cmd
 }
 
@@ -229,9 +231,12 @@ func (in *inviter) accompany(ctx context.Context, c *recordClient, w io.Writer) 
 			region := r.Region(name)
 			invitation := region.Invitation
 			if invitation == nil {
-				if region.Region().Votes() {
+				switch {
+				case region.Region().Votes():
 					tell("region %s votes", name)
-				} else {
+				case region.Region().IsGateway():
+					tell("region %s is a gateway: applications can connect to its listen.postgres", name)
+				default:
 					tell("region %s is a learner: paxosctl status shows when it is seeded", name)
 				}
 				continue

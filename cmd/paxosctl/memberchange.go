@@ -39,13 +39,14 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 		if err := confirmRemoval(cmd, a, names, flags.dryRun); err != nil {
 			return err
 		}
+		gateways := map[string]bool{}
 		return flags.change(cmd, a, func(r cluster.Recorded) error {
 			for _, name := range names {
 				if r.Region(name) == nil { // one that is leaving is only waited for
 					_, err := staying(r.Record, name)
 					return err
 				}
-				r.Region(name).Leaving = true
+				r.Region(name).Leaving, gateways[name] = true, r.Region(name).Region().IsGateway()
 				stopPreferring(r.Record, name)
 			}
 			return nil
@@ -62,8 +63,12 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 				return "", nil
 			})
 			for _, name := range names {
+				tidy := "run quorate uninstall there"
+				if gateways[name] {
+					tidy = "delete its data_dir"
+				}
 				if err == nil {
-					_, err = fmt.Fprintf(w, "region %s has left all shards: stop its sidecar, run quorate uninstall there, and take it out of the applications' lists of hosts\n", name)
+					_, err = fmt.Fprintf(w, "region %s has left all shards: stop its sidecar, %s, and take it out of the applications' lists of hosts\n", name, tidy)
 				}
 			}
 			return err
@@ -149,9 +154,10 @@ func memberSetCommand(a *addressing) *cobra.Command {
 		Use:   "set REGION",
 		Short: "Change the kind or the addresses of a region",
 		Long: `Change the kind or the addresses of a region. A learner gets its vote when it has caught
-up. A witness has no database, so it cannot get another kind. The other regions dial a
-new address at once, whatever their files say; the region's own listen.peer stays in its
-file. For another machine, use paxosctl member replace.` + changeHelp,
+up. A witness or a gateway has no database, so it cannot get another kind, and no region
+becomes a gateway. The other regions dial a new address at once, whatever their files say;
+the region's own listen.peer stays in its file. For another machine, use paxosctl member
+replace.` + changeHelp,
 		Example: "  paxosctl member set r1 --peer 10.1.0.9:7460\n  paxosctl member set r4 --kind learner",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

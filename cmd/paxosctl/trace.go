@@ -224,7 +224,7 @@ func printTrace(w io.Writer, v admin.TraceView, request *diagnosispb.TraceReques
 		case r.Unanswered != "":
 			state = r.Unanswered
 		case r.Witness:
-			state = "a witness has no database"
+			state = "it has no database"
 		case r.Applied:
 			state = "its database has it"
 		}

@@ -60,7 +60,7 @@ func connect(ctx context.Context, cfg config.Config) (*pgx.Conn, error) {
 }
 
 func errNoDatabase(cfg config.Config) error {
-	return fmt.Errorf("region %s is a witness: it has no database", cfg.Region)
+	return fmt.Errorf("region %s is a %s: it has no database", cfg.Region, cfg.Own().Kind)
 }
 
 // lackingToTakeOn returns what the role that logs in lacks, if it cannot take on the
@@ -208,7 +208,7 @@ the sidecar, on its machine.`,
 			fmt.Fprintf(out, "configuration: region %s of cluster %s, %d regions: ok\n", cfg.Region, cfg.Cluster, len(recorded.Regions))
 			checkFeedStore(cmd.Context(), cfg, out)
 			if !cfg.Own().HasDatabase() {
-				fmt.Fprintln(out, "a witness has no database: nothing else to check")
+				fmt.Fprintf(out, "a %s has no database: nothing else to check\n", cfg.Own().Kind)
 				return nil
 			}
 			return withDatabase(cmd.Context(), cfg, func(conn *pgx.Conn) error {

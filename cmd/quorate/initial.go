@@ -200,6 +200,8 @@ func (in *initial) tellPermission(log io.Writer) {
 	}
 }
 
+func (in *initial) hasDatabase() bool { return config.Region{Kind: in.kind}.HasDatabase() }
+
 // file is the configuration with its comments, which config accepts.
 func (in *initial) file() ([]byte, error) {
 	quoted := func(s string) string {
@@ -222,7 +224,7 @@ region: %s
 data_dir: %s
 `, in.region, quoted(in.cluster), quoted(in.region), quoted(in.dataDir))
 	listen := map[string]string{"peer": in.address, "postgres": "127.0.0.1:7464"}
-	if in.kind != config.KindWitness {
+	if in.hasDatabase() {
 		dsn := in.dsn
 		if parsed, err := pgx.ParseConfig(dsn); err == nil && cmp.Or(parsed.Database, maintenance) == maintenance {
 			dsn = pgserver.WithDatabase(dsn, "app") // a trial, before the server was asked
@@ -272,8 +274,8 @@ listen:
 		if route := in.routes[name]; route != "" {
 			fmt.Fprintf(&b, "    nats_route: %s\n", quoted(route))
 		}
-		if name == in.region && in.kind == config.KindWitness {
-			b.WriteString("    kind: witness\n")
+		if name == in.region && !in.hasDatabase() {
+			fmt.Fprintf(&b, "    kind: %s\n", in.kind)
 		}
 	}
 	text := []byte(b.String())

@@ -157,7 +157,7 @@ func (j *joiner) run(cmd *cobra.Command) error {
 	if _, err := j.file(); err != nil {
 		return &usageError{err}
 	}
-	if j.kind != config.KindWitness {
+	if j.hasDatabase() {
 		lacking, err := j.examine(ctx, log, reply.Database)
 		if err != nil {
 			return err

@@ -30,7 +30,7 @@ const serviceUser = "postgres"
 func serviceIDs() (uid, gid int, err error) {
 	u, err := user.Lookup(serviceUser)
 	if err != nil {
-		return 0, 0, fmt.Errorf("%w: install PostgreSQL or, for a witness, run useradd --system %s", err, serviceUser)
+		return 0, 0, fmt.Errorf("%w: install PostgreSQL or, for a witness or a gateway, run useradd --system %s", err, serviceUser)
 	}
 	uid, uidErr := strconv.Atoi(u.Uid)
 	gid, gidErr := strconv.Atoi(u.Gid)

@@ -40,6 +40,7 @@ var jaegerPorts = []string{"otlp", "query", "query_grpc", "otlp_http", "admin", 
 const (
 	KindWitness = "witness"
 	KindLearner = "learner"
+	KindGateway = "gateway"
 )
 
 // Description is what sandbox.json records.
@@ -80,7 +81,7 @@ type RegionDescription struct {
 func (r *RegionDescription) Address(purpose string) string { return address(r.Ports[purpose]) }
 
 // HasDatabase reports whether a PostgreSQL belongs to the region.
-func (r *RegionDescription) HasDatabase() bool { return r.Kind != KindWitness }
+func (r *RegionDescription) HasDatabase() bool { return r.Kind != KindWitness && r.Kind != KindGateway }
 
 // DSN returns a URL of a superuser to the replicated database.
 func (r *RegionDescription) DSN() string {
@@ -88,14 +89,17 @@ func (r *RegionDescription) DSN() string {
 }
 
 // GatewayDSN returns a URL to the replicated database where it is led, through the
-// gateways of all regions with a database: a driver tries one after the other.
+// regions of kind gateway, and then the gateways of those with a database: a driver tries one after the other.
 func (d *Description) GatewayDSN() string {
-	var addresses []string
+	var first, addresses []string
 	for _, r := range d.Regions {
-		if r.HasDatabase() {
+		if r.Kind == KindGateway {
+			first = append(first, r.Address("gateway"))
+		} else if r.HasDatabase() {
 			addresses = append(addresses, r.Address("gateway"))
 		}
 	}
+	addresses = append(first, addresses...)
 	return fmt.Sprintf("postgres://postgres:%s@%s/%s", gatewayPassword, strings.Join(addresses, ","), database)
 }
 

@@ -21,10 +21,11 @@ type Options struct {
 	// OrdinaryRole: the sidecars log in as a role that is no superuser, and take one on
 	// where they need it.
 	OrdinaryRole *bool
-	// Witnesses and Learners name the regions of these kinds; like the quorums they
+	// Witnesses, Learners and Gateways name the regions of these kinds; like the quorums they
 	// are fixed once the sandbox is made.
 	Witnesses         []string
 	Learners          []string
+	Gateways          []string
 	Phase1, Phase2    *int
 	DurabilityRegions *int
 	// Settings are laid over each sidecar's configuration, by their dotted keys;
@@ -98,6 +99,11 @@ func describe(dir string, o Options) (*Description, error) {
 	return d, checkWAN(d.WAN)
 }
 
+// kinds returns the names of the regions that are no voters, by their kinds.
+func (o Options) kinds() map[string][]string {
+	return map[string][]string{KindWitness: o.Witnesses, KindLearner: o.Learners, KindGateway: o.Gateways}
+}
+
 // newRegions returns the regions of a new sandbox.
 func (o Options) newRegions() ([]*RegionDescription, error) {
 	count := regionsDefault
@@ -111,7 +117,7 @@ func (o Options) newRegions() ([]*RegionDescription, error) {
 	for i := range count {
 		d.Regions = append(d.Regions, &RegionDescription{Name: fmt.Sprintf("r%d", i+1)})
 	}
-	for kind, names := range map[string][]string{KindWitness: o.Witnesses, KindLearner: o.Learners} {
+	for kind, names := range o.kinds() {
 		for _, name := range names {
 			r, err := d.Region(name)
 			if err != nil {
@@ -147,7 +153,7 @@ func (o Options) MayLead(region string) error {
 // fixedDiffers tells which of the options given, of those that a sandbox keeps
 // for its life, are not its own.
 func (o Options) fixedDiffers(d *Description) (out []string) {
-	for kind, names := range map[string][]string{KindWitness: o.Witnesses, KindLearner: o.Learners} {
+	for kind, names := range o.kinds() {
 		for _, name := range names {
 			if r, err := d.Region(name); err != nil || r.Kind != kind {
 				out = append(out, "--"+kind+" "+name)

@@ -119,6 +119,9 @@ func (r *region) writeConfig(d *Description, binDir, otlp string) error {
 				entry[p.regionKey] = address(d.Relays[p.name][r.Name+">"+other.Name])
 			}
 		}
+		if other.Kind == KindGateway {
+			delete(entry, "nats_route")
+		}
 		regions = append(regions, entry)
 	}
 	consensus := map[string]any{}

@@ -26,7 +26,7 @@ type Status struct {
 type RegionStatus struct {
 	Region      string            `json:"region"`
 	Place       string            `json:"place,omitempty"` // where the delays put it
-	Kind        string            `json:"kind"`            // voter, witness or learner
+	Kind        string            `json:"kind"`            // voter, witness, learner or gateway
 	State       string            `json:"state"`           // what the sidecar says, or what keeps it from speaking
 	Role        string            `json:"role,omitempty"`
 	Writable    bool              `json:"writable"`
@@ -113,7 +113,7 @@ func (r *region) status(ctx context.Context, d *Description) RegionStatus {
 	if !d.TLS {
 		delete(st.Addresses, "probes") // the admin port answers them
 	}
-	if d.Feed {
+	if d.Feed && r.Kind != KindGateway {
 		st.NATSURL = "nats://" + r.Address("nats")
 		if d.TLS {
 			st.NATSURL = "tls://" + r.Address("nats")

@@ -33,7 +33,7 @@ type State struct {
 // RegionState is what this region knows about one region, itself included.
 type RegionState struct {
 	Region     string     `json:"region"`
-	Kind       string     `json:"kind"` // voter, witness, learner
+	Kind       string     `json:"kind"` // voter, witness, learner, gateway
 	Role       string     `json:"role"`
 	Chosen     uint64     `json:"chosen"`
 	Applied    uint64     `json:"applied"`

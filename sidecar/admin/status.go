@@ -3,6 +3,7 @@ package admin
 import (
 	"encoding/json"
 	"math"
+	"slices"
 	"time"
 
 	"quorate/paxosgroup"
@@ -16,6 +17,7 @@ const (
 	RoleFollower  = "follower"
 	RoleLearner   = "learner"
 	RoleWitness   = "witness"
+	RoleGateway   = "gateway"
 )
 
 // The states of a region's database.
@@ -29,6 +31,7 @@ const (
 	StateRepairing = "repairing" // undoing commits that were not chosen
 	StateStopped   = "stopped"   // out of service; Health says why
 	StateWitness   = "witness"   // there is no database: votes and keeps the log
+	StateGateway   = "gateway"   // there is no database and no vote: keeps the log
 )
 
 // The standings of a region that takes no part in the cluster. They are stable.
@@ -102,7 +105,7 @@ type RegionStatus struct {
 	Health      string                 `json:"health"` // "ok", or what is wrong and how to fix it
 	Incarnation paxosgroup.Incarnation `json:"-"`
 	Void        uint64                 `json:"void"`                   // void entries delivered since start
-	Kind        string                 `json:"kind"`                   // voter, witness or learner
+	Kind        string                 `json:"kind"`                   // voter, witness, learner or gateway
 	Durable     paxosgroup.Slot        `json:"durable"`                // the database has everything up to here on disk; 0: none, or not known
 	FeedNext    paxosgroup.Slot        `json:"-"`                      // the leader's feed has published everything below; 0: not known
 	LogBytes    uint64                 `json:"log_bytes"`              // size of the log on disk
@@ -157,6 +160,11 @@ func (s ClusterStatus) Own() RegionStatus {
 // Leads reports whether the region itself claims to lead.
 func (r RegionStatus) Leads() bool { return r.Reachable && r.Role == RoleLeader }
 
+// HasDatabase reports whether the region has a database, or nothing is known to the contrary.
+func (r RegionStatus) HasDatabase() bool {
+	return !slices.ContainsFunc([]string{r.Kind, r.Role, r.State}, func(is string) bool { return is == RoleWitness || is == RoleGateway })
+}
+
 // CouldLead reports whether the region leads, or could be elected and take writes now.
 func (r RegionStatus) CouldLead() bool { return r.Kind == "voter" && r.Obstacle() == "" }
 
@@ -201,7 +209,7 @@ func (s *ClusterStatus) Compare() {
 		s.Leader = leader.Name
 	}
 	for i := range s.Regions {
-		if r := &s.Regions[i]; r.Role != RoleWitness && r.Kind != RoleWitness && r.ReplicaID != 0 {
+		if r := &s.Regions[i]; r.HasDatabase() && r.ReplicaID != 0 {
 			r.LagSlots = uint64(chosen - min(chosen, r.Applied))
 		}
 	}

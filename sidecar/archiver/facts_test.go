@@ -116,7 +116,7 @@ func TestImageSources(t *testing.T) {
 	if got := imageSources(st, known, true); !slices.Equal(got, append(want, "leader")) {
 		t.Errorf("as a last resort: %v", got)
 	}
-	st.Members, st.Regions = st.Members[:2], st.Regions[:2]
+	st.Members, st.Regions = append(st.Members[:2], admin.Member{Region: "gateway", Kind: "gateway"}), st.Regions[:2]
 	if got := imageSources(st, known, false); !slices.Equal(got, []string{"leader"}) {
 		t.Errorf("with one database: %v", got)
 	}

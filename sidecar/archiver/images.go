@@ -15,7 +15,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
-	"quorate/sidecar/cluster"
+	"quorate/sidecar/config"
 	"quorate/snapshot"
 )
 
@@ -179,7 +179,7 @@ func imageSources(st admin.ClusterStatus, known map[string]regionFacts, leaderTo
 		names = append(names, r.Name)
 	}
 	alone := !slices.ContainsFunc(st.Members, func(m admin.Member) bool {
-		return m.Region != st.Region && m.Kind != cluster.MemberKind(paxosgroup.Witness)
+		return m.Region != st.Region && config.Region{Kind: m.Kind}.HasDatabase()
 	})
 	if leaderToo || alone {
 		names = append(names, st.Region)

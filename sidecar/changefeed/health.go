@@ -85,7 +85,7 @@ func describeWeakness(cfg *config.Config, feedSurvives, databaseSurvives int) (t
 	servers := cfg.FeedServers()
 	var without []string
 	for _, r := range cfg.Current().Regions {
-		if !slices.Contains(servers, r) {
+		if !slices.Contains(servers, r) && !r.IsGateway() {
 			without = append(without, r.Name)
 		}
 	}

@@ -45,7 +45,7 @@ func regionNames(cfg *config.Config) []string {
 func regionKinds(cfg *config.Config) []string {
 	kinds := make([]string, len(cfg.Regions))
 	for i, r := range cfg.Regions {
-		kinds[i] = MemberKind(kindOf(r.Kind))
+		kinds[i] = cmp.Or(r.Kind, config.KindVoter)
 	}
 	return kinds
 }
@@ -116,6 +116,9 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 	if id == nil {
 		if problem := m.otherDatabase(regions, probes); problem != "" {
 			return problem, nil
+		}
+		if err := machine.Refusal(machine.Machine{Region: m.cfg.Region, Kind: m.cfg.Own().Kind}, machine.Cluster{Record: m.cfg.Record()}); err != nil {
+			return "", err
 		}
 	}
 	for _, r := range regions {

@@ -51,7 +51,7 @@ func (g *Greeter) heed(id *Identity, st paxosgroup.Status) {
 	}
 	g.Main.Peers.setStale(len(e.Ahead) > 0)
 	cfg := g.Member.cfg
-	g.Health.Set(health.Machine, machine.Check(machine.Machine{Region: cfg.Region, DataDir: cfg.DataDir, Replica: int(id.ReplicaID)}, machine.Cluster{Record: cfg.Record()})...)
+	g.Health.Set(health.Machine, machine.Check(machine.Machine{Region: cfg.Region, Kind: cfg.Own().Kind, DataDir: cfg.DataDir, Replica: int(id.ReplicaID)}, machine.Cluster{Record: cfg.Record()})...)
 	g.Health.Set(health.Stale, health.Of(e.stale(), "paxosctl status # on one of these regions' machines"))
 	if before := g.Health.Set(health.SecondCluster, health.Of(e.rivalry(), "systemctl disable --now quorate postgresql # on the machines of the cluster that is given up")); len(e.Rivals) > 0 && (len(before) == 0 || before[0].Text == "") {
 		g.Main.Log.Error("regions of a second cluster with this name are calling", "peer_regions", e.Rivals)

@@ -6,10 +6,12 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/sidecar/config"
 )
 
-// kindOf converts a region's configured kind.
+// kindOf converts a region's configured kind. For the group a gateway is a learner: only the
+// configuration tells the two apart.
 func kindOf(kind string) paxosgroup.MemberKind {
 	switch kind {
 	case config.KindWitness:
@@ -71,7 +73,7 @@ func WantedMembership(cfg *config.Config, now paxosgroup.Membership) (next paxos
 			continue
 		}
 		if kind := kindOf(r.Kind); kind != member.Kind && of[member.Region] == 1 {
-			changes = append(changes, fmt.Sprintf("region %s changes from %s to %s", member.Region, MemberKind(member.Kind), MemberKind(kind)))
+			changes = append(changes, fmt.Sprintf("region %s changes from %s to %s", member.Region, MemberKind(member.Kind), cmp.Or(r.Kind, MemberKind(kind))))
 			member.Kind = kind
 		}
 		next.Members = append(next.Members, member)
@@ -180,6 +182,21 @@ func Beside(main, own paxosgroup.Membership, caughtUp func(paxosgroup.ReplicaID)
 	return next
 }
 
+// IsGateway reports whether a member is a gateway. One that still has a vote is none.
+func IsGateway(cfg *config.Config, m paxosgroup.Member) bool {
+	return m.Kind == paxosgroup.Learner && cfg.ListsGateway(m.Region)
+}
+
+// CheckGatewayLevel refuses a gateway while some sidecar may be too old to know that kind. It
+// would take the gateway for a voter with a database.
+func CheckGatewayLevel(region string, level int) error {
+	if level >= catalog.LevelGateways {
+		return nil
+	}
+	return fmt.Errorf("region %s cannot be a gateway yet: the log level is %d, and gateways need %d: upgrade the sidecars of all regions first", region, level, catalog.LevelGateways)
+}
+
+// MemberKind names a kind that the group knows.
 func MemberKind(k paxosgroup.MemberKind) string {
 	switch k {
 	case paxosgroup.Voter:

@@ -180,6 +180,9 @@ func (c *Reconfigurer) AdmitLearners(ctx context.Context) error {
 				continue
 			}
 			member, _ := m.Member(p.ID)
+			if c.main.Peers.Ask(ctx, member.Region, c.clusterID).Kind == config.KindGateway {
+				continue // its own file says so, and it has no database
+			}
 			if old, ok := Replaces(st.Membership.Incoming(), paxosgroup.Member{ID: p.ID, Region: member.Region, Kind: paxosgroup.Learner}); ok && waiting.on(c, old, p.ID) {
 				continue
 			}

@@ -47,8 +47,10 @@ func planChange(cfg *config.Config, now paxosgroup.Membership, record *config.Re
 			for _, m := range replicasOf(now, old.Name) {
 				is.Replicas = append(is.Replicas, int(m.ID))
 			}
-		case old.Kind == config.KindWitness && is.Kind != old.Kind:
-			return p, fmt.Errorf("region %s is a witness and has no database: remove it, and add it again as a %s", old.Name, is.Kind)
+		case !old.Region().HasDatabase() && is.Kind != old.Kind:
+			return p, fmt.Errorf("region %s is a %s and has no database: remove it, and add it again as a %s", old.Name, old.Kind, is.Kind)
+		case is.Region().IsGateway() && is.Kind != old.Kind:
+			return p, fmt.Errorf("region %s is a %s and cannot become a gateway: remove it, and add it again as one", old.Name, old.Kind)
 		case is.Invites(&old):
 			p.replaced = append(p.replaced, replicasOf(now, old.Name)...)
 		case is.Peer != old.Peer:

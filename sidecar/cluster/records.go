@@ -121,7 +121,7 @@ func (r *Records) Read(ctx context.Context, req *sidecarpb.ReadRecordRequest) (*
 		reply.Authorities = keeper.Authorities()
 	}
 	for _, member := range m.Members {
-		if region := cfg.Record().Region(member.Region); region != nil && !slices.Contains(reply.Peers, region.Peer) {
+		if region := cfg.Record().Region(member.Region); region != nil && !region.Region().IsGateway() && !slices.Contains(reply.Peers, region.Peer) {
 			reply.Peers = append(reply.Peers, region.Peer)
 		}
 	}
@@ -145,6 +145,9 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		if now.Epoch != req.Epoch {
 			return plan{}, errBusy
 		}
+		if err := r.checkGateways(record); err != nil {
+			return plan{}, err
+		}
 		p, err := planChange(r.members.cfg, now, record)
 		if err != nil {
 			return p, err
@@ -152,6 +155,16 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		err = r.checkRegions(ctx, now, &p, record)
 		return p, err
 	})
+}
+
+// checkGateways refuses a record with a new gateway that the log level does not allow.
+func (r *Records) checkGateways(record *config.Record) error {
+	for _, region := range record.Regions {
+		if region.Region().IsGateway() && r.members.cfg.Record().Region(region.Name) == nil {
+			return CheckGatewayLevel(region.Name, r.region.LogLevel())
+		}
+	}
+	return nil
 }
 
 var errBusy = status.Error(codes.Aborted, "another change of the membership is not done yet: see paxosctl member list, and repeat the command")
@@ -323,7 +336,7 @@ func (r *Records) Adopt(ctx context.Context, req *sidecarpb.AdoptRequest) (*side
 		if err != nil {
 			return p, err
 		}
-		if err := c.cfg.CheckRecord(record); err != nil {
+		if err := errors.Join(c.cfg.CheckRecord(record), r.checkGateways(record)); err != nil {
 			return p, err
 		}
 		p.next.Record = record.Encode()

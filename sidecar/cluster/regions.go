@@ -262,7 +262,11 @@ func (r *Regions) combine(own admin.RegionStatus, members paxosgroup.Membership,
 		cs.Phase1, cs.Phase2 = members.Quorums()
 	}
 	for _, m := range members.Members {
-		cs.Members = append(cs.Members, admin.Member{ReplicaID: m.ID, Region: m.Region, Kind: MemberKind(m.Kind)})
+		kind := MemberKind(m.Kind)
+		if IsGateway(r.cfg, m) {
+			kind = config.KindGateway
+		}
+		cs.Members = append(cs.Members, admin.Member{ReplicaID: m.ID, Region: m.Region, Kind: kind})
 	}
 	if regions == nil {
 		r.addStandings(cs.Regions)

@@ -134,7 +134,13 @@ func (m *Member) Join(ctx context.Context, req *sidecarpb.JoinRequest) (*sidecar
 	if err != nil {
 		return nil, err
 	}
-	if s.RegionStatus().LogLevel > max(int(req.LogLevelMax), 1) {
+	own := s.RegionStatus()
+	if own.Leads() && m.cfg.Record() == nil && m.cfg.ListsGateway(req.Region) { // a record was checked when it was changed
+		if err := CheckGatewayLevel(req.Region, own.LogLevel); err != nil {
+			return nil, status.Error(codes.FailedPrecondition, err.Error())
+		}
+	}
+	if own.LogLevel > max(int(req.LogLevelMax), 1) {
 		return nil, status.Errorf(codes.FailedPrecondition, "the sidecar of region %s is too old to read this cluster's log: install the version that the other regions run", req.Region)
 	}
 	replica, members, err := s.AddReplica(ctx, req.Region)

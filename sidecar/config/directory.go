@@ -102,6 +102,12 @@ func (c *Config) Listed(name string) (Region, bool) {
 	return c.Regions[i], true
 }
 
+// ListsGateway reports whether the region with a name is a gateway, according to the regions in force.
+func (c *Config) ListsGateway(name string) bool {
+	r, _ := c.Current().Listed(name)
+	return r.IsGateway()
+}
+
 // Staying returns the regions in force without those that are being removed, or were.
 func (c *Config) Staying() []Region {
 	now := c.Current()

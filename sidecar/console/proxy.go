@@ -111,19 +111,27 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, transport http.R
 	http.Error(w, "no sidecar serves the console: "+errors.Join(failures...).Error(), http.StatusBadGateway)
 }
 
-// cutOff reports whether a state is that of a region which reaches no majority.
+// cutOff reports whether a state is that of a region which reaches no majority. Gateways do not count.
 func cutOff(body []byte) bool {
-	var seen struct{ Regions []struct{ Reachable bool } }
+	var seen struct {
+		Regions []struct {
+			Kind      string
+			Reachable bool
+		}
+	}
 	if json.Unmarshal(body, &seen) != nil {
 		return false
 	}
-	reached := 0
+	reached, all := 0, 0
 	for _, r := range seen.Regions {
-		if r.Reachable {
+		if r.Kind == admin.RoleGateway {
+			continue
+		}
+		if all++; r.Reachable {
 			reached++
 		}
 	}
-	return 2*reached <= len(seen.Regions)
+	return 2*reached <= all
 }
 
 // fetch asks one sidecar for what the browser asked for. None of the browser's headers is passed on.

@@ -19,6 +19,7 @@ import (
 // Machine is what a region's machine has, or is about to be given.
 type Machine struct {
 	Region    string
+	Kind      string // that its region.yaml gives it
 	Address   string // at which the other regions reach it
 	Database  string // name of the replicated one
 	Authority []byte // certificate of the CA that certifies it, as DER
@@ -47,6 +48,10 @@ func Check(m Machine, c Cluster) (problems []health.Problem) {
 	if host, _, err := net.SplitHostPort(m.Address); err == nil && unspecified(host) {
 		problems = append(problems, health.Of(fmt.Sprintf("%s is no address at which other regions can reach region %s", m.Address, m.Region),
 			"hostname -I # on that machine; give one of these addresses as --peer"))
+	}
+	if r := c.Record.Region(m.Region); r != nil && m.Kind != "" && (m.Kind == config.KindGateway) != r.Region().IsGateway() {
+		problems = append(problems, health.Of(fmt.Sprintf("region %s is a %s in its region.yaml, and a %s in the cluster record", m.Region, m.Kind, r.Kind),
+			"sudoedit /etc/quorate/region.yaml # correct its kind; or remove the region, and add it again with another --kind"))
 	}
 	if r := c.Record.Region(m.Region); r != nil && r.Invitation != nil && m.Replica != 0 && m.Replica < r.Invitation.FirstReplica {
 		problems = append(problems, health.Of(

@@ -130,7 +130,7 @@ func (c *Coordinator) plan(ctx context.Context, o Options, reports []*report) (*
 		maps.Copy(p.Shards, r.Shards)
 		p.summary.Store = cmp.Or(p.summary.Store, r.Store)
 		member := paxosgroup.Member{ID: r.Replica, Region: r.Name, Kind: paxosgroup.Learner}
-		if r.Witness {
+		if r.Witness && (!r.Gateway || merge.Newest(merge.Main, p.holders).Votes(r.Replica)) { // a gateway gets no vote
 			member.Kind = paxosgroup.Witness
 		}
 		survivors = append(survivors, member)
@@ -194,13 +194,20 @@ func recordOf(m paxosgroup.Membership) (string, error) {
 	return record.Without(gone...).Encode(), nil
 }
 
+func (r *report) kindWithoutDatabase() string {
+	if r.Gateway {
+		return config.KindGateway
+	}
+	return config.KindWitness
+}
+
 func (p *plan) errNoDatabase(reports []*report) error {
 	lines := []string{merge.ErrNoDatabase.Error() + ":"}
 	for _, r := range reports {
 		switch main := r.Logs[merge.Main]; {
 		case main == nil:
 		case r.Witness:
-			lines = append(lines, fmt.Sprintf("  %s is a witness; its log of main has slots %d to %d", r.Name, main.Base.Slot+1, main.Chosen))
+			lines = append(lines, fmt.Sprintf("  %s is a %s; its log of main has slots %d to %d", r.Name, r.kindWithoutDatabase(), main.Base.Slot+1, main.Chosen))
 		case !r.Database:
 			lines = append(lines, fmt.Sprintf("  the database of %s cannot be used: %s", r.Name, r.Unfit))
 		default:
@@ -225,6 +232,8 @@ func (p *plan) summarize(reports []*report) {
 		member, _ := p.Members.Member(r.Replica)
 		survivor := Survivor{Region: r.Name, Kind: cluster.MemberKind(member.Kind)}
 		switch {
+		case r.Gateway && member.Kind == paxosgroup.Learner:
+			survivor.Kind = config.KindGateway
 		case r.Witness || slices.Contains(p.Plan.Databases, r.Name):
 		case r.Unfit != "":
 			survivor.Seeded = r.Unfit

@@ -288,3 +288,22 @@ func TestSurvivorsThatNeedNoRecovery(t *testing.T) {
 		t.Errorf("one shard has no quorum: %v", err)
 	}
 }
+
+func TestRecoveryGivesAGatewayNoVote(t *testing.T) {
+	regions := []config.Region{{Name: "r1", Peer: "r1:1"}, {Name: "r2", Peer: "r2:1"}, {Name: "r3", Peer: "r3:1"}, {Name: "g", Peer: "g:1", Kind: config.KindGateway}}
+	m := paxosgroup.Membership{NextID: 5, Record: config.NewRecord(regions, new(config.Default()).Shared()).Encode(), Members: []paxosgroup.Member{
+		{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "r2", Kind: paxosgroup.Voter}, {ID: 3, Region: "r3", Kind: paxosgroup.Voter}, {ID: 4, Region: "g", Kind: paxosgroup.Learner},
+	}}
+	logs := map[paxosgroup.GroupID]*merge.Log{merge.Main: {Membership: m}}
+	p, err := (&Coordinator{}).plan(t.Context(), Options{Lost: []string{"r1", "r2"}}, []*report{
+		{Replica: 3, Holder: merge.Holder{Name: "r3", Database: true, Logs: logs}},
+		{Replica: 4, Holder: merge.Holder{Name: "g", Logs: logs}, Witness: true, Gateway: true},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	record, err := config.DecodeRecord(p.Members.Record)
+	if err != nil || p.Members.Votes(4) || !record.Region("g").Region().IsGateway() || p.summary.Survivors[1] != (Survivor{Region: "g", Kind: config.KindGateway}) {
+		t.Errorf("members %+v, survivors %+v, %v", p.Members, p.summary.Survivors, err)
+	}
+}

@@ -26,7 +26,8 @@ type report struct {
 	Cluster   string
 	ClusterID uint64
 	Replica   paxosgroup.ReplicaID
-	Witness   bool
+	Witness   bool               // it has no database
+	Gateway   bool               `json:",omitempty"` // according to its file
 	Store     string             // of backups
 	Recovered *cluster.Recovered // the last recovery
 
@@ -55,7 +56,8 @@ func (r *Region) survey(ctx context.Context, logs bool, lost []string) (*report,
 	id, _ := r.cfg.Member.Current()
 	rep := &report{
 		Holder: merge.Holder{Name: cfg.Region}, Cluster: cfg.Cluster, ClusterID: id.ClusterID, Replica: id.ReplicaID, Witness: r.cfg.Database == nil,
-		Store: cfg.Backup.Store, Recovered: id.Recovered, Phase: s.Phase, Apart: r.apart, Attempt: s.Attempt, Lost: s.Lost, MaySwitch: s.MaySwitch,
+		Gateway: cfg.Own().IsGateway(),
+		Store:   cfg.Backup.Store, Recovered: id.Recovered, Phase: s.Phase, Apart: r.apart, Attempt: s.Attempt, Lost: s.Lost, MaySwitch: s.MaySwitch,
 		Shards: map[paxosgroup.GroupID]string{merge.Main: mainShard},
 	}
 	r.askSuccessor(ctx, lost, func(region string, _ successor, err error) {

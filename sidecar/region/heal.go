@@ -264,7 +264,7 @@ func (r *Region) exchange(ctx context.Context, db *pgserver.Server, member *clus
 // AskSeeding replaces this database by an image, whether or not replay has stopped.
 func (r *Region) AskSeeding() (string, error) {
 	if !r.cfg.Own().HasDatabase() {
-		return "", fmt.Errorf("region %s is a witness: it has no database to replace", r.cfg.Region)
+		return "", fmt.Errorf("region %s is a %s: it has no database to replace", r.cfg.Region, r.cfg.Own().Kind)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
 )
 
@@ -30,16 +31,14 @@ func (c *connection) raiseLevel(ctx context.Context) error {
 		c.mu.Unlock()
 		waits := ""
 		if leads && level < catalog.LevelMax {
-			readByAll, behind := c.readByAll(ctx)
-			to := catalog.LevelAmong(readByAll, level >= catalog.LevelShards)
+			readers := c.readers(ctx)
+			to := catalog.LevelAmong(readers.all(), level >= catalog.LevelShards)
 			if to > level {
 				if err := c.raiseLevelTo(ctx, level, to); err != nil {
 					return endOf(ctx, err)
 				}
 			}
-			if level < catalog.Level && len(behind) > 0 {
-				waits = fmt.Sprintf("some statements are refused and roles are not replicated until the sidecars of these regions are upgraded and answer: %s", strings.Join(behind, ", "))
-			}
+			waits = readers.awaited(level)
 		}
 		c.region.health.Set(health.LogLevel, health.Of(waits, "apt install ./quorate_VERSION_amd64.deb && systemctl restart quorate"))
 		select {
@@ -64,38 +63,75 @@ func (c *connection) raiseLevelTo(ctx context.Context, from, to int) error {
 	return nil
 }
 
-// readByAll returns the level that every member supports, and the regions that support
-// less than catalog.Level. A region that does not answer may run any version.
-func (c *connection) readByAll(ctx context.Context) (level int, behind []string) {
-	level = catalog.LevelMax
-	for _, m := range c.main.Group().Status().Membership.All() {
-		if m.Region == c.cfg.Region || slices.Contains(behind, m.Region) {
-			continue
-		}
-		r := c.region.others.Ask(ctx, m.Region, c.region.clusterID)
-		reads := r.LogLevelMax
-		if !r.Reachable {
-			reads = 1
-		}
-		if reads < catalog.Level {
-			behind = append(behind, m.Region)
-		}
-		level = min(level, reads)
+// knownLevel returns the log level. A gateway has no database that says it, but none becomes a
+// member below catalog.LevelGateways. The caller holds mu.
+func (r *Region) knownLevel() int {
+	if r.cfg.Own().IsGateway() {
+		return catalog.LevelGateways
 	}
-	return level, behind
+	return r.logLevel
 }
 
-// readBelow lists the members that do not answer, or cannot read a level of the log.
-func (c *connection) readBelow(ctx context.Context, level int) (regions []string) {
+// reader is another member, with the log level that it is known to support.
+type reader struct {
+	region  string
+	gateway bool
+	level   int
+}
+
+type readers []reader
+
+// readers asks the other members. A region that does not answer may run any version. A gateway
+// that does not answer is taken to read the present level: it keeps that from rising, and nothing else.
+func (c *connection) readers(ctx context.Context) (all readers) {
+	c.mu.Lock()
+	present := c.region.logLevel
+	c.mu.Unlock()
 	for _, m := range c.main.Group().Status().Membership.All() {
-		if m.Region == c.cfg.Region || slices.Contains(regions, m.Region) {
+		if m.Region == c.cfg.Region || slices.ContainsFunc(all, func(r reader) bool { return r.region == m.Region }) {
 			continue
 		}
-		if r := c.region.others.Ask(ctx, m.Region, c.region.clusterID); !r.Reachable || r.LogLevelMax < level {
-			regions = append(regions, m.Region)
+		r := reader{region: m.Region, gateway: cluster.IsGateway(c.cfg, m), level: 1}
+		if there := c.region.others.Ask(ctx, m.Region, c.region.clusterID); there.Reachable {
+			r.level = there.LogLevelMax
+		} else if r.gateway {
+			r.level = max(present, 1)
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// all returns the level that every member supports.
+func (rs readers) all() int {
+	level := catalog.LevelMax
+	for _, r := range rs {
+		level = min(level, r.level)
+	}
+	return level
+}
+
+// below lists the members that are not known to support a level.
+func (rs readers) below(level int) (regions []string) {
+	for _, r := range rs {
+		if r.level < level {
+			regions = append(regions, r.region)
 		}
 	}
 	return regions
+}
+
+// awaited is what HEALTH says of the members that keep the log at a level; empty if that is not worth telling.
+// Gateways are named because their machines are easily forgotten, or gone for good.
+func (rs readers) awaited(level int) string {
+	if behind := rs.below(catalog.Level); level < catalog.Level && len(behind) > 0 {
+		return "some statements are refused and roles are not replicated until the sidecars of these regions are upgraded and answer: " + strings.Join(behind, ", ")
+	}
+	gateways := slices.DeleteFunc(slices.Clone(rs), func(r reader) bool { return !r.gateway })
+	if behind := gateways.below(level + 1); len(behind) > 0 {
+		return fmt.Sprintf("the log level stays at %d until these gateways are upgraded and answer, or are removed: %s", level, strings.Join(behind, ", "))
+	}
+	return ""
 }
 
 // applyLevel applies a log level that another region's leader has written.
@@ -110,7 +146,7 @@ func (c *connection) applyLevel(ctx context.Context, conn *pgx.Conn, content []b
 
 // RequireLevel implements shard.Connection.
 func (c *connection) RequireLevel(ctx context.Context, level int) error {
-	if old := c.readBelow(ctx, level); len(old) > 0 {
+	if old := c.readers(ctx).below(level); len(old) > 0 {
 		return fmt.Errorf("regions %s do not answer, or run a version that knows no shards or not so many: start or upgrade them first", strings.Join(old, ", "))
 	}
 	return nil
@@ -118,8 +154,7 @@ func (c *connection) RequireLevel(ctx context.Context, level int) error {
 
 // RaiseLevelForShards implements shard.Connection.
 func (c *connection) RaiseLevelForShards(ctx context.Context) error {
-	readByAll, _ := c.readByAll(ctx)
-	level := max(catalog.LevelAmong(readByAll, true), catalog.LevelShards) // raiseLevel does the rest after an upgrade
+	level := max(catalog.LevelAmong(c.readers(ctx).all(), true), catalog.LevelShards) // raiseLevel does the rest after an upgrade
 	if err := catalog.RaiseLevel(ctx, c.ctl, level); err != nil {
 		return err
 	}

@@ -61,3 +61,38 @@ func TestFifthShardNeedsNewRegions(t *testing.T) {
 		})
 	}
 }
+
+// A gateway that is down keeps the level from rising, and HEALTH names it. It is no obstacle to a new shard.
+func TestGatewayThatIsDownHoldsOnlyTheLevel(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer() // it answers no question
+	go func() { _ = server.Serve(l) }()
+	defer server.Stop()
+	cfg := &config.Config{Region: "r1", Regions: []config.Region{{Name: "r1", Kind: config.KindVoter}, {Name: "app1", Kind: config.KindGateway, Peer: l.Addr().String()}}}
+	access, err := cluster.NewAccess(cfg, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	clients := cluster.NewClients(cfg, access)
+	defer clients.Close()
+	r := New(Config{Shards: shard.Config{Region: cfg, Others: cluster.NewRegions(cfg, clients), Name: "main", Group: 1, Logger: slog.New(slog.DiscardHandler)}})
+	r.main.Join(groupOf(t, paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "app1", Kind: paxosgroup.Learner}}, NextID: 3}))
+	r.logLevel = catalog.LevelMax - 1
+	c := r.newConnection(t.Context(), nil, nil)
+	if err := c.RequireLevel(t.Context(), catalog.LevelPositions); err != nil {
+		t.Errorf("a new shard: %v", err)
+	}
+	readers := c.readers(t.Context())
+	if got := readers.all(); got != r.logLevel {
+		t.Errorf("the level can become %d", got)
+	}
+	if got := readers.awaited(r.logLevel); !strings.HasSuffix(got, "until these gateways are upgraded and answer, or are removed: app1") {
+		t.Errorf("HEALTH says %q", got)
+	}
+	if readers[0].level++; readers.awaited(r.logLevel) != "" {
+		t.Errorf("after the upgrade HEALTH says %q", readers.awaited(r.logLevel))
+	}
+}

@@ -44,5 +44,5 @@ func (r Routes) Fresh(ctx context.Context) error {
 func (r Routes) Upgraded() bool {
 	r.region.mu.Lock()
 	defer r.region.mu.Unlock()
-	return r.region.logLevel >= catalog.LevelSameServer
+	return r.region.knownLevel() >= catalog.LevelSameServer
 }

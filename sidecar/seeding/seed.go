@@ -92,7 +92,7 @@ func (s *Seeder) Sources(ctx context.Context, above paxosgroup.Slot) []string {
 	var wg sync.WaitGroup
 	begun := time.Now()
 	for _, r := range s.Region.Current().Regions {
-		if r.Name == s.Region.Region {
+		if r.Name == s.Region.Region || r.IsGateway() {
 			continue
 		}
 		wg.Go(func() {

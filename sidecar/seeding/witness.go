@@ -62,7 +62,7 @@ func beginOf(ctx context.Context, conn *grpc.ClientConn, clusterID uint64, shard
 
 // WitnessBase returns a slot where a witness's log of a shard may begin, at or above the
 // given one: the lowest at which another region's log begins. Everything below is on
-// disk in enough databases that this log is not needed.
+// disk in enough databases that this log is not needed. A gateway's is never needed.
 func WitnessBase(ctx context.Context, cfg *config.Config, peers *cluster.Clients, clusterID uint64, shard string, from paxosgroup.Slot) (paxosgroup.Base, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -71,7 +71,7 @@ func WitnessBase(ctx context.Context, cfg *config.Config, peers *cluster.Clients
 	var durable []paxosgroup.Slot
 	var asking sync.WaitGroup
 	for _, r := range cfg.Current().Regions {
-		if r.Name == cfg.Region {
+		if r.Name == cfg.Region || r.IsGateway() {
 			continue
 		}
 		asking.Go(func() {
@@ -105,7 +105,7 @@ func WitnessBase(ctx context.Context, cfg *config.Config, peers *cluster.Clients
 				holding++
 			}
 		}
-		if holding < HoldersNeeded(b.Membership) && b.Slot > 0 {
+		if holding < HoldersNeeded(b.Membership) && b.Slot > 0 && !(cfg.Own().IsGateway() && cfg.ListsGateway(cfg.Region)) {
 			short = true
 			continue
 		}

@@ -21,7 +21,7 @@ func (s *Shard) followers(st paxosgroup.Status) followers {
 		return nil
 	}
 	return slices.DeleteFunc(s.others.Latest(admin.RegionStatus{}, st.Membership).Regions, func(r admin.RegionStatus) bool {
-		return r.Name == "" || r.State == admin.StateWitness
+		return r.Name == "" || !r.HasDatabase()
 	})
 }
 

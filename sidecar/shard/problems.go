@@ -27,7 +27,7 @@ const leaderlessShown = 3
 // neverLed reports whether the shard has a log of its own in which no term was opened. A witness does
 // not read terms, and leaves that to the other regions. The caller holds mu.
 func (s *Shard) neverLed() bool {
-	return s.set.main.role.state != admin.StateWitness && s.Apart() && s.view.term.ballot.IsZero()
+	return !s.set.main.onlyLog() && s.Apart() && s.view.term.ballot.IsZero()
 }
 
 // problems returns everything that is wrong now. The caller holds mu.

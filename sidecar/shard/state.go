@@ -267,7 +267,17 @@ func (s *Shard) BeginSeeding() { s.role.state = admin.StateSeeding }
 func (s *Shard) Stop() { s.role.state = admin.StateStopped }
 
 // becomeWitness records that the region has no database.
-func (s *Shard) becomeWitness() { s.role.state = admin.StateWitness }
+func (s *Shard) becomeWitness() {
+	s.role.state = admin.StateWitness
+	if s.cfg.Own().IsGateway() {
+		s.role.state = admin.StateGateway
+	}
+}
+
+// onlyLog reports whether becomeWitness was called.
+func (s *Shard) onlyLog() bool {
+	return s.role.state == admin.StateWitness || s.role.state == admin.StateGateway
+}
 
 // ForgetDurable stops counting the database as a copy of any entry, so that no log, here or in
 // another region, is truncated on account of it.

@@ -9,6 +9,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/config"
 	"quorate/sidecar/health"
 )
 
@@ -46,7 +47,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
 	r.LagSlots = uint64(st.Chosen - min(st.Chosen, s.role.applied))
 	r.CaughtUp = s.role.applied >= st.Chosen && s.readable()
-	if s.role.state == admin.StateWitness { // a witness has nothing to apply
+	if s.onlyLog() { // there is nothing to apply
 		r.Applied, r.Lag, r.LagSlots, r.CaughtUp = 0, 0, 0, st.Leader != 0
 	}
 	switch st.Role {
@@ -78,6 +79,9 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 		if m.ID == st.Leader {
 			r.Leader = m.Region
 		}
+	}
+	if s.cfg.Own().IsGateway() && r.Kind == config.KindLearner {
+		r.Kind, r.Role = config.KindGateway, admin.RoleGateway
 	}
 	found := s.problems(&r, st)
 	r.Healthy, r.Health = found.Healthy(), found.String()

@@ -53,11 +53,11 @@ func cutAt(base paxosgroup.Slot, size int64, leaving func(bytes int64) paxosgrou
 // neededByOthers returns the slot up to which no other region needs this region's log,
 // as far as is known. A region that was never heard of needs all of it. A region with a
 // database may have to continue from what it has on disk, a witness from what it knows
-// to be chosen.
+// to be chosen. A gateway needs nothing: it begins again wherever a log begins.
 func (s *Shard) neededByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID) paxosgroup.Slot {
 	lowest := paxosgroup.Slot(math.MaxUint64)
 	for _, member := range m.Members {
-		if member.ID == self || member.Region == s.cfg.Region {
+		if member.ID == self || member.Region == s.cfg.Region || cluster.IsGateway(s.cfg, member) {
 			continue
 		}
 		r := s.others.Heard(member.Region)
@@ -219,6 +219,24 @@ func (s *Shard) trimWitness(ctx context.Context) error {
 	if size <= int64(limits.KeepBytes) {
 		return nil
 	}
+	n := needs{own: s.dispensable(st), others: s.neededByOthers(st.Membership, st.ID)}
+	to := cutAt(st.Base, size, s.disk.CutTo, limits, n)
+	if to <= st.Base {
+		return nil
+	}
+	if err := s.group.Truncate(ctx, to); err != nil {
+		return fmt.Errorf("truncate the log up to slot %d: %w", to, err)
+	}
+	s.log.Debug("log truncated", "slot", to, "bytes", size)
+	return nil
+}
+
+// dispensable returns the slot up to which no commit depends on the log of a region without a
+// database. None ever depends on a gateway's.
+func (s *Shard) dispensable(st paxosgroup.Status) paxosgroup.Slot {
+	if s.cfg.Own().IsGateway() && !st.Membership.Votes(st.ID) {
+		return st.Chosen
+	}
 	var durable []paxosgroup.Slot
 	for _, member := range st.Membership.Members {
 		if member.Kind != paxosgroup.Voter {
@@ -232,16 +250,7 @@ func (s *Shard) trimWitness(ctx context.Context) error {
 	slices.Reverse(durable)
 	needed := seeding.HoldersNeeded(st.Membership)
 	if len(durable) < needed {
-		return nil
+		return 0
 	}
-	n := needs{own: min(durable[needed-1], st.Chosen), others: s.neededByOthers(st.Membership, st.ID)}
-	to := cutAt(st.Base, size, s.disk.CutTo, limits, n)
-	if to <= st.Base {
-		return nil
-	}
-	if err := s.group.Truncate(ctx, to); err != nil {
-		return fmt.Errorf("truncate the log up to slot %d: %w", to, err)
-	}
-	s.log.Debug("log truncated", "slot", to, "bytes", size)
-	return nil
+	return min(durable[needed-1], st.Chosen)
 }

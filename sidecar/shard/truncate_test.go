@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"math"
 	"testing"
 
 	"quorate/paxosgroup"
@@ -86,5 +87,32 @@ func TestAllAreDueInTurn(t *testing.T) {
 	}
 	if len(looked) != len(all)-1 || looked[still] {
 		t.Errorf("%d of %d were looked at", len(looked), len(all)-1)
+	}
+}
+
+// A learner that was never heard of needs the whole log, and a gateway none of it.
+func TestGatewayHoldsNoLog(t *testing.T) {
+	m := paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "other", Kind: paxosgroup.Learner}}}
+	for kind, want := range map[string]paxosgroup.Slot{config.KindLearner: 0, config.KindGateway: math.MaxUint64} {
+		regions := []config.Region{{Name: "r1", Kind: config.KindVoter}, {Name: "other", Kind: kind}}
+		if got := newMain(&config.Config{Region: "r1", Regions: regions}).neededByOthers(m, 1); got != want {
+			t.Errorf("beside a %s the log can be truncated up to slot %d, want %d", kind, got, want)
+		}
+	}
+}
+
+// A witness keeps what it does not know to be in enough databases. A gateway need not.
+func TestNoCommitDependsOnAGateway(t *testing.T) {
+	for _, tc := range []struct {
+		file   string
+		member paxosgroup.MemberKind
+		want   paxosgroup.Slot
+	}{{config.KindWitness, paxosgroup.Witness, 0}, {config.KindGateway, paxosgroup.Learner, 70}, {config.KindGateway, paxosgroup.Witness, 0}} {
+		s := newMain(&config.Config{Region: "own", Regions: []config.Region{{Name: "r1", Kind: config.KindVoter}, {Name: "own", Kind: tc.file}}})
+		st := paxosgroup.Status{ID: 2, Chosen: 70}
+		st.Membership.Members = []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "own", Kind: tc.member}}
+		if got := s.dispensable(st); got != tc.want {
+			t.Errorf("%+v: the log is dispensable up to slot %d", tc, got)
+		}
 	}
 }

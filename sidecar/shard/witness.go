@@ -19,7 +19,7 @@ import (
 // entries that this one still needs.
 const BehindEvery = 500 * time.Millisecond
 
-// witness runs a region without a database. The group votes and keeps the log by
+// witness runs a region without a database, also a gateway. The group votes and keeps the log by
 // itself. What remains is to restart the log where the others' logs begin, if they no
 // longer have what this region needs.
 func (s *Shard) witness(ctx context.Context) error {
@@ -48,7 +48,7 @@ func (s *Shard) witness(ctx context.Context) error {
 		}
 		base, err := seeding.WitnessBase(ctx, s.cfg, s.others.Clients(), s.set.clusterID, s.name, s.group.Status().Chosen+1)
 		if err != nil {
-			s.set.health.Set(health.OutOfService, health.Of("the other regions have truncated the entries this witness needs: "+err.Error(), health.CheckServer))
+			s.set.health.Set(health.OutOfService, health.Of("the other regions have truncated the entries this "+s.cfg.Own().Kind+" needs: "+err.Error(), health.CheckServer))
 			continue
 		}
 		if err := s.group.Restart(ctx, base); err != nil {
@@ -56,17 +56,18 @@ func (s *Shard) witness(ctx context.Context) error {
 		}
 		s.set.health.Clear(health.OutOfService)
 		knowsShards = false
-		s.log.Info("witness was too far behind: log restarted where the other regions' logs begin", "slot", base.Slot)
+		s.log.Info(s.cfg.Own().Kind+" was too far behind: log restarted where the other regions' logs begin", "slot", base.Slot)
 	}
 }
 
 // learnShards takes in the secondary shards that another region knows: the witness's log of
-// main may begin after the entries that made them. It reports whether one has answered.
+// main may begin after the entries that made them. It reports whether one has answered. Only regions
+// with a database are asked, because the others may have the same gap.
 func (s *Shard) learnShards(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	for _, r := range s.cfg.Current().Regions {
-		if r.Name == s.cfg.Region {
+		if r.Name == s.cfg.Region || !r.HasDatabase() {
 			continue
 		}
 		conn, err := s.others.Conn(r.Name)

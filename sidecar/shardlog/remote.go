@@ -36,6 +36,8 @@ type Remote struct {
 	}
 	ClusterID uint64
 	Region    string // this one
+	// IsGateway, unless nil, names the members that are never asked, so that nothing waits for one that is down.
+	IsGateway func(paxosgroup.Member) bool
 }
 
 // UnreachableError says that no region that answered has a slot, and that others may have it.
@@ -45,11 +47,11 @@ func (e *UnreachableError) Error() string {
 	return "no region that answers has this part of the log; no answer from " + strings.Join(e.Regions, ", ")
 }
 
-// Others lists the other regions that have a replica of a group.
+// Others lists the other regions that have a replica of a group, without gateways.
 func (r *Remote) Others(group Group) []string {
 	var regions []string
 	for _, m := range group.Status().Membership.All() {
-		if m.Region != r.Region && !slices.Contains(regions, m.Region) {
+		if m.Region != r.Region && !slices.Contains(regions, m.Region) && (r.IsGateway == nil || !r.IsGateway(m)) {
 			regions = append(regions, m.Region)
 		}
 	}

@@ -79,4 +79,8 @@ func TestReadingFromOtherRegions(t *testing.T) {
 	if base, err := remote.LowestBase(t.Context(), "main", truncatedGroup{7}); base != 5 || err == nil {
 		t.Errorf("the lowest base while a region is down: %d, %v", base, err)
 	}
+	remote.IsGateway = func(m paxosgroup.Member) bool { return m.Region == "r3" }
+	if _, err := next(4); !reflect.DeepEqual(err, &TruncatedError{Base: 5}) {
+		t.Errorf("a slot that only a gateway which is down may have: %v", err)
+	}
 }

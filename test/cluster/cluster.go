@@ -46,10 +46,10 @@ type Options struct {
 	OTLP     string
 	Postgres map[string]string // settings of every server
 
-	Witnesses, Learners []string
-	Phase1, Phase2      int               // 0: majorities
-	Durability          *int              // durability_regions
-	Settings            map[string]string // of every sidecar, by dotted key; see sandbox.Options
+	Witnesses, Learners, Gateways []string
+	Phase1, Phase2                int               // 0: majorities
+	Durability                    *int              // durability_regions
+	Settings                      map[string]string // of every sidecar, by dotted key; see sandbox.Options
 
 	OrdinaryRole bool // the sidecars' role is no superuser
 
@@ -66,8 +66,10 @@ type Cluster struct {
 	*sandbox.Supervisor
 	t     testing.TB
 	Dir   string
-	Names []string
+	Names []string // of the regions, without those of kind gateway
 	desc  *sandbox.Description
+
+	Gateways []string // the regions of kind gateway
 
 	client *sandbox.Client // where another program is the supervisor; see Attach
 
@@ -174,7 +176,7 @@ func (c *Cluster) up(o Options) {
 	s, err := sandbox.New(ctx, sandbox.Options{
 		Dir: c.Dir, Regions: &o.Regions, WAN: &o.WAN, Feed: &o.Feed, Backup: &o.Backup, OTLP: &o.OTLP, Jaeger: &o.Jaeger,
 		OrdinaryRole: &o.OrdinaryRole, QuorateBin: o.Quorate, PostgresBin: o.PostgresBin, PostgresSettings: o.Postgres,
-		Witnesses: o.Witnesses, Learners: o.Learners, Phase1: &o.Phase1, Phase2: &o.Phase2, DurabilityRegions: o.Durability, Settings: o.Settings,
+		Witnesses: o.Witnesses, Learners: o.Learners, Gateways: o.Gateways, Phase1: &o.Phase1, Phase2: &o.Phase2, DurabilityRegions: o.Durability, Settings: o.Settings,
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -197,9 +199,13 @@ func (c *Cluster) describe() {
 	if c.desc, err = sandbox.Load(c.Dir); err != nil {
 		c.t.Fatal(err)
 	}
-	c.Names = nil
+	c.Names, c.Gateways = nil, nil
 	for _, r := range c.desc.Regions {
-		c.Names = append(c.Names, r.Name)
+		if r.Kind == sandbox.KindGateway {
+			c.Gateways = append(c.Gateways, r.Name)
+		} else {
+			c.Names = append(c.Names, r.Name)
+		}
 	}
 }
 

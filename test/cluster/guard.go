@@ -52,7 +52,7 @@ func (c *Cluster) watch() {
 	if watched {
 		return
 	}
-	for _, name := range c.Names {
+	for _, name := range slices.Concat(c.Names, c.Gateways) {
 		r := g.add(name, filepath.Join(c.Dir, name, "log", "quorate.log"))
 		r.allowances = append(r.allowances, &allowance{newCopy, 0, c.logSize(r)})
 	}

@@ -70,7 +70,11 @@ func newPages(cfg Config) http.Handler {
 		if !ok {
 			return
 		}
-		answer(w, o.Healthy && o.CaughtUp && !o.Drained, fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health))
+		works := o.Healthy && o.CaughtUp
+		if o.State == admin.StateGateway { // its clients need nothing of it but the way to the leader
+			works = o.Leader != ""
+		}
+		answer(w, works && !o.Drained, fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health))
 	})
 	mux.HandleFunc("GET /leader", func(w http.ResponseWriter, r *http.Request) {
 		shard := admin.MainShard

@@ -304,3 +304,19 @@ func TestNewTellsAllThatIsMissing(t *testing.T) {
 		}
 	}
 }
+
+func TestGatewayIsReadyIfItKnowsALeader(t *testing.T) {
+	c := admintest.Start(t, "r1", "g")
+	for _, tc := range []struct {
+		leader  string
+		drained bool
+		want    int
+	}{{"r1", false, 200}, {"", false, 503}, {"r1", true, 503}} {
+		c.Change("g", func(s *admin.RegionStatus) {
+			s.State, s.Healthy, s.Leader, s.Drained = admin.StateGateway, tc.leader == "", tc.leader, tc.drained
+		})
+		if code, body := get(t, c.Region("g"), "/readyz"); code != tc.want {
+			t.Errorf("%+v: got %d %q", tc, code, body)
+		}
+	}
+}

@@ -3,6 +3,7 @@ import {badge, colour, copyable, count, duration, html, moment, muted, note, pax
 import {writer} from './overview.js';
 
 const joining = r => r.standing === 'joining';
+const hasDatabase = r => r.kind !== 'witness' && r.kind !== 'gateway';
 const tone = r => joining(r) ? 'warn' : !r.reachable || !r.healthy ? 'bad' : r.health === 'ok' ? 'good' : 'warn';
 const roundTrip = (trips, a, b) => trips[a]?.[b] ?? trips[b]?.[a];
 
@@ -45,7 +46,7 @@ function showMap({state, trips, viewer}) {
 function showTable({state, selected}) {
   show('regions', table(['Region', 'Role', 'Database', '#Lag', '#Commits/s', '#Median', 'Health'], state.regions.map(r => {
     const load = state.activity.regions[r.name];
-    const replays = r.reachable && r.kind !== 'witness';
+    const replays = r.reachable && hasDatabase(r);
     return {
       'data-name': r.name,
       cells: [
@@ -67,7 +68,7 @@ const there = {program: 'paxosctl', flags: ''};
 function showActions({state, viewer, selected}) {
   const r = state.regions.find(r => r.name === selected.region);
   if (!r) return show('actions', note('Choose a region to see its commands.'));
-  const replica = r.reachable && r.kind !== 'witness' && r.role !== 'leader';
+  const replica = r.reachable && hasDatabase(r) && r.role !== 'leader';
   show('actions', html('h3', {}, 'Commands for ', r.name),
     replica && r.kind !== 'learner' && copyable('Make it the leader', paxosctl(viewer, 'leader transfer', '--to', r.name)),
     r.role === 'leader' && r.reachable && copyable('Compare all regions', paxosctl(viewer, 'verify')),

@@ -22,7 +22,7 @@ func Newest(g paxosgroup.GroupID, holders []Holder) (newest paxosgroup.Membershi
 func KnownBelow(holders []Holder) paxosgroup.ReplicaID { return Newest(Main, holders).NextID }
 
 // Members returns the new membership of main's group, with majorities as quorums. Each survivor is
-// given as Witness if it has no database, and else as Learner. One that had a vote keeps it. If no
+// given as Witness if it is one, and else as Learner. One that had a vote keeps it. If no
 // database that is kept would have one, they all get it.
 func (p *Plan) Members(holders []Holder, survivors []paxosgroup.Member) paxosgroup.Membership {
 	old := Newest(Main, holders)
