@@ -111,9 +111,17 @@ func (c *Cluster) newMachine(name string) *machine {
 	conn := postgrestest.Connect(c.t, server, "postgres")
 	postgrestest.Exec(c.t, conn, "CREATE DATABASE app")
 	conn.Close(context.Background())
-	m := &machine{RegionDescription: &sandbox.RegionDescription{Name: name, Ports: map[string]int{"postgres": server.Port}}, t: c.t, cluster: c, dir: filepath.Join(c.Dir, name)}
+	m := c.newBareMachine(name, "peer", "admin", "nats", "nats_cluster", "gateway", "gateway_read")
+	m.Ports["postgres"] = server.Port
+	return m
+}
+
+// newBareMachine returns a machine without PostgreSQL, which has a port for each purpose.
+func (c *Cluster) newBareMachine(name string, purposes ...string) *machine {
+	c.t.Helper()
+	m := &machine{RegionDescription: &sandbox.RegionDescription{Name: name, Ports: map[string]int{}}, t: c.t, cluster: c, dir: filepath.Join(c.Dir, name)}
 	err := os.Mkdir(m.dir, 0o755)
-	for _, purpose := range []string{"peer", "admin", "nats", "nats_cluster", "gateway", "gateway_read"} {
+	for _, purpose := range purposes {
 		if err == nil {
 			m.Ports[purpose], err = ports.Free()
 		}
