@@ -5,18 +5,25 @@ import (
 	"testing"
 	"time"
 
+	"quorate/replication/catalog"
 	"quorate/test/awkward"
 	"quorate/test/cluster"
 )
 
+// releasedReadableKey is the commit of the last release whose key pg_read_all_data can read.
+const releasedReadableKey = "a1cdcca4611ea27d2675670cd26b317f459f43b9"
+
 // A cluster of the newest release has a backup store and a replication slot, and is upgraded
 // region by region. The subscriber gets each row once, whichever version serves the slot, and an
-// image of the released programs is restored with the log of both versions. Each region
-// replaces the key that the released programs left readable.
-//
-// The released programs get no command on roles, which they cannot confirm on PostgreSQL 15.20.
-func TestUpgradeOfTheNewestRelease(t *testing.T) {
-	old := programsOf(t.Context(), t, releasedNewest)
+// image of the released programs is restored with the log of both versions.
+func TestUpgradeOfTheNewestRelease(t *testing.T) { upgradeWithSubscriber(t, releasedNewest) }
+
+// Each region replaces the key that the released programs left readable. These programs get no
+// command on roles, which they cannot confirm on PostgreSQL 15.20.
+func TestUpgradeReplacesAReadableKey(t *testing.T) { upgradeWithSubscriber(t, releasedReadableKey) }
+
+func upgradeWithSubscriber(t *testing.T, commit string) {
+	old := programsOf(t.Context(), t, commit)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
@@ -42,11 +49,17 @@ func TestUpgradeOfTheNewestRelease(t *testing.T) {
 		r.writers.AwaitProgress(t, 20, time.Minute)
 		r.check(region + " upgraded")
 		r.writers.Quietly(subscriber.AwaitEqual)
-		if key := r.keyOf(ctx, region, "NONE"); exposed == "" || key == exposed || r.keyOf(ctx, region, "pg_read_all_data") != "" {
-			t.Errorf("%s must have a new key, which pg_read_all_data cannot read", region)
+		if readable := exposed != ""; readable != (commit == releasedReadableKey) {
+			t.Errorf("pg_read_all_data could read the key of %s before the upgrade: %t", region, readable)
+		}
+		if r.keyOf(ctx, region, "NONE") == exposed || r.keyOf(ctx, region, "pg_read_all_data") != "" {
+			t.Errorf("%s must have a key that pg_read_all_data has never been able to read", region)
 		}
 	}
-	r.LoadAwkward(r.DSN(r.Leader()), awkward.Few) // the released programs cannot fail over with it
+	for _, region := range r.Names {
+		r.levels(region, catalog.LevelMax)
+	}
+	r.LoadAwkward(r.DSN(r.Leader()), awkward.Few) // not every release can fail over with it
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)

@@ -18,7 +18,7 @@ import (
 const released = "0e3dff11506164f9dc54371e41b01d7f394321f7"
 
 // releasedNewest is the commit of the newest release.
-const releasedNewest = "a1cdcca4611ea27d2675670cd26b317f459f43b9"
+const releasedNewest = "668d3f9b5141b1f43a953ff98ed445a07b50c476"
 
 var intermediate = flag.Bool("upgrade.release", false, "upgrade from the commits between the first and the newest release too")
 
