@@ -31,8 +31,7 @@ const LevelRecords = 7
 // LevelChangedRoles is the log level from which on a state of roles may have only those that have changed.
 const LevelChangedRoles = 8
 
-// LevelGateways is the log level from which on transactions may name the relayed session that wrote
-// them, and members may be gateways.
+// LevelGateways is the log level from which on members may be gateways.
 const LevelGateways = 9
 
 // LevelMax is the highest log level that this binary can read, and what its region reports.
