@@ -49,7 +49,7 @@ func (r *replacement) Error() string {
 }
 
 // heal watches replay until ctx ends, and then returns nil, or until an image is ready.
-func (r *Region) heal(ctx context.Context, db *pgserver.Server) *replacement {
+func (r *Region) heal(ctx context.Context, db *pgserver.Server, member *cluster.Member) *replacement {
 	if !r.tidyUp(ctx, db) {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (r *Region) heal(ctx context.Context, db *pgserver.Server) *replacement {
 		if wanted == nil {
 			continue
 		}
-		ready, err := r.fetchImage(ctx, db, wanted)
+		ready, err := r.fetchImage(ctx, db, member, wanted)
 		switch {
 		case ctx.Err() != nil:
 			if ready != nil {
@@ -163,8 +163,8 @@ var errWaits = errors.New("waiting to be re-seeded")
 
 // fetchImage loads an image. It returns nil and no error if replay has resumed by
 // itself in the meantime.
-func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, wanted *shard.WantedImage) (*replacement, error) {
-	release, err := r.seeder(db, nil).AwaitPermit(ctx, r.main.Leader)
+func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cluster.Member, wanted *shard.WantedImage) (*replacement, error) {
+	release, err := r.seeder(db, member).AwaitPermit(ctx, r.main.Leader)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errWaits, err)
 	}
@@ -200,7 +200,7 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, wanted *sh
 		}
 	})
 	begun := time.Now()
-	ready.image, err = r.loadAny(loading, db, wanted.InMain())
+	ready.image, err = r.loadAny(loading, db, member, wanted.InMain())
 	if err == nil && !wanted.IncludedIn(&ready.image) {
 		err = fmt.Errorf("the image of region %s lacks slot %d of shard %s", ready.image.From, wanted.Above, wanted.Shard.Name())
 	}
@@ -223,8 +223,8 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, wanted *sh
 
 // loadAny loads an image from the first region that can supply one at the given slot or
 // later.
-func (r *Region) loadAny(ctx context.Context, db *pgserver.Server, above paxosgroup.Slot) (seeding.Image, error) {
-	seeder := r.seeder(db, nil)
+func (r *Region) loadAny(ctx context.Context, db *pgserver.Server, member *cluster.Member, above paxosgroup.Slot) (seeding.Image, error) {
+	seeder := r.seeder(db, member)
 	var errs []error
 	for _, region := range seeder.ImageSources(ctx, above) {
 		r.shards.SetAid(fmt.Sprintf("loading an image of region %s; until it is complete, reads see the state before this entry", region), true)

@@ -212,7 +212,7 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 	g.Go(func() error { return r.watchBehind(ctx) })
 	var ready *replacement
 	g.Go(func() error {
-		if ready = r.heal(ctx, db); ready != nil {
+		if ready = r.heal(ctx, db, member); ready != nil {
 			return ready
 		}
 		return nil

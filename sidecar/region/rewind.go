@@ -215,7 +215,7 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 func (c *connection) undoFrom(ctx context.Context, found *rewind.Collector) (replay.Repaired, error) {
 	tried := 0
 	for {
-		for _, region := range c.region.seeder(c.server, nil).Sources(ctx, 0) {
+		for _, region := range c.region.seeder(c.server, c.member).Sources(ctx, 0) {
 			done, err := c.undoWith(ctx, found, region)
 			var unfit *replay.UnfitError
 			var conflict *replay.ConflictError
