@@ -64,6 +64,9 @@ func OpenDirectory(cfg *config.Config, id *Identity) (*Directory, error) {
 	return d, nil
 }
 
+// TakeDefaults puts the defaults in force that the cluster was created with.
+func (d *Directory) TakeDefaults(id *Identity) { d.inForce.KeepSessionsByDefault(id.KeepsSessions) }
+
 // Take puts the record of a chosen membership in force, unless a newer one is known. An error
 // in saving it leaves it in force.
 func (d *Directory) Take(clusterID uint64, m paxosgroup.Membership) error {

@@ -3,6 +3,7 @@ package config
 import (
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -76,6 +77,8 @@ type Config struct {
 
 	directory *Directory // see Current
 	record    *Record    // that regions and shared settings were taken from
+	// keepsByDefault is the cluster's default of gateway.keep_sessions. All copies share it.
+	keepsByDefault *atomic.Bool
 }
 
 // Postgres is the connection to this region's server.
@@ -155,6 +158,11 @@ type Gateway struct {
 	// given to further clients, one after the other, for applications that connect for each
 	// request. 0: every client gets a new one.
 	ReuseSessions time.Duration `yaml:"reuse_sessions"`
+	// KeepSessions is whether sessions at listen.postgres go on with the next leader when
+	// the leader fails. A transaction that was lost then gets the error 40001. If false,
+	// such sessions end. A cluster that an earlier release has created, or that was
+	// restored from a backup, has false as its default.
+	KeepSessions *bool `yaml:"keep_sessions,omitempty"`
 }
 
 // TLS is the set of PEM files with which this region, the other regions and operators

@@ -32,6 +32,7 @@ import (
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
+	"quorate/sidecar/verdict"
 )
 
 // election says in all regions of a test who leads, and which shards there are.
@@ -114,6 +115,8 @@ func (s standing) TakesWrites(shard string) bool {
 }
 
 func (s standing) Fresh(context.Context) error { return nil }
+
+func (s standing) Verdicts() *verdict.Judge { return nil }
 
 func (s standing) Upgraded() bool {
 	s.mu.Lock()

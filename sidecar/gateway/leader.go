@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"quorate/sidecar/verdict"
 )
 
 // mainShard has all schemas that belong to no other shard.
@@ -35,6 +37,9 @@ type Shards interface {
 	// Confirmed waits until all earlier commits of a process of this region's server are confirmed, as
 	// with synchronous_commit = remote_apply if applied is set.
 	Confirmed(ctx context.Context, process uint32, applied bool) error
+	// Verdicts returns what finds out which transactions of a lost leader took effect. It is nil
+	// until the log level shows that every region keeps the tags of sessions.
+	Verdicts() *verdict.Judge
 }
 
 // leaders knows who leads each shard, for all sessions.

@@ -299,6 +299,7 @@ type PrepareRequest struct {
 	Origin          string                 `protobuf:"bytes,5,opt,name=origin,proto3" json:"origin,omitempty"`                                             // region whose database the others start from; empty: all start empty
 	LogLevel        uint32                 `protobuf:"varint,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`                        // what the log may hold from the first entry on; 0: as 1
 	ReadOnlyDefault bool                   `protobuf:"varint,7,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"` // see JoinReply
+	KeepsSessions   bool                   `protobuf:"varint,8,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"`         // see JoinReply
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -378,6 +379,13 @@ func (x *PrepareRequest) GetLogLevel() uint32 {
 func (x *PrepareRequest) GetReadOnlyDefault() bool {
 	if x != nil {
 		return x.ReadOnlyDefault
+	}
+	return false
+}
+
+func (x *PrepareRequest) GetKeepsSessions() bool {
+	if x != nil {
+		return x.KeepsSessions
 	}
 	return false
 }
@@ -575,6 +583,7 @@ type JoinReply struct {
 	// region does not lead.
 	ReadOnlyDefault bool           `protobuf:"varint,4,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"`
 	Predecessors    []*Predecessor `protobuf:"bytes,5,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
+	KeepsSessions   bool           `protobuf:"varint,6,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"` // the cluster's default of gateway.keep_sessions
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -642,6 +651,13 @@ func (x *JoinReply) GetPredecessors() []*Predecessor {
 		return x.Predecessors
 	}
 	return nil
+}
+
+func (x *JoinReply) GetKeepsSessions() bool {
+	if x != nil {
+		return x.KeepsSessions
+	}
+	return false
 }
 
 // Predecessor is a cluster that a recovery has replaced.
@@ -1459,7 +1475,7 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x12\x18\n" +
 	"\aprocess\x18\t \x01(\x06R\aprocess\x12\x1a\n" +
 	"\bdatabase\x18\n" +
-	" \x01(\tR\bdatabase\"\xe9\x01\n" +
+	" \x01(\tR\bdatabase\"\x90\x02\n" +
 	"\x0ePrepareRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -1471,7 +1487,8 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x12\x16\n" +
 	"\x06origin\x18\x05 \x01(\tR\x06origin\x12\x1b\n" +
 	"\tlog_level\x18\x06 \x01(\rR\blogLevel\x12*\n" +
-	"\x11read_only_default\x18\a \x01(\bR\x0freadOnlyDefault\"\x0e\n" +
+	"\x11read_only_default\x18\a \x01(\bR\x0freadOnlyDefault\x12%\n" +
+	"\x0ekeeps_sessions\x18\b \x01(\bR\rkeepsSessions\"\x0e\n" +
 	"\fPrepareReply\"0\n" +
 	"\x0fActivateRequest\x12\x1d\n" +
 	"\n" +
@@ -1481,7 +1498,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\"\n" +
 	"\rlog_level_max\x18\x03 \x01(\rR\vlogLevelMax\x12\x18\n" +
-	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xd7\x01\n" +
+	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xfe\x01\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1d\n" +
@@ -1491,7 +1508,8 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x18\x03 \x01(\fR\n" +
 	"membership\x12*\n" +
 	"\x11read_only_default\x18\x04 \x01(\bR\x0freadOnlyDefault\x12@\n" +
-	"\fpredecessors\x18\x05 \x03(\v2\x1c.quorate.sidecar.PredecessorR\fpredecessors\"S\n" +
+	"\fpredecessors\x18\x05 \x03(\v2\x1c.quorate.sidecar.PredecessorR\fpredecessors\x12%\n" +
+	"\x0ekeeps_sessions\x18\x06 \x01(\bR\rkeepsSessions\"S\n" +
 	"\vPredecessor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12%\n" +
