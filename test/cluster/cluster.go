@@ -312,10 +312,15 @@ func (c *Cluster) Leader(among ...string) string {
 	return leader
 }
 
-// Eventually fails the test unless f succeeds within the time given.
+// Eventually fails the test unless f succeeds within the time given, and at once if a sidecar panics.
 func (c *Cluster) Eventually(within time.Duration, what string, f func(context.Context) error) {
 	c.t.Helper()
-	Eventually(c.t, within, what, f)
+	Eventually(c.t, within, what, func(ctx context.Context) error {
+		c.t.Helper()
+		err := f(ctx)
+		c.stopAtPanic(what)
+		return err
+	})
 }
 
 // Eventually fails the test unless f succeeds within the given time. It prints f's last

@@ -17,7 +17,8 @@ import (
 
 // guard fails a test in which a region could not apply an entry or needed a new copy, unless the
 // test has allowed that. Such a region recovers by itself, after which AwaitEqual sees nothing
-// wrong. The guard reads files only, so regions may be down when the test ends.
+// wrong. A panic of a sidecar always fails the test. The guard reads files only, so regions may be
+// down when the test ends.
 type guard struct {
 	t   testing.TB
 	dir string
@@ -32,6 +33,7 @@ type guardedRegion struct {
 	logFile    string
 	wipes      []int64 // wipes has the size of the log at each wipe.
 	allowances []*allowance
+	searched   int64 // searched is the offset before which the log has no panic.
 }
 
 // allowance permits one incident that begins within a range of offsets in the sidecar's log.
@@ -144,11 +146,11 @@ func (c *Cluster) Wipe(ctx context.Context, name string) (err error) {
 	return err
 }
 
-// check returns the incidents that were not allowed, and the evidence that could not be read.
+// check returns the panics, the incidents that were not allowed, and the evidence that could not be read.
 func (g *guard) check() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	var all []error
+	all := []error{g.panics()}
 	for _, name := range slices.Sorted(maps.Keys(g.regions)) {
 		r := g.regions[name]
 		incidents, err := readIncidents([]string{r.logFile}, filepath.Join(g.dir, name, "quorate"), r.wipes)
