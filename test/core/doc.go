@@ -2,7 +2,7 @@
 // regions, each with real PostgreSQL servers and sidecars, while clients write through the gateways.
 //
 //   - TestFailover kills the leader while commits wait, and cuts off its successor, which is repaired.
-//   - TestTransferAndShard moves leadership and a shard under a session that goes on.
+//   - TestTransferAndShard moves leadership and a shard under a session that goes on, and seeds a follower again.
 //   - TestFeaturesAndSubscriber runs the table of package features, and changes the leader under a subscriber.
 //   - TestBackupAndWipe restores a backup, and has a region rejoin that has lost its disks.
 //

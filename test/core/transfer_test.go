@@ -11,7 +11,8 @@ import (
 )
 
 // TestTransferAndShard moves the writes of two sessions of a gateway between regions: those of main by
-// a planned transfer, and those of a shard by unfolding and folding it. Neither session ends.
+// a planned transfer, and those of a shard by unfolding and folding it. Neither session ends. At last a
+// follower is seeded beside its running database.
 func TestTransferAndShard(t *testing.T) {
 	c := start(t, steadyLease, cluster.Options{})
 	c.startLoad("eu")
@@ -47,11 +48,29 @@ func TestTransferAndShard(t *testing.T) {
 	c.awaitShardLeader("eu", third)
 	expect(second, third)
 
+	c.seedAgain(first)
 	c.finish()
 	for _, region := range c.Names {
 		inMain.checkRows(region)
 		inShard.checkRows(region)
 	}
+}
+
+// seedAgain has a follower load an image beside its database, and waits until that has taken the database's place.
+func (c *testCluster) seedAgain(region string) {
+	c.t.Helper()
+	old := c.incarnation(region)
+	c.AllowCopy(region)
+	c.paxosctl("replay", "seed", "--region", region)
+	c.Eventually(patience, "a new database in "+region, func(ctx context.Context) error {
+		conn, err := pgx.Connect(ctx, c.DSN(region))
+		if err != nil {
+			return err
+		}
+		defer conn.Close(ctx)
+		return conn.QueryRow(ctx, "SELECT FROM quorate.identity WHERE incarnation <> $1", old).Scan()
+	})
+	c.awaitFollowing(region)
 }
 
 // awaitShardLeader waits until every region names the same region as the one that takes a shard's writes.
