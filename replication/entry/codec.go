@@ -85,12 +85,14 @@ func (p *Payload) Append(dst []byte) []byte {
 	b := dst[start : start+headerBytes]
 	b[0], b[1] = version, byte(p.Type)
 	be := binary.BigEndian
+	be.PutUint16(b[2:], uint16(p.Header.Tag>>24))
 	be.PutUint64(b[8:], p.Header.Xid)
 	be.PutUint64(b[16:], uint64(p.Header.EndLSN))
 	be.PutUint64(b[24:], uint64(p.Header.CommitTime.UnixMicro()))
 	copy(b[32:], p.Header.Trace.TraceID[:])
 	copy(b[48:], p.Header.Trace.SpanID[:])
 	b[56] = p.Header.Trace.Flags
+	b[57], b[58], b[59] = byte(p.Header.Tag>>16), byte(p.Header.Tag>>8), byte(p.Header.Tag)
 	be.PutUint32(b[60:], p.Header.Changes)
 	be.PutUint32(b[64:], sum)
 	be.PutUint32(b[68:], p.Fragment)
@@ -105,6 +107,9 @@ func (p *Payload) Append(dst []byte) []byte {
 func (p *Payload) check(bodyBytes int) error {
 	if bodyBytes > BodyBytesMax {
 		return corrupt("body of %d bytes, more than %d", bodyBytes, BodyBytesMax)
+	}
+	if tag := p.Header.Tag; tag>>tagBits != 0 || tag != 0 && p.Type != TypeTransaction && p.Type != TypeCommit {
+		return corrupt("tag %s in a payload of type %d", tag, p.Type)
 	}
 	switch t := p.Type; {
 	case t == TypeTransaction, t == TypeMarks, t == TypePlacement, t.IsRecord():
@@ -138,9 +143,6 @@ func Decode(b []byte) (Payload, error) {
 	if got, want := headerChecksum(b), be.Uint32(b[sumOffset:]); got != want {
 		return Payload{}, corrupt("header checksum %08x, computed %08x", want, got)
 	}
-	if b[2]|b[3]|b[57]|b[58]|b[59] != 0 {
-		return Payload{}, corrupt("reserved bytes are set")
-	}
 	p := Payload{
 		Type: Type(b[1]),
 		Header: Header{
@@ -148,6 +150,7 @@ func Decode(b []byte) (Payload, error) {
 			EndLSN:     LSN(be.Uint64(b[16:])),
 			CommitTime: time.UnixMicro(int64(be.Uint64(b[24:]))).UTC(),
 			Trace:      Trace{TraceID: [16]byte(b[32:48]), SpanID: [8]byte(b[48:56]), Flags: b[56]},
+			Tag:        Tag(be.Uint16(b[2:]))<<24 | Tag(b[57])<<16 | Tag(be.Uint16(b[58:])),
 			Changes:    be.Uint32(b[60:]),
 			Checksum:   be.Uint32(b[64:]),
 			BodyBytes:  be.Uint64(b[80:]),

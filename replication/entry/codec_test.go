@@ -13,6 +13,7 @@ func samplePayloads() []Payload {
 	h := Header{
 		Xid: 3<<32 | 77, EndLSN: 0x1_0000_0010, CommitTime: time.Date(2026, 5, 4, 3, 2, 1, 123456000, time.UTC),
 		Trace:   Trace{TraceID: [16]byte{1, 15: 2}, SpanID: [8]byte{3}, Flags: 1},
+		Tag:     0xa1b2c3d4e5,
 		Changes: body.Changes(), Checksum: body.Checksum(), BodyBytes: body.Bytes(),
 	}
 	marks := []Mark{{Schema: "public", Name: "t_id_seq", Value: -5}, {Schema: "", Name: "x", Value: 1 << 62}}

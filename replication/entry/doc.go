@@ -25,7 +25,7 @@
 //	offset size
 //	     0    1  version, 1
 //	     1    1  type: 1 transaction, 2 fragment, 3 commit, 4 marks, 5 placement, 6 replication slot
-//	     2    2  zero
+//	     2    2  tag: its upper 16 bits
 //	     4    4  CRC-32C of the header without these four bytes
 //	     8    8  xid, extended by epoch
 //	    16    8  end LSN of the commit
@@ -33,13 +33,16 @@
 //	    32   16  trace id
 //	    48    8  span id
 //	    56    1  trace flags
-//	    57    3  zero
+//	    57    3  tag: its lower 24 bits
 //	    60    4  changes
 //	    64    4  CRC-32C: of this payload's body; of a commit: of all the bodies
 //	    68    4  fragment: its number from 1; of a commit: their count
 //	    72    8  attempt: fragment and commit, else zero
 //	    80    8  length: of this payload's body, at most 64 MiB; of a commit: of all the bodies
 //	    88       body
+//
+// Only a transaction and a commit can have a tag, and only from log level 10 on: earlier
+// programs refuse an entry in which these bits are set.
 //
 // The body of a transaction is a sequence of messages, each a length (unsigned
 // varint, shortest form, at most 1 GiB + 64 KiB) and then that many bytes as the

@@ -52,13 +52,14 @@ type Header struct {
 	EndLSN     LSN
 	CommitTime time.Time // microseconds, UTC
 	Trace      Trace
+	Tag        Tag // of the session that wrote it; from log level 10 on
 	Checksum   uint32
 	Changes    uint32 // inserts, updates, deletes, truncates and DDL in the body
 	BodyBytes  uint64
 }
 
 // Same reports whether g is the commit h, received again: everything must be equal
-// except the trace and the position, which a publisher may set differently.
+// except the trace, the tag and the position, which a publisher may set differently.
 func (h Header) Same(g Header) bool {
 	return h.Xid == g.Xid && h.CommitTime.Equal(g.CommitTime) &&
 		h.Checksum == g.Checksum && h.BodyBytes == g.BodyBytes && h.Changes == g.Changes

@@ -10,6 +10,10 @@ import (
 // TagSetting is the start-up setting with which a gateway gives a server session its Tag.
 const TagSetting = "quorate.tag"
 
+// TagPrefix is the prefix of the message by which a transaction tells its session's tag; see
+// quorate.send_tag. The message itself is in no entry.
+const TagPrefix = ReservedPrefix + "tag"
+
 // Tag names the session that wrote a transaction: 40 random bits. 0 is none.
 type Tag uint64
 
