@@ -60,6 +60,7 @@ type transaction struct {
 	torn        bool
 	unawaited   bool
 	trace       entry.Trace
+	tag         entry.Tag
 	fragments   uint32
 }
 
@@ -276,12 +277,16 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 	if !bytes.HasPrefix(lm.Prefix, []byte(entry.ReservedPrefix)) {
 		return d.onApplicationMessage(ctx, m)
 	}
-	if string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
+	if string(lm.Prefix) != entry.TagPrefix && string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
 		return nil // our own bookkeeping changes no database
 	}
 	if d.authentic != nil && !d.authentic(d.tx.begin.Xid, lm.Content) {
 		// Any user can send a message. None of our functions sent this one, so nothing
 		// happened here that other regions would have to repeat.
+		return nil
+	}
+	if string(lm.Prefix) == entry.TagPrefix {
+		d.tx.tag = cmp.Or(d.tx.tag, parseTag(lm.Content)) // the first one: a client may change the setting
 		return nil
 	}
 	if string(lm.Prefix) == entry.MessagesPrefix {
@@ -391,7 +396,7 @@ func (d *decoder) onCommit(ctx context.Context, m []byte) error {
 		return d.handler.Position(ctx, end)
 	}
 	h := entry.Header{
-		Xid: tx.begin.Xid, EndLSN: end, CommitTime: tx.begin.CommitTime, Trace: tx.trace,
+		Xid: tx.begin.Xid, EndLSN: end, CommitTime: tx.begin.CommitTime, Trace: tx.trace, Tag: tx.tag,
 		Checksum: d.builder.Checksum(), Changes: d.builder.Changes(), BodyBytes: d.builder.Bytes(),
 	}
 	if tx.disposition == Digest {

@@ -62,6 +62,7 @@ var objectFiles = []string{
 	"draws",
 	"marks",
 	"unlogged",
+	"tag",
 	"announce",
 	"role_changes",
 	"globals",

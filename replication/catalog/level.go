@@ -34,8 +34,11 @@ const LevelChangedRoles = 8
 // LevelGateways is the log level from which on members may be gateways.
 const LevelGateways = 9
 
+// LevelTags is the log level from which on an entry may name the session that wrote it.
+const LevelTags = 10
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelGateways
+const LevelMax = LevelTags
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.

@@ -38,10 +38,19 @@ func OpenTerm(ctx context.Context, conn *pgx.Conn, shard string, o Opening) erro
 // statement returns the SQL that opens the fence and records the opening; it returns a
 // row if it did.
 func (o Opening) statement(shard string) string {
-	return fmt.Sprintf(`INSERT INTO quorate.opening (shard, counter, replica, horizon)
-		SELECT %[1]s, %[2]d, %[3]d, %[4]d WHERE quorate.open_fence(%[1]s, %[2]d, %[3]d)
-		ON CONFLICT (shard) DO UPDATE SET counter = excluded.counter, replica = excluded.replica, horizon = excluded.horizon
-		RETURNING true`, sqltext.Literal(shard), o.Counter, o.Replica, o.Horizon)
+	return o.recordIf(shard, fmt.Sprintf("quorate.open_fence(%s, %d, %d)", sqltext.Literal(shard), o.Counter, o.Replica))
+}
+
+// recordIf returns the SQL that records the opening and its time if an expression is true; it returns a
+// row if it did. quorate.send_tag needs the time.
+func (o Opening) recordIf(shard, opens string) string {
+	return fmt.Sprintf(`WITH recorded AS (
+			INSERT INTO quorate.opening (shard, counter, replica, horizon) SELECT %s, %d, %d, %d WHERE %s
+			ON CONFLICT (shard) DO UPDATE SET counter = excluded.counter, replica = excluded.replica, horizon = excluded.horizon
+			RETURNING shard)
+		INSERT INTO quorate.opening_time SELECT shard, pg_catalog.clock_timestamp() FROM recorded
+		ON CONFLICT (shard) DO UPDATE SET opened = excluded.opened
+		RETURNING true`, sqltext.Literal(shard), o.Counter, o.Replica, o.Horizon, opens)
 }
 
 // RehearseOpening runs what OpenTerm will run, and rolls it back, because the first

@@ -241,10 +241,8 @@ func (g Gate) holders() string { return holdersOf(fmt.Sprintf("quorate.gate_%d",
 func (g Gate) Open(ctx context.Context, conn *pgx.Conn, counter, replica int64, horizon uint64) error {
 	statement := g.movement(counter, replica, true)
 	if horizon > 0 {
-		statement = fmt.Sprintf(`INSERT INTO quorate.opening (shard, counter, replica, horizon)
-			SELECT %[1]s, %[2]d, %[3]d, %[4]d WHERE quorate.move_gate(%[1]s, %[5]s, %[2]d, %[3]d, true)
-			ON CONFLICT (shard) DO UPDATE SET counter = excluded.counter, replica = excluded.replica, horizon = excluded.horizon
-			RETURNING true`, sqltext.Literal(g.Shard), counter, replica, horizon, sqltext.Literal(g.Log))
+		statement = Opening{Counter: counter, Replica: replica, Horizon: horizon}.recordIf(g.Shard,
+			fmt.Sprintf("quorate.move_gate(%s, %s, %d, %d, true)", sqltext.Literal(g.Shard), sqltext.Literal(g.Log), counter, replica))
 	}
 	return g.move(ctx, conn, "open", statement, counter, replica, time.Time{})
 }

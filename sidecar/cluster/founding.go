@@ -206,7 +206,7 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 	own := Identity{
 		Cluster: m.cfg.Cluster, Region: m.cfg.Region, ReplicaID: 1, Origin: origin,
 		Life: sidecarpb.Life_LIFE_PREPARED, LogLevel: logLevel, ReadOnlyDefault: true,
-		KeepsSessions: logLevel >= catalog.LevelMax,
+		KeepsSessions: logLevel >= catalog.LevelTags,
 	}
 	if id != nil { // a coordinator that was interrupted continues what it began
 		own.ClusterID = id.ClusterID

@@ -60,11 +60,13 @@ END $$;
 GRANT EXECUTE ON FUNCTION quorate.unmute() TO PUBLIC;
 
 -- told_id returns the SQL of the message: the transaction's id. It reads no table unless there
--- are several shards: region and incarnation are literals.
+-- are several shards: region and incarnation are literals. A session with a tag also adds that to the
+-- transaction. ROLLBACK TO undoes this together with quorate.announced, so the next write repeats both.
 CREATE OR REPLACE FUNCTION quorate.told_id() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT $mute$CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) $mute$
     || $early$CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) $early$
+    || $tag$CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) '' THEN quorate.send_tag() ELSE '' END OPERATOR(pg_catalog.||) $tag$
     || CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN
         $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true),
             quorate.final_log(pg_catalog.current_setting('quorate.wrote', true)))$name$

@@ -207,7 +207,7 @@ BEGIN
     END IF;
 END $$;
 
--- send adds a message of Quorate to the transaction. prefix is quorate.ddl or begins
+-- send adds a message of Quorate to the transaction. prefix is quorate.tag or quorate.ddl, or begins
 -- with quorate.ddl. (entry.CommandPrefix); content is a JSON object. The message is
 -- authenticated with a key that only this database has, because any user can send
 -- messages.
@@ -219,6 +219,9 @@ DECLARE
     key      bytea;
     replacer bigint;
 BEGIN
+    IF current_setting('quorate.tag', true) <> '' AND prefix <> 'quorate.tag' AND current_setting('quorate.announced', true) <> signer::text THEN
+        PERFORM quorate.send_tag(); -- the transaction may commit without an announcement
+    END IF;
     SELECT i.ddl_key, i.xmax::text INTO key, replacer FROM quorate.identity i;
     IF replacer <> 0 AND current_setting('transaction_isolation') <> 'read committed' THEN
         PERFORM quorate.refuse_replaced_key(signer, replacer);

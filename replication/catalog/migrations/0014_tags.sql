@@ -1,0 +1,1 @@
+-- Version 14 stores nothing. It is to log level 10 what version 10 is to level 6.
