@@ -53,6 +53,8 @@ type Region struct {
 	database database
 	conn     *connection // nil unless the shards have sessions that serve requests
 
+	keepsTags atomic.Bool // the log level is known to be catalog.LevelTags or more
+
 	// Capture and confirmation.
 	ledger *shard.Ledger
 	stream *capture.Stream
@@ -110,6 +112,7 @@ func New(c Config) *Region {
 func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
 	g, ctx := errgroup.WithContext(pgsession.WithInterrupter(ctx, r.doubt.Interrupt))
 	g.Go(func() error { return r.shards.Run(ctx, member) })
+	g.Go(func() error { return r.awaitTags(ctx) })
 	if db != nil {
 		g.Go(func() error { return r.runIncarnations(ctx, db, member) })
 	}

@@ -5,7 +5,6 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/sidecar/pgserver"
-	"quorate/sidecar/verdict"
 )
 
 // Routes says where clients can write in each shard, and when they may be told of a commit. It
@@ -47,6 +46,3 @@ func (r Routes) Upgraded() bool {
 	defer r.region.mu.Unlock()
 	return r.region.knownLevel() >= catalog.LevelSameServer
 }
-
-// Verdicts implements gateway.Shards.
-func (r Routes) Verdicts() *verdict.Judge { return nil }

@@ -26,6 +26,7 @@ import (
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shardlog"
+	"quorate/sidecar/verdict"
 	"quorate/tracing"
 )
 
@@ -64,6 +65,9 @@ type Set struct {
 	rerouted  chan struct{}            // see nextRoute; nil if nothing waits for it
 
 	marks placement.Marks
+
+	judge     verdict.Judge
+	witnessed witnessed // only in a region without a database
 
 	schemaHolds int // see HoldSchemaChanges
 
@@ -130,6 +134,7 @@ func (set *Set) Run(ctx context.Context, member *cluster.Member) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return set.makeSpans(ctx) })
 	g.Go(func() error { return set.assemble(ctx, member) })
+	g.Go(func() error { return set.advanceMarks(ctx) })
 	set.ForEach(ctx, g, func(ctx context.Context, s *Shard) error {
 		g.Go(func() error { return s.logLeaders(ctx) })
 		g.Go(func() error { return s.followPreference(ctx) })

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
@@ -18,6 +19,12 @@ import (
 // BehindEvery is the interval between checks whether the other regions have truncated
 // entries that this one still needs.
 const BehindEvery = 500 * time.Millisecond
+
+// witnessed is what a region without a database knows of the placements.
+type witnessed struct {
+	learned     paxosgroup.Slot // main's log was read up to here
+	knowsShards bool            // also those from before its beginning
+}
 
 // witness runs a region without a database, also a gateway. The group votes and keeps the log by
 // itself. What remains is to restart the log where the others' logs begin, if they no
@@ -42,6 +49,7 @@ func (s *Shard) witness(ctx context.Context) error {
 		}
 		if s.IsMain() && !knowsShards {
 			knowsShards = s.learnShards(ctx)
+			s.mu.Update(func() { s.set.witnessed.knowsShards = knowsShards })
 		}
 		if !s.group.NeedsSnapshot() {
 			continue
@@ -51,11 +59,14 @@ func (s *Shard) witness(ctx context.Context) error {
 			s.set.health.Set(health.OutOfService, health.Of("the other regions have truncated the entries this "+s.cfg.Own().Kind+" needs: "+err.Error(), health.CheckServer))
 			continue
 		}
+		if s.IsMain() {
+			knowsShards = false
+			s.mu.Update(func() { s.set.witnessed.knowsShards = false })
+		}
 		if err := s.group.Restart(ctx, base); err != nil {
 			return endOf(ctx, err)
 		}
 		s.set.health.Clear(health.OutOfService)
-		knowsShards = false
 		s.log.Info(s.cfg.Own().Kind+" was too far behind: log restarted where the other regions' logs begin", "slot", base.Slot)
 	}
 }
@@ -104,12 +115,14 @@ func (set *Set) learnPlacements(ctx context.Context) error {
 		if err != nil {
 			return endOf(ctx, fmt.Errorf("learn from slot %d: %w", reader.Position(), err))
 		}
+		set.mu.Lock()
 		for i := range batch {
 			if e := &batch[i]; e.IsData() && e.Payload.Type == entry.TypePlacement {
-				set.mu.Lock()
 				set.learnPlacement(e.Slot, e.Payload.Placement)
-				set.mu.Unlock()
 			}
 		}
+		set.witnessed.learned = reader.Position() - 1
+		set.mu.Notify()
+		set.mu.Unlock()
 	}
 }

@@ -1,38 +1,100 @@
-// Package verdict finds out from the logs which transactions of a lost leader's sessions took effect.
 package verdict
 
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
 
-	"quorate/replication/entry"
+	"golang.org/x/sync/errgroup"
+
+	"quorate/paxosgroup"
 )
 
-// ErrStillLeads says that there is no verdict, because the server of the lost region may still commit.
-var ErrStillLeads = errors.New("the region that ran the session still leads, or leads again")
+// The texts of all errors of Await can follow "the outcome is not known: ".
+var (
+	// ErrStillLeads says that there is no verdict, because the server of the lost region may still commit.
+	// A later call may have one.
+	ErrStillLeads = errors.New("the region that ran the session still leads, or leads again")
 
-// Judge reads the logs of this region for all sessions.
-type Judge struct{}
+	errTruncated = errors.New("the log was truncated after the transaction began")
+	errPlacement = errors.New("a shard was created, changed, folded or unfolded after the transaction began")
+	errRecovered = errors.New("the cluster was recovered after the transaction began")
+	errTooOld    = errors.New("the log has grown too much since the transaction began")
+)
 
-// Mark is a position in every log, up to which all slots are chosen. It never changes.
-type Mark struct{}
-
-// Mark returns a recent mark. It neither allocates nor locks.
-func (j *Judge) Mark() *Mark { return nil }
-
-// Await returns what the logs have after a mark, once no further entry of the region lost can take effect.
-func (j *Judge) Await(ctx context.Context, from *Mark, lost string) (*Findings, error) {
-	return nil, errors.New("the log does not name sessions")
+// Log is the part of a consensus group that a Judge uses: see runner.Group.
+type Log interface {
+	ReadIndex(context.Context) (paxosgroup.Slot, error)
+	Chosen() (paxosgroup.Slot, <-chan struct{})
+	BaseAt(paxosgroup.Slot) (paxosgroup.Base, error)
+	Read(from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error)
+	Status() paxosgroup.Status
 }
 
-// Findings are the effective entries of a lost region after a mark.
-type Findings struct{}
+// Position is a chosen slot of a log.
+type Position struct {
+	Log  Log
+	Slot paxosgroup.Slot
+}
 
-// Last returns the highest transaction id among the entries with a tag.
-func (f *Findings) Last(tag entry.Tag) (xid uint64, found bool) { return 0, false }
+// Judge reads the logs of this region for all sessions. The zero value has no mark yet.
+type Judge struct {
+	mark    atomic.Pointer[Mark]
+	readers map[Log]*reader // only Advance uses it
+}
 
-// Has reports whether an entry has a tag and a transaction id.
-func (f *Findings) Has(tag entry.Tag, xid uint64) bool { return false }
+// Mark is a position in every log, up to which all slots are chosen. It never changes.
+type Mark struct {
+	judge   *Judge
+	readers []*reader
+	slots   []paxosgroup.Slot
+}
 
-// Untagged reports whether there is an entry that a session may have caused, and that cannot have a tag.
-func (f *Findings) Untagged() bool { return true }
+// Mark returns a recent mark; nil before the first Advance. It neither allocates nor locks.
+func (j *Judge) Mark() *Mark { return j.mark.Load() }
+
+// Advance sets the mark. It takes main's log, and those of all shards that are apart as of
+// main's position. One goroutine calls it.
+func (j *Judge) Advance(positions []Position) {
+	if j.readers == nil {
+		j.readers = map[Log]*reader{}
+	}
+	m := &Mark{judge: j}
+	for _, p := range positions {
+		if j.readers[p.Log] == nil {
+			j.readers[p.Log] = newReader(p.Log)
+		}
+		m.readers, m.slots = append(m.readers, j.readers[p.Log]), append(m.slots, p.Slot)
+	}
+	j.mark.Store(m)
+}
+
+// Await returns what the logs have after a mark, once no further entry can take effect that the region
+// lost has made for a session which exists now. While no leader is confirmed it waits until ctx ends.
+// It returns ErrStillLeads as soon as that region is confirmed as the leader of a log.
+func (j *Judge) Await(ctx context.Context, from *Mark, lost string) (*Findings, error) {
+	if from == nil || from.judge != j { // a recovery makes all parts of the sidecar anew
+		return nil, errRecovered
+	}
+	pieces := make([][]excerpt, len(from.readers))
+	g, ctx := errgroup.WithContext(ctx)
+	for i, r := range from.readers {
+		g.Go(func() error {
+			end, err := r.barrier.await(ctx)
+			if err != nil {
+				return fmt.Errorf("no other region was confirmed as the leader: %w", err)
+			}
+			if end.leader == lost {
+				return ErrStillLeads
+			}
+			pieces[i], err = r.between(ctx, from.slots[i], end.slot)
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	return &Findings{lost: lost, excerpts: slices.Concat(pieces...)}, nil
+}

@@ -1,0 +1,44 @@
+package region
+
+import (
+	"context"
+
+	"quorate/replication/catalog"
+	"quorate/sidecar/config"
+	"quorate/sidecar/verdict"
+)
+
+// Verdicts implements gateway.Shards.
+func (r Routes) Verdicts() *verdict.Judge {
+	if judge := r.region.shards.Judge(); r.region.keepsTags.Load() && judge.Mark() != nil {
+		return judge
+	}
+	return nil
+}
+
+// awaitTags returns when the log level is known to be catalog.LevelTags, or ctx ends. Only databases
+// record the level. So the regions that have one are asked too: this one may have none, or it may be down.
+func (r *Region) awaitTags(ctx context.Context) error {
+	for !r.othersKeepTags(ctx) {
+		waiting, cancel := context.WithTimeout(ctx, levelEvery)
+		err := r.mu.Await(waiting, func() bool { return r.logLevel >= catalog.LevelTags })
+		cancel()
+		if err == nil {
+			break
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+	}
+	r.keepsTags.Store(true)
+	return nil
+}
+
+func (r *Region) othersKeepTags(ctx context.Context) bool {
+	for _, name := range r.cfg.Names(config.Region.HasDatabase) {
+		if name != r.cfg.Region && r.others.Ask(ctx, name, r.clusterID).LogLevel >= catalog.LevelTags {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,52 @@
+package verdict
+
+import "quorate/replication/entry"
+
+// Findings are the effective entries of a lost region after a mark.
+type Findings struct {
+	lost     string
+	excerpts []excerpt
+}
+
+// all yields the facts of the lost region.
+func (f *Findings) all(yield func(*fact) bool) {
+	for _, e := range f.excerpts {
+		for i := range e.facts {
+			if found := &e.facts[i]; found.slot > e.after && found.region == f.lost && !yield(found) {
+				return
+			}
+		}
+	}
+}
+
+// Last returns the highest transaction id among the entries with a tag. It has its epoch, as
+// pg_current_xact_id gave it in the lost region's server.
+func (f *Findings) Last(tag entry.Tag) (xid uint64, found bool) {
+	for e := range f.all {
+		if e.tag == tag && tag != 0 {
+			xid, found = max(xid, e.xid), true
+		}
+	}
+	return xid, found
+}
+
+// Has reports whether an entry has a tag and a transaction id.
+func (f *Findings) Has(tag entry.Tag, xid uint64) bool {
+	for e := range f.all {
+		if e.tag == tag && tag != 0 && e.xid == xid {
+			return true
+		}
+	}
+	return false
+}
+
+// Untagged reports whether there is an entry that any session may have caused, and that cannot have its
+// tag: a change of roles or settings, a change of the schema without a tag, or one of a replication slot.
+func (f *Findings) Untagged() bool {
+	for e := range f.all {
+		if e.untagged {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,94 @@
+package verdict
+
+import (
+	"bytes"
+	"fmt"
+
+	"quorate/paxosgroup"
+	"quorate/replication/entry"
+)
+
+// piece is what matters in consecutive slots of a log. It never changes.
+type piece struct {
+	facts  []fact
+	placed paxosgroup.Slot // of the last placement; 0: it has none
+	bytes  int
+}
+
+// fact is an effective entry that has a tag, or that a session may have caused without one.
+type fact struct {
+	slot     paxosgroup.Slot
+	region   string
+	tag      entry.Tag
+	xid      uint64
+	untagged bool
+}
+
+func readPiece(log Log, s span) (*piece, error) {
+	p := &piece{}
+	for next := s.first; next <= s.last; {
+		batch, err := log.Read(next, readBytes)
+		if err != nil {
+			return nil, err
+		}
+		if len(batch) == 0 || batch[0].Slot != next {
+			return nil, fmt.Errorf("slot %d is missing", next)
+		}
+		for i := 0; i < len(batch) && next <= s.last; i, next = i+1, next+1 {
+			if err := p.add(&batch[i]); err != nil {
+				return nil, fmt.Errorf("slot %d: %w", next, err)
+			}
+		}
+	}
+	return p, nil
+}
+
+func (p *piece) add(d *paxosgroup.Delivered) error {
+	p.bytes += len(d.Entry.Payload)
+	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData {
+		return nil
+	}
+	payload, err := entry.Decode(d.Entry.Payload)
+	if err != nil {
+		return err
+	}
+	if payload.Type == entry.TypePlacement {
+		p.placed = d.Slot
+	}
+	f := fact{slot: d.Slot, region: d.Entry.Region, tag: payload.Header.Tag, xid: payload.Header.Xid, untagged: onBehalf(&payload)}
+	if f.tag != 0 || f.untagged {
+		p.facts = append(p.facts, f)
+	}
+	return nil
+}
+
+// The prefixes of messages as a body has them.
+var (
+	globalsMessage  = []byte(entry.GlobalsPrefix + "\x00")
+	ddlMessage      = []byte(entry.DDLPrefix + "\x00")
+	contentsMessage = []byte(entry.ContentsPrefix + "\x00")
+)
+
+// onBehalf reports whether an entry may do what another session than its writer has asked for. The sidecar
+// writes such entries for commands on roles and settings, for tables that no event trigger has reported,
+// and for calls on replication slots. A state of roles includes the changes of other sessions, whoever sends it.
+//
+// It errs to one side: rows may contain the same bytes, and the schema changes of a session without a tag
+// look like the sidecar's. A fragment has no tag.
+func onBehalf(p *entry.Payload) bool {
+	has := func(message []byte) bool {
+		return bytes.Contains(p.Body, message) || p.Type == entry.TypeFragment && cutThrough(p.Body, message)
+	}
+	return p.Type.IsRecord() || has(globalsMessage) || p.Header.Tag == 0 && (has(ddlMessage) || has(contentsMessage))
+}
+
+// cutThrough reports whether a fragment ends or begins with half of a text or more. If a text is divided
+// between two fragments, one of them does.
+func cutThrough(fragment, text []byte) bool {
+	for n := len(text) / 2; n < len(text); n++ {
+		if bytes.HasSuffix(fragment, text[:n]) || bytes.HasPrefix(fragment, text[len(text)-n:]) {
+			return true
+		}
+	}
+	return false
+}
