@@ -29,9 +29,10 @@ type earlyScene struct {
 const earlyLearner = "r4"
 
 // A leader that is cut off tells no client of a gateway about an early commit, by a success, a read, an error or a
-// notification. When another region leads, those that waited get errors, and the rows are undone.
+// notification. When another region leads, those that waited get errors, and the rows are undone. The gateways keep no
+// sessions, because the next leader would answer the same requests, and with success.
 func TestEarlyCommits(t *testing.T) {
-	c := Start(t, Options{Regions: 4, Learners: []string{earlyLearner}})
+	c := Start(t, Options{Regions: 4, Learners: []string{earlyLearner}, Settings: SessionsEnd()})
 	s := &earlyScene{Cluster: c, t: t, leader: c.Leader()}
 	s.admin = c.Connect(s.leader)
 	must(t, s.admin, "CREATE TABLE sink (n int)", "CREATE TABLE secret (word text PRIMARY KEY)", "CREATE TABLE counter (n int PRIMARY KEY)", "INSERT INTO counter VALUES (0)")

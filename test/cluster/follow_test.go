@@ -20,7 +20,7 @@ import (
 
 // A session on the gateway's port follows its shard. Clients write in two shards while one of
 // them is made, handed over, folded and unfolded, and no transaction fails. Then the region
-// that leads it is killed: its clients connect again, and those of main notice nothing.
+// that leads it is killed: its clients repeat a transaction, and those of main notice nothing.
 func TestSessionsFollowTheirShard(t *testing.T) {
 	c := Start(t, Options{Regions: 3})
 	main := c.Leader()

@@ -193,12 +193,12 @@ func TestOutcomeInShards(t *testing.T) {
 	}
 }
 
-// TestCommitInDoubt kills the leader while clients of all kinds commit through gateways.
+// TestCommitInDoubt kills the leader while clients of all kinds commit through gateways that keep no sessions.
 // The error that a client gets names its transaction, and the outcome of that is what the
 // rows say. Without a name the transaction has left nothing, unless the whole region was lost:
 // a commit can overtake its id, and then nobody can be asked for that.
 func TestCommitInDoubt(t *testing.T) {
-	c := Start(t, Options{Regions: 3, WAN: sandbox.WANGlobal}) // where commits are under way for long
+	c := Start(t, Options{Regions: 3, WAN: sandbox.WANGlobal, Settings: SessionsEnd()}) // where commits are under way for long
 	c.Exec(c.Leader(), "CREATE TABLE t (id int PRIMARY KEY)")
 	c.AwaitEqual()
 	kinds := map[string]func(ctx context.Context, conn *pgx.Conn, row int) error{

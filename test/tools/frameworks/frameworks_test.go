@@ -107,8 +107,8 @@ func useScratchDatabases(t *testing.T, gateway string) {
 	}
 }
 
-// Frameworks keep their sessions at a transfer. After a failover they reconnect, and the OIDs that
-// they looked up at first still serve.
+// Frameworks keep their sessions at a transfer. After a failover they go on, in the same session or
+// in a new one, and the OIDs that they looked up at first still serve.
 func TestFrameworks(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	all := programs(t)
@@ -146,7 +146,7 @@ func TestFrameworks(t *testing.T) {
 	c.KillNow(second, sandbox.Both)
 	c.Leader(first, third)
 	for _, p := range all {
-		c.Eventually(time.Minute, p.name+" in a new session", func(context.Context) error {
+		c.Eventually(time.Minute, p.name+" after the failover", func(context.Context) error {
 			fmt.Fprintln(p.in)
 			got := p.answer(t)
 			if strings.HasPrefix(got, "error") {
