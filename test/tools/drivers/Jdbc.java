@@ -22,7 +22,7 @@ class Jdbc {
                 connection.commit();
                 return result;
             } catch (SQLException e) {
-                if (!String.valueOf(e.getSQLState()).matches("08...|57P0.|25006")) throw e;
+                if (!String.valueOf(e.getSQLState()).matches("08...|57P0.|25006|40001")) throw e;
                 if (connection != null) connection.close();
                 Thread.sleep(200);
             }

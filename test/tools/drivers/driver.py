@@ -16,7 +16,7 @@ def retry(connection, url, work):
         except psycopg.errors.ReadOnlySqlTransaction:
             connection.close()  # This session is in a region that does not lead.
             time.sleep(0.2)
-        except psycopg.OperationalError:
+        except psycopg.OperationalError:  # This class includes SerializationFailure.
             time.sleep(0.2)
 # end
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -101,12 +102,18 @@ func programsOf(t *testing.T) []*program {
 			t.Fatalf("npm ci: %v\n%s", err, out)
 		}
 	}
+	return programsIn(t, "", node)
+}
+
+// programsIn returns the programs whose sources are in two directories: node has those for Node.js, and dir the others.
+func programsIn(t *testing.T, dir, node string) []*program {
+	t.Helper()
 	return []*program{
-		{name: "psql", run: command("", "sh", "psql.sh")},
+		{name: "psql", run: command(dir, "sh", "psql.sh")},
 		{name: "pgx", run: inGo(driveWithPgx, doubtWithPgx)},
 		{name: "database/sql", run: inGo(driveWithSQL, doubtWithSQL)},
-		{name: "psycopg", run: command("", python(t), "driver.py")},
-		{name: "jdbc", run: command("", "java", "-cp", jdbc, "Jdbc.java"), jdbc: true},
+		{name: "psycopg", run: command(dir, python(t), "driver.py")},
+		{name: "jdbc", run: command(dir, "java", "-cp", jdbc, "Jdbc.java"), jdbc: true},
 		{name: "node-postgres", run: command(node, "node", "driver.mjs")},
 		{name: "Sequelize", run: command(node, "node", "sequelize.mjs")},
 	}
@@ -187,8 +194,40 @@ func paxosctl(t *testing.T, c *cluster.Cluster, args ...string) {
 // is there once.
 func TestDrivers(t *testing.T) {
 	postgrestest.SkipIfShort(t)
-	programs := programsOf(t)
-	c := cluster.Start(t, cluster.Options{Regions: 3})
+	t.Run("sessions_are_kept", func(t *testing.T) { driveThroughFailover(t, programsOf(t), nil) })
+	t.Run("sessions_end", func(t *testing.T) { driveThroughFailover(t, earlierPrograms(t), cluster.SessionsEnd()) })
+}
+
+// earlierPrograms returns the programs as the manual of an earlier release had them, which did not repeat 40001.
+func earlierPrograms(t *testing.T) []*program {
+	t.Helper()
+	programsOf(t) // installs those for Node.js
+	forget := strings.NewReplacer("40001", "never")
+	current := again
+	again = regexp.MustCompile(forget.Replace(again.String()))
+	t.Cleanup(func() { again = current })
+	dir := t.TempDir()
+	for _, file := range []string{"psql.sh", "driver.py", "Jdbc.java", "../node/driver.mjs", "../node/sequelize.mjs"} {
+		text, err := os.ReadFile(file)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, filepath.Base(file)), []byte(forget.Replace(string(text))), 0o644)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	modules, err := filepath.Abs("../node/node_modules")
+	if err == nil {
+		err = os.Symlink(modules, filepath.Join(dir, "node_modules"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return programsIn(t, dir, dir)
+}
+
+func driveThroughFailover(t *testing.T, programs []*program, settings map[string]string) {
+	c := cluster.Start(t, cluster.Options{Regions: 3, Settings: settings})
 	first := c.Leader()
 	c.Exec(first, "CREATE TABLE driven (driver text, id int, PRIMARY KEY (driver, id))", "CREATE TABLE stop (id int PRIMARY KEY)",
 		"CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON driven, stop TO client")
@@ -267,12 +306,12 @@ func TestDriversInShard(t *testing.T) {
 }
 
 // TestDoubt kills the leader while each driver waits in COMMIT, because no other voter
-// answers. Each reads from the error which transaction that was, and its outcome is what
-// the rows say.
+// answers. The gateway keeps no sessions. Each driver reads from the error which transaction
+// that was, and its outcome is what the rows say.
 func TestDoubt(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	programs := programsOf(t)
-	c := cluster.Start(t, cluster.Options{Regions: 4, Learners: []string{"r4"}})
+	c := cluster.Start(t, cluster.Options{Regions: 4, Learners: []string{"r4"}, Settings: cluster.SessionsEnd()})
 	beside := "r4"
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE doubted (driver text, id int, PRIMARY KEY (driver, id))", "CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON doubted TO client")
@@ -335,7 +374,8 @@ func TestDocumentation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range []string{"psql.sh", "pgx.go", "sql.go", "driver.py", "Jdbc.java", "../node/driver.mjs", "../node/sequelize.mjs"} {
+	for _, file := range []string{"psql.sh", "pgx.go", "sql.go", "driver.py", "Jdbc.java", "../node/driver.mjs", "../node/sequelize.mjs",
+		"kept.go", "kept.py", "Kept.java", "../node/kept.mjs"} {
 		b, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 )
 
 // retry
-var again = regexp.MustCompile(`^(08...|57P0.|25006)$`)
+var again = regexp.MustCompile(`^(08...|57P0.|25006|40001)$`)
 
 // lost reports whether the connection was lost or the leader has changed.
 func lost(err error) bool {

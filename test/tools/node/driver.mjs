@@ -19,7 +19,7 @@ async function retry(work) {
       return result
     } catch (e) {
       client?.release(e)
-      if (!/^(08...|57P0.|25006|ECONN.*)$/.test(e.code) && !/^Connection terminated|not queryable$/.test(e.message)) throw e
+      if (!/^(08...|57P0.|25006|40001|ECONN.*)$/.test(e.code) && !/^Connection terminated|not queryable$/.test(e.message)) throw e
       await new Promise((resolve) => setTimeout(resolve, 200))
     }
   }

@@ -11,7 +11,7 @@ async function retry(work) {
       return await db.transaction(work)
     } catch (e) {
       const { code, message } = e.original ?? e
-      if (!/^(08...|57P0.|25006|ECONN.*)$/.test(code) && !/^Connection terminated|not queryable$/.test(message)) throw e
+      if (!/^(08...|57P0.|25006|40001|ECONN.*)$/.test(code) && !/^Connection terminated|not queryable$/.test(message)) throw e
       await new Promise((resolve) => setTimeout(resolve, 200))
     }
   }
