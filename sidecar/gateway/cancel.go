@@ -149,14 +149,13 @@ func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found b
 		return false
 	}
 	s.mu.Lock()
-	b, held := s.backend, s.kept || s.clearing || s.holding && s.track.Idle()
+	b, held := s.backend, s.flow.RunsNothing(s.position())
 	s.track.CancelSent()
 	defer s.cancelArrived()
 	if s.giveUp != nil {
 		s.endLocked(cancelledCommit())
 	}
-	if s.kept && !s.cancelling && !s.ended {
-		s.cancelling = true
+	if s.flow.CancelWaiting() {
 		s.track.CancelSent()
 		s.movers.Go(func() {
 			defer s.cancelArrived()
@@ -194,7 +193,7 @@ const cancelAgain = 100 * time.Millisecond
 func (s *session) hasAnswered(answers uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.ended || s.track.Answers() != answers
+	return s.flow.Ended() || s.track.Answers() != answers
 }
 
 // awaitSent returns the server that has got what was kept from it, if the session has not ended, and
@@ -203,10 +202,10 @@ func (s *session) awaitSent() (b *backend, answers uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	answers = s.track.Answers()
-	for s.kept && !s.ended {
+	for s.flow.Waiting() && !s.flow.Ended() {
 		s.changed.Wait()
 	}
-	s.cancelling = false
+	s.flow.Cancelled()
 	return s.backend, answers
 }
 

@@ -23,7 +23,7 @@ func (s *session) awaitCommit() bool {
 	if wait.Cancelled {
 		defer time.AfterFunc(cancelledWait, cancel).Stop()
 	}
-	if s.giveUp = cancel; s.ended {
+	if s.giveUp = cancel; s.flow.Ended() {
 		cancel()
 	}
 	s.mu.Unlock()
@@ -34,10 +34,10 @@ func (s *session) awaitCommit() bool {
 	if err != nil {
 		s.endLocked(unconfirmed(b.region))
 	}
-	if !s.ended {
+	if !s.flow.Ended() {
 		s.track.Awaited()
 	}
-	return !s.ended
+	return !s.flow.Ended()
 }
 
 // confirm waits as COMMIT would for all that the server of a session has committed. It ends at the

@@ -52,11 +52,11 @@ func (g *Gateway) dismissWhileDrained(ctx context.Context) {
 func (s *session) dismiss(why *refusal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dismissed = why != nil
+	s.flow.Dismiss(why != nil)
 	switch {
 	case why == nil:
 		s.changed.Broadcast()
-	case s.track.Idle() && !s.delivering && s.asking == nil, pgwire.IsReplication(s.request.parameters):
+	case s.track.Idle() && !s.flow.Delivering() && s.asking == nil, pgwire.IsReplication(s.request.parameters):
 		s.endLocked(why)
 	}
 }

@@ -5,7 +5,7 @@
 //
 // A connection passes these steps: read the start-up packet, route, authenticate, connect, proxy.
 // Package pgwire has the protocol's formats. Package tracker follows the proxied bytes and decides
-// which may leave. At a planned transfer (Gateway.Hold) a session is held between two transactions,
+// which may leave. Package flow decides when the client has to wait. At a planned transfer (Gateway.Hold) a session is held between two transactions,
 // and its state is copied to a session with the next leader. Between two transactions a session also
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
 // gateway and the server in the sessions of roles that may use the cluster's replication slots.

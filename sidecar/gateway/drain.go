@@ -127,32 +127,23 @@ func stillOpen(open []catalog.OpenTransaction) error {
 	return fmt.Errorf("transactions did not end in time: %s", strings.Join(names, ", "))
 }
 
-// parking keeps a client from beginning another transaction, for a limited time.
-type parking struct {
-	asked bool
-	timer *time.Timer // runs from when the client first has to wait; nil: it has not
-}
-
-// parks reports whether the client has to wait for the transfer. The caller holds mu.
-func (s *session) parks() bool {
-	if !s.parking.asked || !s.track.Idle() {
-		return false
-	}
-	if s.parking.timer == nil {
-		s.parking.timer = time.AfterFunc(parkedMax, func() {
+// boundParking lets a parked client continue after a limited time. The caller holds mu.
+func (s *session) boundParking() {
+	if s.transit.parked == nil {
+		s.transit.parked = time.AfterFunc(parkedMax, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.unpark()
 		})
 	}
-	return true
 }
 
 // unpark lets the client continue. The caller holds mu.
 func (s *session) unpark() {
-	if s.parking.timer != nil {
-		s.parking.timer.Stop()
+	if s.transit.parked != nil {
+		s.transit.parked.Stop()
 	}
-	s.parking = parking{}
+	s.transit.parked = nil
+	s.flow.Unpark()
 	s.changed.Broadcast()
 }

@@ -24,7 +24,7 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	}
 	conn := s.askLocked(ctx)
 	b, usage, lost := s.backend, *s.track.Usage(), s.track.Lost()
-	q := &question{user: s.request.parameters["user"], names: slices.Concat(usage.Names, s.carried, s.request.names()), types: s.track.KnownTypes(), survey: surveys.of(b.region)}
+	q := &question{user: s.request.parameters["user"], names: slices.Concat(usage.Names, s.transit.carried, s.request.names()), types: s.track.KnownTypes(), survey: surveys.of(b.region)}
 	q.unnamed = s.track.Unnamed()
 	q.canDefer = func(statement string) bool {
 		s.mu.Lock()
@@ -47,7 +47,7 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	if err == nil {
 		s.track.Defer(was.deferred)
 	}
-	s.carried = customNames(s.carried, was.customNames())
+	s.transit.carried = customNames(s.transit.carried, was.customNames())
 	s.mu.Unlock()
 	conn.end(true)
 	switch setter := q.survey.setter(&usage.Words); {
@@ -103,7 +103,7 @@ var errNotHeardOut = errors.New("it listens, and may have missed notifications o
 // enterServer gives the session in the other region the state of this one.
 func (s *session) enterServer(ctx context.Context, was *state) ([]byte, error) {
 	s.mu.Lock()
-	next, knows := s.next, s.track.KnownTypes()
+	next, knows := s.transit.next, s.track.KnownTypes()
 	s.mu.Unlock()
 	if next == nil {
 		return nil, errors.New("it was not opened there")
@@ -120,16 +120,16 @@ func (s *session) changeServer(leader leadership) *backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.backend
-	s.backend, s.next, s.leader = s.next, nil, leader
+	s.backend, s.transit.next, s.leader = s.transit.next, nil, leader
 	s.track.Moved()
 	s.track.SetLost(lostIn(s.backend.greeting))
 	s.backend.greeting = nil
 	if s.backend.renumbered {
-		s.renumbered = time.Now()
+		s.transit.renumbered = time.Now()
 		s.track.Renumbered()
 	}
 	s.releaseLocked()
-	if s.ended { // meanwhile, and the old one was closed
+	if s.flow.Ended() { // meanwhile, and the old one was closed
 		s.backend.conn.Close()
 	}
 	return old

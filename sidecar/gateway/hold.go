@@ -30,15 +30,15 @@ func (s *session) hold(ctx context.Context) error {
 
 // holdLocked is hold for a caller that holds mu, which is free while it waits.
 func (s *session) holdLocked(ctx context.Context) error {
-	s.holding = true
-	for !s.ended {
-		if s.track.Idle() && !s.delivering {
+	s.flow.Hold()
+	for !s.flow.Ended() {
+		if s.flow.AtRest(s.position()) {
 			return nil
 		}
 		s.mu.Unlock()
 		var err error
 		select {
-		case <-s.idled:
+		case <-s.transit.idled:
 		case <-ctx.Done():
 			err = errOverdue
 		}
@@ -92,7 +92,8 @@ func (s *session) holdWhileLed(ctx context.Context, leader leadership, stay <-ch
 func (s *session) freeze(superseded bool) (written bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.frozen, written = true, s.track.Transaction() != ""
+	s.flow.Freeze()
+	written = s.track.Transaction() != ""
 	if superseded && !written && !s.track.Idle() {
 		s.endLocked(s.overdue())
 	}
@@ -133,7 +134,7 @@ func (s *session) heardFrozen(b *backend, in *buffer, p []byte) ([]byte, tracker
 func (s *session) isFrozen() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.frozen
+	return s.flow.Frozen()
 }
 
 // pause holds the client until its server takes writes again.
@@ -159,7 +160,8 @@ func (g *Gateway) resume(s *session) {
 }
 
 func (s *session) releaseLocked() {
-	s.holding, s.frozen, s.asking = false, false, nil
+	s.flow.Release()
+	s.asking = nil
 	s.track.Detach(false)
 	s.unpark()
 }

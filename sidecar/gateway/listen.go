@@ -61,7 +61,7 @@ type listening struct {
 // start runs the turns from now on, unless it has been called before. The caller holds session.mu.
 func (l *listening) start() {
 	s := l.session
-	if l.listener != nil || s.ended {
+	if l.listener != nil || s.flow.Ended() {
 		return
 	}
 	l.listener = l.gateway.notifications.NewListener(s.backend.region, !s.request.writes)
@@ -91,14 +91,14 @@ func (l *listening) turn() bool {
 	s.mu.Lock()
 	var doubts tracker.Doubts
 	for ok := false; ; s.changed.Wait() {
-		if s.ended {
+		if s.flow.Ended() {
 			s.mu.Unlock()
 			return false
 		}
-		if s.asking != nil || s.delivering {
+		if s.asking != nil || s.flow.Delivering() {
 			continue
 		}
-		if !s.holding {
+		if !s.flow.Holding() {
 			s.track.TakeTurn()
 		}
 		if doubts, ok = s.track.UseTurn(); ok {
@@ -137,10 +137,10 @@ func (l *listening) turn() bool {
 		return false
 	}
 	s.mu.Lock()
-	for s.delivering {
+	for s.flow.Delivering() {
 		s.changed.Wait()
 	}
-	s.delivering = true // what the server sends from now on comes afterwards
+	s.flow.Deliver(true) // what the server sends from now on comes afterwards
 	s.mu.Unlock()
 	server.conn.end(true)
 	s.mu.Lock()

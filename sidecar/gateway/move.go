@@ -32,16 +32,16 @@ const (
 
 // dropNext ends the session in a region that will not lead after all.
 func (s *session) dropNext() {
-	s.moving.Lock()
-	defer s.moving.Unlock()
+	s.transit.steps.Lock()
+	defer s.transit.steps.Unlock()
 	s.closeNext()
 }
 
-// closeNext is dropNext for a caller that holds moving.
+// closeNext is dropNext for a caller that holds transit.steps.
 func (s *session) closeNext() {
 	s.mu.Lock()
-	next := s.next
-	s.next = nil
+	next := s.transit.next
+	s.transit.next = nil
 	s.mu.Unlock()
 	if next != nil {
 		next.close()
@@ -51,7 +51,7 @@ func (s *session) closeNext() {
 // prepare opens the session in the other region, if that was not done yet.
 func (g *Gateway) prepare(life context.Context, s *session, to string) {
 	s.mu.Lock()
-	next := s.next
+	next := s.transit.next
 	s.mu.Unlock()
 	if next != nil && next.region == to {
 		return
@@ -69,7 +69,7 @@ func (g *Gateway) prepare(life context.Context, s *session, to string) {
 		g.cfg.Logger.Warn("session cannot move to the next leader", "peer_region", to, "err", err)
 	}
 	s.mu.Lock()
-	s.next = b
+	s.transit.next = b
 	s.mu.Unlock()
 	if next != nil {
 		next.close()

@@ -226,7 +226,7 @@ func testCancelWhileHeld(t *testing.T, all *regions) {
 			go run()
 			for kept := false; !kept; time.Sleep(time.Millisecond) {
 				s.mu.Lock()
-				kept = s.kept
+				kept = s.flow.Waiting()
 				s.mu.Unlock()
 			}
 		}

@@ -55,9 +55,11 @@ func (s *session) advise(b *backend, n notice) {
 	if s.backend != b || n.shard != "" && !s.place.within(n.shard, n.schemas) {
 		return
 	}
-	s.parking.asked = s.parking.asked || n.step == stepPark
-	if n.step == stepFreeze && (s.holding || s.due > 0) {
-		s.frozen = true
+	if n.step == stepPark {
+		s.flow.Park()
+	}
+	if n.step == stepFreeze {
+		s.flow.Freeze()
 	}
 }
 
@@ -65,27 +67,27 @@ func (s *session) advise(b *backend, n notice) {
 func (g *Gateway) follow(life context.Context, s *session, n notice, done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stay != nil && n.step != stepPrepare { // of an earlier notice
-		close(s.stay)
-		s.stay = nil
+	if s.transit.stay != nil && n.step != stepPrepare { // of an earlier notice
+		close(s.transit.stay)
+		s.transit.stay = nil
 	}
-	if n.step == stepStay && !s.ended {
-		s.frozen = false
+	if n.step == stepStay && !s.flow.Ended() {
+		s.flow.Stay()
 		s.unpark()
 		s.movers.Go(s.dropNext)
 	}
-	if s.ended || pgwire.IsReplication(s.request.parameters) || n.step == stepStay {
+	if s.flow.Ended() || pgwire.IsReplication(s.request.parameters) || n.step == stepStay {
 		done()
 		return
 	}
 	stay := make(chan struct{})
 	if n.step == stepHold {
-		s.stay = stay
-		s.due++
+		s.transit.stay = stay
+		s.flow.AskMove()
 	}
 	s.movers.Go(func() {
-		s.moving.Lock()
-		defer s.moving.Unlock()
+		s.transit.steps.Lock()
+		defer s.transit.steps.Unlock()
 		if n.shard != "" && s.belongs() == (place{}) {
 			idle, cancel := context.WithTimeout(life, findWithin)
 			defer cancel()
@@ -98,8 +100,7 @@ func (g *Gateway) follow(life context.Context, s *session, n notice, done func()
 		concerned := n.shard == "" || s.belongs().within(n.shard, n.schemas)
 		if n.step == stepHold {
 			s.mu.Lock()
-			s.due--
-			s.holding = s.holding || concerned
+			s.flow.BeginMove(concerned)
 			s.changed.Broadcast()
 			s.mu.Unlock()
 		}

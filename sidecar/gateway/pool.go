@@ -172,9 +172,9 @@ var discardAll = func() []byte {
 func (s *session) clears(p []byte) bool {
 	t := s.track
 	return s.backend.pooled != nil && bytes.Equal(p, goodbye) && t.Quiet() && t.Status() == tracker.Idle && !t.EverCancelled() &&
-		!s.holding && s.asking == nil && !s.ended &&
+		!s.flow.Holding() && s.asking == nil && !s.flow.Ended() &&
 		!t.Usage().Sets && !t.Usage().Computed // a custom setting would be empty afterwards, instead of missing
 }
 
 // cleared reports whether the server has answered that. The caller holds mu.
-func (s *session) cleared() bool { return s.clearing && !s.track.Due() }
+func (s *session) cleared() bool { return s.flow.Clearing() && !s.track.Due() }

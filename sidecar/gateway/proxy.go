@@ -16,7 +16,7 @@ func (s *session) run(end func()) {
 	s.down()
 	s.mu.Lock()
 	pooled := s.backend.pooled
-	if !s.cleared() || !s.track.Discarded() || s.ended {
+	if !s.cleared() || !s.track.Discarded() || s.flow.Ended() {
 		pooled = nil
 	}
 	s.finishLocked()
@@ -31,8 +31,8 @@ func (s *session) run(end func()) {
 	if s.unwatch != nil {
 		s.unwatch()
 	}
-	if s.next != nil {
-		s.next.close()
+	if s.transit.next != nil {
+		s.transit.next.close()
 	}
 	if pooled != nil {
 		pooled.leave(s.track.Usage())
@@ -57,18 +57,18 @@ func (s *session) up() {
 			}
 		}
 		s.mu.Lock()
-		for s.track.Repreparing() && !s.ended {
+		for s.track.Repreparing() && !s.flow.Ended() {
 			s.changed.Wait()
 		}
-		for s.keeps() || s.track.AwaitsTurn(p) && !s.ended {
-			s.kept = len(p) > 0
+		for s.keeps() || s.track.AwaitsTurn(p) && !s.flow.Ended() {
+			s.flow.Wait(len(p) > 0)
 			s.changed.Wait()
 		}
-		if s.ended { // what had to wait would be offered again and again
+		if s.flow.Ended() { // what had to wait would be offered again and again
 			s.mu.Unlock()
 			return
 		}
-		kept := s.kept
+		kept := s.flow.Waiting()
 		p, rest := s.upwards(&in, p)
 		if rest {
 			err = nil // the next read has it again
@@ -76,7 +76,7 @@ func (s *session) up() {
 		if err != nil {
 			s.track.Left()
 		}
-		b, clearing := s.backend, s.clearing
+		b, clearing := s.backend, s.flow.Clearing()
 		s.mu.Unlock()
 		if len(p) > 0 {
 			if _, err := b.conn.Write(p); err != nil {
@@ -88,7 +88,7 @@ func (s *session) up() {
 		}
 		if kept {
 			s.mu.Lock()
-			s.kept = false
+			s.flow.Wait(false)
 			s.changed.Broadcast()
 			s.mu.Unlock()
 		}
@@ -101,14 +101,18 @@ func (s *session) up() {
 
 // keeps reports whether what the client sends has to wait. The caller holds mu.
 func (s *session) keeps() bool {
-	return !s.ended && ((s.holding || s.dismissed || s.due > 0) && s.track.Idle() || s.parks() || s.frozen && s.track.Transaction() == "")
+	at := s.position()
+	if s.flow.Parked() && at.Idle {
+		s.boundParking()
+	}
+	return !s.flow.MayForward(at)
 }
 
 // upwards takes note of what the client has sent, and returns what the server is to get of it. rest says
 // that the next read returns the remainder. The caller holds mu.
 func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
 	if s.clears(p) {
-		s.clearing = true
+		s.flow.Clear()
 		s.track.Refreshed()
 		s.track.Sent(discardAll)
 		s.track.Left()
@@ -123,7 +127,7 @@ func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
 		in.again()
 	}
 	switch looks, keeps := s.track.LooksTypesUp(); {
-	case looks && !s.renumbered.IsZero() && (keeps || time.Since(s.renumbered) < lookUpWithin):
+	case looks && !s.transit.renumbered.IsZero() && (keeps || time.Since(s.transit.renumbered) < lookUpWithin):
 		s.endLocked(typesMoved(s.backend.region))
 	case s.request.writes && s.track.Usage().CreatesSlot && !s.clusterSlots:
 		s.endLocked(slotStays())
@@ -169,20 +173,20 @@ func (s *session) downwards(b *backend, in *buffer, p []byte) (pass []byte, e tr
 	defer s.mu.Unlock()
 	s.track.Unconfirmed(unconfirmed)
 	for answered := (*io.PipeWriter)(nil); len(p) > 0 && s.backend == b; {
-		if s.delivering {
+		if s.flow.Delivering() {
 			s.changed.Wait()
 			continue
 		}
 		asking := s.asking
 		if asking == nil || asking == answered {
 			hear := s.heard
-			if s.frozen {
+			if s.flow.Frozen() {
 				hear = s.heardFrozen
 			}
-			if pass, e = hear(b, in, p); s.clearing {
+			if pass, e = hear(b, in, p); s.flow.Clearing() {
 				pass = nil
 			}
-			s.delivering = len(pass) > 0
+			s.flow.Deliver(len(pass) > 0)
 			s.wake()
 			break
 		}
@@ -214,9 +218,9 @@ func (s *session) heard(b *backend, in *buffer, p []byte) ([]byte, tracker.Event
 // wake wakes those who wait for the server's answers. The caller holds mu.
 func (s *session) wake() {
 	s.changed.Broadcast()
-	if s.holding {
+	if s.flow.Holding() {
 		select {
-		case s.idled <- struct{}{}:
+		case s.transit.idled <- struct{}{}:
 		default:
 		}
 	}
@@ -244,7 +248,7 @@ func (s *session) deliver(p []byte) error {
 	_, err := s.client.Write(p)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.delivering = false
+	s.flow.Deliver(false)
 	s.wake()
 	return err
 }
@@ -255,14 +259,15 @@ func (s *session) tell(p []byte) error {
 		return nil
 	}
 	s.mu.Lock()
-	for s.delivering || s.track.MidMessage() {
-		if s.ended && !s.delivering { // the message will never be whole
+	for s.flow.Delivering() || s.track.MidMessage() {
+		if s.flow.Ended() && !s.flow.Delivering() { // the message will never be whole
 			s.mu.Unlock()
 			return errEnded
 		}
 		s.changed.Wait()
 	}
-	p, s.delivering = s.unmuted(p), true
+	p = s.unmuted(p)
+	s.flow.Deliver(true)
 	s.mu.Unlock()
 	return s.deliver(p)
 }
@@ -282,7 +287,7 @@ func (s *session) successor(b *backend, why error) *backend {
 	if s.silent = b; s.asking != nil && s.backend == b {
 		s.asking.CloseWithError(why)
 	}
-	for (s.asking != nil || s.track.Detached()) && s.backend == b && !s.ended {
+	for (s.asking != nil || s.track.Detached()) && s.backend == b && !s.flow.Ended() {
 		s.changed.Wait()
 	}
 	return s.backend

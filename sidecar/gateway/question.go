@@ -20,7 +20,7 @@ type ownExchange struct {
 func (s *session) askLocked(ctx context.Context) ownExchange {
 	answers, w := io.Pipe()
 	s.asking = w
-	if s.silent == s.backend || s.ended {
+	if s.silent == s.backend || s.flow.Ended() {
 		w.CloseWithError(errEnded)
 	}
 	stop := context.AfterFunc(ctx, func() { answers.CloseWithError(ctx.Err()) })

@@ -115,10 +115,10 @@ func (s *session) refresh(p []byte) error {
 	s.mu.Lock()
 	t := s.track
 	begins, stale := t.Runs(p), t.Stale(p)
-	for stale && (t.Answering() || s.delivering || t.Status() != tracker.Failed && !t.Due() && !t.Quiet()) && !s.ended {
+	for stale && (t.Answering() || s.flow.Delivering() || t.Status() != tracker.Failed && !t.Due() && !t.Quiet()) && !s.flow.Ended() {
 		s.changed.Wait()
 	}
-	asks, level := stale && t.Settled() && !s.ended, r.level
+	asks, level := stale && t.Settled() && !s.flow.Ended(), r.level
 	s.mu.Unlock()
 	name := level.name
 	if asks {
@@ -168,7 +168,7 @@ func (s *session) namesLevel() bool {
 // transaction gets no snapshot yet.
 func (s *session) show(setting string) (string, error) {
 	s.mu.Lock()
-	for !s.track.Quiet() && !s.ended { // a notification may have begun to arrive
+	for !s.track.Quiet() && !s.flow.Ended() { // a notification may have begun to arrive
 		s.changed.Wait()
 	}
 	q := s.askLocked(s.ctx)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"quorate/sidecar/gateway/flow"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/replicationslots"
@@ -48,44 +49,41 @@ type session struct {
 	// confirm waits as COMMIT would for all that a server has committed.
 	confirm func(ctx context.Context, b *backend, applied bool) error
 
-	moving sync.Mutex     // one step of a move at a time; taken before mu
-	movers sync.WaitGroup // steps; none begins when the session has ended
+	movers sync.WaitGroup // goroutines beside the two that copy; none begins when the session has ended
 
 	mu      sync.Mutex
-	changed *sync.Cond // of mu: holding, frozen, asking, delivering, backend or ended has changed
+	changed *sync.Cond // of mu: flow, asking or backend has changed
+	flow    flow.State
 	backend *backend
 	track   *tracker.Tracker
 	leader  leadership  // for a session that writes
 	place   place       // where that belongs
 	unwatch func() bool // ends what waits for another leader; nil: nothing does
 	why     *refusal    // why the gateway ends the session; nil: it does not
-	ended   bool
 	// giveUp ends the wait for a commit; nil: there is none.
 	giveUp context.CancelFunc
-	// delivering says that a goroutine writes to the client without mu. Nobody else may, so the client gets
-	// bytes in the order in which track has seen them.
-	delivering bool
+	asking *io.PipeWriter // takes what the server sends; nil: the client does
+	silent *backend       // the one that has ended last
+
+	transit transit
+}
+
+// transit is what a session needs to change its server. session.mu guards all but the first field.
+type transit struct {
+	steps sync.Mutex // one step of a move at a time; taken before session.mu
+
+	idled  chan struct{} // is sent a value when the session becomes idle while it is held
+	next   *backend      // the session in the region that will lead; nil: none
+	stay   chan struct{} // closed when the region does not hand over leadership after all
+	parked *time.Timer   // runs from when a parked client first has to wait; nil: it has not
+
 	carried    []string  // custom settings that the session has brought from another server
 	renumbered time.Time // when types that the client was told of got other numbers; zero: never
-
-	due       int     // moves that have been asked for and not begun
-	holding   bool    // nothing more goes to the server once the session is idle
-	frozen    bool    // nor for a transaction that has not written
-	parking   parking // the same as holding, after a long transaction
-	kept      bool    // and the client has sent something since
-	dismissed bool    // the same as holding, in a drained region
-	clearing  bool    // the client has left, and the server makes the session ready for another one
-	// cancelling says that this is cancelled as soon as a server has it.
-	cancelling bool
-	idled      chan struct{}  // is sent a value when the session becomes idle while holding
-	asking     *io.PipeWriter // takes what the server sends; nil: the client does
-	silent     *backend       // the one that has ended last
-	next       *backend       // the session in the region that will lead; nil: none
-	stay       chan struct{}  // closed when the region does not hand over leadership after all
 }
 
 func newSession(ctx context.Context, client net.Conn, b *backend, o loginRequest, proof []byte, leader leadership) *session {
-	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.place, idled: make(chan struct{}, 1)}
+	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.place}
+	s.transit.idled = make(chan struct{}, 1)
 	s.changed = sync.NewCond(&s.mu)
 	s.clusterSlots = bytes.Contains(b.greeting, replicationslots.Marker)
 	s.wrapped = bytes.Contains(b.greeting, wrappedMarker)
@@ -97,6 +95,11 @@ func (s *session) server() *backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.backend
+}
+
+// position returns where the session stands. The caller holds mu.
+func (s *session) position() flow.Position {
+	return flow.Position{Idle: s.track.Idle(), Written: s.track.Transaction() != ""}
 }
 
 // belongs returns where the session belongs.
@@ -114,7 +117,7 @@ func (s *session) end(why *refusal) {
 }
 
 func (s *session) endLocked(why *refusal) {
-	if s.ended {
+	if s.flow.Ended() {
 		return
 	}
 	s.why = why
@@ -123,8 +126,8 @@ func (s *session) endLocked(why *refusal) {
 	}
 	s.hurry()
 	s.backend.conn.Close()
-	if s.next != nil {
-		s.next.conn.Close() // a transfer from there would wait for it
+	if s.transit.next != nil {
+		s.transit.next.conn.Close() // a transfer from there would wait for it
 	}
 	s.finishLocked()
 }
@@ -139,13 +142,13 @@ func (s *session) hurry() {
 
 // finishLocked wakes all that wait for the session.
 func (s *session) finishLocked() {
-	s.ended = true
+	s.flow.End()
 	if s.asking != nil {
 		s.asking.CloseWithError(errEnded)
 	}
 	s.changed.Broadcast()
 	select {
-	case s.idled <- struct{}{}:
+	case s.transit.idled <- struct{}{}:
 	default:
 	}
 }

@@ -18,7 +18,7 @@ func (g *Gateway) watch(s *session) {
 	now, _, _ := g.leaders.get(shard)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended || s.holding { // what holds it calls this afterwards
+	if s.flow.Ended() || s.flow.Holding() { // what holds it calls this afterwards
 		return
 	}
 	if s.leader.shard != shard && now.region != "" { // its schema has changed shards
@@ -35,7 +35,7 @@ func (g *Gateway) watch(s *session) {
 	s.unwatch = context.AfterFunc(leader.ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.leader.ctx == leader.ctx && !s.holding && s.due == 0 {
+		if s.leader.ctx == leader.ctx && !s.flow.Moving() {
 			s.endLocked(leaderMoved(leader))
 		}
 	})
