@@ -139,8 +139,9 @@ func TestIDsFarBehind(t *testing.T) {
 	}
 	age("'3000000000'")
 	c.Exec(leader, "DO $$ BEGIN FOR i IN 1..160000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$")
+	// A follower may have been some ids ahead of the leader, so it can lack fewer than were used up.
 	c.Eventually(time.Minute, "HEALTH tells of it", func(context.Context) error {
-		if out, _ := c.Paxosctl("status", "-o", "json"); !regexp.MustCompile(`caught up: 1[6-9]\d{4} to go, paused`).MatchString(out) {
+		if out, _ := c.Paxosctl("status", "-o", "json"); !regexp.MustCompile(`caught up: 1[5-9]\d{4} to go, paused`).MatchString(out) {
 			return errors.New(out)
 		}
 		return nil
