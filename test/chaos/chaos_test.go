@@ -39,7 +39,7 @@ var (
 	// shortGames are played without flags. They name their features, so that a new one does not make them longer.
 	shortGames = []game{
 		{seed: 449512, features: features{withFiveRegions, withEarlyCommits, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
-			withLargeObjects, withListeners, withSubscriber, withAwkward}},
+			withLargeObjects, withListeners, withSubscriber, withAwkward, withKeptSessions}},
 		{seed: 5022077, features: features{withShards, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withSubscriber, withBackups}},
 	}
 	// releaseSeeds draw their features.

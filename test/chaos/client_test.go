@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/test/cluster"
 )
 
 // outcome is the client's knowledge of its transaction.
@@ -29,6 +31,9 @@ const applicationName = "chaos"
 
 // leaderNamed matches the hint of the fence that names the leader.
 var leaderNamed = regexp.MustCompile(`^The leader of shard \w+ is region (\w+)\.$`)
+
+// serializationFailure matches the errors 40001 that PostgreSQL itself raises.
+var serializationFailure = regexp.MustCompile(`could not serialize access due to (concurrent|read/write)`)
 
 // patience is how long a client waits for a transaction before it gives up.
 const patience = 4 * time.Second
@@ -252,6 +257,11 @@ func (c *client) committed(region string, err error) outcome {
 		return acknowledged
 	case err == nil:
 		// The wait was broken: PostgreSQL says COMMIT, and that it may not be replicated.
+		return unknown
+	case cluster.Repeatable(err) && !serializationFailure.MatchString(err.Error()):
+		// The leader was lost. Its server may have committed the transaction, and shown it to direct connections.
+		// The feature kept-sessions checks that no such transaction remains.
+		c.failed(context.Background(), err)
 		return unknown
 	case errors.As(err, &pg) && pg.SeverityUnlocalized == "ERROR":
 		c.failed(context.Background(), err)

@@ -128,6 +128,7 @@ var beyondRepair = regexp.MustCompile(`the schema was changed|table \S*\btwin\b\
 var beyondRepairWith = map[feature]*regexp.Regexp{
 	withLargeObjects: regexp.MustCompile(`it changed a large object`),
 	withDDL:          regexp.MustCompile(`a command refilled a relation|table \S*\baltered\b\S*o_\d+\S* (has no key|does not exist)`),
+	withKeptSessions: regexp.MustCompile(`table \S*\bunkeyed\b\S* has no key`),
 	withUpkeep:       regexp.MustCompile(`a command refilled a relation`),
 }
 

@@ -39,6 +39,10 @@
 //   - no gateway has shown, or notified of, a commit that waited and is lost;
 //   - a listener has read or heard every row, each notification once and in its sender's
 //     order;
+//   - a client that keeps its connection and inserts without a key has one row for a success
+//     or an error that says "was committed", none for 40001, and at most one otherwise. Its
+//     session has its settings and prepared statements for as long as it goes on. The
+//     summary of a run says how many sessions the gateways have kept;
 //   - all regions have the same schema, owners, grants, roles and large objects, and at
 //     the end of the run so has a restore;
 //   - a PostgreSQL server that subscribes to the cluster has the same rows, and the change

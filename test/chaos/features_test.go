@@ -39,13 +39,14 @@ const (
 	withUpkeep       feature = "upkeep"
 	withAwkward      feature = "awkward"
 	withComparison   feature = "comparison"
+	withKeptSessions feature = "kept-sessions"
 )
 
 // everyFeature has them all. README.md describes each.
 var everyFeature = features{
 	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,
-	withComparison,
+	withComparison, withKeptSessions,
 }
 
 // features are those that are switched on.
@@ -195,6 +196,7 @@ func TestFixedSeedsCoverTheFeatures(t *testing.T) {
 	cover(withShards, withEarlyCommits, withReads, withSequences, withSubscriber, withBackups)
 	cover(withRoles, withLeftovers, withOwners, withLargeObjects, withBackups)
 	cover(withMembers, withShards)
+	cover(withKeptSessions, withShards, withEarlyCommits)
 	for _, f := range slices.Concat(featuresOfRows(1), featuresOfRows(3)) {
 		if !slices.ContainsFunc(shortGames, func(g game) bool { return g.features.has(f) }) {
 			t.Errorf("no short game has %s", f)

@@ -30,6 +30,8 @@ type appending struct {
 	region    string        // empty: a gateway chose it
 	call, end time.Duration // of the run; end is meant only where acknowledged
 	outcome   outcome
+
+	resendable bool // resendable is true for a statement that went through a gateway outside a transaction block.
 }
 
 // listRead is the content of a list that a session in a region has read.
@@ -78,7 +80,8 @@ func (l *lists) step(ctx context.Context, c *client) {
 	l.mu.Unlock()
 	const sql = `INSERT INTO list AS l VALUES ($1, ARRAY[$2::bigint]) ON CONFLICT (key) DO UPDATE SET items = l.items || excluded.items`
 	var result outcome
-	if c.rng.IntN(2) == 0 {
+	alone := c.rng.IntN(2) == 0
+	if alone {
 		result = c.single(ctx, sql, key, value)
 	} else {
 		rollBack := c.rng.IntN(10) == 0
@@ -94,7 +97,7 @@ func (l *lists) step(ctx context.Context, c *client) {
 	}
 	l.run.survivors.wrote(c, value)
 	l.mu.Lock()
-	op.outcome, op.end = result, time.Since(l.run.begun)
+	op.outcome, op.end, op.resendable = result, time.Since(l.run.begun), alone && c.gateway
 	l.mu.Unlock()
 }
 
@@ -189,7 +192,7 @@ func (l *lists) check(ctx context.Context, r *run, conn *pgx.Conn) error {
 
 // checkRead checks that a read returned a prefix of the list. After that prefix there
 // may only be appends that the region of the read committed itself, without knowing
-// whether they count.
+// whether they count. A gateway may have sent such an append again, to the next leader.
 func (l *lists) checkRead(r *run, read listRead, final []int64) {
 	n := 0
 	for n < len(read.items) && n < len(final) && read.items[n] == final[n] {
@@ -197,6 +200,9 @@ func (l *lists) checkRead(r *run, read listRead, final []int64) {
 	}
 	for _, value := range read.items[n:] {
 		op := l.ops[value]
+		if op != nil && op.resendable {
+			continue
+		}
 		if op == nil || op.outcome != unknown || op.region != read.region && op.region != "" || slices.Contains(final, value) {
 			r.violate("list %d: %s showed %v at %v, and it is %v: from %d on it is no beginning (%d: %+v)",
 				read.key, read.region, read.items, read.at.Round(time.Millisecond), final, n, value, op)

@@ -260,6 +260,7 @@ func workloads(r *run) []workload {
 		{withReads, everyShard, func() workload { return lostCommits{r} }},
 		{withRoles, everyShard, func() workload { return newRoles(r) }},
 		{withListeners, everyShard, func() workload { return &listeners{run: r} }},
+		{withKeptSessions, everyShard, func() workload { return newKeptSessions(r) }},
 		{withFeed, everyShard, func() workload { return newFeed(r) }},
 		{withFragments, mainOnly, func() workload { return newLarge(r) }},
 		{withShapes, mainOnly, func() workload { return newShapes(r) }},
@@ -292,12 +293,15 @@ func (r *run) start(seed uint64) *load {
 		for _, region := range r.Names {
 			l.waiting.Go(func() { s.readAll(ctx, region) })
 		}
-		if r.features.has(withEarlyCommits) && r.rounds%2 == 1 { // in the others the gateways hold no answers
+		if r.commitsEarly() {
 			s.joinEarly(ctx, l, seed+uint64(i))
 		}
 	}
 	return l
 }
+
+// commitsEarly reports whether this round has early commits. In the other rounds the gateways hold no answers.
+func (r *run) commitsEarly() bool { return r.features.has(withEarlyCommits) && r.rounds%2 == 1 }
 
 // join starts the clients of some workloads of one shard.
 func (r *run) join(ctx context.Context, l *load, seed uint64, works []workload) {
