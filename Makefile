@@ -193,11 +193,12 @@ test-clients: versions build ## pgx's own tests through a follower's gateway, be
 bench: setup build ## the figures of docs/internals/benchmarks.md
 	go run ./test/bench
 
-# A leader killed 50 times, leadership handed over, throughput meanwhile as a plot, and the repair of a divergent
-# region beside pg_rewind, and a failover with 10 000 tables; about 20 minutes. SHORT=1: in four, with 5 kills, and the plot goes to bin/.
+# A leader killed 50 times, also under 100 clients beside PgBouncer; leadership handed over, throughput meanwhile as a plot, the repair of a divergent
+# region beside pg_rewind, and a failover with 10 000 tables; about 45 minutes. SHORT=1: in four, with 5 kills, and the plot goes to bin/.
 KILLS ?= $(if $(filter 1,$(SHORT)),5,50)
 bench-failover: setup build ## failover, transfer and repair times
-	go run ./test/bench -only '^(failover|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
+	deploy/setup.sh pgbouncer
+	go run ./test/bench -only '^(failover|kept|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
 
 # How fast a follower applies a backlog, beside native logical replication.
 bench-replay: setup build ## replay beside native logical replication; migrations beside a physical standby

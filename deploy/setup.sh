@@ -4,7 +4,7 @@
 # Ubuntu the latter are installed, without a server of the system's own (none is
 # made on port 5432). Elsewhere it says what is missing. `setup.sh drivers` adds what the
 # tests of PostgreSQL's drivers need, `setup.sh browser` Chromium, for those of the console, and
-# `setup.sh pgbackrest` the peer of `make bench-backup`.
+# `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -92,7 +92,7 @@ if [ "$(id -u)" -eq 0 ] && ! id postgres >/dev/null 2>&1; then
 fi
 
 # install_drivers installs psycopg and what builds on it, the JDBC driver with a compiler for
-# Java, ActiveRecord, npm, and PgBouncer without its service.
+# Java, ActiveRecord and npm.
 install_drivers() {
 	local missing=()
 	for module in psycopg psycopg2 asyncpg django sqlalchemy; do
@@ -102,20 +102,33 @@ install_drivers() {
 	command -v javac >/dev/null || missing+=(default-jdk-headless)
 	ruby -e 'require "active_record"; require "pg"' 2>/dev/null || missing+=(ruby-activerecord ruby-pg)
 	command -v npm >/dev/null || missing+=(npm)
-	command -v pgbouncer >/dev/null || missing+=(pgbouncer)
 	[ ${#missing[@]} -eq 0 ] && return
 	command -v apt-get >/dev/null || complain "the tests of drivers need what Debian has in the packages ${missing[*]}"
 	become_root "${missing[*]}" drivers
 	echo "setup: installing ${missing[*]}"
 	"${as_root[@]}" apt-get update -q
 	"${as_root[@]}" apt-get install -y -q --no-install-recommends "${missing[@]}"
-	if [[ " ${missing[*]} " == *" pgbouncer "* ]] && [ -d /run/systemd/system ]; then
+}
+
+# install_pgbouncer installs PgBouncer without its service.
+install_pgbouncer() {
+	command -v pgbouncer >/dev/null && return
+	command -v apt-get >/dev/null || complain "the tests of drivers and some benchmarks need pgbouncer on the PATH"
+	become_root pgbouncer "$1"
+	echo "setup: installing pgbouncer"
+	"${as_root[@]}" apt-get update -q
+	"${as_root[@]}" apt-get install -y -q --no-install-recommends pgbouncer
+	if [ -d /run/systemd/system ]; then
 		"${as_root[@]}" systemctl disable --now pgbouncer
 	fi
 }
 
 if [ "${1:-}" = drivers ]; then
 	install_drivers
+fi
+
+if [ "${1:-}" = drivers ] || [ "${1:-}" = pgbouncer ]; then
+	install_pgbouncer "$1"
 fi
 
 if [ "${1:-}" = pgbackrest ] && ! command -v pgbackrest >/dev/null; then

@@ -6,16 +6,13 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
-	"quorate/deploy/sandbox/ports"
 )
 
 // idleSessions is how many sessions are opened to see what each needs.
@@ -50,8 +47,8 @@ const (
 )
 
 func (b *bench) startWays(ctx context.Context) (_ *ways, err error) {
-	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		return nil, errors.New("pgbouncer is missing: apt-get install pgbouncer")
+	if err := needBouncer(); err != nil {
+		return nil, err
 	}
 	regions, wan := 3, sandbox.WANGlobal
 	w := &ways{}
@@ -93,7 +90,7 @@ func (b *bench) startWays(ctx context.Context) (_ *ways, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.bouncer, err = startBouncer(ctx, filepath.Join(w.cluster.dir, "pgbouncer"), w.socket, w.port, password.User, verifier); err != nil {
+	if w.bouncer, err = startBouncer(ctx, filepath.Join(w.cluster.dir, "pgbouncer"), w.socket, w.port, password.User, verifier, "pool_mode = session"); err != nil {
 		return nil, err
 	}
 	w.all = []way{{"gateway", w.at(leader.Address("gateway"), "")}, {"PgBouncer", w.at(w.bouncer.address, "")}, {"direct", w.cluster.dsn()}}
@@ -253,72 +250,4 @@ func (b *bench) idleSessions(ctx context.Context, w *ways) error {
 	}
 	b.report.add(figure{name: "gateway_idle_session", quorate: each[0], peer: each[1], unit: "KiB", peerIs: "PgBouncer; memory of the process for each of " + strconv.Itoa(idleSessions) + " sessions"})
 	return nil
-}
-
-// bouncer is a PgBouncer.
-type bouncer struct {
-	address string
-	cmd     *exec.Cmd
-}
-
-func verifierOf(ctx context.Context, dsn, role string) (verifier string, err error) {
-	conn, err := pgx.Connect(ctx, dsn)
-	if err != nil {
-		return "", err
-	}
-	defer conn.Close(ctx)
-	err = conn.QueryRow(ctx, "SELECT rolpassword FROM pg_authid WHERE rolname = $1", role).Scan(&verifier)
-	return verifier, err
-}
-
-func startBouncer(ctx context.Context, dir, host, serverPort string, user *url.Userinfo, verifier string) (*bouncer, error) {
-	port, err := ports.Free()
-	if err != nil {
-		return nil, err
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
-	}
-	users, file := filepath.Join(dir, "users.txt"), filepath.Join(dir, "pgbouncer.ini")
-	if err := os.WriteFile(users, fmt.Appendf(nil, "%q %q\n", user.Username(), verifier), 0o644); err != nil {
-		return nil, err
-	}
-	text := fmt.Sprintf(`[databases]
-%s = host=%s port=%s
-[pgbouncer]
-listen_addr = 127.0.0.1
-listen_port = %d
-unix_socket_dir =
-auth_type = scram-sha-256
-auth_file = %s
-pool_mode = session
-max_client_conn = 1000
-default_pool_size = 150
-ignore_startup_parameters = extra_float_digits
-log_connections = 0
-log_disconnections = 0
-`, benchDatabase, host, serverPort, port, users)
-	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-		return nil, err
-	}
-	args := []string{"-q", file}
-	if os.Geteuid() == 0 {
-		args = append([]string{"-u", "postgres"}, args...) // it refuses to run as root
-	}
-	p := &bouncer{address: "127.0.0.1:" + strconv.Itoa(port), cmd: exec.Command("pgbouncer", args...)}
-	p.cmd.Stderr = os.Stderr
-	if err := p.cmd.Start(); err != nil {
-		return nil, err
-	}
-	u := url.URL{Scheme: "postgres", User: user, Host: p.address, Path: "/" + benchDatabase, RawQuery: "sslmode=disable"}
-	if err := eventually(ctx, 10*time.Second, "PgBouncer to answer", func() error { return exec1(ctx, u.String(), "SELECT 1") }); err != nil {
-		p.stop()
-		return nil, err
-	}
-	return p, nil
-}
-
-func (p *bouncer) stop() {
-	_ = p.cmd.Process.Kill() // an error: it has ended
-	_ = p.cmd.Wait()
 }

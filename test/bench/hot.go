@@ -30,11 +30,16 @@ func (g earlyGateway) dsn() string { return g.address }
 
 // gatewayDSN returns a URL to a port of the leader's gateway, with one setting.
 func (c *quorateCluster) gatewayDSN(port, setting string) (string, error) {
+	return c.gatewayIn(c.leads, port, "options="+url.QueryEscape("-c"+setting))
+}
+
+// gatewayIn returns a URL to a port of a region's gateway.
+func (c *quorateCluster) gatewayIn(name, port, query string) (string, error) {
 	d, err := sandbox.Load(c.dir)
 	if err != nil {
 		return "", err
 	}
-	region, err := d.Region(c.leads)
+	region, err := d.Region(name)
 	if err != nil {
 		return "", err
 	}
@@ -42,7 +47,7 @@ func (c *quorateCluster) gatewayDSN(port, setting string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	u.Host, u.RawQuery = region.Address(port), "options="+url.QueryEscape("-c"+setting)
+	u.Host, u.RawQuery = region.Address(port), query
 	return u.String(), nil
 }
 

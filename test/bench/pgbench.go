@@ -32,9 +32,11 @@ const (
 
 	selects  = "select"  // one row by its key, of the tables of tpcb
 	connects = "connect" // the same, each in a session of its own
+
+	neverReconnects = "kept" // a numbered row in a transaction block, and then a rest
 )
 
-var scripts = map[string]string{insert: insertScript, hotTPCB: hotTPCBScript, hotCounter: hotCounterScript}
+var scripts = map[string]string{insert: insertScript, hotTPCB: hotTPCBScript, hotCounter: hotCounterScript, neverReconnects: keptScript}
 
 // pgbenchRun is the result of one pgbench.
 type pgbenchRun struct {
@@ -86,7 +88,7 @@ func (b *bench) startLoad(ctx context.Context, dsn, workload string, clients int
 		"-T", strconv.Itoa(int(lasts.Seconds())), "-l", "--log-prefix", filepath.Join(dir, "log")}
 	args = append(args, options...)
 	switch workload {
-	case insert, hotTPCB, hotCounter:
+	case insert, hotTPCB, hotCounter, neverReconnects:
 		script := filepath.Join(dir, workload+".sql")
 		if err := os.WriteFile(script, []byte(scripts[workload]), 0o644); err != nil {
 			return nil, err
@@ -121,6 +123,22 @@ func (l *load) wait() ([]transaction, error) {
 	if err := l.cmd.Wait(); err != nil {
 		return nil, fmt.Errorf("%s: %w\n%s", l.name, err, &l.out)
 	}
+	return l.transactions()
+}
+
+// waitForSurvivors is wait for a load whose clients may abort.
+func (l *load) waitForSurvivors() ([]transaction, error) {
+	defer os.RemoveAll(l.dir)
+	defer l.kill()
+	const someAborted = 2 // pgbench's exit status
+	if err := l.cmd.Wait(); err != nil && l.cmd.ProcessState.ExitCode() != someAborted {
+		return nil, fmt.Errorf("%s: %w\n%s", l.name, err, &l.out)
+	}
+	return l.transactions()
+}
+
+// transactions reads the logs of a load that has ended.
+func (l *load) transactions() ([]transaction, error) {
 	if f := failedLine.FindSubmatch(l.out.Bytes()); f != nil && string(f[1]) != "0" {
 		return nil, fmt.Errorf("%s: %s transactions failed\n%s", l.name, f[1], &l.out)
 	}
