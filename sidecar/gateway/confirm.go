@@ -31,17 +31,19 @@ func (s *session) awaitCommit() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.giveUp = nil
-	if err != nil {
+	if err != nil && wait.Cancelled {
 		s.endLocked(unconfirmed(b.region))
+	} else if err != nil {
+		s.loseLocked(unconfirmed(b.region))
 	}
-	if !s.flow.Ended() {
+	if !s.flow.Ended() && !s.flow.Lost() {
 		s.track.Awaited()
 	}
 	return !s.flow.Ended()
 }
 
 // confirm waits as COMMIT would for all that the server of a session has committed. It ends at the
-// latest when another region leads, because that ends the session.
+// latest when another region leads, because the session then gives its server up.
 func (g *Gateway) confirm(ctx context.Context, b *backend, applied bool) error {
 	if b.region == g.cfg.Region.Region {
 		return g.leaders.joined().Confirmed(ctx, b.key.Process, applied)

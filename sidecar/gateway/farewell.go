@@ -1,12 +1,25 @@
 package gateway
 
-import "fmt"
+import (
+	"fmt"
+
+	"quorate/sidecar/gateway/tracker"
+)
 
 // farewell tells the client why its session ends, where the server did not. broken says that the
 // server may have said more than arrived here.
 func (s *session) farewell(broken bool) {
 	s.mu.Lock()
 	why, t, b, leader := s.why, s.track, s.backend, s.leader
+	var outcome tracker.Plan
+	if s.keeping != nil && t.Due() {
+		outcome = s.keeping.outcome
+	}
+	settled := outcome.Committed || outcome.Absent
+	var withheld []byte
+	if !settled {
+		withheld = t.Withheld()
+	}
 	silent := t.Gone() || t.MidMessage() || t.ToldError()
 	id := t.InDoubt()
 	if silent || why != nil || t.Terminated() || !t.Due() || id != "" || s.inquire == nil {
@@ -21,15 +34,18 @@ func (s *session) farewell(broken bool) {
 	}
 	heard := t.LastTransaction()
 	s.mu.Unlock()
-	if silent {
+	s.hurry()
+	if s.tell(withheld) != nil || silent {
 		return
 	}
-	if broken {
+	if broken && !settled {
 		if last := s.inquire(leader, b); last != heard {
 			id = last
 		}
 	}
-	if id != "" {
+	if settled {
+		why = why.settled(id, outcome.Committed)
+	} else if id != "" {
 		why = why.inDoubt(id)
 	}
 	s.hurry()
@@ -89,4 +105,11 @@ func notMoved(from leadership, reason error) *refusal {
 	why := leaderMoved(from)
 	why.detail = fmt.Sprintf("The session could not continue there: %v.", reason)
 	return why
+}
+
+// lostTransaction ends a session whose client goes on with a lost transaction in a way that cannot just fail.
+func lostTransaction() *refusal {
+	r := refuse(codeAdminShutdown, "terminating connection because its transaction was lost when the leader changed")
+	r.detail, r.hint = "The transaction was not committed, and the last request was not run.", "Connect again, and repeat the transaction."
+	return r
 }

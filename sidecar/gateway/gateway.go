@@ -48,6 +48,8 @@ type Gateway struct {
 	turns    chan struct{} // holds a token for each session that is being moved
 	writable lookups[error]
 	surveys  surveys
+	changers changerSurveys
+	probes   lookups[bool] // whether a region that has lost a session still takes others
 
 	notifications  *notify.Hub
 	listenRoutines listenRoutines

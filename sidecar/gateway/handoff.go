@@ -3,7 +3,6 @@ package gateway
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -24,8 +23,8 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	}
 	conn := s.askLocked(ctx)
 	b, usage, lost := s.backend, *s.track.Usage(), s.track.Lost()
-	q := &question{user: s.request.parameters["user"], names: slices.Concat(usage.Names, s.transit.carried, s.request.names()), types: s.track.KnownTypes(), survey: surveys.of(b.region)}
-	q.unnamed = s.track.Unnamed()
+	q := s.question()
+	q.survey, q.unnamed = surveys.of(b.region), s.track.Unnamed()
 	q.canDefer = func(statement string) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -34,9 +33,7 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	s.mu.Unlock()
 	was, err := readState(conn, q)
 	if was == nil { // and the rest of the answer would come to the client
-		why := refuse(codeAdminShutdown, "terminating connection because region %s did not say what the session has", b.region)
-		why.detail, why.hint = fmt.Sprintf("Asking it failed: %v.", err), "Connect again."
-		s.end(why)
+		s.end(unanswered(b.region, err))
 		conn.end(false)
 		return nil, errors.Join(errEnded, err)
 	}
@@ -60,6 +57,11 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 		err = &immovableError{setter + " may have made settings whose names are not known"}
 	}
 	return was, err
+}
+
+// question returns what the gateway knows of the session. The caller holds mu.
+func (s *session) question() *question {
+	return &question{user: s.request.parameters["user"], names: slices.Concat(s.track.Usage().Names, s.transit.carried, s.request.names()), types: s.track.KnownTypes()}
 }
 
 // names lists the settings of the start-up packet.
@@ -119,10 +121,17 @@ func (s *session) enterServer(ctx context.Context, was *state) ([]byte, error) {
 func (s *session) changeServer(leader leadership) *backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.changeServerLocked(leader)
+}
+
+func (s *session) changeServerLocked(leader leadership) *backend {
 	old := s.backend
 	s.backend, s.transit.next, s.leader = s.transit.next, nil, leader
 	s.track.Moved()
 	s.track.SetLost(lostIn(s.backend.greeting))
+	if s.keeping != nil {
+		s.keeping.serverChanged(s.backend.greeting)
+	}
 	s.backend.greeting = nil
 	if s.backend.renumbered {
 		s.transit.renumbered = time.Now()

@@ -189,6 +189,7 @@ func (a *localAttempt) login(ctx context.Context, clientKey []byte) (*backend, e
 			b.close()
 			return nil, errNotLeading
 		}
+		a.tellTag(b, true)
 		return b, nil
 	}
 	here := ctx
@@ -221,6 +222,7 @@ func (a *localAttempt) login(ctx context.Context, clientKey []byte) (*backend, e
 		}
 		if err == nil {
 			a.local.pool.lend(a, b)
+			a.tellTag(b, false)
 			a.local.way.Store(int32(at))
 			if a.request.writes && !a.request.early && a.local.awaitWritable(ctx, a.request.shard) != nil {
 				b.close()
@@ -364,10 +366,11 @@ func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*backend, err
 	if a.slots != nil {
 		parameters = a.slots.Parameters
 	}
+	parameters, tag := a.tagged(parameters)
 	if err := send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: parameters}); err != nil {
 		return nil, err
 	}
-	b := &backend{conn: conn, region: a.local.region, freezes: true, commits: &commitWatch{leaders: a.local.leaders}}
+	b := &backend{conn: conn, region: a.local.region, freezes: true, tag: tag, commits: &commitWatch{leaders: a.local.leaders}}
 	proof := pgwire.NewSCRAMClient(clientKey, a.password.Verifier)
 	asked := false // the server has said how it authenticates
 	for range greetingsMax {

@@ -56,6 +56,9 @@ func (g *Gateway) proxy(ctx context.Context, s *session) {
 	life, end := context.WithCancel(ctx)
 	defer end()
 	s.confirm = g.confirm
+	if s.keeping != nil {
+		s.keeping.life = life
+	}
 	if !g.local.apart(s.request.parameters) {
 		s.mu.Lock()
 		s.listening = &listening{gateway: g, session: s, life: life}
@@ -105,7 +108,13 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	if !g.local.apart(o.parameters) {
 		options.Listeners = g.listenRoutines.words.Load
 	}
+	tagged, judge := taggingIn(b.greeting), g.judge()
+	options.Keeps = tagged.tag != 0 && judge != nil
 	s.track = tracker.New(options)
+	if options.Keeps {
+		s.keeping = &keeping{gateway: g, session: s, judge: judge, defaults: tagged.defaults}
+		s.keeping.serverChanged(b.greeting)
+	}
 	s.track.SetLost(lostIn(s.backend.greeting))
 	s.host = credentials.HostOf(c.raw)
 	if role := o.parameters["user"]; writes {
@@ -154,6 +163,7 @@ func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (o 
 	o = loginRequest{parameters: parameters, writes: writes}
 	parameters[announceSetting] = "0" // no transaction yet; where this region leads, a session for reads can write too
 	parameters[unmuteSetting] = "on"
+	g.askForTag(o)
 	if writes {
 		parameters[awaitSetting] = "on"
 		if o.shard, o.place = g.leaders.seek(parameters); o.place == (place{}) && g.local.apart(parameters) {

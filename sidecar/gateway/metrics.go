@@ -7,6 +7,8 @@ type metrics struct {
 	refused *prometheus.CounterVec
 	carried prometheus.Gauge
 	moved   prometheus.Counter
+	kept    *prometheus.CounterVec
+	notKept prometheus.Counter
 }
 
 // newMetrics also exports what the gateway counts anyway.
@@ -19,7 +21,14 @@ func newMetrics(r prometheus.Registerer, open func() int) *metrics {
 	}
 	m.moved = prometheus.NewCounter(prometheus.CounterOpts{Name: "quorate_gateway_moved_total",
 		Help: "Sessions that continued in another region after a planned transfer of leadership."})
-	r.MustRegister(m.refused, m.carried, m.moved, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_gateway_sessions",
+	m.kept = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "quorate_gateway_kept_total",
+		Help: "Sessions that continued with the next leader after a failover, by what became of their request: idle, resent, failed or committed."}, []string{"request"})
+	for _, request := range []string{"idle", "resent", "failed", "committed"} {
+		m.kept.WithLabelValues(request)
+	}
+	m.notKept = prometheus.NewCounter(prometheus.CounterOpts{Name: "quorate_gateway_not_kept_total",
+		Help: "Sessions that ended with their server although gateway.keep_sessions is on. The log says why."})
+	r.MustRegister(m.refused, m.carried, m.moved, m.kept, m.notKept, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_gateway_sessions",
 		Help: "Open sessions of clients that are connected to this region's gateway."}, func() float64 { return float64(open()) }))
 	return m
 }

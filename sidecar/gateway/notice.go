@@ -76,7 +76,7 @@ func (g *Gateway) follow(life context.Context, s *session, n notice, done func()
 		s.unpark()
 		s.movers.Go(s.dropNext)
 	}
-	if s.flow.Ended() || pgwire.IsReplication(s.request.parameters) || n.step == stepStay {
+	if s.flow.Ended() || s.flow.Lost() || pgwire.IsReplication(s.request.parameters) || n.step == stepStay {
 		done()
 		return
 	}

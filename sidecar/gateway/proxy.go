@@ -61,6 +61,11 @@ func (s *session) up() {
 			s.changed.Wait()
 		}
 		for s.keeps() || s.track.AwaitsTurn(p) && !s.flow.Ended() {
+			if s.flow.Lost() && err != nil && len(p) == 0 { // nobody is left for whom the request could be sent again
+				s.track.Left()
+				s.endLocked(nil)
+				break
+			}
 			s.flow.Wait(len(p) > 0)
 			s.changed.Wait()
 		}
@@ -79,7 +84,7 @@ func (s *session) up() {
 		b, clearing := s.backend, s.flow.Clearing()
 		s.mu.Unlock()
 		if len(p) > 0 {
-			if _, err := b.conn.Write(p); err != nil {
+			if _, err := b.conn.Write(p); err != nil && !s.outlasts(b) {
 				return // down learns why
 			}
 		}
@@ -97,6 +102,17 @@ func (s *session) up() {
 			return
 		}
 	}
+}
+
+// outlasts waits until a server that takes nothing more is replaced, and reports whether it was.
+func (s *session) outlasts(b *backend) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.flow.Wait(false)
+	for s.keeping != nil && s.backend == b && !s.flow.Ended() {
+		s.changed.Wait()
+	}
+	return s.keeping != nil && !s.flow.Ended()
 }
 
 // keeps reports whether what the client sends has to wait. The caller holds mu.
@@ -121,6 +137,9 @@ func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
 	if s.track.UsesDeferred(p) {
 		return s.reprepare(in, p)
 	}
+	if k := s.keeping; k != nil && s.track.Quiet() {
+		k.mark = k.judge.Mark()
+	}
 	n := s.track.Sent(p)
 	if rest = n < len(p); rest {
 		in.keep(p[n:])
@@ -133,6 +152,8 @@ func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
 		s.endLocked(slotStays())
 	case s.track.CallsUnwrapped() && s.wrapped:
 		s.endLocked(calledByNumber())
+	case s.track.Tangled():
+		s.endLocked(lostTransaction())
 	case s.track.Refused():
 		s.endLocked(rolesRefused(s.backend.region))
 	default:
@@ -157,6 +178,9 @@ func (s *session) down() {
 		}
 		next := s.successor(b, err)
 		if next == b {
+			next = s.recover(err)
+		}
+		if next == nil {
 			s.farewell(!errors.Is(err, io.EOF))
 			return
 		}
@@ -172,7 +196,7 @@ func (s *session) downwards(b *backend, in *buffer, p []byte) (pass []byte, e tr
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.track.Unconfirmed(unconfirmed)
-	for answered := (*io.PipeWriter)(nil); len(p) > 0 && s.backend == b; {
+	for answered := (*io.PipeWriter)(nil); len(p) > 0 && s.backend == b && !s.flow.Lost(); {
 		if s.flow.Delivering() {
 			s.changed.Wait()
 			continue
@@ -208,6 +232,9 @@ func (s *session) heard(b *backend, in *buffer, p []byte) ([]byte, tracker.Event
 	in.keep(rest)
 	if s.track.HasTurn() {
 		s.listening.start()
+	}
+	if s.keeping != nil {
+		s.keeping.remember()
 	}
 	if e == tracker.Await {
 		in.again()

@@ -42,6 +42,19 @@ func (r *refusal) inDoubt(id string) *refusal {
 		hint: "SELECT quorate.outcome('" + id + "') tells whether it was."}
 }
 
+// settled returns the same for a client whose transaction has a known outcome. id may be empty. The codes are
+// those of a transaction in doubt, for which applications have a rule already.
+func (r *refusal) settled(id string, committed bool) *refusal {
+	known := &refusal{code: codeInDoubt, message: r.message + "; the transaction was not committed", detail: id, hint: "Connect again, and repeat it."}
+	if committed {
+		known.message, known.hint = r.message+"; the transaction was committed", "Its result is lost. Do not repeat it."
+	}
+	if id == "" {
+		known.code = codeConnectionFailure
+	}
+	return known
+}
+
 // Error implements error. It contains nothing of the server's own message.
 func (r *refusal) Error() string {
 	if r.raw != nil {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -67,11 +68,11 @@ const knownTypes = `
 	AND e.oid <> ALL (ARRAY(SELECT opckeytype FROM pg_catalog.pg_opclass EXCEPT SELECT opcintype FROM pg_catalog.pg_opclass))
 	AND EXISTS (SELECT FROM pg_catalog.aclexplode(coalesce(n.nspacl, pg_catalog.acldefault('n', n.nspowner))) a WHERE a.grantee = 0 OR pg_catalog.pg_has_role(session_user, a.grantee, 'MEMBER'))`
 
-// parameterTypes lists the types that prepared statements take. Of those whose binary form
-// contains numbers of types it tells their own number too.
+// parameterTypes lists the parameters of the prepared statements that take types of the database. Of types whose
+// binary form contains numbers of types it tells their own number too.
 const parameterTypes = `SELECT pg_catalog.concat(pg_catalog.string_agg(pg_catalog.concat_ws(' ', s.name, p.at, p.type, CASE WHEN t.oid >= 16384 AND t.typcategory IN ('A', 'C', 'R') THEN pg_catalog.concat(t.oid, ' ', t.typelem) END), ',' ORDER BY s.name, p.at))
 	FROM pg_catalog.pg_prepared_statements s, pg_catalog.unnest(s.parameter_types) WITH ORDINALITY p (type, at) JOIN pg_catalog.pg_type t ON t.oid = p.type
-	WHERE s.name <> '` + ownStatement + `'`
+	WHERE s.name <> '` + ownStatement + `' AND 16384 <= ANY (s.parameter_types::pg_catalog.oid[])`
 
 // declaredTypes is an array of the database's own types that prepared statements take, each with
 // its number. sameTypes returns the numbers of those in $1 that a server has too.
@@ -181,14 +182,16 @@ func readState(conn io.ReadWriter, q *question) (*state, error) {
 // surveysMax is how often readState asks, if each survey finds further names.
 const surveysMax = 3
 
-// ask returns the rows of askState, and those of surveyTexts with the digest first.
+// ask returns the rows of askState, and, if the question has a survey, those of surveyTexts with the digest first.
 func (s *state) ask(conn io.ReadWriter, q *question, names []string) (rows, texts [][]string, err error) {
 	var request script
 	request.run(withoutTimeout)
 	request.run(learnedTypes, array(q.types.Numbers))
 	// No name has a character that needs more than the quotes.
 	request.run(askState, array(names), q.user, strconv.FormatBool(q.types.Told || q.types.All))
-	request.run(surveyTexts, q.survey.digest)
+	if q.survey != nil {
+		request.run(surveyTexts, q.survey.digest)
+	}
 	all, reported, err := request.send(conn)
 	if s.reported = append(s.reported, reported...); err != nil {
 		return nil, nil, err
@@ -209,7 +212,7 @@ func (s *state) ask(conn io.ReadWriter, q *question, names []string) (rows, text
 			texts = append(texts, row)
 		}
 	}
-	if len(texts) == 0 {
+	if len(texts) == 0 && q.survey != nil {
 		return nil, nil, pgwire.ErrMalformed
 	}
 	return rows, texts, nil
@@ -224,14 +227,14 @@ func array[T string | uint32](elements []T) string {
 	return "{" + strings.Join(quoted, ",") + "}"
 }
 
-// take reads the rows of askState.
-func (s *state) take(rows [][]string) error {
+// take reads all rows of askState, and returns the first reason why the session cannot move.
+func (s *state) take(rows [][]string) (obstacle error) {
 	for _, row := range rows {
 		switch kind, name, value := row[1], row[2], row[3]; kind {
 		case "place":
 			s.place = place{shard: name, schema: value}
 		case "immovable":
-			return &immovableError{name}
+			obstacle = cmp.Or(obstacle, error(&immovableError{name}))
 		case "setting":
 			s.settings = append(s.settings, [2]string{name, value})
 		case "unset":
@@ -242,15 +245,12 @@ func (s *state) take(rows [][]string) error {
 			s.channels = append(s.channels, name)
 		case "sql", "message":
 			p, err := newPrepared(name, value, row[4], kind == "sql")
-			if err != nil {
-				return err
-			}
-			s.prepared = append(s.prepared, p)
+			s.prepared, obstacle = append(s.prepared, p), cmp.Or(obstacle, err)
 		case "types":
 			s.types, s.takes, s.declared = name, value, row[4]
 		}
 	}
-	return nil
+	return obstacle
 }
 
 // newPrepared reads a row of pg_prepared_statements. For a PREPARE it has the whole query string.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/replication/entry"
 	"quorate/sidecar/pgwire"
 )
 
@@ -55,6 +56,8 @@ type backend struct {
 	detach   func()           // ends notices to the session; nil: there are none
 	freezes  bool             // the region sends stepFreeze before it hands over; older ones do not
 	commits  *commitWatch     // nil: the server is another region's
+
+	tag entry.Tag // of a session with this region's server; 0: none
 
 	pooled *pooled // nil: no other client may have the session
 

@@ -26,6 +26,9 @@ type script struct {
 
 	syncs  int          // that end a transaction early
 	failed map[int]bool // the transactions that send has seen fail, counted from 0
+
+	described map[int][]byte // the last RowDescription of each transaction, without its header
+	status    byte           // of the server, when send has returned
 }
 
 func (s *script) add(m pgproto3.FrontendMessage) {
@@ -68,7 +71,7 @@ func (s *script) send(conn io.ReadWriter) (rows [][]string, reported []byte, err
 		written <- err
 	}()
 	var failed error
-	s.failed = map[int]bool{}
+	s.failed, s.described = map[int]bool{}, map[int][]byte{}
 	for room, ready := answerBytesMax, 0; ready < s.syncs+2; {
 		kind, body, err := pgwire.ReadMessage(conn, room)
 		if err != nil {
@@ -86,8 +89,12 @@ func (s *script) send(conn io.ReadWriter) (rows [][]string, reported []byte, err
 			rows = append(rows, row)
 		case pgwire.ParameterStatus, pgwire.Notification:
 			reported = append(reported, pgwire.Frame(kind, body)...)
+		case pgwire.RowDescription:
+			s.described[ready] = body
 		case pgwire.ReadyForQuery:
-			ready++
+			if ready++; len(body) > 0 {
+				s.status = body[0]
+			}
 		}
 	}
 	if err := <-written; err != nil {

@@ -42,7 +42,8 @@ type session struct {
 	reading *reading // nil: the session writes
 	// listening is nil if the session hears only its own server: it is not with the replicated database.
 	listening *listening
-	last      *moment // when the client was last told something; nil: nobody asks
+	keeping   *keeping // nil: the session ends with its server
+	last      *moment  // when the client was last told something; nil: nobody asks
 	// inquire asks another region for the last transaction of its session, after the stream broke.
 	inquire func(leadership, *backend) string
 
@@ -123,6 +124,9 @@ func (s *session) endLocked(why *refusal) {
 	s.why = why
 	if s.giveUp != nil {
 		s.giveUp()
+	}
+	if s.keeping != nil && s.keeping.stop != nil {
+		s.keeping.stop()
 	}
 	s.hurry()
 	s.backend.conn.Close()

@@ -11,8 +11,8 @@ import (
 	"quorate/sidecar/sidecarpb"
 )
 
-// watch ends the session when another region leads its shard, unless it is being moved
-// there.
+// watch gives the session's server up when another region leads its shard, unless the session is being
+// moved there.
 func (g *Gateway) watch(s *session) {
 	shard, _ := g.leaders.shardOf(s.belongs())
 	now, _, _ := g.leaders.get(shard)
@@ -36,7 +36,7 @@ func (g *Gateway) watch(s *session) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.leader.ctx == leader.ctx && !s.flow.Moving() {
-			s.endLocked(leaderMoved(leader))
+			s.loseLocked(leaderMoved(leader))
 		}
 	})
 }

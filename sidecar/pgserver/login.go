@@ -29,6 +29,9 @@ type Verifier struct {
 	// Login is a digest of what else decides whether the role may log in, and how its sessions
 	// begin, except pg_hba.conf and postgresql.conf. Empty unless it was asked for.
 	Login string
+	// Defaults is a digest of what ALTER ROLE and ALTER DATABASE set for the role's sessions with the
+	// replicated database. It is the same in all regions.
+	Defaults string
 }
 
 const (
@@ -65,7 +68,7 @@ func ParseVerifier(stored string) (Verifier, bool) {
 func (db *Server) Verifier(ctx context.Context, role, secret string, login bool) (v Verifier, why string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, verifierWithin)
 	defer cancel()
-	var stored, digest string
+	var stored, digest, defaults string
 	var exists, expired bool
 	iterations := iterationsDefault
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
@@ -75,8 +78,11 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 					(SELECT string_agg(s::text, ',' ORDER BY s.setdatabase, s.setrole) FROM pg_db_role_setting s WHERE s.setrole IN (0, r.oid)),
 					(SELECT sum(hashtextextended(m::text, 0)) FROM pg_auth_members m), ' ', -- options may name a role, or a parameter that needs a right
 					(SELECT sum(hashtextextended(p::text, 0)) FROM pg_parameter_acl p),
-					(SELECT string_agg(concat(d.oid, d.datname, d.datallowconn, d.datconnlimit, has_database_privilege(r.oid, d.oid, 'CONNECT')), ',' ORDER BY d.oid) FROM pg_database d)), 0)::text ELSE '' END
-			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login).Scan(&exists, &stored, &expired, &iterations, &digest)
+					(SELECT string_agg(concat(d.oid, d.datname, d.datallowconn, d.datconnlimit, has_database_privilege(r.oid, d.oid, 'CONNECT')), ',' ORDER BY d.oid) FROM pg_database d)), 0)::text ELSE '' END,
+				hashtextextended(concat((SELECT string_agg(c, ',' ORDER BY s.setrole <> 0, s.setdatabase <> 0, c COLLATE "C") FROM pg_db_role_setting s, unnest(s.setconfig) c
+					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
+					AND (c NOT LIKE 'quorate%' OR c ~ '^quorate.(shard|commit)='))), 0)::text -- the others are marks of one server
+			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName()).Scan(&exists, &stored, &expired, &iterations, &digest, &defaults)
 	})
 	if err != nil {
 		return v, "", fmt.Errorf("read the password's verifier: %w", err)
@@ -84,7 +90,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	v, ok := ParseVerifier(stored)
 	switch {
 	case ok && !expired:
-		v.Login = digest
+		v.Login, v.Defaults = digest, defaults
 		return v, "", nil
 	case !exists:
 	case expired:

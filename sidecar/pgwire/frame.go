@@ -17,6 +17,7 @@ const (
 	ReadyForQuery   = 'Z'
 	ErrorResponse   = 'E'
 	DataRow         = 'D'
+	RowDescription  = 'T'
 	ParameterStatus = 'S'
 	Notification    = 'A'
 )

@@ -35,6 +35,14 @@ func (in *inbound) between() bool { return in.have == 0 }
 // unless a request begins for which Stale, AwaitsTurn or UsesDeferred is true.
 func (t *Tracker) Sent(b []byte) (n int) {
 	in := &t.up
+	recorded := 0
+	record := func() {
+		if t.options.Keeps {
+			t.open.sent(b[recorded:n])
+			recorded = n
+		}
+	}
+	defer record()
 	for n < len(b) && !t.Stale(b[n:]) && !t.AwaitsTurn(b[n:]) && !t.UsesDeferred(b[n:]) {
 		if in.have < headerBytes {
 			got := copy(in.header[in.have:], b[n:])
@@ -58,6 +66,7 @@ func (t *Tracker) Sent(b []byte) (n int) {
 		}
 		if in.left == 0 {
 			in.have = 0
+			record()
 			t.request(in.header[0], part, in.cut)
 			if cap(in.body) > keptMax {
 				in.body = nil
@@ -112,10 +121,20 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	case terminate:
 		t.up.gone = true
 	}
+	rollback := false
+	if t.options.Keeps {
+		t.open.whole(kind)
+		t.remember(kind, body)
+		rollback = t.doomed(kind, body)
+	}
 	before := t.requests.sent
 	t.requests.push(kind, unnamed)
 	if statement := t.results.about(kind, body); t.requests.sent != before {
-		t.requests.last().statement = statement
+		r := t.requests.last()
+		r.statement, r.rollback = statement, rollback
+		if kind == parse && !unnamed && t.options.Keeps && !t.memory.journal.full {
+			r.parsed = parsed(body)
+		}
 	}
 	t.deferred.checked = false
 	if u := &t.unnamed; kind == parse && unnamed && !cut && t.requests.sent != before {

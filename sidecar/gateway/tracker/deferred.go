@@ -123,7 +123,7 @@ func (t *Tracker) Reprepare(b []byte) (own []byte, short bool, err error) {
 	}
 	d := &t.deferred
 	step, answered := d.step, d.answered
-	d.step, d.answered = notBegun, false
+	d.step, d.answered, t.open.spilt = notBegun, false, true
 	send := func(kind byte, body ...string) {
 		before := t.requests.sent
 		if t.requests.push(kind, false); t.requests.sent != before {

@@ -10,6 +10,9 @@ type request struct {
 
 	own       bool   // the gateway has sent it, and the client gets no answer but an error
 	statement uint64 // the digest of the named statement that it is about; 0: none
+
+	parsed   *Statement // that a Parse creates, for the journal
+	rollback bool       // see doomed
 }
 
 // requestsMax bounds the queue. Flow control stops a client long before.

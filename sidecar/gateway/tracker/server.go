@@ -93,14 +93,21 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 			return b[:at], message, Await
 		}
 		out.position += uint64(size)
+		whole := len(message) >= size
+		drop = drop || whole && t.withholds(kind, message[:size])
+		var instead []byte
+		if t.doom.active && !drop && whole {
+			instead = t.doom.reword(t.requests.head(), message[:size])
+		}
 		if !drop {
-			t.answer(kind, body, len(message) >= size)
+			t.answer(kind, body, whole)
 			drop = t.beginsTurn(kind, body)
 		}
-		if kind == errorResponse && !drop && len(message) >= size {
-			if hinted := t.withHint(message[:size]); hinted != nil {
-				b, size = slices.Concat(b[:at], hinted, message[size:]), len(hinted)
-			}
+		if kind == errorResponse && !drop && whole && instead == nil {
+			instead = t.withHint(message[:size])
+		}
+		if instead != nil {
+			b, size = slices.Concat(b[:at], instead, message[size:]), len(instead)
 		}
 		out.left, out.dropped = size, drop
 	}
@@ -118,7 +125,7 @@ func (t *Tracker) notice(body []byte) (own bool, e Event) {
 	switch code := string(field(body, 'C')); {
 	case code == Announcement:
 		t.id = string(field(body, 'M'))
-		t.lastID = t.id
+		t.lastID, t.loss.announced = t.id, t.id
 	case code == LeftWaiting:
 		t.gate.owe(string(field(body, 'M')) == "remote_apply")
 	case code == Unmuted:
@@ -163,6 +170,10 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	}
 	if kind == commandComplete {
 		out.discardedBy = t.requests.head().number
+	}
+	if t.options.Keeps {
+		t.memory.changed = t.memory.journal.heard(t.requests.head(), kind, body, whole) || t.memory.changed
+		defer t.heardOpen(kind)
 	}
 	done := t.requests.answer(kind)
 	t.unnamed.finished(done, out.failed)

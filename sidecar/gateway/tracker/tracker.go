@@ -45,14 +45,17 @@ const headerBytes = 5
 
 // States of the transaction, as in ReadyForQuery.
 const (
-	Idle   = 'I'
-	Failed = 'E'
+	Idle    = 'I'
+	Failed  = 'E'
+	inBlock = 'T'
 )
 
 // Options say what kind of session is tracked.
 type Options struct {
 	// Writes says that the session belongs where the leader is.
 	Writes bool
+	// Keeps says that the session may go on when it loses its server: see AfterLoss.
+	Keeps bool
 	// Watched names a setting that the gateway obeys. Sent stops before a request if it may have
 	// changed.
 	Watched string
@@ -91,6 +94,12 @@ type Tracker struct {
 	usage    Usage
 	types    lookUps
 	turn     turn
+
+	// These are used only with Options.Keeps.
+	memory memory
+	open   open
+	loss   loss
+	doom   doom
 }
 
 // New returns the tracker of a session that has just logged in.

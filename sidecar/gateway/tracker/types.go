@@ -57,7 +57,7 @@ func (t *Tracker) KnownTypes() KnownTypes {
 func (t *Tracker) LooksTypesUp() (looks, keeps bool) { return t.types.lately, t.types.keeps }
 
 // Renumbered says that types of which the client was told have other numbers from now on.
-func (t *Tracker) Renumbered() { t.types.lately = false }
+func (t *Tracker) Renumbered() { t.types.lately, t.memory.changed = false, true }
 
 // lookUps follows the statements by which a client looks types up, and collects every number in
 // their answers that may be one of a type. Most drivers look up only what they need, which is often

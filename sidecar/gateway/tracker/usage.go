@@ -17,6 +17,10 @@ const (
 	muteSetting  = "client_min_messages"
 )
 
+// Weakening are the settings with which a commit can return before the log has it, or reach the log without
+// its session's tag.
+var Weakening = []string{"synchronous_commit", "session_replication_role", "quorate.tag", "quorate.announced", "quorate.awaits"}
+
 // Usage is what a client's statements may have done to its session, by their text. That they have
 // failed, or were never run, makes no difference.
 type Usage struct {
@@ -27,6 +31,7 @@ type Usage struct {
 
 	setters          setters
 	mayChangeWatched bool
+	weakens          bool // a statement has named one of Weakening
 	mayMute          bool // a statement of the running transaction, or one ahead of it, may change client_min_messages
 	mutesAgain       bool // the client has prepared one, and may run it at any time
 }
@@ -65,6 +70,8 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 			reads, calls = true, true
 		case muteSetting:
 			mutes = true
+		case "synchronous_commit", "session_replication_role":
+			u.weakens = true
 		case "execute":
 			u.Lasting = u.Lasting || len(u.setters.named) > 0 // with arguments that no Bind shows
 		case "prepare":
@@ -99,7 +106,9 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 
 // bound takes what a Bind runs: its parameters, or the text of the unnamed statement.
 func (u *Usage) bound(b []byte, cut bool) {
-	u.mayMute = u.mayMute || cut || bytes.Contains(bytes.ToLower(b), []byte(muteSetting))
+	b = bytes.ToLower(b)
+	u.mayMute = u.mayMute || cut || bytes.Contains(b, []byte(muteSetting))
+	u.weakens = u.weakens || slices.ContainsFunc(Weakening, func(name string) bool { return bytes.Contains(b, []byte(name)) })
 }
 
 // reencoded notes that the client has changed its encoding. Names that were sent before mean nothing in it.
@@ -119,6 +128,7 @@ func (u *Usage) add(e sqltext.Effects) {
 	u.Sets, u.CreatesSlot = u.Sets || e.Sets, u.CreatesSlot || e.CreatesSlot
 	u.Computed, u.Lasting = u.Computed || e.Computed, u.Lasting || e.Lasting
 	for _, name := range e.Names {
+		u.weakens = u.weakens || slices.Contains(Weakening, name)
 		switch {
 		case slices.Contains(u.Names, name):
 		case len(u.Names) >= namesMax || len(name) > nameBytesMax:

@@ -1,0 +1,149 @@
+package sqltext
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+)
+
+// leavesSession reports whether a statement that begins with a word, in lower case, leaves nothing in its
+// session by itself. All others are taken to change it, those of future releases too.
+func leavesSession(first string) bool {
+	switch first {
+	case "select", "insert", "update", "delete", "merge", "with", "values", "table", "(", "copy", "call", "execute", "fetch", "move", "truncate",
+		"begin", "start", "commit", "end", "rollback", "abort", "savepoint", "release", "lock", "notify", "show":
+		return true
+	}
+	return false
+}
+
+// lastingWord reports whether a word, in lower case, names something by which a query changes its session.
+func lastingWord(word string) bool {
+	switch word {
+	case "pg_settings", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite", "pg_replication_origin_session_setup":
+		return true
+	}
+	locks := strings.HasPrefix(word, "pg_advisory_") || strings.HasPrefix(word, "pg_try_advisory_")
+	return locks && !strings.Contains(word, "_xact_") || strings.HasSuffix(word, "_replication_slot")
+}
+
+// MayChangeSession reports whether what a client sends may change something that its session keeps beyond
+// the transaction: a setting, a prepared statement, a cursor, a lock or a temporary object. What routines
+// and prepared statements that it names do is not included.
+func MayChangeSession(text []byte) bool {
+	if isPlain(text) {
+		return false
+	}
+	return changesSession(lex(string(text), false)) || bytes.Contains(text, []byte(`\`)) && changesSession(lex(string(text), true))
+}
+
+// isPlain recognises most harmless statements without the lexer.
+func isPlain(text []byte) bool {
+	text = bytes.TrimRight(bytes.TrimLeft(text, " \t\r\n"), "; \t\r\n")
+	plain, begun, selects := bytes.IndexByte(text, ';') < 0, false, false
+	EachWord(text, func(word []byte, end int) {
+		var folded [identifierMax]byte
+		n := copy(folded[:], word)
+		for i, c := range folded[:n] {
+			if c >= 'A' && c <= 'Z' {
+				folded[i] = c | 0x20
+			}
+		}
+		switch w := string(folded[:n]); {
+		case !begun:
+			begun, selects = true, w != "insert" && w != "merge"
+			plain = plain && end == len(word) && leavesSession(w)
+		case w == "set_config", w == "into" && selects, w == "u" && bytes.HasPrefix(text[end:], []byte("&")), n > 6 && lastingWord(w):
+			plain = false
+		}
+	})
+	return plain
+}
+
+func changesSession(ts tokens) bool {
+	for _, s := range ts.statements() {
+		if first := s[0]; first.is("set") && s.setsLasting(0) || !first.is("set") && !leavesSession(first.text) {
+			return true
+		}
+		for i, t := range s {
+			if s.callsLasting(i) || t.is("into") && !s.at(i-1).isAny("insert", "merge") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// setsLasting reports whether the command SET at an index outlasts its transaction.
+func (ts tokens) setsLasting(i int) bool {
+	return !ts.at(i+1).isAny("local", "transaction", "constraints") || ts.at(i+2).isAny(".", "=", "to")
+}
+
+// callsLasting reports whether the token at an index names a built-in function or view by which a session changes.
+func (ts tokens) callsLasting(i int) bool {
+	t := ts[i]
+	return t.identifier() && (t.escaped || lastingWord(t.text) || t.text == "set_config" && !ts.lastArgumentIsTrue(i+1))
+}
+
+// lastArgumentIsTrue takes the index of a call's parenthesis.
+func (ts tokens) lastArgumentIsTrue(open int) bool {
+	for i, depth := open, 0; i < len(ts) && ts[open].is("("); i++ {
+		if ts[i].is("(") {
+			depth++
+		} else if ts[i].is(")") {
+			if depth--; depth == 0 {
+				return ts[i-1].is("true") && ts[i-2].is(",")
+			}
+		}
+	}
+	return false
+}
+
+// RoutineMayChangeSession is MayChangeSession for the body of a routine. Languages other than SQL and
+// PL/pgSQL have variables that last as long as the session.
+func RoutineMayChangeSession(language, body string) bool {
+	if language != "sql" && language != "plpgsql" {
+		return true
+	}
+	return Routine(language, body).Lasting || bodyChanges(body, nestingMax)
+}
+
+// nestingMax is how deep string constants within string constants are read.
+const nestingMax = 3
+
+// bodyChanges also reads the string constants of a body that runs SQL from text.
+func bodyChanges(body string, depth int) bool {
+	ts := lex(body, false)
+	dynamic := slices.ContainsFunc(ts, func(t token) bool { return t.isAny("execute", "do") })
+	for i, t := range ts {
+		before := ts.at(i - 1)
+		begins := i == 0 || before.isAny(";", "begin", "atomic", "then", "else", "loop")
+		switch {
+		case t.kind == literal:
+			if dynamic && (depth == 0 || bodyChanges(t.text, depth-1)) {
+				return true
+			}
+		case ts.callsLasting(i),
+			begins && t.is("set") && ts.setsLasting(i),
+			begins && t.isAny("reset", "discard", "prepare", "deallocate", "listen", "unlisten", "load") && !ts.at(i+1).isAny(":", "="),
+			t.is("hold") && before.is("with"),
+			t.isAny("temp", "temporary") && (before.isAny("create", "replace", "local", "global") || before.is("into") && ts.at(i+1).identifier() && !ts.at(i+1).is("from")),
+			t.identifier() && t.text == "pg_temp" && ts.at(i+1).is("."):
+			return true
+		}
+	}
+	return false
+}
+
+// PreparesChange reports whether a query string has a PREPARE whose statement may change the session.
+func PreparesChange(text string) bool {
+	for _, backslashes := range []bool{false, true} {
+		for _, s := range lex(text, backslashes).statements() {
+			as := slices.IndexFunc(s, func(t token) bool { return t.is("as") })
+			if s[0].is("prepare") && changesSession(s[as+1:]) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,311 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/verdict"
+)
+
+// keeping lets a session go on with the next leader when its own is lost. See decision 0154.
+type keeping struct {
+	gateway *Gateway
+	session *session
+	life    context.Context
+	judge   *verdict.Judge
+
+	// session.mu guards these.
+	tagging  tagging       // of the session's server
+	defaults string        // of the role and the database, when the client logged in
+	mark     *verdict.Mark // from before the open requests
+
+	state     *state // as it was read last; nil: that of a new session
+	immovable error  // why no other server can be given that state
+	readAt    time.Time
+	willRead  bool
+
+	why     *refusal           // the client gets this if the session ends after all; nil: farewell decides
+	outcome tracker.Plan       // of a recovery that has failed
+	stop    context.CancelFunc // ends a recovery
+}
+
+// judge returns nil until all regions keep tags.
+func (g *Gateway) judge() *verdict.Judge {
+	if shards := g.leaders.joined(); shards != nil {
+		return shards.Verdicts()
+	}
+	return nil
+}
+
+// serverChanged takes the greeting of the session's server. The caller holds session.mu.
+func (k *keeping) serverChanged(greeting []byte) {
+	k.tagging = taggingIn(greeting)
+	k.session.track.Tagged(k.tagging.reused)
+}
+
+// obstacle says why the session cannot go on without its server; empty: it may. The caller holds session.mu.
+func (k *keeping) obstacle() string {
+	switch why := k.session.track.Obstacle(); {
+	case why != "":
+		return why
+	case k.tagging.tag == 0:
+		return "its server has given it no tag"
+	case k.immovable != nil:
+		return k.immovable.Error()
+	case k.state != nil && len(k.state.channels) > 0:
+		return "it listens"
+	}
+	return ""
+}
+
+// loseLocked gives the session's server up. The session waits for the next leader if it can, and otherwise
+// ends for a reason.
+func (s *session) loseLocked(why *refusal) {
+	if !s.mayRecover() {
+		s.endLocked(why)
+		return
+	}
+	if s.keeping.why == nil {
+		s.keeping.why = why
+	}
+	if s.giveUp != nil {
+		s.giveUp()
+	}
+	s.backend.conn.Close() // down recovers
+}
+
+// mayRecover reports whether a session whose server is gone waits for another one. The caller holds mu.
+func (s *session) mayRecover() bool {
+	return s.keeping != nil && s.keeping.obstacle() == "" && s.flow.Lose()
+}
+
+// recover continues a session whose server has ended with the next leader, and returns its new server
+// session; nil: it ends. The caller reads from servers, so nothing more of the old one reaches the client.
+func (s *session) recover(why error) *backend {
+	k := s.keeping
+	if k == nil {
+		return nil
+	}
+	s.mu.Lock()
+	r := recovery{keeping: k, old: s.backend, leader: s.leader}
+	r.findings.Crashed = !s.flow.Lost() && (errors.Is(why, io.EOF) || r.old.region == k.gateway.cfg.Region.Region)
+	may, obstacle, ending := s.mayRecover(), k.obstacle(), s.track.Gone() || s.track.ToldError() || s.ctx.Err() != nil
+	// The next server session lives as long as this context.
+	ctx, stop := context.WithCancel(k.life)
+	k.stop = stop
+	s.mu.Unlock()
+	err := errors.New(obstacle)
+	if may {
+		defer time.AfterFunc(moveWithin, stop).Stop()
+		if err = r.run(ctx); err == nil {
+			return s.server()
+		}
+	}
+	stop()
+	if !ending && (may || obstacle != "") && !errors.Is(err, errStillLeads) {
+		k.gateway.notKept(r.old.region, err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if k.outcome = r.plan; may && k.why != nil {
+		s.endLocked(k.why)
+	}
+	return nil
+}
+
+// notKept counts a session that ends with its server.
+func (g *Gateway) notKept(region string, why error) {
+	g.metrics.notKept.Inc()
+	if !g.local.toldRecently("kept: " + why.Error()) {
+		g.cfg.Logger.Info("a session ended with its server; others may have for the same reason", "peer_region", region, "reason", why)
+	}
+}
+
+// recovery is one attempt to keep a session.
+type recovery struct {
+	*keeping
+	old      *backend
+	leader   leadership // that is lost
+	findings tracker.Findings
+	plan     tracker.Plan
+}
+
+var errStillLeads = errors.New("its region goes on leading")
+
+func (r *recovery) run(ctx context.Context) error {
+	g, s := r.gateway, r.session
+	if r.old.detach != nil {
+		r.old.detach()
+		r.old.detach = nil
+	}
+	r.old.conn.Close()
+	s.transit.steps.Lock()
+	defer s.transit.steps.Unlock()
+	s.closeNext()
+	o := s.request
+	o.shard, o.place = r.leader.shard, s.belongs()
+	if err := r.decide(ctx, o); err != nil {
+		return err
+	}
+	next, leader, err := g.reconnect(ctx, o, s.proof)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	s.transit.next = next // the session closes it
+	s.mu.Unlock()
+	if shard, _ := g.leaders.shardOf(o.place); shard != leader.shard {
+		return errors.New("its schema has changed shards")
+	}
+	defer context.AfterFunc(ctx, func() { next.conn.Close() })()
+	if err := r.enter(ctx, next, leader); err != nil {
+		return err
+	}
+	g.attach(r.life, s, next)
+	g.watch(s)
+	return nil
+}
+
+// decide waits for the next leader, and makes the plan.
+func (r *recovery) decide(life context.Context, o loginRequest) error {
+	s := r.session
+	ctx, cancel := context.WithTimeout(life, r.gateway.leaderWait)
+	defer cancel()
+	if err := r.gateway.awaitSuccessor(ctx, r.leader, o); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	due, mark, tag := s.track.Due(), r.mark, r.tagging.tag
+	s.mu.Unlock()
+	if due {
+		found, err := r.judge.Await(ctx, mark, r.old.region)
+		if err != nil {
+			return fmt.Errorf("the outcome is not known: %w", err)
+		}
+		r.findings.Last, _ = found.Last(tag)
+		r.findings.Untagged = found.Untagged()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.plan = s.track.AfterLoss(r.findings); r.plan.Action == tracker.End {
+		return errors.New(r.plan.Reason)
+	}
+	return nil
+}
+
+// awaitSuccessor returns nil when another region leads. If the lost one still takes sessions, the session
+// has ended for a reason of its own, such as pg_terminate_backend, and must stay so.
+func (g *Gateway) awaitSuccessor(ctx context.Context, lost leadership, o loginRequest) error {
+	for since := time.Now(); lost.ctx.Err() == nil; since = time.Now() {
+		takes, _ := g.probes.get(ctx, lost.region+" "+lost.shard, since, func() bool {
+			a, err := g.beginLeaderLogin(context.WithoutCancel(ctx), lost, o)
+			if err == nil {
+				a.close()
+			}
+			return err == nil
+		})
+		if takes {
+			return errStillLeads
+		}
+		select {
+		case <-lost.ctx.Done():
+		case <-time.After(retryPause):
+		case <-ctx.Done():
+			return errors.New("no other region took over in time")
+		}
+	}
+	return nil
+}
+
+// enter gives the next server the session's state and the client the rest of its answer.
+func (r *recovery) enter(ctx context.Context, next *backend, leader leadership) error {
+	s := r.session
+	if err := r.admit(ctx, next, leader); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	answer := s.track.Conclude(r.plan) // which may confirm statements
+	was, knows, statements, unnamed := r.state, s.track.KnownTypes(), s.track.Statements(), s.track.Unnamed()
+	s.mu.Unlock()
+	reported, deferred, err := rebuild(next, was, knows, statements, unnamed, r.plan.Doomed)
+	if err == nil && s.listening != nil {
+		err = s.listening.move(ctx, next.region)
+	}
+	if err != nil {
+		_ = s.tell(answer) // it is true whatever becomes of the session
+		return err
+	}
+	if err := s.tell(append(append(next.greeting, reported...), answer...)); err != nil {
+		return err
+	}
+	return r.resume(leader, deferred)
+}
+
+// admit returns why the session cannot go on with a server, whatever its state.
+func (r *recovery) admit(ctx context.Context, next *backend, leader leadership) error {
+	s := r.session
+	if taggingIn(next.greeting).defaults != r.defaults {
+		return errors.New("the defaults of its role or database have changed since it began")
+	}
+	if err := checkCommits(next.conn, r.plan.Committed); err != nil {
+		return err
+	}
+	changers, err := r.gateway.changers.of(ctx, leader, next.conn)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if name := changers.usedBy(&s.track.Usage().Words); name != "" {
+		return errors.New(name + " may have changed it unseen")
+	}
+	return nil
+}
+
+// resume lets the client go on with the next server.
+func (r *recovery) resume(leader leadership, deferred map[string][]byte) error {
+	s, outcome := r.session, "idle"
+	s.mu.Lock()
+	s.track.Defer(deferred)
+	var request, answer []byte
+	if ok := true; r.plan.Action == tracker.Resend {
+		if request, answer, ok = s.track.Resend(); !ok {
+			s.mu.Unlock()
+			return errors.New("several requests were open, and cannot be sent again")
+		}
+	}
+	s.mu.Unlock()
+	if err := s.tell(answer); err != nil {
+		return err
+	}
+	switch {
+	case request != nil:
+		outcome = "resent"
+	case r.plan.Committed:
+		outcome = "committed"
+	case r.plan.Action != tracker.Continue || r.plan.Doomed:
+		outcome = "failed"
+	}
+	r.gateway.metrics.kept.WithLabelValues(outcome).Inc()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.changeServerLocked(leader)
+	r.why, r.stop = nil, nil
+	s.flow.Recover(request != nil)
+	r.remember()
+	if next := s.backend; request != nil && !s.flow.Ended() {
+		r.mark = r.judge.Mark()
+		s.movers.Go(func() { // the caller reads the answers meanwhile
+			_, _ = next.conn.Write(request) // down learns why it fails
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.flow.Resent()
+			s.changed.Broadcast()
+		})
+	}
+	return nil
+}

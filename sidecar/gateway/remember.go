@@ -1,0 +1,94 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"quorate/sidecar/gateway/tracker"
+)
+
+const (
+	// readAfter is how long after a change the gateway reads a session's state. Drivers make several at once.
+	readAfter = 200 * time.Millisecond
+	// readEvery is the least time between two readings of one session.
+	readEvery = 5 * time.Second
+)
+
+// remember reads the session's state soon, if that may have changed. The caller holds session.mu.
+func (k *keeping) remember() {
+	s := k.session
+	if k.willRead || !s.track.Unread() || s.flow.Ended() {
+		return
+	}
+	k.willRead = true
+	pause := max(readAfter, time.Until(k.readAt.Add(readEvery)))
+	s.movers.Go(func() {
+		select {
+		case <-time.After(pause):
+			k.read()
+		case <-k.life.Done():
+		}
+	})
+}
+
+// read asks the server for the session's state at the end of the running transaction.
+func (k *keeping) read() {
+	s := k.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer func() {
+		s.flow.EndReading()
+		s.wake()
+		k.willRead, k.readAt = false, time.Now()
+		k.remember()
+	}()
+	s.flow.WantReading()
+	for s.asking != nil || s.track.Detached() || !s.flow.BeginReading(s.position()) {
+		if s.flow.Ended() {
+			return
+		}
+		s.changed.Wait()
+	}
+	ctx, cancel := context.WithTimeout(k.life, askWithin)
+	defer cancel()
+	conn, q, region := s.askLocked(ctx), s.question(), s.backend.region
+	s.mu.Unlock()
+	was := &state{}
+	rows, _, err := was.ask(conn, q, customNames(q.names))
+	refused := isSQLState(err) // a request to cancel may have hit it
+	if err != nil && !refused {
+		s.end(unanswered(region, err))
+	} else {
+		_ = s.tell(was.reported) // the client may be gone
+	}
+	conn.end(err == nil || refused)
+	s.mu.Lock()
+	if err == nil {
+		k.immovable = was.take(rows)
+		k.state = was
+		s.track.Read(was.takeStatements())
+	}
+}
+
+// takeStatements returns those of Parse messages, which the tracker follows from now on. The state keeps
+// those that take types of the database.
+func (s *state) takeStatements() (statements []tracker.Statement) {
+	s.prepared = slices.DeleteFunc(s.prepared, func(p prepared) bool {
+		if p.sql {
+			return false
+		}
+		one := tracker.Statement{Name: p.name, Text: p.statement, Types: p.types}
+		statements = append(statements, one)
+		return !one.OwnTypes()
+	})
+	return statements
+}
+
+// unanswered ends a session whose server has not answered the gateway in full.
+func unanswered(region string, err error) *refusal {
+	why := refuse(codeAdminShutdown, "terminating connection because region %s did not say what the session has", region)
+	why.detail, why.hint = fmt.Sprintf("Asking it failed: %v.", err), "Connect again."
+	return why
+}

@@ -1,0 +1,112 @@
+package tracker
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/replication/sqltext"
+)
+
+// A transaction that was open when its server was lost goes on in a failed block of the next server. That
+// server runs none of its statements and commits nothing. The tracker only changes the words in which
+// it says so.
+
+var (
+	lostError = encodeError(pgproto3.ErrorResponse{Code: "40001", Message: "could not serialize access because the leader has changed",
+		Detail: "The transaction was not committed.", Hint: "Repeat the transaction. The session goes on with the next leader."})
+	cancelledError = encodeError(pgproto3.ErrorResponse{Code: "57014", Message: "canceling statement due to user request",
+		Detail: "The leader has changed, and the transaction was not committed."})
+)
+
+func encodeError(m pgproto3.ErrorResponse) []byte {
+	m.Severity, m.SeverityUnlocalized = "ERROR", "ERROR"
+	b, err := m.Encode(nil)
+	if err != nil {
+		panic(err) // it is short enough
+	}
+	return b
+}
+
+// doomedNamesMax bounds the statements that a client prepares within such a block.
+const doomedNamesMax = 1024
+
+// doom is the state of such a block.
+type doom struct {
+	active bool
+	untold bool // the client does not know that its transaction has failed
+
+	prepared   map[uint64]sqltext.Command // by the digests of their names
+	portal     uint64                     // of the last Bind,
+	bound      sqltext.Command            // and what that runs
+	committing bool                       // the client has run a COMMIT that it will see fail, and has not sent Sync yet
+	tangled    bool                       // see Tangled
+}
+
+// Tangled reports whether the client has sent something after the loss of its transaction that the server
+// must not get, because it would run what a failed COMMIT skips, or chain a transaction to one that it
+// does not know.
+func (t *Tracker) Tangled() bool { return t.doom.tangled }
+
+// doomed takes a whole message of the client, and reports whether that is known to run a ROLLBACK.
+func (t *Tracker) doomed(kind byte, body []byte) (rollback bool) {
+	d := &t.doom
+	d.tangled = d.tangled || d.committing && kind != syncMessage && kind != flush && kind != terminate
+	d.committing = d.committing && kind != syncMessage
+	if !d.active {
+		return false
+	}
+	name, rest, _ := bytes.Cut(body, []byte{0})
+	switch kind {
+	case query:
+		commands := sqltext.Commands(string(name))
+		first := firstOf(commands)
+		d.tangled = d.tangled || first == sqltext.Tangled || first == sqltext.Commit && d.untold && len(commands) > 1
+		return first == sqltext.Rollback
+	case parse:
+		if d.prepared == nil {
+			d.prepared = map[uint64]sqltext.Command{}
+		}
+		d.prepared[nameDigest(name)] = firstOf(sqltext.Commands(parsed(body).Text))
+		d.tangled = d.tangled || len(d.prepared) > doomedNamesMax
+	case bind:
+		command, known := d.prepared[nameDigest(rest)]
+		if !known {
+			command = firstOf(sqltext.Commands(t.textOf(nameDigest(rest))))
+		}
+		d.portal, d.bound, d.tangled = nameDigest(name), command, d.tangled || command == sqltext.Tangled
+	case execute:
+		known := nameDigest(name) == d.portal
+		d.committing = d.untold && (!known || d.bound == sqltext.Commit)
+		return known && d.bound == sqltext.Rollback
+	}
+	return false
+}
+
+func firstOf(commands []sqltext.Command) sqltext.Command {
+	if len(commands) == 0 {
+		return sqltext.Other
+	}
+	return commands[0]
+}
+
+// reword takes a whole message of the server and the request that it answers. It returns what the client
+// gets instead; nil: the message itself.
+func (d *doom) reword(r request, message []byte) []byte {
+	const noSavepoint = "3B001" // it was lost too, and drivers that return to one would hide the first error
+	untold := d.untold
+	switch kind, body := message[0], message[headerBytes:]; {
+	case kind == errorResponse && string(field(body, 'V')) == "ERROR":
+		if d.untold = false; untold || string(field(body, 'C')) == noSavepoint {
+			return lostError
+		}
+	case kind == commandComplete: // in a failed block only its end has a tag
+		if d.active, d.untold, d.prepared = false, false, nil; untold && !r.rollback {
+			return lostError
+		}
+	case kind == readyForQuery && untold:
+		return slices.Concat(message[:headerBytes], []byte{inBlock})
+	}
+	return nil
+}

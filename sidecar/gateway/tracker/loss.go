@@ -1,0 +1,234 @@
+package tracker
+
+import (
+	"bytes"
+	"slices"
+	"strconv"
+	"strings"
+
+	"quorate/replication/sqltext"
+	"quorate/sidecar/pgwire"
+)
+
+// loss is what the tracker knows for the case that the session loses its server.
+type loss struct {
+	announced string // the last transaction that this server has announced
+	reused    bool   // the server's session had another client before, with the same tag
+
+	withheld   []byte // the messages by which the server has ended the session
+	terminated bool   // they say that it was asked to
+	fatal      bool   // the last one is an error
+}
+
+// Findings is what the logs say when the lost region cannot add to them any more.
+type Findings struct {
+	Last     uint64 // the highest transaction id with the session's tag; 0: there is none
+	Untagged bool   // they have a change that any session may have made
+	Crashed  bool   // the server has ended the session by itself, while its sidecar ran
+}
+
+// Action is what becomes of a session that has lost its server.
+type Action int
+
+// The actions.
+const (
+	// End: the session ends.
+	End Action = iota
+	// Continue: no request is open.
+	Continue
+	// Resend: the next server gets the open requests.
+	Resend
+	// Fail: the open request gets a serialization failure.
+	Fail
+	// Succeed: the open request is a COMMIT that the log has, or a ROLLBACK.
+	Succeed
+)
+
+// Plan is the decision of AfterLoss.
+type Plan struct {
+	Action Action
+	// Doomed says that the client goes on in a transaction block, which the next server must have as a failed one.
+	Doomed bool
+	// Committed says that the open request was one transaction, and that the log has it.
+	Committed bool
+	// Absent says that the log has no transaction of the open requests.
+	Absent bool
+	// Reason says why the session ends.
+	Reason string
+}
+
+// Obstacle says why the session cannot go on without its server, whatever the logs say; empty: it may.
+func (t *Tracker) Obstacle() string {
+	u := &t.unnamed
+	switch {
+	case t.up.gone, t.down.failed, t.down.away, t.requests.lost:
+		return "it was ending, or its conversation cannot be followed"
+	case t.MidMessage(), !t.up.between():
+		return "a message was on its way"
+	case t.open.spilt && t.Due(), t.deferred.step != notBegun:
+		return "it ran a COPY, or a request that was too long to keep"
+	case t.turn.listens, t.turn.held, t.turn.Channels:
+		return "it listens"
+	case t.Unread():
+		return "it had changed its state a moment before"
+	case t.usage.Lasting, t.lost.Moves:
+		return "it may have made settings whose names are not known"
+	case t.usage.weakens:
+		return "it has named a setting that decides whether commits are replicated"
+	case t.memory.journal.full:
+		return "it has too many prepared statements"
+	case u.bound() && (u.exists == u.number || !t.Due()):
+		return "it was about to run a statement that cannot be prepared elsewhere"
+	}
+	return ""
+}
+
+// AfterLoss decides what becomes of the session. The findings count only if Due is true. Conclude carries it out.
+func (t *Tracker) AfterLoss(f Findings) Plan {
+	if why := t.Obstacle(); why != "" {
+		return Plan{Reason: why}
+	}
+	if !t.Due() {
+		return Plan{Action: Continue, Doomed: t.status != Idle}
+	}
+	o := &t.open
+	commands, bare := t.openCommands()
+	ends := slices.ContainsFunc(commands, sqltext.Command.Ends)
+	only := sqltext.Other
+	if len(commands) == 1 && o.single() {
+		only = commands[0]
+	}
+	plainEnd := bare && !o.tagged && (only == sqltext.Commit || only == sqltext.Rollback)
+	if f.Last >= o.firstID() {
+		return t.inLog(f.Last, commands, plainEnd && only == sqltext.Commit)
+	}
+	switch outside := t.status == Idle; {
+	case f.Untagged && (outside || ends):
+		return Plan{Reason: "the log has a change that its request may have made"}
+	case outside && !o.answered && !o.resent && !t.mayBeCancelled() && (!f.Crashed || t.loss.terminated):
+		return Plan{Action: Resend}
+	case !o.single():
+		return Plan{Absent: !f.Untagged, Reason: "several requests were open, or a part of one"}
+	case !ends:
+		return Plan{Action: Fail, Doomed: !outside || t.gate.inBlock}
+	case !plainEnd:
+		return Plan{Absent: true, Reason: "its request ends a transaction and does more"}
+	case only == sqltext.Rollback || t.status == Failed && !t.doom.untold:
+		return Plan{Action: Succeed}
+	}
+	return Plan{Action: Fail}
+}
+
+// inLog is AfterLoss for a request of which a transaction may be in the log.
+func (t *Tracker) inLog(xid uint64, commands []sqltext.Command, plainCommit bool) Plan {
+	announced := xid == xidOf(t.id)
+	if plainCommit && announced {
+		return Plan{Action: Succeed, Committed: true}
+	}
+	own := announced || !t.loss.reused || t.open.announced != ""
+	one := t.status == Idle && !slices.ContainsFunc(commands, func(c sqltext.Command) bool { return c != sqltext.Data })
+	if last := len(commands) - 1; t.status == inBlock && last >= 0 {
+		one = commands[last] == sqltext.Commit && slices.IndexFunc(commands, sqltext.Command.Ends) == last
+	}
+	return Plan{Committed: own && one && t.open.single(), Reason: "the result of its request was lost"}
+}
+
+// firstID returns the lowest id that a transaction of the open requests can have.
+func (o *open) firstID() uint64 {
+	if o.running {
+		return max(1, xidOf(o.announced))
+	}
+	return xidOf(o.announced) + 1
+}
+
+// xidOf returns PostgreSQL's part of an announcement; 0: there is none.
+func xidOf(id string) uint64 {
+	xid, _ := strconv.ParseUint(id[strings.LastIndexByte(id, ':')+1:], 10, 63)
+	return xid
+}
+
+// Conclude forgets the lost server, and carries a plan out that does not end the session. It returns the
+// rest of the open request's answer, for the client.
+func (t *Tracker) Conclude(p Plan) (answer []byte) {
+	untold := p.Action == Continue && (t.status != Failed || t.doom.untold)
+	t.id, t.unmuted, t.gate, t.loss = "", false, gate{inBlock: p.Doomed}, loss{}
+	t.down.struck, t.doom = false, doom{}
+	t.Moved()
+	say := func(kind byte, body ...byte) {
+		answer = append(answer, pgwire.Frame(kind, body)...)
+		t.answer(kind, body, true)
+	}
+	status := byte(Idle)
+	if p.Doomed {
+		status, t.doom = Failed, doom{active: true, untold: untold}
+	}
+	switch p.Action {
+	case Fail:
+		if t.mayBeCancelled() {
+			say(errorResponse, cancelledError[headerBytes:]...)
+		} else {
+			say(errorResponse, lostError[headerBytes:]...)
+		}
+		say(readyForQuery, status)
+	case Succeed:
+		tag := []byte("ROLLBACK\x00")
+		if p.Committed {
+			tag = []byte("COMMIT\x00")
+		}
+		answers := map[byte]byte{parse: parseComplete, bind: bindComplete, closeObject: closeComplete, describe: noData}
+		for _, r := range slices.Clone(t.requests.pending()) {
+			if kind, ok := answers[r.kind]; ok {
+				say(kind)
+			} else if r.kind == query || r.kind == execute {
+				say(commandComplete, tag...)
+			}
+		}
+		say(readyForQuery, status)
+	default:
+		t.status = status
+	}
+	return answer
+}
+
+// Resend returns what the next server must get first, after Conclude with that action. If the client has
+// cancelled since, or a statement had to be deferred, it returns the request's failure for the client
+// instead. ok is false if neither is possible.
+func (t *Tracker) Resend() (request, answer []byte, ok bool) {
+	if !t.mayBeCancelled() && len(t.deferred.statements) == 0 {
+		t.open.resent = true
+		return bytes.Clone(t.open.bytes), nil, true
+	}
+	if !t.open.single() {
+		return nil, nil, false
+	}
+	return nil, t.Conclude(Plan{Action: Fail}), true
+}
+
+// Tagged says that the session has a server with another tag, which an earlier client may have used.
+func (t *Tracker) Tagged(reused bool) {
+	t.loss, t.open.announced, t.open.running = loss{reused: reused}, "", false
+}
+
+// withholds takes a whole message, and reports whether the server ends the session with it because of a
+// crash or a signal. The region may have lost its leadership, and then the client is not to see it.
+func (t *Tracker) withholds(kind byte, message []byte) bool {
+	if !t.options.Keeps || kind != errorResponse && kind != noticeResponse || len(t.loss.withheld) > WholeMax {
+		return false
+	}
+	body := message[headerBytes:]
+	code, routine := string(field(body, 'C')), string(field(body, 'R'))
+	if fatal := string(field(body, 'V')) == "FATAL"; routine != "quickdie" && (code != "57P01" || !fatal && routine != WaitingRoutine) {
+		return false
+	}
+	t.loss.withheld = append(t.loss.withheld, message...)
+	t.loss.terminated = code == "57P01" && routine != "secure_read" && routine != "secure_write" // these tell of the postmaster's death
+	t.loss.fatal = kind == errorResponse
+	return true
+}
+
+// Withheld returns those messages, for a session that ends after all.
+func (t *Tracker) Withheld() (messages []byte) {
+	messages, t.loss.withheld = t.loss.withheld, nil
+	t.down.failed = t.down.failed || len(messages) > 0 && t.loss.fatal
+	return messages
+}
