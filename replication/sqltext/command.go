@@ -14,6 +14,8 @@ const (
 	Other Command = iota
 	// Data is a query or a change of rows. It is within one transaction.
 	Data
+	// Begin opens a transaction block.
+	Begin
 	// Commit and Rollback end the transaction and begin no other.
 	Commit
 	Rollback
@@ -58,6 +60,8 @@ func (ts tokens) command() Command {
 		return Other
 	case commits, aborts, first.is("prepare") && ts.at(1).is("transaction"):
 		return Tangled
+	case first.isAny("begin", "start"):
+		return Begin
 	case first.isAny("select", "insert", "update", "delete", "merge", "with", "values", "table", "("):
 		return Data
 	}

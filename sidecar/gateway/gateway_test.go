@@ -45,6 +45,9 @@ type election struct {
 	unconfirmed uint64                      // the transaction that no majority has
 	mixed       bool                        // some regions have older sidecars
 	confirmed   func(context.Context) error // what Confirmed does; nil: nothing
+
+	judge   *verdict.Judge // nil: no session is kept
+	returns atomic.Uint64  // how often a region has lost the lead and regained it
 }
 
 // besideMain is another shard.
@@ -116,7 +119,15 @@ func (s standing) TakesWrites(shard string) bool {
 
 func (s standing) Fresh(context.Context) error { return nil }
 
-func (s standing) Verdicts() *verdict.Judge { return nil }
+func (s standing) Verdicts() *verdict.Judge {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.judge
+}
+
+func (s standing) Departures() uint64 { return s.returns.Load() }
+
+func (s standing) Returned(string) uint64 { return s.returns.Load() }
 
 func (s standing) Upgraded() bool {
 	s.mu.Lock()

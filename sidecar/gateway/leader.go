@@ -40,6 +40,10 @@ type Shards interface {
 	// Verdicts returns what finds out which transactions of a lost leader took effect. It is nil
 	// until the log level shows that every region keeps the tags of sessions.
 	Verdicts() *verdict.Judge
+	// Departures counts how often another region has taken a log over from this one. Returned is the number of
+	// the last departure after which this region has led a shard again.
+	Departures() uint64
+	Returned(shard string) uint64
 }
 
 // leaders knows who leads each shard, for all sessions.

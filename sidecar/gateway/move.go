@@ -118,6 +118,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 	for {
 		var stays bool
 		next, stays = g.awaitLeader(ctx, s.belongs(), to, leader, stay)
+		stays = stays && (next.region == "" || s.keeping == nil) // a session with a tag cannot return to its server
 		if stays && was == nil && ctx.Err() != nil && s.isFrozen() {
 			break // another region may lead without this one knowing
 		}
@@ -127,7 +128,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 			g.resume(s)
 			return
 		}
-		if was == nil || next.region == "" || next.region == to {
+		if was == nil || next.region == "" || next.region == to || errors.As(err, &immovable) {
 			break
 		}
 		to, restored, listened, err = next.region, false, false, nil // leadership has moved once more

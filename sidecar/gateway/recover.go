@@ -182,7 +182,7 @@ func (r *recovery) decide(life context.Context, o loginRequest) error {
 	due, mark, tag := s.track.Due(), r.mark, r.tagging.tag
 	s.mu.Unlock()
 	if due {
-		found, err := r.judge.Await(ctx, mark, r.old.region)
+		found, err := r.awaitVerdict(ctx, mark)
 		if err != nil {
 			return fmt.Errorf("the outcome is not known: %w", err)
 		}
@@ -195,6 +195,21 @@ func (r *recovery) decide(life context.Context, o loginRequest) error {
 		return errors.New(r.plan.Reason)
 	}
 	return nil
+}
+
+// awaitVerdict also waits until the lost region leads no other shard either.
+func (r *recovery) awaitVerdict(ctx context.Context, mark *verdict.Mark) (*verdict.Findings, error) {
+	for {
+		found, err := r.judge.Await(ctx, mark, r.old.region)
+		if !errors.Is(err, verdict.ErrStillLeads) {
+			return found, err
+		}
+		select {
+		case <-time.After(retryPause):
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
 }
 
 // awaitSuccessor returns nil when another region leads. If the lost one still takes sessions, the session

@@ -19,7 +19,9 @@ type relay struct {
 	conn   connection
 
 	commits *commitWatch
-	left    atomic.Bool // the other gateway has ended the session
+	// superseded reports whether what arrives now may have been judged as lost; nil: the session has no tag.
+	superseded func() bool
+	left       atomic.Bool // the other gateway has ended the session
 
 	sending sync.Mutex // one message at a time
 
@@ -143,6 +145,10 @@ func (c *relay) up() {
 		if answer := m.GetMove(); answer != nil {
 			c.answered(answer.Step)
 			continue
+		}
+		if err == nil && c.superseded != nil && c.superseded() {
+			c.conn.Close()
+			return
 		}
 		if err == nil {
 			c.left.Store(bytes.Equal(m.GetData(), goodbye))

@@ -62,6 +62,9 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	s.gateway.metrics.carried.Inc()
 	defer s.gateway.metrics.carried.Dec()
 	c := &relay{stream: stream, conn: b.conn, commits: b.commits, done: map[step]func(){}}
+	if b.tag != 0 {
+		c.superseded = s.gateway.leaders.supersession(b.place)
+	}
 	c.sending.Lock() // notices follow Opened
 	if open.Writes {
 		defer s.gateway.inDoubt.add(b.key, c)()

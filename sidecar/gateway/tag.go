@@ -68,3 +68,20 @@ func taggingIn(greeting []byte) (t tagging) {
 	})
 	return t
 }
+
+// supersession returns a function that reports whether this region has lost and regained the lead of a place
+// since the call. The client's gateway may then have sent the session's open request to another leader.
+func (l *leaders) supersession(at place) func() bool {
+	shards := l.joined()
+	if shards == nil {
+		return func() bool { return false }
+	}
+	since := shards.Departures()
+	return func() bool {
+		if shards.Departures() == since {
+			return false
+		}
+		shard, _ := l.shardOf(at)
+		return shards.Returned(shard) > since
+	}
+}

@@ -16,6 +16,12 @@ func (r Routes) Verdicts() *verdict.Judge {
 	return nil
 }
 
+// Departures implements gateway.Shards.
+func (r Routes) Departures() uint64 { return r.region.shards.Departures() }
+
+// Returned implements gateway.Shards.
+func (r Routes) Returned(shard string) uint64 { return r.region.shards.Returned(shard) }
+
 // awaitTags returns when the log level is known to be catalog.LevelTags, or ctx ends. Only databases
 // record the level. So the regions that have one are asked too: this one may have none, or it may be down.
 func (r *Region) awaitTags(ctx context.Context) error {

@@ -22,6 +22,8 @@ type logView struct {
 	large       shardlog.Spans     // large transactions after that
 	skipped     paxosgroup.Slot    // of the last skippedMark
 	chosenAt    slotTimes          // when slots were chosen here, to express lag as a time
+
+	departed, returned uint64 // see Set.Returned
 }
 
 // termInfo is the current term.
@@ -42,6 +44,7 @@ func (s *Shard) learnOne(d *shardlog.Entry) {
 	switch d.Entry.Kind {
 	case paxosgroup.KindOpening:
 		s.view.large.Finish(d.Slot) // an unfinished large transaction of another term is void
+		s.noteOpening(d.Entry.Incarnation)
 		s.view.term = termInfo{ballot: d.Entry.Term, region: d.Entry.Region, incarnation: d.Entry.Incarnation, slot: d.Slot}
 		if d.Entry.Incarnation != s.database.Incarnation() {
 			s.view.lastForeign = d.Entry.Term

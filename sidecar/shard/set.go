@@ -66,8 +66,9 @@ type Set struct {
 
 	marks placement.Marks
 
-	judge     verdict.Judge
-	witnessed witnessed // only in a region without a database
+	judge      verdict.Judge
+	departures atomic.Uint64
+	witnessed  witnessed // only in a region without a database
 
 	schemaHolds int // see HoldSchemaChanges
 

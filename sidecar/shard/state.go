@@ -127,6 +127,7 @@ func (s *Shard) BeginIncarnation(inc paxosgroup.Incarnation, base paxosgroup.Bas
 	s.view = logView{learned: base.Slot, ground: ground, lastForeign: ground.LastForeign, chosenAt: s.view.chosenAt}
 	// If the log begins within a term, its opening entry has been truncated.
 	if j := base.Judge; !j.Term.IsZero() {
+		s.noteOpening(j.Incarnation)
 		s.view.term = termInfo{ballot: j.Term, region: j.Region, incarnation: j.Incarnation, slot: base.Slot}
 	}
 	s.incarnation = inc

@@ -65,3 +65,28 @@ func (set *Set) positions(main paxosgroup.Slot) []verdict.Position {
 	}
 	return all
 }
+
+// Departures counts how often another region has taken a log over from this one.
+func (set *Set) Departures() uint64 { return set.departures.Load() }
+
+// Returned returns the number of the last departure after which this region has led a shard again. A gateway
+// may have had a verdict on a session from before that departure, so the session must not write any more.
+func (set *Set) Returned(shard string) uint64 {
+	_, log, _ := set.route(shard)
+	if log == nil {
+		return 0
+	}
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return log.view.returned
+}
+
+// noteOpening takes an effective opening before it becomes the current term. The caller holds mu.
+func (s *Shard) noteOpening(by paxosgroup.Incarnation) {
+	switch own := s.database.Incarnation(); {
+	case by == own:
+		s.view.returned = s.view.departed
+	case s.view.term.incarnation == own:
+		s.view.departed = s.set.departures.Add(1)
+	}
+}

@@ -4,9 +4,8 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/jackc/pgx/v5/pgproto3"
-
 	"quorate/replication/sqltext"
+	"quorate/sidecar/pgwire"
 )
 
 // A transaction that was open when its server was lost goes on in a failed block of the next server. That
@@ -14,19 +13,13 @@ import (
 // it says so.
 
 var (
-	lostError = encodeError(pgproto3.ErrorResponse{Code: "40001", Message: "could not serialize access because the leader has changed",
-		Detail: "The transaction was not committed.", Hint: "Repeat the transaction. The session goes on with the next leader."})
-	cancelledError = encodeError(pgproto3.ErrorResponse{Code: "57014", Message: "canceling statement due to user request",
-		Detail: "The leader has changed, and the transaction was not committed."})
+	lostError      = encodeError("40001", "could not serialize access because the leader has changed")
+	cancelledError = encodeError("57014", "canceling statement due to user request")
 )
 
-func encodeError(m pgproto3.ErrorResponse) []byte {
-	m.Severity, m.SeverityUnlocalized = "ERROR", "ERROR"
-	b, err := m.Encode(nil)
-	if err != nil {
-		panic(err) // it is short enough
-	}
-	return b
+func encodeError(code, message string) []byte {
+	const rest = "DThe transaction was not committed.\x00HRepeat the transaction. The session goes on with the next leader.\x00\x00"
+	return pgwire.Frame(errorResponse, []byte("SERROR\x00VERROR\x00C"+code+"\x00M"+message+"\x00"+rest))
 }
 
 // doomedNamesMax bounds the statements that a client prepares within such a block.

@@ -102,17 +102,21 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 	if f.Last >= o.firstID() {
 		return t.inLog(f.Last, commands, plainEnd && only == sqltext.Commit)
 	}
+	// The lost server may still run the requests. It refuses writes of a transaction that is old by then, so
+	// they must not begin a second one.
+	inner := slices.ContainsFunc(commands[:max(0, len(commands)-1)], sqltext.Command.Ends)
+	contained := o.single() && !inner || firstOf(commands) == sqltext.Begin && !ends
 	switch outside := t.status == Idle; {
 	case f.Untagged && (outside || ends):
 		return Plan{Reason: "the log has a change that its request may have made"}
-	case outside && !o.answered && !o.resent && !t.mayBeCancelled() && (!f.Crashed || t.loss.terminated):
+	case outside && contained && !o.answered && !o.resent && !t.mayBeCancelled() && (!f.Crashed || t.loss.terminated):
 		return Plan{Action: Resend}
 	case !o.single():
-		return Plan{Absent: !f.Untagged, Reason: "several requests were open, or a part of one"}
+		return Plan{Reason: "several requests were open, or a part of one"}
 	case !ends:
 		return Plan{Action: Fail, Doomed: !outside || t.gate.inBlock}
 	case !plainEnd:
-		return Plan{Absent: true, Reason: "its request ends a transaction and does more"}
+		return Plan{Absent: !inner, Reason: "its request ends a transaction and does more"}
 	case only == sqltext.Rollback || t.status == Failed && !t.doom.untold:
 		return Plan{Action: Succeed}
 	}
