@@ -17,7 +17,8 @@ import (
 // A cancel request may arrive in any region, which then asks all others.
 //
 // Older gateways ask only the region that the process number names: its index in the list of regions stands
-// above sessionBits, and a counter below. Clients get such numbers until the cluster is upgraded.
+// above sessionBits, and a counter below. Clients get such numbers until the cluster is upgraded, and always
+// from a witness. This gateway does not rely on the index, because it shifts when the members change.
 const (
 	sessionBits = 27 // PostgreSQL's process numbers have at most 22
 	sessionMask = 1<<sessionBits - 1
@@ -128,8 +129,8 @@ func (g *Gateway) cancel(ctx context.Context, key pgwire.CancelKey) {
 	}
 	var asking sync.WaitGroup
 	defer asking.Wait()
-	for i, region := range g.cfg.Region.Current().Regions {
-		if named := int(key.Process >> sessionBits); region.Name == g.cfg.Region.Region || named != 0 && named != i {
+	for _, region := range g.cfg.Region.Current().Regions {
+		if region.Name == g.cfg.Region.Region {
 			continue
 		}
 		asking.Go(func() {
