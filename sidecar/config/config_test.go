@@ -324,6 +324,7 @@ func TestQuorums(t *testing.T) {
 		{"gateways come on top of the regions", regions(append(slices.Repeat([]string{v}, regionsMax), slices.Repeat([]string{g}, gatewaysMax)...)...), ""},
 		{"and have a limit too", regions(append([]string{v}, slices.Repeat([]string{g}, gatewaysMax+1)...)...), "f:5: regions: 17 gateways; at most 16 are possible"},
 		{"a witness applies nothing", regions(v, v, w) + "remote_apply_regions: [r2, r3, r4]\n", "f:9: remote_apply_regions[1]: \"r3\" has no database to apply to\nf:9: remote_apply_regions[2]: \"r4\" is not listed in regions"},
+		{"a learner is not preferred as leader", regions(v, v, l) + "preferred_leader: r3\n", `f:9: preferred_leader: "r3" is a learner, which cannot lead`},
 		{"a witness is not preferred as leader", regions(v, v, w) + "preferred_leader: r3\n", `f:9: preferred_leader: "r3" is a witness, which cannot lead`},
 		{"a witness has no database", strings.Replace(strings.Replace(regions(v, v, w), "region: r1", "region: r3", 1), "postgres: {dsn: postgres://127.0.0.1/app}\n", "", 1), ""},
 	} {

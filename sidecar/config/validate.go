@@ -244,8 +244,8 @@ func (d *decoder) regions(c Config) {
 		}
 	} else if !ok {
 		d.report("preferred_leader", "%q is not listed in regions", c.PreferredLeader)
-	} else if kind := c.Regions[i].Kind; kind == KindWitness || kind == KindLearner || kind == KindGateway {
-		d.report("preferred_leader", "%q is a %s, which cannot lead", c.PreferredLeader, kind)
+	} else if r := c.Regions[i]; !r.Votes() || !r.HasDatabase() {
+		d.report("preferred_leader", "%q is a %s, which cannot lead", c.PreferredLeader, r.Kind)
 	}
 	switch c.PeerCompression {
 	case CompressionAuto, CompressionOff:
