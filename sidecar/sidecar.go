@@ -239,7 +239,7 @@ func (p *process) join(ctx context.Context, id cluster.Identity) (cluster.Identi
 			return id, err
 		}
 	}
-	bases, err := p.joinAt(ctx, id.ClusterID)
+	bases, err := p.joinAt(ctx, id)
 	if err != nil {
 		return id, err
 	}
@@ -283,13 +283,17 @@ func (p *process) reopenLog(closed func() error) error {
 // joinAt returns where the log of a joining replica begins: at the slot of the image
 // with which its database was seeded or, in a witness, where another region's log
 // begins.
-func (p *process) joinAt(ctx context.Context, clusterID uint64) (seeding.Bases, error) {
+func (p *process) joinAt(ctx context.Context, id cluster.Identity) (seeding.Bases, error) {
 	if p.db != nil {
-		seeder := &seeding.Seeder{Region: p.cfg, Server: p.db, Peers: p.back.regions, Member: p.member, ClusterID: clusterID, Logger: p.log, Say: p.back.say, Progress: p.back.seeding, CPUs: cputuning.Process{}}
+		seeder := &seeding.Seeder{Region: p.cfg, Server: p.db, Peers: p.back.regions, Member: p.member, ClusterID: id.ClusterID, Logger: p.log, Say: p.back.say, Progress: p.back.seeding, CPUs: cputuning.Process{}}
 		return seeder.Join(ctx)
 	}
+	members, err := paxosgroup.DecodeMembership(id.Membership)
+	if err != nil {
+		return nil, fmt.Errorf("read the membership that added this replica: %w", err)
+	}
 	for {
-		base, err := seeding.WitnessBase(ctx, p.cfg, p.peers, clusterID, mainShard, 0)
+		base, err := seeding.WitnessBase(ctx, p.cfg, members, p.peers, id.ClusterID, mainShard, 0)
 		if err == nil {
 			return seeding.Bases{mainGroup: base}, nil
 		}

@@ -187,6 +187,13 @@ func IsGateway(cfg *config.Config, m paxosgroup.Member) bool {
 	return m.Kind == paxosgroup.Learner && cfg.ListsGateway(m.Region)
 }
 
+// OwnIsGateway reports whether this region is a member, and all its replicas are gateways. Its file alone
+// does not tell, because a witness keeps its vote if its file calls it a gateway.
+func OwnIsGateway(cfg *config.Config, m paxosgroup.Membership) bool {
+	own := slices.DeleteFunc(slices.Clone(m.All()), func(x paxosgroup.Member) bool { return x.Region != cfg.Region })
+	return len(own) > 0 && !slices.ContainsFunc(own, func(x paxosgroup.Member) bool { return m.Votes(x.ID) || !IsGateway(cfg, x) })
+}
+
 // CheckGatewayLevel refuses a gateway while some sidecar may be too old to know that kind. It
 // would take the gateway for a voter with a database.
 func CheckGatewayLevel(region string, level int) error {

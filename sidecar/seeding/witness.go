@@ -62,8 +62,9 @@ func beginOf(ctx context.Context, conn *grpc.ClientConn, clusterID uint64, shard
 
 // WitnessBase returns a slot where a witness's log of a shard may begin, at or above the
 // given one: the lowest at which another region's log begins. Everything below is on
-// disk in enough databases that this log is not needed. A gateway's is never needed.
-func WitnessBase(ctx context.Context, cfg *config.Config, peers *cluster.Clients, clusterID uint64, shard string, from paxosgroup.Slot) (paxosgroup.Base, error) {
+// disk in enough databases that this log is not needed. A gateway's is never needed, and
+// members tells whether this region is one.
+func WitnessBase(ctx context.Context, cfg *config.Config, members paxosgroup.Membership, peers *cluster.Clients, clusterID uint64, shard string, from paxosgroup.Slot) (paxosgroup.Base, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	var mu sync.Mutex
@@ -105,7 +106,7 @@ func WitnessBase(ctx context.Context, cfg *config.Config, peers *cluster.Clients
 				holding++
 			}
 		}
-		if holding < HoldersNeeded(b.Membership) && b.Slot > 0 && !(cfg.Own().IsGateway() && cfg.ListsGateway(cfg.Region)) {
+		if holding < HoldersNeeded(b.Membership) && b.Slot > 0 && !cluster.OwnIsGateway(cfg, members) {
 			short = true
 			continue
 		}

@@ -234,7 +234,7 @@ func (s *Shard) trimWitness(ctx context.Context) error {
 // dispensable returns the slot up to which no commit depends on the log of a region without a
 // database. None ever depends on a gateway's.
 func (s *Shard) dispensable(st paxosgroup.Status) paxosgroup.Slot {
-	if s.cfg.Own().IsGateway() && !st.Membership.Votes(st.ID) {
+	if cluster.OwnIsGateway(s.cfg, st.Membership) {
 		return st.Chosen
 	}
 	var durable []paxosgroup.Slot

@@ -54,7 +54,8 @@ func (s *Shard) witness(ctx context.Context) error {
 		if !s.group.NeedsSnapshot() {
 			continue
 		}
-		base, err := seeding.WitnessBase(ctx, s.cfg, s.others.Clients(), s.set.clusterID, s.name, s.group.Status().Chosen+1)
+		st := s.group.Status()
+		base, err := seeding.WitnessBase(ctx, s.cfg, st.Membership, s.others.Clients(), s.set.clusterID, s.name, st.Chosen+1)
 		if err != nil {
 			s.set.health.Set(health.OutOfService, health.Of("the other regions have truncated the entries this "+s.cfg.Own().Kind+" needs: "+err.Error(), health.CheckServer))
 			continue
