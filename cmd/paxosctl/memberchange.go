@@ -39,14 +39,14 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 		if err := confirmRemoval(cmd, a, names, flags.dryRun); err != nil {
 			return err
 		}
-		gateways := map[string]bool{}
+		bare := map[string]bool{} // the members without a database, where there is nothing to uninstall
 		return flags.change(cmd, a, func(r cluster.Recorded) error {
 			for _, name := range names {
 				if r.Region(name) == nil { // one that is leaving is only waited for
 					_, err := staying(r.Record, name)
 					return err
 				}
-				r.Region(name).Leaving, gateways[name] = true, r.Region(name).Region().IsGateway()
+				r.Region(name).Leaving, bare[name] = true, !r.Region(name).Region().HasDatabase()
 				stopPreferring(r.Record, name)
 			}
 			return nil
@@ -64,7 +64,7 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 			})
 			for _, name := range names {
 				tidy := "run quorate uninstall there"
-				if gateways[name] {
+				if bare[name] {
 					tidy = "delete its data_dir"
 				}
 				if err == nil {

@@ -1,14 +1,20 @@
 package cluster
 
 import (
+	"context"
+	"net"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
+	"quorate/sidecar/sidecarpb"
 )
 
 // withGateway is recorded for three voters, and a gateway g that has joined.
@@ -77,5 +83,62 @@ func TestGatewayNeedsItsLogLevel(t *testing.T) {
 	}
 	if level++; records.checkGateways(record) != nil {
 		t.Errorf("at the level: %v", records.checkGateways(record))
+	}
+}
+
+// ofKind answers as a region of that kind does.
+type ofKind struct {
+	sidecarpb.UnimplementedClusterServer
+	kind string
+}
+
+func (k ofKind) Region(context.Context, *sidecarpb.RegionRequest) (*sidecarpb.RegionReply, error) {
+	return &sidecarpb.RegionReply{Region: "r2", Kind: k.kind}, nil
+}
+
+// The leader's file calls r2 a voter. Only r2 can say that its own file calls it a gateway.
+func TestOnlyARegionThatAnswersGetsAVote(t *testing.T) {
+	for _, kind := range []string{config.KindLearner, config.KindGateway} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg := &config.Config{Region: "r1", Regions: []config.Region{{Name: "r1"}, {Name: "r2", Peer: l.Addr().String()}}}
+		clients := NewClients(cfg, plain(t, cfg))
+		defer clients.Close()
+		c := &Reconfigurer{cfg: cfg, main: ShardGroup{Peers: NewRegions(cfg, clients)}}
+		if c.mayVote(t.Context(), "r2") {
+			t.Errorf("a %s that has never answered may vote", kind)
+		}
+		server := grpc.NewServer()
+		sidecarpb.RegisterClusterServer(server, ofKind{kind: kind})
+		go func() { _ = server.Serve(l) }() // until Stop
+		defer server.Stop()
+		for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+			may := c.mayVote(t.Context(), "r2")
+			if !c.main.Peers.Heard("r2").Reachable {
+				continue
+			}
+			if may != (kind == config.KindLearner) {
+				t.Errorf("a %s that answers may vote: %v", kind, may)
+			}
+			break
+		}
+		if !c.main.Peers.Heard("r2").Reachable {
+			t.Errorf("the %s did not answer", kind)
+		}
+	}
+}
+
+// quorate uninstall refuses a member without a database.
+func TestRemovedMemberIsToldWhatToDo(t *testing.T) {
+	for kind, want := range map[string]string{config.KindVoter: "run quorate uninstall", config.KindWitness: "delete its data_dir", config.KindGateway: "delete its data_dir"} {
+		r := NewRegions(&config.Config{Region: "own", Regions: []config.Region{{Name: "r1"}, {Name: "own", Kind: kind}}}, nil)
+		reply := ReplyOf(admin.RegionStatus{Name: "r1", Role: admin.RoleLeader, LeaseLeft: time.Second}, 0)
+		reply.Members = []string{"r1"}
+		r.note("r1", 1, reply, nil)
+		if got := r.Leaderless(); !strings.HasSuffix(got, want) {
+			t.Errorf("a %s is told %q", kind, got)
+		}
 	}
 }

@@ -154,6 +154,13 @@ func (c *Reconfigurer) caughtUp(st paxosgroup.Status, id paxosgroup.ReplicaID) b
 	return p.Chosen != 0 && p.Chosen+nearlyCaughtUp >= st.Chosen && runner.BootTime().Sub(p.LastHeard) <= heard
 }
 
+// mayVote reports whether a region answers now, and is no gateway according to its own file. Such a
+// region has no database, whatever the leader's file says.
+func (c *Reconfigurer) mayVote(ctx context.Context, region string) bool {
+	there := c.main.Peers.Ask(ctx, region, c.clusterID)
+	return there.Reachable && there.Kind != config.KindGateway
+}
+
 // AdmitLearners gives learners that have caught up their vote, in place of their region's old
 // replica, while this region leads. That is forgotten only when no shard's group counts on
 // it any more.
@@ -180,8 +187,8 @@ func (c *Reconfigurer) AdmitLearners(ctx context.Context) error {
 				continue
 			}
 			member, _ := m.Member(p.ID)
-			if c.main.Peers.Ask(ctx, member.Region, c.clusterID).Kind == config.KindGateway {
-				continue // its own file says so, and it has no database
+			if !c.mayVote(ctx, member.Region) {
+				continue
 			}
 			if old, ok := Replaces(st.Membership.Incoming(), paxosgroup.Member{ID: p.ID, Region: member.Region, Kind: paxosgroup.Learner}); ok && waiting.on(c, old, p.ID) {
 				continue

@@ -191,20 +191,24 @@ func (r *Regions) Supplanted() bool {
 func (r *Regions) Leaderless() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	tidy := "stop the sidecar and run quorate uninstall"
+	if !r.cfg.Own().HasDatabase() {
+		tidy = "stop the sidecar and delete its data_dir"
+	}
 	switch record := r.cfg.Record(); {
 	case record != nil && !record.Stays(r.cfg.Region):
-		return "this region was removed from the cluster: stop the sidecar and run quorate uninstall"
+		return "this region was removed from the cluster: " + tidy
 	case record != nil && time.Since(r.lead.at) > leadingFor && r.unlisted != "":
-		return fmt.Sprintf("no leader known: region %s refuses this machine. If it was removed from the cluster or replaced, stop the sidecar and run quorate uninstall", r.unlisted)
+		return fmt.Sprintf("no leader known: region %s refuses this machine. If it was removed from the cluster or replaced, %s", r.unlisted, tidy)
 	case time.Since(r.lead.at) > leadingFor && r.unlisted != "":
-		return fmt.Sprintf("no leader known: region %s refuses this region, which its region.yaml does not list. If this region was removed from the cluster, stop the sidecar and run quorate uninstall", r.unlisted)
+		return fmt.Sprintf("no leader known: region %s refuses this region, which its region.yaml does not list. If this region was removed from the cluster, %s", r.unlisted, tidy)
 	case time.Since(r.lead.at) > leadingFor:
 		return "no leader known: there is none, or this region is cut off or was removed from the cluster"
 	case r.lead.refused != "":
 		return fmt.Sprintf("no leader known, although region %s leads: %s", r.lead.region, r.lead.refused)
 	}
 	if r.lead.removed {
-		return fmt.Sprintf("this region was removed from the cluster, which region %s leads: stop the sidecar and run quorate uninstall", r.lead.region)
+		return fmt.Sprintf("this region was removed from the cluster, which region %s leads: %s", r.lead.region, tidy)
 	}
 	return fmt.Sprintf("no leader known, although region %s answers that it leads: its heartbeats do not arrive here, or this region was removed from the cluster", r.lead.region)
 }
