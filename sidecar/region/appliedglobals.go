@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -45,6 +46,7 @@ type carriedGlobals struct {
 	applied  *catalog.AppliedGlobals // the last state that was applied here; nil: not known, or this region leads main
 	problems []globals.Problem
 	stray    strayGlobals
+	doubted  doubtedRoles
 }
 
 // String describes what could not be applied; it is empty if everything was.
@@ -70,12 +72,8 @@ func (s *strayGlobals) describe(leader string) string {
 	if len(s.objects) == 0 || time.Since(s.seen) > strayTold {
 		return ""
 	}
-	named, more := s.objects, ""
-	if n := len(named) - strayNamed; n > 0 {
-		named, more = named[:strayNamed], fmt.Sprintf(", and %d more", n)
-	}
-	return fmt.Sprintf("roles or settings were changed in this region alone, and are set back to the leader's: %s%s. Run such commands in region %s, which leads main",
-		strings.Join(named, ", "), more, leader)
+	return fmt.Sprintf("roles or settings were changed in this region alone, and are set back to the leader's: %s. Run such commands in region %s, which leads main",
+		someOf(s.objects), leader)
 }
 
 // add adds what was seen now.
@@ -85,6 +83,28 @@ func (s *strayGlobals) add(objects []string) {
 	}
 	s.objects = append(slices.DeleteFunc(s.objects, func(o string) bool { return slices.Contains(objects, o) }), objects...)
 	s.seen = time.Now()
+}
+
+// doubtedRoles are roles that the leader lacks, and that stay only because roles.json could not be read.
+type doubtedRoles struct {
+	names []string
+	seen  time.Time
+}
+
+func (d *doubtedRoles) String() string {
+	if len(d.names) == 0 || time.Since(d.seen) > strayTold {
+		return ""
+	}
+	return "roles.json was unreadable, so these roles, which the leader lacks, now count as this server's own: " + someOf(d.names) +
+		". Drop those that were created here by mistake"
+}
+
+// someOf names the first objects, and counts the others.
+func someOf(objects []string) string {
+	if n := len(objects) - strayNamed; n > 0 {
+		return fmt.Sprintf("%s, and %d more", strings.Join(objects[:strayNamed], ", "), n)
+	}
+	return strings.Join(objects, ", ")
 }
 
 // globalsFollower is what followGlobals remembers.
@@ -212,14 +232,20 @@ func (c *connection) applyState(ctx context.Context, conn globals.Conn, want glo
 	c.mu.Lock()
 	before := c.region.carried.applied
 	c.mu.Unlock()
+	var unreadable error
 	if before == nil { // a file that a crash has left out of date still says which roles are the server's own
 		if saved, err := pgserver.LoadRoles(c.cfg); err == nil {
 			before = &saved
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			unreadable = err
 		}
 	}
 	applied, outcome, err := catalog.ApplyGlobals(ctx, conn, want, before, true)
 	if err != nil {
 		return err
+	}
+	if unreadable != nil && !want.WithoutRoles {
+		c.doubtRoles(applied, unreadable)
 	}
 	leader := cmp.Or(c.main.Leader(), "LEADER")
 	c.mu.Lock()
@@ -239,6 +265,18 @@ func (c *connection) applyState(ctx context.Context, conn globals.Conn, want glo
 		c.log.Warn("cannot apply a role or setting of the leader, retrying", "object", p.What, "err", p.Why)
 	}
 	return nil
+}
+
+// doubtRoles reports the roles that the leader lacks, after a state was applied without roles.json. Nothing else
+// tells a stray role from one of the server's own. So none is dropped, and to stop replay would not help.
+func (c *connection) doubtRoles(applied catalog.AppliedGlobals, why error) {
+	leaders, _ := applied.State.Names()
+	names := slices.DeleteFunc(slices.Sorted(maps.Values(applied.Roles)), func(role string) bool { return slices.Contains(leaders, role) })
+	if len(names) == 0 {
+		return
+	}
+	c.log.Warn("cannot read roles.json, so roles that the leader lacks now count as this server's own: drop those that were created here by mistake", "roles", names, "err", why)
+	c.mu.Update(func() { c.region.carried.doubted = doubtedRoles{names, time.Now()} })
 }
 
 // recallGlobals reads what was applied last, before the sidecar started or the database was

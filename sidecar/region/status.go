@@ -87,5 +87,6 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), "grep -r 'canceling wait for synchronous replication' /var/log/postgresql"))
 	leader := cmp.Or(r.main.TermRegion(), "LEADER")
 	p.Add(health.StrayRoles, health.Of(r.carried.stray.describe(leader), "psql -h HOST -c 'COMMAND'   # HOST: the server of region "+leader))
+	p.Add(health.StrayRoles, health.Of(r.carried.doubted.String(), "journalctl -u quorate --since -10min"))
 	p.Add(health.RolesNotApplied, health.Of(r.carried.String(), "journalctl -u quorate --since -10min"))
 }

@@ -158,6 +158,36 @@ func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 	t.Run("the rows of a refused transaction are not shown before a majority has them", func(t *testing.T) { refusedRowsAreHeldBack(t, c.in(t)) })
 }
 
+// Only roles.json tells a stray role from one that the server has always had. If the file is damaged, replay
+// goes on, and HEALTH names the roles that stay.
+func TestDamagedRolesFileIsReported(t *testing.T) {
+	t.Parallel() // it mostly waits
+	c := Start(t, Options{Regions: 3})
+	follower := c.other(c.Leader())
+	conn := c.Connect(follower)
+	c.KillNow(follower, sandbox.Sidecar)
+	must(t, conn, "SET default_transaction_read_only = off")
+	must(t, conn, "SET synchronous_commit = local; CREATE ROLE here")
+	file := filepath.Join(c.Dir, follower, "quorate", "roles.json")
+	if err := os.WriteFile(file, []byte(`{"state":`), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	c.StartAgain(follower)
+	c.Exec(c.Leader(), "CREATE ROLE clerk")
+	c.Eventually(time.Minute, "HEALTH to name the role", func(context.Context) error {
+		if health := c.Region(follower).Health; !strings.Contains(health, "now count as this server's own: here. Drop") {
+			return errors.New(health)
+		}
+		return nil
+	})
+	c.Eventually(time.Minute, "a new file with the leader's role", func(context.Context) error {
+		if text, err := os.ReadFile(file); !bytes.Contains(text, []byte("clerk")) {
+			return fmt.Errorf("it has %d bytes: %w", len(text), err)
+		}
+		return nil
+	})
+}
+
 // refusedRowsAreHeldBack has r2, which leads only the shard eu, terminate sessions that have written a row there and changed a role.
 func refusedRowsAreHeldBack(t *testing.T, c *Cluster) {
 	reader, err := pgx.Connect(t.Context(), c.GatewayAt("r2", "gateway_read", "local"))
