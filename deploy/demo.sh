@@ -9,20 +9,49 @@ cd "$(dirname "$0")/.."
 ctl=bin/paxosctl
 dir=.sandbox
 
-# write_rows writes a row twice a second, through the sidecars, which find the leader. It
-# ends with the sandbox.
+# write_rows writes a row twice a second, as an application in New York would: on one connection
+# to the sidecar there, and with the one rule to repeat a transaction on 40001. It ends with the sandbox.
 write_rows() {
-	local url begin end
-	url=$("$ctl" dev dsn --dir "$dir")
+	local url lost=0
+	url=$("$ctl" dev dsn --dir "$dir" | sed -E 's#@(.*),([^,/]*)/#@\2,\1/#') # the last region first
+	trap '' PIPE
 	while "$ctl" dev status --dir "$dir" >/dev/null 2>&1; do
-		begin=$(date +%s%3N)
-		if psql "$url" -qAtX -v ON_ERROR_STOP=1 -c \
-			"INSERT INTO demo (written_in) SELECT quorate.leader() RETURNING 'row ' || id || ' written in ' || written_in" 2>&1; then
-			end=$(date +%s%3N)
-			echo "  committed in a majority of regions; $((end - begin)) ms with connecting"
+		coproc session { psql "$url" -qAtX -v VERBOSITY=sqlstate 2>&1; }
+		exec {answers}<&"${session[0]}" {requests}>&"${session[1]}"
+		if ask '' >/dev/null; then
+			while write_row "$lost"; do sleep 0.5; done
+			lost=$((lost + 1))
+			echo "the connection is lost"
 		fi
+		exec {answers}<&- {requests}>&-
+		wait
 		sleep 0.5
 	done
+}
+
+# ask sends lines to the session and prints its answers. It fails when the session has ended.
+ask() {
+	local line
+	printf '%s\n' "$@" '\echo answered' >&"$requests" || return
+	while read -r line <&"$answers"; do
+		[ "$line" = answered ] && return
+		echo "$line"
+	done
+	return 1
+}
+
+# write_row commits one row, and says how long that took and how many connections were lost before.
+write_row() {
+	local begin said
+	begin=$(date +%s%3N)
+	while said=$(ask 'BEGIN;' "INSERT INTO demo (written_in) SELECT quorate.leader() RETURNING 'row ' || id || ' written in ' || written_in;" 'COMMIT;'); do
+		case $said in
+		*"ERROR:  40001"*) echo "40001: the transaction was lost with the leader, and is repeated on the same connection" ;;
+		*ERROR:*) echo "$said" && return ;;
+		*) echo "$said in $(($(date +%s%3N) - begin)) ms; connections lost: $1" && return ;;
+		esac
+	done
+	return 1
 }
 
 # write_stock writes in a shard, twice, in the region that leads it. It prints that region
@@ -131,7 +160,11 @@ TEXT
 follower=$(for r in $regions; do [ "$r" = "$leader" ] || [ "$r" = r5 ] || echo "$r"; done | tail -1)
 cat <<TEXT
 
-A row is written twice a second; see $dir/workload.log. Try, in another terminal:
+An application in New York writes a row twice a second, on one connection. Try, in another terminal:
+
+  Kill the leader, PostgreSQL and sidecar. The application pauses, and goes on without losing its connection
+    $ctl dev kill $leader; sleep 5; tail $dir/workload.log
+    $ctl dev start $leader && $ctl status
 
   Write, wherever the leader is, and read elsewhere
     psql "\$($ctl dev dsn)"
@@ -142,11 +175,6 @@ A row is written twice a second; see $dir/workload.log. Try, in another terminal
   Write in New York, and change the schema there
     $ctl dev psql r5 -c 'UPDATE us.stock SET pieces = 7'
     $ctl shard migrate us -- psql -c 'ALTER TABLE us.stock ADD note text'
-
-  Kill the leader, PostgreSQL and sidecar, and look who leads
-    $ctl dev kill $leader
-    $ctl leader
-    $ctl dev start $leader && $ctl status
 
   More trouble
     $ctl dev partition r2 r3; $ctl dev heal
