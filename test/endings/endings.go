@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
@@ -115,7 +116,7 @@ func (c *Client) send(request messages) error {
 	return c.front.Flush()
 }
 
-// Run commits. It returns nil as soon as a message tells of success, and otherwise why the session ended,
+// Run commits. It returns nil as soon as a message tells of success, and otherwise the error that it got,
 // with the SQLSTATE first if there is one.
 func (c *Client) Run() error {
 	if err := c.send(c.Commit); err != nil {
@@ -144,7 +145,37 @@ func (c *Client) Run() error {
 				return nil
 			}
 			if m.Code != "22012" { // the division by zero is meant
-				return fmt.Errorf("%s: %s", m.Code, m.Message)
+				return refusal{pgconn.ErrorResponseToPgError(m)}
+			}
+		}
+	}
+}
+
+// refusal is an error of the server or the gateway. Its text begins with the SQLSTATE.
+type refusal struct{ cause *pgconn.PgError }
+
+func (r refusal) Error() string { return r.cause.Code + ": " + r.cause.Message }
+func (r refusal) Unwrap() error { return r.cause }
+
+// GoOn follows Run. It rolls back what is open, and returns nil if the session then answers a query.
+func (c *Client) GoOn() error {
+	const word = "going on"
+	if err := c.send(slices.Concat(syncs, query("ROLLBACK"), query("SELECT '"+word+"'"))); err != nil {
+		return err
+	}
+	for {
+		received, err := c.front.Receive()
+		if err != nil {
+			return err
+		}
+		switch m := received.(type) {
+		case *pgproto3.DataRow:
+			if len(m.Values) == 1 && string(m.Values[0]) == word {
+				return nil
+			}
+		case *pgproto3.ErrorResponse:
+			if m.Message != "committed" {
+				return refusal{pgconn.ErrorResponseToPgError(m)}
 			}
 		}
 	}
