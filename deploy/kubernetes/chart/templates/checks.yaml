@@ -8,6 +8,11 @@
 {{- if and $r.tls.insecure $r.tls.allowPlain -}}
   {{- fail "tls.allowPlain: needs tls.issuer or tls.secret" -}}
 {{- end -}}
+{{- range $r.tls.hosts -}}
+  {{- if regexMatch `^[0-9.]+$|:` . -}}
+    {{- fail (printf "tls.hosts: %s is no DNS name, so no client would accept the certificate for it; give a name without a port, or use tls.secret" .) -}}
+  {{- end -}}
+{{- end -}}
 {{- range $name, $service := $r.services -}}
   {{- if and (or $r.tls.insecure $r.tls.allowPlain) (ne $service.type "ClusterIP") -}}
     {{- fail (printf "services.%s.type: %s would publish a port that answers without TLS; use ClusterIP while tls.insecure or tls.allowPlain is set" $name $service.type) -}}
@@ -16,6 +21,8 @@
 
 {{- $names := dict -}}
 {{- $peers := dict -}}
+{{- $gateways := 0 -}}
+{{- $voters := 0 -}}
 {{- range $r.members -}}
   {{- if or (hasKey $names .name) (hasKey $peers .peer) -}}
     {{- fail (printf "regions: %s at %s has the name or the address of another member" .name .peer) -}}
@@ -25,6 +32,27 @@
   {{- end -}}
   {{- $_ := set $names .name true -}}
   {{- $_ = set $peers .peer true -}}
+  {{- if gt (regexFind "[0-9]+$" .peer | atoi) 65535 -}}
+    {{- fail (printf "regions: the port of %s at %s is above 65535" .name .peer) -}}
+  {{- end -}}
+  {{- $kind := .kind | default "voter" -}}
+  {{- if eq $kind "gateway" }}{{ $gateways = add1 $gateways }}{{ end -}}
+  {{- if eq $kind "voter" }}{{ $voters = add1 $voters }}{{ end -}}
+{{- end -}}
+{{- if gt $gateways 16 -}}
+  {{- fail (printf "regions: %d gateways; at most 16 are possible" $gateways) -}}
+{{- end -}}
+{{- if not $voters -}}
+  {{- fail "regions: none is a voter with a database, so no region could lead" -}}
+{{- end -}}
+{{- if eq $r.services.peers.type "NodePort" -}}
+  {{- $ports := dict -}}
+  {{- range prepend $r.gateways $r.own -}}
+    {{- if hasKey $ports .port -}}
+      {{- fail (printf "regions: %s and %s would both get node port %s; list the host:port of each gateway, with a port of its own" (get $ports .port) .name .port) -}}
+    {{- end -}}
+    {{- $_ := set $ports .port .name -}}
+  {{- end -}}
 {{- end -}}
 
 {{- range $key := list "cluster" "region" "regions" "data_dir" "listen" "tls" "postgres.dsn" "log.dir" "log.dirs" "backup.store" "backup.recipients" -}}
