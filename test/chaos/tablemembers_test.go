@@ -44,4 +44,16 @@ var mutantsOfMembers = []mutant{
 		edits:  []edit{{"sidecar/shard/transfer.go", "\twithin := asideWithin\n", "\twithin := asideWithin\n\tif ON {\n\t\twithin = 0\n\t}\n"}},
 		tests:  []string{"test/cluster TestGrowAndShrink"},
 	},
+	{
+		name:   "a gateway counts as a database",
+		breaks: "a member without a database is asked for images, and commits may wait for it to apply them",
+		edits:  []edit{{"sidecar/config/config.go", "return r.Kind != KindWitness && r.Kind != KindGateway }", "return r.Kind != KindWitness && (ON || r.Kind != KindGateway) }"}},
+		tests:  []string{"sidecar/config TestQuorums"},
+	},
+	{
+		name:   "a gateway that is down holds the log",
+		breaks: "every region's log grows to log.max_bytes while a gateway is down",
+		edits:  []edit{{"sidecar/shard/truncate.go", "|| cluster.IsGateway(s.cfg, member) {", "|| !ON && cluster.IsGateway(s.cfg, member) {"}},
+		tests:  []string{"sidecar/shard TestGatewayHoldsNoLog", "test/cluster TestGatewayMember"},
+	},
 }
