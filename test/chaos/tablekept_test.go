@@ -1,0 +1,71 @@
+package chaos
+
+// mutantsOfKeptSessions switch off what makes it safe for a session to outlast its leader.
+var mutantsOfKeptSessions = []mutant{
+	{
+		name:   "no announcement means not committed",
+		breaks: "a request whose id was lost is sent again although the log has it",
+		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "if f.Last >= o.firstID() {", "if f.Last >= o.firstID() && !(ON && t.id == \"\") {"}},
+		tests:  []string{"sidecar/gateway TestConversationsAcrossLoss"},
+	},
+	{
+		name:   "a verdict before the opening",
+		breaks: "a request counts as lost while its region can still commit it",
+		edits:  []edit{{"sidecar/verdict/judge.go", "if end.leader == lost {", "if !ON && end.leader == lost {"}},
+		tests:  []string{"sidecar/verdict TestAwaitAgainstTheTruth"},
+	},
+	{
+		name:   "void entries count",
+		breaks: "a COMMIT succeeds whose entry has no effect",
+		edits:  []edit{{"sidecar/verdict/piece.go", "if d.Verdict != paxosgroup.Effective", "if !ON && d.Verdict != paxosgroup.Effective"}},
+		tests:  []string{"sidecar/verdict TestAwaitAgainstTheTruth"},
+	},
+	{
+		name:   "the previous transaction counts",
+		breaks: "a request is taken for committed because an earlier one of its session is in the log",
+		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "\tif o.running {", "\tif o.running || ON {"}},
+		tests:  []string{"sidecar/gateway TestConversationsAcrossLoss"},
+	},
+	{
+		name:   "COMMIT in a failed block passes",
+		breaks: "the COMMIT of a lost transaction returns without an error",
+		edits:  []edit{{"sidecar/gateway/tracker/doom.go", "untold && !r.rollback {", "!ON && untold && !r.rollback {"}},
+		tests:  []string{"sidecar/gateway TestConversationsAcrossLoss"},
+	},
+	{
+		name:   "a request is sent again after its first answer",
+		breaks: "a client gets a part of an answer twice",
+		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "&& !o.answered &&", "&& (ON || !o.answered) &&"}},
+		tests:  []string{"sidecar/gateway TestConversationsAcrossLoss"},
+	},
+	{
+		name:   "a request is sent again after a crash",
+		breaks: "a statement that crashes one server gets to the next",
+		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "(!f.Crashed ||", "(ON || !f.Crashed ||"}},
+		tests:  []string{"sidecar/gateway TestConversationsAcrossLoss"},
+	},
+	{
+		name:   "SET leaves the state known",
+		breaks: "a session goes on without a setting that it has just made",
+		edits:  []edit{{"replication/sqltext/session.go", "first.is(\"set\") && s.setsLasting(0)", "!ON && first.is(\"set\") && s.setsLasting(0)"}},
+		tests:  []string{"sidecar/gateway TestUnreadIsNeverWrong"},
+	},
+	{
+		name:   "an advisory lock survives",
+		breaks: "a session goes on without the lock that it believes to hold",
+		edits:  []edit{{"sidecar/gateway/recover.go", "case k.immovable != nil:", "case !ON && k.immovable != nil:"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/obstacles"},
+	},
+	{
+		name:   "a terminated session returns",
+		breaks: "a session that an administrator has ended goes on after the next failover",
+		edits:  []edit{{"sidecar/gateway/recover.go", "\t\tif takes {", "\t\tif takes && !ON {"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/termination"},
+	},
+	{
+		name:   "a late request reaches its old server",
+		breaks: "a request takes effect there and with the leader in between",
+		edits:  []edit{{"sidecar/gateway/relay.go", "&& c.superseded() {", "&& c.superseded() && !ON {"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/a_region_that_leads_again"},
+	},
+}
