@@ -5,23 +5,25 @@
 //
 // A connection passes these steps: read the start-up packet, route, authenticate, connect, proxy.
 // Package pgwire has the protocol's formats. Package tracker follows the proxied bytes and decides
-// which may leave. Package flow decides when the client has to wait. At a planned transfer (Gateway.Hold) a session is held between two transactions,
-// and its state is copied to a session with the next leader. Between two transactions a session also
+// which may leave. Package flow decides when the client has to wait. At a planned transfer
+// (Gateway.Hold) a session is held between two transactions, and its state is copied to a session with
+// the next leader. After a failover it gets the state that was read ahead of time (remember.go), and
+// package verdict says what became of its request (recover.go). Between two transactions a session also
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
 // gateway and the server in the sessions of roles that may use the cluster's replication slots.
 //
 // What is always true:
 //
 //   - One client session is one server session, which nobody else has at the same time. No
-//     statement is sent twice, and none runs that the client has not sent.
+//     statement takes effect twice, and none runs that the client has not sent.
 //   - A sidecar connects to its own server only. What goes to another region goes through
 //     that region's sidecar.
 //   - Nobody gets in without proving to know the role's password, even where pg_hba.conf
 //     trusts the sidecar. The region whose server it is checks that itself.
 //   - What PostgreSQL decides stays with it: pg_hba.conf, NOLOGIN, connection limits,
 //     rights. An expired password does not match.
-//   - A session that writes ends when another region leads its shard, or moves there between
-//     two transactions with all that PostgreSQL keeps for it.
+//   - A session that writes ends when another region leads its shard, or goes on there
+//     with all that PostgreSQL keeps for it.
 //   - One path copies the bytes of all sessions, with or without TLS, local or remote.
 //   - One goroutine at a time writes to a client. What the gateway says itself comes between two
 //     messages of the server, or not at all.
