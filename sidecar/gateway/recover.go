@@ -27,6 +27,7 @@ type keeping struct {
 	immovable error  // why no other server can be given that state
 	readAt    time.Time
 	willRead  bool
+	refusals  int // of the last readings; after too many the state stays unread
 
 	why     *refusal           // the client gets this if the session ends after all; nil: farewell decides
 	outcome tracker.Plan       // of a recovery that has failed

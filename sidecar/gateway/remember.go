@@ -19,7 +19,7 @@ const (
 // remember reads the session's state soon, if that may have changed. The caller holds session.mu.
 func (k *keeping) remember() {
 	s := k.session
-	if k.willRead || !s.track.Unread() || s.flow.Ended() {
+	if k.willRead || k.refusals >= askTries || !s.track.Unread() || s.flow.Ended() {
 		return
 	}
 	k.willRead = true
@@ -65,7 +65,8 @@ func (k *keeping) read() {
 	}
 	conn.end(err == nil || refused)
 	s.mu.Lock()
-	if err == nil {
+	if k.refusals++; err == nil {
+		k.refusals = 0
 		k.immovable = was.take(rows)
 		k.state = was
 		s.track.Read(was.takeStatements())
