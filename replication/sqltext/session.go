@@ -128,7 +128,9 @@ func bodyChanges(body string, depth int) bool {
 			begins && t.isAny("reset", "discard", "prepare", "deallocate", "listen", "unlisten", "load") && !ts.at(i+1).isAny(":", "="),
 			t.is("hold") && before.is("with"),
 			t.isAny("temp", "temporary") && (before.isAny("create", "replace", "local", "global") || before.is("into") && ts.at(i+1).identifier() && !ts.at(i+1).is("from")),
-			t.identifier() && t.text == "pg_temp" && ts.at(i+1).is("."):
+			t.isAny("temp", "temporary") && ts.at(i+1).isAny("table", "view", "sequence"),
+			t.identifier() && t.text == "pg_temp" && (ts.at(i+1).is(".") || before.is("=")),
+			depth < nestingMax && ts.callsComputed(i):
 			return true
 		}
 	}
@@ -146,4 +148,20 @@ func PreparesChange(text string) bool {
 		}
 	}
 	return false
+}
+
+// callsComputed reports whether the token at an index, in a string that is run, is the parenthesis of a call
+// whose name is filled in by format, or of an empty argument list that is appended to a name.
+func (ts tokens) callsComputed(i int) bool {
+	if !ts[i].is("(") {
+		return false
+	}
+	name := i
+	for ts.at(name-2).is("%") && ts.at(name-1).isAny("i", "s") {
+		if name -= 2; !ts.at(name - 1).is(".") {
+			return ts.at(name-1).isAny("select", "call", "perform", "from", ",")
+		}
+		name--
+	}
+	return i == 0 && ts.at(1).isAny(")", "$")
 }

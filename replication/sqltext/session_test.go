@@ -33,6 +33,10 @@ func TestRoutineMayChangeSession(t *testing.T) {
 		"BEGIN PERFORM set_config('a.b', 'c', false); END":                                  true,
 		"BEGIN CREATE TEMPORARY TABLE t (); END":                                            true,
 		"BEGIN EXECUTE 'LISTEN ' || channel; END":                                           true,
+		"BEGIN EXECUTE format('INSERT INTO %I.%I (n) VALUES (1)', s, t); END":               false,
+		"BEGIN EXECUTE format('SELECT %I.%I(1)', s, f); END":                                true,
+		"BEGIN EXECUTE 'SELECT ' || f || '()'; END":                                         true,
+		"BEGIN EXECUTE 'CREATE ' || 'TEMP TABLE t ()'; END":                                 true,
 		"BEGIN EXECUTE statement; END":                                                      true,
 		"BEGIN PERFORM pg_try_advisory_lock(1); END":                                        true,
 	} {

@@ -167,7 +167,7 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 		c.seen[map[bool]string{true: "40001 outside", false: "40001 in a block"}[was == 'I']]++
 	case lost && inLog && r.commits() && passes <= 0:
 		c.seen["COMMIT in the log"]++
-	case lost && was == 'I' && passes <= 0 && crash:
+	case lost && was == 'I' && passes <= 0 && crash && r.sql != "BEGIN":
 		c.failf("a request was sent again after a crash")
 	case lost && was == 'I' && passes <= 0:
 		c.seen["sent again"]++
@@ -199,7 +199,7 @@ func (c *lossyConversation) mirror(r generatedRequest, got []string) (want []str
 	fail := "SELECT 1/0"
 	if r.commits() {
 		fail = "ROLLBACK"
-	} else if slices.Contains(got[:at], "C BEGIN") {
+	} else if strings.HasPrefix(r.sql, "BEGIN") {
 		fail = "BEGIN; " + fail
 	}
 	c.plain.send(&pgproto3.Query{String: fail})

@@ -291,7 +291,7 @@ func (r *recovery) resume(leader leadership, deferred map[string][]byte) error {
 	if ok := true; r.plan.Action == tracker.Resend {
 		if request, answer, ok = s.track.Resend(); !ok {
 			s.mu.Unlock()
-			return errors.New("several requests were open, and cannot be sent again")
+			return errors.New("its request can neither be sent again nor fail")
 		}
 	}
 	s.mu.Unlock()

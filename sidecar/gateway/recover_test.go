@@ -19,7 +19,7 @@ func TestKeptSessions(t *testing.T) {
 		name string
 		run  func(*testing.T, *keptScene)
 	}{
-		{"state", testKeptState}, {"obstacles", testKeptObstacles}, {"a change just before", testKeptUnread}, {"unnamed changers", testKeptChangers},
+		{"state", testKeptState}, {"obstacles", testKeptObstacles}, {"a change just before", testKeptUnread}, {"a default that waits", testKeptDeferrable}, {"unnamed changers", testKeptChangers},
 		{"statements that have changed", testKeptStatements}, {"termination", testKeptTermination}, {"cancel", testKeptCancel}, {"a region that leads again", testKeptReturn},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -43,12 +43,12 @@ func hasEnded(t *testing.T, conn *pgx.Conn) bool {
 
 func testKeptState(t *testing.T, s *keptScene) {
 	postgrestest.Exec(t, s.admin, "CREATE TYPE mood AS ENUM ('calm')")
-	conn := s.client("SET work_mem = '5MB'; SET app.tenant = 'north'; SET ROLE boss", "PREPARE seven AS SELECT 7", "SELECT pg_advisory_lock(1); SELECT pg_advisory_unlock(1)")
-	const ask = "SELECT concat_ws(' ', current_setting('work_mem'), current_setting('app.tenant'), current_user, $1::mood)"
+	conn := s.client("SET work_mem = '5MB'; SET app.tenant = 'north'; SET ROLE boss; SET jit = off; SET enable_seqscan = off", "PREPARE seven AS SELECT 7", "SELECT pg_advisory_lock(1); SELECT pg_advisory_unlock(1)")
+	const ask = "SELECT concat_ws(' ', current_setting('work_mem'), current_setting('app.tenant'), current_user, current_setting('jit'), $1::mood)"
 	for round := range 3 {
 		var got string
 		var seven int
-		if err := conn.QueryRow(t.Context(), ask, "calm").Scan(&got); err != nil || got != "5MB north boss calm" {
+		if err := conn.QueryRow(t.Context(), ask, "calm").Scan(&got); err != nil || got != "5MB north boss off calm" {
 			t.Fatalf("after %d failovers the session has %q: %v", round, got, err)
 		}
 		if err := conn.QueryRow(t.Context(), "EXECUTE seven").Scan(&seven); err != nil || seven != 7 {
@@ -97,6 +97,14 @@ func testKeptUnread(t *testing.T, s *keptScene) {
 			t.Errorf("the session goes on after %s", sql)
 		}
 	}
+}
+
+func testKeptDeferrable(t *testing.T, s *keptScene) {
+	postgrestest.Exec(t, s.admin, "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO written VALUES (0)")
+	defer postgrestest.Exec(t, s.admin, "ROLLBACK")
+	conn := s.client("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE")
+	s.awaitRead()
+	postgrestest.Exec(t, conn, "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT 1; COMMIT")
 }
 
 func testKeptChangers(t *testing.T, s *keptScene) {

@@ -14,6 +14,8 @@ const (
 	readAfter = 200 * time.Millisecond
 	// readEvery is the least time between two readings of one session.
 	readEvery = 5 * time.Second
+	// readWithin is how long a statement of a reading may keep the client waiting.
+	readWithin = 5 * time.Second
 )
 
 // remember reads the session's state soon, if that may have changed. The caller holds session.mu.
@@ -55,6 +57,7 @@ func (k *keeping) read() {
 	defer cancel()
 	conn, q, region := s.askLocked(ctx), s.question(), s.backend.region
 	s.mu.Unlock()
+	q.within = readWithin
 	was := &state{}
 	rows, _, err := was.ask(conn, q, customNames(q.names))
 	refused := isSQLState(err) // a request to cancel may have hit it

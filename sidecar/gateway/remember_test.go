@@ -25,7 +25,8 @@ var (
 		"UPDATE pg_settings SET setting = %d WHERE name = 'work_mem'", "SELECT query_to_xml('SELECT set_con' || 'fig(''work_mem'', ''%d'', false)', true, true, '')",
 		"DO $$BEGIN SET work_mem = %d; END$$", "SELECT pg_advisory_lock(%d)", "SELECT PG_TRY_ADVISORY_LOCK_SHARED(%d)", "SELECT pg_advisory_unlock_all(), %d", "CREATE TEMP TABLE t%d ()",
 		"SELECT 1 INTO TEMP t%d", "WITH w AS (SELECT 1) SELECT * INTO pg_temp.t%d FROM w", "EXPLAIN ANALYZE CREATE TEMP TABLE t%d AS SELECT 1", "DECLARE c%d CURSOR WITH HOLD FOR SELECT 1",
-		"LISTEN c%d", "PREPARE p%d AS SELECT 1", "PREPARE setter AS SELECT set_config('work_mem', $1, false), %d", "EXECUTE setter('%d')", "EXECUTE a -- %d", "DEALLOCATE ALL -- %d",
+		"LISTEN c%d", "PREPARE p%d AS SELECT 1", "PREPARE setter AS SELECT set_config('work_mem', $1, false), %d", "EXECUTE setter('%d')", "EXECUTE a -- %d",
+		"PREPARE b AS SELECT set_config('work_mem', (%d + nextval('counter'))::text, false)", "DEALLOCATE ALL -- %d",
 		"DISCARD ALL -- %d", "DISCARD ALL -- %d", "DISCARD ALL -- %d", "SET ROLE pg_monitor -- %d", "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE -- %d", "SELECT 'a'::mood, %d"}
 )
 
@@ -34,7 +35,7 @@ var (
 func TestUnreadIsNeverWrong(t *testing.T) {
 	t.Parallel()
 	server := postgrestest.Start(t, nil)
-	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE UNLOGGED TABLE t (n int)", "CREATE TYPE mood AS ENUM ('a')")
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE UNLOGGED TABLE t (n int)", "CREATE SEQUENCE counter", "CREATE TYPE mood AS ENUM ('a')")
 	compared := 0
 	for seed := *firstSeed; seed < *firstSeed+max(1, *seeds/4); seed++ {
 		conn := postgrestest.Socket(t, postgrestest.Connect(t, server, "postgres"))
@@ -112,7 +113,7 @@ func compareRemembered(t *testing.T, conn net.Conn, seed uint64) (compared int) 
 
 // comparable returns the state without what depends on the order of the server's rows.
 func (s state) comparable() any {
-	lines := []string{s.timeout, s.defaults, s.types, s.takes}
+	lines := []string{s.timeout, s.jit, s.defaults, s.types, s.takes}
 	for _, list := range []any{s.settings, s.channels, s.prepared, s.unset} {
 		for _, element := range reflect.ValueOf(list).Seq2() {
 			lines = append(lines, fmt.Sprint(element))

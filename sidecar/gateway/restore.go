@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -22,6 +23,7 @@ import (
 type state struct {
 	settings [][2]string // in the order in which they are made
 	timeout  string      // of the client's statements
+	jit      string      // empty: the client has not set it
 	channels []string
 	prepared []prepared
 	types    string // digest of the types that the database defines
@@ -113,7 +115,7 @@ UNION ALL
 SELECT 1, 'immovable', 'the role that it has set was renamed', '', '' WHERE pg_catalog.current_setting('role') NOT IN ('none', current_user::pg_catalog.text)
 UNION ALL
 SELECT CASE name WHEN 'client_encoding' THEN 2 ELSE 3 END, 'setting', name, pg_catalog.current_setting(name), ''
-	FROM pg_catalog.pg_settings WHERE source = 'session' AND name NOT IN ('statement_timeout', 'transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
+	FROM pg_catalog.pg_settings WHERE source = 'session' AND name NOT IN ('statement_timeout', 'jit', 'transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
 UNION ALL
 SELECT 4, CASE WHEN value IS NULL THEN 'unset' ELSE 'setting' END, name, value, '' FROM (
 	SELECT name, pg_catalog.current_setting(name, true) AS value FROM pg_catalog.unnest($1::pg_catalog.text[]) name
@@ -134,16 +136,26 @@ SELECT 9, 'types', (` + digestOfTypes + `), (` + parameterTypes + `), (` + decla
 	WHERE CASE WHEN $3::pg_catalog.bool THEN true ELSE EXISTS (SELECT FROM pg_catalog.pg_prepared_statements p, pg_catalog.unnest(p.parameter_types::pg_catalog.oid[]) t WHERE t >= 16384) END
 ORDER BY 1`
 
-// withoutTimeout returns the client's statement_timeout, which is not meant for what follows it in a
-// script.
-const withoutTimeout = `SELECT pg_catalog.current_setting('statement_timeout'), pg_catalog.set_config('statement_timeout', '0', true)`
+// withoutJIT lasts to the end of the transaction. With a setting such as enable_seqscan = off, the server would
+// take seconds to compile the gateway's questions.
+const withoutJIT = `pg_catalog.set_config('jit', 'off', true)`
+
+// withoutTimeout begins a script: the client's statement_timeout is not meant for what follows it.
+const withoutTimeout = `SELECT pg_catalog.set_config('statement_timeout', '0', true), ` + withoutJIT
+
+// ownTimeout returns the client's statement_timeout, and sets $1 milliseconds instead. It is as short as can be.
+const ownTimeout = `SELECT pg_catalog.current_setting('statement_timeout'), pg_catalog.set_config('statement_timeout', $1, true)`
+
+// ownJIT returns the value of jit if the client has set one, and turns it off.
+const ownJIT = `SELECT pg_catalog.concat((SELECT setting FROM pg_catalog.pg_settings WHERE name = 'jit' AND source = 'session')), ` + withoutJIT
 
 // question is what the gateway knows of a session before it asks the server.
 type question struct {
 	user     string
 	names    []string // of the custom settings that the client has named
 	types    tracker.KnownTypes
-	unnamed  []byte // see tracker.Unnamed
+	unnamed  []byte        // see tracker.Unnamed
+	within   time.Duration // bounds each statement; 0: nothing does
 	canDefer func(statement string) bool
 	survey   *survey // of the database; readState brings it up to date
 }
@@ -185,22 +197,29 @@ const surveysMax = 3
 // ask returns the rows of askState, and, if the question has a survey, those of surveyTexts with the digest first.
 func (s *state) ask(conn io.ReadWriter, q *question, names []string) (rows, texts [][]string, err error) {
 	var request script
-	request.run(withoutTimeout)
+	request.run("BEGIN ISOLATION LEVEL READ COMMITTED") // the session's default may wait for a safe snapshot
+	request.run(ownTimeout, strconv.FormatInt(q.within.Milliseconds(), 10))
+	request.run(ownJIT)
 	request.run(learnedTypes, array(q.types.Numbers))
 	// No name has a character that needs more than the quotes.
 	request.run(askState, array(names), q.user, strconv.FormatBool(q.types.Told || q.types.All))
 	if q.survey != nil {
 		request.run(surveyTexts, q.survey.digest)
 	}
+	request.sync()
+	request.run("ROLLBACK")
 	all, reported, err := request.send(conn)
+	if isSQLState(err) && request.status != tracker.Idle {
+		err = errors.New("the server has not ended the gateway's transaction")
+	}
 	if s.reported = append(s.reported, reported...); err != nil {
 		return nil, nil, err
 	}
-	if len(all) < 2 || len(all[0]) != 2 || len(all[1]) != 2 {
+	if len(all) < 3 || slices.ContainsFunc(all[:3], func(row []string) bool { return len(row) != 2 }) {
 		return nil, nil, pgwire.ErrMalformed
 	}
-	s.timeout, s.learned, s.numbers = all[0][0], all[1][0], all[1][1]
-	for _, row := range all[2:] {
+	s.timeout, s.jit, s.learned, s.numbers = all[0][0], all[1][0], all[2][0], all[2][1]
+	for _, row := range all[3:] {
 		switch {
 		case len(row) == 5:
 			rows = append(rows, row)
@@ -346,6 +365,10 @@ func (s *state) restore(conn io.ReadWriter, knows tracker.KnownTypes) (reported 
 	for _, setting := range s.settings {
 		request.run("SELECT pg_catalog.set_config($1, $2, false)", setting[0], setting[1])
 	}
+	if s.jit != "" {
+		request.run("SELECT pg_catalog.set_config('jit', $1, false)", s.jit)
+	}
+	request.run("SELECT " + withoutJIT)
 	for _, channel := range s.channels {
 		request.run("LISTEN " + pgx.Identifier{channel}.Sanitize())
 	}

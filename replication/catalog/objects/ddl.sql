@@ -220,7 +220,9 @@ DECLARE
     replacer bigint;
 BEGIN
     IF current_setting('quorate.tag', true) <> '' AND prefix <> 'quorate.tag' AND current_setting('quorate.announced', true) <> signer::text THEN
-        PERFORM quorate.send_tag(); -- the transaction may commit without an announcement
+        -- The transaction may commit without an announcement. The gateway must not take its entry for that of a later one.
+        RAISE INFO USING ERRCODE = 'QU004', MESSAGE = signer;
+        PERFORM quorate.send_tag();
     END IF;
     SELECT i.ddl_key, i.xmax::text INTO key, replacer FROM quorate.identity i;
     IF replacer <> 0 AND current_setting('transaction_isolation') <> 'read committed' THEN

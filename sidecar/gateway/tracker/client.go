@@ -144,7 +144,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 		u.parse, u.number = append(u.parse[:0], body...), t.requests.sent
 	}
 	t.usage.setters.sameBatch = !endsRequest(kind) && (t.usage.setters.sameBatch || kind == parse && unnamed)
-	t.up.stale = t.up.stale || endsRequest(kind) && t.usage.mayChangeWatched
+	t.up.stale = t.up.stale || endsRequest(kind) && t.usage.mayChangeWatched && t.options.Watched != ""
 }
 
 // statement takes one that is prepared under a name, unless that is nil.

@@ -12,6 +12,9 @@ const (
 	// Unmuted says that the running transaction sends warnings for the gateway's sake, which its client
 	// has turned off: see quorate.unmute.
 	Unmuted = "QU003"
+	// TagSent has the number of the running transaction, which has got the session's tag without an
+	// Announcement: see quorate.send.
+	TagSent = "QU004"
 )
 
 // waitCancelled is in the warning with which PostgreSQL ends a wait in COMMIT that was cancelled: the

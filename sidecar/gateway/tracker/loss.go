@@ -12,7 +12,8 @@ import (
 
 // loss is what the tracker knows for the case that the session loses its server.
 type loss struct {
-	announced string // the last transaction that this server has announced
+	announced string // the last transaction that this server has announced or tagged,
+	running   bool   // and whether that may still run
 	reused    bool   // the server's session had another client before, with the same tag
 
 	withheld   []byte // the messages by which the server has ended the session
@@ -109,12 +110,12 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 	switch outside := t.status == Idle; {
 	case f.Untagged && (outside || ends):
 		return Plan{Reason: "the log has a change that its request may have made"}
-	case outside && contained && !o.answered && !o.resent && !t.mayBeCancelled() && (!f.Crashed || t.loss.terminated):
+	case outside && contained && !o.answered && !t.mayBeCancelled() && (only == sqltext.Begin || !o.resent && (!f.Crashed || t.loss.terminated)):
 		return Plan{Action: Resend}
 	case !o.single():
 		return Plan{Reason: "several requests were open, or a part of one"}
-	case !ends:
-		return Plan{Action: Fail, Doomed: !outside || t.gate.inBlock}
+	case !ends: // clients take it for granted that BEGIN has opened a block
+		return Plan{Action: Fail, Doomed: !outside || t.gate.inBlock || firstOf(commands) == sqltext.Begin}
 	case !plainEnd:
 		return Plan{Absent: !inner, Reason: "its request ends a transaction and does more"}
 	case only == sqltext.Rollback || t.status == Failed && !t.doom.untold:
@@ -125,11 +126,12 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 
 // inLog is AfterLoss for a request of which a transaction may be in the log.
 func (t *Tracker) inLog(xid uint64, commands []sqltext.Command, plainCommit bool) Plan {
-	announced := xid == xidOf(t.id)
+	announced := t.loss.running && xid == xidOf(t.loss.announced)
 	if plainCommit && announced {
 		return Plan{Action: Succeed, Committed: true}
 	}
-	own := announced || !t.loss.reused || t.open.announced != ""
+	// Another id than the announced one, or one in a session that another client has had, may be of an earlier transaction.
+	own := announced || !t.loss.running && (!t.loss.reused || t.open.announced != "")
 	one := t.status == Idle && !slices.ContainsFunc(commands, func(c sqltext.Command) bool { return c != sqltext.Data })
 	if last := len(commands) - 1; t.status == inBlock && last >= 0 {
 		one = commands[last] == sqltext.Commit && slices.IndexFunc(commands, sqltext.Command.Ends) == last
@@ -204,6 +206,11 @@ func (t *Tracker) Resend() (request, answer []byte, ok bool) {
 	}
 	if !t.open.single() {
 		return nil, nil, false
+	}
+	commands, _ := t.openCommands()
+	begins := firstOf(commands) == sqltext.Begin && !slices.ContainsFunc(commands, sqltext.Command.Ends)
+	if begins {
+		return nil, nil, false // the next server has no failed block
 	}
 	return nil, t.Conclude(Plan{Action: Fail}), true
 }

@@ -14,12 +14,13 @@ const changersMax = 256
 
 // memory is what the tracker knows for that.
 type memory struct {
-	journal journal
-	changed bool    // by a statement, since the last reading
-	read    learned // as of that reading
+	journal  journal
+	prepares bool    // the client may have run PREPARE
+	changed  bool    // by a statement, since the last reading
+	read     learned // as of that reading
 
 	changers   map[uint64]bool // named statements that may change the session; it only grows
-	anyChanger bool            // a statement of PREPARE may, or there are too many names
+	anyChanger bool            // a statement of PREPARE may
 	unnamed    bool            // the last unnamed statement may,
 	hadUnnamed bool            // or an earlier one
 }
@@ -48,11 +49,15 @@ func (t *Tracker) remember(kind byte, body []byte) {
 	case bind:
 		_, name, _ := bytes.Cut(body, []byte{0})
 		if key := nameDigest(name); key != 0 {
-			m.changed = m.changed || m.changers[key] || len(m.changers) >= changersMax
+			ofPrepare := m.anyChanger && m.journal.statements[key] == nil // a Bind can run those too
+			m.changed = m.changed || m.changers[key] || len(m.changers) >= changersMax || ofPrepare
 		} else {
 			earlier := !t.usage.setters.sameBatch && t.unnamed.exists != t.unnamed.number // the last Parse may have been skipped
 			m.changed = m.changed || m.unnamed || m.hadUnnamed && earlier
 		}
+	case closeObject: // it can remove a statement of PREPARE too
+		key := nameDigest(body[min(1, len(body)):])
+		m.changed = m.changed || m.prepares && key != 0 && body[0] == 'S' && m.journal.statements[key] == nil
 	case functionCall: // those of large objects are the usual ones, and the rest cannot be told from them
 		m.changed = true
 	}
@@ -63,7 +68,9 @@ func (m *memory) changes(text []byte) bool {
 	if !sqltext.MayChangeSession(text) {
 		return (m.anyChanger || len(m.changers) > 0) && hasWord(text, "execute")
 	}
-	m.anyChanger = m.anyChanger || sqltext.PreparesChange(string(text))
+	if hasWord(text, "prepare") {
+		m.prepares, m.anyChanger = true, m.anyChanger || sqltext.PreparesChange(string(text))
+	}
 	return true
 }
 

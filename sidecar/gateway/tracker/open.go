@@ -46,7 +46,7 @@ func (o *open) whole(kind byte) {
 func (t *Tracker) heardOpen(kind byte) {
 	o := &t.open
 	if kind == readyForQuery {
-		o.answered, o.tagged, o.announced, o.running = false, false, t.loss.announced, t.id != ""
+		o.answered, o.tagged, o.announced, o.running = false, false, t.loss.announced, t.loss.running
 	}
 	switch {
 	case kind == parameterStatus, kind == notification:

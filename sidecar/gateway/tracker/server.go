@@ -125,7 +125,9 @@ func (t *Tracker) notice(body []byte) (own bool, e Event) {
 	switch code := string(field(body, 'C')); {
 	case code == Announcement:
 		t.id = string(field(body, 'M'))
-		t.lastID, t.loss.announced = t.id, t.id
+		t.lastID, t.loss.announced, t.loss.running = t.id, t.id, true
+	case code == TagSent:
+		t.loss.announced, t.loss.running = string(field(body, 'M')), true
 	case code == LeftWaiting:
 		t.gate.owe(string(field(body, 'M')) == "remote_apply")
 	case code == Unmuted:
@@ -179,7 +181,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	t.unnamed.finished(done, out.failed)
 	t.results.finished(done, kind, body, whole)
 	if t.gate.passed(kind, body) {
-		t.id, t.unmuted = "", false
+		t.id, t.unmuted, t.loss.running = "", false, false
 	}
 	switch kind {
 	case readyForQuery:

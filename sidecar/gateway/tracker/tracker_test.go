@@ -164,3 +164,12 @@ func FuzzTracker(f *testing.F) {
 		}
 	})
 }
+
+// Nobody calls Refreshed for a session that watches no setting.
+func TestRequestAfterTheFastPath(t *testing.T) {
+	track := New(Options{Writes: true})
+	b := encode(t, &pgproto3.FunctionCall{Function: FirstOwnOID}, &pgproto3.Query{String: "SELECT 1"})
+	if n := track.Sent(b); n != len(b) {
+		t.Errorf("the server gets %d of %d bytes", n, len(b))
+	}
+}
