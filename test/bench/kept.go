@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -35,6 +35,8 @@ const (
 	// goOnWithin bounds the wait for clients after a failover.
 	goOnWithin = 10 * time.Second
 )
+
+var errorLine = regexp.MustCompile(`(?m)^pgbench: error: .*`)
 
 // failing is a contender whose primary is killed under clients that never reconnect.
 type failing interface {
@@ -116,7 +118,7 @@ func (b *bench) survivalOfQuorate(ctx context.Context) (_ *survival, failover fl
 		return nil, 0, err
 	}
 	s := &survival{}
-	for range b.kills {
+	for range b.keptKills() {
 		if err := b.killUnderClients(ctx, k, s); err != nil {
 			return nil, 0, err
 		}
@@ -127,6 +129,14 @@ func (b *bench) survivalOfQuorate(ctx context.Context) (_ *survival, failover fl
 	return s, failover, nil
 }
 
+// keptKills is how often Quorate's leader is killed under the clients. A short run has little time left for that.
+func (b *bench) keptKills() int {
+	if b.short {
+		return min(b.kills, 2)
+	}
+	return b.kills
+}
+
 func (b *bench) failoverMedian(ctx context.Context, c *quorateCluster) (float64, error) {
 	if i := slices.IndexFunc(b.report.figures, func(f figure) bool { return f.name == "failover_median" }); i >= 0 {
 		return b.report.figures[i].quorate, nil
@@ -135,7 +145,7 @@ func (b *bench) failoverMedian(ctx context.Context, c *quorateCluster) (float64,
 		return 0, err
 	}
 	var all []float64
-	for range min(b.kills, 5) {
+	for range min(b.keptKills(), 5) {
 		took, err := b.kill(ctx, c)
 		if err != nil {
 			return 0, err
@@ -186,9 +196,8 @@ func (b *bench) killUnderClients(ctx context.Context, c failing, s *survival) er
 		s.pauseWorst = max(s.pauseWorst, slices.Max(pauses))
 		told += fmt.Sprintf("; pauses of %.2f to %.2f s, median %.2f s", slices.Min(pauses), slices.Max(pauses), median(pauses))
 	}
-	if aborted > 0 {
-		complaint, _, _ := strings.Cut(l.out.String(), "\n")
-		told += "; " + complaint
+	if complaint := errorLine.Find(l.out.Bytes()); complaint != nil {
+		told += "; " + string(complaint)
 	}
 	b.progress("  killed: %s", told)
 	return nil

@@ -51,7 +51,7 @@ func (b *bench) survivalOfBouncer(ctx context.Context) (*survival, error) {
 	}
 	b.progress("kept: starting PgBouncer and quorum commit")
 	s := &survival{}
-	for i := range max(b.kills/5, 1) {
+	for i := range max(b.keptKills()/10, 1) {
 		if err := b.killBehindBouncer(ctx, filepath.Join(b.dir, fmt.Sprint("kept-peer-", i)), s); err != nil {
 			return nil, err
 		}
