@@ -52,6 +52,7 @@ func newPublisher(t *testing.T, statements ...string) *publisher {
 	admin := postgrestest.Connect(t, shared.Server(t), "postgres")
 	postgrestest.Exec(t, admin, "CREATE DATABASE "+p.name)
 	p.own, p.client = p.connect(), p.connect()
+	postgrestest.Exec(t, p.own, "SET application_name = 'quorate'")
 	if err := catalog.Install(t.Context(), p.own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelRecords}); err != nil {
 		t.Fatal(err)
 	}
