@@ -161,9 +161,8 @@ func (s *keptScene) open(prefix string) {
 func (s *keptScene) commit() {
 	for _, k := range s.commits {
 		s.running.Go(func() {
-			if k.answer = k.Run(); k.Function == "" {
-				k.after = k.GoOn()
-			}
+			k.answer = k.Run()
+			k.after = k.GoOn()
 		})
 	}
 }
