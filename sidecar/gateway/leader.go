@@ -41,7 +41,7 @@ type Shards interface {
 	// until the log level shows that every region keeps the tags of sessions.
 	Verdicts() *verdict.Judge
 	// Departures counts how often another region has taken a log over from this one. Returned is the number of
-	// the last departure after which this region has led a shard again.
+	// the last departure of a shard that this region leads again.
 	Departures() uint64
 	Returned(shard string) uint64
 }

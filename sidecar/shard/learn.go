@@ -23,7 +23,7 @@ type logView struct {
 	skipped     paxosgroup.Slot    // of the last skippedMark
 	chosenAt    slotTimes          // when slots were chosen here, to express lag as a time
 
-	departed, returned uint64 // see Set.Returned
+	departed uint64 // see Set.Returned
 }
 
 // termInfo is the current term.

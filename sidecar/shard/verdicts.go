@@ -69,24 +69,30 @@ func (set *Set) positions(main paxosgroup.Slot) []verdict.Position {
 // Departures counts how often another region has taken a log over from this one.
 func (set *Set) Departures() uint64 { return set.departures.Load() }
 
-// Returned returns the number of the last departure after which this region has led a shard again. A gateway
-// may have had a verdict on a session from before that departure, so the session must not write any more.
+// Returned returns the number of the last departure of a shard that this region leads again; 0 if there is none.
+// A gateway may have had a verdict on a session from before that departure, so the session must not write any more.
 func (set *Set) Returned(shard string) uint64 {
-	_, log, _ := set.route(shard)
+	s, log, _ := set.route(shard)
 	if log == nil {
 		return 0
 	}
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	return log.view.returned
+	if log.view.term.incarnation != log.database.Incarnation() {
+		return 0
+	}
+	return s.view.departed
 }
 
 // noteOpening takes an effective opening before it becomes the current term. The caller holds mu.
 func (s *Shard) noteOpening(by paxosgroup.Incarnation) {
-	switch own := s.database.Incarnation(); {
-	case by == own:
-		s.view.returned = s.view.departed
-	case s.view.term.incarnation == own:
-		s.view.departed = s.set.departures.Add(1)
+	if own := s.database.Incarnation(); by == own || s.view.term.incarnation != own {
+		return
+	}
+	number := s.set.departures.Add(1)
+	for _, other := range s.set.running {
+		if other == s || s == s.set.main && !other.Apart() { // folded shards go with main
+			other.view.departed = number
+		}
 	}
 }
