@@ -75,7 +75,7 @@ func (j *Judge) Advance(positions []Position) {
 // lost has made for a session which exists now. While no leader is confirmed it waits until ctx ends.
 // It returns ErrStillLeads as soon as that region is confirmed as the leader of a log.
 func (j *Judge) Await(ctx context.Context, from *Mark, lost string) (*Findings, error) {
-	if from == nil || from.judge != j { // a recovery makes all parts of the sidecar anew
+	if from == nil || from.judge != j { // a recovery replaces all parts of the sidecar
 		return nil, errRecovered
 	}
 	pieces := make([][]excerpt, len(from.readers))

@@ -71,7 +71,7 @@ var (
 
 // onBehalf reports whether an entry may do what another session than its writer has asked for. The sidecar
 // writes such entries for commands on roles and settings, for tables that no event trigger has reported,
-// and for calls on replication slots. A state of roles includes the changes of other sessions, whoever sends it.
+// and for calls on replication slots. A state of roles includes the changes of all sessions, not only those of its sender.
 //
 // It errs to one side: rows may contain the same bytes, and the schema changes of a session without a tag
 // look like the sidecar's. A fragment has no tag.

@@ -22,7 +22,7 @@ func repeat(ctx context.Context, conn *pgx.Conn, work func(pgx.Tx) error) error 
 
 // end
 
-// keepWithPgx writes rows on one connection until it is told to stop.
+// keepWithPgx writes rows on one connection until the test stops it.
 func keepWithPgx(ctx context.Context, url string, out io.Writer) error {
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {
