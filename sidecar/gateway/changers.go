@@ -85,14 +85,6 @@ func namesWeakening(text string) bool {
 	return slices.ContainsFunc(tracker.Weakening, func(name string) bool { return strings.Contains(text, name) })
 }
 
-// usedBy names one that a session with some words may have run; empty: there is none.
-func (c *changers) usedBy(words *sqltext.Vocabulary) string {
-	if i := slices.IndexFunc(c.routines, words.MayHave); i >= 0 {
-		return "routine " + c.routines[i]
-	}
-	return c.unasked
-}
-
 // changerSurveys has the next leader asked once for all sessions that come to it.
 type changerSurveys struct {
 	mu    sync.Mutex

@@ -169,7 +169,7 @@ func (x *turnExchange) rows(statement string, arguments ...[]string) (rows [][]s
 		var reported []byte
 		rows, reported, err = request.send(x.conn)
 		x.out = append(x.out, reported...)
-		if _, refused := errors.AsType[sqlState](err); !refused {
+		if !isSQLState(err) {
 			break
 		}
 	}

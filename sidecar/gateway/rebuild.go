@@ -102,8 +102,3 @@ func failBlock(conn io.ReadWriter) error {
 	}
 	return nil
 }
-
-func isSQLState(err error) bool {
-	_, is := errors.AsType[sqlState](err)
-	return is
-}

@@ -276,7 +276,7 @@ func (r *recovery) admit(ctx context.Context, next *backend, leader leadership) 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if name := changers.usedBy(&s.track.Usage().Words); name != "" {
+	if name := firstUsed(changers.routines, changers.unasked, &s.track.Usage().Words); name != "" {
 		return errors.New(name + " may have changed it unseen")
 	}
 	return nil

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -63,7 +62,7 @@ func (s *state) describe(conn io.ReadWriter, names []string, each bool) (failed 
 	}
 	_, reported, err := request.send(conn)
 	s.reported = append(s.reported, reported...)
-	if _, refused := errors.AsType[sqlState](err); err != nil && !refused {
+	if err != nil && !isSQLState(err) {
 		return nil, err
 	}
 	return request.failed, nil

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"errors"
 	"io"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -18,6 +19,11 @@ const (
 type sqlState string
 
 func (s sqlState) Error() string { return "SQLSTATE " + string(s) }
+
+func isSQLState(err error) bool {
+	_, is := errors.AsType[sqlState](err)
+	return is
+}
 
 // script is a list of statements that are run in one transaction, or none of them.
 type script struct {

@@ -150,10 +150,15 @@ func customNames(lists ...[]string) []string {
 // setter names what may have made a setting with a computed name in a session that has used some words;
 // empty: nothing.
 func (s *survey) setter(words *sqltext.Vocabulary) string {
-	if i := slices.IndexFunc(s.setters, words.MayHave); i >= 0 {
-		return "routine " + s.setters[i]
+	return firstUsed(s.setters, s.unasked, words)
+}
+
+// firstUsed names one of some routines that a session with these words may have called, or else returns unasked.
+func firstUsed(routines []string, unasked string, words *sqltext.Vocabulary) string {
+	if i := slices.IndexFunc(routines, words.MayHave); i >= 0 {
+		return "routine " + routines[i]
 	}
-	return s.unasked
+	return unasked
 }
 
 // surveys has the last survey of each region's server, so that few of the sessions that move make one.
