@@ -29,8 +29,11 @@ const (
 	greetingsMax = 1000
 	// openSilent is how long a log-in waits while the server answers no other one either, and
 	// openWithin how long in any case, its turn included.
-	openSilent   = 10 * time.Second
-	openWithin   = 5 * time.Minute
+	openSilent = 10 * time.Second
+	openWithin = 5 * time.Minute
+	// dialSilent is like openSilent, for a connection to one of the server's addresses. It is
+	// shorter, so that the next address has its turn.
+	dialSilent   = 5 * time.Second
 	cancelWithin = 5 * time.Second
 	// promotingPause is the interval at which a region that was elected looks whether it
 	// takes writes.
@@ -193,12 +196,7 @@ func (a *localAttempt) login(ctx context.Context, clientKey []byte) (*backend, e
 		return b, nil
 	}
 	here := ctx
-	answers := a.local.answers.Load()
-	ctx, cancel := pgserver.WhileAlive(here, openSilent, openWithin, func() bool {
-		before := answers
-		answers = a.local.answers.Load()
-		return answers != before
-	})
+	ctx, cancel := a.local.whileAnswering(here, openSilent)
 	defer cancel()
 	if !a.request.early { // of these there are few at a time, and a transfer waits for them
 		turn, err := a.local.logins.await(ctx)
@@ -244,6 +242,29 @@ func (a *localAttempt) login(ctx context.Context, clientKey []byte) (*backend, e
 	return nil, a.local.late(here, ctx, failed)
 }
 
+// whileAnswering returns a context that ends when the server has answered no log-in for silent,
+// and in any case after openWithin. A busy server, or a machine that holds up the sidecar, makes
+// clients wait and refuses none.
+func (h *localServer) whileAnswering(ctx context.Context, silent time.Duration) (context.Context, context.CancelFunc) {
+	answers := h.answers.Load()
+	return pgserver.WhileAlive(ctx, silent, openWithin, func() bool {
+		before := answers
+		answers = h.answers.Load()
+		return answers != before
+	})
+}
+
+// dial opens a connection to one of the server's addresses for a log-in.
+func (h *localServer) dial(ctx context.Context, address pgserver.ClientAddress) (net.Conn, error) {
+	ctx, cancel := h.whileAnswering(ctx, dialSilent)
+	defer cancel()
+	conn, err := h.db.DialForClient(ctx, address)
+	if err != nil && ctx.Err() != nil {
+		return nil, fmt.Errorf("%w: %w", context.Cause(ctx), err)
+	}
+	return conn, err
+}
+
 // late says why a log-in has failed that had to end with ctx. If here has ended too, the client
 // has left or another region leads.
 func (h *localServer) late(here, ctx context.Context, err error) error {
@@ -268,7 +289,7 @@ func (h *localServer) unanswered(ctx context.Context, err error) *refusal {
 var errKeptOut = errors.New("kept out by pg_hba.conf")
 
 func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddress, clientKey []byte) (*backend, error) {
-	conn, err := a.local.db.DialForClient(ctx, address)
+	conn, err := a.local.dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}

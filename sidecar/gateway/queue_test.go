@@ -3,10 +3,15 @@ package gateway
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver"
 )
 
 // TestQueue: clients have their turns in the order in which they came.
@@ -73,6 +78,40 @@ func TestSlowLogin(t *testing.T) {
 		}
 		next.end()
 	})
+}
+
+// TestSlowDial: a connection that takes long is waited for while the server answers other
+// log-ins, and no longer than dialSilent after that.
+func TestSlowDial(t *testing.T) {
+	t.Parallel()
+	l, err := net.Listen("tcp", "127.0.0.1:0") // never answers the request for TLS
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	db, err := pgserver.New(pgserver.Config{Shard: "main", Logger: slog.New(slog.DiscardHandler),
+		Postgres: config.Postgres{DSN: "postgres://postgres@" + l.Addr().String() + "/app?sslmode=require"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	h := &localServer{db: db}
+	failed := make(chan error, 1)
+	go func() {
+		_, err := h.dial(t.Context(), db.ClientAddresses()[0])
+		failed <- err
+	}()
+	for until := time.Now().Add(dialSilent + time.Second); time.Now().Before(until); {
+		h.answers.Add(1)
+		select {
+		case err := <-failed:
+			t.Fatalf("gave up while the server answers others: %v", err)
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+	if err := <-failed; err == nil || !strings.Contains(err.Error(), "no sign of life") {
+		t.Errorf("got %v, want that the server gave no sign of life", err)
+	}
 }
 
 // TestLeftWhileWaiting: a client that goes away is noticed, whatever it has said before.

@@ -1,6 +1,7 @@
 package pgserver
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -38,8 +39,10 @@ const (
 	verifierPrefix    = "SCRAM-SHA-256$"
 	iterationsDefault = 4096
 	saltBytes         = 16
-	verifierWithin    = 5 * time.Second
-	clientDialWithin  = 5 * time.Second
+	// lookupSilent is how long a log-in waits for what it looks up in the server, not counting
+	// the time for which the sidecar is held up; lookupWithin is how long in any case.
+	lookupSilent = 5 * time.Second
+	lookupWithin = time.Minute
 )
 
 // ParseVerifier parses a value of pg_authid.rolpassword; false: it is none of
@@ -66,7 +69,7 @@ func ParseVerifier(stored string) (Verifier, bool) {
 // that a stranger does not learn which roles exist; secret must be the same in all
 // regions. why says then what an operator should know; it is empty for an unknown role.
 func (db *Server) Verifier(ctx context.Context, role, secret string, login bool) (v Verifier, why string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, verifierWithin)
+	ctx, cancel := forLookup(ctx)
 	defer cancel()
 	var stored, digest, defaults string
 	var exists, expired bool
@@ -111,7 +114,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 // SettingsOf returns the values of some settings with which a role's sessions with the
 // replicated database begin, as far as ALTER ROLE and ALTER DATABASE say.
 func (db *Server) SettingsOf(ctx context.Context, role string, names ...string) (map[string]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, verifierWithin)
+	ctx, cancel := forLookup(ctx)
 	defer cancel()
 	all := map[string]string{}
 	err := db.withLogins(ctx, func(conn *pgx.Conn) error {
@@ -139,22 +142,30 @@ func (db *Server) withLogins(ctx context.Context, f func(*pgx.Conn) error) error
 	case db.loginsTurn <- struct{}{}:
 		defer func() { <-db.loginsTurn }()
 	case <-ctx.Done():
-		return ctx.Err()
+		return context.Cause(ctx)
 	}
 	for fresh := false; ; fresh = true {
 		if db.logins == nil || db.logins.IsClosed() {
 			conn, err := db.connectTo(ctx, maintenanceDatabase, "logins")
 			if err != nil {
-				return err
+				return cmp.Or(context.Cause(ctx), err)
 			}
 			db.logins, fresh = conn, true
 		}
 		err := f(db.logins)
+		if err != nil && ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		// The server may have been restarted since the last use.
 		if err == nil || fresh || !db.logins.IsClosed() {
 			return err
 		}
 	}
+}
+
+// forLookup bounds a query for which a log-in waits. A whole crowd may wait for the same one.
+func forLookup(ctx context.Context) (context.Context, context.CancelFunc) {
+	return WhileAlive(ctx, lookupSilent, lookupWithin, func() bool { return false })
 }
 
 // closeLogins ends the standing connection for verifiers.
@@ -194,10 +205,8 @@ func (db *Server) ClientAddresses() []ClientAddress {
 }
 
 // DialForClient opens a connection for a client's session. No start-up packet has been
-// sent on it.
+// sent on it. The caller bounds the wait with ctx.
 func (db *Server) DialForClient(ctx context.Context, a ClientAddress) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, clientDialWithin)
-	defer cancel()
 	conn, err := db.base.DialFunc(ctx, a.network, a.address)
 	if err != nil {
 		return nil, err

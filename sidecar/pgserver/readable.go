@@ -11,7 +11,7 @@ import (
 // Unreadable says why clients find nothing in the replicated database that they should read;
 // empty: they can read it. Callers may be strangers.
 func (db *Server) Unreadable(ctx context.Context) (why string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, verifierWithin)
+	ctx, cancel := forLookup(ctx)
 	defer cancel()
 	var d doorway
 	var used bool
