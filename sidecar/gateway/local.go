@@ -114,6 +114,9 @@ func (h *localServer) beginLogin(ctx context.Context, o loginRequest) (attempt, 
 		is.verifier, is.why, is.err = h.db.Verifier(context.WithoutCancel(ctx), role, h.secret, h.pool.lasting > 0)
 		return is
 	})
+	if err != nil && o.writes {
+		return nil, err // only this attempt has ended; the gateway goes on looking for the leader
+	}
 	if err = cmp.Or(err, is.err); err != nil {
 		return nil, h.unanswered(ctx, err)
 	}

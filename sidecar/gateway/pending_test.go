@@ -112,4 +112,21 @@ func TestCrowdWaitsForLeader(t *testing.T) {
 		t.Error("nobody got in")
 	}
 	t.Logf("%d of %d got in", in, crowd)
+
+	// A lookup of the password that outlasts one attempt to reach the leader refuses nobody.
+	begun := make(chan struct{})
+	clients.Go(func() {
+		_, _ = g.local.verifiers.get(t.Context(), "client", time.Now(), func() verification {
+			close(begun)
+			time.Sleep(attemptWithin + time.Second)
+			return verification{}
+		})
+	})
+	<-begun
+	conn, err := pgx.Connect(t.Context(), dsn)
+	if err != nil {
+		t.Fatalf("behind a slow lookup: %v", err)
+	}
+	conn.Close(t.Context())
+	clients.Wait()
 }
