@@ -125,6 +125,20 @@ func testImmovable(t *testing.T, all *regions) {
 			t.Errorf("%s: the session ends with %v", sql, err)
 		}
 	}
+
+	// The same holds if another region takes over than the one that was announced.
+	all.elect("r1")
+	locks, plain := connect(t, all.dsn("r2", "client:secret", "")), connect(t, all.dsn("r2", "client:secret", ""))
+	postgrestest.Exec(t, locks, "SELECT pg_advisory_lock(1)")
+	_, release := all.gateways["r1"].Hold(t.Context(), mainShard, oldRegion)
+	all.elect("r2")
+	release(false)
+	if _, err := locks.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown {
+		t.Errorf("the session with a lock ends with %v", err)
+	}
+	if got := port(t, plain); got != all.servers["r2"].Port {
+		t.Errorf("the session without one is at port %d", got)
+	}
 }
 
 func testMoveWhileReplayLags(t *testing.T, all *regions) {
