@@ -3,8 +3,6 @@ package gateway
 import (
 	"bytes"
 	"slices"
-	"strconv"
-	"strings"
 
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
@@ -28,7 +26,7 @@ type commitWatch struct {
 func (w *commitWatch) read(b []byte) (unconfirmed bool) {
 	for _, id := range announced(b) {
 		w.last = id
-		if xid, err := strconv.ParseUint(id[strings.LastIndexByte(id, ':')+1:], 10, 64); err == nil && !slices.Contains(w.xids, xid) {
+		if xid := tracker.XidOf(id); xid != 0 && !slices.Contains(w.xids, xid) {
 			w.xids = append(w.xids[max(0, len(w.xids)+1-watchedMax):], xid)
 		}
 	}

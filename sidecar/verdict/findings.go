@@ -30,16 +30,6 @@ func (f *Findings) Last(tag entry.Tag) (xid uint64, found bool) {
 	return xid, found
 }
 
-// Has reports whether an entry has a tag and a transaction id.
-func (f *Findings) Has(tag entry.Tag, xid uint64) bool {
-	for e := range f.all {
-		if e.tag == tag && tag != 0 && e.xid == xid {
-			return true
-		}
-	}
-	return false
-}
-
 // Untagged reports whether there is an entry that any session may have caused, and that cannot have its
 // tag: a change of roles or settings, a change of the schema without a tag, or one of a replication slot.
 func (f *Findings) Untagged() bool {

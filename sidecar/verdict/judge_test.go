@@ -123,8 +123,8 @@ func (h *history) check(t *testing.T, from *Mark, got *Findings, err error) stri
 			t.Fatalf("the last of tag %s is %d (%t), want %d", tag, xid, found, last[tag])
 		}
 		for xid := uint64(firstXid); xid <= h.xid; xid++ {
-			if want := has[[2]uint64{uint64(tag), xid}]; got.Has(tag, xid) != want {
-				t.Fatalf("Has(%s, %d) is %t", tag, xid, !want)
+			if want := has[[2]uint64{uint64(tag), xid}]; got.has(tag, xid) != want {
+				t.Fatalf("has(%s, %d) is %t", tag, xid, !want)
 			}
 		}
 	}
@@ -250,7 +250,7 @@ func TestAThousandCalls(t *testing.T) {
 		var calls sync.WaitGroup
 		for n, m := range marks {
 			calls.Go(func() {
-				if found, err := j.Await(t.Context(), m, lost); err != nil || !found.Has(entry.Tag(n+1), uint64(n)) {
+				if found, err := j.Await(t.Context(), m, lost); err != nil || !found.has(entry.Tag(n+1), uint64(n)) {
 					t.Errorf("call %d does not find its commit: %v", n, err)
 				}
 			})
@@ -299,4 +299,14 @@ func TestMarkAllocatesNothing(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() { _ = j.Mark() }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
+}
+
+// has reports whether an entry has a tag and a transaction id.
+func (f *Findings) has(tag entry.Tag, xid uint64) bool {
+	for e := range f.all {
+		if e.tag == tag && tag != 0 && e.xid == xid {
+			return true
+		}
+	}
+	return false
 }

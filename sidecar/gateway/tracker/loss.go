@@ -126,7 +126,7 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 
 // inLog is AfterLoss for a request of which a transaction may be in the log.
 func (t *Tracker) inLog(xid uint64, commands []sqltext.Command, plainCommit bool) Plan {
-	announced := t.loss.running && xid == xidOf(t.loss.announced)
+	announced := t.loss.running && xid == XidOf(t.loss.announced)
 	if plainCommit && announced {
 		return Plan{Action: Succeed, Committed: true}
 	}
@@ -142,13 +142,13 @@ func (t *Tracker) inLog(xid uint64, commands []sqltext.Command, plainCommit bool
 // firstID returns the lowest id that a transaction of the open requests can have.
 func (o *open) firstID() uint64 {
 	if o.running {
-		return max(1, xidOf(o.announced))
+		return max(1, XidOf(o.announced))
 	}
-	return xidOf(o.announced) + 1
+	return XidOf(o.announced) + 1
 }
 
-// xidOf returns PostgreSQL's part of an announcement; 0: there is none.
-func xidOf(id string) uint64 {
+// XidOf returns PostgreSQL's part of an announcement; 0: there is none.
+func XidOf(id string) uint64 {
 	xid, _ := strconv.ParseUint(id[strings.LastIndexByte(id, ':')+1:], 10, 63)
 	return xid
 }
@@ -232,7 +232,8 @@ func (t *Tracker) withholds(kind byte, message []byte) bool {
 		return false
 	}
 	t.loss.withheld = append(t.loss.withheld, message...)
-	t.loss.terminated = code == "57P01" && routine != "secure_read" && routine != "secure_write" // these tell of the postmaster's death
+	// The postmaster's death has the same code. What comes from an unknown routine counts as that.
+	t.loss.terminated = code == "57P01" && (routine == "ProcessInterrupts" || routine == WaitingRoutine)
 	t.loss.fatal = kind == errorResponse
 	return true
 }
