@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/tracker"
 )
 
 func TestKeptSessions(t *testing.T) {
@@ -20,7 +21,7 @@ func TestKeptSessions(t *testing.T) {
 		run  func(*testing.T, *keptScene)
 	}{
 		{"state", testKeptState}, {"obstacles", testKeptObstacles}, {"a change just before", testKeptUnread}, {"a default that waits", testKeptDeferrable}, {"unnamed changers", testKeptChangers},
-		{"statements that have changed", testKeptStatements}, {"termination", testKeptTermination}, {"cancel", testKeptCancel}, {"a region that leads again", testKeptReturn},
+		{"a reading that fails", testKeptRefused}, {"statements that have changed", testKeptStatements}, {"termination", testKeptTermination}, {"cancel", testKeptCancel}, {"a region that leads again", testKeptReturn},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			scene.t = t
@@ -105,6 +106,20 @@ func testKeptDeferrable(t *testing.T, s *keptScene) {
 	conn := s.client("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE")
 	s.awaitRead()
 	postgrestest.Exec(t, conn, "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT 1; COMMIT")
+}
+
+// The session notices nothing of it, and ends with its server because its state is not known.
+func testKeptRefused(t *testing.T, s *keptScene) {
+	postgrestest.Exec(t, s.admin, "REVOKE SELECT ON pg_locks FROM PUBLIC")
+	defer postgrestest.Exec(t, s.admin, "GRANT SELECT ON pg_locks TO PUBLIC")
+	conn := s.client("SET work_mem = '5MB'")
+	s.awaitSessions(func(one *session) bool { return one.keeping.refusals > 0 })
+	if hasEnded(t, conn) || conn.PgConn().TxStatus() != tracker.Idle {
+		t.Fatal("the reading has ended the session, or left it in a transaction")
+	}
+	if s.failOver(false); !hasEnded(t, conn) {
+		t.Error("the session goes on without its setting")
+	}
 }
 
 func testKeptChangers(t *testing.T, s *keptScene) {

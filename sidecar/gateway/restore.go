@@ -194,6 +194,25 @@ func readState(conn io.ReadWriter, q *question) (*state, error) {
 // surveysMax is how often readState asks, if each survey finds further names.
 const surveysMax = 3
 
+// rollBack ends the gateway's transaction after its ROLLBACK was hit by a request to cancel, or by the
+// client's statement_timeout.
+func rollBack(conn io.ReadWriter) (reported []byte, err error) {
+	for range askTries {
+		var request script
+		request.sync()
+		request.run("ROLLBACK")
+		_, more, err := request.send(conn)
+		reported = append(reported, more...)
+		if err != nil && !isSQLState(err) {
+			return reported, err
+		}
+		if request.status == tracker.Idle {
+			return reported, nil
+		}
+	}
+	return reported, errors.New("the server has not ended the gateway's transaction")
+}
+
 // ask returns the rows of askState, and, if the question has a survey, those of surveyTexts with the digest first.
 func (s *state) ask(conn io.ReadWriter, q *question, names []string) (rows, texts [][]string, err error) {
 	var request script
@@ -210,7 +229,8 @@ func (s *state) ask(conn io.ReadWriter, q *question, names []string) (rows, text
 	request.run("ROLLBACK")
 	all, reported, err := request.send(conn)
 	if isSQLState(err) && request.status != tracker.Idle {
-		err = errors.New("the server has not ended the gateway's transaction")
+		more, failed := rollBack(conn)
+		reported, err = append(reported, more...), cmp.Or(failed, err)
 	}
 	if s.reported = append(s.reported, reported...); err != nil {
 		return nil, nil, err

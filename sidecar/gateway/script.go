@@ -46,6 +46,7 @@ func (s *script) add(m pgproto3.FrontendMessage) {
 // sync ends the transaction. What follows runs even if that has failed.
 func (s *script) sync() {
 	s.add(&pgproto3.Sync{})
+	s.add(&pgproto3.Close{ObjectType: 'P', Name: ownStatement}) // a failed transaction block keeps it
 	s.syncs++
 }
 
