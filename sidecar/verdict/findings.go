@@ -31,7 +31,7 @@ func (f *Findings) Last(tag entry.Tag) (xid uint64, found bool) {
 }
 
 // Untagged reports whether there is an entry that any session may have caused, and that cannot have its
-// tag: a change of roles or settings, a change of the schema without a tag, or one of a replication slot.
+// tag: a change of roles or settings, or a change of the schema without a tag.
 func (f *Findings) Untagged() bool {
 	for e := range f.all {
 		if e.untagged {

@@ -63,7 +63,7 @@ func (h *history) step(log int, mayOpen bool) {
 	case n < 214:
 		e.untagged, e.slot = e.tag == 0, l.write(commit(e.tag, e.xid, "M"+string(ddlMessage)))
 	case n < 216:
-		e.tag, e.untagged, e.slot = 0, true, l.write(entry.Payload{Type: entry.TypeReplicationSlot, Body: []byte("{}")})
+		e.tag, e.slot = 0, l.write(entry.Payload{Type: entry.TypeReplicationSlot, Body: []byte("{}")})
 	case n < 260:
 		l.write(fragment("never committed"))
 		return

@@ -70,8 +70,9 @@ var (
 )
 
 // onBehalf reports whether an entry may do what another session than its writer has asked for. The sidecar
-// writes such entries for commands on roles and settings, for tables that no event trigger has reported,
-// and for calls on replication slots. A state of roles includes the changes of all sessions, not only those of its sender.
+// writes such entries for commands on roles and settings, and for tables that no event trigger has reported.
+// A state of roles includes the changes of all sessions, not only those of its sender. Records of replication
+// slots do not count, because a session that may use these slots gets no tag, and so no verdict.
 //
 // It errs to one side: rows may contain the same bytes, and the schema changes of a session without a tag
 // look like the sidecar's. A fragment has no tag.
@@ -79,7 +80,7 @@ func onBehalf(p *entry.Payload) bool {
 	has := func(message []byte) bool {
 		return bytes.Contains(p.Body, message) || p.Type == entry.TypeFragment && cutThrough(p.Body, message)
 	}
-	return p.Type.IsRecord() || has(globalsMessage) || p.Header.Tag == 0 && (has(ddlMessage) || has(contentsMessage))
+	return has(globalsMessage) || p.Header.Tag == 0 && (has(ddlMessage) || has(contentsMessage))
 }
 
 // cutThrough reports whether a fragment ends or begins with half of a text or more. If a text is divided
