@@ -17,6 +17,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/awkward"
 	"quorate/test/cluster"
@@ -162,6 +163,10 @@ func (g game) play(t *testing.T) {
 func (g game) start(t *testing.T) *run {
 	o := options()
 	o.Regions, o.Feed = g.features.regions(), g.features.has(withFeed)
+	if g.features.has(withKeptSessions) {
+		o.Regions++
+		o.Gateways = []string{fmt.Sprint("r", o.Regions)}
+	}
 	if g.features.has(withBackups) {
 		o.Backup, o.Settings["backup.image_every"] = true, imageEvery.String()
 		o.Settings["backup.store"] = flakyStore(t, g.seed)
@@ -181,7 +186,7 @@ func (g game) start(t *testing.T) *run {
 		failing.settings(o.Settings)
 	}
 	r := startUnderFaults(t, o)
-	r.features, r.disks = g.features, failing
+	r.features, r.brief, r.disks = g.features, g.duration <= shortRoundLength, failing
 	return r
 }
 
@@ -255,7 +260,7 @@ func (r *run) round(seed uint64, p plan) bool {
 	}()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	if !r.inflictAll(ctx, p, begun) {
+	if !r.inflictAll(ctx, p, r.awaitKeptSessions(ctx, p, begun)) {
 		return false
 	}
 	mendCtx, cancelMend := context.WithTimeout(ctx, 2*time.Minute)
@@ -306,7 +311,7 @@ func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
 // inflict does one fault of a plan. It returns an error if the fault did not come about.
 func (r *run) inflict(ctx context.Context, f fault) error {
 	var k kind
-	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds) {
+	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds, gatewayKinds) {
 		if k.name == f.kind {
 			break
 		}
@@ -369,6 +374,7 @@ func (r *run) check(ctx context.Context) bool {
 			r.violate("%s: check: %v", s.shard, err)
 		}
 	}
+	r.checkGatewayMembers(ctx)
 	r.checkSubscriber(ctx)
 	r.checkCopies(ctx)
 	r.checkAlarms()
@@ -460,9 +466,14 @@ func (r *run) eventually(ctx context.Context, within time.Duration, f func(conte
 	}
 }
 
+// databases returns the status of the regions that have a database.
+func (r *run) databases(ctx context.Context) []sandbox.RegionStatus {
+	return slices.DeleteFunc(r.Status(ctx).Regions, func(s sandbox.RegionStatus) bool { return s.Kind == sandbox.KindGateway })
+}
+
 // equal checks that all regions have applied everything and hold the same rows.
 func (r *run) equal(ctx context.Context) error {
-	status := r.Status(ctx).Regions
+	status := r.databases(ctx)
 	var highest uint64
 	for _, s := range status {
 		highest = max(highest, s.Chosen)
@@ -523,6 +534,8 @@ func (r *run) normal(ctx context.Context) error {
 		if retained > normalWALBytes {
 			errs = append(errs, fmt.Errorf("a replication slot of %s retains %d bytes of WAL", region, retained))
 		}
+	}
+	for _, region := range r.sidecars() {
 		if n := bytesIn(r.logDir(region)); n > normalLogBytes {
 			errs = append(errs, fmt.Errorf("the log of %s takes %d bytes: %w", region, n, errLogKept))
 		}
@@ -537,7 +550,7 @@ func (r *run) normal(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("%s runs in a region", p))
 		}
 	}
-	if sidecars != len(r.Names) {
+	if sidecars != len(r.sidecars()) {
 		errs = append(errs, fmt.Errorf("%d sidecars run: %v", sidecars, processesIn(r.Dir)))
 	}
 	return errors.Join(errs...)

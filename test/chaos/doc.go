@@ -41,8 +41,10 @@
 //     order;
 //   - a client that keeps its connection and inserts without a key has one row for a success
 //     or an error that says "was committed", none for 40001, and at most one otherwise. Its
-//     session has its settings and prepared statements for as long as it goes on. The
-//     summary of a run says how many sessions the gateways have kept;
+//     session has its settings and prepared statements for as long as it goes on. Some of
+//     these clients use a member of kind gateway, which takes writes again after the faults.
+//     The summary of a run says how many of their sessions have ended, and with which error.
+//     Its numbers of kept sessions include other clients, except at the gateway member;
 //   - all regions have the same schema, owners, grants, roles and large objects, and at
 //     the end of the run so has a restore;
 //   - a PostgreSQL server that subscribes to the cluster has the same rows, and the change

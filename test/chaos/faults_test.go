@@ -147,7 +147,7 @@ func partition(count int) injection {
 func oneWay(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	region := r.regionOf(ctx, f)
 	var errs []error
-	for _, other := range r.Names {
+	for _, other := range r.sidecars() {
 		switch {
 		case other == region:
 		case f.n%2 == 0:
@@ -392,7 +392,7 @@ func transferStorm(ctx context.Context, r *run, f fault) (func(context.Context) 
 func wipe(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	// With another region away that could be one loss more than is allowed for, of
 	// what these two alone had.
-	for _, s := range r.Status(ctx).Regions {
+	for _, s := range r.databases(ctx) {
 		if s.State != "following" && s.State != "leading" {
 			return nil, fmt.Errorf("%s is %s", s.Region, s.State)
 		}
@@ -417,7 +417,7 @@ func (r *run) mendAll(ctx context.Context) error {
 		r.disks.mode.Store(diskGood)
 		_ = os.Remove(r.disks.ballast) // an error: it is gone already
 	}
-	for _, region := range r.Names {
+	for _, region := range r.sidecars() {
 		errs = append(errs, r.SetRate(ctx, region, 0))
 		for _, part := range []sandbox.Part{sandbox.Sidecar, sandbox.Postgres} {
 			_ = r.Resume(ctx, region, part) // an error: it does not run
@@ -429,7 +429,7 @@ func (r *run) mendAll(ctx context.Context) error {
 	}
 	var starting sync.WaitGroup
 	var mu sync.Mutex
-	for _, region := range r.Names {
+	for _, region := range r.sidecars() {
 		starting.Go(func() {
 			err := r.StartRegion(ctx, region)
 			mu.Lock()

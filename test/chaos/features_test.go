@@ -120,13 +120,17 @@ func (on features) possibleKinds() []kind {
 	if on.has(withMembers) {
 		possible = append(possible, memberKinds...)
 	}
+	if on.has(withKeptSessions) {
+		possible = append(possible, gatewayKinds...)
+	}
 	if on.hasFailingDisks() {
 		possible = append(possible, diskKinds...)
 	}
 	impossible := map[string]bool{
-		"move unseen":              !on.has(withReads),
-		"move around a stall":      !on.has(withSequences),
-		"member removed and added": !on.removesMembers(),
+		"move unseen":               !on.has(withReads),
+		"move around a stall":       !on.has(withSequences),
+		"member removed and added":  !on.removesMembers(),
+		"gateway removed and added": !on.has(withMembers),
 	}
 	return slices.DeleteFunc(possible, func(k kind) bool { return impossible[k.name] })
 }

@@ -1,12 +1,15 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,7 +22,8 @@ import (
 // connection, and their table has no key that would hide a statement that took effect twice. Each row has a
 // payload of its own, and the value that a setting of the session had.
 type keptSessions struct {
-	run *run
+	run  *run
+	open atomic.Int32 // open counts the sessions that have their settings and statements.
 
 	mu      sync.Mutex
 	inserts map[int64]insertion
@@ -36,13 +40,18 @@ type insertion struct {
 // The keys under which a run counts what these clients have seen.
 const (
 	countedSessions = "sessions that rely on being kept"
+	countedEnds     = "of these ended"
 	countedMoves    = "of these at another server"
 	countedKept     = "sessions kept"
+	// atMember ends the keys for the gateway member. Only these clients use it, so its metrics count no others.
+	atMember = " at the gateway member"
 )
 
 const (
-	// sessionsPerGateway is how many of these clients each region has, in all shards together.
-	sessionsPerGateway = 4
+	// sessionsPerRegion and sessionsPerMember say how many of these clients a region with a database and a gateway
+	// member have, in all shards together.
+	sessionsPerRegion = 3
+	sessionsPerMember = 6
 	// settleWithin is a rest in which the gateway reads the state of a session.
 	settleWithin = 400 * time.Millisecond
 )
@@ -71,7 +80,9 @@ func (w *keptSessions) step(context.Context, *client) {}
 func (w *keptSessions) watch(ctx context.Context, region string, rng *rand.Rand) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
-	for i := range max(sessionsPerGateway/len(w.run.shards), 2) {
+	var turn atomic.Int32 // The clients take the habits in turn.
+	turn.Store(rng.Int32N(int32(habits)))
+	for i := range w.clientsAt(region) {
 		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
 		dsn := w.run.gateway(region, "gateway", "")
 		if w.run.commitsEarly() && i == 1 {
@@ -79,8 +90,10 @@ func (w *keptSessions) watch(ctx context.Context, region string, rng *rand.Rand)
 		}
 		clients.Go(func() {
 			for ; ctx.Err() == nil; sleep(ctx, 100*time.Millisecond) {
-				if conn, err := connect(ctx, dsn, nil); err == nil {
-					w.serve(ctx, &keptSession{work: w, conn: conn.PgConn(), rng: rng, gateway: region, restless: i == 0})
+				s := &keptSession{work: w, rng: rng, gateway: region, habit: habit(turn.Add(1)) % habits}
+				if conn, err := connect(ctx, dsn+s.startUp(), nil); err == nil {
+					s.conn = conn.PgConn()
+					w.serve(ctx, s)
 				}
 			}
 		})
@@ -88,6 +101,50 @@ func (w *keptSessions) watch(ctx context.Context, region string, rng *rand.Rand)
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		w.countKept(ctx, region)
 	}
+}
+
+// clientsAt returns how many clients of this shard a gateway has.
+func (w *keptSessions) clientsAt(region string) int {
+	if w.where(region) == atMember {
+		return max(sessionsPerMember/len(w.run.shards), 2)
+	}
+	return max(sessionsPerRegion/len(w.run.shards), 2)
+}
+
+// awaitOpen returns when all clients have a session, or when ctx ends.
+func (w *keptSessions) awaitOpen(ctx context.Context) {
+	clients := 0
+	for _, region := range w.run.sidecars() {
+		clients += w.clientsAt(region)
+	}
+	for ctx.Err() == nil && int(w.open.Load()) < clients {
+		sleep(ctx, 10*time.Millisecond)
+	}
+}
+
+// awaitKeptSessions returns when a plan begins. That is later than intended if its first fault would otherwise
+// find no session to keep, as happens on a busy machine. A brief run does not wait.
+func (r *run) awaitKeptSessions(ctx context.Context, p plan, intended time.Time) time.Time {
+	if !r.features.has(withKeptSessions) || r.brief {
+		return intended
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+	defer cancel()
+	for _, s := range r.shards {
+		workloadOf[*keptSessions](s).awaitOpen(ctx)
+	}
+	if ctx.Err() != nil {
+		r.note("the faults begin, though some sessions that rely on being kept are not open")
+	}
+	return intended.Add(max(0, time.Since(intended)-p[0].at))
+}
+
+// where returns the end of the keys under which a gateway's sessions are counted.
+func (w *keptSessions) where(region string) string {
+	if w.run.Cluster != nil && slices.Contains(w.run.Gateways, region) {
+		return atMember
+	}
+	return ""
 }
 
 // serve is the life of one client.
@@ -98,11 +155,17 @@ func (w *keptSessions) serve(ctx context.Context, s *keptSession) {
 		s.conn.Close(closing)
 	}()
 	if !s.begin(ctx) {
+		w.run.count("sessions that could not make their settings and statements", 1)
 		return
 	}
 	w.run.count(countedSessions, 1)
+	w.open.Add(1)
+	defer w.open.Add(-1)
 	for ; ctx.Err() == nil && !s.conn.IsClosed(); sleep(ctx, time.Duration(s.rng.IntN(150))*time.Millisecond) {
 		s.step(ctx)
+	}
+	if s.conn.IsClosed() {
+		w.run.count(countedEnds+w.where(s.gateway)+" ("+s.ending+")", 1)
 	}
 }
 
@@ -126,10 +189,10 @@ func (w *keptSessions) countKept(ctx context.Context, region string) {
 			more -= w.counted[key]
 		}
 		if w.counted[key] = n; request == cluster.NotKept {
-			w.run.count("sessions not kept", more)
+			w.run.count("sessions not kept"+w.where(region), more)
 			continue
 		}
-		w.run.count(countedKept, more)
+		w.run.count(countedKept+w.where(region), more)
 		w.run.count(countedKept+" ("+request+")", more)
 	}
 }
@@ -155,7 +218,7 @@ func (w *keptSessions) check(ctx context.Context, r *run, conn *pgx.Conn) error 
 		return err
 	}
 	if r.Cluster != nil {
-		for _, region := range r.Names {
+		for _, region := range r.sidecars() {
 			w.countKept(ctx, region)
 		}
 	}
@@ -199,16 +262,28 @@ func outcomeOfCommit(err error) outcome {
 	return unknown
 }
 
+// habit says when a client makes its settings. A session ends with its leader until the gateway has read
+// what SET has changed, and faults come within seconds. So not all clients may use SET.
+type habit int
+
+const (
+	setsOnce      habit = iota
+	setsAgain           // It also changes a setting in one of 16 transaction blocks.
+	setsAtStartUp       // The settings are in its start-up packet.
+	habits
+)
+
 // keptSession is one of these clients. It is used by one goroutine.
 type keptSession struct {
-	work     *keptSessions
-	conn     *pgconn.PgConn
-	rng      *rand.Rand
-	gateway  string
-	restless bool // restless is true if the client changes its setting now and then.
+	work    *keptSessions
+	conn    *pgconn.PgConn
+	rng     *rand.Rand
+	gateway string
+	habit   habit
 
 	mark   string // mark is the value of the setting chaos.mark.
 	server string // server is the port of the server that has answered last.
+	ending string // ending says how the session has ended.
 }
 
 const (
@@ -217,12 +292,24 @@ const (
 	keptWorkMem   = "4321kB"
 )
 
+// startUp returns the end of the client's URL.
+func (s *keptSession) startUp() string {
+	if s.habit != setsAtStartUp {
+		return ""
+	}
+	s.mark = s.nextMark()
+	return "&work_mem=" + keptWorkMem + "&chaos.mark=" + s.mark
+}
+
 // begin gives the session its settings and its named statements, and reports whether it has them.
 func (s *keptSession) begin(ctx context.Context) bool {
 	limited, cancel := context.WithTimeout(ctx, longPatience)
 	defer cancel()
-	s.mark = s.nextMark()
-	_, err := s.simple(limited, "SET work_mem = '"+keptWorkMem+"'; SET chaos.mark = '"+s.mark+"'")
+	var err error
+	if s.habit != setsAtStartUp {
+		s.mark = s.nextMark()
+		_, err = s.simple(limited, "SET work_mem = '"+keptWorkMem+"'; SET chaos.mark = '"+s.mark+"'")
+	}
 	if err == nil {
 		_, err = s.conn.Prepare(limited, "put", fmt.Sprintf(insertUnkeyed, "$1"), nil)
 	}
@@ -255,7 +342,7 @@ func (s *keptSession) step(running context.Context) {
 		result = outcomeOfCommit(err)
 		s.expect(ctx, way, err, 'I', 'I')
 	} else {
-		if way += " in a block"; s.restless && s.rng.IntN(16) == 0 {
+		if way += " in a block"; s.habit == setsAgain && s.rng.IntN(16) == 0 {
 			mark = s.nextMark()
 		}
 		result, err = s.block(ctx, mark, insert)
@@ -347,6 +434,7 @@ func (s *keptSession) extended(ctx context.Context, sql string) (tag string, err
 // after a success, and another after an error.
 func (s *keptSession) expect(ctx context.Context, request string, err error, afterSuccess, afterError byte) {
 	if s.conn.IsClosed() {
+		s.ending = cmp.Or(s.ending, endingOf(err))
 		return
 	}
 	want := afterSuccess
@@ -357,7 +445,9 @@ func (s *keptSession) expect(ctx context.Context, request string, err error, aft
 		case "26000":
 			s.violate("has lost a prepared statement: %v", err)
 		case "57014": // A fault's cancel has come late. It may have hit BEGIN or COMMIT at any step.
-			_, _ = s.simple(ctx, "ROLLBACK") // An error ends the session.
+			if _, err := s.simple(ctx, "ROLLBACK"); s.conn.IsClosed() {
+				s.ending = endingOf(err)
+			}
 			return
 		case "25P02":
 			s.violate("is in a failed transaction at %s, and was told of no error", request)
@@ -366,6 +456,17 @@ func (s *keptSession) expect(ctx context.Context, request string, err error, aft
 	if got := s.conn.TxStatus(); got != want {
 		s.violate("has the transaction status %c after %s (%v), want %c", got, request, err, want)
 	}
+}
+
+// endingOf names the error with which a session has ended.
+func endingOf(err error) string {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pg.Code
+	}
+	if pgconn.Timeout(err) {
+		return "no answer"
+	}
+	return "no error message"
 }
 
 // checkState checks that a session that goes on has its settings.
@@ -386,7 +487,7 @@ func (s *keptSession) checkState(ctx context.Context) {
 		s.violate("has the settings %q and %q, and had set %q and %q", mark, workMem, s.mark, keptWorkMem)
 	}
 	if s.server != "" && s.server != server {
-		s.work.run.count(countedMoves, 1)
+		s.work.run.count(countedMoves+s.work.where(s.gateway), 1)
 	}
 	s.server = server
 }

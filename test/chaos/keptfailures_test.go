@@ -10,8 +10,8 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
-// TestSessionsAreKept has the leader fail in three ways. Sessions must outlast each of them, because a run in which
-// all sessions end would pass the other checks.
+// TestSessionsAreKept has the leader fail in three ways. Sessions must outlast each of them, in the other regions
+// and at the gateway member, because a run in which all sessions end would pass the other checks.
 func TestSessionsAreKept(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	r := game{features: features{withKeptSessions}}.start(t)
@@ -40,14 +40,18 @@ func TestSessionsAreKept(t *testing.T) {
 			defer l.stop()
 			sessions := counted(countedSessions)
 			r.join(ctx, l, uint64(i), r.works)
-			grows(countedSessions, sessions, sessionsPerGateway*len(r.Names))
-			kept, moved := counted(countedKept), counted(countedMoves)
+			grows(countedSessions, sessions, sessionsPerRegion*len(r.Names)+sessionsPerMember)
+			before := map[string]int{}
+			for _, what := range []string{countedKept, countedMoves, countedKept + atMember, countedMoves + atMember} {
+				before[what] = counted(what)
+			}
 			mend, err := fail(ctx, r, fault{role: leader})
 			if err != nil {
 				t.Fatal(err)
 			}
-			grows(countedKept, kept, sessionsPerGateway)
-			grows(countedMoves, moved, sessionsPerGateway)
+			for what, from := range before {
+				grows(what, from, 2) // Some end because they have just changed a setting, or have lost a result.
+			}
 			r.Do("mend", mend)
 		}()
 		if !r.check(t.Context()) {

@@ -105,27 +105,32 @@ func removeMember(ctx context.Context, r *run, f fault) (func(context.Context) e
 // changeMember runs a command of paxosctl member on a region, if no other region is still on its way back.
 func changeMember(verb string, flags ...string) injection {
 	return func(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
-		if !r.members.changing.TryLock() {
-			return nil, errors.New("another member is being changed")
-		}
-		mend := func(ctx context.Context) error {
-			defer r.members.changing.Unlock()
-			return r.restoreMembers(ctx)
-		}
-		if err := r.restoreStep(ctx); err != nil {
-			return mend, err
-		}
-		region := r.regionOf(ctx, f)
-		if verb == "remove" {
-			r.members.used = region
-		}
-		r.note("member %s %s", verb, region)
-		_, err := r.command(ctx, append([]string{"member", verb, region}, flags...)...)
-		return mend, err
+		return r.changeMember(ctx, func() string { return r.regionOf(ctx, f) }, verb, flags...)
 	}
 }
 
-// restoreMembers returns when every region is a voter in service again.
+// changeMember chooses the member only when all are back.
+func (r *run) changeMember(ctx context.Context, choose func() string, verb string, flags ...string) (func(context.Context) error, error) {
+	if !r.members.changing.TryLock() {
+		return nil, errors.New("another member is being changed")
+	}
+	mend := func(ctx context.Context) error {
+		defer r.members.changing.Unlock()
+		return r.restoreMembers(ctx)
+	}
+	if err := r.restoreStep(ctx); err != nil {
+		return mend, err
+	}
+	region := choose()
+	if verb == "remove" {
+		r.members.used = region
+	}
+	r.note("member %s %s", verb, region)
+	_, err := r.command(ctx, append([]string{"member", verb, region}, flags...)...)
+	return mend, err
+}
+
+// restoreMembers returns when every member is of its kind and in service again.
 func (r *run) restoreMembers(ctx context.Context) error {
 	if !r.members.adopted {
 		return nil
@@ -146,8 +151,9 @@ func (r *run) restoreStep(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, name := range r.Names {
+	for _, name := range r.sidecars() {
 		var err error
+		kind := r.kindOf(name)
 		is := region{State: "removed"}
 		if i := slices.IndexFunc(record.Regions, func(x region) bool { return x.Name == name }); i >= 0 {
 			is = record.Regions[i]
@@ -159,14 +165,22 @@ func (r *run) restoreStep(ctx context.Context) error {
 			_, err = r.command(ctx, "member", "undrain", name)
 		case is.State == "invited", is.State == "joining":
 			err = r.StartRegion(ctx, name)
-		case is.Kind != "voter":
-			_, err = r.command(ctx, "member", "set", name, "--kind", "voter")
-		case is.State == "member" && slices.ContainsFunc(group.Members, func(m region) bool { return m.Region == name && m.Kind == "voter" }):
+		case is.Kind != kind:
+			_, err = r.command(ctx, "member", "set", name, "--kind", kind)
+		case is.State == "member" && slices.ContainsFunc(group.Members, func(m region) bool { return m.Region == name && m.Kind == kind }):
 			continue
 		}
 		return errors.Join(fmt.Errorf("%s is not back: %+v", name, is), err)
 	}
 	return nil
+}
+
+// kindOf returns the kind that a member has between the faults.
+func (r *run) kindOf(name string) string {
+	if slices.Contains(r.Gateways, name) {
+		return sandbox.KindGateway
+	}
+	return "voter"
 }
 
 // addAgain invites a removed region, with empty disks.
@@ -183,7 +197,7 @@ func (r *run) addAgain(ctx context.Context, name string) error {
 	}
 	at, err := d.Region(name)
 	if err == nil {
-		_, err = r.command(ctx, "member", "add", name, "--peer", at.Address("peer"), "--wait=false")
+		_, err = r.command(ctx, "member", "add", name, "--kind", r.kindOf(name), "--peer", at.Address("peer"), "--wait=false")
 	}
 	return err
 }

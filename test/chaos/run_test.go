@@ -42,6 +42,7 @@ type journal struct {
 	begun time.Time
 
 	features features
+	brief    bool          // brief is true if the run is one short round, as those of CI are.
 	checked  cluster.State // of all regions at the last check; nil: they differ
 
 	disks *disks // nil: all logs lie in their regions' directories
@@ -320,6 +321,14 @@ func (r *run) join(ctx context.Context, l *load, seed uint64, works []workload) 
 			for range share(through.gatewayClients()) {
 				rng := nextRNG()
 				l.run(ctx, w, &client{run: r, id: id, rng: rng, gateway: true})
+			}
+		}
+	}
+	for _, w := range works {
+		if w, ok := w.(*keptSessions); ok {
+			for _, member := range r.Gateways {
+				rng := nextRNG()
+				l.waiting.Go(func() { w.watch(ctx, member, rng) })
 			}
 		}
 	}
