@@ -146,6 +146,14 @@ func TestReplicationSlots(t *testing.T) {
 	})
 	wantRefusal(t, c.replicate("regional", follower), "CREATE_REPLICATION_SLOT mine LOGICAL pgoutput", "0A000")
 
+	// Verdicts pass over the records of slots, so a session that can cause one must have no tag.
+	for role, want := range map[string]bool{"regional": true, "copier": false} {
+		tagged, err := queryIn[bool](t.Context(), c.ConsumerDSN(role, follower), "SELECT coalesce(current_setting('quorate.tag', true), '') <> ''")
+		if err != nil || tagged != want {
+			t.Errorf("a session of %s has a tag: %t, %v; want %t", role, tagged, err, want)
+		}
+	}
+
 	c.requireOrderOfPositions(t, follower)
 	c.requireAnswersOfAWalsender(t, follower)
 
