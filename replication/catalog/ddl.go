@@ -32,6 +32,8 @@ type DDL struct {
 	Reached   []string          `json:"reached,omitzero"`    // by DROP OWNED; nil: all that the roles have. See quorate.dropped_or_revoked
 	Validated json.RawMessage   `json:"validated,omitempty"` // constraints whose rows the leader has checked; see quorate.validated
 
+	Privileges json.RawMessage `json:"privileges,omitempty"` // of the objects that it created; see quorate.new_privileges
+
 	// Of a command in the log of a shard beside main; see quorate.send_own.
 	Schema string `json:"schema"` // one of the shard's
 	Owned  string `json:"owned"`  // the table whose owner's code it may run
@@ -163,6 +165,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	}
 	if !known {
 		return &MissingRoleError{Role: d.Role, Tag: d.Tag}
+	}
+	if d.Privileges != nil {
+		if _, err := db.Exec(ctx, "SELECT quorate.take_privileges($1)", string(d.Privileges)); err != nil {
+			return fmt.Errorf("give what %s has created the privileges that it has on the leader: %w", d.Tag, err)
+		}
 	}
 	if d.Reached != nil {
 		if _, err := db.Exec(ctx, "SELECT quorate.widen()"); err != nil {

@@ -36,6 +36,7 @@ var objectFiles = []string{
 	"identity",
 	"statement",
 	"overlap",
+	"privileges",
 	"reach",
 	"contents",
 	"sequences",

@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -57,6 +58,29 @@ func TestOverlappingTransactions(t *testing.T) {
 		}
 	}
 
+	// New objects of each kind meet random changes of the default privileges.
+	const everything = `CREATE SCHEMA @; CREATE TABLE @."a b" (id serial); ALTER TABLE @."a b" ADD n int GENERATED ALWAYS AS IDENTITY; CREATE VIEW @.v AS SELECT 1 AS x;
+		CREATE MATERIALIZED VIEW @.m AS SELECT 1 AS x WITH NO DATA; CREATE TYPE @.e AS ENUM (); CREATE TYPE @.c AS (n int); CREATE DOMAIN @.d int; CREATE TYPE @.shell;
+		CREATE FUNCTION @."shell (out)"(@.shell) RETURNS cstring LANGUAGE internal AS 'int4out';
+		CREATE FUNCTION @.f(@.e[]) RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE PROCEDURE @.p(OUT n int) LANGUAGE sql AS 'SELECT 1'; CREATE AGGREGATE @.total(int) (sfunc = int4pl, stype = int)`
+	postgrestest.Exec(t, own, `CREATE ROLE "Odd ""one"""`)
+	random := rand.New(rand.NewPCG(1, 2))
+	pick := func(among ...string) string { return among[random.IntN(len(among))] }
+	for round := range 6 {
+		postgrestest.Exec(t, client, "BEGIN", strings.ReplaceAll(everything, "@", fmt.Sprint("defaults_", round)))
+		for _, kind := range []string{"TABLES", "SEQUENCES", "ROUTINES", "TYPES", "SCHEMAS"} {
+			role := pick("reader", `"Odd ""one"""`, "CURRENT_USER")
+			postgrestest.Exec(t, other, "ALTER DEFAULT PRIVILEGES "+strings.ReplaceAll(pick("GRANT ALL ON @ TO PUBLIC", "GRANT ALL ON @ TO "+role, "GRANT ALL ON @ TO "+role+" WITH GRANT OPTION",
+				"REVOKE ALL ON @ FROM PUBLIC, CURRENT_USER, "+role), "@", kind))
+		}
+		postgrestest.Exec(t, client, "COMMIT")
+		follow(t)
+		if got, want := privilegesOf(t, replay), privilegesOf(t, client); got != want {
+			t.Fatalf("round %d: privileges differ (- leader, + follower):\n%s", round, differences(want, got))
+		}
+		postgrestest.Exec(t, client, fmt.Sprintf("DROP SCHEMA defaults_%d CASCADE", round))
+	}
+
 	// The server alone lets both commands of these pairs commit, with the removal first.
 	const enum, function = "CREATE TYPE @.e AS ENUM ('a')", "CREATE FUNCTION @.f() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 1'"
 	for i, tc := range []struct{ setup, command, removal string }{
@@ -84,6 +108,22 @@ func TestOverlappingTransactions(t *testing.T) {
 	if got, want := schemaOf(t, s, "to_there"), schemaOf(t, s, "from_here"); got != want {
 		t.Errorf("schemas differ (- leader, + follower):\n%s", differences(want, got))
 	}
+}
+
+// privilegesOf lists the privileges on the schemas defaults_N and their objects. A dump would also tell their order apart.
+func privilegesOf(t *testing.T, conn *pgx.Conn) string {
+	t.Helper()
+	var lines string
+	err := conn.QueryRow(ctx(t), `SELECT string_agg(concat_ws(' ', o.name, item), E'\n' ORDER BY o.name, item::text) FROM (
+			SELECT oid, nspname, coalesce(nspacl, acldefault('n', nspowner)) FROM pg_namespace
+			UNION ALL SELECT relnamespace, relname, coalesce(relacl, acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", relowner)) FROM pg_class
+			UNION ALL SELECT pronamespace, proname, coalesce(proacl, acldefault('f', proowner)) FROM pg_proc
+			UNION ALL SELECT typnamespace, typname, coalesce(typacl, acldefault('T', typowner)) FROM pg_type) o (schema, name, acl)
+		LEFT JOIN unnest(o.acl) item ON true WHERE o.schema::regnamespace::text LIKE 'defaults%'`).Scan(&lines)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return lines
 }
 
 // overtake runs a command in a transaction of second, beside the open one of first. Unless the command

@@ -347,6 +347,9 @@ BEGIN
     IF tag IN ('CREATE TYPE', 'CREATE DOMAIN', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
         effects := effects || jsonb_strip_nulls(jsonb_build_object('types', quorate.type_numbers(tag)));
     END IF;
+    IF tag LIKE 'CREATE %' AND tag NOT IN ('CREATE INDEX', 'CREATE EXTENSION') OR tag = 'IMPORT FOREIGN SCHEMA' OR strpos(objects, '"sequence"') > 0 THEN
+        effects := effects || quorate.new_privileges();
+    END IF;
     IF virtual THEN
         PERFORM quorate.note_virtual(tables);
     END IF;

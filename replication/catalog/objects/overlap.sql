@@ -1,8 +1,7 @@
 -- Transactions overlap: between a command and its COMMIT, others commit, and the log has
 -- them first. So a command names what it reached here, and not what a region finds that
 -- runs it later. DROP … IF EXISTS, which skips what does not exist yet, is in ddl_end.
--- Default privileges are left: an object made while another transaction changes them can
--- have other grants elsewhere.
+-- The privileges of new objects are in privileges.sql.
 
 -- named_grant returns a GRANT or REVOKE … ON ALL … IN SCHEMA with the names of the
 -- objects, null if there are none, and other commands as they are.

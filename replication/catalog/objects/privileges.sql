@@ -1,0 +1,96 @@
+-- A new object gets the default privileges of the moment of its command. Other regions run the command
+-- at its commit, when another transaction may have changed those. So the leader sends the privileges
+-- with the command, and replay corrects those that it got.
+
+-- new_acl returns the owner and the privileges of an object whose row this transaction has written, and
+-- no row for any other object. No other transaction can change those privileges before this one ends.
+-- kind is the word by which GRANT names the object, and letter the one of acldefault.
+CREATE OR REPLACE FUNCTION quorate.new_acl(class oid, object oid) RETURNS TABLE (kind text, letter "char", owner oid, acl aclitem[])
+LANGUAGE sql STABLE AS $$
+    SELECT CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner, c.relacl
+      FROM pg_catalog.pg_class c WHERE class = 'pg_catalog.pg_class'::regclass AND c.oid = object AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND age(c.xmin) <= 0
+    UNION ALL
+    SELECT 'ROUTINE', 'f', p.proowner, p.proacl FROM pg_catalog.pg_proc p WHERE class = 'pg_catalog.pg_proc'::regclass AND p.oid = object AND age(p.xmin) <= 0
+    UNION ALL
+    SELECT 'TYPE', 'T', t.typowner, t.typacl FROM pg_catalog.pg_type t WHERE class = 'pg_catalog.pg_type'::regclass AND t.oid = object AND t.typisdefined AND age(t.xmin) <= 0
+    UNION ALL
+    SELECT 'SCHEMA', 'n', n.nspowner, n.nspacl FROM pg_catalog.pg_namespace n WHERE class = 'pg_catalog.pg_namespace'::regclass AND n.oid = object AND age(n.xmin) <= 0
+$$;
+
+-- owner_grants lists what the owner has granted. A grantee is the quoted name of a role or PUBLIC. It is
+-- empty for the owner, which may be a superuser with another name in each region.
+CREATE OR REPLACE FUNCTION quorate.owner_grants(letter "char", owner oid, acl aclitem[]) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $$
+BEGIN
+    IF cardinality(acl) = 0 THEN
+        RETURN '[]'; -- aclexplode refuses an array without dimensions
+    END IF;
+    RETURN (SELECT coalesce(jsonb_agg(jsonb_build_array(CASE g.grantee WHEN owner THEN '' WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END, g.privilege_type, g.is_grantable)), '[]')
+              FROM aclexplode(coalesce(acl, acldefault(letter, owner))) g WHERE g.grantor = owner);
+END $$;
+
+-- new_privileges returns the part of a command's message that has the privileges of the objects that it
+-- created. An object without grants has the built-in ones.
+CREATE OR REPLACE FUNCTION quorate.new_privileges() RETURNS jsonb
+LANGUAGE plpgsql AS $$
+DECLARE
+    objects jsonb;
+    names   text;
+BEGIN
+    SELECT jsonb_agg(jsonb_build_object('kind', o.kind, 'identity', o.identity, 'grants', o.grants)), string_agg((SELECT string_agg(g->>0, ' ') FROM jsonb_array_elements(o.grants) g), ' ')
+      INTO objects, names
+      FROM (SELECT a.kind, c.object_identity AS identity, CASE WHEN a.acl IS NOT NULL THEN quorate.owner_grants(a.letter, a.owner, a.acl) END AS grants
+              FROM pg_event_trigger_ddl_commands() c, quorate.new_acl(c.classid, c.objid) a
+             WHERE (c.command_tag LIKE 'CREATE %' OR c.command_tag = 'SELECT INTO') AND c.schema_name IS DISTINCT FROM 'pg_temp' OFFSET 0) o;
+    IF objects IS NULL THEN
+        RETURN '{}';
+    ELSIF names IS NOT NULL THEN
+        PERFORM quorate.lock_role_names(names, '');
+    END IF;
+    RETURN jsonb_build_object('privileges', jsonb_build_object('server', current_setting('server_version_num')::integer, 'objects', objects));
+END $$;
+
+-- take_privileges gives the objects that replay has just created the privileges that new_privileges has sent.
+CREATE OR REPLACE FUNCTION quorate.take_privileges(told jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+DECLARE
+    -- During a major upgrade only one of the two servers may know this privilege.
+    unknown text := CASE WHEN least((told->>'server')::integer, current_setting('server_version_num')::integer) < 170000 THEN 'MAINTAIN' END;
+    item    jsonb;
+    made    record;
+    step    record;
+    class   regclass;
+    object  oid;
+    names   text[];
+    loud    jsonb;
+BEGIN
+    FOR item IN SELECT jsonb_array_elements(told->'objects') LOOP
+        CASE item->>'kind'
+            WHEN 'ROUTINE' THEN -- to_regprocedure fails on the argument of a type that is only a shell yet
+                class := 'pg_proc';
+                names := parse_ident(item->>'identity', false);
+                object := (SELECT p.oid FROM pg_proc p WHERE p.proname = names[2]::name AND (pg_identify_object(class, p.oid, 0)).identity = item->>'identity');
+            WHEN 'TYPE' THEN class := 'pg_type'; object := to_regtype(item->>'identity');
+            WHEN 'SCHEMA' THEN class := 'pg_namespace'; object := to_regnamespace(item->>'identity');
+            ELSE class := 'pg_class'; object := to_regclass(item->>'identity');
+        END CASE;
+        SELECT a.* INTO made FROM quorate.new_acl(class, object) a;
+        CONTINUE WHEN NOT FOUND OR made.acl IS NULL AND item->'grants' = 'null';
+        FOR step IN
+            WITH wanted AS (SELECT jsonb_array_elements(coalesce(nullif(item->'grants', 'null'), quorate.owner_grants(made.letter, made.owner, NULL))) AS g),
+                 got AS (SELECT jsonb_array_elements(quorate.owner_grants(made.letter, made.owner, made.acl)) AS g)
+            SELECT d.missing, coalesce(nullif(d.g->>0, ''), made.owner::regrole::text) AS grantee, d.g->>1 AS privilege, (d.g->>2)::boolean AS grantable
+              FROM (SELECT false AS missing, x.g FROM (TABLE got EXCEPT TABLE wanted) x UNION ALL SELECT true, x.g FROM (TABLE wanted EXCEPT TABLE got) x) d
+             WHERE d.g->>1 IS DISTINCT FROM unknown ORDER BY 1, 2, 3
+        LOOP
+            loud := coalesce(loud, quorate.silence_event_triggers());
+            EXECUTE format(CASE WHEN NOT step.missing THEN 'REVOKE %s ON %s %s FROM %s CASCADE'
+                                WHEN step.grantable THEN 'GRANT %s ON %s %s TO %s WITH GRANT OPTION' ELSE 'GRANT %s ON %s %s TO %s' END,
+                step.privilege, made.kind, (pg_identify_object(class, object, 0)).identity, step.grantee);
+        END LOOP;
+    END LOOP;
+    IF loud IS NOT NULL THEN
+        PERFORM quorate.wake_event_triggers(loud);
+    END IF;
+END $$;
+REVOKE ALL ON FUNCTION quorate.new_acl, quorate.owner_grants, quorate.new_privileges, quorate.take_privileges FROM PUBLIC;
