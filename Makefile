@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -213,6 +213,11 @@ bench-backup: setup build ## backups and restores beside pgBackRest
 # What the way through the gateway costs, beside a direct connection and PgBouncer (apt-get install pgbouncer).
 bench-gateway: setup build ## the gateway beside a direct connection and PgBouncer
 	go run ./test/bench -only '^gateway$$'
+
+# What the clients of a gateway member get, beside PgBouncer, and what such members cost the others.
+bench-member: setup build ## gateway members beside PgBouncer
+	deploy/setup.sh pgbouncer
+	go run ./test/bench -only '^member$$'
 
 # A backlog, ten consumers and the first copy of 1 GB, beside the replication slots of a plain server.
 bench-slots: setup build ## the cluster's replication slots beside PostgreSQL's

@@ -64,7 +64,7 @@ func (p processes) cpu() cpu {
 
 func (c *quorateCluster) processes(ctx context.Context) processes {
 	p := processes{}
-	for _, r := range c.Status(ctx).Regions {
+	for _, r := range c.regions(ctx) {
 		server, sidecar := followerServer, followerSidecar
 		if r.Region == c.leads {
 			server, sidecar = leaderServer, leaderSidecar

@@ -58,6 +58,13 @@ type survival struct {
 
 func (s *survival) abortedPerKill() float64 { return float64(s.aborted) / float64(s.kills) }
 
+func (s *survival) wrongRows() error {
+	if s.lost+s.doubled > 0 {
+		return fmt.Errorf("%d rows are lost, and %d are doubled", s.lost, s.doubled)
+	}
+	return nil
+}
+
 // kept measures what clients that never reconnect notice of a killed leader, and what that
 // costs while nothing fails.
 func (b *bench) kept(ctx context.Context) error {
@@ -83,10 +90,7 @@ func (b *bench) keptThroughKills(ctx context.Context) error {
 		peerIs: "all acknowledged commits"})
 	b.report.add(figure{name: "kept_pause_median", quorate: median(ours.pausesMedian), peer: failover, target: "<=1.25", unit: "s", peerIs: "failover_median"})
 	b.report.add(figure{name: "kept_pause_first", quorate: median(ours.pausesFirst), peer: failover, unit: "s", peerIs: "failover_median"})
-	if ours.lost+ours.doubled > 0 {
-		return fmt.Errorf("%d rows are lost, and %d are doubled", ours.lost, ours.doubled)
-	}
-	return nil
+	return ours.wrongRows()
 }
 
 // keeping is Quorate with clients in another region than the leader's.
@@ -122,7 +126,7 @@ func (b *bench) survivalOfQuorate(ctx context.Context) (_ *survival, failover fl
 		if err := b.killUnderClients(ctx, k, s); err != nil {
 			return nil, 0, err
 		}
-		if err := errors.Join(c.StartRegion(ctx, first), c.settle(ctx), c.leadFirst(ctx), c.settle(ctx)); err != nil {
+		if err := c.restartFirst(ctx); err != nil {
 			return nil, 0, err
 		}
 	}

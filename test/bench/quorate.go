@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -62,7 +63,7 @@ func (b *bench) startQuorateAs(ctx context.Context, o sandbox.Options) (_ *quora
 	if err := s.AwaitReady(startCtx); err != nil {
 		return nil, err
 	}
-	for _, r := range s.Status(ctx).Regions {
+	for _, r := range c.regions(ctx) {
 		c.names = append(c.names, r.Region)
 		c.dsns[r.Region] = r.DSN
 	}
@@ -72,6 +73,11 @@ func (b *bench) startQuorateAs(ctx context.Context, o sandbox.Options) (_ *quora
 func (c *quorateCluster) name() string { return "quorate" }
 func (c *quorateCluster) is() string   { return "Quorate" }
 func (c *quorateCluster) dsn() string  { return c.dsns[c.leads] }
+
+// regions returns the status of all members but gateways.
+func (c *quorateCluster) regions(ctx context.Context) []sandbox.RegionStatus {
+	return slices.DeleteFunc(c.Status(ctx).Regions, func(r sandbox.RegionStatus) bool { return r.Kind == sandbox.KindGateway })
+}
 
 // leader returns the region that takes writes, empty if none does.
 func (c *quorateCluster) leader(ctx context.Context) string {
@@ -97,6 +103,11 @@ func (c *quorateCluster) leadFirst(ctx context.Context) error {
 	})
 }
 
+// restartFirst starts r1 after it was killed, and returns when it leads again.
+func (c *quorateCluster) restartFirst(ctx context.Context) error {
+	return errors.Join(c.StartRegion(ctx, first), c.settle(ctx), c.leadFirst(ctx), c.settle(ctx))
+}
+
 // leadFrom has another region take the writes from now on.
 func (c *quorateCluster) leadFrom(ctx context.Context, region string) error {
 	c.leads = region
@@ -115,7 +126,7 @@ func (c *quorateCluster) transfer(ctx context.Context, to string) error {
 // settle returns when every region is up and has applied all there is.
 func (c *quorateCluster) settle(ctx context.Context) error {
 	return eventually(ctx, 3*time.Minute, "every region to catch up", func() error {
-		regions := c.Status(ctx).Regions
+		regions := c.regions(ctx)
 		var chosen uint64
 		for _, r := range regions {
 			chosen = max(chosen, r.Chosen)
