@@ -63,7 +63,7 @@ func (t *Tracker) Obstacle() string {
 	u := &t.unnamed
 	switch {
 	case t.up.gone, t.down.failed, t.down.away, t.requests.lost:
-		return "it was ending, or its conversation cannot be followed"
+		return "it was ending or moving, or its conversation cannot be followed"
 	case t.MidMessage(), !t.up.between():
 		return "a message was on its way"
 	case t.open.spilt && t.Due(), t.deferred.step != notBegun:
