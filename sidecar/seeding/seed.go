@@ -4,7 +4,6 @@
 package seeding
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -79,18 +78,11 @@ func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error)
 	}
 }
 
-// Sources lists the regions that could supply an image at the given slot or later: the
-// nearest follower first, and the leader last, because it is the busiest.
+// Sources lists the regions that could supply an image at the given slot or later, the best first.
 func (s *Seeder) Sources(ctx context.Context, above paxosgroup.Slot) []string {
-	type answer struct {
-		region string
-		leads  bool
-		after  time.Duration
-	}
 	var mu sync.Mutex
-	var answers []answer
+	var answers []admin.RegionStatus
 	var wg sync.WaitGroup
-	begun := time.Now()
 	for _, r := range s.Region.Current().Regions {
 		if r.Name == s.Region.Region || r.IsGateway() {
 			continue
@@ -100,26 +92,32 @@ func (s *Seeder) Sources(ctx context.Context, above paxosgroup.Slot) []string {
 			if !there.Reachable || there.State != admin.StateFollowing && there.State != admin.StateLeading || there.Applied < above {
 				return
 			}
+			there.Name = r.Name
 			mu.Lock()
-			answers = append(answers, answer{r.Name, there.State == admin.StateLeading, time.Since(begun)})
+			answers = append(answers, there)
 			mu.Unlock()
 		})
 	}
 	wg.Wait()
-	slices.SortFunc(answers, func(a, b answer) int {
-		if a.leads != b.leads {
-			if a.leads {
-				return 1
-			}
-			return -1
+	return s.Region.Record().DrainedLast(rankSources(answers))
+}
+
+// rankSources takes the regions in the order of their answers, and so the nearest first. The leader comes last,
+// because it is the busiest. While the regions are known to differ it comes first: replay makes all followers
+// wrong in the same way, and they would copy the difference from each other.
+func rankSources(answers []admin.RegionStatus) []string {
+	var leaders, followers []string
+	for _, a := range answers {
+		if a.State == admin.StateLeading {
+			leaders = append(leaders, a.Name)
+		} else {
+			followers = append(followers, a.Name)
 		}
-		return cmp.Compare(a.after, b.after)
-	})
-	regions := make([]string, len(answers))
-	for i, a := range answers {
-		regions[i] = a.region
 	}
-	return s.Region.Record().DrainedLast(regions)
+	if slices.ContainsFunc(answers, func(a admin.RegionStatus) bool { return a.Comparison.Differ }) {
+		return append(leaders, followers...)
+	}
+	return append(followers, leaders...)
 }
 
 // Load loads an image of a region beside the replicated database, which does not
