@@ -12,11 +12,12 @@ import (
 	"quorate/replication/sqltext"
 )
 
-// settings determine the text form of values, from which digests are computed.
+// settings determine the text form of values, from which digests are computed. The server would take longer to
+// compile schemaQuery than to run it.
 const settings = `SET LOCAL search_path = pg_catalog; SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = postgres;
 	SET LOCAL TimeZone = 'UTC'; SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = hex; SET LOCAL lc_monetary = 'C';
 	SET LOCAL lc_numeric = 'C'; SET LOCAL lc_time = 'C'; SET LOCAL quote_all_identifiers = off; SET LOCAL row_security = off;
-	SET LOCAL enable_seqscan = on; SET LOCAL enable_bitmapscan = on`
+	SET LOCAL enable_seqscan = on; SET LOCAL enable_bitmapscan = on; SET LOCAL jit = off`
 
 // schemaQuery lists the objects of a database with two digests of each.
 //

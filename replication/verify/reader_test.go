@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 )
 
 func readerOf(t *testing.T, conn *pgx.Conn) *Reader {
@@ -159,6 +161,10 @@ func TestReader(t *testing.T) {
 // A seeded region has its definitions from a dump, and the server prints some of them in another way afterwards.
 func TestReaderAfterRestore(t *testing.T) {
 	p := newTwo(t)
+	for _, conn := range []*pgx.Conn{p.here, p.there} {
+		postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelMax))
+	}
+	postgrestest.Exec(t, p.here, unprinted...)
 	postgrestest.Exec(t, p.here, "CREATE ROLE restored_a", "CREATE ROLE restored_b",
 		`CREATE TABLE t (id int PRIMARY KEY, name varchar(9), price numeric, at timestamptz, CHECK (id BETWEEN 0 AND 9 AND price > 0),
 			CHECK (name IN ('a', NULL)), CHECK (price = ANY (ARRAY[1, 2])), CHECK (at = ANY (ARRAY[date '2000-01-01'])))`,
@@ -172,7 +178,7 @@ func TestReaderAfterRestore(t *testing.T) {
 			FOR v IN SELECT * FROM pg_views WHERE schemaname = 'information_schema' LOOP EXECUTE format('CREATE VIEW %I AS %s', v.viewname, v.definition); END LOOP;
 		END $$`)
 	bin := shared.Server(t).BinDir
-	dump, err := exec.CommandContext(t.Context(), filepath.Join(bin, "pg_dump"), "--schema-only", "--schema=public", p.here.Config().ConnString()).Output()
+	dump, err := exec.CommandContext(t.Context(), filepath.Join(bin, "pg_dump"), "--schema-only", "--exclude-schema=quorate", "--exclude-schema=quorate_fence", p.here.Config().ConnString()).Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
--- Every object that a schema dump would name, with a digest of its definition, owner
--- and grants. Objects of extensions go by the extension's version, our own not at all.
+-- The objects of a database, each with a digest of its definition, owner and grants. Promise 2 lists
+-- what is left out. Objects of extensions go by the extension's version, our own not at all.
 -- Privileges that are those of a new object count as none, because a dump says nothing of
 -- them. The order in which privileges were granted does not count: PostgreSQL sorts some by
 -- the numbers of the roles. pg_attver, which newer versions add to each column, is each
@@ -14,8 +14,10 @@
 -- $1 restricts the objects to those with these names, unless it is null. With $2 the first digest leaves out what
 -- a restore, and so seeding, changes in the text of expressions: casts, which move into an array; the names that AS gives,
 -- which constants gain; and parentheses and spaces, because (a AND b) AND c, as BETWEEN makes it, becomes one list.
--- Options are sorted then, too.
-WITH home AS (
+-- Options are sorted then, too. What a restore keeps as it is goes through md5, so that nothing of it is left out.
+-- Regions of different versions must list the same. So what versions below log level 10 do not list counts from that level on.
+WITH wider AS (SELECT FROM quorate.level l WHERE l.level >= 10 LIMIT 1), -- without the limit the planner expects hundreds of rows
+home AS (
     SELECT n.oid, n.nspname FROM pg_namespace n
      WHERE n.nspname NOT LIKE 'pg\_%' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence')),
 member AS (SELECT d.classid, d.objid FROM pg_depend d WHERE d.deptype = 'e'),
@@ -23,6 +25,67 @@ relation AS (
     SELECT c.*, format('%I.%I', h.nspname, c.relname) AS name FROM pg_class c JOIN home h ON h.oid = c.relnamespace
      WHERE c.relpersistence <> 't' AND NOT (c.relkind = 'i' AND c.relname ~ '^quorate_ahead_[0-9a-f]{32}$')
        AND NOT EXISTS (SELECT FROM member m WHERE m.classid = 'pg_class'::regclass AND m.objid = c.oid)),
+-- The objects that PostgreSQL has no function to print.
+unprinted(kind, class, oid, name, owner, acl, acl_kind, of) AS (
+    SELECT 'foreign-data wrapper', w.tableoid, w.oid, w.fdwname::text, w.fdwowner, w.fdwacl, 'F'::"char",
+           ROW(w.fdwhandler::regproc, w.fdwvalidator::regproc, ARRAY(SELECT o FROM unnest(w.fdwoptions) o ORDER BY o COLLATE "C"))::text
+      FROM pg_foreign_data_wrapper w
+    UNION ALL
+    SELECT 'server', s.tableoid, s.oid, s.srvname::text, s.srvowner, s.srvacl, 'S',
+           ROW(w.fdwname, nullif(s.srvtype, ''), nullif(s.srvversion, ''), ARRAY(SELECT o FROM unnest(s.srvoptions) o ORDER BY o COLLATE "C"))::text
+      FROM pg_foreign_server s JOIN pg_foreign_data_wrapper w ON w.oid = s.srvfdw
+    UNION ALL
+    SELECT 'user mapping', s.tableoid, s.oid, format('%s %s', CASE u.umuser WHEN 0 THEN 'public' ELSE pg_get_userbyid(u.umuser) END, s.srvname), NULL, NULL, NULL,
+           ARRAY(SELECT o FROM unnest(u.umoptions) o ORDER BY o COLLATE "C")::text
+      FROM pg_user_mapping u JOIN pg_foreign_server s ON s.oid = u.umserver
+    UNION ALL
+    SELECT 'foreign table', 'pg_class'::regclass, r.oid, r.name, NULL, NULL, NULL, ROW(s.srvname, ARRAY(SELECT o FROM unnest(f.ftoptions) o ORDER BY o COLLATE "C"),
+           ARRAY(SELECT x FROM pg_attribute a, unnest(a.attfdwoptions) o, format('%I %s', a.attname, o) x WHERE a.attrelid = r.oid AND NOT a.attisdropped ORDER BY x COLLATE "C"))::text
+      FROM relation r JOIN pg_foreign_table f ON f.ftrelid = r.oid JOIN pg_foreign_server s ON s.oid = f.ftserver
+    UNION ALL
+    SELECT 'publication', p.tableoid, p.oid, p.pubname::text, p.pubowner, NULL, NULL, ROW(p.puballtables, p.pubinsert, p.pubupdate, p.pubdelete, p.pubtruncate, p.pubviaroot,
+           ARRAY(SELECT h.nspname FROM pg_publication_namespace n JOIN home h ON h.oid = n.pnnspid WHERE n.pnpubid = p.oid ORDER BY 1))::text
+      FROM pg_publication p WHERE p.pubname <> 'quorate'
+    UNION ALL
+    -- The column with the locale of ICU has another name from 17 on.
+    SELECT 'collation', c.tableoid, c.oid, format('%I.%I', h.nspname, c.collname), c.collowner, NULL, NULL,
+           ROW(c.collprovider, c.collisdeterministic, c.collcollate, c.collctype, coalesce(to_jsonb(c)->>'colliculocale', to_jsonb(c)->>'colllocale'))::text
+      FROM pg_collation c JOIN home h ON h.oid = c.collnamespace
+    UNION ALL
+    SELECT 'conversion', c.tableoid, c.oid, format('%I.%I', h.nspname, c.conname), c.conowner, NULL, NULL, ROW(c.conforencoding, c.contoencoding, c.conproc::regprocedure, c.condefault)::text
+      FROM pg_conversion c JOIN home h ON h.oid = c.connamespace
+    UNION ALL
+    -- An operator that was only named as the commutator or negator of another is in no dump.
+    SELECT 'operator', o.tableoid, o.oid, o.oid::regoperator::text, o.oprowner, NULL, NULL, ROW(o.oprcode::regprocedure, o.oprrest::regprocedure, o.oprjoin::regprocedure)::text
+      FROM pg_operator o JOIN home h ON h.oid = o.oprnamespace WHERE o.oprcode <> 0
+    UNION ALL
+    SELECT 'operator class', c.tableoid, c.oid, format('%I.%I %s', h.nspname, c.opcname, m.amname), c.opcowner, NULL, NULL, ROW(c.opcintype::regtype, c.opcdefault)::text
+      FROM pg_opclass c JOIN home h ON h.oid = c.opcnamespace JOIN pg_am m ON m.oid = c.opcmethod
+    UNION ALL
+    SELECT 'operator family', f.tableoid, f.oid, format('%I.%I %s', h.nspname, f.opfname, m.amname), f.opfowner, NULL, NULL,
+           ARRAY(SELECT x FROM (SELECT format('%s %s', o.amopstrategy, o.amopopr::regoperator) FROM pg_amop o WHERE o.amopfamily = f.oid
+                                UNION ALL SELECT format('%s %s', p.amprocnum, p.amproc::regprocedure) FROM pg_amproc p WHERE p.amprocfamily = f.oid) part (x) ORDER BY x COLLATE "C")::text
+      FROM pg_opfamily f JOIN home h ON h.oid = f.opfnamespace JOIN pg_am m ON m.oid = f.opfmethod
+    UNION ALL
+    SELECT 'cast', c.tableoid, c.oid, format('%s to %s', c.castsource::regtype, c.casttarget::regtype), NULL, NULL, NULL, ROW(c.castfunc::regprocedure, c.castcontext, c.castmethod)::text
+      FROM pg_cast c
+     WHERE c.oid >= 16384 AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'i') -- that of a range to its multirange
+       AND NOT EXISTS (SELECT FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE t.oid IN (c.castsource, c.casttarget) AND n.nspname LIKE 'pg\_temp\_%')
+       AND NOT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE p.oid = c.castfunc AND n.nspname LIKE 'pg\_temp\_%')
+    UNION ALL
+    SELECT 'aggregate', p.tableoid, p.oid, p.oid::regprocedure::text, NULL, NULL, NULL,
+           ROW(a.aggkind, a.aggtransfn::regprocedure, a.aggfinalfn::regprocedure, a.aggcombinefn::regprocedure, a.aggtranstype::regtype, a.agginitval)::text
+      FROM pg_aggregate a JOIN pg_proc p ON p.oid = a.aggfnoid JOIN home h ON h.oid = p.pronamespace
+    UNION ALL
+    SELECT 'text search dictionary', d.tableoid, d.oid, d.oid::regdictionary::text, d.dictowner, NULL, NULL, ROW(t.tmplname, d.dictinitoption)::text
+      FROM pg_ts_dict d JOIN home h ON h.oid = d.dictnamespace JOIN pg_ts_template t ON t.oid = d.dicttemplate
+    UNION ALL
+    SELECT 'text search configuration', c.tableoid, c.oid, c.oid::regconfig::text, c.cfgowner, NULL, NULL,
+           ARRAY(SELECT ROW(m.maptokentype, m.mapdict::regdictionary) FROM pg_ts_config_map m WHERE m.mapcfg = c.oid ORDER BY m.maptokentype, m.mapseqno)::text
+      FROM pg_ts_config c JOIN home h ON h.oid = c.cfgnamespace
+    UNION ALL
+    SELECT 'composite type', t.tableoid, t.oid, r.name, t.typowner, t.typacl, 'T', ''
+      FROM relation r JOIN pg_type t ON t.oid = r.reltype WHERE r.relkind = 'c'),
 definition(kind, name, of) AS (
     SELECT 'schema', h.nspname::text, ROW(pg_get_userbyid(n.nspowner), nullif((SELECT array_agg(a::text ORDER BY a::text) FROM unnest(n.nspacl) a),
            (SELECT array_agg(a::text ORDER BY a::text) FROM unnest(acldefault('n', n.nspowner)) a)), obj_description(n.oid, 'pg_namespace'))::text
@@ -68,6 +131,7 @@ definition(kind, name, of) AS (
     SELECT 'function', p.oid::regprocedure::text, ROW(CASE WHEN p.prokind <> 'a' THEN pg_get_functiondef(p.oid) END, pg_get_userbyid(p.proowner),
            nullif((SELECT array_agg(a::text ORDER BY a::text) FROM unnest(p.proacl) a),
                (SELECT array_agg(a::text ORDER BY a::text) FROM unnest(acldefault('f', p.proowner)) a)), obj_description(p.oid, 'pg_proc'))::text
+           || CASE WHEN EXISTS (SELECT FROM wider) THEN md5(p.prosrc) ELSE '' END
       FROM pg_proc p JOIN home h ON h.oid = p.pronamespace
      WHERE NOT EXISTS (SELECT FROM member m WHERE m.classid = 'pg_proc'::regclass AND m.objid = p.oid)
     UNION ALL
@@ -88,7 +152,23 @@ definition(kind, name, of) AS (
     UNION ALL
     SELECT 'default privileges', format('%s %s %s', pg_get_userbyid(d.defaclrole), d.defaclobjtype, coalesce(h.nspname::text, '')),
            (SELECT array_agg(a::text ORDER BY a::text) FROM unnest(d.defaclacl) a)::text
-      FROM pg_default_acl d LEFT JOIN home h ON h.oid = d.defaclnamespace)
+      FROM pg_default_acl d LEFT JOIN home h ON h.oid = d.defaclnamespace
+    UNION ALL
+    SELECT u.kind, u.name, md5(ROW(u.of, pg_get_userbyid(u.owner), ARRAY(SELECT a::text FROM unnest(coalesce(u.acl, acldefault(u.acl_kind, u.owner))) a ORDER BY a::text COLLATE "C"))::text)
+      FROM wider, unprinted u WHERE NOT EXISTS (SELECT FROM member m WHERE m.classid = u.class AND m.objid = u.oid)
+    UNION ALL
+    SELECT 'published table', format('%s %s', r.name, p.pubname), ROW(pg_get_expr(t.prqual, t.prrelid),
+           ARRAY(SELECT a.attname FROM pg_attribute a WHERE a.attrelid = r.oid AND a.attnum = ANY (t.prattrs) ORDER BY 1))::text
+      FROM wider, relation r JOIN pg_publication_rel t ON t.prrelid = r.oid JOIN pg_publication p ON p.oid = t.prpubid WHERE p.pubname <> 'quorate'
+    UNION ALL
+    SELECT 'column of sequence', r.name, md5(format('%s.%I', d.refobjid::regclass, a.attname))
+      FROM wider, relation r JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'a'
+      JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid WHERE r.relkind = 'S'
+    UNION ALL
+    -- Only a cast may tell in the text of a view which of two functions with one name it calls.
+    SELECT 'functions of view', r.name, md5(string_agg(DISTINCT d.refobjid::regprocedure::text COLLATE "C", ' ' ORDER BY d.refobjid::regprocedure::text COLLATE "C"))
+      FROM wider, relation r JOIN pg_rewrite w ON w.ev_class = r.oid AND w.rulename = '_RETURN'
+      JOIN pg_depend d ON d.classid = w.tableoid AND d.objid = w.oid AND d.refclassid = 'pg_proc'::regclass AND d.refobjid >= 16384 GROUP BY r.name)
 SELECT ARRAY[d.kind, d.name], hashtextextended(CASE WHEN NOT $2::boolean THEN t.of ELSE translate(
            CASE WHEN t.of NOT LIKE '%::%' AND t.of NOT LIKE '% AS %' THEN t.of ELSE regexp_replace(t.of,
                $re$::(?:""[^"]+""|[\w.])+(?: varying| precision)?(?:\([0-9,]+\))?(?: with(?:out)? time zone)?(?:\[\])*| AS (?:""[^"]+""|\w+)$re$, '', 'g') END,

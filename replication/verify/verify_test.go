@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -332,5 +333,75 @@ func TestClosedFenceRefusesParts(t *testing.T) {
 	}
 	if sent := p.compared(); len(sent) != 0 {
 		t.Errorf("%d parts were sent", len(sent))
+	}
+}
+
+// unprinted creates an object of each kind that is compared from log level 10 on.
+var unprinted = []string{
+	"CREATE TABLE item (id serial PRIMARY KEY, n int)", "CREATE FOREIGN DATA WRAPPER w", "CREATE SERVER s FOREIGN DATA WRAPPER w", "CREATE SERVER owned FOREIGN DATA WRAPPER w",
+	"CREATE USER MAPPING FOR PUBLIC SERVER s OPTIONS (user 'a b')", "CREATE FOREIGN TABLE far (a int) SERVER s", "CREATE PUBLICATION pub FOR TABLE item WHERE (id > 1)",
+	`CREATE COLLATION sorted FROM "C"`, "CREATE CONVERSION latin FOR 'LATIN1' TO 'UTF8' FROM iso8859_1_to_utf8", "CREATE OPERATOR === (LEFTARG = int, RIGHTARG = int, FUNCTION = int4eq)",
+	"CREATE OPERATOR CLASS equal FOR TYPE int USING hash AS OPERATOR 1 =", "CREATE TYPE pair AS (a int)", "CREATE CAST (pair AS int) WITH INOUT",
+	"CREATE AGGREGATE total(int) (SFUNC = int4pl, STYPE = int)", "CREATE TEXT SEARCH DICTIONARY words (TEMPLATE = simple)", "CREATE TEXT SEARCH CONFIGURATION search (COPY = english)",
+	"CREATE FUNCTION twice(a int) RETURNS int LANGUAGE sql AS 'SELECT (a+1)*2'", "CREATE FUNCTION pick(numeric) RETURNS int LANGUAGE sql AS 'SELECT 1'",
+	"CREATE VIEW v AS SELECT pick(1)", "CREATE FUNCTION pick(int) RETURNS int LANGUAGE sql AS 'SELECT 2'",
+}
+
+// Each change makes one object differ. Versions below log level 10 do not compare what these changes concern.
+func TestSchemaFromLevel10(t *testing.T) {
+	p := newTwo(t, unprinted...)
+	told := func() (all []string) {
+		t.Helper()
+		if _, err := p.leader.Schema(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, d := range p.compared()[0].Differences {
+			if d.What != Respelled {
+				all = append(all, strings.Join(d.Key, " "))
+			}
+		}
+		slices.Sort(all)
+		return all
+	}
+	changes := map[string]string{
+		"foreign-data wrapper w":                  "GRANT USAGE ON FOREIGN DATA WRAPPER w TO PUBLIC",
+		"server s":                                "ALTER SERVER s OPTIONS (ADD region 'eu')",
+		"server owned":                            "ALTER SERVER owned OWNER TO pg_monitor",
+		"user mapping public s":                   "ALTER USER MAPPING FOR PUBLIC SERVER s OPTIONS (SET user 'ab')",
+		"foreign table public.far":                "ALTER FOREIGN TABLE far ALTER a OPTIONS (ADD column_name 'b')",
+		"publication pub":                         "ALTER PUBLICATION pub SET (publish = 'insert')",
+		"published table public.item pub":         "ALTER PUBLICATION pub SET TABLE item WHERE (id > 2)",
+		"collation public.sorted":                 "DROP COLLATION sorted",
+		"conversion public.latin":                 "DROP CONVERSION latin",
+		"operator public.===(integer,integer)":    "ALTER OPERATOR === (int, int) SET (RESTRICT = eqsel)",
+		"operator class public.equal hash":        "ALTER OPERATOR CLASS equal USING hash OWNER TO pg_monitor",
+		"operator family public.equal hash":       "ALTER OPERATOR FAMILY equal USING hash ADD FUNCTION 1 hashint4(int)",
+		"cast public.pair to integer":             "DROP CAST (pair AS int)",
+		"composite type public.pair":              "REVOKE USAGE ON TYPE pair FROM PUBLIC",
+		"aggregate public.total(integer)":         "CREATE OR REPLACE AGGREGATE total(int) (SFUNC = int4mi, STYPE = int)",
+		"text search dictionary public.words":     "ALTER TEXT SEARCH DICTIONARY words (accept = false)",
+		"text search configuration public.search": "ALTER TEXT SEARCH CONFIGURATION search DROP MAPPING FOR word",
+		"column of sequence public.item_id_seq":   "ALTER SEQUENCE item_id_seq OWNED BY item.n",
+		"function public.twice(integer)":          "CREATE OR REPLACE FUNCTION twice(a int) RETURNS int LANGUAGE sql AS 'SELECT a+1*2'",
+		"functions of view public.v":              "CREATE OR REPLACE VIEW v AS SELECT pick(1)",
+	}
+	setLevel := func(level int) {
+		for _, conn := range []*pgx.Conn{p.here, p.there} {
+			postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", level))
+		}
+	}
+	setLevel(catalog.LevelTags)
+	postgrestest.Exec(t, p.here, "CREATE TYPE pg_temp.own AS (a int)", "CREATE CAST (pg_temp.own AS int) WITH INOUT", "GRANT USAGE ON TYPE pair TO PUBLIC",
+		"GRANT USAGE ON FOREIGN SERVER s TO PUBLIC", "REVOKE USAGE ON FOREIGN SERVER s FROM PUBLIC")
+	if got := told(); got != nil {
+		t.Fatalf("equal schemas differ in %q", got)
+	}
+	postgrestest.Exec(t, p.there, slices.Collect(maps.Values(changes))...)
+	if got, want := told(), slices.Sorted(maps.Keys(changes)); !slices.Equal(got, want) {
+		t.Errorf("told %q, want %q", got, want)
+	}
+	setLevel(catalog.LevelTags - 1)
+	if got := told(); got != nil {
+		t.Errorf("below log level 10, %q differ, which a region of an earlier version does not list", got)
 	}
 }
