@@ -93,7 +93,10 @@ func GlobalsMarks(ctx context.Context, conn *pgx.Conn) (recorded, current int64,
 // created, roles and event triggers that were created on this server since then are dropped, unless the
 // leader has them too, and what REASSIGN OWNED has given away here is given back. A role that
 // cannot be dropped is put aside.
-func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, before *AppliedGlobals, created bool) (AppliedGlobals, globals.Outcome, error) {
+//
+// spared names the roles of an image that is being loaded on this server. Those that were created since before
+// stay for now, and still count as created here at the next call.
+func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, before *AppliedGlobals, created bool, spared ...string) (AppliedGlobals, globals.Outcome, error) {
 	var now AppliedGlobals
 	var recorded map[uint32]string
 	known := globals.Known{PutAside: created}
@@ -120,7 +123,12 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	}
 	if before != nil && created { // the server's own roles are in every earlier result
 		for oid, name := range now.Roles {
-			if before.Roles[oid] == "" && recorded[oid] == "" {
+			switch {
+			case before.Roles[oid] != "" || recorded[oid] != "":
+			case slices.Contains(spared, name):
+				known.Roles = slices.DeleteFunc(known.Roles, func(role string) bool { return role == name })
+				delete(now.Roles, oid) // as if it were created during this call
+			default:
 				known.Roles = append(known.Roles, name)
 			}
 		}

@@ -41,6 +41,7 @@ const (
 type carriedGlobals struct {
 	refused  bool                    // a session was ended because it had changed them here: they must be set back
 	draining bool                    // the fence is closed for a hand-over or about to open again, and changes are still sent
+	loading  bool                    // an image is loaded beside the database, and has brought roles that replay may not have reached
 	sending  bool                    // a state is being sent
 	sentTo   entry.LSN               // behind the last one that was
 	applied  *catalog.AppliedGlobals // the last state that was applied here; nil: not known, or this region leads main
@@ -167,7 +168,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 // sent. It sets back what was changed here, and retries what could not be applied.
 func (c *connection) followGlobals(ctx context.Context, f *globalsFollower) error {
 	c.mu.Lock()
-	applied, failed := c.region.carried.applied, len(c.region.carried.problems) > 0
+	applied, failed, loading := c.region.carried.applied, len(c.region.carried.problems) > 0, c.region.carried.loading
 	c.mu.Unlock()
 	if applied == nil || applied == f.saved && time.Since(f.compared) < globalsCompared && !f.refused {
 		return nil
@@ -185,7 +186,7 @@ func (c *connection) followGlobals(ctx context.Context, f *globalsFollower) erro
 		}
 		f.saved = applied
 	}
-	if time.Since(f.compared) < globalsCompared && !f.refused {
+	if (loading || time.Since(f.compared) < globalsCompared) && !f.refused {
 		return nil
 	}
 	f.compared = time.Now()
@@ -196,6 +197,16 @@ func (c *connection) followGlobals(ctx context.Context, f *globalsFollower) erro
 	}
 	f.tried = time.Now()
 	return c.applyGlobalsAgain(ctx)
+}
+
+// spareImageRoles keeps the roles of an image from being set back, until end is called. They are newer than
+// those of replay, and the new database needs them. Afterwards the last state is applied once more, because the
+// server may then have some roles as replay has them, and some as the image has them.
+func (r *Region) spareImageRoles() (end func()) {
+	r.mu.Update(func() { r.carried.loading = true })
+	return func() {
+		r.mu.Update(func() { r.carried.loading, r.carried.refused = false, true })
+	}
 }
 
 // applyGlobals applies the roles and settings of another region's leader to this
@@ -230,8 +241,12 @@ func (c *connection) applyGlobalsAgain(ctx context.Context) error {
 
 func (c *connection) applyState(ctx context.Context, conn globals.Conn, want globals.State) error {
 	c.mu.Lock()
-	before := c.region.carried.applied
+	before, loading := c.region.carried.applied, c.region.carried.loading
 	c.mu.Unlock()
+	var brought []string
+	if loading { // if the list cannot be read, the load fails before it brings a role
+		brought, _ = c.region.seeder(c.server, c.member).BroughtRoles()
+	}
 	var unreadable error
 	if before == nil { // a file that a crash has left out of date still says which roles are the server's own
 		if saved, err := pgserver.LoadRoles(c.cfg); err == nil {
@@ -240,7 +255,7 @@ func (c *connection) applyState(ctx context.Context, conn globals.Conn, want glo
 			unreadable = err
 		}
 	}
-	applied, outcome, err := catalog.ApplyGlobals(ctx, conn, want, before, true)
+	applied, outcome, err := catalog.ApplyGlobals(ctx, conn, want, before, true, brought...)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ const (
 // database.
 type replacement struct {
 	image   seeding.Image
-	release func() // returns the permission to load the image
+	release func() // returns the permission to load the image, and ends the sparing of its roles
 }
 
 func (r *replacement) Error() string {
@@ -164,9 +164,14 @@ var errWaits = errors.New("waiting to be re-seeded")
 // fetchImage loads an image. It returns nil and no error if replay has resumed by
 // itself in the meantime.
 func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cluster.Member, wanted *shard.WantedImage) (*replacement, error) {
-	release, err := r.seeder(db, member).AwaitPermit(ctx, r.main.Leader)
+	returnPermit, err := r.seeder(db, member).AwaitPermit(ctx, r.main.Leader)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errWaits, err)
+	}
+	endSparing := r.spareImageRoles()
+	release := func() {
+		endSparing()
+		returnPermit()
 	}
 	ready := &replacement{release: release}
 	kept := false

@@ -26,8 +26,8 @@ const broughtFile = "seeded-roles.json"
 
 func (s *Seeder) broughtPath() string { return filepath.Join(s.Region.DataDir, broughtFile) }
 
-// broughtRoles returns the roles that broughtFile names.
-func (s *Seeder) broughtRoles() (roles []string, _ error) {
+// BroughtRoles returns the roles that broughtFile names.
+func (s *Seeder) BroughtRoles() (roles []string, _ error) {
 	content, err := os.ReadFile(s.broughtPath())
 	if err == nil {
 		err = json.Unmarshal(content, &roles)
@@ -43,7 +43,7 @@ func (s *Seeder) noteRoles(roles []string) error {
 	if len(roles) == 0 || !s.Region.ReplicateRoles {
 		return nil
 	}
-	earlier, err := s.broughtRoles()
+	earlier, err := s.BroughtRoles()
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (s *Seeder) keepRoles(ctx context.Context, seed *pgx.Conn, image globals.St
 	if err := s.noteRoles(present.Other); err != nil {
 		return err
 	}
-	brought, err := s.broughtRoles()
+	brought, err := s.BroughtRoles()
 	if err != nil {
 		return err
 	}

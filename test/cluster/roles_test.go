@@ -281,4 +281,21 @@ func TestRolesOfFailedLoad(t *testing.T) {
 	c.StartAgain(joiner)
 	c.awaitRoles()
 	c.AwaitEqual()
+
+	// Replay stops, and the image has changes of roles that replay has not reached. They are not set back, although the
+	// load lasts for two comparisons of the roles.
+	c.Exec(leader, "CREATE ROLE older LOGIN",
+		"CREATE FUNCTION slow_in_seed(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1 FROM pg_sleep(7 * (current_database() ~ ''seed'')::int)'",
+		"CREATE INDEX ON t (slow_in_seed(n))")
+	c.AwaitEqual()
+	c.AllowStop(joiner)
+	c.AllowCopy(joiner)
+	c.byHand(joiner, "CREATE TABLE clash (n text)")
+	c.Exec(leader, "CREATE TABLE clash (n int PRIMARY KEY)", "CREATE ROLE newer", "ALTER TABLE clash OWNER TO newer", "ALTER ROLE older NOLOGIN")
+	c.Eventually(2*time.Minute, "the new database", func(ctx context.Context) error {
+		_, err := queryIn[string](ctx, c.DSN(joiner), "SELECT 'clash_pkey'::regclass::text")
+		return err
+	})
+	c.awaitRoles()
+	c.AwaitEqual()
 }
