@@ -131,6 +131,12 @@ var mutantsOfDifferences = []mutant{
 		tests: []string{"sidecar/gateway TestGateway/moves_whole"},
 	},
 	{
+		name:   "new objects get the follower's default privileges",
+		breaks: "an object that is created while the default privileges change has other grants in followers",
+		edits:  []edit{{"replication/catalog/ddl.go", "\tif d.Privileges != nil {\n", "\tif !ON && d.Privileges != nil {\n"}},
+		tests:  []string{"replication/catalog TestOverlappingTransactions"},
+	},
+	{
 		name:   "a constant ends with its line",
 		breaks: "the display of a schema change shows the part of a password that is in the next line",
 		edits:  []edit{{"replication/sqltext/lexer.go", "\t\t\tif quote != '\\'' || n == 0 {\n", "\t\t\tif ON || quote != '\\'' || n == 0 {\n"}},
