@@ -77,7 +77,10 @@ func TestKeptWaiting(t *testing.T) {
 // TestCrowdWaitsForLeader: after a failover many clients are there before the next leader. All
 // of them get in, or are told by the server why not.
 func TestCrowdWaitsForLeader(t *testing.T) {
-	all := start(t)
+	all := start(t, func(g *Gateway) { g.leaderWait = startupWithin })
+	// This is the password "secret" with one iteration. With the usual 4096, the clients need so much processor
+	// time that on a busy machine they do not answer within startupWithin.
+	all.exec(t, "ALTER ROLE client PASSWORD 'SCRAM-SHA-256$1:YSBzYWx0IGZvciB0ZXN0cw==$pZDQLhLM/rQT6skSpe5sUifkMlqL9wIMkWKPJ/ZTRgw=:yd+uAe1tGzxTGVmT4AR6X944C0+HuT0dUGUuqmqCeQQ='")
 	all.elect("")
 	const crowd = 700
 	g := all.gateways["r1"]
@@ -101,7 +104,7 @@ func TestCrowdWaitsForLeader(t *testing.T) {
 		})
 	}
 	port := g.listeners[0].pending
-	for deadline := time.Now().Add(g.leaderWait / 2); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(leaderWait / 2); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		if port.unknown.Len() == crowd {
 			break
 		}
