@@ -104,18 +104,7 @@ func (a *applier) strip(schema, name string, online bool) (*bare, error) {
 	if err := a.s.conn.QueryRow(a.ctx, "SELECT quorate.give_paths($1::oid)", b.oid).Scan(&b.paths); err != nil {
 		return nil, fmt.Errorf("prepare the functions of %s: %w", b.quoted(), err)
 	}
-	lock := "LOCK TABLE ONLY " + b.quoted() + " IN ACCESS EXCLUSIVE MODE"
-	if b.kind == "m" {
-		// LOCK does not accept a materialized view. One of these statements only locks
-		// it, the other also empties it.
-		if lock, err = b.lockOnline(a); err != nil {
-			return nil, err
-		}
-		if !online {
-			lock = "REFRESH MATERIALIZED VIEW " + b.quoted() + " WITH NO DATA"
-		}
-	}
-	if _, err := a.s.conn.PgConn().Exec(a.ctx, lock).ReadAll(); err != nil {
+	if err := b.lock(a); err != nil {
 		return nil, fmt.Errorf("lock %s: %w", b.quoted(), err)
 	}
 	const sql = `WITH was AS (SELECT oid, relhasrules, relhastriggers, relchecks, relispartition, relrowsecurity, relforcerowsecurity, relreplident
@@ -138,6 +127,23 @@ func (a *applier) strip(schema, name string, online bool) (*bare, error) {
 	}
 	b.owner = t.owner
 	return b, a.readLeniently(t)
+}
+
+// lock locks the relation. LOCK does not accept a materialized view. Of the two statements that
+// are used instead, one only locks it, and the other also empties it.
+func (b *bare) lock(a *applier) error {
+	switch {
+	case b.kind != "m":
+		_, err := a.s.conn.PgConn().Exec(a.ctx, "LOCK TABLE ONLY "+b.quoted()+" IN ACCESS EXCLUSIVE MODE").ReadAll()
+		return err
+	case !b.online:
+		return a.runSilently("REFRESH MATERIALIZED VIEW " + b.quoted() + " WITH NO DATA")
+	}
+	command, err := b.lockOnline(a)
+	if err != nil {
+		return err
+	}
+	return a.runSilently(command)
 }
 
 // lockOnline returns a command that locks a materialized view against everyone except

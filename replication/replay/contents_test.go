@@ -63,6 +63,15 @@ func (p *pair) carried(s *Session, statements ...string) {
 	}
 }
 
+// forbidEventTriggers has replay fail if one of its commands fires an event trigger of the application.
+func (p *pair) forbidEventTriggers(s *Session) {
+	p.t.Helper()
+	p.carried(s, "CREATE FUNCTION fired() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'replay has fired an event trigger for %', TG_TAG; END$$")
+	if _, err := p.target.Exec(p.t.Context(), "CREATE EVENT TRIGGER fired ON ddl_command_end EXECUTE FUNCTION fired(); ALTER EVENT TRIGGER fired ENABLE REPLICA"); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
 // shape describes all relations of schema public.
 func shape(t testing.TB, conn *pgx.Conn) string {
 	t.Helper()
@@ -80,6 +89,7 @@ func shape(t testing.TB, conn *pgx.Conn) string {
 
 func TestQueryResultsTravel(t *testing.T) {
 	p, s := installed(t)
+	p.forbidEventTriggers(s)
 	p.carried(s,
 		`CREATE TABLE src (id int PRIMARY KEY, v text, at timestamptz DEFAULT now())`,
 		`INSERT INTO src SELECT g, CASE WHEN g % 3 = 0 THEN NULL ELSE repeat(E'a\\b"(,)\t\n', g % 5) END FROM generate_series(1, 3000) g`,
@@ -156,6 +166,7 @@ func inFragments(whole Transaction, size int) Transaction {
 // Values that are computed when a command runs are the leader's in every region.
 func TestValuesMadeByCommandsTravel(t *testing.T) {
 	p, s := installed(t)
+	p.forbidEventTriggers(s)
 	p.carried(s,
 		`CREATE TABLE "User" (id int PRIMARY KEY, v text, CHECK (id > 0))`,
 		`CREATE TABLE ref (id int PRIMARY KEY, u int REFERENCES "User")`,
@@ -264,6 +275,7 @@ func extension(t *testing.T, s *postgres.Server, name string, scripts map[string
 // it, it no longer is.
 func TestNewConstraintsAreNotJudgedAgain(t *testing.T) {
 	p, s := installed(t)
+	p.forbidEventTriggers(s)
 	p.carried(s, `CREATE FUNCTION fits() RETURNS boolean LANGUAGE sql AS 'SELECT true'`, `CREATE DOMAIN d AS int`,
 		`CREATE TABLE offer (id int PRIMARY KEY, until timestamptz, n d)`, `INSERT INTO offer SELECT g, now(), g FROM generate_series(1, 2000) g`,
 		`CREATE TABLE parts (id int) PARTITION BY RANGE (id)`, `CREATE TABLE part PARTITION OF parts DEFAULT`, `INSERT INTO parts VALUES (1), (2)`)

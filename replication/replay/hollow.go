@@ -107,7 +107,7 @@ func (a *applier) hollowTable(name string) (hollow, error) {
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $1::regclass`, name).Scan(&h.oid, &h.empty); err != nil {
 		return h, err
 	}
-	if _, err := a.s.conn.Exec(a.ctx, "CREATE TABLE "+h.empty+" ()"); err != nil {
+	if err := a.runSilently("CREATE TABLE " + h.empty + " ()"); err != nil {
 		return h, err
 	}
 	if err := a.s.conn.QueryRow(a.ctx, hollowSQL, h.oid).Scan(&h.file, &h.indexes); err != nil {
@@ -133,7 +133,7 @@ func (a *applier) fillIn(hollows []hollow) error {
 		if _, err := a.s.conn.Exec(a.ctx, "UPDATE pg_class SET relfilenode = $2 WHERE oid = $1", h.oid, h.file); err != nil {
 			return fmt.Errorf("restore a table's rows: %w", err)
 		}
-		if _, err := a.s.conn.Exec(a.ctx, "DROP TABLE "+h.empty); err != nil {
+		if err := a.runSilently("DROP TABLE " + h.empty); err != nil {
 			return fmt.Errorf("drop the empty stand-in for a table: %w", err)
 		}
 	}
