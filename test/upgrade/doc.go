@@ -5,5 +5,5 @@
 //
 // It builds the released programs from the project's history, once on each machine, and
 // keeps them in the user's cache directory. In a clone without that commit the test cannot
-// run; it says so, and how to fetch the commit.
+// run; it says so, and how to fetch the commit. With CI=true it fails then.
 package upgrade

@@ -24,7 +24,7 @@ const (
 // upgraded region by region. In every mix of old and new, all of them can be changed, and
 // the regions are equal afterwards.
 func TestUpgradeOfAFilledCluster(t *testing.T) {
-	for _, commit := range []string{releasedWithShards, releasedLast, releasedSameServer} {
+	for _, commit := range []string{releasedWithShards, releasedLast, releasedSameServer, releasedNewest} {
 		t.Run(commit[:7], func(t *testing.T) { upgradeFilledCluster(t, commit) })
 	}
 }
@@ -75,7 +75,7 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	}
 	change("released programs everywhere")
 	for _, region := range []string{"r3", "r1", "r2"} {
-		if _, err := r.Connect(r.Leader()).Exec(ctx, "SELECT lo_create(0)"); err == nil && commit != releasedSameServer {
+		if _, err := r.Connect(r.Leader()).Exec(ctx, "SELECT lo_create(0)"); err == nil && commit != releasedSameServer && commit != releasedNewest {
 			t.Errorf("before %s was upgraded, a large object was made that it could not know of", region)
 		}
 		r.upgrade(ctx, region)

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"context"
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,7 +19,7 @@ import (
 const released = "0e3dff11506164f9dc54371e41b01d7f394321f7"
 
 // releasedNewest is the commit of the newest release.
-const releasedNewest = "668d3f9b5141b1f43a953ff98ed445a07b50c476"
+const releasedNewest = "1e8eb32c0c97145da2d3e4eb457ab256a7cd7903"
 
 var intermediate = flag.Bool("upgrade.release", false, "upgrade from the commits between the first and the newest release too")
 
@@ -43,8 +44,11 @@ func programsOf(ctx context.Context, t *testing.T, commit string) string {
 		t.Fatal(err)
 	}
 	if out, err := exec.CommandContext(ctx, "git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		t.Skipf("NOT RUN: the rolling upgrade, since this clone does not hold commit %s (git fetch --unshallow brings it): %s",
-			commit[:7], strings.TrimSpace(string(out)))
+		missing := fmt.Sprintf("this clone does not hold commit %s (git fetch --unshallow brings it): %s", commit[:7], strings.TrimSpace(string(out)))
+		if os.Getenv("CI") == "true" {
+			t.Fatal(missing)
+		}
+		t.Skip("NOT RUN: the rolling upgrade, since " + missing)
 	}
 	source := t.TempDir()
 	run := func(dir, name string, args ...string) {
