@@ -37,8 +37,12 @@ const LevelGateways = 9
 // LevelTags is the log level from which on an entry may name the session that wrote it.
 const LevelTags = 10
 
+// LevelUnfinished is the log level from which on the log has what an interrupted command leaves
+// behind: invalid indexes, and partitions whose detaching is pending.
+const LevelUnfinished = 11
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelTags
+const LevelMax = LevelUnfinished
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.

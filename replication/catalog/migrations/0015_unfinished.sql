@@ -1,0 +1,1 @@
+-- Version 15 stores nothing. It is to log level 11 what version 10 is to level 6.
