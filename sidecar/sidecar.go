@@ -143,6 +143,9 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	first := cluster.NewFirstLook(p.db, cfg.Region)
 	p.member = cluster.NewMember(&cfg, id, p.peers, log, first.State)
 	p.member.Directory, p.member.Database = p.directory, p.back.Gateway().Database
+	if p.db != nil {
+		p.member.Reserve = func(ctx context.Context) error { return p.db.Reserve(ctx, cfg.ReplicateRoles) }
+	}
 	ctx, restart := context.WithCancelCause(ctx)
 	defer restart(nil)
 	if err := p.openRecovery(func() { restart(errRecovering) }); err != nil {

@@ -22,11 +22,15 @@ func (e *ForeignStandbysError) Error() string {
 // standby of the server, and returns when this server's sessions see that. Whether
 // commits really wait must still be tested: see Blocked.
 func EnsureSynchronous(ctx context.Context, conn *pgx.Conn, applicationName string) error {
+	return ensureSynchronous(ctx, conn, applicationName, alterSystem)
+}
+
+func ensureSynchronous(ctx context.Context, conn *pgx.Conn, applicationName string, alter func(ctx context.Context, conn *pgx.Conn, name, value string) error) error {
 	ok, err := IsSynchronous(ctx, conn, applicationName)
 	if err != nil || ok {
 		return err
 	}
-	if err := alterSystem(ctx, conn, "synchronous_standby_names", pgx.Identifier{applicationName}.Sanitize()); err != nil {
+	if err := alter(ctx, conn, "synchronous_standby_names", pgx.Identifier{applicationName}.Sanitize()); err != nil {
 		return err
 	}
 	if ok, err = IsSynchronous(ctx, conn, applicationName); err == nil && !ok {

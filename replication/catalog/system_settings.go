@@ -15,6 +15,10 @@ func alterSystem(ctx context.Context, conn *pgx.Conn, name, value string) error 
 	if err := commitLocally(ctx, conn, "INSERT INTO quorate.system_setting VALUES ($1) ON CONFLICT DO NOTHING", name); err != nil {
 		return fmt.Errorf("note the setting of %s: %w", name, err)
 	}
+	return alterSystemUnrecorded(ctx, conn, name, value)
+}
+
+func alterSystemUnrecorded(ctx context.Context, conn *pgx.Conn, name, value string) error {
 	if _, err := conn.Exec(ctx, "ALTER SYSTEM SET "+name+" = "+sqltext.Literal(value)); err != nil {
 		return fmt.Errorf("alter system set %s: %w", name, err)
 	}

@@ -34,6 +34,9 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 	if err := restoreLimit(ctx, conn); err != nil {
 		return err
 	}
+	if err := Unreserve(ctx, conn); err != nil {
+		return err
+	}
 	if err := disarm(ctx, conn, o); err != nil {
 		return err
 	}

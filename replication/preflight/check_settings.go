@@ -10,6 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/catalog"
+
 	"quorate/replication/sqltext"
 )
 
@@ -208,11 +210,13 @@ func checkWaiting(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 }
 
 // checkReadOnly finds out whether the database itself makes its sessions read-only. It is
-// often set to end the writes on a server that is moved, and comes along with a dump.
+// often set to end the writes on a server that is moved, and comes along with a dump. A database
+// that waits for its copy is read-only on purpose.
 func checkReadOnly(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	var database string
 	err := conn.QueryRow(ctx, `SELECT quote_ident(d.datname) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase CROSS JOIN unnest(s.setconfig) c
-		WHERE s.setrole = 0 AND d.datname = current_database() AND split_part(c, '=', 1) = $1 AND split_part(c, '=', 2)::boolean`, readOnlyDefault).Scan(&database)
+		WHERE s.setrole = 0 AND d.datname = current_database() AND split_part(c, '=', 1) = $1 AND split_part(c, '=', 2)::boolean
+		  AND $2 <> ALL (s.setconfig)`, readOnlyDefault, catalog.ReservedSetting+"=on").Scan(&database)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	}

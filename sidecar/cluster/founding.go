@@ -141,6 +141,9 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 		if !own.DatabaseEmpty {
 			return "", errors.New("postgres.dsn: this region has no identity in the running cluster, but its database is not empty: drop it and create it empty, so that it can be seeded from another region")
 		}
+		if problem := m.reserve(ctx); problem != "" {
+			return problem, nil
+		}
 		return m.joinRunning(ctx)
 	}
 	if m.cfg.Record() != nil { // the cluster exists, and must not be created again
@@ -158,6 +161,21 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 		}
 	}
 	return m.found(ctx, id, probes)
+}
+
+// reserve keeps clients from writing to the empty database, and says why if it cannot. It precedes the request
+// to join, which has no answer while no region leads.
+func (m *Member) reserve(ctx context.Context) (problem string) {
+	if m.Reserve == nil || m.reserved {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := m.Reserve(ctx); err != nil {
+		return err.Error()
+	}
+	m.reserved = true
+	return ""
 }
 
 // otherDatabase says what is wrong if other regions have told the name of their database, and none has this region's.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"log/slog"
 	"math/rand/v2"
 	"reflect"
@@ -27,7 +28,10 @@ type Member struct {
 	// Directory gets the record that a joining sidecar is told of. Set it before Enter.
 	Directory *Directory
 	// Database is the name of the replicated one; empty in a witness. Set it before Enter.
-	Database  string
+	Database string
+	// Reserve keeps clients from writing to the empty database; nil in a witness. Set it before Enter.
+	Reserve   func(context.Context) error
+	reserved  bool      // Reserve has succeeded
 	process   uint64    // tells this sidecar from another machine with its name
 	listening time.Time // since when await has run
 	outgrown  string    // the members of an existing cluster that have called meanwhile

@@ -148,6 +148,10 @@ const SetUpPatience = time.Minute
 // the catalog as of each commit. logLevel is the log level to record. patience is how long to
 // wait for each running transaction: from here on clients cannot write.
 func (db *Server) SetUp(ctx context.Context, conn *pgx.Conn, clusterID uint64, region string, inc paxosgroup.Incarnation, at paxosgroup.Slot, logLevel int, patience time.Duration) error {
+	// The cluster for which it was reserved may have been given up.
+	if err := catalog.Unreserve(ctx, conn); err != nil {
+		return err
+	}
 	err := catalog.Install(ctx, conn, catalog.Options{ClusterID: fmt.Sprintf("%016x", clusterID), Region: region, Shard: db.cfg.Shard, Level: max(logLevel, 1)})
 	if err != nil {
 		return err

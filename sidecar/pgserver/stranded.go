@@ -26,6 +26,13 @@ const strandedEvery = 500 * time.Millisecond
 func (db *Server) endStranded(ctx context.Context) error {
 	var clients bool
 	err := db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		ended, err := catalog.EndWaitingBeside(ctx, conn, db.base.Database)
+		if ended > 0 {
+			db.log.Warn("ended sessions in another database, where a COMMIT waited before this region had its copy: run such commands on the leader", "sessions", ended)
+		}
+		if err != nil {
+			return err
+		}
 		return conn.QueryRow(ctx, `WITH waiting AS MATERIALIZED (SELECT pid, application_name = $2 AND usename = session_user AS own
 				FROM pg_stat_activity WHERE datname = $1 AND wait_event = 'SyncRep')
 			SELECT coalesce(bool_or(CASE WHEN own THEN pg_cancel_backend(pid) IS NULL ELSE true END), false) FROM waiting`,

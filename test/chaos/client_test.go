@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"sync/atomic"
@@ -12,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	membership "quorate/sidecar/cluster"
 	"quorate/test/cluster"
 )
 
@@ -113,16 +116,14 @@ func (c *client) ready(ctx context.Context) bool {
 	return false
 }
 
-// connectToMember opens a session in the client's region. A server that was wiped is a plain one until it has its
-// copy. It would acknowledge a command on roles, and nothing is promised for that.
+// connectToMember opens a session in the client's region. A wiped server is a plain one until its sidecar has met the
+// cluster, which it has when it is given an identity. From then on the clients try it, long before it has its copy.
 func (c *client) connectToMember(ctx context.Context) (*pgx.Conn, error) {
 	conn, err := connect(ctx, c.run.tables(c.region), &c.warned)
 	if err != nil || c.run.Cluster == nil {
 		return conn, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	if _, err := conn.Exec(ctx, `SELECT 'quorate.identity'::regclass`); err != nil {
+	if _, err := os.Stat(filepath.Join(c.run.Dir, c.region, "quorate", membership.IdentityFile)); err != nil {
 		conn.Close(ctx)
 		return nil, err
 	}

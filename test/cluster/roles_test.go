@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
@@ -236,6 +237,35 @@ func (c *Cluster) awaitRoles() {
 	})
 }
 
+// refusesWritesWithoutCopy checks that a wiped region, which cannot load its copy, acknowledges no command.
+func (c *Cluster) refusesWritesWithoutCopy(region string) {
+	c.t.Helper()
+	run := func(dsn string, statements ...string) error {
+		ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+		defer cancel()
+		conn, err := pgx.Connect(ctx, dsn)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		defer conn.Close(ctx)
+		for _, statement := range statements {
+			if _, err := conn.Exec(ctx, statement); err != nil {
+				return errors.Join(err, ctx.Err())
+			}
+		}
+		return nil
+	}
+	for _, command := range []string{"CREATE ROLE stray", "CREATE TABLE stray ()"} {
+		if refused, ok := errors.AsType[*pgconn.PgError](run(c.DSN(region), command)); !ok || refused.Code != "25006" {
+			c.t.Errorf("%s in a region without a copy: %v, want 25006", command, refused)
+		}
+	}
+	// The other databases of the server are not read-only. The session ends, and does not hold up the load.
+	if err := run(c.maintenanceDSN(region), asOperator, "SET synchronous_commit = on", "COMMENT ON ROLE gone IS 'stray'"); err == nil || errors.Is(err, context.DeadlineExceeded) {
+		c.t.Errorf("a command on roles in another database of a region without a copy: %v, want the end of the session", err)
+	}
+}
+
 // A load that fails leaves its image's roles in the server. Those that the cluster drops before the
 // next load are dropped there too, also if the sidecar has started again in between.
 func TestRolesOfFailedLoad(t *testing.T) {
@@ -260,6 +290,7 @@ func TestRolesOfFailedLoad(t *testing.T) {
 		})
 	}
 	awaitRoles("gone")
+	c.refusesWritesWithoutCopy(joiner)
 	c.KillNow(joiner, sandbox.Sidecar)
 	c.Exec(leader, "DROP ROLE gone", "CREATE ROLE later", "DROP INDEX obstacle")
 	c.AwaitEqual(c.Others(joiner)...)
