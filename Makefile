@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -188,6 +188,11 @@ step-versions:
 
 test-clients: versions build ## pgx's own tests through a follower's gateway, beside a plain server
 	go test -count=1 -timeout 30m -v ./test/clients -clients
+
+# Counts, which repeat on a busy machine. test/cost/limits.txt has the limits.
+cost: setup build ## the work of a commit, a schema change and an idle minute, against its limits
+	deploy/setup.sh valgrind
+	go run ./test/cost
 
 # What the README and docs/internals/benchmarks.md claim, beside PostgreSQL's own; SHORT=1: in four minutes.
 bench: setup build ## the figures of docs/internals/benchmarks.md

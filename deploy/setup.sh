@@ -3,8 +3,9 @@
 # is there: Go, and PostgreSQL's programs, of a version that Quorate knows. On Debian and
 # Ubuntu the latter are installed, without a server of the system's own (none is
 # made on port 5432). Elsewhere it says what is missing. `setup.sh drivers` adds what the
-# tests of PostgreSQL's drivers need, `setup.sh browser` Chromium, for those of the console, and
-# `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks.
+# tests of PostgreSQL's drivers need, `setup.sh browser` Chromium, for those of the console,
+# `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks, and `setup.sh valgrind`
+# the tool with which `make cost` counts instructions.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -137,6 +138,14 @@ if [ "${1:-}" = pgbackrest ] && ! command -v pgbackrest >/dev/null; then
 	echo "setup: installing pgbackrest"
 	"${as_root[@]}" apt-get update -q
 	"${as_root[@]}" apt-get install -y -q --no-install-recommends pgbackrest
+fi
+
+if [ "${1:-}" = valgrind ] && ! command -v valgrind >/dev/null; then
+	command -v apt-get >/dev/null || complain "make cost needs valgrind on the PATH"
+	become_root valgrind valgrind
+	echo "setup: installing valgrind"
+	"${as_root[@]}" apt-get update -q
+	"${as_root[@]}" apt-get install -y -q --no-install-recommends valgrind
 fi
 
 if [ "${1:-}" = browser ] && ! command -v chromium >/dev/null; then

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox"
+)
+
+// The table and the statements whose cost is counted.
+const (
+	createTable = "CREATE TABLE counted (id bigserial PRIMARY KEY, payload text NOT NULL)"
+	insertRow   = "INSERT INTO counted (payload) VALUES (repeat('x', 100))"
+)
+
+func createAnotherTable(n int) string {
+	return fmt.Sprintf("CREATE TABLE counted_%d (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text NOT NULL)", n)
+}
+
+// cluster is a sandbox with default settings, and the sessions that use and observe it.
+type cluster struct {
+	sandbox  *sandbox.Supervisor
+	database string
+	regions  []region  // the leader first
+	client   *pgx.Conn // through the leader's gateway
+}
+
+type region struct {
+	sandbox.RegionStatus
+	observer *pgx.Conn // its own queries are not counted
+}
+
+func startCluster(ctx context.Context, dir, program string) (_ *cluster, err error) {
+	s, err := sandbox.New(ctx, sandbox.Options{Dir: dir, Regions: new(3), QuorateBin: program,
+		PostgresSettings: map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "autovacuum": "off"}})
+	if err != nil {
+		return nil, err
+	}
+	c := &cluster{sandbox: s}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, c.stop(ctx))
+		}
+	}()
+	if err := s.Start(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.AwaitReady(ctx); err != nil {
+		return nil, err
+	}
+	// The first region is the preferred leader, so it keeps the lead once it has it.
+	status := s.Status(ctx)
+	for ; !status.Regions[0].Writable; status = s.Status(ctx) {
+		if err := sleep(ctx, 200*time.Millisecond); err != nil {
+			return nil, fmt.Errorf("wait for the first region to lead: %w", err)
+		}
+	}
+	for _, r := range status.Regions {
+		observer, err := pgx.Connect(ctx, r.DSN+"?pg_stat_statements.track=none")
+		if err != nil {
+			return nil, err
+		}
+		c.regions = append(c.regions, region{r, observer})
+	}
+	gateway, err := url.Parse(status.GatewayDSN)
+	if err != nil {
+		return nil, err
+	}
+	gateway.Host, c.database = c.regions[0].Addresses["gateway"], strings.TrimPrefix(gateway.Path, "/")
+	if c.client, err = pgx.Connect(ctx, gateway.String()); err != nil {
+		return nil, err
+	}
+	if _, err := c.client.Exec(ctx, "CREATE EXTENSION pg_stat_statements; "+createTable); err != nil {
+		return nil, err
+	}
+	return c, c.awaitReplay(ctx)
+}
+
+// awaitReplay returns when every region shows what the leader shows.
+func (c *cluster) awaitReplay(ctx context.Context) error {
+	const state = `SELECT format('%s %s', (SELECT count(*) FROM counted), count(*)) FROM pg_class WHERE relname LIKE 'counted%'`
+	var want string
+	if err := c.regions[0].observer.QueryRow(ctx, state).Scan(&want); err != nil {
+		return err
+	}
+	for _, r := range c.regions[1:] {
+		for {
+			var got string
+			err := r.observer.QueryRow(ctx, state).Scan(&got) // fails until the table is there
+			if got == want {
+				break
+			}
+			if r.observer.IsClosed() || sleep(ctx, 50*time.Millisecond) != nil {
+				return errors.Join(fmt.Errorf("%s does not catch up", r.Region), err)
+			}
+		}
+	}
+	return nil
+}
+
+func (c *cluster) stop(ctx context.Context) error {
+	for _, r := range c.regions {
+		r.observer.Close(ctx)
+	}
+	if c.client != nil {
+		c.client.Close(ctx)
+	}
+	return c.sandbox.Down()
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
+}

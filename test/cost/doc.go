@@ -1,0 +1,13 @@
+// Command cost counts the work of a commit, of a schema change and of an idle minute, and fails if a
+// figure is above its limit in limits.txt. `make cost` runs it.
+//
+// It counts instead of timing, so other load on the machine changes the figures little:
+//
+//   - In a sandbox of three regions: the queries that each server gets from its sidecar, the sidecar's
+//     calls of write, and the bytes of WAL. What an idle region does in the same time is subtracted
+//     from the figures of a commit and of a schema change.
+//   - On the leader's server alone, under valgrind: the instructions of the backend that runs a
+//     statement, as a multiple of those in a database without Quorate.
+//
+// A figure without a limit is a failure, and so is a limit without a figure, or a missing tool.
+package main

@@ -1,0 +1,189 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+const (
+	// idleFor is a multiple of the periods of a sidecar's frequent timers.
+	idleFor = 10 * time.Second
+	// calmAfter is how long a sidecar may go on looking more often after the last commit.
+	calmAfter = 3 * time.Second
+
+	// The statements come at a fixed rate, slowly enough for each to be a batch of its own. So the
+	// speed of the machine does not decide how many of the sidecars' periodic queries fall to one.
+	commits, commitEvery = 200, 25 * time.Millisecond
+	tables, tableEvery   = 20, 200 * time.Millisecond
+)
+
+// work is what a region has done.
+type work struct {
+	seconds    float64
+	counts     map[string]float64 // by the last word of a figure's name
+	statements map[string]float64 // calls, by text
+}
+
+// plus returns w + factor × other.
+func (w work) plus(factor float64, other work) work {
+	sum := work{w.seconds + factor*other.seconds, map[string]float64{}, map[string]float64{}}
+	maps.Copy(sum.counts, w.counts)
+	maps.Copy(sum.statements, w.statements)
+	for name, n := range other.counts {
+		sum.counts[name] += factor * n
+	}
+	for text, n := range other.statements {
+		sum.statements[text] += factor * n
+	}
+	return sum
+}
+
+func (w work) times(factor float64) work { return work{}.plus(factor, w) }
+
+// count reports the figures of the leader, and of the average follower.
+func (c *cluster) count(ctx context.Context, report *report, verbose bool) error {
+	insert := func(int) error {
+		_, err := c.client.Exec(ctx, insertRow)
+		return err
+	}
+	create := func(n int) error {
+		_, err := c.client.Exec(ctx, createAnotherTable(n))
+		return err
+	}
+	// The first statements make plans, and write whole pages to the WAL.
+	if err := cmp.Or(create(tables), c.repeat(ctx, 40, commitEvery, insert)); err != nil {
+		return err
+	}
+	idle, err := c.idleSecond(ctx)
+	if err != nil {
+		return err
+	}
+	committing, err := c.during(ctx, func() error { return c.repeat(ctx, commits, commitEvery, insert) })
+	if err != nil {
+		return err
+	}
+	creating, err := c.during(ctx, func() error { return c.repeat(ctx, tables, tableEvery, create) })
+	if err != nil {
+		return err
+	}
+	// Rare work, such as the comparison of the regions, would count six times in the minute. It falls into one span at most.
+	idleAgain, err := c.idleSecond(ctx)
+	if err != nil {
+		return err
+	}
+	if leader := c.sandbox.Status(ctx).Leader; leader != c.regions[0].Region {
+		return fmt.Errorf("the leader changed from %s to %q, so the counts mean nothing: is the machine overloaded?", c.regions[0].Region, leader)
+	}
+	for i, side := range []string{"leader", "follower"} {
+		rest := idleAgain[i]
+		for name, n := range idle[i].counts {
+			rest.counts[name] = min(rest.counts[name], n)
+		}
+		rest.times(60).report(report, "idle_minute_"+side, verbose)
+		committing[i].plus(-committing[i].seconds, rest).times(1.0/commits).report(report, "commit_"+side, verbose)
+		creating[i].plus(-creating[i].seconds, rest).times(1.0/tables).report(report, "create_table_"+side, verbose)
+	}
+	return nil
+}
+
+func (w work) report(report *report, prefix string, verbose bool) {
+	for _, name := range slices.Sorted(maps.Keys(w.counts)) {
+		report.add(prefix+"_"+name, w.counts[name], "")
+	}
+	if !verbose {
+		return
+	}
+	byCalls := func(a, b string) int { return cmp.Compare(w.statements[b], w.statements[a]) }
+	for _, text := range slices.SortedFunc(maps.Keys(w.statements), byCalls) {
+		if w.statements[text] >= 0.05 {
+			fmt.Fprintf(report.out, "    %8.2f  %.150s\n", w.statements[text], strings.Join(strings.Fields(text), " "))
+		}
+	}
+}
+
+// repeat runs a statement n times, and returns when all regions have replayed them.
+func (c *cluster) repeat(ctx context.Context, n int, every time.Duration, statement func(i int) error) error {
+	for i := range n {
+		next := time.Now().Add(every)
+		if err := cmp.Or(statement(i), sleep(ctx, time.Until(next))); err != nil {
+			return err
+		}
+	}
+	return c.awaitReplay(ctx)
+}
+
+func (c *cluster) idleSecond(ctx context.Context) (sides [2]work, err error) {
+	if err := sleep(ctx, calmAfter); err != nil {
+		return sides, err
+	}
+	sides, err = c.during(ctx, func() error { return sleep(ctx, idleFor) })
+	for i, w := range sides {
+		sides[i] = w.times(1 / w.seconds)
+	}
+	return sides, err
+}
+
+// during returns the work of the leader and of the average follower while f runs.
+func (c *cluster) during(ctx context.Context, f func() error) ([2]work, error) {
+	start := time.Now()
+	before, err := c.workSince(ctx, start)
+	if err != nil {
+		return before, err
+	}
+	if err := f(); err != nil {
+		return before, err
+	}
+	after, err := c.workSince(ctx, start)
+	return [2]work{after[0].plus(-1, before[0]), after[1].plus(-1, before[1])}, err
+}
+
+func (c *cluster) workSince(ctx context.Context, start time.Time) (sides [2]work, err error) {
+	for i, r := range c.regions {
+		w, err := r.counters(ctx)
+		if err != nil {
+			return sides, fmt.Errorf("read the counters of %s: %w", r.Region, err)
+		}
+		if w.seconds = time.Since(start).Seconds(); i == 0 {
+			sides[0] = w
+		} else {
+			sides[1] = sides[1].plus(1/float64(len(c.regions)-1), w)
+		}
+	}
+	return sides, nil
+}
+
+// counters returns what the region has done since it started, without the client's own statements.
+func (r region) counters(ctx context.Context) (work, error) {
+	w := work{counts: map[string]float64{}, statements: map[string]float64{}}
+	var text string
+	var calls, wal, writes float64
+	rows, _ := r.observer.Query(ctx, "SELECT query, calls FROM pg_stat_statements")
+	if _, err := pgx.ForEachRow(rows, []any{&text, &calls}, func() error {
+		if !r.Writable || !strings.HasPrefix(text, "INSERT INTO counted") && !strings.HasPrefix(text, "CREATE TABLE counted") {
+			w.statements[text] += calls
+			w.counts["queries"] += calls
+		}
+		return nil
+	}); err != nil {
+		return w, err
+	}
+	if err := r.observer.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn() - '0/0'").Scan(&wal); err != nil {
+		return w, err
+	}
+	io, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", r.SidecarPID))
+	if err != nil {
+		return w, err
+	}
+	_, after, _ := strings.Cut(string(io), "syscw:")
+	_, err = fmt.Sscan(after, &writes)
+	w.counts["wal_bytes"], w.counts["writes"] = wal, writes
+	return w, err
+}

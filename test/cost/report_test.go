@@ -1,0 +1,43 @@
+package main
+
+import (
+	"io"
+	"math"
+	"testing"
+)
+
+func TestVerdict(t *testing.T) {
+	for _, tc := range []struct {
+		name    string
+		figures map[string]float64
+		passes  bool
+	}{
+		{"at the limits", map[string]float64{"a": 1.5, "b": 10}, true},
+		{"above a limit", map[string]float64{"a": 1.51, "b": 10}, false},
+		{"not a number", map[string]float64{"a": math.NaN(), "b": 10}, false},
+		{"a figure without a limit", map[string]float64{"a": 1, "b": 1, "c": 0}, false},
+		{"a limit without a figure", map[string]float64{"a": 1}, false},
+	} {
+		r, err := newReport(io.Discard, "# limits\na 1.5 # why\n\nb 10\n")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, value := range tc.figures {
+			r.add(name, value, "")
+		}
+		if err := r.verdict(true); (err == nil) != tc.passes {
+			t.Errorf("%s: the verdict is %v", tc.name, err)
+		}
+	}
+}
+
+func TestLimitsAreRead(t *testing.T) {
+	if _, err := newReport(io.Discard, limitsFile); err != nil {
+		t.Error(err)
+	}
+	for _, bad := range []string{"a", "a b", "a 1 2", "a 1\na 2"} {
+		if _, err := newReport(io.Discard, bad); err == nil {
+			t.Errorf("%q is accepted", bad)
+		}
+	}
+}
