@@ -2,19 +2,13 @@ package differential
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"sync"
-	"testing"
 	"time"
 )
 
-var concurrentSeed = flag.Uint64("differential.seed", 1, "of the first round of concurrent sessions")
-
 const (
-	concurrentRounds   = 3
 	concurrentSessions = 4
 	concurrentSteps    = 40
 )
@@ -52,32 +46,24 @@ func step(random *rand.Rand) string {
 	}
 }
 
-// concurrent lets sessions run at the same time, where a try lets them take turns. Afterwards
+// race lets sessions run at the same time, where a try lets them take turns. Afterwards
 // all regions must be equal, without a new copy, and no follower's sequence may be behind the
 // leader's. The seed fixes the statements, but not how they interleave.
-func (w *world) concurrent(t *testing.T) {
-	end := time.Now().Add(*duration / 4)
-	for round := uint64(0); round < concurrentRounds || time.Now().Before(end); round++ {
-		if told, err := w.race(t, *concurrentSeed+round); err != nil {
-			t.Fatalf("-differential.seed=%d: %v\n%s", *concurrentSeed+round, err, strings.Join(told, "\n"))
-		}
-	}
-}
-
-func (w *world) race(t *testing.T, seed uint64) (told []string, err error) {
+func (w *world) race(seed uint64) (told []string, err error) {
+	t := w.t
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	leader := w.Leader()
 	w.Exec(leader, contended...)
 	var mu sync.Mutex
-	var sessions sync.WaitGroup
+	var racing sync.WaitGroup
 	taken := 0
 	for session := range uint64(concurrentSessions) {
-		conn := w.connect(ctx, leader)
+		conn := w.connect(ctx, leader, superuser)
 		if _, err := conn.Exec(ctx, "SET search_path = race; SET lock_timeout = '5s'; SET deadlock_timeout = '20ms'"); err != nil {
 			t.Fatal(err)
 		}
-		sessions.Go(func() {
+		racing.Go(func() {
 			defer conn.Close(ctx)
 			random := rand.New(rand.NewPCG(seed, session))
 			for range concurrentSteps {
@@ -94,16 +80,16 @@ func (w *world) race(t *testing.T, seed uint64) (told []string, err error) {
 			}
 		})
 	}
-	sessions.Wait()
+	racing.Wait()
 	if taken < concurrentSteps {
 		return told, fmt.Errorf("only %d transactions succeeded", taken)
 	}
-	if err := w.Differences(ctx, appliedWithin); err != nil {
+	if err := w.Differences(ctx, *within); err != nil {
 		return told, err
 	}
 	for _, name := range []string{"race.ticket", "race.seat_id_seq", "race.booking_id_seq"} {
 		reached := func(region string) (value int64) {
-			conn := w.connect(ctx, region)
+			conn := w.connect(ctx, region, superuser)
 			defer conn.Close(ctx)
 			if err := conn.QueryRow(ctx, "SELECT last_value + is_called::int FROM "+name).Scan(&value); err != nil {
 				t.Fatal(err)

@@ -1,15 +1,30 @@
-// Package differential runs random SQL on the leader of a cluster, and expects every
-// region to be equal afterwards: rows as text, the schema as pg_dump writes it, owners,
-// grants and roles.
+// Package differential runs random SQL on the leader of a cluster, and expects that every
+// follower keeps up and is equal afterwards.
 //
-// Statements are drawn from small sets of names, so that they meet each other's tables,
-// columns and roles without a model of what exists. A statement that PostgreSQL refuses
-// does not count; one that it accepts must reach every region. Several sessions take
-// turns, with transactions that stay open across turns, as ordinary roles and as a
-// superuser, and with settings that change how text is read and written.
+// A try is drawn from its seed before anything runs. Statements are drawn from small sets of
+// names, so that they meet each other's tables, columns and roles without a model of what
+// exists. A statement that PostgreSQL or Quorate refuses does not count; one that is accepted
+// must reach every region. Several sessions take turns, with transactions that stay open
+// across turns, and with settings that change how text is read and written.
 //
-// A region that was re-seeded during the test counts as a failure too: it is equal, but
-// only because its database was replaced after a statement had not been replicated.
+// The seed also chooses which of these dimensions the try has:
+//
+//   - role: the sessions log in as an ordinary role that has a schema of its own name.
+//   - interrupted: held locks and snapshots stop a concurrent command in one of its phases.
+//     The command is cancelled there, or loses its session, or goes on. Other commands follow.
+//   - statistics: many rows change in a table whose statistics are false in all regions.
+//   - triggers: event triggers of the application run schema changes, up to three deep.
+//   - overlap: one session changes the schema while another has an uncommitted schema change.
+//
+// A try fails unless all of this holds:
+//
+//   - No follower stops or needs a new copy. Such a region would be equal, but only because
+//     its database was replaced.
+//   - The regions have the same rows as text, the same schema as pg_dump writes it, the same
+//     roles, and the same invalid indexes and pending detaches, which pg_dump leaves out.
+//   - paxosctl verify finds the regions equal, and its repair changes no row.
+//   - With false statistics, replay needs at most three times the processor time of the
+//     leader's backend for a statement's rows, or 0.1 s.
 //
 // In the end the cluster's backup is restored to the end of a random try, and to its own
 // end. Both must be what the leader was then.

@@ -3,28 +3,28 @@ package differential
 import (
 	"context"
 	"math/rand/v2"
-	"testing"
 
 	"quorate/test/cluster"
 )
 
 // moment is the last commit of a try, and the state that it has left on the leader.
 type moment struct {
-	try   int
+	seed  uint64
 	id    string
 	state cluster.State
 }
 
 // sample keeps the end of one try, each with the same chance.
-func (w *world) sample(ctx context.Context) {
-	if rand.New(rand.NewPCG(w.seed, uint64(w.tries))).IntN(w.tries) == 0 {
+func (w *world) sample(ctx context.Context, seed uint64) {
+	if w.tries++; rand.New(rand.NewPCG(seed, 0)).IntN(w.tries) == 0 {
 		w.sampled = w.moment(ctx)
+		w.sampled.seed = seed
 	}
 }
 
 func (w *world) moment(ctx context.Context) moment {
-	m, leader := moment{try: w.tries}, w.Leader()
-	conn := w.connect(ctx, leader)
+	m, leader := moment{}, w.Leader()
+	conn := w.connect(ctx, leader, superuser)
 	defer conn.Close(ctx)
 	err := conn.QueryRow(ctx, "INSERT INTO marker.marker SELECT min(n) - 1 FROM marker.marker RETURNING quorate.transaction_id()").Scan(&m.id)
 	if err == nil {
@@ -38,7 +38,8 @@ func (w *world) moment(ctx context.Context) moment {
 
 // restores replays the archive from the cluster's first image: up to a random try into a server whose
 // roles stay, and up to the end with the cluster's roles.
-func (w *world) restores(t *testing.T) {
+func (w *world) restores() {
+	t := w.t
 	last := w.moment(t.Context())
 	w.Backup(false)
 	for _, to := range []struct {
@@ -52,7 +53,7 @@ func (w *world) restores(t *testing.T) {
 			err = to.state.Differences(t.Context(), dsn, to.roles)
 		}
 		if err != nil {
-			t.Errorf("the restore to the end of try %d, %v: %v", to.try, to.flags, err)
+			t.Errorf("the restore %v, where the sampled moment is the end of seed %d: %v", to.flags, w.sampled.seed, err)
 		}
 	}
 }
