@@ -36,6 +36,7 @@ type decoder struct {
 	handed           entry.LSN         // everything up to here was passed to the Handler
 	proposed         entry.LSN         // the end of the last commit passed to Handler.Entry
 	authentic        func(xid uint64, content []byte) bool
+	tagsAllowed      func() bool // nil: they are
 	unawaited        func()
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
@@ -271,13 +272,19 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		}
 		return nil
 	}
+	if string(lm.Prefix) == entry.TagPrefix {
+		if tag, ok := entry.ParseTag(string(lm.Content)); ok && d.mayTag() {
+			d.tx.tag = cmp.Or(d.tx.tag, tag)
+		}
+		return nil
+	}
 	if string(lm.Prefix) == entry.UnawaitedPrefix {
 		d.tx.unawaited = true
 	}
 	if !bytes.HasPrefix(lm.Prefix, []byte(entry.ReservedPrefix)) {
 		return d.onApplicationMessage(ctx, m)
 	}
-	if string(lm.Prefix) != entry.TagPrefix && string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
+	if string(lm.Prefix) != entry.SignedTagPrefix && string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
 		return nil // our own bookkeeping changes no database
 	}
 	if d.authentic != nil && !d.authentic(d.tx.begin.Xid, lm.Content) {
@@ -285,7 +292,7 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		// happened here that other regions would have to repeat.
 		return nil
 	}
-	if string(lm.Prefix) == entry.TagPrefix {
+	if string(lm.Prefix) == entry.SignedTagPrefix {
 		d.tx.tag = cmp.Or(d.tx.tag, parseTag(lm.Content)) // the first one: a client may change the setting
 		return nil
 	}

@@ -20,8 +20,8 @@
 //     begins with OriginPrefix), tables of schema quorate, logical messages whose prefix
 //     begins with quorate.local, and those of applications that follow no signed mark.
 //     A transaction with nothing else is only a position.
-//   - The first signed message with entry.TagPrefix gives a commit its tag. It is in no body,
-//     and makes no entry by itself.
+//   - The first message with entry.TagPrefix, or signed with entry.SignedTagPrefix, gives a
+//     commit its tag. It is in no body, and makes no entry by itself.
 //   - Memory is bounded by FragmentBytesMax and the largest single row change, whatever
 //     the size of a transaction. Beside shards, up to 16 MiB of applications' messages
 //     wait for the first row.

@@ -106,6 +106,7 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 	attempt := uint64(time.Now().UnixNano())
 	decoder := newDecoder(cfg.Handler, cfg.FragmentBytesMax, newest, attempt)
 	decoder.authentic, decoder.unawaited, decoder.oneLog, decoder.torn = cfg.Authentic, cfg.Unawaited, cfg.OneLog, cfg.Torn
+	decoder.tagsAllowed = cfg.TagsAllowed
 	decoder.holdups.report = cfg.HeldUp
 	return &Stream{
 		cfg: cfg, conn: hijacked.Conn, socket: sock, frontend: hijacked.Frontend,

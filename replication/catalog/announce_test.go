@@ -11,6 +11,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/replication/sqlnotice"
 )
 
 // listening returns a session as gateways have them, which adds the ids that it is sent to told.
@@ -22,7 +23,7 @@ func listening(t *testing.T, s *postgres.Server, told *[]string) *pgx.Conn {
 	}
 	cfg.RuntimeParams["quorate.announced"] = "0"
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-		if n.Code == "QU001" {
+		if n.Code == sqlnotice.Announcement {
 			*told = append(*told, n.Message)
 		}
 	}
@@ -150,7 +151,7 @@ func TestLeaveWait(t *testing.T) {
 	var left []string
 	cfg.RuntimeParams["quorate.awaits"] = "on"
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-		if n.Code == "QU002" {
+		if n.Code == sqlnotice.LeftWaiting {
 			left = append(left, n.Message)
 		}
 	}

@@ -144,12 +144,12 @@ func CloseFence(ctx context.Context, conn *pgx.Conn, shard string, counter, repl
 
 // Which sessions to terminate: each is a condition on a, a row of pg_stat_activity that
 // is not the sidecar's. The first two are for sessions of conn's own database.
-var holdersOfFence = "(" + holdersOf("quorate.open") + " OR " + holdersOf("quorate.opened") + ")"
+var holdersOfFence = "(" + holdersOf("quorate.open") + " OR " + holdersOf("quorate.opened") + " OR " + holdersOf("quorate.tags_from") + ")"
 
 // holdersOf are the sessions that have looked into a table and keep their lock on it.
 func holdersOf(table string) string {
 	return fmt.Sprintf(`EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND l.granted
-		AND l.relation = '%s'::regclass AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database()))`, table)
+		AND l.relation = to_regclass('%s') AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database()))`, table)
 }
 
 const (

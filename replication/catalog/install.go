@@ -15,6 +15,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/replication/sqlnotice"
 )
 
 // migrations change what is stored, each once. objects are functions, views and event
@@ -301,7 +302,7 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 		if err != nil {
 			return err
 		}
-		texts[i] = strings.Replace(string(b), "/* globals.Query */", globals.Query, 1)
+		texts[i] = strings.Replace(sqlnotice.Fill(string(b)), "/* globals.Query */", globals.Query, 1)
 		digest.Write([]byte(texts[i]))
 	}
 	want := hex.EncodeToString(digest.Sum(nil))

@@ -73,6 +73,10 @@ func RaiseLevel(ctx context.Context, conn *pgx.Conn, level int) error {
 	if err := commitLocally(ctx, conn, "SELECT quorate.raise_level($1)", level); err != nil {
 		return fmt.Errorf("raise the level of the log to %d: %w", level, err)
 	}
+	// The fence's short cut for tags depends on the level. Sequences ignore a rollback, so this follows the commit.
+	if err := commitLocally(ctx, conn, "SELECT quorate.note_opened()"); err != nil {
+		return fmt.Errorf("tell the fence of log level %d: %w", level, err)
+	}
 	return nil
 }
 

@@ -8,6 +8,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/sqlnotice"
 )
 
 const (
@@ -16,8 +18,6 @@ const (
 	SlotSchema = "pg_quorate_slots"
 	// SlotShardSetting names, in the session of such a role, the shard whose changes its slots carry.
 	SlotShardSetting = "quorate.slot_shard"
-	// SlotCallCode is the SQLSTATE of the message with which such a function asks the sidecar to act.
-	SlotCallCode = "QU010"
 )
 
 //go:embed slot_schema.sql
@@ -25,12 +25,13 @@ var slotSchemaSQL string
 
 // InstallSlotSchema creates SlotSchema, unless it is this binary's already.
 func InstallSlotSchema(ctx context.Context, conn *pgx.Conn) error {
-	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(slotSchemaSQL)))
+	text := sqlnotice.Fill(slotSchemaSQL)
+	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(text)))
 	var installed bool
 	err := conn.QueryRow(ctx, "SELECT obj_description(to_regnamespace($1), 'pg_namespace') IS NOT DISTINCT FROM $2", SlotSchema, digest).Scan(&installed)
 	if err == nil && !installed {
 		err = bookkeeping(ctx, conn, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, slotSchemaSQL+"COMMENT ON SCHEMA "+SlotSchema+" IS '"+digest+"'")
+			_, err := tx.Exec(ctx, text+"COMMENT ON SCHEMA "+SlotSchema+" IS '"+digest+"'")
 			return err
 		})
 	}

@@ -10,9 +10,14 @@ import (
 // TagSetting is the start-up setting with which a gateway gives a server session its Tag.
 const TagSetting = "quorate.tag"
 
-// TagPrefix is the prefix of the message by which a transaction tells its session's tag; see
-// quorate.send_tag. The message itself is in no entry.
-const TagPrefix = ReservedPrefix + "tag"
+// The prefixes of the message by which a transaction tells its session's tag; see quorate.send_tag.
+// The message itself is in no entry.
+const (
+	// TagPrefix is that of a message which has only the tag. Every role can write one, as it can set TagSetting.
+	TagPrefix = LocalPrefix + ".tag"
+	// SignedTagPrefix is that of the message below log level 11.
+	SignedTagPrefix = ReservedPrefix + "tag"
+)
 
 // Tag names the session that wrote a transaction: 40 random bits. 0 is none.
 type Tag uint64

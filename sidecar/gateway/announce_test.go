@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -28,13 +29,13 @@ func TestAnnouncements(t *testing.T) {
 		return b
 	}
 	tell := func(id string) pgproto3.BackendMessage {
-		return &pgproto3.NoticeResponse{Severity: "INFO", Code: tracker.Announcement, Message: id, Where: "PL/pgSQL function quorate.announce() line 4 at RAISE"}
+		return &pgproto3.NoticeResponse{Severity: "INFO", Code: sqlnotice.Announcement, Message: id, Where: "PL/pgSQL function quorate.announce() line 4 at RAISE"}
 	}
-	quoting := &pgproto3.NoticeResponse{Severity: "INFO", Code: tracker.Announcement, Message: "q", Where: strings.Repeat("SQL statement \"…\"\n", 500)}
+	quoting := &pgproto3.NoticeResponse{Severity: "INFO", Code: sqlnotice.Announcement, Message: "q", Where: strings.Repeat("SQL statement \"…\"\n", 500)}
 	row := &pgproto3.DataRow{Values: [][]byte{[]byte(strings.Repeat("x", 3000))}}
 	done := func(tag string) pgproto3.BackendMessage { return &pgproto3.CommandComplete{CommandTag: []byte(tag)} }
 	ready := func(state byte) pgproto3.BackendMessage { return &pgproto3.ReadyForQuery{TxStatus: state} }
-	other, long := &pgproto3.NoticeResponse{Code: "00000", Message: tracker.Announcement}, &pgproto3.NoticeResponse{Code: "01000", Message: strings.Repeat(tracker.Announcement, 1000)}
+	other, long := &pgproto3.NoticeResponse{Code: "00000", Message: sqlnotice.Announcement}, &pgproto3.NoticeResponse{Code: "01000", Message: strings.Repeat(sqlnotice.Announcement, 1000)}
 	for _, tc := range []struct {
 		name   string
 		server []pgproto3.BackendMessage
@@ -52,7 +53,7 @@ func TestAnnouncements(t *testing.T) {
 		all := encode(tc.server...)
 		want := string(all)
 		for _, m := range tc.server {
-			if n, ok := m.(*pgproto3.NoticeResponse); ok && n.Code == tracker.Announcement {
+			if n, ok := m.(*pgproto3.NoticeResponse); ok && n.Code == sqlnotice.Announcement {
 				want = strings.Replace(want, string(encode(m)), "", 1)
 			}
 		}
@@ -73,9 +74,9 @@ func TestAnnouncements(t *testing.T) {
 func TestAnnounced(t *testing.T) {
 	var all []byte
 	for _, m := range []pgproto3.BackendMessage{
-		&pgproto3.NoticeResponse{Severity: "INFO", SeverityUnlocalized: "INFO", Code: tracker.Announcement, Message: "a"},
-		&pgproto3.NoticeResponse{Severity: "INFORMACIÓN", SeverityUnlocalized: "INFO", Code: tracker.Announcement, Message: "b"},
-		&pgproto3.DataRow{Values: [][]byte{[]byte("VINFO C" + tracker.Announcement + " Mc")}},
+		&pgproto3.NoticeResponse{Severity: "INFO", SeverityUnlocalized: "INFO", Code: sqlnotice.Announcement, Message: "a"},
+		&pgproto3.NoticeResponse{Severity: "INFORMACIÓN", SeverityUnlocalized: "INFO", Code: sqlnotice.Announcement, Message: "b"},
+		&pgproto3.DataRow{Values: [][]byte{[]byte("VINFO C" + sqlnotice.Announcement + " Mc")}},
 	} {
 		var err error
 		if all, err = m.Encode(all); err != nil {

@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/replication/sqlnotice"
 )
 
 // announceID tells the gateway a transaction's id, as the fence does.
-const announceID = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + tracker.Announcement + "'; END$$"
+const announceID = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + sqlnotice.Announcement + "'; END$$"
 
 // A client that cancels a COMMIT while it waits for other regions is not told that it has succeeded.
 // If someone else cancels the wait, the gateway waits.

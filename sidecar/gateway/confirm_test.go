@@ -9,13 +9,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/replication/sqlnotice"
 )
 
 // The server leaves it to the gateway to await a COMMIT. The client hears of it afterwards, with all
 // that came with it, or that the outcome is unknown.
 func testAwaitedCommit(t *testing.T, all *regions) {
-	const leave = "DO $$BEGIN RAISE INFO 'on' USING ERRCODE = '" + tracker.LeftWaiting + "'; END$$"
+	const leave = "DO $$BEGIN RAISE INFO 'on' USING ERRCODE = '" + sqlnotice.LeftWaiting + "'; END$$"
 	waits := make(chan chan error)
 	all.set(func() {
 		all.confirmed = func(ctx context.Context) error {

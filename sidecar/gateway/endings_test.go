@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/replication/sqlnotice"
 	"quorate/test/endings"
 )
 
@@ -20,7 +20,7 @@ func TestEndings(t *testing.T) {
 	all := start(t)
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
 	postgrestest.Exec(t, admin, "CREATE TABLE sink (n int)", "CREATE TABLE written (by text)",
-		"CREATE FUNCTION leave() RETURNS int LANGUAGE plpgsql AS $$BEGIN RAISE INFO 'on' USING ERRCODE = '"+tracker.LeftWaiting+"'; RETURN 1; END$$")
+		"CREATE FUNCTION leave() RETURNS int LANGUAGE plpgsql AS $$BEGIN RAISE INFO 'on' USING ERRCODE = '"+sqlnotice.LeftWaiting+"'; RETURN 1; END$$")
 	checker := postgrestest.Connect(t, all.servers["r1"], "app")
 	var checking sync.Mutex // The session of the last ending may still be waiting when the next one begins.
 	for prefix, majority := range map[string]bool{"led": true, "cut": false} {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/replication/sqlnotice"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/sidecarpb"
 )
@@ -167,7 +167,7 @@ func (g *Gateway) inquire(ctx context.Context, leader leadership, b *backend) st
 }
 
 // announcing is what the server's announcement has before the id.
-var announcing = []byte("\x00VINFO\x00C" + tracker.Announcement + "\x00M")
+var announcing = []byte("\x00VINFO\x00C" + sqlnotice.Announcement + "\x00M")
 
 // announced returns the transaction ids in what a server sends. Messages of other kinds
 // contain no such bytes, except binary values that a client has made to contain them.

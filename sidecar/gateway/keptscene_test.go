@@ -18,7 +18,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/replication/sqlnotice"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/verdict"
@@ -61,7 +61,7 @@ func startKept(t *testing.T) *keptScene {
 	postgrestest.Exec(t, s.admin, "CREATE TABLE written (n int, by text DEFAULT current_setting('application_name'), tag text DEFAULT current_setting('quorate.tag', true), id xid8 DEFAULT pg_current_xact_id())",
 		"GRANT ALL ON written TO PUBLIC", "CREATE SCHEMA quorate", `CREATE FUNCTION quorate.announce() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
 			IF current_setting('quorate.announced', true) = '0' THEN
-				RAISE INFO '%', 'region:' || set_config('quorate.announced', pg_current_xact_id()::text, true) USING ERRCODE = '`+tracker.Announcement+`';
+				RAISE INFO '%', 'region:' || set_config('quorate.announced', pg_current_xact_id()::text, true) USING ERRCODE = '`+sqlnotice.Announcement+`';
 			END IF;
 			RETURN NULL; END$$`, "CREATE TRIGGER announce BEFORE INSERT ON written EXECUTE FUNCTION quorate.announce()")
 	s.log.open("r1")

@@ -54,6 +54,8 @@ type connection struct {
 	member *cluster.Member
 	done   chan struct{} // closed when it has ended
 
+	levelAgreed int // every member supports it, although the database may not say so yet; under mu
+
 	ctl          *pgx.Conn         // main's roles: fence and settings
 	controls     *shard.Controls   // the same for secondary shards
 	watch        *pgx.Conn         // watchdog

@@ -55,12 +55,29 @@ func (c *connection) raiseLevelTo(ctx context.Context, from, to int) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	if err := catalog.RaiseLevel(ctx, conn, to); err != nil {
+	if err := c.recordLevel(ctx, conn, to); err != nil {
 		return err
 	}
 	c.log.Info("log format upgraded: every region supports the new one", "old_level", from, "level", to)
-	c.mu.Update(func() { c.region.logLevel = max(c.region.logLevel, to) })
 	return nil
+}
+
+// recordLevel writes a level that every member supports to the database, and so to the log.
+func (c *connection) recordLevel(ctx context.Context, conn *pgx.Conn, level int) error {
+	c.mu.Update(func() { c.levelAgreed = max(c.levelAgreed, level) })
+	if err := catalog.RaiseLevel(ctx, conn, level); err != nil {
+		return err
+	}
+	c.mu.Update(func() { c.region.logLevel = max(c.region.logLevel, level) })
+	return nil
+}
+
+// tagsAllowed reports whether every member reads entries with tags. It is true before the database lets a
+// transaction write one, because a tag that is dropped would give a wrong verdict.
+func (c *connection) tagsAllowed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return max(c.region.logLevel, c.levelAgreed) >= catalog.LevelTags
 }
 
 // knownLevel returns the log level. A gateway has no database that says it, but none becomes a
@@ -155,9 +172,5 @@ func (c *connection) RequireLevel(ctx context.Context, level int) error {
 // RaiseLevelForShards implements shard.Connection.
 func (c *connection) RaiseLevelForShards(ctx context.Context) error {
 	level := max(catalog.LevelAmong(c.readers(ctx).all(), true), catalog.LevelShards) // raiseLevel does the rest after an upgrade
-	if err := catalog.RaiseLevel(ctx, c.ctl, level); err != nil {
-		return err
-	}
-	c.mu.Update(func() { c.region.logLevel = max(c.region.logLevel, level) })
-	return nil
+	return c.recordLevel(ctx, c.ctl, level)
 }

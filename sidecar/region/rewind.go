@@ -184,7 +184,7 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 	for busy := time.Now(); ; {
 		err = capture.Peek(ctx, c.undo, capture.Config{
 			ReplicationSlot: c.region.incarnationName(), Publication: catalog.DefaultPublication, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
-			Handler: found, Authentic: c.keys.Authentic, Logger: c.log,
+			Handler: found, Authentic: c.keys.Authentic, TagsAllowed: c.tagsAllowed, Logger: c.log,
 		}, found.Replayed)
 		if !pgserver.IsCode(err, "55006") || time.Since(busy) > slotBusyMax {
 			break

@@ -39,7 +39,7 @@ func (c *connection) runCapture(ctx context.Context) error {
 			ConnString: c.server.DSN, ReplicationSlot: c.region.incarnationName(), Publication: catalog.DefaultPublication,
 			ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
 			Handler: c.region, Authentic: authentic, Unawaited: c.region.noteUnawaited, Logger: c.log, AppliedApart: c.remoteApply,
-			OneLog: c.shards.OneLog, Torn: c.region.torn, HeldUp: c.region.noteHoldup,
+			OneLog: c.shards.OneLog, Torn: c.region.torn, TagsAllowed: c.tagsAllowed, HeldUp: c.region.noteHoldup,
 			Working: func() bool { return time.Since(time.Unix(0, c.sending.Load())) < sendingSeen },
 		})
 		if pgserver.IsCode(err, "55006") && (busy.IsZero() || time.Since(busy) < slotBusyMax) {

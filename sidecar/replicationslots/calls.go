@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pglogrepl"
 
-	"quorate/replication/catalog"
+	"quorate/replication/sqlnotice"
 	"quorate/replication/walsend"
 	"quorate/sidecar/pgwire"
 )
@@ -133,7 +133,7 @@ func (c *callingConn) finish() {
 // callIn returns the call in the fields of a notice. Their end may be missing: the context quotes the caller's statements.
 func callIn(fields []byte) (asked call, ok bool) {
 	for field := range strings.SplitSeq(string(fields), "\x00") {
-		if field == "C"+catalog.SlotCallCode {
+		if field == "C"+sqlnotice.SlotCall {
 			ok = true
 		} else if text, isMessage := strings.CutPrefix(field, "M"); isMessage {
 			return asked, ok && json.Unmarshal([]byte(text), &asked) == nil

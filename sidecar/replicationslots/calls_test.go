@@ -14,19 +14,19 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"quorate/replication/catalog"
+	"quorate/replication/sqlnotice"
 	"quorate/sidecar/pgwire"
 )
 
 // A call begins where the server makes it, is over before the client hears that its function is, and never reaches the client.
 func TestCallsAreTakenOut(t *testing.T) {
-	notice := func(code, text, where string) []byte {
+	encode := func(code, text, where string) []byte {
 		b, _ := (&pgproto3.NoticeResponse{Severity: "INFO", Code: code, Message: text, Where: where}).Encode(nil)
 		return b
 	}
-	drop := notice(catalog.SlotCallCode, `{"do": "drop", "name": "shop"}`, "")
-	long := notice(catalog.SlotCallCode, `{"do": "current"}`, strings.Repeat("x", 2*serverBufferBytes))
-	before := slices.Concat(notice("00000", "{}", ""), pgwire.Frame('D', bytes.Repeat(drop, 2000))) // a row may look like anything
+	drop := encode(sqlnotice.SlotCall, `{"do": "drop", "name": "shop"}`, "")
+	long := encode(sqlnotice.SlotCall, `{"do": "current"}`, strings.Repeat("x", 2*serverBufferBytes))
+	before := slices.Concat(encode("00000", "{}", ""), pgwire.Frame('D', bytes.Repeat(drop, 2000))) // a row may look like anything
 	row := pgwire.Frame('D', nil)
 	for _, last := range []byte{pgwire.ReadyForQuery, pgwire.ErrorResponse} {
 		for _, pieces := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader, iotest.DataErrReader} {

@@ -32,7 +32,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.announce_again() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = quorate.running_id();
+    RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = quorate.running_id();
     RETURN NULL;
 END $$;
 REVOKE ALL ON FUNCTION quorate.announce_at_commit(), quorate.announce_again() FROM PUBLIC;
@@ -53,7 +53,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('quorate.unmutes', true) = 'on' THEN
         PERFORM set_config('client_min_messages', 'warning', true);
-        RAISE INFO USING ERRCODE = 'QU003', MESSAGE = 'warning';
+        RAISE INFO USING ERRCODE = /* sqlnotice.Unmuted */, MESSAGE = 'warning';
     END IF;
     RETURN '';
 END $$;
@@ -62,11 +62,14 @@ GRANT EXECUTE ON FUNCTION quorate.unmute() TO PUBLIC;
 -- told_id returns the SQL of the message: the transaction's id. It reads no table unless there
 -- are several shards: region and incarnation are literals. A session with a tag also adds that to the
 -- transaction. ROLLBACK TO undoes this together with quorate.announced, so the next write repeats both.
-CREATE OR REPLACE FUNCTION quorate.told_id() RETURNS text
+-- tagger names the function that adds the tag.
+DROP FUNCTION IF EXISTS quorate.told_id();
+CREATE OR REPLACE FUNCTION quorate.told_id(tagger text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT $mute$CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) $mute$
     || $early$CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) $early$
-    || $tag$CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) '' THEN quorate.send_tag() ELSE '' END OPERATOR(pg_catalog.||) $tag$
+    || format($tag$CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.%I() ELSE '' END OPERATOR(pg_catalog.||) $tag$, tagger)
     || CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN
         $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true),
             quorate.final_log(pg_catalog.current_setting('quorate.wrote', true)))$name$
@@ -84,10 +87,10 @@ BEGIN
     PERFORM quorate.ensure_function('quorate.tell_id()', format($create$
 CREATE OR REPLACE FUNCTION quorate.tell_id() RETURNS boolean LANGUAGE plpgsql AS $tell$
 BEGIN
-    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = %s;
+    RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %s;
     RETURN true;
 END
-$tell$ $create$, quorate.told_id()));
+$tell$ $create$, quorate.told_id('send_tag')));
 END $make$;
 
 -- leave_wait has a gateway await the running transaction's COMMIT instead of the server, if the
@@ -120,7 +123,7 @@ BEGIN
           JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid IN (t.oid, t.typarray) AND d.classid = 'pg_class'::regclass AND d.objsubid > 0)
        OR stored IS NOT NULL AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock' AND l.relation = ANY (stored)) THEN
         PERFORM set_config('synchronous_commit', 'local', true), pg_logical_emit_message(true, 'quorate.local.unawaited', '');
-        RAISE INFO USING ERRCODE = 'QU002', MESSAGE = wait;
+        RAISE INFO USING ERRCODE = /* sqlnotice.LeftWaiting */, MESSAGE = wait;
     END IF;
 END $$;
 REVOKE ALL ON FUNCTION quorate.leave_wait(text) FROM PUBLIC;

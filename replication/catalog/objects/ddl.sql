@@ -221,7 +221,7 @@ DECLARE
 BEGIN
     IF current_setting('quorate.tag', true) <> '' AND prefix <> 'quorate.tag' AND current_setting('quorate.announced', true) <> signer::text THEN
         -- The transaction may commit without an announcement. The gateway must not take its entry for that of a later one.
-        RAISE INFO USING ERRCODE = 'QU004', MESSAGE = signer;
+        RAISE INFO USING ERRCODE = /* sqlnotice.TagSent */, MESSAGE = signer;
         PERFORM quorate.send_tag();
     END IF;
     SELECT i.ddl_key, i.xmax::text INTO key, replacer FROM quorate.identity i;

@@ -88,10 +88,10 @@ BEGIN
         SET CONSTRAINTS quorate.wait_after_all DEFERRED;
         INSERT INTO quorate.early_commit DEFAULT VALUES RETURNING ctid INTO queued;
         DELETE FROM quorate.early_commit e WHERE e.ctid = queued;
-        RAISE INFO USING ERRCODE = 'QU004', MESSAGE = 'early';
-        RETURN left(set_config('synchronous_commit', 'off', true) || pg_logical_emit_message(true, 'quorate.local.unawaited', ''), 0);
+        RAISE INFO USING ERRCODE = /* sqlnotice.EarlyAsked */, MESSAGE = 'early';
+        RETURN left(set_config('synchronous_commit', 'off', true) || quorate_pg_logical_emit_message(true, 'quorate.local.unawaited', ''), 0);
     ELSE
-        RAISE INFO USING ERRCODE = 'QU004', MESSAGE = 'wait';
+        RAISE INFO USING ERRCODE = /* sqlnotice.EarlyAsked */, MESSAGE = 'wait';
     END IF;
     RETURN '';
 END $$;

@@ -25,6 +25,11 @@ $$ BEGIN RETURN (SELECT i.shard FROM quorate.identity i); END $$;
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.opened OWNED BY quorate.open.counter;
 GRANT SELECT ON quorate.opened TO PUBLIC;
 
+-- tags_from is a short cut of the same kind for quorate.quick_tag: a moment just after this region's
+-- opening, in microseconds. It has a value only while the fence is open, and from log level 11 on.
+CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.tags_from OWNED BY quorate.open.counter;
+GRANT SELECT ON quorate.tags_from TO PUBLIC; -- for pg_dump
+
 -- started returns when the server started, as quorate.opened holds it, and announces whether this
 -- is a session of a gateway. Neither changes while a session lasts. They are declared immutable, so
 -- that the fence's plans hold their results.
@@ -81,10 +86,10 @@ DECLARE
     IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
       AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
         IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
-            RAISE INFO USING ERRCODE = 'QU001', MESSAGE = %s;
+            RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %s;
         END IF;
         RETURN NEW;
-    END IF;$short$, quorate.told_id()) END;
+    END IF;$short$, quorate.told_id('quick_tag')) END;
 BEGIN
     PERFORM quorate.ensure_function('quorate.pass(text, oid)', format($create$
 CREATE OR REPLACE FUNCTION quorate.pass(command text, relation oid) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $pass$
@@ -142,12 +147,17 @@ $fence$ $create$, quorate.shard(), look, CASE WHEN beside THEN 'true' ELSE
     END IF;
 END $make$;
 
--- note_opened sets quorate.opened if the fence is open.
+-- note_opened sets quorate.tags_from and quorate.opened if the fence is open. The millisecond is more
+-- than quick_tag loses by rounding.
 CREATE OR REPLACE FUNCTION quorate.note_opened() RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT setval('quorate.opened', quorate.started())
-      FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()
-$$;
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
+        PERFORM setval('quorate.tags_from', coalesce((1e6 * extract(epoch FROM t.opened))::bigint, 0) + 1000)
+           FROM quorate.level l LEFT JOIN quorate.opening_time t ON t.shard = quorate.shard() WHERE l.level >= 11;
+        PERFORM setval('quorate.opened', quorate.started());
+    END IF;
+END $$;
 REVOKE ALL ON FUNCTION quorate.note_opened() FROM PUBLIC;
 
 -- leader names the region that takes the writes of a shard, null if none is known.
@@ -402,7 +412,7 @@ DECLARE
 BEGIN
     LOCK TABLE quorate.open IN ACCESS EXCLUSIVE MODE;
     others := array(SELECT o FROM quorate.open o WHERE o.shard <> empty_fence.shard);
-    TRUNCATE quorate.open RESTART IDENTITY; -- resets quorate.opened
+    TRUNCATE quorate.open RESTART IDENTITY; -- resets quorate.opened and quorate.tags_from
     INSERT INTO quorate.open SELECT * FROM unnest(others);
 END $$;
 

@@ -27,7 +27,24 @@ BEGIN
         RAISE EXCEPTION USING ERRCODE = '25006', HINT = 'Start a new transaction.',
             MESSAGE = format('cannot write: this transaction began before this region took writes of shard %s', stale);
     END IF;
-    PERFORM quorate.send('quorate.tag', '{"session": ' || to_json(current_setting('quorate.tag')) || '}');
-    RETURN '';
+    IF reached < 11 THEN -- this region may return to a version that reads only the signed message
+        PERFORM quorate.send('quorate.tag', '{"session": ' || to_json(current_setting('quorate.tag')) || '}');
+        RETURN '';
+    END IF;
+    RETURN left(quorate_pg_logical_emit_message(true, 'quorate.local.tag', current_setting('quorate.tag'))::text, 0);
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.send_tag() TO PUBLIC;
+
+-- quick_tag is send_tag without a query, for the short cut of the fence. It leaves to send_tag whatever
+-- may have begun before the opening. It has no search_path of its own, and goes past the wrapper of
+-- pg_logical_emit_message, which has one: at the end of each such function PostgreSQL 15 visits all its settings.
+CREATE OR REPLACE FUNCTION quorate.quick_tag() RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+    RETURN CASE WHEN pg_catalog.to_timestamp(
+                pg_catalog.pg_sequence_last_value('quorate.tags_from'::pg_catalog.regclass)::pg_catalog.float8 OPERATOR(pg_catalog./) 1e6::pg_catalog.float8)
+            OPERATOR(pg_catalog.<) least(pg_catalog.statement_timestamp(), pg_catalog.transaction_timestamp())
+        THEN CASE WHEN pg_catalog.quorate_pg_logical_emit_message(true, 'quorate.local.tag'::pg_catalog.text, pg_catalog.current_setting('quorate.tag'))
+            IS NOT NULL THEN ''::pg_catalog.text END
+        ELSE quorate.send_tag() END;
+END $$;
+GRANT EXECUTE ON FUNCTION quorate.send_tag(), quorate.quick_tag() TO PUBLIC;

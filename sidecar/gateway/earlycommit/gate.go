@@ -4,13 +4,10 @@ import (
 	"bytes"
 	"encoding/binary"
 
+	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
-
-// Asked is the SQLSTATE of the notice with which a transaction asks to commit early. Its text is
-// "early" if it will, and "wait" if there was no permit. It goes no further than the Conn.
-const Asked = "QU004"
 
 // headBytes is as much of an error or a notice as has its severity, its code and a transaction's id.
 const headBytes = 512
@@ -86,7 +83,7 @@ func (g *gate) scan(b []byte, p policy) (n int, why stop) {
 		if n >= g.awaited && p == holdResults && mayHaveData(kind, head) {
 			return n, needsWait
 		}
-		g.left, g.dropping = size, kind == noticeResponse && string(field(head, 'C')) == Asked
+		g.left, g.dropping = size, kind == noticeResponse && sqlnotice.AsksEarly(field(head, 'C'), field(head, 'M'))
 		if g.dropping {
 			if g.asked = true; string(field(head, 'M')) == "early" {
 				return n, wasGranted
@@ -133,7 +130,7 @@ func (g *gate) holds(kind byte, head []byte) bool {
 	case dataRow, copyData:
 		return !g.inBlock && !g.inRows
 	case noticeResponse:
-		return !g.inBlock && !bytes.HasPrefix(field(head, 'C'), []byte("QU00")) // those are for the gateway
+		return !g.inBlock && !bytes.HasPrefix(field(head, 'C'), []byte(sqlnotice.StatePrefix)) // those are for the gateway
 	}
 	return !g.inBlock && bytes.IndexByte([]byte(descriptions), kind) < 0
 }
@@ -143,7 +140,7 @@ func (g *gate) holds(kind byte, head []byte) bool {
 func mayHaveData(kind byte, head []byte) bool {
 	if kind == noticeResponse {
 		code := field(head, 'C')
-		return !bytes.HasPrefix(code, []byte("QU00")) && !bytes.HasPrefix(code, []byte("57P0"))
+		return !bytes.HasPrefix(code, []byte(sqlnotice.StatePrefix)) && !bytes.HasPrefix(code, []byte("57P0"))
 	}
 	return kind != errorResponse || string(field(head, 'V')) != "FATAL"
 }
@@ -153,7 +150,7 @@ func (g *gate) passed(kind byte, head []byte) {
 	g.inRows, g.over = kind == dataRow || kind == copyData, kind == errorResponse
 	switch kind {
 	case noticeResponse:
-		if string(field(head, 'C')) == tracker.Announcement {
+		if string(field(head, 'C')) == sqlnotice.Announcement {
 			g.id = string(field(head, 'M'))
 		}
 	case readyForQuery:
@@ -179,18 +176,18 @@ func (g *gate) overtake(held []byte) []byte {
 	if g.id != "" {
 		return nil
 	}
-	notice := announcement(held)
-	if notice != nil {
-		_, head, _ := next(notice)
+	message := announcement(held)
+	if message != nil {
+		_, head, _ := next(message)
 		g.id = string(field(head, 'M'))
 	}
-	return notice
+	return message
 }
 
 // announcement returns the first message of held that has a transaction's id; nil: there is none.
 func announcement(held []byte) []byte {
 	return first(held, func(kind byte, head []byte) bool {
-		return kind == noticeResponse && string(field(head, 'C')) == tracker.Announcement
+		return kind == noticeResponse && string(field(head, 'C')) == sqlnotice.Announcement
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/replication/sqlnotice"
 	"quorate/test/endings"
 )
 
@@ -146,7 +146,7 @@ func (l *leader) open(commit string) *client {
 	c := &client{t: l.t, conn: l.keeper.Watch(session.Conn, session.PID)}
 	session.Conn = c.conn
 	session.Config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-		if n.Code == tracker.Announcement {
+		if n.Code == sqlnotice.Announcement {
 			c.id.Store(&n.Message)
 		}
 	}

@@ -2,21 +2,6 @@ package tracker
 
 import "bytes"
 
-// SQLSTATEs of the messages in which the server talks to the gateway. Clients do not get them.
-const (
-	// Announcement has the id of the running transaction, which has written: see quorate.announce.
-	Announcement = "QU001"
-	// LeftWaiting says that COMMIT will not wait, and for which synchronous_commit the gateway must: see
-	// quorate.leave_wait.
-	LeftWaiting = "QU002"
-	// Unmuted says that the running transaction sends warnings for the gateway's sake, which its client
-	// has turned off: see quorate.unmute.
-	Unmuted = "QU003"
-	// TagSent has the number of the running transaction, which has got the session's tag without an
-	// Announcement: see quorate.send.
-	TagSent = "QU004"
-)
-
 // waitCancelled is in the warning with which PostgreSQL ends a wait in COMMIT that was cancelled: the
 // function that warns, in every language. After it PostgreSQL reports success.
 var waitCancelled = []byte("\x00R" + WaitingRoutine + "\x00")

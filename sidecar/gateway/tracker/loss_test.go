@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/replication/sqlnotice"
 )
 
 // A transaction that only sends a logical message has the session's tag, and no announcement.
 func TestTagWithoutAnnouncement(t *testing.T) {
-	tagged := &pgproto3.NoticeResponse{Code: TagSent, Message: "7"}
+	tagged := &pgproto3.NoticeResponse{Code: sqlnotice.TagSent, Message: "7"}
 	done := &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}
 	for status, want := range map[byte]Plan{Idle: {Action: Resend}, inBlock: {Action: Succeed, Committed: true}} {
 		track := New(Options{Writes: true, Keeps: true})

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+
+	"quorate/replication/sqlnotice"
 )
 
 // Event is what the gateway has to do after it has passed on the bytes that Received returns.
@@ -123,14 +125,14 @@ func (t *Tracker) goesOn(kind byte, tag, next []byte) bool {
 // notice takes a notice, and reports whether it is for the gateway alone.
 func (t *Tracker) notice(body []byte) (own bool, e Event) {
 	switch code := string(field(body, 'C')); {
-	case code == Announcement:
+	case code == sqlnotice.Announcement:
 		t.id = string(field(body, 'M'))
 		t.lastID, t.loss.announced, t.loss.running = t.id, t.id, true
-	case code == TagSent:
+	case code == sqlnotice.TagSent:
 		t.loss.announced, t.loss.running = string(field(body, 'M')), true
-	case code == LeftWaiting:
+	case code == sqlnotice.LeftWaiting:
 		t.gate.owe(string(field(body, 'M')) == "remote_apply")
-	case code == Unmuted:
+	case code == sqlnotice.Unmuted:
 		t.unmuted = true
 	case code == "57P01":
 		t.down.struck = true

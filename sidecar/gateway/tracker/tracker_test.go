@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/replication/sqlnotice"
 )
 
 // A session is idle only when it depends on nothing that its server alone knows. In the
@@ -85,7 +87,7 @@ func steps(conversation string) (all []string) {
 func TestFlushedStatementIsNotHeldBack(t *testing.T) {
 	track := New(Options{Writes: true})
 	track.Sent(encode(t, &pgproto3.Execute{}, &pgproto3.Flush{}))
-	track.Received(encode(t, &pgproto3.NoticeResponse{Code: LeftWaiting, Message: "on"}))
+	track.Received(encode(t, &pgproto3.NoticeResponse{Code: sqlnotice.LeftWaiting, Message: "on"}))
 	for _, answer := range []pgproto3.Message{&pgproto3.CommandComplete{CommandTag: []byte("CREATE TABLE")}, &pgproto3.ReadyForQuery{TxStatus: Idle}} {
 		pass, rest, e := track.Received(encode(t, answer))
 		if len(pass) > 0 || e != Await {
@@ -117,7 +119,7 @@ func TestWarningsTurnedOff(t *testing.T) {
 			track.Sent(encode(t, &pgproto3.Parse{Name: name, Query: tc.prepared}, &pgproto3.Sync{}))
 			track.Received(encode(t, &pgproto3.ParseComplete{}, &pgproto3.ReadyForQuery{TxStatus: Idle}))
 			track.Sent(encode(t, &pgproto3.Bind{PreparedStatement: name, Parameters: [][]byte{[]byte(tc.parameter)}}, &pgproto3.Execute{}, &pgproto3.Sync{}))
-			_, _, e := track.Received(encode(t, &pgproto3.NoticeResponse{Code: Announcement, Message: "id"}, &pgproto3.BindComplete{},
+			_, _, e := track.Received(encode(t, &pgproto3.NoticeResponse{Code: sqlnotice.Announcement, Message: "id"}, &pgproto3.BindComplete{},
 				&pgproto3.CommandComplete{CommandTag: []byte(tc.tag)}, &pgproto3.ReadyForQuery{TxStatus: Idle}))
 			if (e == Await) != tc.awaits {
 				t.Errorf("%s as %q with %q: event %d", tc.prepared, name, tc.parameter, e)
