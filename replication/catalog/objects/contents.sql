@@ -295,24 +295,37 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
           FROM pg_type y WHERE y.oid = ANY (domains) AND y.typcategory = 'D' AND y.typdefaultbin IS NOT NULL AND NOT quorate.varying(y.typdefaultbin)) f (command)
 $$;
 
--- detached returns a command that does in one transaction what DETACH PARTITION …
--- CONCURRENTLY or FINALIZE has completed, and null for other commands. CONCURRENTLY
--- leaves a CHECK on the former partition; the command first drops a CHECK of that name
--- that existed before.
-CREATE OR REPLACE FUNCTION quorate.detached(parent oid, statement text, path text) RETURNS text
+-- detached_partition returns the partition of a DETACH PARTITION … CONCURRENTLY or FINALIZE that has
+-- just ended, and null for other commands. The command's event names only the parent.
+CREATE OR REPLACE FUNCTION quorate.detached_partition(statement text, path text) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    named     text := (SELECT substring(s.bare FROM '(?i)\mdetach\s+partition\s+(.+?)\s+(?:concurrently|finalize)$') FROM quorate.split(statement) s LIMIT 1);
+    named     CONSTANT text := (SELECT substring(s.bare FROM '(?i)\mdetach\s+partition\M\s*(\S.*\S|\S)\s*\m(?:concurrently|finalize)$')
+                                  FROM quorate.split(statement) s LIMIT 1);
     partition regclass;
 BEGIN
-    IF named IS NULL THEN
+    IF named IS NULL OR named ~ '\.$' THEN
         RETURN NULL;
     END IF;
-    partition := (SELECT n.relation FROM quorate.named(named, path) n);
-    RETURN format('ALTER TABLE %s DETACH PARTITION %s', parent::regclass, partition)
-        || coalesce((SELECT format('; ALTER TABLE ONLY %1$s DROP CONSTRAINT IF EXISTS %2$I, ADD CONSTRAINT %2$I %3$s', partition, k.conname, pg_get_constraintdef(k.oid))
-                       FROM pg_constraint k WHERE k.conrelid = partition AND k.contype = 'c' ORDER BY k.oid DESC LIMIT 1), '');
+    partition := quorate.named_relation(named, path);
+    IF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = partition AND NOT c.relispartition AND age(c.xmin) <= 0) THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate DETACH PARTITION: %s is not the name of the partition any more', named),
+            HINT = 'Complete the command with FINALIZE, and name the partition with its schema.';
+    END IF;
+    RETURN partition;
 END $$;
+
+-- detached returns a command that does in one transaction what such a command has completed. CONCURRENTLY
+-- leaves a CHECK on the former partition, unless it had one that implies its bounds. So the command adds
+-- each CHECK that the other region lacks.
+DROP FUNCTION IF EXISTS quorate.detached(oid, text, text);
+CREATE OR REPLACE FUNCTION quorate.detached(parent regclass, partition regclass) RETURNS text
+LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+    SELECT format('ALTER TABLE %s DETACH PARTITION %s', parent, partition)
+        || coalesce(string_agg(format('; DO %L', format('BEGIN ALTER TABLE %s ADD CONSTRAINT %I %s; EXCEPTION WHEN duplicate_object THEN NULL; END',
+                                                        partition, k.conname, pg_get_constraintdef(k.oid))), '' ORDER BY k.oid), '')
+      FROM pg_constraint k WHERE k.conrelid = partition AND k.contype = 'c' AND k.convalidated
+$$;
 
 -- refuse_half_detached refuses a command that reaches the partitions of a table one of which
 -- is half detached, because DETACH PARTITION … CONCURRENTLY was interrupted. The command
@@ -361,4 +374,4 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
             OR NOT current_setting('track_counts')::boolean)
 $$;
 
-REVOKE ALL ON FUNCTION quorate.send_contents(oid, boolean), quorate.send_result(text, jsonb, oid, text, boolean) FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.send_contents(oid, boolean), quorate.detached_partition(text, text), quorate.send_result(text, jsonb, oid, text, boolean) FROM PUBLIC;

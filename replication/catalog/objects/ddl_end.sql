@@ -16,23 +16,38 @@ BEGIN
     RETURN substr(context, strpos(context, E'\n') + 1);
 END $$;
 
--- leave_command clears the notes that the other event triggers left for ddl_end. It returns
--- false if the command is part of another one, which is captured instead.
+-- leave_command counts the end of a command that runs others. It returns false if the command is part
+-- of the script of an extension, which runs again in each region that creates the extension.
 CREATE OR REPLACE FUNCTION quorate.leave_command(tag text) RETURNS boolean
 LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM set_config('quorate.dropped', '', true), set_config('quorate.dropped_names', '', true), set_config('quorate.rewritten', '', true);
     IF tag = 'REFRESH MATERIALIZED VIEW' THEN
         PERFORM set_config('quorate.in_refresh', '', true);
     ELSIF tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
         PERFORM set_config('quorate.in_extension', (current_setting('quorate.in_extension')::integer - 1)::text, true);
     END IF;
     IF coalesce(current_setting('quorate.in_extension', true), '') NOT IN ('', '0') THEN
-        RETURN false; -- the script of an extension, which runs again in each region that creates the extension
+        RETURN false;
     END IF;
     PERFORM set_config('quorate.in_script', '', true);
-    IF coalesce(current_setting('quorate.in_refresh', true), '') = 'on' THEN
-        RETURN false; -- CONCURRENTLY makes a temporary table, which is in no list of commands
+    RETURN true;
+END $$;
+
+-- beside_script reports whether a command that an extension's script seems to run comes from an event trigger of the
+-- application instead, and has to be captured. Other regions run the script without these triggers. So what one of them
+-- does before the script can precede it in the log, but what it does in the middle has no place there, and is refused.
+CREATE OR REPLACE FUNCTION quorate.beside_script(tag text, context text, dropped text) RETURNS boolean
+LANGUAGE plpgsql AS $$
+DECLARE
+    fired name;
+BEGIN
+    SELECT e.evtname INTO fired FROM pg_event_trigger e JOIN pg_proc p ON p.oid = e.evtfoid
+     WHERE e.evtname !~ '^[!~]quorate' AND strpos(context, quote_ident(p.proname) || '() line ') > 0 LIMIT 1;
+    IF NOT FOUND OR quorate.is_replay() OR NOT (quorate.classify_ddl(dropped)).lasting THEN
+        RETURN false;
+    ELSIF (SELECT bool_or(c.in_extension) FROM pg_event_trigger_ddl_commands() c) IS NOT FALSE THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s: event trigger %I runs it within a command on an extension', tag, fired),
+            HINT = format('Run ALTER EVENT TRIGGER %I DISABLE first, and enable the trigger again afterwards.', fired);
     END IF;
     RETURN true;
 END $$;
@@ -161,7 +176,7 @@ DECLARE
 BEGIN
     text_of := quorate.this_statement(tag, context); -- it counts statements, so call it for those too that are left out below
     IF tag IN ('GRANT', 'REVOKE') AND pg_my_temp_schema() <> 0 THEN
-        text_of := quorate.lasting_grant(text_of, caller->>'search_path');
+        text_of := quorate.lasting_grant(text_of, quorate.path_of(caller));
         IF text_of IS NULL THEN
             RETURN NULL;
         END IF;
@@ -176,6 +191,14 @@ BEGIN
         PERFORM quorate.refuse_overtaken(); -- the server does not notice that the type is gone, but no longer lists it
     END IF;
     RETURN text_of;
+END $$;
+
+-- refuse_toast refuses a command on a TOAST table or its index, whose name has an OID of this region.
+CREATE OR REPLACE FUNCTION quorate.refuse_toast(tag text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s in schema pg_toast, whose tables have other names in each region', tag),
+        HINT = 'Run the command on the table that the long values belong to, for example ALTER TABLE … SET (toast.autovacuum_enabled = off).';
 END $$;
 
 -- admit_ddl refuses a command that this region may not run, or that no other region could.
@@ -201,7 +224,9 @@ BEGIN
     IF to_regnamespace('pg_quorate_slots') IS NOT NULL THEN
         PERFORM quorate.refuse_on_stand_ins(tag);
     END IF;
-    IF tag IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION') THEN
+    IF tag IN ('GRANT', 'REVOKE') AND text_of ~* '\mpg_toast"?\s*\.|\min\s+schema\s[^;]*\mpg_toast\M' THEN -- whose events name no objects
+        PERFORM quorate.refuse_toast(tag);
+    ELSIF tag IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION') THEN
         PERFORM quorate.refuse_subscription(tag);
     ELSIF tag = 'CREATE EXTENSION' THEN
         PERFORM quorate.refuse_unworkable_extensions();
@@ -213,7 +238,12 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.exact_drop(tag text, text_of text, names text, temps boolean) RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF temps THEN
+    IF coalesce(names, '') = '' THEN
+        RETURN NULL;
+    ELSIF tag = 'DROP INDEX' THEN
+        -- No command precedes one with CONCURRENTLY, so the log may never have had an index whose build has failed.
+        text_of := format('DROP INDEX IF EXISTS %s%s', names, CASE WHEN text_of ~* '\mcascade\M' THEN ' CASCADE' END);
+    ELSIF temps THEN
         text_of := format('%s %s CASCADE', tag, names); -- the permanent objects only
     ELSIF text_of ~* '\mif\s+exists\M.*,' AND tag = ANY ('{DROP TABLE,DROP VIEW,DROP MATERIALIZED VIEW,DROP SEQUENCE,DROP TYPE,DROP DOMAIN,DROP SCHEMA,DROP FUNCTION,DROP PROCEDURE,DROP ROUTINE,DROP AGGREGATE}'::text[]
             || '{DROP FOREIGN TABLE,DROP COLLATION,DROP CONVERSION,DROP STATISTICS,DROP EXTENSION,DROP SERVER,DROP FOREIGN DATA WRAPPER,DROP PUBLICATION}'::text[]
@@ -262,11 +292,9 @@ BEGIN
           FROM (SELECT DISTINCT d.objid FROM pg_event_trigger_ddl_commands() d WHERE d.object_type = 'foreign table') c;
     END IF;
     IF tag = 'CREATE TABLE' AND text_of ~* '\mlike\M' THEN
-        PERFORM quorate.refuse_copies(text_of, caller->>'search_path');
-    END IF;
-    IF tag = 'CREATE TABLE' AND pg_my_temp_schema() <> 0 AND text_of ~* '\mlike\M' THEN
-        IF EXISTS (SELECT FROM quorate.split(text_of) s, regexp_matches(s.bare, '\mlike\s+("[^"]+"|[[:alnum:]_$.]+)', 'gi') f
-                     JOIN pg_class c ON c.oid = to_regclass(f[1]) AND c.relpersistence = 't') THEN
+        PERFORM quorate.refuse_copies(text_of, quorate.path_of(caller));
+        IF pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM quorate.copied_tables(text_of, quorate.path_of(caller)) t
+                                                  JOIN pg_class c ON c.oid = t.relation AND c.relpersistence = 't') THEN
             text_of := quorate.definition(tables[1]); -- LIKE a table that no other region has
         END IF;
     END IF;
@@ -290,11 +318,17 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.collect_effects(tag text, caller jsonb, tables oid[], rewritten text, missing boolean,
     INOUT text_of text, OUT effects jsonb, OUT refills oid[])
 LANGUAGE plpgsql AS $$
+DECLARE
+    partition regclass;
 BEGIN
     effects := '{}';
     IF tag = 'ALTER TABLE' THEN
         IF text_of ~* '\m(concurrently|finalize)\M' THEN
-            text_of := coalesce(quorate.detached(tables[1], text_of, caller->>'search_path'), text_of);
+            partition := quorate.detached_partition(text_of, quorate.path_of(caller));
+            IF partition IS NOT NULL THEN
+                text_of := quorate.detached(tables[1]::regclass, partition);
+                RETURN;
+            END IF;
         END IF;
         IF rewritten <> '' THEN
             refills := quorate.refills(rewritten, text_of);
@@ -332,8 +366,8 @@ BEGIN
     IF text_of ~* '\msession_user\M' AND tag ~ '^(?:GRANT|REVOKE|DROP OWNED|ALTER .*|CREATE (?:SCHEMA|POLICY|USER MAPPING))$' THEN
         text_of := quorate.with_session_user(tag, text_of);
     END IF;
-    IF tag IN ('CREATE INDEX', 'DROP INDEX') THEN
-        text_of := quorate.as_elsewhere(tag, text_of);
+    IF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' THEN
+        text_of := quorate.without_concurrently(tag, text_of);
     END IF;
     IF tag = 'CREATE TABLE' AND (text_of ~* '\m(check|references)\M' OR current_setting('server_version_num')::integer >= 180000) THEN
         -- The server adds a number if another table has the usual name; from 18 on NOT NULL has names, too.
@@ -390,10 +424,14 @@ BEGIN
     IF strpos(context, 'PL/pgSQL function quorate.protect(oid) line ') > 0 THEN
         RETURN;
     END IF;
-    -- The usual command has left none of these notes. Each statement here counts.
-    IF concat(dropped, names, rewritten, current_setting('quorate.in_extension', true), current_setting('quorate.in_refresh', true)) <> '' THEN
+    -- The usual command has neither of these settings. Each statement here counts.
+    IF concat(current_setting('quorate.in_extension', true), current_setting('quorate.in_refresh', true)) <> '' THEN
         IF NOT quorate.leave_command(tag) THEN
-            RETURN;
+            IF NOT quorate.beside_script(tag, context, dropped) THEN
+                RETURN;
+            END IF;
+        ELSIF current_setting('quorate.in_refresh', true) = 'on' AND NOT (quorate.classify_ddl(dropped)).lasting THEN
+            RETURN; -- CONCURRENTLY makes a temporary table, which is in no list of commands
         END IF;
     END IF;
 
@@ -411,6 +449,8 @@ BEGIN
 
     IF made.ours THEN
         PERFORM quorate.refuse_ours();
+    ELSIF strpos(made.objects, '"pg_toast') > 0 AND made.objects ~ '"pg_toast(?:_temp_\d+)?\.' THEN
+        PERFORM quorate.refuse_toast(tag);
     END IF;
     IF made.lasting THEN
         PERFORM quorate.lock_objects(tag);
@@ -458,12 +498,16 @@ BEGIN
     text_of := quorate.portable_statement(tag, caller, text_of, made.tables);
     collected := quorate.collect_effects(tag, caller, made.tables, rewritten, traits.missing, text_of);
     IF collected.text_of IS NULL THEN
-        RETURN; -- the extension was up to date, or the schema had no such objects
+        IF tag IN ('ALTER EXTENSION', 'GRANT', 'REVOKE', 'IMPORT FOREIGN SCHEMA') THEN
+            RETURN; -- the extension was up to date, or the schema had no such objects
+        END IF;
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate this %s: it cannot be rebuilt from the catalogs', tag),
+            HINT = 'Run the command by itself, in a transaction that is READ COMMITTED.';
     END IF;
     PERFORM quorate.emit_ddl(tag, caller, collected.text_of, made.objects, made.tables, traits.virtual, collected.effects, collected.refills);
     PERFORM quorate.send_facts(tag);
 END $ddl_end$;
 
-REVOKE ALL ON FUNCTION quorate.ddl_end(text, jsonb), quorate.leave_command, quorate.classify_ddl, quorate.fence_new_tables, quorate.inspect_tables, quorate.end_replayed_ddl,
-    quorate.capture_query_result, quorate.lasting_statement, quorate.admit_ddl, quorate.exact_drop, quorate.with_fixed_times, quorate.portable_statement,
+REVOKE ALL ON FUNCTION quorate.ddl_end(text, jsonb), quorate.leave_command, quorate.beside_script, quorate.classify_ddl, quorate.fence_new_tables, quorate.inspect_tables, quorate.end_replayed_ddl,
+    quorate.capture_query_result, quorate.lasting_statement, quorate.refuse_toast, quorate.admit_ddl, quorate.exact_drop, quorate.with_fixed_times, quorate.portable_statement,
     quorate.collect_effects, quorate.emit_ddl FROM PUBLIC;

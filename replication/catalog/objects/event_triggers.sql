@@ -1,3 +1,39 @@
+-- The event triggers of a command leave notes for each other in settings. Another command may run
+-- between them, from a function or from an event trigger of the application. So each command begins
+-- without notes, and those of the commands around it wait in quorate.outer_notes, the innermost last.
+
+-- note_names lists these settings.
+CREATE OR REPLACE FUNCTION quorate.note_names() RETURNS text[] LANGUAGE sql IMMUTABLE
+RETURN '{quorate.dropped,quorate.dropped_names,quorate.dropped_owned,quorate.dropped_publication,quorate.rewritten,quorate.residents}'::pg_catalog.text[];
+
+-- set_notes_aside runs before a command. If there are no notes at any depth, there is nothing to keep.
+CREATE OR REPLACE FUNCTION quorate.set_notes_aside() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    aside CONSTANT jsonb := nullif(current_setting('quorate.outer_notes', true), '');
+    notes jsonb;
+BEGIN
+    SELECT jsonb_object_agg(n, current_setting(n, true)) INTO notes FROM unnest(quorate.note_names()) n WHERE current_setting(n, true) <> '';
+    IF notes IS NOT NULL OR aside IS NOT NULL THEN
+        PERFORM set_config('quorate.outer_notes', (coalesce(aside, '[]') || jsonb_build_array(coalesce(notes, '{}')))::text, true);
+        PERFORM set_config(n, '', true) FROM jsonb_object_keys(notes) n;
+    END IF;
+END $$;
+
+-- take_notes_back runs after a command. An error rolls the settings back instead.
+CREATE OR REPLACE FUNCTION quorate.take_notes_back() RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    aside CONSTANT jsonb := nullif(current_setting('quorate.outer_notes', true), '');
+BEGIN
+    PERFORM set_config(n, coalesce(aside->(-1)->>n, ''), true) FROM unnest(quorate.note_names()) n WHERE aside IS NOT NULL OR current_setting(n, true) <> '';
+    IF aside IS NOT NULL THEN
+        PERFORM set_config('quorate.outer_notes', coalesce(nullif(aside - (-1), '[]')::text, ''), true);
+    END IF;
+END $$;
+GRANT EXECUTE ON FUNCTION quorate.note_names(), quorate.set_notes_aside() TO PUBLIC;
+REVOKE ALL ON FUNCTION quorate.take_notes_back() FROM PUBLIC;
+
 -- These are the functions that the event triggers call. They run as the caller, because
 -- replay needs the caller's role, search_path and settings, and do nothing outside a
 -- cluster. If a client has standard_conforming_strings off, the functions that they
@@ -10,9 +46,10 @@ BEGIN
        AND TG_TAG OPERATOR(pg_catalog.~) '^(CREATE (?!EXTENSION|INDEX)|ALTER (?!EXTENSION|TABLE|DOMAIN|SCHEMA)|COMMENT|GRANT|REVOKE)' THEN
         RETURN;
     END IF;
-    IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
+    IF pg_catalog.to_regclass('quorate.open') IS NULL OR TG_TAG OPERATOR(pg_catalog.=) 'REINDEX' THEN -- see ddl_end_capture
         RETURN;
     END IF;
+    PERFORM quorate.set_notes_aside();
     IF quorate.lost_features() OPERATOR(pg_catalog.<>) '{}' THEN PERFORM quorate.require_before_ddl(TG_TAG, current_user::text); END IF;
     IF TG_TAG OPERATOR(pg_catalog.=) ANY ('{CREATE INDEX,DROP INDEX,COMMENT,REFRESH MATERIALIZED VIEW}') AND quorate.may_be_own(TG_TAG) THEN
         PERFORM quorate.begin_own(TG_TAG, pg_catalog.to_regclass(t.name), t.online) FROM quorate.target(TG_TAG, pg_catalog.current_query()) t;
@@ -22,6 +59,11 @@ BEGIN
     END IF;
     PERFORM quorate.ddl_start(TG_TAG);
     IF TG_TAG OPERATOR(pg_catalog.<>) 'ALTER TABLE' THEN
+        IF TG_TAG OPERATOR(pg_catalog.~~) '% EXTENSION' THEN
+            -- See quorate.beside_script, which has to look at each command.
+            PERFORM pg_catalog.set_config('quorate.in_script', '', true) FROM pg_catalog.pg_event_trigger e
+              WHERE e.evtname OPERATOR(pg_catalog.!~) '^[!~]quorate' AND e.evtenabled OPERATOR(pg_catalog.<>) 'D';
+        END IF;
         RETURN;
     END IF;
     IF NOT (SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user) THEN
@@ -74,7 +116,7 @@ BEGIN
             caller := pg_catalog.set_config('quorate.caller', '', true);
             RETURN;
         END IF;
-        PERFORM quorate.ddl_start(TG_TAG);
+        PERFORM quorate.set_notes_aside(), quorate.ddl_start(TG_TAG);
     END IF;
     PERFORM pg_catalog.set_config('quorate.caller', pg_catalog.jsonb_build_object('role', current_user::text,
         'search_path', pg_catalog.current_setting('search_path'),
@@ -137,6 +179,7 @@ BEGIN
     IF current_setting('quorate.checked', true) = pg_current_snapshot()::text AND TG_TAG NOT IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
         PERFORM set_config('quorate.quiet', pg_current_wal_insert_lsn()::text, true); -- see quorate.ddl_start
     END IF;
+    PERFORM quorate.take_notes_back();
 END $$;
 
 -- This function is not in quorate_fence. An older `quorate uninstall`, which does not know its

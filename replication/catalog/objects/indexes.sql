@@ -3,24 +3,23 @@
 -- REINDEX that repairs the index.
 
 -- index_starts records the beginning of a concurrent build; the build's first
--- transaction commits the record. Before indexes are dropped, it records whether any
--- are invalid, or were and have not been sent yet.
+-- transaction commits the record.
 CREATE OR REPLACE FUNCTION quorate.index_starts(tag text) RETURNS void
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    context text;
 BEGIN
-    IF quorate.is_replay() OR quorate.is_bookkeeping() THEN
+    -- Only a client's own command can be concurrent. The first five lines lead here from the event trigger.
+    GET DIAGNOSTICS context = PG_CONTEXT;
+    IF tag <> 'CREATE INDEX' OR split_part(context, E'\n', 6) <> '' OR quorate.is_replay() OR quorate.is_bookkeeping() THEN
         RETURN;
     END IF;
-    IF tag = 'CREATE INDEX' THEN
-        PERFORM set_config('quorate.index_build', '', false); -- of one that failed
-    END IF;
-    IF tag = 'CREATE INDEX' AND current_query() ~* '\mconcurrently\M' THEN
+    PERFORM set_config('quorate.index_build', '', false); -- of one that failed
+    IF current_query() ~* '\mconcurrently\M' THEN
         PERFORM quorate.refuse_concurrent_build(current_query());
         INSERT INTO quorate.index_build (xid) VALUES (pg_current_xact_id()) ON CONFLICT DO NOTHING;
         PERFORM set_config('quorate.index_build', pg_current_xact_id()::text, false), quorate.note_build();
         PERFORM set_config('quorate.index_horizon', pg_snapshot_xmin(pg_current_snapshot())::text, false); -- see quorate.was_overtaken
-    ELSIF tag = 'DROP INDEX' THEN
-        PERFORM set_config('quorate.index_missing', CASE WHEN EXISTS (SELECT FROM pg_index i WHERE NOT i.indisvalid) OR EXISTS (SELECT FROM quorate.index_build) THEN 'on' ELSE '' END, false);
     END IF;
 END $$;
 
@@ -100,6 +99,8 @@ END $$;
 -- one is not taken for a repaired index.
 CREATE OR REPLACE FUNCTION quorate.index_ends(tag text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    context text;
 BEGIN
     IF current_setting('quorate.ahead', true) = 'on' THEN
         RAISE EXCEPTION USING ERRCODE = 'P0Q09', MESSAGE = 'the index is built, and stays invalid until the leader''s command arrives'; -- see package ahead
@@ -107,7 +108,8 @@ BEGIN
     IF tag <> 'CREATE INDEX' OR quorate.is_replay() OR quorate.is_bookkeeping() THEN
         RETURN;
     END IF;
-    IF coalesce(current_setting('quorate.index_build', true), '') <> '' THEN
+    GET DIAGNOSTICS context = PG_CONTEXT; -- which has three lines for a client's own command
+    IF coalesce(current_setting('quorate.index_build', true), '') <> '' AND split_part(context, E'\n', 4) = '' THEN
         PERFORM set_config('quorate.overtaken', quorate.was_overtaken(c.objid)::text, true) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'index';
         PERFORM quorate.hold_build();
         DELETE FROM quorate.index_build b WHERE b.xid = current_setting('quorate.index_build')::xid8;
@@ -120,17 +122,7 @@ BEGIN
     END IF;
 END $$;
 
--- as_elsewhere returns a command in the form in which other regions run it: if it drops
--- an index that is or was invalid, they may have no such index.
-CREATE OR REPLACE FUNCTION quorate.as_elsewhere(tag text, statement text) RETURNS text
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF statement ~* 'concurrently' THEN
-        statement := quorate.without_concurrently(tag, statement);
-    END IF;
-    RETURN CASE WHEN tag = 'DROP INDEX' AND current_setting('quorate.index_missing', true) = 'on' AND statement !~* '^[^"]*\mif\s+exists\M'
-                THEN regexp_replace(statement, '\mindex\M', 'INDEX IF EXISTS', 'i') ELSE statement END;
-END $$;
+DROP FUNCTION IF EXISTS quorate.as_elsewhere(text, text);
 
 -- about_invalid_index reports whether a command concerns an index that no other region
 -- has. It refuses a command that would attach such an index to one that the others do
@@ -250,7 +242,7 @@ DECLARE
     silenced CONSTANT jsonb := quorate.silence_event_triggers();
 BEGIN
     EXECUTE format('DROP INDEX %s', index);
-    PERFORM quorate.wake_event_triggers(silenced), set_config('quorate.dropped', '', true), set_config('quorate.dropped_names', '', true);
+    PERFORM quorate.wake_event_triggers(silenced);
 END $$;
 
 -- drop_interrupted frees the name of an index that the leader has created. A former leader may have
@@ -263,4 +255,4 @@ BEGIN
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.lock_again(regclass), quorate.was_overtaken(oid), quorate.as_built(jsonb, text), quorate.unfinished_indexes(), quorate.hide_unfinished() FROM PUBLIC;
-REVOKE ALL ON FUNCTION quorate.drop_here(regclass), quorate.drop_interrupted(text), quorate.drop_invalid_index(regclass), quorate.index_ends(text), quorate.as_elsewhere(text, text), quorate.about_invalid_index(text), quorate.failed_build(), quorate.mended_indexes(), quorate.keep_indexes() FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.drop_here(regclass), quorate.drop_interrupted(text), quorate.drop_invalid_index(regclass), quorate.index_ends(text), quorate.about_invalid_index(text), quorate.failed_build(), quorate.mended_indexes(), quorate.keep_indexes() FROM PUBLIC;

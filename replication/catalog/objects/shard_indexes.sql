@@ -183,10 +183,9 @@ BEGIN
     IF NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart) THEN
         RETURN;
     END IF;
-    SELECT n.relation, s.name INTO copied, reached
-      FROM quorate.split(statement) q, regexp_matches(q.bare, '\mlike\s+((?:"(?:[^"]|"")+"|[[:alnum:]_$.]|\s*\.\s*)+)((?:\s+(?:in|ex)cluding\s+[a-z]+)*)', 'gi') f, quorate.named(f[1], path) n
+    SELECT n.relation, s.name INTO copied, reached FROM quorate.copied_tables(statement, path) n
       JOIN pg_class c ON c.oid = n.relation JOIN pg_namespace m ON m.oid = c.relnamespace JOIN quorate.shard s ON s.apart AND m.nspname = ANY (s.schemas)
-     WHERE f[2] ~* 'including\s+(?:all|indexes)' AND f[2] !~* 'excluding\s+(?:all|indexes)' LIMIT 1;
+     WHERE n.with_indexes LIMIT 1;
     IF FOUND THEN
         PERFORM quorate.refuse_apart('CREATE TABLE with the indexes of another', copied::text, reached);
     END IF;

@@ -313,16 +313,42 @@ BEGIN
     RETURN CASE cardinality(found) WHEN 1 THEN found[1] END;
 END $$;
 
--- named finds a relation and a type by the caller's search_path. That path may lead to
--- functions and operators of the caller's own, and this function runs as a superuser,
--- so it names the schema of everything that it calls.
-CREATE OR REPLACE FUNCTION quorate.named(name text, path text, OUT relation regclass, OUT type regtype)
+-- path_of returns the schemas in which the caller's session looks for a name, as a search_path that
+-- means the same for a superuser: "$user" is the caller's role, and schemas that it may not use are left out.
+CREATE OR REPLACE FUNCTION quorate.path_of(caller jsonb) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT coalesce(string_agg(quote_ident(e.schema), ', ' ORDER BY m.place), '')
+              FROM regexp_matches(caller->>'search_path', '"((?:[^"]|"")*)"|([^\s,]+)', 'g') WITH ORDINALITY m (part, place),
+                   coalesce(replace(m.part[1], '""', '"'), lower(m.part[2] COLLATE "C")) w (word),
+                   LATERAL (SELECT CASE w.word WHEN '$user' THEN caller->>'role' ELSE w.word END::name) e (schema)
+             WHERE e.schema = 'pg_temp' OR has_schema_privilege(caller->>'role', to_regnamespace(quote_ident(e.schema))::oid, 'USAGE'));
+END $$;
+
+-- named_relation and named_type look a name up by such a path. It may lead to functions and operators
+-- of the caller's own, and these functions run as a superuser, so they name the schema of what they call.
+DROP FUNCTION IF EXISTS quorate.named(text, text);
+CREATE OR REPLACE FUNCTION quorate.named_relation(name text, path text) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM set_config('search_path', path, true);
-    relation := pg_catalog.to_regclass(name);
-    type := pg_catalog.to_regtype(name);
+    RETURN pg_catalog.to_regclass(name);
 END $$;
+
+CREATE OR REPLACE FUNCTION quorate.named_type(name text, path text) RETURNS regtype
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('search_path', path, true);
+    RETURN pg_catalog.to_regtype(name);
+END $$;
+
+-- copied_tables lists the tables that CREATE TABLE names after LIKE, and whether it copies their indexes.
+CREATE OR REPLACE FUNCTION quorate.copied_tables(statement text, path text) RETURNS TABLE (relation regclass, with_indexes boolean)
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT quorate.named_relation(f[1], path), f[2] ~* 'including\s+(?:all|indexes)(?!.*excluding\s+(?:all|indexes))'
+      FROM quorate.split(statement) q,
+           regexp_matches(q.bare, '[(,]\s*like\M\s*((?:"(?:[^"]|"")+"|[^\s,()."]+)(?:\s*\.\s*(?:"(?:[^"]|"")+"|[^\s,()."]+))*)((?:\s*\m(?:in|ex)cluding\s+[a-z]+)*)', 'gi') f
+$$;
 
 -- lasting_grant returns a GRANT or REVOKE without the temporary objects that it names,
 -- or null if it names no others. The command's event does not name the objects.
@@ -342,8 +368,8 @@ BEGIN
     END IF;
     FOR name IN SELECT btrim(m[1], E' \t\n\r\f') FROM regexp_matches(substr(ltrim(parts[2], E' \t\n\r\f'), length(kind) + 1), '((?:"[^"]*"|\([^)]*\)|[^",(])+)', 'g') m LOOP
         IF (CASE WHEN kind ~* '^(?:function|procedure|routine)' THEN name ~* '^"?pg_temp'
-                 WHEN kind ~* '^(?:type|domain)' THEN (SELECT t.typnamespace = pg_my_temp_schema() FROM pg_type t WHERE t.oid = (SELECT n.type FROM quorate.named(name, path) n))
-                 ELSE (SELECT c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = (SELECT n.relation FROM quorate.named(name, path) n)) END) THEN
+                 WHEN kind ~* '^(?:type|domain)' THEN (SELECT t.typnamespace = pg_my_temp_schema() FROM pg_type t WHERE t.oid = (SELECT quorate.named_type(name, path)))
+                 ELSE (SELECT c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = (SELECT quorate.named_relation(name, path))) END) THEN
             leaves := true;
         ELSE
             lasting := lasting || name;
@@ -446,4 +472,5 @@ BEGIN
         END IF;
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION quorate.await_ddl(), quorate.await_writers(text), quorate.named(text, text), quorate.lasting_grant(text, text) FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.await_ddl(), quorate.await_writers(text), quorate.path_of(jsonb), quorate.named_relation(text, text), quorate.named_type(text, text),
+    quorate.copied_tables(text, text), quorate.lasting_grant(text, text) FROM PUBLIC;
