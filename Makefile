@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-generated test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -70,7 +70,8 @@ WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer .
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
-SLOW_UNITS := ^Test(Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost|LogOfOverlappingWriters|FlippedByte|Choice)$$
+SLOW_CONSENSUS := Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost
+SLOW_UNITS := ^Test($(SLOW_CONSENSUS)|LogOfOverlappingWriters|FlippedByte|Choice)$$
 SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|SlowDial|ReuseIsNotNoticed|ConversationsAcrossLoss|UnreadIsNeverWrong)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
 # Each of these takes minutes of processor time, so make test runs only their central tests.
 SAMPLED := ./replication/catalog ./replication/replay
@@ -78,7 +79,8 @@ CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|O
 REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
 # What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
 RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
-# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last.
+# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last,
+# and make test-generated the short forms of the rest.
 GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
@@ -102,6 +104,9 @@ steps = rm -rf bin/results/$@ && $(MAKE) --no-print-directory RESULTS=bin/result
 RESULTS := bin/results
 STEP = bin/report run $(RESULTS)/$@.json
 GO_TEST = $(STEP) go test -json -count=1
+# $(call have_run,A|B) fails unless TestA and TestB have run in this step: go test succeeds if a name matches nothing.
+have_run = for name in $(subst |, ,$(1)); do \
+	grep -qF "\"Test\":\"Test$$name\"" $(RESULTS)/$@.json || { echo "Test$$name has not run" >&2; exit 1; }; done
 
 report:
 	@go build -o bin/ ./test/report
@@ -118,7 +123,7 @@ step-cached-units:
 
 test: versions build ## units, single servers and four clusters, within five minutes
 	+@$(call steps,-j1 step-short-units step-whole-units step-one-server step-core)
-	@echo "passed; make test-long and make test-release run the other tests"
+	@echo "passed; make test-long, make test-generated and make test-release run the other tests"
 
 step-short-units:
 	@$(GO_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(SHORT_UNITS)
@@ -128,8 +133,7 @@ step-one-server:
 	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples
 step-samples:
 	@$(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
-	@for name in $(subst |, ,$(CATALOG_SAMPLE)|$(REPLAY_SAMPLE)); do \
-		grep -qF "\"Test\":\"Test$$name\"" $(RESULTS)/$@.json || { echo "Test$$name has not run" >&2; exit 1; }; done
+	@$(call have_run,$(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))
 step-whole-servers:
 	@$(GO_TEST) -timeout 10m -skip '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-core:
@@ -154,13 +158,24 @@ step-raft:
 step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
+test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
+	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential)
+
+step-short-consensus:
+	@$(GO_TEST) -timeout 10m -short -run '^Test($(SLOW_CONSENSUS))$$' ./paxosgroup ./paxosgroup/slotlog
+	@$(call have_run,$(SLOW_CONSENSUS))
+step-short-differential:
+	@$(GO_TEST) -timeout 20m ./test/differential
+
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-generating step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
 
 step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
+step-many-statements:
+	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=10m -differential.kills
 step-release:
 	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
 step-tools:
@@ -253,15 +268,17 @@ vulncheck: ## known vulnerabilities that the programs can reach
 	go tool govulncheck $(if $(VULNDB),-db file://$(abspath $(VULNDB))) ./cmd/...
 
 # The tests without PostgreSQL, and those of the gateway and of capture. The pure packages have one goroutine.
+# SHORT=1: without the slowest tests, as CI runs it.
+RACE_SKIP = $(if $(filter 1,$(SHORT)),-skip '$(SLOW_UNITS)|$(SLOW_ONE_SERVER)')
 race: versions ## the race detector, on the packages where goroutines meet
 	+@$(call steps,-j1 step-race-units step-race-servers)
 
 step-race-units:
-	@$(GO_TEST) -race -short -timeout 10m ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
+	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
 		./sidecar/gateway/earlycommit ./sidecar/gateway/notify \
 		$$(go list ./sidecar/... | grep -Ev '/(gateway|restore|role|ledger|placement)(/|$$)')
 step-race-servers:
-	@$(GO_TEST) -race -timeout 10m ./sidecar/gateway ./replication/capture
+	@$(GO_TEST) -race -timeout 10m $(RACE_SKIP) ./sidecar/gateway ./replication/capture
 
 race-all: versions ## the race detector, on all tests of the product's packages
 	go test -race -count=1 -timeout 15m ./deploy/... ./paxosgroup/... ./replication/... ./sidecar/... ./snapshot/... ./tracing/...
