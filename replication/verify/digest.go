@@ -3,13 +3,10 @@ package verify
 import (
 	"context"
 	_ "embed"
-	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgversion"
-	"quorate/replication/sqltext"
 )
 
 // settings determine the text form of values, from which digests are computed. The server would take longer to
@@ -31,81 +28,6 @@ func (t *Table) from() string {
 		return "ONLY " + t.quoted()
 	}
 	return t.quoted()
-}
-
-// keyTexts returns the text of the key columns. A cast to text could be one of the
-// table's owner.
-func (t *Table) keyTexts() string { return t.eachKey("format('%s', ", ")") }
-
-func (t *Table) keyColumns() string { return t.eachKey("", "") }
-
-// eachKey lists the key columns, each between two pieces of SQL.
-func (t *Table) eachKey(before, after string) string {
-	columns := make([]string, len(t.Key))
-	for i, k := range t.Key {
-		columns[i] = before + "t." + pgx.Identifier{k}.Sanitize() + after
-	}
-	return strings.Join(columns, ", ")
-}
-
-// bounds returns the condition of a range. The server reads each literal as the type of its column. It
-// would cast a text, and such a cast can be one of the table's owner.
-func (p *Part) bounds() (where string) {
-	where = "true"
-	for _, b := range []struct {
-		operator string
-		key      []string
-	}{{">", p.After}, {"<=", p.Through}} {
-		if b.key == nil {
-			continue
-		}
-		values := make([]string, len(b.key))
-		for i, v := range b.key {
-			values[i] = sqltext.Literal(v) + "::" + p.Table.Types[i]
-		}
-		where += fmt.Sprintf(" AND (%s) %s (%s)", p.Table.keyColumns(), b.operator, strings.Join(values, ", "))
-	}
-	return where
-}
-
-// rowDigest returns SQL for the digest of one row: of all columns in the order of their
-// names, because a partition may have them in another order in another region.
-func rowDigest(ctx context.Context, conn *pgx.Conn, t *Table) (string, error) {
-	var columns string
-	err := conn.QueryRow(ctx, `SELECT coalesce(string_agg(format('t.%I', attname), ', ' ORDER BY attname::text COLLATE "C"), '')
-		FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped`, t.quoted()).Scan(&columns)
-	if err != nil {
-		return "", fmt.Errorf("read the columns of %s: %w", t, err)
-	}
-	return `hashtextextended(ROW(` + columns + `)::text COLLATE "C", 0)`, nil
-}
-
-// digest returns the number of rows in a part's range, and their digest.
-func digest(ctx context.Context, conn *pgx.Conn, p *Part) (count int64, sum string, err error) {
-	row, err := rowDigest(ctx, conn, p.Table)
-	if err != nil {
-		return 0, "", err
-	}
-	type total struct {
-		Count int64
-		Sum   string
-	}
-	totals, err := read[total](ctx, conn, p.Table, fmt.Sprintf("SELECT count(*), coalesce(sum(%s::numeric), 0)::text AS sum FROM %s t WHERE %s", row, p.Table.from(), p.bounds()))
-	if err == nil && len(totals) != 1 {
-		err = fmt.Errorf("the query has given %d rows", len(totals))
-	}
-	if err != nil {
-		return 0, "", fmt.Errorf("compute the digest of %s: %w", p.Table, err)
-	}
-	return totals[0].Count, totals[0].Sum, nil
-}
-
-// each returns the rows of a part's range, or the objects of the schema, by key.
-func each(ctx context.Context, conn *pgx.Conn, p *Part) ([]Row, error) {
-	if p.Kind == Objects {
-		return objectsBothWays(ctx, conn, p.Names)
-	}
-	return keyed(ctx, conn, p, "ALL")
 }
 
 // objectsBothWays returns the objects of the schema with their exact and their loose digests.
@@ -152,16 +74,6 @@ func addLoose(ctx context.Context, conn *pgx.Conn, all []Row, names []string) er
 	return nil
 }
 
-// keyed returns the first rows of a part's range by key. limit is the argument of LIMIT.
-func keyed(ctx context.Context, conn *pgx.Conn, p *Part, limit string) ([]Row, error) {
-	row, err := rowDigest(ctx, conn, p.Table)
-	if err != nil {
-		return nil, err
-	}
-	return read[Row](ctx, conn, p.Table, fmt.Sprintf("SELECT ARRAY[%s]::text[] AS key, %s::text AS digest FROM %s t WHERE %s ORDER BY %s LIMIT %s",
-		p.Table.keyTexts(), row, p.Table.from(), p.bounds(), p.Table.keyColumns(), limit))
-}
-
 // objects returns the objects of the schema. schema.sql describes the arguments.
 func objects(ctx context.Context, conn *pgx.Conn, names []string, loosely bool) ([]Row, error) {
 	// Without a prepared statement the planner knows the names, and skips the other definitions.
@@ -193,11 +105,7 @@ func portable(objects []Row) (all []Row) {
 
 // differences compares the leader's rows with those here. Objects that are only Respelled come last.
 func differences(of string, there, here []Row) (out []Difference) {
-	id := func(key []string) string { return strings.Join(key, "\x00") }
-	mine := make(map[string]Row, len(here))
-	for _, r := range here {
-		mine[id(r.Key)] = r
-	}
+	mine := byKey(here)
 	var respelled []Difference
 	for _, r := range there {
 		own, ok := mine[id(r.Key)]
@@ -218,4 +126,12 @@ func differences(of string, there, here []Row) (out []Difference) {
 		}
 	}
 	return append(out, respelled...)
+}
+
+func byKey(rows []Row) map[string]Row {
+	all := make(map[string]Row, len(rows))
+	for _, r := range rows {
+		all[id(r.Key)] = r
+	}
+	return all
 }

@@ -14,12 +14,18 @@
 //     its outcome.
 //   - A part is bounded in rows, and so is the time for which writers wait for it.
 //   - Only a part of kind Repair changes rows: those of its range become the leader's.
+//   - A repair deletes a row only if the leader has looked up its key and found none, or to
+//     insert the leader's row with that key. See repair.go.
+//   - No statement on a table depends on the planner's statistics. See key.go.
+//   - Partitions are compared one by one, so that the state of a detaching does not count.
+//     tables.sql has the exception, and unsettled.go all that is left out.
 //
-// A Reader computes the same digests at no particular slot, outside the log and without keeping
-// anybody waiting. What two Readers see may differ by the commits between them, so that it proves
-// no difference.
+// A Reader computes the same digests with the same code, but at no particular slot, outside the log
+// and without keeping anybody waiting. What two Readers see may differ by the commits between them,
+// so that it proves no difference.
 //
-// Ranges are those of the primary key, in the order of its index. Where two regions
+// Ranges are those of the primary key, in the order of its index, without the columns of
+// INCLUDE. Where two regions
 // sort text differently, a row may fall into another range and is then told as a
 // difference, which it is: queries there give other results.
 package verify

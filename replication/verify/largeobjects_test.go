@@ -25,10 +25,7 @@ func TestLargeObjects(t *testing.T) {
 	check(true, true)
 	postgrestest.Exec(t, p.there, "SELECT quorate_lo_put(2, 7999, 'other')")
 	check(true, false)
-	if _, err := p.leader.Narrow(t.Context(), p.table("pg_largeobject"), nil, nil, Repair); err != nil {
-		t.Fatal(err)
-	}
-	p.compared()
+	p.repair(p.table("pg_largeobject"), nil)
 	check(true, true)
 	postgrestest.Exec(t, p.there, "GRANT SELECT ON LARGE OBJECT 3 TO PUBLIC")
 	check(false, true)

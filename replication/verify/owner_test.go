@@ -30,12 +30,11 @@ func TestFunctionsOfOwners(t *testing.T) {
 	for _, name := range []string{"shops", "indexed", "counted", "keyed", "hidden"} {
 		table := p.table(name)
 		p.walk(table)
-		if _, err := p.leader.Narrow(t.Context(), table, []string{"0"}, nil, Repair); err != nil {
-			t.Fatal(err)
-		}
+		before := equals(p.compared())
+		p.repair(table, []string{"0"})
 		p.walk(table)
-		if got := equals(p.compared()); !slices.Equal(got, []bool{false, false, true}) {
-			t.Errorf("%s is equal before, at and after its repair: %v", name, got)
+		if got := append(before, equals(p.compared())...); !slices.Equal(got, []bool{false, true}) {
+			t.Errorf("%s is equal before and after its repair: %v", name, got)
 		}
 	}
 	if _, err := p.leader.Schema(t.Context()); err != nil {

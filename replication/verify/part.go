@@ -40,6 +40,13 @@ type Part struct {
 	Count  int64  `json:"count,omitempty"`
 	Digest string `json:"digest,omitempty"`
 	Each   []Row  `json:"each,omitempty"` // for Keys, Repair and Objects
+
+	// Unsettled are the keys of the objects that Each leaves out, because a command on them is unfinished.
+	Unsettled [][]string `json:"unsettled,omitempty"`
+	// Absent are keys that the leader has looked up and not found, for Repair. Vouched says that no other row may be
+	// deleted. It is false in the parts of an older version.
+	Absent  [][]string `json:"absent,omitempty"`
+	Vouched bool       `json:"vouched,omitempty"`
 }
 
 // Table is a table as the leader sees it.
@@ -47,16 +54,29 @@ type Table struct {
 	Schema string   `json:"schema"`
 	Name   string   `json:"name"`
 	Only   bool     `json:"only"` // without the tables that inherit from it
-	Key    []string `json:"key"`  // columns of the primary key; none: the table is compared as a whole
+	Key    []string `json:"key"`  // key columns of the primary key; none: the table is compared as a whole
 	Types  []string `json:"types"`
-	Locks  bool     `json:"-"` // LOCK TABLE accepts it
+	// Order is empty if the ordinary operators of pg_catalog compare keys as the index does. An older version would
+	// ignore it, so until all regions read it such a table is compared as a whole.
+	Order []Order `json:"order,omitempty"`
+	Locks bool    `json:"-"` // LOCK TABLE accepts it
+
+	oid uint32 // in the region that has listed it; 0 elsewhere, and for large objects
+}
+
+// Order is how the index of a key compares one column. Its fields are SQL.
+type Order struct {
+	Operators [5]string `json:"operators"` // by strategy, each with its schema
+	Input     string    `json:"input"`     // the type that they take
+	Collation string    `json:"collation,omitempty"`
 }
 
 func (t *Table) String() string { return t.Schema + "." + t.Name }
 
 // Equal reports whether both are the same table with the same key.
 func (t *Table) Equal(other *Table) bool {
-	return t.Schema == other.Schema && t.Name == other.Name && t.Only == other.Only && slices.Equal(t.Key, other.Key) && slices.Equal(t.Types, other.Types)
+	return t.Schema == other.Schema && t.Name == other.Name && t.Only == other.Only &&
+		slices.Equal(t.Key, other.Key) && slices.Equal(t.Types, other.Types) && slices.Equal(t.Order, other.Order)
 }
 
 // Row is a row, or an object of the schema, by its key and digest.

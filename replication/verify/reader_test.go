@@ -31,7 +31,7 @@ func TestReader(t *testing.T) {
 	p := newTwo(t, "CREATE TABLE item (id int PRIMARY KEY, n int)", "INSERT INTO item SELECT g, g % 2 FROM generate_series(1, 30) g",
 		"CREATE TABLE keyless AS SELECT g % 10 AS n FROM generate_series(1, 30) g",
 		"CREATE TYPE mood AS ENUM ('a', 'b')", "CREATE TABLE owned (m mood PRIMARY KEY)", "INSERT INTO owned VALUES ('a')", "ALTER TABLE owned OWNER TO pg_monitor",
-		"CREATE TABLE parted (id int) PARTITION BY LIST (id)", "CREATE UNLOGGED TABLE part PARTITION OF parted DEFAULT")
+		"CREATE TABLE parted (m mood) PARTITION BY HASH (m)", "CREATE UNLOGGED TABLE part PARTITION OF parted FOR VALUES WITH (MODULUS 1, REMAINDER 0)")
 	here, there := readerOf(t, p.here), readerOf(t, p.there)
 	read := func(t *testing.T, r *Reader, part Part) Reading {
 		t.Helper()
@@ -83,7 +83,7 @@ func TestReader(t *testing.T) {
 	t.Run("rows that are not replicated", func(t *testing.T) {
 		_, err := here.Next(t.Context(), p.table("parted"), nil, 20)
 		if _, skipped := errors.AsType[*SkippedError](err); !skipped {
-			t.Errorf("a table with an unlogged partition gives %v", err)
+			t.Errorf("a table by the hash of an enum with an unlogged partition gives %v", err)
 		}
 	})
 

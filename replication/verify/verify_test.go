@@ -58,6 +58,18 @@ func newTwo(t *testing.T, both ...string) *two {
 // compared replays in the follower everything that was sent since the last call.
 func (p *two) compared() []Outcome {
 	p.t.Helper()
+	out := p.replayed(func(compare func()) { compare() })
+	for _, o := range out {
+		if o.Problem != "" {
+			p.t.Errorf("part %d: %s", o.Number, o.Problem)
+		}
+	}
+	return out
+}
+
+// replayed is compared for parts that may have a Problem. around is called within the transaction of each.
+func (p *two) replayed(around func(compare func())) []Outcome {
+	p.t.Helper()
 	ctx := context.Background()
 	rows, err := p.here.Query(ctx, "SELECT content FROM quorate.sent WHERE n > $1 ORDER BY n", p.collected)
 	if err != nil {
@@ -71,17 +83,38 @@ func (p *two) compared() []Outcome {
 	var out []Outcome
 	for _, c := range contents {
 		postgrestest.Exec(p.t, p.there, "BEGIN", "SET LOCAL session_replication_role = replica")
-		o, err := Compare(ctx, p.there, []byte(c))
+		around(func() {
+			o, err := Compare(ctx, p.there, []byte(c))
+			if err != nil {
+				p.t.Fatal(err)
+			}
+			out = append(out, o)
+		})
+		postgrestest.Exec(p.t, p.there, "COMMIT")
+	}
+	return out
+}
+
+// repair repairs the rows of a table after a key, and returns their number.
+func (p *two) repair(t Table, after []string) (repaired int64) {
+	p.t.Helper()
+	reported := func(context.Context, int) (map[string][]Difference, error) {
+		all := p.compared()
+		repaired += all[len(all)-1].Repaired
+		return map[string][]Difference{"there": all[len(all)-1].Differences}, nil
+	}
+	for {
+		part, err := p.leader.Narrow(p.t.Context(), t, after, nil)
+		if err == nil {
+			err = p.leader.Repair(p.t.Context(), part, reported)
+		}
 		if err != nil {
 			p.t.Fatal(err)
 		}
-		if o.Problem != "" {
-			p.t.Errorf("part %d: %s", o.Number, o.Problem)
+		if after = part.Through; after == nil {
+			return repaired
 		}
-		postgrestest.Exec(p.t, p.there, "COMMIT")
-		out = append(out, o)
 	}
-	return out
 }
 
 func (p *two) table(name string) Table {
@@ -137,22 +170,19 @@ func TestRowsOfATableWithAKey(t *testing.T) {
 	if !slices.Contains(equals(different), false) {
 		t.Fatal("three differing rows were not noticed")
 	}
-	narrow := func(kind Kind) (all []Difference, repaired int64) {
-		for after := []string(nil); ; {
-			part, err := p.leader.Narrow(context.Background(), item, after, nil, kind)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if after = part.Through; after == nil {
-				break
-			}
+	for after := []string(nil); ; {
+		part, err := p.leader.Narrow(context.Background(), item, after, nil)
+		if err != nil {
+			t.Fatal(err)
 		}
-		for _, o := range p.compared() {
-			all, repaired = append(all, o.Differences...), repaired+o.Repaired
+		if after = part.Through; after == nil {
+			break
 		}
-		return all, repaired
 	}
-	found, _ := narrow(Keys)
+	var found []Difference
+	for _, o := range p.compared() {
+		found = append(found, o.Differences...)
+	}
 	want := []string{"public.item 0,n700 different", "public.item 1,n701 missing", "public.item 0,only here extra"}
 	for _, d := range found {
 		got := fmt.Sprintf("%s %s %s", d.Table, strings.Join(d.Key, ","), d.What)
@@ -163,7 +193,7 @@ func TestRowsOfATableWithAKey(t *testing.T) {
 	if len(found) != len(want) {
 		t.Errorf("%d differences, want %d: %v", len(found), len(want), found)
 	}
-	if _, repaired := narrow(Repair); repaired != 3 {
+	if repaired := p.repair(item, nil); repaired != 3 {
 		t.Errorf("%d rows repaired, want 3", repaired)
 	}
 	p.walk(item)
@@ -176,12 +206,10 @@ func TestRepairOfAWideTable(t *testing.T) {
 	p := newTwo(t, "CREATE TABLE wide (id int PRIMARY KEY, nothing text)",
 		`DO $$ BEGIN FOR i IN 1..120 LOOP EXECUTE format('ALTER TABLE wide ADD c%s text DEFAULT %L', i, '"' || i); END LOOP; END $$`, "INSERT INTO wide VALUES (1)")
 	postgrestest.Exec(t, p.there, "UPDATE wide SET c120 = NULL, nothing = ''")
-	if _, err := p.leader.Narrow(t.Context(), p.table("wide"), nil, nil, Repair); err != nil {
-		t.Fatal(err)
-	}
+	repaired := p.repair(p.table("wide"), nil)
 	p.walk(p.table("wide"))
-	if got := p.compared(); len(got) != 2 || got[0].Repaired != 1 || !got[1].Equal {
-		t.Errorf("the repair and the next comparison give %+v, want one row repaired, and equal tables", got)
+	if got := p.compared(); repaired != 1 || len(got) != 1 || !got[0].Equal {
+		t.Errorf("%d rows were repaired, and the next comparison gives %+v; want one, and equal tables", repaired, got)
 	}
 }
 
@@ -189,14 +217,14 @@ func TestRowsOfOtherRelations(t *testing.T) {
 	p := newTwo(t, "CREATE TABLE keyless (a int, b json)", `INSERT INTO keyless VALUES (1, '{"x": 1}'), (1, '{"x": 1}'), (NULL, NULL)`,
 		"CREATE TABLE reading (at date, v int, PRIMARY KEY (at, v)) PARTITION BY RANGE (at)", "CREATE TABLE reading_1 PARTITION OF reading DEFAULT",
 		"INSERT INTO reading VALUES ('2025-01-01', 1)", "CREATE MATERIALIZED VIEW sums AS SELECT sum(v) FROM reading", "CREATE TABLE empty ()")
-	for _, name := range []string{"keyless", "reading", "sums", "empty"} {
+	for _, name := range []string{"keyless", "reading_1", "sums", "empty"} {
 		p.walk(p.table(name))
 	}
 	if got := equals(p.compared()); len(got) != 4 || slices.Contains(got, false) {
 		t.Fatalf("equal relations compare as %v", got)
 	}
 	postgrestest.Exec(t, p.there, "DELETE FROM keyless WHERE ctid = (SELECT min(ctid) FROM keyless)", "INSERT INTO reading VALUES ('2025-01-01', 2)", "REFRESH MATERIALIZED VIEW sums")
-	for _, name := range []string{"keyless", "reading", "sums", "empty"} {
+	for _, name := range []string{"keyless", "reading_1", "sums", "empty"} {
 		p.walk(p.table(name))
 	}
 	if got := equals(p.compared()); !slices.Equal(got, []bool{false, false, false, true}) {
@@ -385,12 +413,7 @@ func TestSchemaFromLevel10(t *testing.T) {
 		"function public.twice(integer)":          "CREATE OR REPLACE FUNCTION twice(a int) RETURNS int LANGUAGE sql AS 'SELECT a+1*2'",
 		"functions of view public.v":              "CREATE OR REPLACE VIEW v AS SELECT pick(1)",
 	}
-	setLevel := func(level int) {
-		for _, conn := range []*pgx.Conn{p.here, p.there} {
-			postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", level))
-		}
-	}
-	setLevel(catalog.LevelTags)
+	p.setLevel(catalog.LevelTags)
 	postgrestest.Exec(t, p.here, "CREATE TYPE pg_temp.own AS (a int)", "CREATE CAST (pg_temp.own AS int) WITH INOUT", "GRANT USAGE ON TYPE pair TO PUBLIC",
 		"GRANT USAGE ON FOREIGN SERVER s TO PUBLIC", "REVOKE USAGE ON FOREIGN SERVER s FROM PUBLIC")
 	if got := told(); got != nil {
@@ -400,7 +423,7 @@ func TestSchemaFromLevel10(t *testing.T) {
 	if got, want := told(), slices.Sorted(maps.Keys(changes)); !slices.Equal(got, want) {
 		t.Errorf("told %q, want %q", got, want)
 	}
-	setLevel(catalog.LevelTags - 1)
+	p.setLevel(catalog.LevelTags - 1)
 	if got := told(); got != nil {
 		t.Errorf("below log level 10, %q differ, which a region of an earlier version does not list", got)
 	}

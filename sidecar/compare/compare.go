@@ -42,16 +42,15 @@ func (c *Comparer) verify(ctx context.Context, s *shard.Shard, r *verifypb.Verif
 		return err
 	}
 	defer end()
-	var all []verify.Table
+	var wanted map[string]bool
 	if len(r.Tables) > 0 {
-		if all, err = run.leader.Tables(ctx, ""); err != nil {
-			return err
-		}
+		wanted, err = run.leader.Expand(ctx, r.Tables)
 	}
-	for _, name := range r.Tables {
-		if !slices.ContainsFunc(all, func(t verify.Table) bool { return t.String() == name }) {
-			return status.Errorf(codes.InvalidArgument, "no replicated table %s with rows of its own: give schema.name, and for a partition the table that it belongs to, unless that has partitions in several shards", name)
-		}
+	if _, unknown := errors.AsType[*verify.UnknownTableError](err); unknown {
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if err != nil {
+		return err
 	}
 	tables, err := run.leader.Tables(ctx, s.Name())
 	if err != nil {
@@ -63,10 +62,10 @@ func (c *Comparer) verify(ctx context.Context, s *shard.Shard, r *verifypb.Verif
 		}
 	}
 	for _, t := range tables {
-		if len(r.Tables) > 0 && !slices.Contains(r.Tables, t.String()) {
+		if len(r.Tables) > 0 && !wanted[t.String()] {
 			continue
 		}
-		if err := run.table(ctx, t, r.Repair, tell); err != nil {
+		if err := run.table(ctx, t, r.Repair, tell); err != nil && !errors.Is(err, verify.ErrDropped) {
 			return err
 		}
 	}
@@ -209,12 +208,26 @@ func (v *verifyRun) schema(ctx context.Context, tell func(*verifypb.TableResult)
 		result.Rows, result.Regions = uint64(len(p.Each)), nil
 		equal := true
 		for _, r := range v.regions {
-			result.Regions = append(result.Regions, r.result(p.Number, p.Number))
-			equal = equal && r.outcomes[p.Number] == nil
+			r.leaveOutUnsettled(p)
+			found := r.result(p.Number, p.Number)
+			result.Regions = append(result.Regions, found)
+			equal = equal && (found.Equal || !found.Compared)
 		}
 		if equal || try == 3 {
 			return tell(result)
 		}
+	}
+}
+
+// leaveOutUnsettled corrects the outcome of a region of an older version, which reports what a part leaves out.
+func (r *comparedRegion) leaveOutUnsettled(p *verify.Part) {
+	o := r.outcomes[p.Number]
+	if o == nil || len(o.Differences) == 0 || len(o.Differences) == verify.DifferencesMax {
+		return
+	}
+	o.Differences = slices.DeleteFunc(o.Differences, func(d *verifypb.Difference) bool { return p.LeavesOut(d.Key) })
+	if len(o.Differences) == 0 && o.Problem == "" {
+		delete(r.outcomes, p.Number)
 	}
 }
 
@@ -253,24 +266,29 @@ func (v *verifyRun) table(ctx context.Context, t verify.Table, repair bool, tell
 	if err := v.catchUp(ctx, 0); err != nil {
 		return err
 	}
-	if len(t.Key) > 0 {
-		kind := verify.Keys
-		if repair {
-			kind = verify.Repair
+	var stopped string // why not all ranges that differ were narrowed
+	for _, s := range sent {
+		if len(t.Key) == 0 || !slices.ContainsFunc(v.regions, func(r *comparedRegion) bool { return r.outcomes[s.number] != nil }) {
+			continue
 		}
-		for _, s := range sent {
-			if !slices.ContainsFunc(v.regions, func(r *comparedRegion) bool { return r.outcomes[s.number] != nil }) {
-				continue
-			}
-			if err := v.narrow(ctx, t, s, kind); err != nil {
-				return err
-			}
+		err := v.narrow(ctx, t, s, repair)
+		if skipped, ok := errors.AsType[*verify.SkippedError](err); ok {
+			stopped = skipped.Error()
+			break
 		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := v.catchUp(ctx, 0); err != nil {
+		return err
 	}
 	for _, r := range v.regions {
 		found := r.result(first, v.leader.Sent())
-		if len(t.Key) == 0 && !found.Equal && found.Problem == "" {
-			found.Problem = "the table has no primary key to tell its rows apart"
+		if !found.Equal && found.Problem == "" {
+			if found.Problem = stopped; len(t.Key) == 0 {
+				found.Problem = "the table has no primary key by which its rows can be compared one by one"
+			}
 		}
 		result.Regions = append(result.Regions, found)
 	}
@@ -278,12 +296,13 @@ func (v *verifyRun) table(ctx context.Context, t verify.Table, repair bool, tell
 }
 
 // narrow compares a range row by row.
-func (v *verifyRun) narrow(ctx context.Context, t verify.Table, s sentRange, kind verify.Kind) error {
-	for _, r := range v.regions {
-		delete(r.outcomes, s.number) // the comparison of its parts replaces this result
-	}
+func (v *verifyRun) narrow(ctx context.Context, t verify.Table, s sentRange, repair bool) error {
 	for after := s.after; ; {
-		p, err := v.leader.Narrow(ctx, t, after, s.through, kind)
+		p, err := v.leader.Narrow(ctx, t, after, s.through)
+		if err == nil && repair {
+			err = v.leader.Repair(ctx, p, v.reported)
+			v.supersede(p.Number, v.leader.Sent()-1)
+		}
 		if err != nil {
 			return err
 		}
@@ -291,7 +310,35 @@ func (v *verifyRun) narrow(ctx context.Context, t verify.Table, s sentRange, kin
 			return err
 		}
 		if after = p.Through; after == nil || slices.Equal(after, s.through) {
-			return v.catchUp(ctx, 0)
+			v.supersede(s.number, s.number)
+			return nil
+		}
+	}
+}
+
+// reported implements verify.Reported.
+func (v *verifyRun) reported(ctx context.Context, number int) (map[string][]verify.Difference, error) {
+	if err := v.catchUp(ctx, 0); err != nil {
+		return nil, err
+	}
+	all := map[string][]verify.Difference{}
+	for _, r := range v.regions {
+		for _, d := range r.outcomes[number].GetDifferences() {
+			all[r.name] = append(all[r.name], verify.Difference{Key: d.Key, What: d.What})
+		}
+	}
+	return all, nil
+}
+
+// supersede keeps only what the parts from first to last have repaired, because later parts have compared their rows again.
+func (v *verifyRun) supersede(first, last int) {
+	for _, r := range v.regions {
+		for n := first; n <= last; n++ {
+			if o := r.outcomes[n]; o.GetRepaired() > 0 {
+				o.Problem = ""
+			} else {
+				delete(r.outcomes, n)
+			}
 		}
 	}
 }
@@ -307,7 +354,12 @@ func (r *comparedRegion) result(first, last int) *verifypb.RegionResult {
 		}
 		delete(r.outcomes, n)
 		out.Repaired += o.Repaired
-		out.Differences = append(out.Differences, o.Differences[:min(len(o.Differences), verify.DifferencesMax-len(out.Differences))]...)
+		for _, d := range o.Differences { // a repair reports a row, and again when it deletes that row
+			if len(out.Differences) < verify.DifferencesMax &&
+				!slices.ContainsFunc(out.Differences, func(known *verifypb.Difference) bool { return slices.Equal(known.Key, d.Key) }) {
+				out.Differences = append(out.Differences, d)
+			}
+		}
 		if o.Problem != "" {
 			problems = append(problems, o.Problem)
 		}

@@ -114,3 +114,33 @@ type answering struct {
 func (answering) Region(context.Context, *sidecarpb.RegionRequest) (*sidecarpb.RegionReply, error) {
 	return &sidecarpb.RegionReply{Region: "r2"}, nil
 }
+
+func TestResultOfARepairInRounds(t *testing.T) {
+	extra := func(keys ...string) (all []*verifypb.Difference) {
+		for _, key := range keys {
+			all = append(all, &verifypb.Difference{Key: []string{key}, What: verify.Extra})
+		}
+		return all
+	}
+	for _, problem := range []string{"", "rows are left"} {
+		r := &comparedRegion{outcomes: map[int]*verifypb.Outcome{
+			1: {Differences: extra("a")},
+			2: {Differences: extra("b", "a"), Repaired: 1, Problem: "rows are left"},
+			3: {Differences: extra("b"), Repaired: 1, Problem: problem},
+		}}
+		(&verifyRun{regions: []*comparedRegion{r}}).supersede(1, 2)
+		if got := r.result(1, 3); got.Equal != (problem == "") || got.Problem != problem || got.Repaired != 2 || len(got.Differences) != 2 {
+			t.Errorf("the last round has the problem %q, and the result is %v", problem, got)
+		}
+	}
+}
+
+func TestOlderRegionReportsWhatIsUnsettled(t *testing.T) {
+	p := &verify.Part{Number: 1, Unsettled: [][]string{{"index", "public.leaving"}}}
+	for name, equal := range map[string]bool{"public.leaving": true, "public.other": false} {
+		r := &comparedRegion{outcomes: map[int]*verifypb.Outcome{1: {Differences: []*verifypb.Difference{{Key: []string{"index", name}, What: verify.Extra}}}}}
+		if r.leaveOutUnsettled(p); r.result(1, 1).Equal != equal {
+			t.Errorf("with the extra index %s, the region is not called equal: %v", name, equal)
+		}
+	}
+}

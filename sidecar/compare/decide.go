@@ -94,7 +94,7 @@ func (v *verifyRun) sendBriefly(ctx context.Context, s *shard.Shard, p verify.Pa
 	case len(t.Key) == 0:
 		_, err = v.leader.Rows(ctx, *t, nil)
 	default:
-		_, err = v.leader.Narrow(ctx, *t, p.After, p.Through, verify.Keys)
+		_, err = v.leader.Narrow(ctx, *t, p.After, p.Through)
 	}
 	return err
 }

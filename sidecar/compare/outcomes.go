@@ -77,10 +77,10 @@ func (c *Outcomes) report(_ context.Context, r *verifypb.OutcomesRequest) (*veri
 		return reply, nil
 	}
 	reply.Done = uint32(own.done)
+	// The leader has these, and a long repair must not reach unequalMax.
+	own.unequal = slices.DeleteFunc(own.unequal, func(o verify.Outcome) bool { return o.Number <= int(r.After) })
 	for _, o := range own.unequal {
-		if o.Number > int(r.After) {
-			reply.Unequal = append(reply.Unequal, &verifypb.Outcome{Number: uint32(o.Number), Problem: o.Problem, Repaired: uint64(o.Repaired), Differences: differencesOf(o.Differences)})
-		}
+		reply.Unequal = append(reply.Unequal, &verifypb.Outcome{Number: uint32(o.Number), Problem: o.Problem, Repaired: uint64(o.Repaired), Differences: differencesOf(o.Differences)})
 	}
 	return reply, nil
 }
