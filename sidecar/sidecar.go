@@ -28,6 +28,7 @@ import (
 	"quorate/sidecar/history"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
+	"quorate/sidecar/profile"
 	"quorate/sidecar/recovery"
 	"quorate/sidecar/replicationslots"
 	"quorate/sidecar/seeding"
@@ -86,6 +87,7 @@ type process struct {
 	registry  *prometheus.Registry
 	gateway   *gateway.Gateway
 	ids       *xidfloor.Keeper // nil in a witness
+	profiles  *profile.Keeper
 	directory *cluster.Directory
 	recovery  *recovery.Region
 
@@ -139,6 +141,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	defer p.peers.Close()
 	p.back = &backend{cfg: &cfg, regions: cluster.NewRegions(&cfg, p.peers), db: p.db, log: log, note: "starting", seeding: &seeding.Progress{}, events: &console.Events{}}
 	p.diagnose = newDiagnoser(p.back)
+	p.profiles = p.newProfileKeeper()
 	p.history = p.openHistory()
 	first := cluster.NewFirstLook(p.db, cfg.Region)
 	p.member = cluster.NewMember(&cfg, id, p.peers, log, first.State)

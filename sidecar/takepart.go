@@ -59,7 +59,7 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 
 	engine := &consensus{cfg: cfg, slots: slots, replica: replica}
 	parts := p.newParts(shard.Config{
-		IDs:    p.transactionIDs(),
+		IDs: p.transactionIDs(), Profiles: p.profiles,
 		Region: cfg, ClusterID: id.ClusterID, Others: p.back.regions, Clients: p.gateway, CPUs: cputuning.Process{}, Pacing: rules,
 		Registry: p.registry, Tracer: tracer, Logger: log,
 		Name: mainShard, Group: mainGroup, Disk: engine.diskOf(mainGroup), Shards: id.Shards, Recovered: id.Recovered, Start: engine.startGroup,
@@ -74,6 +74,7 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 	if p.ids != nil {
 		parts.keepIDs(p.ids)
 	}
+	parts.showProfiles(p.profiles)
 	if err := p.keepReplicationSlots(parts); err != nil {
 		return err
 	}
@@ -128,6 +129,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 			sidecarpb.RegisterRecordsServer(server, p.back.records())
 			sidecarpb.RegisterEnrollmentServer(server, &cluster.Enrollment{Records: parts.records, Database: p.back.Gateway().Database, TransactionID: p.transactionIDToReach})
 			p.gateway.Register(server)
+			p.profiles.Register(server)
 			if p.ids != nil {
 				p.ids.Register(server)
 			}
@@ -135,6 +137,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 	})
 	g.Go(func() error { return engine.run(ctx, p.access, p.directory, log) })
 	g.Go(func() error { return p.diagnose.watchRates(ctx) })
+	g.Go(func() error { return p.profiles.Run(ctx, parts.region.Connected) })
 	g.Go(func() error { return p.proveSchema(ctx, parts) })
 	g.Go(func() error { return parts.watchRegions(ctx, p.back.events) })
 	g.Go(func() error { return p.recovery.Run(ctx, p.slots) })

@@ -252,6 +252,9 @@ func (l *loader) schema(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 	if err := l.check(ctx, conn); err != nil {
 		return err
 	}
+	if err := l.refreshCollations(ctx, conn); err != nil {
+		return err
+	}
 	if err := l.applyGlobals(ctx, conn); err != nil {
 		return err
 	}

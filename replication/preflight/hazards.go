@@ -3,7 +3,6 @@ package preflight
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -37,7 +36,7 @@ func Hazards(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 		}},
 		{"replication slots", keptWAL},
 		{"indexes", invalidIndexes},
-		{"collations", changedCollations},
+		{"collations", ChangedCollations},
 		{"the fence", gapsInFence},
 	} {
 		found, err := look.find(ctx, conn)
@@ -168,62 +167,6 @@ func follows(ctx context.Context, conn *pgx.Conn) (region string, beside []strin
 	err = conn.QueryRow(ctx, `SELECT coalesce((SELECT i.region FROM quorate.identity i WHERE NOT quorate.is_open()), ''),
 		ARRAY (SELECT unnest(s.schemas)::text FROM quorate.shard s WHERE s.apart)`).Scan(&region, &beside)
 	return region, beside, err
-}
-
-// changedCollations reports text that is sorted otherwise than when its indexes were built, as
-// after an upgrade of the operating system. They may miss rows then, in replay too.
-func changedCollations(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
-	rows, err := conn.Query(ctx, `SELECT d.datname, d.datcollversion, a.version
-		FROM pg_database d, pg_database_collation_actual_version(d.oid) a (version)
-		WHERE d.datname = current_database() AND d.datcollversion <> a.version`)
-	if err != nil {
-		return nil, err
-	}
-	database := conn.Config().Database
-	all := "REINDEX DATABASE CONCURRENTLY " + pgx.Identifier{database}.Sanitize()
-	problems, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Problem, error) {
-		var name, built, now string
-		err := row.Scan(&name, &built, &now)
-		return Problem{Name: "collation",
-			Text: fmt.Sprintf("the operating system now sorts text by version %s of its collations, the indexes of this database by %s: they may miss rows", now, built),
-			Mend: psql(name, all, fmt.Sprintf("BEGIN READ WRITE; ALTER DATABASE %s REFRESH COLLATION VERSION; COMMIT", pgx.Identifier{name}.Sanitize()))}, err
-	})
-	if err != nil {
-		return nil, err
-	}
-	// The default collation is the database's, and has no version of its own.
-	rows, err = conn.Query(ctx, `WITH used AS MATERIALIZED (
-			SELECT d.refobjid AS collation, array_agg(DISTINCT format('%s%I.%I', CASE WHEN i.indisexclusion THEN '' ELSE 'CONCURRENTLY ' END, s.nspname, r.relname)) FILTER (WHERE r.relkind = 'i') AS indexes
-			FROM pg_depend d JOIN pg_class r ON r.oid = d.objid AND r.relpersistence <> 't' JOIN pg_namespace s ON s.oid = r.relnamespace LEFT JOIN pg_index i ON i.indexrelid = r.oid
-			WHERE d.refclassid = 'pg_collation'::regclass AND d.classid = 'pg_class'::regclass GROUP BY 1)
-		SELECT format('%I.%I', n.nspname, c.collname), c.collversion, a.version, coalesce(u.indexes, '{}')
-		FROM used u JOIN pg_collation c ON c.oid = u.collation JOIN pg_namespace n ON n.oid = c.collnamespace, pg_collation_actual_version(c.oid) a (version)
-		WHERE c.collversion <> a.version ORDER BY 1 LIMIT $1`, hazardsMax)
-	if err != nil {
-		return nil, err
-	}
-	single, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (Problem, error) {
-		var name, built, now string
-		var indexes []string
-		err := row.Scan(&name, &built, &now, &indexes)
-		p := Problem{Name: "collation", Text: fmt.Sprintf("collation %s now sorts by version %s, and was of version %s when ", name, now, built)}
-		var steps []string
-		switch n := len(indexes); {
-		case n == 0:
-			p.Text += "columns began to use it, which have no index"
-		case n > hazardsMax:
-			p.Text += fmt.Sprintf("%d indexes were built: they may miss rows", n)
-			steps = []string{all}
-		default:
-			p.Text += "these indexes were built, which may miss rows: " + strings.ReplaceAll(strings.Join(indexes, ", "), "CONCURRENTLY ", "")
-			for _, index := range indexes {
-				steps = append(steps, "REINDEX INDEX "+index)
-			}
-		}
-		p.Mend = psql(database, append(steps, fmt.Sprintf("BEGIN READ WRITE; SELECT quorate.refresh_collation(%s); COMMIT", sqltext.Literal(name)))...)
-		return p, err
-	})
-	return append(problems, single...), err
 }
 
 // gapsInFence finds tables and schema changes that a region which does not lead would

@@ -165,6 +165,9 @@ func (r RegionStatus) HasDatabase() bool {
 	return !slices.ContainsFunc([]string{r.Kind, r.Role, r.State}, func(is string) bool { return is == RoleWitness || is == RoleGateway })
 }
 
+// UnfitIndexes is the Unfit of a region that is no source of a copy either. Regions and paxosctl compare the text.
+const UnfitIndexes = "its indexes rest on a changed collation: paxosctl doctor has the command that rebuilds them"
+
 // CouldLead reports whether the region leads, or could be elected and take writes now.
 func (r RegionStatus) CouldLead() bool { return r.Kind == "voter" && r.Obstacle() == "" }
 
@@ -173,6 +176,8 @@ func (r RegionStatus) Obstacle() string {
 	switch {
 	case !r.Reachable:
 		return "does not answer"
+	case r.Unfit == UnfitIndexes && r.Role != RoleLeader: // a former leader stays starting for that reason
+		return "has indexes that rest on a changed collation"
 	case r.State != StateFollowing && r.State != StatePromoting && r.State != StateLeading && r.State != StateDemoting:
 		return "is " + r.State
 	case r.Role == RoleLeader:

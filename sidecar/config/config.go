@@ -113,6 +113,10 @@ type Postgres struct {
 	// they are not replicated, such as the shadow database of a migration tool. `*` stands
 	// for any text. With `[]` all other databases refuse tables.
 	ScratchDatabases []string `yaml:"scratch_databases,omitempty"`
+	// IntendedDifferences is a list of what may [differ between this server and the others](../guides/maintenance.md#keep-the-servers-alike)
+	// without a note in HEALTH: names of PostgreSQL's settings, pg_hba.conf, pg_ident.conf,
+	// superuser_password and collations.
+	IntendedDifferences []string `yaml:"intended_differences,omitempty"`
 }
 
 // Scratch returns ScratchDatabases or their default: the names that Prisma, Django and Rails choose.

@@ -34,6 +34,7 @@ const (
 	Stale
 	Machine
 	NoSuccessor
+	StaleIndexes
 	Promoting
 	LostFeatures
 	Programs
@@ -57,6 +58,7 @@ const (
 	StrayRoles
 	RolesNotApplied
 	RegionsMayDiffer
+	ServersDiffer
 	FollowersBehind
 	Membership
 

@@ -77,6 +77,9 @@ func (c *connection) connect(ctx context.Context) error {
 	if err := c.refuseLostFeatures(ctx); err != nil {
 		return err
 	}
+	if err := c.examine(ctx); err != nil {
+		return err
+	}
 	if c.flushed, err = c.server.FlushLSN(ctx, c.ctl); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/seeding"
@@ -38,6 +39,8 @@ func (r *Region) Open(ctx context.Context) (*snapshot.Exported, error) {
 	switch {
 	case c == nil:
 		return nil, errors.New("this region's PostgreSQL is not connected")
+	case r.shards.Profiles().StaleIndexes():
+		return nil, errors.New("this region gives no copy, because " + admin.UnfitIndexes)
 	case conflict != "":
 		return nil, shard.UnlikeLog(conflict)
 	case leading:

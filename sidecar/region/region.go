@@ -45,6 +45,7 @@ type Region struct {
 	seeding   *seeding.Progress   // nil: nothing is ever loaded
 	outcomes  *compare.Outcomes
 	prober    *probing.Prober
+	examiner  Examiner
 	doubt     *doubt.State
 
 	shards *shard.Set
@@ -84,6 +85,7 @@ type Config struct {
 	Seeding         *seeding.Progress // of images for this region's database
 	Outcomes        *compare.Outcomes // receives what replay finds for paxosctl verify
 	Prober          *probing.Prober   // of this region's server; nil in a witness
+	Examiner        Examiner          // of that server; nil: there is none
 	DeadlocksBroken func() uint64     // see pgserver.Server
 	Doubt           *doubt.State      // that the gateway obeys; nil: there is no gateway
 }
@@ -94,7 +96,7 @@ func New(c Config) *Region {
 	r := &Region{
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: replaystop.Load(s.Region.DataDir, s.Logger),
-		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, ledger: &shard.Ledger{}, doubt: c.Doubt,
+		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, examiner: c.Examiner, ledger: &shard.Ledger{}, doubt: c.Doubt,
 	}
 	if r.doubt == nil {
 		r.doubt = doubt.New(s.Region.DataDir)

@@ -104,20 +104,24 @@ func (s *Seeder) Sources(ctx context.Context, above paxosgroup.Slot) []string {
 
 // rankSources takes the regions in the order of their answers, and so the nearest first. The leader comes last,
 // because it is the busiest. While the regions are known to differ it comes first: replay makes all followers
-// wrong in the same way, and they would copy the difference from each other.
+// wrong in the same way, and they would copy the difference from each other. A region with stale indexes will
+// refuse, so it is asked only when its reason is all that is left to show.
 func rankSources(answers []admin.RegionStatus) []string {
-	var leaders, followers []string
+	var leaders, followers, refusing []string
 	for _, a := range answers {
-		if a.State == admin.StateLeading {
+		switch {
+		case a.Unfit == admin.UnfitIndexes:
+			refusing = append(refusing, a.Name)
+		case a.State == admin.StateLeading:
 			leaders = append(leaders, a.Name)
-		} else {
+		default:
 			followers = append(followers, a.Name)
 		}
 	}
 	if slices.ContainsFunc(answers, func(a admin.RegionStatus) bool { return a.Comparison.Differ }) {
-		return append(leaders, followers...)
+		return slices.Concat(leaders, followers, refusing)
 	}
-	return append(followers, leaders...)
+	return slices.Concat(followers, leaders, refusing)
 }
 
 // Load loads an image of a region beside the replicated database, which does not

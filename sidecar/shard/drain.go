@@ -57,7 +57,7 @@ func (s *Shard) handOverGently(ctx context.Context) error {
 	defer cancel()
 	st, record := s.group.Status(), s.cfg.Record()
 	var errs []error
-	for _, region := range slices.DeleteFunc(successors(st.Peers, st.Membership, s.Preferred()), record.Drained) {
+	for _, region := range slices.DeleteFunc(s.set.olderFirst(successors(st.Peers, st.Membership, s.Preferred())), record.Drained) {
 		if s.group.Status().Role != paxosgroup.Leader || !s.cfg.Record().Drained(s.cfg.Region) {
 			return nil
 		}

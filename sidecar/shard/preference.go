@@ -16,22 +16,24 @@ func (s *Shard) Preferred() string {
 	return s.placed.Leader
 }
 
-// preference returns who should lead the shard's group now. A drained region should not.
+// preference returns who should lead the shard's group now. A drained region should not, nor one with a newer
+// major version of PostgreSQL than another voter.
 func (s *Shard) preference() paxosgroup.Preference {
 	now := s.cfg.Current()
-	p := paxosgroup.Preference{Region: s.Preferred(), HandBack: now.LeaderHandBack || !s.IsMain(), Last: now.Record().Drained(s.cfg.Region)}
-	if now.Record().Drained(p.Region) {
+	last := func(region string) bool { return now.Record().Drained(region) || s.set.Profiles().Newer(region) }
+	p := paxosgroup.Preference{Region: s.Preferred(), HandBack: now.LeaderHandBack || !s.IsMain(), Last: last(s.cfg.Region)}
+	if last(p.Region) {
 		p.Region = ""
 	}
 	return p
 }
 
-// followPreference keeps the group's preference at what the cluster record and main's log say, until ctx ends.
+// followPreference keeps the group's preference at what the cluster record, main's log and the profiles say, until ctx ends.
 func (s *Shard) followPreference(ctx context.Context) error {
 	var told *paxosgroup.Preference
 	for {
 		_, _, placed := s.set.route(s.name)
-		changed := s.cfg.Changed()
+		changed, profiled := s.cfg.Changed(), s.set.Profiles().Changed()
 		if p := s.preference(); told == nil || p != *told {
 			s.group.SetPreference(p)
 			told = &p
@@ -39,6 +41,7 @@ func (s *Shard) followPreference(ctx context.Context) error {
 		select {
 		case <-changed:
 		case <-placed:
+		case <-profiled:
 		case <-ctx.Done():
 			return nil
 		}

@@ -13,6 +13,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/role"
 )
@@ -108,7 +109,8 @@ func (se *Session) RunRoles(ctx context.Context) error {
 			return endOf(ctx, err)
 		}
 		unfit, fitChanged := se.set.transactionIDs().Unfit()
-		if ready := se.ready() && (!unfit || now.inputs.Lineage); ready != electable {
+		profileChanged := se.set.Profiles().Changed()
+		if ready := se.ready() && !se.set.Profiles().StaleIndexes() && (!unfit || now.inputs.Lineage); ready != electable {
 			electable = ready
 			se.group.SetElectable(ready)
 		}
@@ -117,6 +119,7 @@ func (se *Session) RunRoles(ctx context.Context) error {
 			return nil
 		case <-statusChanged:
 		case <-fitChanged:
+		case <-profileChanged:
 		case <-turns.Woken():
 		case <-again:
 		case r := <-se.requests:
@@ -396,6 +399,10 @@ func (se *Session) capturedTo(ctx context.Context, end entry.LSN) error {
 // whether it finished. If it does not get on, or another region could take writes earlier,
 // leadership goes there.
 func (se *Session) whileLeading(ctx context.Context, ballot paxosgroup.Ballot, step func(context.Context) error) (done bool, err error) {
+	if se.set.Profiles().StaleIndexes() { // a leader keeps its ballot through a quick restart of its server
+		se.stepDown(ctx, ballot, &givesUp{why: admin.UnfitIndexes})
+		return false, nil
+	}
 	stepCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	still := func() bool {

@@ -42,6 +42,7 @@ type Set struct {
 	stoppages  *replaystop.History
 	clients    Clients
 	ids        TransactionIDs // nil in a witness
+	profiles   Profiles       // see Profiles
 	cpus       CPUs
 	pacing     pacing.Rules
 	tracer     *tracing.Tracer
@@ -88,6 +89,7 @@ type Config struct {
 	Others    *cluster.Regions
 	Clients   Clients
 	IDs       TransactionIDs // nil in a witness
+	Profiles  Profiles       // nil: nothing is known of the servers
 	CPUs      CPUs
 	Pacing    pacing.Rules // of replay
 	Registry  prometheus.Registerer
@@ -114,7 +116,7 @@ type Shared struct {
 func NewSet(c Config, shared Shared) *Set {
 	set := &Set{
 		cfg: c.Region, log: c.Logger, mu: shared.Monitor, database: shared.Database, ledger: shared.Ledger, health: shared.Health, stoppages: shared.Stoppages,
-		clients: c.Clients, ids: c.IDs, cpus: c.CPUs, pacing: c.Pacing, tracer: c.Tracer, metrics: newReplayMetrics(c.Registry),
+		clients: c.Clients, ids: c.IDs, profiles: c.Profiles, cpus: c.CPUs, pacing: c.Pacing, tracer: c.Tracer, metrics: newReplayMetrics(c.Registry),
 		clusterID: c.ClusterID, recovered: c.Recovered, others: c.Others, now: runner.BootTime, begun: time.Now(), start: c.Start,
 		spans: make(chan commitSpans, spansMax), accepted: make(chan acceptedEntry, spansMax),
 	}

@@ -109,7 +109,7 @@ func (c *Cluster) newMachine(name string) *machine {
 	c.t.Helper()
 	server := postgrestest.Start(c.t, nil)
 	conn := postgrestest.Connect(c.t, server, "postgres")
-	postgrestest.Exec(c.t, conn, "CREATE DATABASE app")
+	postgrestest.Exec(c.t, conn, "CREATE DATABASE app", "ALTER ROLE postgres PASSWORD 'postgres'") // as in the sandbox
 	conn.Close(context.Background())
 	m := c.newBareMachine(name, "peer", "admin", "nats", "nats_cluster", "gateway", "gateway_read")
 	m.Ports["postgres"] = server.Port

@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/pgversion"
@@ -111,6 +112,83 @@ func TestUpgradePostgres(t *testing.T) {
 			t.Errorf("%s has lost a membership: %v", region, err)
 		}
 	}
+
+	// The way back has ended with the last server of the old version.
+	last := c.Others(c.Leader())[0]
+	putBack(t, c, last)
+	c.Eventually(time.Minute, "HEALTH says that nothing can seed the old server", func(context.Context) error {
+		if s := c.Region(last); s.State != admin.StateSeeding || !strings.Contains(s.Health, "upgrade this one first") {
+			return fmt.Errorf("it is %s: %s", s.State, s.Health)
+		}
+		return nil
+	})
+}
+
+// While major versions are mixed, the older one takes over, although the preferred region has the newer one. And
+// that region can go back to its old server, as docs/guides/maintenance.md says.
+func TestMixedPostgres(t *testing.T) {
+	bin, major := newerPostgres(t.Context(), t)
+	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
+	defer cancel()
+	// The older regions are ahead in an election by two thirds of the lease.
+	c := cluster.Start(t, cluster.Options{Regions: 3, Settings: map[string]string{"postgres.bin_dir": `""`, "consensus.lease_duration": "6s"}})
+	c.HandOver("r2")
+	c.Exec("r2", "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+	c.AllowCopy("r1")
+	replaceServer(ctx, t, c, "r1", bin, startEmpty(ctx))
+	awaitWell(c, "r1", admin.StateFollowing)
+	c.AwaitEqual()
+
+	c.KillNow("r2", sandbox.Sidecar)
+	if leader := c.Leader("r1", "r3"); leader != "r3" {
+		t.Fatalf("%s is elected", leader)
+	}
+	c.StartAgain("r2")
+	awaitWell(c, "r2", admin.StateFollowing)
+	c.Exec("r3", "INSERT INTO t VALUES (2)")
+	c.AwaitEqual()
+	if err := syscall.Kill(c.Region("r3").SidecarPID, syscall.SIGTERM); err != nil {
+		t.Fatalf("end the sidecar: %v", err)
+	}
+	if leader := c.Leader("r1", "r2"); leader != "r2" {
+		t.Fatalf("a sidecar that stops hands over to %s", leader)
+	}
+	c.Eventually(time.Minute, "the end of the sidecar", func(context.Context) error {
+		if c.Region("r3").SidecarPID != 0 {
+			return errors.New("it runs on")
+		}
+		return nil
+	})
+	c.StartAgain("r3")
+
+	// A transfer to the newer version is allowed, and what is committed there comes back too.
+	c.HandOver("r1")
+	c.Exec("r1", "INSERT INTO t VALUES (3)")
+	c.HandOver("r2")
+	putBack(t, c, "r1")
+	c.Exec("r2", "INSERT INTO t VALUES (4)")
+	awaitWell(c, "r1", admin.StateFollowing)
+	c.AwaitEqual()
+	var rows int
+	conn := c.Connect("r1")
+	if err := conn.QueryRow(ctx, "SELECT count(*) FROM t").Scan(&rows); err != nil || rows != 4 {
+		t.Errorf("%d rows, want 4: %v", rows, err)
+	}
+	if have := pgversion.Major(conn.PgConn().ParameterStatus("server_version")); have >= major {
+		t.Errorf("r1 still has PostgreSQL %d", have)
+	}
+}
+
+// putBack undoes replaceServer: the region gets its old server again.
+func putBack(t *testing.T, c *cluster.Cluster, region string) {
+	t.Helper()
+	c.AllowCopy(region)
+	c.Do("stop the server of "+region, func(ctx context.Context) error { return c.StopPostgres(ctx, region, syscall.SIGINT) })
+	data := c.Region(region).DataDirs["postgres"]
+	if err := errors.Join(os.Rename(data, data+".new"), os.Rename(data+".old", data)); err != nil {
+		t.Fatal(err)
+	}
+	c.StartAgain(region)
 }
 
 // The only database of a cluster is kept through pg_upgrade, and takes writes again.
@@ -191,7 +269,8 @@ func startEmpty(ctx context.Context) func(*postgres.Server, string) error {
 		if _, err := server.Start(ctx); err != nil {
 			return err
 		}
-		return server.Run(ctx, "createdb", "-h", "127.0.0.1", "-p", fmt.Sprint(server.Port), "-U", "postgres", "app")
+		// The password is that of the sandbox, with another salt.
+		return server.Run(ctx, "psql", "-X", "-v", "ON_ERROR_STOP=1", "-d", server.DSN("postgres"), "-c", "ALTER ROLE postgres PASSWORD 'postgres'", "-c", "CREATE DATABASE app")
 	}
 }
 

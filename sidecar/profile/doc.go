@@ -1,0 +1,15 @@
+// Package profile finds what clients would notice if another region's PostgreSQL server took over:
+// settings, rules of access, the superuser's password, collations and the major version. Each region
+// reads its own profile, streams it to the others, and compares it with the leader's.
+//
+// What is always true:
+//
+//   - The collations of a server are examined before the region takes any role with it. While an index
+//     rests on a collation that has changed, StaleIndexes is true.
+//   - No Problem has a password, a verifier, a digest of one, or the value of an option that may be secret.
+//   - A difference is reported only if it is known. A region without a profile, such as one of an earlier
+//     release, differs from none, and two verifiers may be of one password.
+//   - Nothing is sent while nothing changes, and the files are read only after a reload or a restart.
+//
+// Left out: the settings of extensions, which may be secrets, and those that only change speed.
+package profile

@@ -1,0 +1,34 @@
+package sidecar
+
+import (
+	"slices"
+	"time"
+
+	"quorate/sidecar/admin"
+	"quorate/sidecar/config"
+	"quorate/sidecar/health"
+	"quorate/sidecar/profile"
+)
+
+// newProfileKeeper returns what compares this region's server with the others'.
+func (p *process) newProfileKeeper() *profile.Keeper {
+	return profile.New(profile.Config{
+		Region: p.cfg.Region, DataDir: p.cfg.DataDir, Intended: p.cfg.Postgres.IntendedDifferences, Server: p.db, Dial: p.peers.Conn, Logger: p.log,
+		Others: func() []string {
+			return p.cfg.Names(func(r config.Region) bool { return r.HasDatabase() && r.Name != p.cfg.Region })
+		},
+		Voter: func(region string) bool {
+			return slices.Contains(p.cfg.Names(func(r config.Region) bool { return r.Kind != config.KindLearner }), region)
+		},
+	})
+}
+
+// showProfiles has HEALTH and the status say what the keeper finds.
+func (p *parts) showProfiles(keeper *profile.Keeper) {
+	p.region.Health().AddSource(func(_ string, _ time.Time, r *health.Report) { keeper.Report(p.main.TermRegion(), r) })
+	p.region.Shards().AddToStatus(func(_ string, r *admin.RegionStatus) {
+		if keeper.StaleIndexes() {
+			r.Unfit = admin.UnfitIndexes
+		}
+	})
+}
