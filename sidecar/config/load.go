@@ -51,7 +51,11 @@ func Parse(file string, text []byte) (Config, error) {
 	c := Default()
 	var document yaml.Node
 	if err := yaml.Unmarshal(text, &document); err != nil {
-		return Config{}, errors.Join(append(pasteFaults(file, text), yamlFault(file, err))...)
+		// The parser's words for such a character point elsewhere.
+		if pasted := pasteFaults(file, text); len(pasted) > 0 {
+			return Config{}, errors.Join(pasted...)
+		}
+		return Config{}, errors.Join(yamlFault(file, err))
 	}
 	if len(document.Content) > 0 { // none: an empty file
 		d.value(document.Content[0], "", reflect.ValueOf(&c).Elem())

@@ -21,6 +21,9 @@ func TestPasteDamageIsNamed(t *testing.T) {
 		if first, _, _ := strings.Cut(err.Error(), "\n"); !strings.Contains(first, want) {
 			t.Errorf("%v does not begin by naming %s", err, want)
 		}
+		if strings.Contains(err.Error(), "not YAML") {
+			t.Errorf("%v has the parser's words beside the cause", err)
+		}
 	}
 }
 
