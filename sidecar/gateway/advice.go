@@ -1,5 +1,11 @@
 package gateway
 
+import (
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
 const (
 	comeBack = "Connect again, and repeat the transaction."
 	onePhase = "Quorate does not support two-phase commit. Commit in one phase, and reach the other system through an outbox table or the change feed."
@@ -12,3 +18,22 @@ var (
 	adviceToWriters = map[string]string{codeAdminShutdown: comeBack, "MarkAsPreparing": onePhase, "lastval": drawn, "currval_oid": drawn}
 	adviceToReaders = map[string]string{codeAdminShutdown: comeBack, codeReadOnly: "Sessions on listen.postgres_read are for reads. To write, connect to listen.postgres: it always reaches the region that leads."}
 )
+
+// readOnlySession begins the warning of a leader that has made a session read-only because its database is not replicated.
+const readOnlySession = "this session is read-only: "
+
+// reasonsIn returns what the errors of a session must say if its greeting has that warning. The gateway of a witness
+// cannot know by itself which database is replicated.
+func reasonsIn(greeting []byte) (reasons map[string]string) {
+	keepMessages(greeting, func(kind byte, body []byte) bool {
+		var warning pgproto3.NoticeResponse
+		if kind != 'N' || warning.Decode(body) != nil {
+			return false
+		}
+		if why, found := strings.CutPrefix(warning.Message, readOnlySession); found {
+			reasons = map[string]string{codeReadOnly: why + ". " + warning.Hint}
+		}
+		return false
+	})
+	return reasons
+}

@@ -451,8 +451,13 @@ func TestGateway(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, err := conn.Exec(t.Context(), "CREATE TABLE made_"+from+" ()"); code(err) != want || warned != (want != "") {
+				_, err = conn.Exec(t.Context(), "CREATE TABLE made_"+from+" ()")
+				if code(err) != want || warned != (want != "") {
 					t.Errorf("a table in database %s from %s: %v, want %q; the client is warned: %v", database, from, err, want, warned)
+				}
+				const reason = "read-only transaction: Quorate replicates only database app of this server. Create tables in database app, or on another server."
+				if err != nil && (!strings.Contains(err.Error(), reason) || conn.Ping(t.Context()) != nil) {
+					t.Errorf("in database %s from %s, the message must name the limit, and the session must go on: %v", database, from, err)
 				}
 				conn.Close(t.Context())
 			}

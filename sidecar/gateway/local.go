@@ -351,7 +351,7 @@ func (h *localServer) guarded(parameters map[string]string) (with map[string]str
 // comes before the guard of the database could.
 func (h *localServer) notReplicated() ([]byte, error) {
 	return (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: codeWarning,
-		Message: fmt.Sprintf("this session is read-only: Quorate replicates only database %s of this server", h.db.DatabaseName()),
+		Message: readOnlySession + fmt.Sprintf("Quorate replicates only database %s of this server", h.db.DatabaseName()),
 		Hint:    fmt.Sprintf("Create tables in database %s, or on another server.", h.db.DatabaseName())}).Encode(nil)
 }
 

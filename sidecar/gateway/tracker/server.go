@@ -106,7 +106,9 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 			drop = t.beginsTurn(kind, body)
 		}
 		if kind == errorResponse && !drop && whole && instead == nil {
-			instead = t.withHint(message[:size])
+			if instead = t.withReason(message[:size]); instead == nil {
+				instead = t.withHint(message[:size])
+			}
 		}
 		if instead != nil {
 			b, size = slices.Concat(b[:at], instead, message[size:]), len(instead)
@@ -211,6 +213,19 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	case rowDescription:
 		t.types.told = t.types.told || !whole || ownTypes(body)
 	}
+}
+
+// withReason returns an error of the server with a reason in its message; nil: it stays as it is.
+func (t *Tracker) withReason(message []byte) []byte {
+	body := message[headerBytes:]
+	reason := t.options.Reasons[string(field(body, 'C'))]
+	if reason == "" {
+		return nil
+	}
+	text := slices.Concat([]byte("\x00M"), field(body, 'M'))
+	explained := bytes.Replace(message, text, slices.Concat(text, []byte(": "+reason)), 1)
+	binary.BigEndian.PutUint32(explained[1:], uint32(len(explained)-1))
+	return explained
 }
 
 // withHint returns an error of the server with a hint; nil: it stays as it is.

@@ -62,6 +62,8 @@ type Options struct {
 	// Hints are added to errors of the server that have none, by SQLSTATE. One under the name of the
 	// function of PostgreSQL that raises the error also replaces the server's.
 	Hints map[string]string
+	// Reasons are appended to the messages of errors, by SQLSTATE. Most drivers show nothing but the message.
+	Reasons map[string]string
 	// Listeners returns the words in the names of routines that may run LISTEN, or nil. Without it the
 	// gateway gets no turns.
 	Listeners func() *sqltext.Vocabulary
