@@ -221,6 +221,7 @@ the sidecar, on its machine.`,
 				id, err := catalog.ReadIdentity(cmd.Context(), conn)
 				if errors.Is(err, catalog.ErrNotInstalled) {
 					fmt.Fprintln(out, "schema quorate: not installed yet; the sidecar installs it when it creates or joins the cluster")
+					fmt.Fprint(out, installationChanges)
 					return nil
 				}
 				if err != nil {

@@ -1,0 +1,15 @@
+package main
+
+// installationChanges is what quorate check says of a server in which nothing is installed yet. The page
+// docs/start/before-you-install.md has the same list.
+const installationChanges = `the installation will:
+  - set synchronous_standby_names, and default_transaction_read_only where the region does not lead
+  - create the schemas quorate, quorate_fence and pg_quorate_slots, a publication, a replication slot, replication origins,
+    event triggers, and triggers on each table
+  - set REPLICA IDENTITY FULL on tables without a primary key
+  - rename the 13 built-in functions that write large objects or logical messages, such as lo_create to quorate_lo_create,
+    and put wrappers under their names
+  - write directly to system catalogs, such as pg_proc, pg_trigger, pg_depend, pg_class and pg_type
+  - create event triggers that refuse tables in the server's other databases
+  quorate uninstall takes this back. pg_upgrade leaves out the triggers and the wrappers, and the sidecar installs them again
+`
