@@ -26,6 +26,7 @@ type pipeline struct {
 
 	copying  chan error // the result of a COPY that runs; nil: none does
 	confined bool       // a statement ran with the rights of a table's owner: see putBack
+	unsorted bool       // enable_sort is off, until the next drain
 }
 
 // expectation is what an outstanding answer must say.
@@ -59,6 +60,12 @@ func (pl *pipeline) start() error {
 
 // exec sends a prepared statement with parameters in text format.
 func (pl *pipeline) exec(st *statement, params [][]byte, want expectation) error {
+	if st.inOrder && !pl.unsorted {
+		pl.unsorted = true
+		if err := pl.query("SET LOCAL "+sortOff, nil, expectation{anyRows: true}); err != nil {
+			return err
+		}
+	}
 	if want.plan != nil && want.plan.target.owner != 0 {
 		return pl.confine(st, params, want)
 	}
@@ -66,18 +73,6 @@ func (pl *pipeline) exec(st *statement, params [][]byte, want expectation) error
 		return err
 	}
 	return pl.send(st, params, want)
-}
-
-// execPlanned sends a statement that is planned for its parameters, by the server's own
-// choice: see planning.
-func (pl *pipeline) execPlanned(sql string, params [][]byte, want expectation) error {
-	if err := pl.query(planningSQL("on", "force_custom_plan"), nil, expectation{anyRows: true}); err != nil {
-		return err
-	}
-	if err := pl.exec(&statement{sql: sql, once: true}, params, want); err != nil {
-		return err
-	}
-	return pl.query(planningSQL("off", "force_generic_plan"), nil, expectation{anyRows: true})
 }
 
 // send sends a statement, and first prepares it if that was not done yet.
@@ -188,6 +183,12 @@ func (pl *pipeline) drain() error {
 			return err
 		}
 	}
+	if pl.unsorted {
+		pl.unsorted = false
+		if err := pl.query("SET LOCAL enable_sort = on", nil, expectation{anyRows: true}); err != nil {
+			return err
+		}
+	}
 	return pl.sync()
 }
 
@@ -223,6 +224,7 @@ func (pl *pipeline) discard() {
 		_ = pl.p.Close() // it returns the refusal again; the next statement finds a broken connection
 	}
 	pl.p, pl.pending, pl.read, pl.sent = nil, pl.pending[:0], 0, 0
+	pl.unsorted = false // the rollback restores the setting
 }
 
 // copyIn sends rows in COPY's text format, and does not wait for the server to take them.

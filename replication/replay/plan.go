@@ -20,9 +20,8 @@ type plan struct {
 	key     []int        // indexes into cols: what identifies a row
 	rest    []int        // indexes into cols: all others
 	serials []planSerial
-	// operators are those of the index on the key, in the order of key; "" where there is
-	// none.
-	operators []string
+	// byKey finds a row by the unique index on the key; nil if there is none.
+	byKey *lookup
 	// whole: without a key, rows are found by all their values, and any of several
 	// equal rows will do.
 	whole bool
@@ -47,6 +46,8 @@ type statement struct {
 	sql  string
 	name string // "" until it is prepared
 	once bool   // it is not worth preparing
+	// inOrder: it must be planned without sorting, see lookup.
+	inOrder bool
 }
 
 const (
@@ -120,12 +121,12 @@ func newPlan(rel *entry.Relation, t *target) (*plan, error) {
 			p.rest = append(p.rest, i)
 		}
 	}
-	for _, k := range p.key {
-		operator := ""
-		if index != nil {
-			operator = index.operators[slices.Index(index.columns, p.cols[k].targetColumn.name)]
+	for i := range t.tableIndexes {
+		if x := &t.tableIndexes[i]; index != nil && x.oid == index.oid {
+			if l := p.lookupBy(x, len(x.columns)); l != nil && len(l.key) == len(p.key) {
+				p.byKey = l
+			}
 		}
-		p.operators = append(p.operators, operator)
 	}
 	p.free = index != nil && !p.restHasIdentityAlways() ||
 		p.whole && len(t.indexes) == 0 && !slices.ContainsFunc(p.cols, func(c planColumn) bool { return c.identityAlways })
@@ -229,15 +230,12 @@ func (p *plan) columnList(which []int) string {
 // equals returns the condition that column i of the key has a value other than NULL.
 func (p *plan) equals(i int, value string) string {
 	c := &p.cols[p.key[i]]
-	if p.operators[i] != "" {
-		return "t." + c.name + " " + p.operators[i] + " " + value
-	}
 	// The schema keeps users' operators out, which can fit the types better.
 	same := "t." + c.name + " OPERATOR(pg_catalog.=) " + value
 	if c.exact {
 		return same
 	}
-	if c.ordered { // an index can serve
+	if c.ordered { // which is cheaper, and which an index can serve
 		return same + " AND " + p.equalText(i, value)
 	}
 	return p.equalText(i, value)
@@ -258,49 +256,85 @@ func (p *plan) isNull(i int) string {
 	return "t." + p.cols[p.key[i]].name + " IS NOT DISTINCT FROM NULL"
 }
 
-// where returns the condition that finds one row. Its parameters, from 1 on, are the
-// values of the key without those in nulls, which are NULL: an index serves only if the
-// statement says where to look for NULL.
-func (p *plan) where(nulls []int) string {
+// sameKey returns the condition that row t has a key.
+func (p *plan) sameKey(values keyValues) string {
+	if p.byKey != nil {
+		return p.byKey.equal(values)
+	}
 	conditions := make([]string, len(p.key))
-	n := 0
-	for i, k := range p.key {
-		if at := i - n; at < len(nulls) && nulls[at] == i {
-			conditions[i] = p.isNull(i)
-			continue
+	for i := range p.key {
+		if conditions[i] = p.isNull(i); values(i) != "" {
+			conditions[i] = p.equals(i, values(i))
 		}
-		n++
-		conditions[i] = p.equals(i, parameter(n, p.cols[k].typ))
 	}
-	all := strings.Join(conditions, " AND ")
-	if all == "" {
-		all = "true"
+	return strings.Join(conditions, " AND ")
+}
+
+// fromKey returns a subquery, from FROM on, for the row t that has a key.
+func (p *plan) fromKey(values keyValues) string {
+	switch {
+	case p.byKey == nil:
+		return p.target.from() + " WHERE " + p.sameKey(values) + " OFFSET 0"
+	case p.target.partitioned: // the index may be unique only within a partition, and a second row must be noticed
+		return p.byKey.from(values, "") + " OFFSET 0"
 	}
-	if !p.whole {
-		return all
+	return p.byKey.from(values, "") + " LIMIT 1"
+}
+
+func (p *plan) keyInOrder() bool { return p.byKey != nil && p.byKey.inOrder }
+
+// onOneRow returns the statement that has the condition for one row t between two texts. Its parameters,
+// from 1 on, are the values of the key without those in nulls, which are NULL: an index serves only if
+// the statement says where to look for NULL.
+func (p *plan) onOneRow(before string, nulls []int, after string) *statement {
+	values := func(i int) string {
+		nullsBefore, null := slices.BinarySearch(nulls, i)
+		if null {
+			return ""
+		}
+		return parameter(i-nullsBefore+1, p.cols[p.key[i]].typ)
 	}
-	return "(t.tableoid, t.ctid) = (SELECT t.tableoid, t.ctid FROM " + p.target.only() + p.target.name + " AS t WHERE " + all + " LIMIT 1)"
+	var place string
+	inOrder := p.keyInOrder()
+	switch {
+	case p.whole:
+		place, inOrder = p.searchOne(values)
+	case inOrder:
+		place = "SELECT t.tableoid, t.ctid" + p.fromKey(values)
+	default:
+		return &statement{sql: before + " WHERE " + p.sameKey(values) + after}
+	}
+	return &statement{sql: before + " WHERE (t.tableoid, t.ctid) = (" + place + ")" + after, inOrder: inOrder}
+}
+
+// onManyRows returns the statement that ends with the join of the rows t and the rows u, which have these
+// columns as parameters.
+func (p *plan) onManyRows(before string, which []int) *statement {
+	if p.byKey != nil && p.byKey.joins() {
+		return &statement{sql: before + p.unnest(which) + " WHERE " + p.byKey.disguised(p.unnestedKey)}
+	}
+	return &statement{inOrder: p.keyInOrder(), sql: before + p.unnest(which) + ", LATERAL (SELECT t.tableoid, t.ctid" + p.fromKey(p.unnestedKey) +
+		") AS f WHERE t.tableoid = f.tableoid AND t.ctid = f.ctid"}
 }
 
 // unnest returns SQL that turns one array parameter per column into rows u.
 func (p *plan) unnest(which []int) string {
-	arrays, names := p.arrays(1, which)
-	return "ROWS FROM (" + strings.Join(arrays, ", ") + ") AS u(" + strings.Join(names, ", ") + ")"
+	functions, names := make([]string, len(which)), make([]string, len(which))
+	for i, c := range which {
+		functions[i], names[i] = "pg_catalog.unnest("+parameter(i+1, p.elementType(c)+"[]")+")", "c"+strconv.Itoa(c)
+	}
+	return rowsFrom(functions, "u", names)
 }
 
-// arrays returns functions that turn arrays, the parameters from first on, into columns,
-// and the names of these.
-func (p *plan) arrays(first int, which []int) (functions, names []string) {
-	for i, c := range which {
-		typ := "text"
-		if p.cols[c].elementOfArray {
-			typ = p.cols[c].typ
-		}
-		functions = append(functions, "pg_catalog.unnest("+parameter(first+i, typ+"[]")+")")
-		names = append(names, "c"+strconv.Itoa(c))
+// elementType returns the type that the values of a column have in an array.
+func (p *plan) elementType(c int) string {
+	if p.cols[c].elementOfArray {
+		return p.cols[c].typ
 	}
-	return functions, names
+	return "text"
 }
+
+func (p *plan) unnestedKey(i int) string { return p.unnested(p.key[i]) }
 
 func (p *plan) unnested(c int) string { return p.unnestedFrom("u", c) }
 
@@ -344,22 +378,22 @@ func (p *plan) insertManyStatement() *statement {
 func (p *plan) updateStatement(set, nulls []int) *statement {
 	if len(set) == 0 {
 		// Nothing to write, but the row must be there.
-		return &statement{sql: "SELECT FROM " + p.target.only() + p.target.name + " AS t WHERE " + p.where(nulls) + " FOR UPDATE"}
+		return p.onOneRow("SELECT"+p.target.from(), nulls, " FOR UPDATE")
 	}
 	identityAlways := slices.ContainsFunc(set, func(i int) bool { return p.cols[i].identityAlways })
 	if identityAlways {
-		return &statement{sql: p.replaceSQL(set, nulls)}
+		return p.replaceStatement(set, nulls)
 	}
 	assignments := make([]string, len(set))
 	for i, c := range set {
 		assignments[i] = p.cols[c].name + " = " + parameter(len(p.key)-len(nulls)+i+1, p.cols[c].typ)
 	}
-	return &statement{sql: "UPDATE " + p.target.only() + p.target.name + " AS t SET " + strings.Join(assignments, ", ") + " WHERE " + p.where(nulls)}
+	return p.onOneRow("UPDATE "+p.target.aliased()+" SET "+strings.Join(assignments, ", "), nulls, "")
 }
 
-// replaceSQL returns the update of a column GENERATED ALWAYS AS IDENTITY. UPDATE can
+// replaceStatement returns the update of a column GENERATED ALWAYS AS IDENTITY. UPDATE can
 // only set such a column to its default, so the row is deleted and inserted again.
-func (p *plan) replaceSQL(set, nulls []int) string {
+func (p *plan) replaceStatement(set, nulls []int) *statement {
 	var names, values []string
 	for i := range p.target.columns {
 		c := &p.target.columns[i]
@@ -375,8 +409,8 @@ func (p *plan) replaceSQL(set, nulls []int) string {
 		}
 		names, values = append(names, name), append(values, value)
 	}
-	return "WITH d AS (DELETE FROM " + p.target.only() + p.target.name + " AS t WHERE " + p.where(nulls) + " RETURNING t.*) INSERT INTO " + p.target.name +
-		" (" + strings.Join(names, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " + strings.Join(values, ", ") + " FROM d"
+	return p.onOneRow("WITH d AS (DELETE"+p.target.from(), nulls, " RETURNING t.*) INSERT INTO "+p.target.name+
+		" ("+strings.Join(names, ", ")+") OVERRIDING SYSTEM VALUE SELECT "+strings.Join(values, ", ")+" FROM d")
 }
 
 // updateAllStatement returns the statement for updates that do not change the key and
@@ -406,22 +440,13 @@ func (p *plan) other(id string, build func() *statement) *statement {
 	return st
 }
 
-func (p *plan) whereMany() string {
-	conditions := make([]string, len(p.key))
-	for i, k := range p.key {
-		conditions[i] = p.equals(i, p.unnested(k))
-	}
-	return strings.Join(conditions, " AND ")
-}
-
 func (p *plan) updateManyStatement() *statement {
 	if p.updateMany == nil {
 		assignments := make([]string, len(p.rest))
 		for i, c := range p.rest {
 			assignments[i] = p.cols[c].name + " = " + p.unnested(c)
 		}
-		p.updateMany = &statement{sql: "UPDATE " + p.target.only() + p.target.name + " AS t SET " + strings.Join(assignments, ", ") +
-			" FROM " + p.unnest(append(slices.Clone(p.key), p.rest...)) + " WHERE " + p.whereMany()}
+		p.updateMany = p.onManyRows("UPDATE "+p.target.aliased()+" SET "+strings.Join(assignments, ", ")+" FROM ", slices.Concat(p.key, p.rest))
 	}
 	return p.updateMany
 }
@@ -441,12 +466,17 @@ func (p *plan) deleteSomeStatement(nulls []int) *statement {
 }
 
 func (p *plan) deleteOf(nulls []int) *statement {
-	return &statement{sql: "DELETE FROM " + p.target.only() + p.target.name + " AS t WHERE " + p.where(nulls)}
+	return p.onOneRow("DELETE"+p.target.from(), nulls, "")
 }
 
 func (p *plan) deleteManyStatement() *statement {
-	if p.removeMany == nil {
-		p.removeMany = &statement{sql: "DELETE FROM " + p.target.only() + p.target.name + " AS t USING " + p.unnest(p.key) + " WHERE " + p.whereMany()}
+	switch {
+	case p.removeMany != nil:
+	case p.keyInOrder() && !p.target.partitioned: // one scan of all places costs less than one for each
+		p.removeMany = &statement{inOrder: true, sql: "DELETE" + p.target.from() + " WHERE t.ctid = ANY (ARRAY (SELECT f.ctid FROM " + p.unnest(p.key) +
+			", LATERAL (SELECT t.ctid" + p.fromKey(p.unnestedKey) + ") AS f))"}
+	default:
+		p.removeMany = p.onManyRows("DELETE"+p.target.from()+" USING ", p.key)
 	}
 	return p.removeMany
 }

@@ -41,7 +41,7 @@ func ConnectRows(ctx context.Context, connString, snapshotName string) (*RowRead
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}
-	_, err = conn.PgConn().Exec(ctx, planningOff()).ReadAll()
+	_, err = conn.PgConn().Exec(ctx, planningOff()+"SET "+sortOff).ReadAll()
 	if err == nil {
 		_, err = conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ WRITE") // for asowner; it never commits
 	}
@@ -77,7 +77,10 @@ func (r *RowReader) Copy(ctx context.Context, q RowsQuery, w io.Writer) (rows in
 	for i := range p.cols {
 		columns[i] = "t." + p.cols[i].name
 	}
-	sql := "SELECT " + strings.Join(columns, ", ") + " FROM " + p.target.only() + p.target.name + " AS t, " + p.unnest(p.key) + " WHERE " + p.whereMany()
+	if p.byKey != nil {
+		p.byKey.inOrder = p.byKey.hasOrder() // any index that includes all columns could serve
+	}
+	sql := "SELECT t.* FROM " + p.unnest(p.key) + ", LATERAL (SELECT " + strings.Join(columns, ", ") + p.fromKey(p.unnestedKey) + ") AS t"
 	sql = strings.ReplaceAll(sql, parameterMark+"::", parameterMark+"::pg_catalog.text::")
 	query := asowner.Query{Table: p.target.oid, SQL: string(withValues(sql, keys.arrays())), Path: strings.Join(append([]string{"pg_catalog"}, p.target.path...), ", ")}
 	err = asowner.Read(ctx, r.conn, query, func(sql string) (err error) {

@@ -184,6 +184,9 @@ func (c *Config) settings() map[string]string {
 		"idle_session_timeout":                "0",
 		"row_security":                        "off",
 		"check_function_bodies":               "off",
+		"enable_indexscan":                    "on",
+		"enable_tidscan":                      "on",
+		"enable_nestloop":                     "on",
 		"jit":                                 "off",
 		"plan_cache_mode":                     "force_generic_plan",
 		"backtrace_functions":                 "quorate_passed", // the fence need not ask who writes: see quorate.make_fence
@@ -191,10 +194,12 @@ func (c *Config) settings() map[string]string {
 	return settings
 }
 
-// planning makes the generic plans of statements by key use the key's index: such a
-// plan is made once, perhaps while the table is still small. It is turned off for
-// schema changes, which may run queries of their own.
-var planning = []string{"enable_seqscan", "enable_hashjoin", "enable_mergejoin", "enable_bitmapscan"}
+// planning lists what the planner must do without, so that its statistics decide nothing: see
+// lookup.go. Schema changes get it back, because they may run queries of their own.
+var planning = []string{"enable_seqscan", "enable_hashjoin", "enable_mergejoin", "enable_bitmapscan", "enable_incremental_sort", "enable_memoize"}
+
+// sortOff is only for statements that need it. A query of a catalog would read a whole index to avoid a sort.
+const sortOff = "enable_sort = off"
 
 func planningOff() string {
 	var b strings.Builder
@@ -202,15 +207,6 @@ func planningOff() string {
 		fmt.Fprintf(&b, "SET %s = off;", name)
 	}
 	return b.String()
-}
-
-// planningSQL changes all of them within a pipeline, which takes one command at a time.
-func planningSQL(value, mode string) string {
-	calls := []string{"pg_catalog.set_config('plan_cache_mode', '" + mode + "', false)"}
-	for _, name := range planning {
-		calls = append(calls, "pg_catalog.set_config('"+name+"', '"+value+"', false)")
-	}
-	return "SELECT " + strings.Join(calls, ", ")
 }
 
 func planningDefault() string {

@@ -12,16 +12,17 @@ import (
 
 // target is a local table as this transaction sees it.
 type target struct {
-	oid         uint32
-	name        string // schema.name, quoted
-	shown       string // schema.name, for people
-	partitioned bool
-	columns     []targetColumn
-	indexes     []targetIndex
-	serials     []serial
-	fires       bool // it has triggers or rules that would also fire in replay
-	trees       bool // it has a column of pg_node_tree
-	casts       bool // users have redefined the cast of text to the type of a column, which statements for many rows need
+	oid          uint32
+	name         string // schema.name, quoted
+	shown        string // schema.name, for people
+	partitioned  bool
+	columns      []targetColumn
+	indexes      []targetIndex
+	tableIndexes []tableIndex
+	serials      []serial
+	fires        bool // it has triggers or rules that would also fire in replay
+	trees        bool // it has a column of pg_node_tree
+	casts        bool // users have redefined the cast of text to the type of a column, which statements for many rows need
 
 	owner uint32 // the role with whose rights rows are written; 0: those of the session
 	lends bool   // that role lacks some of them
@@ -40,19 +41,19 @@ type targetColumn struct {
 	exact          bool   // its = distinguishes everything that its text form does
 	ordered        bool   // it has a = that an index can use, and that is true where the text forms are equal
 	large          bool   // its values can be compressed or stored apart
-	leads          bool   // an index finds rows by it alone, and not too many, as far as is known
+	collatable     bool
 	generated      bool
 	identityAlways bool
 }
 
 // targetIndex is a unique index or an exclusion constraint.
 type targetIndex struct {
+	oid       uint32
 	primary   bool
 	deferred  bool // deferrable, so it cannot identify rows
 	partial   bool // has a predicate or expressions, or is not valid
 	exclusion bool
 	columns   []string // key columns
-	operators []string // equality operator of each, OPERATOR(schema.=); "" if unknown
 }
 
 func (t *target) column(name string) *targetColumn {
@@ -72,6 +73,11 @@ func (t *target) only() string {
 	}
 	return "ONLY "
 }
+
+// aliased returns the table as statements by key name it.
+func (t *target) aliased() string { return t.only() + t.name + " AS t" }
+
+func (t *target) from() string { return " FROM " + t.aliased() }
 
 // loadTarget reads a table's definition from the catalog; it returns nil if the table
 // does not exist.
@@ -109,15 +115,12 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		       y.typcollation IN (0, '"default"'::regcollation, a.attcollation)
 		       AND EXISTS (SELECT FROM pg_opclass o WHERE o.opcintype = coalesce(b.oid, y.oid) AND o.opcdefault AND o.opcnamespace = 'pg_catalog'::regnamespace
 		                      AND o.opcmethod = (SELECT oid FROM pg_am WHERE amname = 'btree')),
-		       a.attlen < 0, EXISTS (SELECT FROM pg_index i WHERE i.indrelid = a.attrelid AND i.indkey[0] = a.attnum AND i.indisvalid AND i.indpred IS NULL)
-		       AND coalesce((SELECT max(CASE WHEN s.stadistinct > 0 THEN c.reltuples / s.stadistinct ELSE -1 / nullif(s.stadistinct, 0) END)
-		                       FROM pg_statistic s JOIN pg_class c ON c.oid = s.starelid WHERE s.starelid = a.attrelid AND s.staattnum = a.attnum) < 1000, true),
-		       a.attgenerated <> '', a.attidentity = 'a'
+		       a.attlen < 0, a.attcollation <> 0, a.attgenerated <> '', a.attidentity = 'a'
 		  FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid LEFT JOIN pg_type b ON b.oid = y.typbasetype LEFT JOIN pg_collation l ON l.oid = a.attcollation
 		 WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum`, t.oid)
 	if err == nil {
 		t.columns, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (c targetColumn, err error) {
-			err = row.Scan(&c.name, &c.typ, &c.elementOfArray, &c.exact, &c.ordered, &c.large, &c.leads, &c.generated, &c.identityAlways)
+			err = row.Scan(&c.name, &c.typ, &c.elementOfArray, &c.exact, &c.ordered, &c.large, &c.collatable, &c.generated, &c.identityAlways)
 			return c, err
 		})
 	}
@@ -128,26 +131,24 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	// Include unique indexes of partitions, because they also apply to rows that are
 	// inserted through the root. The cast keeps the planner from reading all indexes in their order.
 	rows, err = query(ctx, conn, `
-		SELECT i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisexclusion,
+		SELECT i.indexrelid, i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisexclusion,
 		       ARRAY (SELECT coalesce(a.attname::text, '') FROM generate_series(0, i.indnkeyatts - 1) k
-		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k),
-		       ARRAY (SELECT coalesce((SELECT format('OPERATOR(%I.%s)', n.nspname, o.oprname)
-		                        FROM pg_opclass c JOIN pg_amop m ON m.amopfamily = c.opcfamily AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype
-		                        JOIN pg_operator o ON o.oid = m.amopopr JOIN pg_namespace n ON n.oid = o.oprnamespace
-		                       WHERE c.oid = i.indclass[k] AND c.opcmethod = (SELECT oid FROM pg_am WHERE amname = 'btree') AND m.amopstrategy = 3), '')
-		                FROM generate_series(0, i.indnkeyatts - 1) k ORDER BY k)
+		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k)
 		  FROM pg_index i
 		 WHERE i.indrelid = ANY (ARRAY (SELECT relid::oid FROM pg_partition_tree($1::oid) UNION SELECT $1))
 		   AND (i.indrelid = $1 OR NOT EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = i.indexrelid))
 		   AND (i.indisunique OR i.indisexclusion) ORDER BY i.indexrelid::int8`, t.oid)
 	if err == nil {
 		t.indexes, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (x targetIndex, err error) {
-			err = row.Scan(&x.primary, &x.deferred, &x.partial, &x.exclusion, &x.columns, &x.operators)
+			err = row.Scan(&x.oid, &x.primary, &x.deferred, &x.partial, &x.exclusion, &x.columns)
 			return x, err
 		})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the unique indexes of table %s: %w", t.shown, err)
+	}
+	if err := t.loadTableIndexes(ctx, conn); err != nil {
+		return nil, err
 	}
 	if partition {
 		if err := t.loadRoot(ctx, conn); err != nil {

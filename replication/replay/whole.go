@@ -46,7 +46,8 @@ func (a *applier) sendWhole(r *run) error {
 	if r.op == entry.Update {
 		want.want = "to update"
 	}
-	if r.rows == 1 || r.rows <= wholeFewMax && r.indexed() {
+	s := newSearch(r)
+	if r.rows == 1 || r.rows <= wholeFewMax && len(s.lookups) > 0 {
 		want.rows = 1
 		return a.sendSingly(r, want)
 	}
@@ -55,9 +56,13 @@ func (a *applier) sendWhole(r *run) error {
 	for i, n := range w.counts {
 		starts[i], end = end, end+n
 	}
-	params := append(r.arrays(), appendInts(nil, w.counts), appendInts(nil, starts))
+	with := s.withFound(starts)
+	send := func(sql string) error {
+		st := p.other(sql, func() *statement { return &statement{sql: sql, inOrder: anyInOrder(s.lookups)} })
+		return a.pl.exec(st, s.params, want)
+	}
 	if r.op == entry.Delete {
-		return a.pl.execPlanned(r.withFound(nil)+" DELETE FROM "+p.target.only()+p.target.name+" AS t USING found AS f WHERE "+isFound, params, want)
+		return send(with + " DELETE" + p.target.from() + " USING " + s.found(nil, nil))
 	}
 	a.set = a.set[:0]
 	for c := range p.cols {
@@ -80,10 +85,9 @@ func (a *applier) sendWhole(r *run) error {
 	}
 	assignments := make([]string, len(a.set))
 	for n, c := range a.set {
-		params = append(params, appendArray(nil, made, len(a.set), n))
 		assignments[n] = p.cols[c].name + " = " + p.unnestedFrom("f", c)
 	}
-	return a.pl.execPlanned(r.withFound(a.set)+" UPDATE "+p.target.only()+p.target.name+" AS t SET "+strings.Join(assignments, ", ")+" FROM found AS f WHERE "+isFound, params, want)
+	return send(with + " UPDATE " + p.target.aliased() + " SET " + strings.Join(assignments, ", ") + " FROM " + s.found(made, a.set))
 }
 
 // sendSingly sends a statement for each row of the run.
@@ -116,90 +120,11 @@ func (a *applier) sendSingly(r *run, want expectation) error {
 	return nil
 }
 
-// indexed reports whether an index finds every row of the run.
-func (r *run) indexed() bool {
-	for i, k := range r.plan.key {
-		if c := &r.plan.cols[k]; c.leads && (c.exact || c.ordered) && r.nulls(i) == 0 {
-			return true
-		}
-	}
-	return false
-}
-
 // changes reports whether update i of the run changes column c. Others keep their stored
 // values.
 func (r *run) changes(i, c int) bool {
 	width := r.width()
 	return !equal(&r.whole.made[i*width+c], &r.vals[r.whole.of[i]*width+c])
-}
-
-// isFound is the condition for the rows of the table that are in found. Its last part keeps
-// the server from reading the whole table.
-const isFound = "t.tableoid = f.o AND t.ctid = f.i AND t.ctid = ANY (ARRAY (SELECT i FROM found))"
-
-// withFound returns the WITH of a statement that changes the rows in found. These are in
-// the table (o) at a place (i), and have the values of a row in the run (u). Of equal ones
-// it has as many as change (n). They come with the new values of the columns in set, which
-// begin at a row (s) of v.
-//
-// The table is only asked whether a row is in u, and the numbers are added by sorting: for
-// a join with u the server would rather hash the table, because it knows nothing of the
-// values in u.
-func (r *run) withFound(set []int) string {
-	p := r.plan
-	arrays, names := p.arrays(1, p.key)
-	for range 2 {
-		arrays = append(arrays, "pg_catalog.unnest("+parameter(len(arrays)+1, "int8[]")+")")
-	}
-	var inRun, inTable []string // the values as text, which is unambiguous
-	for _, k := range p.key {
-		inRun, inTable = append(inRun, textOf(p.unnested(k))), append(inTable, textOf("t."+p.cols[k].name))
-	}
-	columns := strings.Join(names, ", ")
-	found, from, where := "SELECT x.o, x.i", "", " WHERE x.i IS NOT NULL AND x.r <= x.n + 1"
-	if len(set) > 0 {
-		made, names := p.arrays(len(arrays)+1, set)
-		found += ", v.*"
-		from = ", ROWS FROM (" + strings.Join(made, ", ") + ") WITH ORDINALITY AS v(" + strings.Join(names, ", ") + ", k)"
-		where += " AND v.k = x.s + x.r - 1"
-	}
-	return "WITH u AS MATERIALIZED (SELECT * FROM ROWS FROM (" + strings.Join(arrays, ", ") + ") AS u(" + columns + ", n, s))," +
-		" found AS (" + found + " FROM (SELECT o, i, pg_catalog.row_number() OVER w AS r, pg_catalog.max(n) OVER w AS n, pg_catalog.max(s) OVER w AS s FROM (" +
-		"SELECT NULL::oid AS o, NULL::tid AS i, u.n, u.s, " + strings.Join(inRun, ", ") + " FROM u UNION ALL " +
-		"SELECT t.tableoid, t.ctid, NULL, NULL, " + strings.Join(inTable, ", ") + r.fromTable() +
-		") AS x(o, i, n, s, " + columns + ") WINDOW w AS (PARTITION BY " + columns + " ORDER BY i NULLS FIRST)) AS x" + from + where + ")"
-}
-
-// fromTable returns the end of a query, from FROM on, for the rows t of the table that are
-// in u.
-func (r *run) fromTable() string {
-	p := r.plan
-	alone, same, small := "true", "true", "true" // conditions for t alone, with u, and those of them that read no large values
-	large, indexed := false, false               // whether there are large values, and an index on some
-	for i, k := range p.key {
-		c := &p.cols[k]
-		large = large || c.large
-		switch r.nulls(i) {
-		case 0:
-			equals := " AND " + p.equals(i, p.unnested(k))
-			same += equals
-			if c.large {
-				indexed = indexed || c.leads
-			} else {
-				small += equals
-			}
-		case len(r.whole.counts):
-			alone += " AND " + p.isNull(i)
-		default:
-			same += " AND " + p.equalText(i, p.unnested(k))
-		}
-	}
-	table := p.target.only() + p.target.name + " AS t WHERE " + alone
-	if large && !indexed && small != "true" {
-		// Read large values only where the small ones are in u. OFFSET keeps this order.
-		table = "(SELECT t.tableoid, t.ctid, t.* FROM " + table + " AND EXISTS (SELECT FROM u WHERE " + small + ") OFFSET 0) AS t WHERE true"
-	}
-	return " FROM " + table + " AND EXISTS (SELECT FROM u WHERE " + same + ")"
 }
 
 // nulls returns in how many of the run's different rows column i of the key is NULL.

@@ -12,15 +12,17 @@ import (
 
 // If a value is outside the sequence's limits, these have changed since the sample. The
 // nearest possible value still ensures that nothing beyond it was handed out.
+//
+// With OFFSET each mark is looked up by itself, whatever the statistics of the catalogs are.
 const applyQuery = `SELECT pg_catalog.array_agg(oid), pg_catalog.array_agg(value), ` + remembers + ` FROM (
 SELECT c.oid, pg_catalog.setval(c.oid::pg_catalog.regclass, least(greatest(CASE
 	WHEN NOT $4::bool THEN m.value
 	WHEN s.seqincrement > 0 THEN greatest(m.value, pg_catalog.pg_sequence_last_value(c.oid))
 	ELSE least(m.value, pg_catalog.pg_sequence_last_value(c.oid)) END, s.seqmin), s.seqmax), true) AS value
-FROM unnest($1::text[], $2::text[], $3::int8[]) AS m(schema, name, value)
-JOIN pg_catalog.pg_namespace n ON n.nspname = m.schema::name
-JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relname = m.name::name AND c.relkind = 'S'
-JOIN pg_catalog.pg_sequence s ON s.seqrelid = c.oid) applied`
+FROM unnest($1::text[], $2::text[], $3::int8[]) AS m(schema, name, value),
+LATERAL (SELECT c.oid FROM pg_catalog.pg_class c WHERE c.relname = m.name::name AND c.relkind = 'S'
+	AND c.relnamespace = (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = m.schema::name) OFFSET 0) c,
+LATERAL (SELECT * FROM pg_catalog.pg_sequence s WHERE s.seqrelid = c.oid OFFSET 0) s) applied`
 
 // remembers is true in a database that keeps the last mark of each sequence, as one with schema
 // quorate does.

@@ -19,7 +19,7 @@ const (
 	firstUserOID = 10_000
 	// The batch before may hold a lock, or the key may have no usable index.
 	prefetchSettings = `SET default_transaction_read_only = on; SET lock_timeout = '10ms'; SET statement_timeout = '2s'; SET enable_seqscan = off; SET jit = off;
-		SET constraint_exclusion = off`
+		SET constraint_exclusion = off; SET enable_sort = off; SET enable_incremental_sort = off`
 	// A superuser's query must call no function of a table's owner. The planner does so for expressions
 	// of indexes and statistics, and the name may still be a view's.
 	callsNothing = `SELECT EXISTS (SELECT FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
@@ -57,8 +57,9 @@ func readRows(ctx context.Context, conn *pgx.Conn, table *entry.Relation, keys [
 	name, key := pgx.Identifier{table.Schema, table.Name}.Sanitize(), table.Columns[keyColumn(table)]
 	var safe bool
 	if conn.QueryRow(ctx, callsNothing, name, key.Name, key.TypeOID).Scan(&safe) == nil && safe {
-		// No index has the column tableoid, so the row's page is read.
-		_, _ = conn.Exec(ctx, "SELECT count(tableoid) FROM ONLY "+name+" WHERE "+pgx.Identifier{key.Name}.Sanitize()+" = ANY ($1)", keys)
+		// No index has the column tableoid, so the row's page is read. The order keeps the planner to the key's index.
+		column := pgx.Identifier{key.Name}.Sanitize()
+		_, _ = conn.Exec(ctx, "SELECT count(tableoid) FROM (SELECT tableoid FROM ONLY "+name+" WHERE "+column+" = ANY ($1) ORDER BY "+column+") found", keys)
 	}
 }
 

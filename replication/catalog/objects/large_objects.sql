@@ -139,7 +139,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     DELETE FROM quorate.owned WHERE (role, classid, objid) IN (
         SELECT o.role, o.classid, o.objid FROM quorate.owned o WHERE o.role = owner AND o.classid = 'pg_largeobject'::regclass
-           AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = o.objid) FOR UPDATE SKIP LOCKED);
+           AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = o.objid OFFSET 0) -- by index, whatever the statistics
+           FOR UPDATE SKIP LOCKED);
     IF NOT EXISTS (SELECT FROM quorate.owned o WHERE o.role = owner) THEN
         INSERT INTO quorate.owned (role, classid, objid)
         SELECT d.refobjid, d.classid, d.objid FROM pg_shdepend d

@@ -43,11 +43,13 @@ END $$;
 -- that precedes it in the log, so it does not undo a stored value that it leaves uncovered.
 CREATE OR REPLACE FUNCTION quorate.note_marks(sequences oid[], marks bigint[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    INSERT INTO quorate.last_mark SELECT DISTINCT ON (c.oid) c.oid, c.relfilenode, m.value FROM unnest(sequences, marks) m (sequence, value) JOIN pg_class c ON c.oid = m.sequence
+    -- With OFFSET each sequence is looked up by itself, whatever the statistics of these tables are.
+    INSERT INTO quorate.last_mark SELECT DISTINCT ON (m.sequence) m.sequence, c.relfilenode, m.value
+      FROM unnest(sequences, marks) m (sequence, value), LATERAL (SELECT c.relfilenode FROM pg_class c WHERE c.oid = m.sequence OFFSET 0) c
         ON CONFLICT (sequence) DO UPDATE SET file = excluded.file, value = excluded.value;
     DELETE FROM quorate.unmarked u WHERE u.sequence = ANY (sequences) AND EXISTS (
-        SELECT FROM quorate.last_mark m JOIN pg_sequence q ON q.seqrelid = m.sequence
-         WHERE m.sequence = u.sequence AND (m.file <> u.file OR (m.value::numeric - u.value) * q.seqincrement >= 0));
+        SELECT FROM quorate.last_mark m, pg_sequence q
+         WHERE m.sequence = u.sequence AND q.seqrelid = u.sequence AND (m.file <> u.file OR (m.value::numeric - u.value) * q.seqincrement >= 0) OFFSET 0);
     SELECT count(quorate.raise_sequence(u.sequence, u.value)) FROM quorate.unmarked u WHERE u.sequence = ANY (sequences);
 $$;
 

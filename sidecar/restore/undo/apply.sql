@@ -6,6 +6,7 @@ DECLARE
     c record;            -- a constraint, or a column
     rows_before text;    -- FROM items: line x of the script, and its row r
     rows_after text;
+    all_columns text;    -- of row t
     stored text;         -- the columns that INSERT sets
     settable text;       -- those that UPDATE sets
     updated bool;
@@ -23,9 +24,44 @@ DECLARE
         INSERT INTO pg_temp.undo_found SELECT count(*), (SELECT string_agg(shown, E''\n'') FROM (SELECT shown FROM found LIMIT 10) first) FROM found';
     outcome CONSTANT text := 'WITH told AS (DELETE FROM pg_temp.undo_found RETURNING *) SELECT * FROM told ORDER BY wrong DESC NULLS LAST';
     of_table CONSTANT text := '(SELECT * FROM pg_temp.undo_row_%s WHERE %I IS NOT NULL) x CROSS JOIN CAST(x.%2$s_row AS %s) r';
-    -- With the statistics of a table that was emptied, the joins below would take quadratic time.
-    refresh CONSTANT text := (SELECT 'ANALYZE ' || string_agg(name, ', ') FROM pg_temp.undo_table
-                               WHERE number IN (SELECT number FROM pg_temp.undo_row GROUP BY number HAVING count(*) > 100));
+    -- The planner's statistics may be wrong by any factor, so no statement is left a plan that takes quadratic time. With true it looks
+    -- up each row in the index that lookup chooses. With false it reads each table once.
+    by_index CONSTANT text := $$SELECT set_config('enable_nestloop', $1::text, true), set_config('enable_indexscan', 'on', true), set_config('enable_tidscan', 'on', true),
+        count(set_config('enable_' || method, (NOT $1)::text, true)) FROM unnest('{seqscan,bitmapscan,hashjoin,mergejoin,sort,incremental_sort}'::text[]) method$$;
+    usual_plans CONSTANT text := $$SELECT set_config('enable_' || method, 'on', true)
+        FROM unnest('{nestloop,seqscan,bitmapscan,hashjoin,mergejoin,sort,incremental_sort}'::text[]) method$$;
+    -- Returns a subquery that narrows table $1 down by a B-tree, or null if it has none that fits. The rows wanted are those whose columns $2
+    -- equal the values $3 by the operators $4. Only that index has the order that the subquery asks for. A column that is compared by =
+    -- would not count for that order, and a scan ends at its last match only if no column but the last is compared by a range.
+    lookup CONSTANT text := $$
+        WITH usable AS (
+            SELECT i.indexrelid, i.indisunique AND k = i.indnkeyatts - 1 AS identifies, k, a.attnum, format('t.%I', a.attname) AS name, wanted.value, i.indoption[k] AS option,
+                   y.typcategory NOT IN ('A', 'C') AND y.typarray <> 0 AS has_arrays,
+                   ARRAY(SELECT format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname) FROM pg_amop m JOIN pg_operator o ON o.oid = m.amopopr
+                          WHERE (m.amopfamily, m.amoplefttype, m.amoprighttype) = (c.opcfamily, c.opcintype, c.opcintype) ORDER BY m.amopstrategy) AS operators
+              FROM pg_index i CROSS JOIN generate_series(0, i.indnkeyatts - 1) k
+              JOIN pg_attribute a ON (a.attrelid, a.attnum, a.attcollation) = (i.indrelid, i.indkey[k], i.indcollation[k]) JOIN pg_type y ON y.oid = a.atttypid
+              JOIN unnest($2, $3, $4) wanted (name, value, operator) ON wanted.name = a.attname
+              JOIN pg_opclass c ON c.oid = i.indclass[k] AND c.opcmethod = (SELECT oid FROM pg_am WHERE amname = 'btree')
+             WHERE i.indrelid = $1 AND i.indisvalid AND EXISTS (SELECT FROM pg_amop m WHERE (m.amopfamily, m.amopopr) = (c.opcfamily, wanted.operator))
+               AND (i.indpred IS NULL OR pg_get_expr(i.indpred, i.indrelid) = format('(%I IS NOT NULL)', a.attname))),
+        first_ones AS (
+            SELECT *, max(k) OVER whole AS last, first_value(attnum) OVER whole AS first_number, last_value(attnum) OVER whole AS last_number
+              FROM (SELECT *, row_number() OVER (PARTITION BY indexrelid ORDER BY k) AS n FROM usable WHERE cardinality(operators) = 5) numbered WHERE k = n - 1
+            WINDOW whole AS (PARTITION BY indexrelid ORDER BY k ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING))
+        SELECT format('(SELECT t.ctid, t.* FROM %s%s t WHERE %s ORDER BY %s OFFSET 0)', (SELECT 'ONLY ' FROM pg_class WHERE oid = $1 AND relkind <> 'p'), $1,
+               string_agg(format(CASE
+                   WHEN k = 0 AND k < last AND has_arrays THEN '%1$s %4$s ANY (ARRAY[%2$s])'
+                   WHEN k > 0 AND k < last AND NOT EXISTS (SELECT FROM pg_index other WHERE other.indrelid = $1 AND other.indexrelid <> f.indexrelid
+                                                              AND other.indkey::int2[] @> ARRAY[first_number, last_number]) THEN '%1$s %4$s %2$s'
+                   ELSE '%1$s %5$s %2$s AND %1$s %3$s %2$s' END, name, value, operators[2], operators[3], operators[4]), ' AND '),
+               string_agg(concat(name, ' USING ', operators[1 + 4 * (option & 1)], CASE option & 2 WHEN 0 THEN ' NULLS LAST' ELSE ' NULLS FIRST' END), ', ' ORDER BY k))
+          FROM first_ones f GROUP BY indexrelid HAVING bool_or(identifies) OR count(*) = cardinality($2)
+         ORDER BY bool_or(identifies) DESC, indexrelid LIMIT 1$$;
+    keyed text;          -- FROM items, with lookups where indexes fit: the rows of the table that may have the key of row r
+    parents text;
+    children text;
+    has_key text;        -- the condition that the table's row t has the key of row r
     advice CONSTANT text := 'Nothing was changed. Delete the lines of these rows from the script to leave them as they are.';
 BEGIN
     -- Functions in the indexes of these tables, and of those that foreign keys join to them, may use names without a schema.
@@ -39,9 +75,6 @@ BEGIN
         PERFORM; -- EXECUTE plans before it looks at what the last command has written
     END IF;
     UPDATE pg_class SET relacl = ARRAY[makeaclitem(0, relowner, 'INSERT', false)] WHERE oid = 'pg_temp.undo_found'::regclass;
-    IF refresh IS NOT NULL THEN
-        EXECUTE refresh;
-    END IF;
     FOR u IN SELECT * FROM pg_temp.undo_table ORDER BY name LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', u.name);
     END LOOP;
@@ -74,13 +107,17 @@ BEGIN
         UPDATE pg_class l SET relacl = ARRAY[makeaclitem(t.relowner, l.relowner, 'SELECT', false), makeaclitem(t.relowner, l.relowner, 'UPDATE', false)]
           FROM pg_class t WHERE t.oid = u.relation AND l.oid = format('pg_temp.undo_row_%s', u.number)::regclass;
         EXECUTE format(as_owner, u.name, format('UPDATE pg_temp.undo_row_%s SET before_row = before::%s, after_row = after::%2$s', u.number, u.name));
-        EXECUTE format('ANALYZE pg_temp.undo_row_%s (before, after)', u.number);
 
         rows_before := format(of_table, u.number, 'before', u.name);
         rows_after := format(of_table, u.number, 'after', u.name);
         SELECT string_agg(quote_ident(attname), ', '), string_agg(format('%I = r.%1$I', attname), ', ') FILTER (WHERE attidentity <> 'a') INTO stored, settable
           FROM pg_attribute WHERE attrelid = u.relation AND attnum > 0 AND NOT attisdropped AND attgenerated = '';
+        SELECT string_agg(format('t.%I', attname), ', ' ORDER BY attnum) INTO all_columns FROM pg_attribute WHERE attrelid = u.relation AND attnum > 0 AND NOT attisdropped;
         updated := false;
+        EXECUTE lookup INTO keyed USING u.relation, u.key_columns, ARRAY(SELECT format('r.%I', name) FROM unnest(u.key_columns) name), u.key_operators;
+        EXECUTE by_index USING keyed IS NOT NULL;
+        has_key := coalesce('t.ctid = (SELECT t.ctid FROM ' || keyed || ' t WHERE ' || u.same_key || ')', u.same_key);
+        keyed := coalesce(keyed, 'ONLY ' || u.name);
 
         IF u.same_key = '' THEN
             EXECUTE format(as_owner, u.name, format(report, format('(SELECT DISTINCT ON (coalesce(before, after))
@@ -90,8 +127,8 @@ BEGIN
                 WHERE coalesce(present.n, 0) <> x.equal_rows', u.number, u.name)));
             EXECUTE outcome INTO wrong, examples;
         ELSE
-            EXECUTE format(as_owner, u.name, format(report, format('%s WHERE NOT EXISTS (SELECT FROM ONLY %s t WHERE %s AND concat(t.*) = concat(r.*))',
-                rows_after, u.name, u.same_key)));
+            EXECUTE format(as_owner, u.name, format(report, format('%s WHERE NOT EXISTS (SELECT FROM %s t WHERE %s AND concat(ROW(%s)) = concat(r.*))',
+                rows_after, keyed, u.same_key, all_columns)));
             EXECUTE outcome INTO wrong, examples;
         END IF;
         IF wrong > 0 THEN
@@ -99,24 +136,25 @@ BEGIN
         END IF;
 
         IF u.same_key = '' THEN
+            SET LOCAL enable_seqscan = off; -- which would compare each row with each place
             EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT place FROM (
                 SELECT t.ctid AS place, surplus.n, row_number() OVER (PARTITION BY surplus.content) AS i
                   FROM ONLY %1$s t JOIN (SELECT concat(r.*) AS content, count(*) AS n FROM %s GROUP BY 1) surplus ON surplus.content = concat(t.*)) equal
                  WHERE i <= n))', u.name, rows_after));
         ELSE
-            EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NULL AND %s', u.name, rows_after, u.same_key));
+            EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NULL AND %s', u.name, rows_after, has_key));
             BEGIN
                 IF settable IS NOT NULL THEN
-                    EXECUTE format(as_owner, u.name, format('UPDATE ONLY %s t SET %s FROM %s WHERE x.after IS NOT NULL AND %s', u.name, settable, rows_before, u.same_key));
+                    EXECUTE format(as_owner, u.name, format('UPDATE ONLY %s t SET %s FROM %s WHERE x.after IS NOT NULL AND %s', u.name, settable, rows_before, has_key));
                     updated := true;
                 END IF;
             EXCEPTION WHEN unique_violation OR exclusion_violation THEN
                 NULL; -- rows that have traded values: delete them all first
             END;
             IF NOT updated THEN
-                EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NOT NULL AND %s', u.name, rows_after, u.same_key));
+                EXECUTE format(as_owner, u.name, format('DELETE FROM ONLY %s t USING %s WHERE x.before IS NOT NULL AND %s', u.name, rows_after, has_key));
             END IF;
-            EXECUTE format(as_owner, u.name, format(report, format('%s WHERE x.after IS NULL AND EXISTS (SELECT FROM ONLY %s t WHERE %s)', rows_before, u.name, u.same_key)));
+            EXECUTE format(as_owner, u.name, format(report, format('%s WHERE x.after IS NULL AND EXISTS (SELECT FROM %s t WHERE %s)', rows_before, keyed, u.same_key)));
             EXECUTE outcome INTO wrong, examples;
             IF wrong > 0 THEN
                 RAISE '% rows of % have changed since: their keys are in use again', wrong, u.name USING DETAIL = examples, HINT = advice;
@@ -124,10 +162,8 @@ BEGIN
         END IF;
         EXECUTE format(as_owner, u.name, format('INSERT INTO %s %s OVERRIDING SYSTEM VALUE SELECT %s FROM (SELECT r.* FROM %s WHERE x.after IS NULL OR NOT %L) missing',
             u.name, '(' || stored || ')', stored, rows_before, updated));
+        EXECUTE usual_plans;
     END LOOP;
-    IF refresh IS NOT NULL THEN
-        EXECUTE refresh;
-    END IF;
 
     -- Foreign keys and deferrable constraints are triggers, so PostgreSQL has not checked them.
     FOR u IN SELECT *, name::regclass AS relation FROM pg_temp.undo_table ORDER BY number LOOP
@@ -141,7 +177,8 @@ BEGIN
                    LATERAL (SELECT string_agg(format('p.%I %s r.%I', p.attname, equals, f.attname), ' AND ') AS parent_of_row,
                                    string_agg(format('r.%I %s f.%I', p.attname, equals, f.attname), ' AND ') AS child_of_row,
                                    string_agg(format('p.%I %s f.%I', p.attname, equals, f.attname), ' AND ') AS parent_of_child,
-                                   string_agg(format('r.%I', f.attname), ', ') AS referring
+                                   string_agg(format('r.%I', f.attname), ', ') AS referring,
+                                   array_agg(p.attname) AS parent_columns, array_agg(f.attname) AS child_columns, array_agg(pair.operator) AS operators
                               FROM unnest(k.confkey, k.conkey, k.conpfeqop) pair (p, f, operator)
                               JOIN pg_attribute p ON (p.attrelid, p.attnum) = (k.confrelid, pair.p) JOIN pg_attribute f ON (f.attrelid, f.attnum) = (k.conrelid, pair.f),
                                    LATERAL (SELECT format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname) AS equals FROM pg_operator WHERE oid = pair.operator) o) pairs
@@ -164,16 +201,27 @@ BEGIN
             END IF;
             statement := CASE WHEN runner IS NULL THEN '%2$s' ELSE as_owner END;
             IF c.refers THEN
+                EXECUTE lookup INTO parents USING c.confrelid::regclass, c.parent_columns, ARRAY(SELECT format('r.%I', name) FROM unnest(c.child_columns) name), c.operators;
+                EXECUTE by_index USING true; -- a subquery that locks is run for each row anyway
                 EXECUTE format(statement, runner, format(report, format('%s WHERE num_nulls(%s) = 0 AND NOT EXISTS (SELECT FROM %s p WHERE %s FOR KEY SHARE)',
-                    rows_before, c.referring, c.parent, c.parent_of_row)));
+                    rows_before, c.referring, coalesce(parents, c.parent), c.parent_of_row)));
+                EXECUTE usual_plans;
                 EXECUTE outcome INTO wrong, examples;
                 IF wrong > 0 THEN
                     RAISE '% rows of % would refer to rows that are gone, against foreign key %', wrong, u.name, c.conname USING DETAIL = examples, HINT = advice;
                 END IF;
             END IF;
             IF c.is_referred THEN
+                EXECUTE lookup INTO parents USING c.confrelid::regclass, c.parent_columns, ARRAY(SELECT format('f.%I', name) FROM unnest(c.child_columns) name), c.operators;
+                EXECUTE lookup INTO children USING c.conrelid::regclass, c.child_columns, ARRAY(SELECT format('r.%I', name) FROM unnest(c.parent_columns) name), c.operators;
+                IF parents IS NULL OR children IS NULL THEN
+                    parents := NULL;
+                    children := NULL;
+                END IF;
+                EXECUTE by_index USING children IS NOT NULL;
                 EXECUTE format(statement, runner, format(report, format('%s WHERE EXISTS (SELECT FROM %s f WHERE %s AND NOT EXISTS (SELECT FROM %s p WHERE %s))',
-                    rows_after, c.child, c.child_of_row, c.parent, c.parent_of_child)));
+                    rows_after, coalesce(children, c.child), c.child_of_row, coalesce(parents, c.parent), c.parent_of_child)));
+                EXECUTE usual_plans;
                 EXECUTE outcome INTO wrong, examples;
                 IF wrong > 0 THEN
                     RAISE '% rows of % are referred to since, by foreign key %', wrong, u.name, c.conname USING DETAIL = examples, HINT = advice;

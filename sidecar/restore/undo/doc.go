@@ -11,5 +11,6 @@
 //     each key that the transaction freed is still free.
 //   - Nothing happens twice: no trigger, rule or cascade fires, because what they did is among the
 //     rows. The constraints that PostgreSQL checks by triggers are checked by the script.
+//   - Statistics do not matter: a statement looks up each row in one index, or reads its tables once.
 //   - No rights are lent: each statement on a table goes through quorate.run_as_owner.
 package undo

@@ -33,10 +33,12 @@ BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL session_replication_role = replica; -- what triggers did is among the rows below
 SET LOCAL row_security = off;
 SET LOCAL constraint_exclusion = off;
+SET LOCAL jit = off;
 `
 
 const tables = `
-CREATE TEMPORARY TABLE undo_table (number int, name text, columns text, same_key text, restarted bool) ON COMMIT DROP;
+CREATE TEMPORARY TABLE undo_table (number int, name text, columns text, same_key text, key_columns name[], key_operators regoperator[],
+                                   restarted bool) ON COMMIT DROP;
 CREATE TEMPORARY TABLE undo_row (number int, before text, after text, equal_rows bigint) ON COMMIT DROP;
 `
 
@@ -70,8 +72,9 @@ func settingValue(name, value string) string {
 // write writes the rows of a table. Each line ends with a comma, so that any can be deleted.
 func (t *table) write(ctx context.Context, conn *pgx.Conn, w *bufio.Writer) (Counts, error) {
 	const begin, end = "INSERT INTO undo_row VALUES\n", "(0, NULL, NULL, NULL);\n"
-	fmt.Fprintf(w, "\n-- %s: each row before and after the transaction\nINSERT INTO undo_table VALUES (%d, %s, %s, %s, %t);\n%s",
-		oneLine(t.shown), t.number, literal(t.shown), literal(t.columns), literal(t.sameKey), t.restarted, begin)
+	fmt.Fprintf(w, "\n-- %s: each row before and after the transaction\nINSERT INTO undo_table VALUES (%d, %s, %s, %s, %s, %s, %t);\n%s",
+		oneLine(t.shown), t.number, literal(t.shown), literal(t.columns), literal(t.sameKey), literal(t.keyColumns), literal(t.keyOperators),
+		t.restarted, begin)
 	counts, written := Counts{Table: t.shown}, 0
 	err := t.differences(ctx, conn, func(before, after, equal string) error {
 		switch {

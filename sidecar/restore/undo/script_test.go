@@ -230,3 +230,50 @@ func TestScriptAfterRestartIdentity(t *testing.T) {
 		t.Errorf("a second run: %s", out)
 	}
 }
+
+// TestScriptUnderFalseStatistics: the script finds rows by their keys and foreign keys, and reads a table once
+// where it has no index, whatever the planner believes.
+func TestScriptUnderFalseStatistics(t *testing.T) {
+	d := newDatabase(t)
+	const size, changed = 4000, 100
+	for seed := range uint64(6) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		key := []string{"c", "a, c", "a, b, c"}[seed%3]
+		indexes := []string{"ALTER TABLE s.parent ADD PRIMARY KEY (" + key + ")", "CREATE INDEX rival_1 ON s.parent (n, c)", "CREATE INDEX rival_2 ON s.parent (a)",
+			"CREATE INDEX rival_3 ON s.parent (n) WHERE c IS NOT NULL", "CREATE INDEX ON s.child (" + key + " DESC)", "CREATE INDEX rival_4 ON s.child (n, c)"}
+		rng.Shuffle(len(indexes), func(i, j int) { indexes[i], indexes[j] = indexes[j], indexes[i] })
+		postgrestest.Exec(t, d.conn, "RESET ROLE", "DROP SCHEMA IF EXISTS s CASCADE", "CREATE SCHEMA s")
+		for _, name := range []string{"parent", "child", "unindexed"} {
+			postgrestest.Exec(t, d.conn, "CREATE TABLE s."+name+" (a int, b text, c int, n int) WITH (autovacuum_enabled = off)",
+				fmt.Sprintf("INSERT INTO s.%s SELECT g %% 2, g %% 3, g, 0 FROM generate_series(1, %d) g", name, size))
+		}
+		postgrestest.Exec(t, d.conn, indexes...)
+		postgrestest.Exec(t, d.conn, "ALTER TABLE s.child ADD FOREIGN KEY ("+key+") REFERENCES s.parent ON DELETE CASCADE")
+		if seed >= 3 {
+			postgrestest.Exec(t, d.conn, "ALTER TABLE s.unindexed ADD FOREIGN KEY ("+key+") REFERENCES s.parent ON DELETE CASCADE")
+		}
+		tx := &transaction{shard: "main", slot: 1, tables: []*table{{number: 1, name: "s.parent"}, {number: 2, name: "s.unindexed"}}}
+		if err := copyTables(t.Context(), d.own, tx.tables); err != nil {
+			t.Fatal(err)
+		}
+		postgrestest.Exec(t, d.conn, fmt.Sprintf(`UPDATE s.parent SET n = 1 WHERE c <= %d; DELETE FROM s.parent WHERE c > %d - %[1]d;
+			INSERT INTO s.parent SELECT 0, '0', -g, 0 FROM generate_series(1, %[1]d) g; UPDATE s.unindexed SET n = 1 WHERE c <= %[1]d`, changed, size))
+		var script bytes.Buffer
+		if _, err := writeScript(t.Context(), d.own, tx, &script); err != nil {
+			t.Fatal(err)
+		}
+		postgrestest.Exec(t, d.own, "UPDATE pg_class SET reltuples = 1, relpages = 1000 WHERE relnamespace = 's'::regnamespace")
+		const count = `SELECT format('read: %s %s %s', sum(pg_stat_get_xact_numscans(oid)) FILTER (WHERE relname IN ('parent', 'child')),
+			sum(pg_stat_get_xact_tuples_returned(oid)), sum(pg_stat_get_xact_numscans(oid)) FILTER (WHERE relname ~ '^rival'))
+			FROM pg_class WHERE relnamespace = 's'::regnamespace;`
+		out, err := d.run(append(script.Bytes()[:bytes.LastIndex(script.Bytes(), []byte("COMMIT;"))], count...))
+		var tableScans, rows, rivalScans int
+		if _, unread := fmt.Sscanf(out[max(0, strings.Index(out, "read: ")):], "read: %d %d %d", &tableScans, &rows, &rivalScans); err != nil || unread != nil {
+			t.Fatalf("seed %d: %v: %s", seed, err, out)
+		}
+		// The foreign key without an index is checked by reading both its tables.
+		if whole := int(seed / 3); tableScans > whole || rivalScans > whole || rows > (2+2*whole)*size+30*changed {
+			t.Errorf("seed %d: %d scans of indexed tables, %d of the wrong indexes, and %d rows", seed, tableScans, rivalScans, rows)
+		}
+	}
+}

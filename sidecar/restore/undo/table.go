@@ -17,17 +17,18 @@ type table struct {
 	name      string // quoted
 	restarted bool   // TRUNCATE has reset its sequences
 
-	shown   string // name, quoted only where that is needed
-	columns string // names and types, as apply.sql compares them
-	sameKey string // the condition that rows t and r have one key; empty: there is no key
-	pairBy  string // the columns of t that an UPDATE of the script does not change
+	shown                    string // name, quoted only where that is needed
+	columns                  string // names and types, as apply.sql compares them
+	sameKey                  string // the condition that rows t and r have one key; empty: there is no key
+	keyColumns, keyOperators string // those of sameKey, as arrays
+	pairBy                   string // the columns of t that an UPDATE of the script does not change
 }
 
 // describe reads the table's columns and key. Identity columns count as part of the key where
 // rows are paired, because no UPDATE can set them.
 func (t *table) describe(ctx context.Context, conn *pgx.Conn) error {
 	return conn.QueryRow(ctx, `WITH columns AS (SELECT * FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped),
-		key AS (SELECT a.attname, o.oprname, o.oprnamespace
+		key AS (SELECT a.attname, o.oprname, o.oprnamespace, o.oid::regoperator AS operator
 		          FROM (SELECT * FROM pg_index WHERE indrelid = $1::text::regclass AND (indisprimary OR indisreplident) ORDER BY indisprimary DESC LIMIT 1) i,
 		               unnest(i.indkey::int2[], i.indclass::oid[]) k (attnum, opclass)
 		          JOIN columns a USING (attnum) JOIN pg_opclass c ON c.oid = k.opclass
@@ -37,8 +38,9 @@ func (t *table) describe(ctx context.Context, conn *pgx.Conn) error {
 		SELECT $1::text::regclass::text,
 		       (SELECT coalesce(string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum), '') FROM columns),
 		       (SELECT coalesce(string_agg(format('t.%I OPERATOR(%s.%s) r.%1$I', attname, oprnamespace::regnamespace, oprname), ' AND '), '') FROM key),
+		       ARRAY(SELECT attname FROM key ORDER BY attname)::text, ARRAY(SELECT operator FROM key ORDER BY attname)::text,
 		       (SELECT coalesce(string_agg(format('t.%I', attname), ', ' ORDER BY attnum), '') FROM columns WHERE attname IN (SELECT attname FROM key) OR attidentity = 'a')`,
-		t.name).Scan(&t.shown, &t.columns, &t.sameKey, &t.pairBy)
+		t.name).Scan(&t.shown, &t.columns, &t.sameKey, &t.keyColumns, &t.keyOperators, &t.pairBy)
 }
 
 // checkPartitioning refuses a partition by the hash of an enum. That hash differs between databases,
