@@ -89,6 +89,7 @@ func (c *consensus) open(p *process, first paxosgroup.Membership, shards *shard.
 	if err != nil {
 		return err
 	}
+	c.slots.BeforeFlush(c.transport.LetAcceptsLeave)
 	c.runner, err = runner.New(runner.Config{
 		Accepted: shards.NoteAccepted,
 		Log:      c.slots, Restored: p.restored, Transport: doubtful{c.transport, c.doubt}, Logger: log,

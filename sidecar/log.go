@@ -17,6 +17,7 @@ import (
 // *slotlog.Set.
 type durableLog interface {
 	runner.Log
+	BeforeFlush(func())
 	Stats() slotlog.Stats
 	Flushed(g paxosgroup.GroupID) uint64
 	Space(paxosgroup.GroupID) int64

@@ -10,6 +10,8 @@
 //   - Send never blocks and never waits to gather a batch: on an idle link the
 //     caller itself hands the frame to gRPC, a busy one sends what has gathered
 //     meanwhile in one frame. What several peers are sent is encoded once.
+//   - An Accept reaches the socket of a link that can write before the leader's own
+//     flush begins, if the log calls Transport.LetAcceptsLeave. Only speed depends on it.
 //   - Memory is bounded: a peer's queue is, and what does not fit, or meets no
 //     connection, is dropped and counted. Paxos repeats what matters; a message
 //     kept through an outage would only delay newer ones.

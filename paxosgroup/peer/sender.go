@@ -26,6 +26,7 @@ type sender struct {
 	address   string
 	bulk      bool
 	wake      chan struct{} // holds a token when the queue has something that kick has not sent
+	accept    departure
 
 	// sending is held while a frame is passed to gRPC, which may block unless track
 	// says that it cannot. If both are needed, take it before mu.
@@ -95,6 +96,9 @@ func (s *sender) enqueue(m outgoing) bool {
 	}
 	s.queue = append(s.queue, m)
 	s.bytes += m.weight
+	if m.entries != nil {
+		s.accept.state.CompareAndSwap(departed, departing)
+	}
 	return true
 }
 
@@ -113,15 +117,18 @@ func (s *sender) kick() {
 		}
 		s.sending.Unlock()
 	}
-	s.mu.Lock()
-	waiting := len(s.queue) > 0
-	s.mu.Unlock()
-	if waiting {
+	if s.hasQueued() {
 		select {
 		case s.wake <- struct{}{}:
 		default:
 		}
 	}
+}
+
+func (s *sender) hasQueued() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.queue) > 0
 }
 
 // take moves what is queued, up to a frame's size, into the frame and reports
@@ -267,9 +274,17 @@ func (s *sender) run(ctx context.Context) {
 // stream opens one stream and sends on it until it breaks.
 func (s *sender) stream(ctx context.Context, established func()) error {
 	cfg := &s.transport.cfg
+	track := new(tracker)
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := cfg.Dial(ctx, address)
+		if err != nil || s.bulk {
+			return conn, err
+		}
+		return watchedConn{conn, s, track}, nil
+	}
 	conn, err := grpc.NewClient("passthrough:///"+s.address,
 		grpc.WithTransportCredentials(cfg.Credentials),
-		grpc.WithContextDialer(cfg.Dial),
+		grpc.WithContextDialer(dial),
 		grpc.WithDisableRetry(),
 		grpc.WithReadBufferSize(32<<10),
 		grpc.WithWriteBufferSize(128<<10),
@@ -317,7 +332,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 		met(s.id)
 	}
 	watchdog.Reset(deadAfter)
-	s.setStream(stream, new(tracker))
+	s.setStream(stream, track)
 	defer s.setStream(nil, nil)
 	established()
 

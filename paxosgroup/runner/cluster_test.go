@@ -28,6 +28,7 @@ type cluster struct {
 	nodes     []*node
 	addresses map[paxosgroup.ReplicaID]string
 	configure func(*GroupConfig)
+	dial      func(context.Context, string) (net.Conn, error) // nil: that of the network
 	between   func(paxosgroup.ReplicaID, Log) Log
 	open      func(paxosgroup.ReplicaID) (diskLog, map[paxosgroup.GroupID]paxosgroup.Restored, error)
 }
@@ -35,6 +36,7 @@ type cluster struct {
 // diskLog is a *slotlog.Log, or a *slotlog.Set.
 type diskLog interface {
 	Log
+	BeforeFlush(func())
 	Stats() slotlog.Stats
 	Close() error
 }
@@ -154,12 +156,13 @@ func (c *cluster) startOn(i int, listener net.Listener) {
 	link := peer.Config{ClusterID: "test", Self: n.id, Deliver: func(from paxosgroup.ReplicaID, batch []peer.GroupMessage) {
 		n.runner.Deliver(from, batch)
 	}}
-	if c.memory != nil {
+	if link.Dial = c.dial; c.dial == nil && c.memory != nil {
 		link.Dial = c.memory.Dial
 	}
 	if n.transport, err = peer.New(link); err != nil {
 		c.t.Fatal(err)
 	}
+	log.BeforeFlush(n.transport.LetAcceptsLeave)
 	cfg := Config{Log: log, Restored: restored, Transport: n.transport, Clock: c.clock}
 	if c.between != nil {
 		cfg.Log = c.between(n.id, log)

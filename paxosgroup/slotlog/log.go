@@ -108,6 +108,8 @@ type Log struct {
 
 	flushed atomic.Uint64 // see Flushed
 
+	beforeFlush atomic.Pointer[func()] // see BeforeFlush
+
 	// Why the log accepts no more; see Full.
 	full      atomic.Bool
 	low       atomic.Bool // copy of spareless for other goroutines

@@ -124,6 +124,15 @@ func newSet(cfg SetConfig) (*Set, error) {
 	return s, nil
 }
 
+// BeforeFlush is Log.BeforeFlush for all directories. Each calls f from a goroutine of its own.
+func (s *Set) BeforeFlush(f func()) {
+	for _, p := range s.parts {
+		if p.log != nil {
+			p.log.BeforeFlush(f)
+		}
+	}
+}
+
 func (p *part) close() error {
 	switch {
 	case p.log != nil:

@@ -14,6 +14,9 @@ func (l *Log) write() {
 	defer close(l.stopped)
 	for range l.work {
 		for {
+			if before := l.beforeFlush.Load(); before != nil {
+				(*before)()
+			}
 			did, closing := l.turn()
 			if !did && closing {
 				return
@@ -24,6 +27,10 @@ func (l *Log) write() {
 		}
 	}
 }
+
+// BeforeFlush has the log's goroutine call f whenever it is about to write and flush. What is appended
+// meanwhile is in that flush. f must return soon.
+func (l *Log) BeforeFlush(f func()) { l.beforeFlush.Store(&f) }
 
 // Flush does what the log's goroutine does in one turn, for an owner that chose
 // Config.Manual: it writes and flushes what has gathered, calls the callbacks, and
