@@ -18,6 +18,7 @@ type Announcer struct {
 	Every   time.Duration                            // interval between looks
 	Older   time.Duration                            // a build is announced when it has run for so long
 
+	Due     func() bool             // whether a build can have begun since the last look; nil: always
 	Leads   func() bool             // whether this region leads
 	Awaited func(token string) bool // whether a build's command should still wait for followers
 }
@@ -34,8 +35,10 @@ func (a Announcer) Run(ctx context.Context) error {
 	}
 	held := map[string]uint32{} // indexes, by token
 	for a.Leads() {
-		if err := a.look(ctx, conn, held); err != nil {
-			return err
+		if len(held) > 0 || a.Due == nil || a.Due() {
+			if err := a.look(ctx, conn, held); err != nil {
+				return err
+			}
 		}
 		select {
 		case <-ctx.Done():

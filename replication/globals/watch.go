@@ -75,8 +75,13 @@ func (w *Watcher) SuspectRunning(ctx context.Context) (below uint64, err error) 
 // call began and that no earlier call has covered. If the WAL cannot be followed, lost says why,
 // and any commit may have.
 func (w *Watcher) Commits(ctx context.Context) (xids []uint64, lost, err error) {
+	return w.CommitsFor(ctx, wal.Need{})
+}
+
+// CommitsFor is Commits, among those that were on disk at the moment that need names.
+func (w *Watcher) CommitsFor(ctx context.Context, need wal.Need) (xids []uint64, lost, err error) {
 	if w.lost == nil {
-		if err = w.reader.Read(ctx, math.MaxUint64, w); errors.Is(err, wal.ErrUnexpected) {
+		if err = w.reader.ReadFor(ctx, need, math.MaxUint64, w); errors.Is(err, wal.ErrUnexpected) {
 			w.lost = err
 		}
 	}

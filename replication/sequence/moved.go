@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	serverwal "quorate/replication/wal"
 )
 
 const (
@@ -38,6 +40,11 @@ const findQuery = listQuery + ` AND c.oid IN (SELECT pg_catalog.pg_filenode_rela
 // catalogs may describe sequences differently than before. If the WAL does not show
 // what moved, all are read.
 func (s *Sampler) Moved(ctx context.Context, changed bool) (Sample, error) {
+	return s.MovedFor(ctx, serverwal.Need{}, changed)
+}
+
+// MovedFor is Moved, with the records that were on disk at the moment that need names.
+func (s *Sampler) MovedFor(ctx context.Context, need serverwal.Need, changed bool) (Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.changes != nil && s.recalls() && time.Since(s.noticed) >= relistEvery {
@@ -45,10 +52,10 @@ func (s *Sampler) Moved(ctx context.Context, changed bool) (Sample, error) {
 			return Sample{}, err
 		}
 	}
-	return s.moved(ctx, changed)
+	return s.moved(ctx, need, changed)
 }
 
-func (s *Sampler) moved(ctx context.Context, changed bool) (Sample, error) {
+func (s *Sampler) moved(ctx context.Context, need serverwal.Need, changed bool) (Sample, error) {
 	if len(s.waiting) > waitingMax {
 		s.follow, s.waiting = false, make(map[file]move)
 	}
@@ -58,7 +65,7 @@ func (s *Sampler) moved(ctx context.Context, changed bool) (Sample, error) {
 	sample := s.unreported
 	sample.At, s.unreported = time.Now(), Sample{}
 	s.stale = s.stale || changed
-	moves, err := s.wal.moved(ctx, nearBytes+uint64(len(s.files))*bytesEach)
+	moves, err := s.wal.moved(ctx, need, nearBytes+uint64(len(s.files))*bytesEach)
 	if errors.Is(err, errWAL) {
 		return s.sample(ctx)
 	}

@@ -41,7 +41,7 @@ func ProbeWAL(ctx context.Context, reader, writer *pgx.Conn) error {
 	if _, err := serverwal.Flush(ctx, reader.PgConn()); err != nil {
 		return err
 	}
-	moves, err := w.moved(ctx, math.MaxUint64)
+	moves, err := w.moved(ctx, serverwal.Need{}, math.MaxUint64)
 	if err != nil {
 		return err
 	}

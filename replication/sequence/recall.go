@@ -29,7 +29,7 @@ func (s *Sampler) Recall(ctx context.Context, changed bool) (Sample, error) {
 	if err := s.noticeChanges(ctx); err != nil {
 		return Sample{}, err
 	}
-	moved, err := s.moved(ctx, changed)
+	moved, err := s.moved(ctx, serverwal.Need{}, changed)
 	if err != nil || moved.Whole {
 		return moved, err
 	}
@@ -86,7 +86,7 @@ func (s *Sampler) ForgetUnmoved(ctx context.Context, conn *pgx.Conn, in Schemas)
 	var moved Sample
 	err := s.noticeChanges(own)
 	if err == nil {
-		moved, err = s.moved(own, false)
+		moved, err = s.moved(own, serverwal.Need{}, false)
 	}
 	if err != nil || moved.Whole {
 		s.follow = false // Restore and the next sample read all sequences, and report what is wrong

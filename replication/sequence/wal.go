@@ -41,11 +41,11 @@ func (w *wal) prepare(ctx context.Context) (err error) {
 // begin starts at the current end of the WAL.
 func (w *wal) begin(ctx context.Context) error { return w.reader.SeekEnd(ctx) }
 
-// moved returns, in order, the moves in the WAL that is on disk when the call begins
+// moved returns, in order, the moves in the WAL that is on disk at the moment that need names
 // and was not read before; errWAL if that is more than bytesMax.
-func (w *wal) moved(ctx context.Context, bytesMax uint64) ([]move, error) {
+func (w *wal) moved(ctx context.Context, need serverwal.Need, bytesMax uint64) ([]move, error) {
 	w.moves = nil
-	if err := w.reader.Read(ctx, bytesMax, w); err != nil {
+	if err := w.reader.ReadFor(ctx, need, bytesMax, w); err != nil {
 		return nil, err
 	}
 	return w.moves, nil

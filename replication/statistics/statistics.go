@@ -38,6 +38,7 @@ const (
 type Worker struct {
 	Connect func(context.Context) (*pgx.Conn, error) // to the replicated database, as a superuser
 	Logger  *slog.Logger
+	Due     func() bool // whether the database can have changed since the last check; nil: always
 }
 
 // Run works until ctx ends or its connection fails.
@@ -52,14 +53,17 @@ func (w Worker) Run(ctx context.Context) error {
 		return fmt.Errorf("prepare the session for ANALYZE: %w", err)
 	}
 	for {
-		began := time.Now()
-		err := Send(ctx, conn, 0)
-		pause := max(lookEvery, min(100*time.Since(began), 10*lookEvery))
-		if err == nil {
-			err = w.drain(ctx, conn)
-		}
-		if err != nil && !gaveWay(err) {
-			return err
+		pause := lookEvery
+		if w.Due == nil || w.Due() {
+			began := time.Now()
+			err := Send(ctx, conn, 0)
+			pause = max(lookEvery, min(100*time.Since(began), 10*lookEvery))
+			if err == nil {
+				err = w.drain(ctx, conn)
+			}
+			if err != nil && !gaveWay(err) {
+				return err
+			}
 		}
 		select {
 		case <-ctx.Done():

@@ -24,6 +24,7 @@ var ErrUnexpected = errors.New("unexpected WAL content")
 const (
 	managerXLOG     = 0
 	ManagerXact     = 1
+	managerStandby  = 8
 	ManagerHeap2    = 9
 	ManagerHeap     = 10
 	ManagerSequence = 15
@@ -119,8 +120,22 @@ func (w *Reader) Seek(at uint64) { w.at, w.prev = at, 0 }
 // Read visits the records that are on disk when the call begins and were not read before;
 // ErrUnexpected if these are more than bytesMax.
 func (w *Reader) Read(ctx context.Context, bytesMax uint64, v Visitor) error {
+	return w.ReadFor(ctx, Need{}, bytesMax, v)
+}
+
+// ReadFor is Read for a caller that says how far it must get, and may share a query with other Readers.
+func (w *Reader) ReadFor(ctx context.Context, need Need, bytesMax uint64, v Visitor) (err error) {
+	if need.Tail != nil {
+		v = noticing{v, need.Tail}
+	}
 	for end, from := uint64(0), w.at; ; from = w.at {
-		flushed, b, err := w.read(ctx, from)
+		var flushed uint64
+		var b []byte
+		if need.Tail != nil && end == 0 {
+			flushed, b, err = need.Tail.read(ctx, w, need, from)
+		} else {
+			flushed, b, err = w.read(ctx, from)
+		}
 		if err != nil {
 			return err
 		}

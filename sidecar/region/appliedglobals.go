@@ -124,6 +124,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 	}
 	var f globalsFollower
 	var unreported unreportedSender
+	unreportedDue := c.activity.Due()
 	// After seeding, roles that the image lacks are recorded, and no State may come to drop them.
 	recorded, err := catalog.ReplicatedRoles(ctx, c.globals)
 	if err != nil {
@@ -152,7 +153,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 			}
 			f.saved = pgserver.RolesOfLeader
 		}
-		if leadsAny {
+		if leadsAny && unreportedDue() {
 			c.sendUnreported(ctx, &unreported)
 		}
 		if leads || f.refused && !settled {

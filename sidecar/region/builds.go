@@ -38,6 +38,7 @@ func (c *connection) announceBuilds(ctx context.Context) error {
 	announcer := ahead.Announcer{
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "index announcements") },
 		Every:   announceEvery, Older: announceAfter, Awaited: c.main.AwaitsBuild,
+		Due:   c.activity.Due(),
 		Leads: func() bool { return c.shards.TakesWrites(c.main.Name()) },
 	}
 	for logged := ""; ; {

@@ -18,6 +18,8 @@ import (
 	"quorate/replication/internals"
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
+	"quorate/replication/wal"
+	"quorate/sidecar/activity"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
@@ -55,6 +57,9 @@ type connection struct {
 	done   chan struct{} // closed when it has ended
 
 	levelAgreed int // every member supports it, although the database may not say so yet; under mu
+
+	wal      wal.Tail       // read once for roles and for sequences
+	activity activity.Gauge // what those reads have found
 
 	ctl          *pgx.Conn         // main's roles: fence and settings
 	controls     *shard.Controls   // the same for secondary shards
@@ -171,7 +176,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 		g.Go(func() error { return run(together) })
 	}
 	g.Go(func() error { return c.captureToTheEnd(ctx, together) })
-	g.Go(func() error { return c.region.sampleSequences(together, c.sampler, c.nextvalConn) })
+	g.Go(func() error { return c.region.sampleSequences(together, c.sampler, c.nextvalConn, &c.wal, &c.activity) })
 	g.Go(func() error { return c.region.recogniseShards(together, names, applied) })
 	g.Go(func() error { return c.confirmApplied(together) })
 	c.shards.ForEach(together, g, func(ctx context.Context, s *shard.Shard) (err error) {

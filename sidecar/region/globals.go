@@ -10,6 +10,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/globals"
+	"quorate/replication/wal"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
@@ -40,6 +41,10 @@ type vetter struct {
 	log     *slog.Logger
 	watcher *globals.Watcher // nil: the WAL is not understood
 
+	need       wal.Need // of the running round
+	changes    uint64   // see wal.Tail.Changes
+	refreshDue func() bool
+
 	suspects []uint64 // commits that may have, and are not dealt with
 	anyone   bool     // so may any commit that waits
 	gap      bool     // some of the WAL was skipped, and the commits in it are not among the suspects
@@ -64,7 +69,8 @@ func (c *connection) vet(ctx context.Context) error {
 		return endOf(ctx, err)
 	}
 	// A commit from before the replication slot's position may still wait after a repair.
-	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true}
+	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true, refreshDue: c.activity.Due()}
+	roundDue := c.activity.Due()
 	round := v.round
 	if c.rolesLost() {
 		round, c.committed.WithoutWaiting = v.roundWithoutRoles, true
@@ -81,8 +87,16 @@ func (c *connection) vet(ctx context.Context) error {
 		cancel()
 		c.mu.Lock()
 		upTo, c.ledger.Vetting.Reading, relaxed = c.ledger.Arrivals, c.ledger.Arrivals, !slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Proposing().IsZero() })
+		arrived, newTerm := upTo > v.need.Arrival, !c.sendsGlobalsIn().IsZero() && c.sendsGlobalsIn() != v.sentIn
+		// A commit that waits changes what others see only when it is released.
+		waits := len(c.ledger.Pending) > 0 && c.ledger.Pending[0].Of != nil
 		c.mu.Unlock()
+		if due := roundDue(); !due && !arrived && !newTerm && ctx.Err() == nil {
+			continue
+		}
+		v.need = wal.Need{Tail: &c.wal, Arrival: upTo, Now: !arrived}
 		done, err := round(ctx)
+		v.noteActivity(arrived, done && err == nil && !waits && !c.rolesLost())
 		if done {
 			c.mu.Lock()
 			c.ledger.Vetting.Vetted = upTo
@@ -107,13 +121,26 @@ func (c *connection) vet(ctx context.Context) error {
 	}
 }
 
+// noteActivity tells the periodic queries what a round has found. settled says that the round has read all of
+// the WAL, and that no commit waited.
+func (v *vetter) noteActivity(arrived, settled bool) {
+	changes := v.conn.wal.Changes()
+	if !settled || changes != v.changes {
+		v.conn.activity.Changed()
+	} else if arrived {
+		v.conn.activity.Unchanged()
+	}
+	v.changes = changes
+}
+
 // round reports whether every position that had arrived before may be confirmed, as far as
 // roles and settings go.
 func (v *vetter) round(ctx context.Context) (done bool, err error) {
-	found, lost, err := v.watcher.Commits(ctx)
+	found, lost, err := v.watcher.CommitsFor(ctx, v.need)
 	if lost != nil {
 		v.log.Warn("cannot follow the WAL, as happens after a crash: checking all waiting commits for changes of roles", "err", lost)
 		v.anyone, v.gap = true, true
+		v.conn.activity.Changed()
 	}
 	if err != nil {
 		return false, err
@@ -265,7 +292,7 @@ func (v *vetter) refresh(ctx context.Context, arrival uint64) error {
 	v.mu.Lock()
 	term := v.conn.sendsGlobalsIn()
 	v.mu.Unlock()
-	if term.IsZero() || term == v.sentIn && (arrival == v.lookedAt || time.Since(v.looked) < globalsEvery) {
+	if term.IsZero() || term == v.sentIn && (arrival == v.lookedAt || time.Since(v.looked) < globalsEvery || !v.refreshDue()) {
 		return nil
 	}
 	v.looked, v.lookedAt = time.Now(), arrival

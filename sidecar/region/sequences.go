@@ -12,6 +12,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/sequence"
+	"quorate/replication/wal"
+	"quorate/sidecar/activity"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/shard"
@@ -26,9 +28,11 @@ const (
 // sampleSequences covers pending positions by sequence samples: a position is confirmed
 // only when a chosen mark covers a sample taken after the position arrived. One
 // sample serves all positions that wait for one.
-func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler, draws *pgx.Conn) error {
+func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler, draws *pgx.Conn, tail *wal.Tail, gauge *activity.Gauge) error {
 	var told *shard.Scope // of the last sample; nil: the next one reads all sequences
 	var sampled time.Time
+	var need wal.Need // of the last sample
+	unaskedDue := gauge.Due()
 	refusing := pgserver.PeriodicCheck{What: "check for sessions that call nextval here", Within: pgserver.CheckWithin, Log: r.log}
 	sampling := pgserver.PeriodicCheck{What: "sample sequences", Within: pgserver.CheckWithin, Log: r.log}
 	for {
@@ -54,7 +58,8 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 			sc = r.shards.Directory().Scope()
 			wanted := r.ledger.Coverage.Needed && (len(sc.Led) > 0 || r.shards.Directory().Decided())
 			r.mu.Unlock()
-			if !wanted {
+			// The WAL has a record of each move, so an unchanged server needs no sample.
+			if !wanted || told != nil && sc.Same(*told) && !unaskedDue() {
 				continue
 			}
 		}
@@ -94,7 +99,11 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 			continue
 		}
 		// Earlier samples left out what was not in their scope.
-		take := sampler.Moved
+		// Only the first sample for an arrival can do with what was read for the roles.
+		need = wal.Need{Tail: tail, Arrival: upTo, Now: err != nil || upTo == need.Arrival || len(ddl) > 0}
+		take := func(ctx context.Context, changed bool) (sequence.Sample, error) {
+			return sampler.MovedFor(ctx, need, changed)
+		}
 		if told != nil && len(told.Led) == 0 && len(led) > 0 {
 			take = sampler.Recall // the first commit of the term waits for it
 		} else if told == nil || !sc.Same(*told) {
@@ -144,6 +153,7 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 		}
 		r.mu.Unlock()
 		if len(marks) > 0 {
+			gauge.Changed() // the Tracker may have more to mark at the next sample
 			if err := shard.ProposeMarks(ctx, led, marks); err != nil {
 				if !errors.Is(err, paxosgroup.ErrNotLeader) {
 					return endOf(ctx, fmt.Errorf("propose sequence marks: %w", err))

@@ -17,7 +17,7 @@ const (
 	// idleFor is a multiple of the periods of a sidecar's frequent timers.
 	idleFor = 10 * time.Second
 	// calmAfter is how long a sidecar may go on looking more often after the last commit.
-	calmAfter = 3 * time.Second
+	calmAfter = 4 * time.Second
 
 	// The statements come at a fixed rate, slowly enough for each to be a batch of its own. So the
 	// speed of the machine does not decide how many of the sidecars' periodic queries fall to one.
