@@ -317,7 +317,7 @@ func schemaOf(prefix string, content []byte) string {
 	switch prefix {
 	case entry.ContentsPrefix:
 		content, _, _ = bytes.Cut(content, []byte{'\n'}) // rows follow
-	case entry.DDLPrefix, entry.VerifyPrefix, entry.AnalyzePrefix, entry.TruncatedPrefix:
+	case entry.DDLPrefix, entry.VerifyPrefix, entry.AnalyzePrefix, entry.TruncatedPrefix, entry.UnfinishedPrefix:
 	default:
 		return ""
 	}

@@ -31,6 +31,7 @@ type DDL struct {
 	Types     json.RawMessage   `json:"types,omitempty"`     // that it created, with their OIDs; see quorate.type_numbers
 	Reached   []string          `json:"reached,omitzero"`    // by DROP OWNED; nil: all that the roles have. See quorate.dropped_or_revoked
 	Validated json.RawMessage   `json:"validated,omitempty"` // constraints whose rows the leader has checked; see quorate.validated
+	Detached  string            `json:"detached,omitempty"`  // the partition whose concurrent detaching it ends
 
 	Privileges json.RawMessage `json:"privileges,omitempty"` // of the objects that it created; see quorate.new_privileges
 
@@ -142,6 +143,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	if d.Tag == "CREATE INDEX" && len(d.Objects) > 0 {
 		if _, err := db.Exec(ctx, "SELECT quorate.drop_interrupted($1)", d.Objects[0].Identity); err != nil {
 			return fmt.Errorf("drop what an interrupted build has left of index %s: %w", d.Objects[0].Identity, err)
+		}
+	}
+	if d.Detached != "" {
+		if _, err := db.Exec(ctx, "SELECT quorate.end_detaching($1)", d.Detached); err != nil {
+			return fmt.Errorf("end the detaching of partition %s: %w", d.Detached, err)
 		}
 	}
 	if d.Validated != nil {

@@ -71,6 +71,9 @@ var objectFiles = []string{
 	"indexes",
 	"ahead",
 	"unreported",
+	"unfinished",
+	"unfinished_replay",
+	"enums",
 	"publications",
 	"collations",
 	"event_triggers",
@@ -272,13 +275,16 @@ func migrate(ctx context.Context, tx pgx.Tx, steps []string, version int) error 
 // lastEventTrigger fires after those of the application. See quorate.watch_types.
 const lastEventTrigger = `"~quorate_number_types"`
 
+// dropCaptureTrigger fires before those of the application. See quorate.watch_drops.
+const dropCaptureTrigger = `"!quorate_ddl_drop_capture"`
+
 // eventTriggers lists our other event triggers, without the prefix of their names.
 var eventTriggers = []string{"ddl_start", "ddl_drop", "table_rewrite", "ddl_end", "ddl_end_capture"}
 
 // dropEventTriggers drops our event triggers, including those with names from earlier
 // versions.
 func dropEventTriggers(ctx context.Context, tx pgx.Tx) error {
-	names := []string{lastEventTrigger}
+	names := []string{lastEventTrigger, dropCaptureTrigger}
 	for _, name := range eventTriggers {
 		names = append(names, `"!quorate_`+name+`"`, "quorate_"+name)
 	}
@@ -320,6 +326,9 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 	triggers := len(eventTriggers)
 	if level >= LevelSameServer {
 		triggers++ // lastEventTrigger
+	}
+	if level >= LevelUnfinished {
+		triggers++ // dropCaptureTrigger
 	}
 	if have == want && listening == triggers && !demoted {
 		return nil

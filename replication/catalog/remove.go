@@ -49,12 +49,20 @@ func disarm(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 		if _, err := tx.Exec(ctx, letAllPass); err != nil {
 			return fmt.Errorf("open the fence for good: %w", err)
 		}
+		if _, err := tx.Exec(ctx, unguardEnums); err != nil {
+			return fmt.Errorf("remove the trigger of pg_enum: %w", err)
+		}
 		if _, err := tx.Exec(ctx, forHiddenIndexes("retire_hidden")); err != nil {
 			return fmt.Errorf("take the indexes of unfinished builds out of use: %w", err)
 		}
 		return nil
 	})
 }
+
+// unguardEnums undoes quorate.guard_enums. DROP TRIGGER refuses a catalog.
+const unguardEnums = `WITH gone AS (DELETE FROM pg_trigger t WHERE t.tgrelid = 'pg_enum'::regclass AND t.tgname = 'quorate_refuse' RETURNING t.oid, t.tgrelid),
+	free AS (DELETE FROM pg_depend d USING gone g WHERE d.classid = 'pg_trigger'::regclass AND d.objid = g.oid)
+	UPDATE pg_class c SET relhastriggers = false FROM gone g WHERE c.oid = g.tgrelid`
 
 // forHiddenIndexes calls a function of ahead.sql, if the database has it, for the indexes that a stopped sidecar was building.
 func forHiddenIndexes(function string) string {

@@ -151,6 +151,13 @@ const AnalyzePrefix = CommandPrefix + "analyze"
 // BuildsPrefix is the prefix of the message that lists the leader's long index builds; see package ahead.
 const BuildsPrefix = CommandPrefix + "builds"
 
+// UnfinishedCommand names the message with the invalid indexes and the pending detachment of a table; see
+// catalog.ReplayUnfinished. UnfinishedPrefix is its prefix.
+const (
+	UnfinishedCommand = "unfinished"
+	UnfinishedPrefix  = CommandPrefix + UnfinishedCommand
+)
+
 // LocalPrefix is the beginning of the prefixes of a region's own bookkeeping messages,
 // which capture drops.
 const LocalPrefix = "quorate.local"

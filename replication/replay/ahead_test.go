@@ -31,12 +31,11 @@ type site struct {
 	ended   chan error
 }
 
-func newSite(t *testing.T) *site {
-	p, s := installed(t)
+func newSite(t *testing.T) *site { return newSiteAt(t, catalog.LevelMax) }
+
+func newSiteAt(t *testing.T, level int) *site {
+	p, s := installedAt(t, level)
 	x := &site{pair: p, s: s, client: postgrestest.Connect(t, p.server, p.sourceDB), old: postgrestest.Connect(t, p.server, p.sourceDB)}
-	for _, conn := range []*pgx.Conn{p.source, p.target} {
-		postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelMax))
-	}
 	x.restart()
 	ddl := s.cfg.DDL
 	s.cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
@@ -469,9 +468,15 @@ func TestAheadHoldsCommand(t *testing.T) {
 }
 
 // A region that follows again drops what its clients' failed builds have left, because no other
-// region has these indexes.
+// region has these indexes. It keeps those that it has sent.
 func TestFormerLeaderDropsFailedBuilds(t *testing.T) {
-	x := newSite(t)
+	for _, level := range []int{catalog.LevelUnfinished - 1, catalog.LevelUnfinished} {
+		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { formerLeaderDropsFailedBuilds(t, level) })
+	}
+}
+
+func formerLeaderDropsFailedBuilds(t *testing.T, level int) {
+	x := newSiteAt(t, level)
 	client, old := postgrestest.Connect(t, x.server, x.destDB), postgrestest.Connect(t, x.server, x.destDB)
 	ballot := int64(1)
 	// led runs statements on the follower while it leads. The last one is a build that outlasts the term.
@@ -513,6 +518,9 @@ func TestFormerLeaderDropsFailedBuilds(t *testing.T) {
 	x.settled()
 
 	led("CREATE UNIQUE INDEX CONCURRENTLY twice ON t (mood)", "ALTER INDEX twice RENAME TO renamed", "CREATE INDEX CONCURRENTLY i ON t (n)")
+	if level >= catalog.LevelUnfinished { // the renaming has sent it, and this test's log goes one way
+		postgrestest.Exec(t, x.target, "SELECT quorate.drop_here('renamed')")
+	}
 	postgrestest.Exec(t, x.target, "REINDEX TABLE t")
 	x.do("TRUNCATE t", "INSERT INTO t (id, mood) VALUES (1, 'calm'), (2, 'calm')")
 	x.catchUp()
@@ -580,9 +588,10 @@ func TestBuildIsOvertaken(t *testing.T) {
 	}
 }
 
-// A build gives the leader's sidecar nothing to send, until its index has become valid without a command in the log.
+// Below the level at which regions share invalid indexes, a build gives the leader's sidecar nothing to send until its
+// index has become valid without a command in the log.
 func TestBuildLeavesGlobalsAtRest(t *testing.T) {
-	x := newSite(t)
+	x := newSiteAt(t, catalog.LevelUnfinished-1)
 	want := func(changed bool, when string) {
 		t.Helper()
 		if got, err := catalog.GlobalsChanged(t.Context(), x.source); err != nil || got != changed {

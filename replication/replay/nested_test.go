@@ -2,6 +2,7 @@ package replay
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 )
 
 // catalogOf describes the relations of all the application's schemas, with their indexes and constraints.
@@ -81,7 +83,13 @@ func TestNamesOfTheClient(t *testing.T) {
 
 // A command that an event trigger of the application runs leaves the capture of the commands around it alone.
 func TestCommandsWithinCommands(t *testing.T) {
-	p, s := installed(t)
+	for _, level := range []int{catalog.LevelUnfinished - 1, catalog.LevelUnfinished} {
+		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { commandsWithinCommands(t, level) })
+	}
+}
+
+func commandsWithinCommands(t *testing.T, level int) {
+	p, s := installedAt(t, level)
 	p.agreeAfter(s, p.source,
 		"CREATE SCHEMA shop CREATE TABLE orders (id int) CREATE TABLE stock (id int)",
 		"CREATE TABLE orders_history (id int); CREATE TABLE orders_history_history (id int); CREATE TABLE t (id int, n int); INSERT INTO t VALUES (1, 1), (2, 2)",
@@ -109,14 +117,34 @@ func TestCommandsWithinCommands(t *testing.T) {
 	if pg := failsWith(t, p.source, "0A000", "CREATE EXTENSION lo"); !strings.Contains(pg.Hint, "DISABLE") {
 		t.Errorf("the hint is %q", pg.Hint)
 	}
+	if level < catalog.LevelUnfinished {
+		return
+	}
+	// What a trigger does after a drop follows the drop in the log.
+	p.agreeAfter(s, p.source, "DROP EVENT TRIGGER tidy, ending", "CREATE TABLE phoenix (id int); ALTER TABLE t ADD needed int NOT NULL DEFAULT 0; ALTER TABLE t ALTER needed DROP DEFAULT",
+		`CREATE FUNCTION rise() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+			IF TG_TAG = 'DROP TABLE' THEN CREATE TABLE phoenix (again text); ELSE INSERT INTO t VALUES (3, 3); END IF; END $$`,
+		"CREATE EVENT TRIGGER rise ON sql_drop EXECUTE FUNCTION rise()",
+		"DROP TABLE phoenix; DROP TABLE phoenix; COMMENT ON TABLE phoenix IS 'third'", "ALTER TABLE t DROP needed")
+	p.same("t")
 }
 
-// The names of TOAST tables differ between regions.
-func TestToastIsRefused(t *testing.T) {
-	p, s := installed(t)
+// The names of TOAST tables differ between regions, and no log has a write to a catalog.
+func TestCatalogWritesAreRefused(t *testing.T) {
+	p, s := installedAt(t, catalog.LevelUnfinished)
+	p.agreeAfter(s, p.source, "CREATE TYPE state AS ENUM ('open', 'void'); ALTER TYPE state ADD VALUE 'paid'", "ALTER TYPE state RENAME VALUE 'open' TO 'new'")
+	for _, sql := range []string{"DELETE FROM pg_enum WHERE enumlabel = 'void'", "UPDATE pg_enum SET enumlabel = 'null' WHERE enumlabel = 'void'",
+		"SET session_replication_role = replica; DELETE FROM pg_enum"} {
+		failsWith(t, p.source, "0A000", sql)
+	}
 	p.agreeAfter(s, p.source, "CREATE TABLE t (v text)", "ALTER TABLE t SET (toast.autovacuum_enabled = off)", "SET allow_system_table_mods = on")
 	toast := one[string](t, p.source, "SELECT reltoastrelid::regclass::text FROM pg_class WHERE oid = 't'::regclass")
 	for _, sql := range []string{"ALTER TABLE " + toast + " RENAME TO long", "ALTER INDEX " + toast + "_index RENAME TO long", "GRANT SELECT ON " + toast + " TO PUBLIC"} {
 		failsWith(t, p.source, "0A000", sql)
 	}
+
+	if err := catalog.Remove(t.Context(), p.target, catalog.UninstallOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, p.target, "DELETE FROM pg_enum WHERE enumlabel = 'void'")
 }

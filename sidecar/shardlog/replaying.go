@@ -30,7 +30,7 @@ type ReplayHandlers struct {
 func ReplayConfig(cfg replay.Config, h ReplayHandlers) replay.Config {
 	cfg.DDL = applyDDL
 	cfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored
-	cfg.Commands = map[string]ReplayHandler{verify.Command: h.Compare}
+	cfg.Commands = map[string]ReplayHandler{verify.Command: h.Compare, entry.UnfinishedCommand: catalog.ReplayUnfinished}
 	cfg.States = map[string]ReplayHandler{"level": h.Level, "globals": h.Globals}
 	return cfg
 }

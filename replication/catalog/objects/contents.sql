@@ -329,8 +329,8 @@ $$;
 
 -- refuse_half_detached refuses a command that reaches the partitions of a table one of which
 -- is half detached, because DETACH PARTITION … CONCURRENTLY was interrupted. The command
--- leaves out that partition here, but would reach it in the other regions: there it stays
--- attached until FINALIZE.
+-- leaves out that partition here. Elsewhere that depends on the snapshot of replay, and no dump
+-- could restore a partition that differs from its parent.
 CREATE OR REPLACE FUNCTION quorate.refuse_half_detached(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -149,10 +149,18 @@ BEGIN
             PERFORM set_config('quorate.checked', pg_current_snapshot()::text, true);
         END IF;
     END IF;
+    IF tag = 'CREATE TABLE' THEN
+        GET DIAGNOSTICS context = PG_CONTEXT;
+        IF context ~* '\mlike\M' OR current_query() ~* '\mlike\M' THEN
+            PERFORM quorate.settle_before(tag);
+        END IF;
+    ELSIF tag IN ('CREATE INDEX', 'COMMENT', 'REFRESH MATERIALIZED VIEW', 'ALTER TABLE', 'ALTER INDEX', 'ALTER MATERIALIZED VIEW') THEN
+        PERFORM quorate.settle_before(tag);
+    END IF;
     IF tag IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW') THEN
         PERFORM quorate.count_queries(1);
     END IF;
-    IF tag IN ('CREATE INDEX', 'DROP INDEX') THEN
+    IF tag = 'CREATE INDEX' THEN
         PERFORM quorate.index_starts(tag);
     ELSIF tag LIKE 'ALTER %' AND beside IS DISTINCT FROM false THEN
         IF EXISTS (SELECT FROM quorate.shard) THEN
@@ -181,8 +189,9 @@ BEGIN
                ELSE 'l' END, ''),
            string_agg(d.object_identity, ', ') FILTER (WHERE NOT d.temporary)
       INTO kinds, names
-      -- A rule, trigger or policy has no schema, and counts as lasting on any table.
-      FROM (SELECT o.*, o.is_temporary OR o.schema_name IS NULL AND o.object_identity ~ '\mpg_temp\.' AS temporary
+      -- A rule, trigger or policy has no schema, and counts as lasting on any table. What REINDEX CONCURRENTLY
+      -- has left in pg_toast exists in this region alone, like a temporary object.
+      FROM (SELECT o.*, o.is_temporary OR coalesce(o.schema_name = 'pg_toast', o.object_identity ~ '\mpg_temp\.') AS temporary
               FROM pg_event_trigger_dropped_objects() o WHERE o.original) d;
     IF EXISTS (SELECT FROM pg_event_trigger_dropped_objects() d
                 WHERE d.original AND d.object_type = 'trigger' AND d.address_names[3] = 'quorate_fence')
@@ -193,6 +202,9 @@ BEGIN
     PERFORM set_config('quorate.dropped', coalesce(current_setting('quorate.dropped', true), '') || coalesce(kinds, ''), true),
             set_config('quorate.dropped_names', names, true);
     PERFORM quorate.forget_dropped();
+    IF EXISTS (SELECT FROM quorate.unfinished) AND NOT quorate.is_bookkeeping() THEN -- the log has this command
+        PERFORM quorate.forget_unfinished(ARRAY(SELECT d.objid FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objsubid = 0));
+    END IF;
     PERFORM set_config('quorate.dropped_publication', 'on', true) FROM pg_event_trigger_dropped_objects() d WHERE d.object_type = 'publication'; -- see send_facts
 END $$;
 

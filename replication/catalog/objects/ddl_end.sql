@@ -202,7 +202,7 @@ BEGIN
 END $$;
 
 -- admit_ddl refuses a command that this region may not run, or that no other region could.
--- It returns false for one about an invalid index, which only this region has.
+-- It returns false for one about an invalid index that only this region has.
 CREATE OR REPLACE FUNCTION quorate.admit_ddl(tag text, text_of text, own_log text, derives boolean) RETURNS boolean
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -327,6 +327,8 @@ BEGIN
             partition := quorate.detached_partition(text_of, quorate.path_of(caller));
             IF partition IS NOT NULL THEN
                 text_of := quorate.detached(tables[1]::regclass, partition);
+                effects := jsonb_build_object('detached', partition::text);
+                PERFORM quorate.forget_unfinished(ARRAY[partition::oid]);
                 RETURN;
             END IF;
         END IF;
@@ -481,6 +483,10 @@ BEGIN
     IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', text_of); END IF;
     IF NOT quorate.admit_ddl(tag, text_of, own_log, traits.derives) THEN
         RETURN;
+    END IF;
+    IF (CASE tag WHEN 'CREATE TABLE' THEN text_of ~* '\mlike\M'
+                 ELSE made.indexes IS NOT NULL OR tag = 'ALTER TABLE' AND text_of ~* '\m(?:attach|unique|primary|exclude)\M' END) THEN
+        PERFORM quorate.refuse_unsent(tag, caller, text_of, made.tables, made.indexes);
     END IF;
     IF own_log IS NOT NULL THEN
         PERFORM quorate.send_own(tag, caller, own_log, names, made.objects);

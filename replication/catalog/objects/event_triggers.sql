@@ -4,7 +4,7 @@
 
 -- note_names lists these settings.
 CREATE OR REPLACE FUNCTION quorate.note_names() RETURNS text[] LANGUAGE sql IMMUTABLE
-RETURN '{quorate.dropped,quorate.dropped_names,quorate.dropped_owned,quorate.dropped_publication,quorate.rewritten,quorate.residents}'::pg_catalog.text[];
+RETURN '{quorate.dropped,quorate.dropped_names,quorate.dropped_owned,quorate.dropped_publication,quorate.rewritten,quorate.residents,quorate.captured}'::pg_catalog.text[];
 
 -- set_notes_aside runs before a command. If there are no notes at any depth, there is nothing to keep.
 CREATE OR REPLACE FUNCTION quorate.set_notes_aside() RETURNS void
@@ -76,9 +76,12 @@ BEGIN
     END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION quorate_fence.ddl_drop() RETURNS event_trigger LANGUAGE plpgsql SET standard_conforming_strings = on AS $$
+CREATE OR REPLACE FUNCTION quorate_fence.ddl_drop() RETURNS event_trigger LANGUAGE plpgsql AS $$
+DECLARE
+    strings CONSTANT text := pg_catalog.current_setting('standard_conforming_strings');
 BEGIN
     IF pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
+        PERFORM pg_catalog.set_config('standard_conforming_strings', 'on', true) WHERE strings OPERATOR(pg_catalog.<>) 'on';
         IF NOT quorate.drop_own(TG_TAG) THEN
             PERFORM quorate.refuse_drop(TG_TAG);
         END IF;
@@ -86,6 +89,14 @@ BEGIN
         IF TG_TAG OPERATOR(pg_catalog.=) 'DROP OWNED' THEN
             PERFORM quorate.note_dropped_owned();
         END IF;
+        -- The command has done its work. If a trigger of the application fires next, what that does must follow
+        -- the command in the log. So ddl_end_capture runs now, where it has a trigger for this: see watch_drops.
+        PERFORM pg_catalog.set_config('quorate.caller', CASE WHEN NOT quorate.is_replay() AND EXISTS (
+                SELECT FROM pg_catalog.pg_event_trigger e WHERE e.evtevent OPERATOR(pg_catalog.=) 'sql_drop'
+                   AND e.evtenabled OPERATOR(pg_catalog.<>) 'D' AND e.evtname OPERATOR(pg_catalog.!~) '^[!~]quorate')
+            THEN pg_catalog.jsonb_build_object('role', current_user::text, 'search_path', pg_catalog.current_setting('search_path'),
+                'standard_conforming_strings', strings)::text ELSE '' END, true);
+        PERFORM pg_catalog.set_config('standard_conforming_strings', strings, true) WHERE strings OPERATOR(pg_catalog.<>) 'on';
     END IF;
 END $$;
 
@@ -132,7 +143,11 @@ DECLARE
     caller jsonb;
     beside boolean;
 BEGIN
-    IF current_setting('quorate.caller') = '' OR to_regclass('quorate.open') IS NULL OR TG_TAG = 'REINDEX' THEN -- which is an event from 17 on, and local
+    IF current_setting('quorate.caller', true) = '' OR to_regclass('quorate.open') IS NULL OR TG_TAG = 'REINDEX' THEN -- which is an event from 17 on, and local
+        RETURN;
+    END IF;
+    IF current_setting('quorate.captured', true) = 'on' THEN
+        PERFORM quorate.take_notes_back();
         RETURN;
     END IF;
     caller := current_setting('quorate.caller');
@@ -179,7 +194,11 @@ BEGIN
     IF current_setting('quorate.checked', true) = pg_current_snapshot()::text AND TG_TAG NOT IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
         PERFORM set_config('quorate.quiet', pg_current_wal_insert_lsn()::text, true); -- see quorate.ddl_start
     END IF;
-    PERFORM quorate.take_notes_back();
+    IF TG_EVENT = 'sql_drop' THEN
+        PERFORM set_config('quorate.captured', 'on', true);
+    ELSE
+        PERFORM quorate.take_notes_back();
+    END IF;
 END $$;
 
 -- This function is not in quorate_fence. An older `quorate uninstall`, which does not know its
@@ -230,3 +249,20 @@ BEGIN
 END $$;
 REVOKE ALL ON FUNCTION quorate.watch_types() FROM PUBLIC;
 SELECT quorate.watch_types();
+
+-- watch_drops creates the trigger that captures a command before the application's triggers on sql_drop fire,
+-- once the log has level 11, for the same reason. Its name follows that of the trigger that records the caller.
+CREATE OR REPLACE FUNCTION quorate.watch_drops() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF (SELECT l.level FROM quorate.level l) < 11 OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '!quorate_ddl_drop_capture') THEN
+        RETURN;
+    END IF;
+    CREATE EVENT TRIGGER "!quorate_ddl_drop_capture" ON sql_drop EXECUTE FUNCTION quorate_fence.ddl_end_capture();
+    ALTER EVENT TRIGGER "!quorate_ddl_drop_capture" ENABLE ALWAYS;
+    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+    SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
+      FROM pg_event_trigger e, pg_extension x WHERE e.evtname = '!quorate_ddl_drop_capture' AND x.extname = 'plpgsql';
+END $$;
+REVOKE ALL ON FUNCTION quorate.watch_drops() FROM PUBLIC;
+SELECT quorate.watch_drops();

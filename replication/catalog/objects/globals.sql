@@ -515,6 +515,7 @@ BEGIN
     IF EXISTS (SELECT FROM quorate.index_build) THEN
         PERFORM quorate.keep_indexes();
     END IF;
+    sent := quorate.send_validity(ahead) OR sent;
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_of(text[]), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid),

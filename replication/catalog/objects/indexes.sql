@@ -1,6 +1,8 @@
--- A concurrent build that fails leaves an invalid index, which other regions do not
--- have. No event trigger fires for the failure nor, before PostgreSQL 17, for the
--- REINDEX that repairs the index.
+-- A concurrent build that fails leaves an invalid index. No event trigger fires for the failure nor,
+-- before PostgreSQL 17, for the REINDEX that repairs the index. From log level 11 on all regions get
+-- such an index: see unfinished.sql. Until then it exists in one region, which records its build in
+-- quorate.index_build, and sends it with the roles when it has become valid. The functions that read
+-- this table serve only builds that began below that level.
 
 -- index_starts records the beginning of a concurrent build; the build's first
 -- transaction commits the record.
@@ -17,7 +19,11 @@ BEGIN
     PERFORM set_config('quorate.index_build', '', false); -- of one that failed
     IF current_query() ~* '\mconcurrently\M' THEN
         PERFORM quorate.refuse_concurrent_build(current_query());
-        INSERT INTO quorate.index_build (xid) VALUES (pg_current_xact_id()) ON CONFLICT DO NOTHING;
+        IF quorate.sends_unfinished() THEN
+            PERFORM quorate.await_first_commit();
+        ELSE
+            INSERT INTO quorate.index_build (xid) VALUES (pg_current_xact_id()) ON CONFLICT DO NOTHING;
+        END IF;
         PERFORM set_config('quorate.index_build', pg_current_xact_id()::text, false), quorate.note_build();
         PERFORM set_config('quorate.index_horizon', pg_snapshot_xmin(pg_current_snapshot())::text, false); -- see quorate.was_overtaken
     END IF;
@@ -113,6 +119,7 @@ BEGIN
         PERFORM set_config('quorate.overtaken', quorate.was_overtaken(c.objid)::text, true) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'index';
         PERFORM quorate.hold_build();
         DELETE FROM quorate.index_build b WHERE b.xid = current_setting('quorate.index_build')::xid8;
+        DELETE FROM quorate.unfinished u USING pg_event_trigger_ddl_commands() c WHERE c.object_type = 'index' AND u.object = c.objid;
         PERFORM set_config('quorate.index_build', '', false);
     END IF;
     IF EXISTS (SELECT FROM quorate.index_build) THEN
@@ -124,9 +131,8 @@ END $$;
 
 DROP FUNCTION IF EXISTS quorate.as_elsewhere(text, text);
 
--- about_invalid_index reports whether a command concerns an index that no other region
--- has. It refuses a command that would attach such an index to one that the others do
--- have.
+-- about_invalid_index reports whether a command concerns an index that no other region has, below log level 11.
+-- It refuses a command that would attach an invalid index to a partitioned one, which no dump could restore.
 CREATE OR REPLACE FUNCTION quorate.about_invalid_index(tag text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -141,7 +147,7 @@ BEGIN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s of %s: index %s of a partition is invalid', tag, made, invalid),
             HINT = format('REINDEX INDEX %s repairs it, DROP INDEX removes it.', invalid);
     END IF;
-    RETURN coalesce(made = invalid, false);
+    RETURN coalesce(made = invalid, false) AND (SELECT l.level FROM quorate.level l) < 11;
 END $$;
 
 -- unfinished_indexes lists the invalid indexes that recorded builds have created, and that no other
@@ -155,29 +161,35 @@ BEGIN
        AND b.xid::xid = ANY (ARRAY(SELECT d.xmin FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = i.indexrelid AND d.refclassid = 'pg_class'::regclass));
 END $$;
 
--- hide_unfinished turns these indexes into hidden ones that are out of use, in a region that follows
--- again, and returns their names. It waits for no reader. A build that has outlasted the term is ended.
+-- hide_unfinished turns the indexes of builds that the log lacks into hidden ones that are out of use, in a region that
+-- follows again, and returns their names. It waits for no reader. A build that has outlasted the term is ended.
 CREATE OR REPLACE FUNCTION quorate.hide_unfinished() RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     item record;
 BEGIN
-    IF NOT EXISTS (SELECT FROM quorate.index_build) THEN
+    IF NOT EXISTS (SELECT FROM quorate.index_build) AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.state = 'building') THEN
         RETURN;
     END IF;
-    FOR item IN SELECT * FROM quorate.unfinished_indexes() LOOP
+    FOR item IN
+        SELECT b.* FROM quorate.unfinished_indexes() b WHERE NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = b.index)
+        UNION -- REINDEX may have made such an index valid, or replaced it
+        SELECT NULL, x.object, u.relation FROM quorate.unfinished u, quorate.indexes_of(u.relation) x
+         WHERE u.state = 'building' AND (x.object = u.object OR x.name = u.name)
+    LOOP
         LOCK TABLE quorate.running_build IN SHARE UPDATE EXCLUSIVE MODE; -- as in quorate.retire_hidden
         PERFORM pg_stat_clear_snapshot();
         PERFORM pg_terminate_backend(l.pid, 2000) FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
           WHERE l.relation = item.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
             AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.query !~* '^\s*(vacuum|analyze)\M';
-        UPDATE pg_index i SET indisready = false, indislive = false WHERE i.indexrelid = item.index AND NOT i.indisvalid;
+        UPDATE pg_index i SET indisvalid = false, indisready = false, indislive = false WHERE i.indexrelid = item.index AND (NOT i.indisvalid OR item.xid IS NULL);
         CONTINUE WHEN NOT FOUND;
         RETURN NEXT item.index::regclass::text;
         UPDATE pg_class c SET relname = 'quorate_ahead_' || replace(gen_random_uuid()::text, '-', '') WHERE c.oid = item.index;
         UPDATE pg_class c SET relhasindex = true WHERE c.oid = item.relation; -- makes sessions list the indexes again
         DELETE FROM quorate.index_build b WHERE b.xid = item.xid;
     END LOOP;
+    DELETE FROM quorate.unfinished u WHERE u.state = 'building';
 END $$;
 
 -- failed_build returns the oldest build that did not succeed.
@@ -220,16 +232,20 @@ BEGIN
     END IF;
 END $$;
 
--- drop_invalid_index drops, in this region alone, an index that an interrupted REINDEX
--- CONCURRENTLY has left. Each region reindexes by itself, so that no other has this index.
--- Any other invalid index may be a valid one elsewhere. DROP INDEX on the leader would then
--- reach this region too, and find none. Writers and replay do not wait long for readers.
+-- drop_invalid_index drops an index that an interrupted REINDEX CONCURRENTLY has left in this
+-- region alone. Any other invalid index is one that other regions have too, and a later command
+-- may need it. Writers and replay do not wait long for readers.
 CREATE OR REPLACE FUNCTION quorate.drop_invalid_index(index regclass) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET lock_timeout = '2s' AS $$
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
                     WHERE c.oid = index AND c.relkind = 'i' AND NOT i.indisvalid AND c.relname ~ '_cc(new|old)\d*$') THEN
         RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = format('%s was not left by an interrupted REINDEX CONCURRENTLY', index),
+            HINT = 'DROP INDEX on the leader drops an index in all regions.';
+    END IF;
+    -- The region that takes the table's writes will send that the index is gone.
+    IF EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = index) AND quorate.gate(quorate.shard_of(index)) IS NULL THEN
+        RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = format('%s was left on the leader, and exists in all regions', index),
             HINT = 'DROP INDEX on the leader drops an index in all regions.';
     END IF;
     EXECUTE format('DROP INDEX %s', index);

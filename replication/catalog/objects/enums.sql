@@ -1,0 +1,30 @@
+-- No event trigger fires for a write to a catalog, and no log has it. Libraries for migrations remove a label
+-- from an enum in this way, because PostgreSQL has no command for it. So pg_enum has a trigger that refuses
+-- such writes. The server's own commands fire none. See decision 0158.
+
+-- refuse_enum_write fires after the statement, because quorate.renumber must not be interrupted.
+CREATE OR REPLACE FUNCTION quorate.refuse_enum_write() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    context text;
+BEGIN
+    GET DIAGNOSTICS context = PG_CONTEXT;
+    IF context ~ ' quorate\.(renumber|release_labels)\(' OR quorate.is_bookkeeping() OR to_regnamespace('quorate_probe') IS NOT NULL THEN
+        RETURN NULL; -- a probe of package internals is rolled back
+    END IF;
+    RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s on catalog pg_enum', TG_OP),
+        HINT = 'Use ALTER TYPE to add or rename a label. To remove one, create a type without it, change the columns to that type, and drop the old type.';
+END $$;
+
+-- guard_enums creates the trigger once the log has level 11. Until then a region may go back to a version whose
+-- uninstall does not know it, and PostgreSQL drops no trigger of a catalog.
+CREATE OR REPLACE FUNCTION quorate.guard_enums() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF (SELECT l.level FROM quorate.level l) >= 11 AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = 'pg_enum'::regclass AND t.tgname = 'quorate_refuse') THEN
+        PERFORM quorate.add_trigger('pg_enum'::regclass, 'quorate_refuse', 'quorate.refuse_enum_write()'::regprocedure, 28, 'A'); -- AFTER INSERT OR UPDATE OR DELETE
+        UPDATE pg_class c SET relhastriggers = true WHERE c.oid = 'pg_enum'::regclass;
+    END IF;
+END $$;
+REVOKE ALL ON FUNCTION quorate.guard_enums() FROM PUBLIC;
+SELECT quorate.guard_enums();

@@ -1,0 +1,17 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// ReplayUnfinished applies the content of a message with entry.UnfinishedPrefix within the open transaction of
+// conn: it gives a table the invalid indexes and the pending detachment that it has on the leader.
+func ReplayUnfinished(ctx context.Context, conn *pgx.Conn, content []byte) error {
+	if _, err := conn.Exec(ctx, "SELECT quorate.take_table_state($1::text::jsonb)", string(content)); err != nil {
+		return fmt.Errorf("give a table what a concurrent command has left of it on the leader: %w", err)
+	}
+	return nil
+}
