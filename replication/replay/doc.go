@@ -22,6 +22,8 @@
 //   - Exact: a change that does not match exactly the row it names stops replay with a
 //     *ConflictError. Nothing is skipped or overwritten. Constraints are those of the region
 //     that wrote the row, and so are unique indexes that it may be dropping.
+//   - One plan: how a statement finds its rows does not depend on the planner's statistics.
+//     See lookup.go, and search.go for tables without a key.
 //   - Publication: a large batch keeps its own rows out of Config.Publication, and those
 //     of no other transaction. It commits the publication as it found it.
 //   - Announced late: Applied advances when COMMIT has returned. PostgreSQL advances the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
@@ -32,9 +33,10 @@ const (
 	brokenTries = 10
 	healLook    = 200 * time.Millisecond
 	// A failed load is retried after healRetry, then after twice as long each time, up
-	// to healRetryMax.
-	healRetry    = time.Second
-	healRetryMax = 10 * time.Minute
+	// to healRetryMax, or up to healRetryUrgent while a failover depends on it.
+	healRetry       = time.Second
+	healRetryMax    = 10 * time.Minute
+	healRetryUrgent = 30 * time.Second
 )
 
 // replacement is the error that ends an incarnation whose image is ready to replace the
@@ -54,14 +56,20 @@ func (r *Region) heal(ctx context.Context, db *pgserver.Server, member *cluster.
 		return nil
 	}
 	failures := 0
-	var notBefore time.Time
+	var failed time.Time
+	var succession seeding.Succession
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(healLook):
 		}
-		wanted, why := r.healDue(time.Now(), notBefore)
+		now := time.Now()
+		urgent := r.seedingIsUrgent(&succession, now)
+		if now.Before(failed.Add(retryAfter(failures, urgent))) {
+			continue
+		}
+		wanted, why := r.healDue(now, urgent)
 		r.shards.SetAid(why, false)
 		if wanted == nil {
 			continue
@@ -79,19 +87,32 @@ func (r *Region) heal(ctx context.Context, db *pgserver.Server, member *cluster.
 		case errors.Is(err, errWaits):
 			r.shards.SetAid(err.Error(), false)
 		case err != nil:
-			wait := min(healRetry<<min(failures, 20), healRetryMax)
-			failures++
-			notBefore = time.Now().Add(wait)
+			failures, failed = failures+1, time.Now()
+			wait := retryAfter(failures, urgent)
 			r.log.Warn("re-seeding failed, retrying", "retry_in", wait, "err", err)
 			r.mu.Update(func() { r.database.seedFailed = strings.ReplaceAll(err.Error(), "\n", "; ") })
 			r.shards.SetAid(fmt.Sprintf("re-seeding failed, next attempt in %v", wait), false)
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-time.After(wait):
-			}
 		}
 	}
+}
+
+// retryAfter returns the wait after so many failed loads.
+func retryAfter(failures int, urgent bool) time.Duration {
+	wait := min((healRetry/2)<<min(failures, 20), healRetryMax)
+	if urgent {
+		return min(wait, healRetryUrgent)
+	}
+	return wait
+}
+
+// seedingIsUrgent reports whether a failover would depend on this region's seeding, by the last answers of the others.
+func (r *Region) seedingIsUrgent(succession *seeding.Succession, now time.Time) bool {
+	st := r.main.Group().Status()
+	if own, ok := st.Membership.Member(st.ID); !ok || own.Kind != paxosgroup.Voter {
+		return false
+	}
+	leader, _ := st.Membership.Member(st.Leader)
+	return succession.Urgent(r.others.Latest(admin.RegionStatus{Name: r.cfg.Region}, st.Membership), r.cfg.Region, leader.Region, now)
 }
 
 // tidyUp drops what an earlier seeding left behind, and retries until the server is
@@ -124,7 +145,7 @@ func (r *Region) askedInVain() string {
 
 // healDue returns the image to load now. If there is none, it returns nil and, where
 // there is one, the reason.
-func (r *Region) healDue(now, notBefore time.Time) (wanted *shard.WantedImage, why string) {
+func (r *Region) healDue(now time.Time, urgent bool) (wanted *shard.WantedImage, why string) {
 	base := r.main.Group().Status().Base
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,10 +170,8 @@ func (r *Region) healDue(now, notBefore time.Time) (wanted *shard.WantedImage, w
 		return nil, "replay.heal is off: resolve this with paxosctl replay"
 	case h.Refused && (h.Tries < healTries || now.Sub(h.Stop.Since) < healAfter) || !h.Refused && h.Tries < brokenTries:
 		return nil, ""
-	case now.Before(notBefore):
-		return nil, ""
 	}
-	if next := replaystop.NextImage(r.stoppages.All(), now); now.Before(next) {
+	if next := replaystop.NextImage(r.stoppages.All(), now, urgent); now.Before(next) {
 		return nil, fmt.Sprintf("replay has stopped too often lately, so that the next re-seeding is not before %s: some statement that recurs on the leader cannot be replayed, please report it", next.Format(time.TimeOnly))
 	}
 	return &shard.WantedImage{Shard: stopped, Above: h.Stop.Slot}, ""

@@ -218,8 +218,13 @@ const imagesWithin = time.Hour
 // quarter of an hour.
 var imageWaits = []time.Duration{0, 0, 0, 10 * time.Second, time.Minute, 5 * time.Minute, 15 * time.Minute}
 
-// NextImage returns the earliest time at which the region may be re-seeded.
-func NextImage(list []Stop, now time.Time) time.Time {
+// UrgentPause is the longest wait after an image of the region on which a failover depends. Without
+// any, a statement that recurs would have the leader send images without a break.
+const UrgentPause = 10 * time.Second
+
+// NextImage returns the earliest time at which the region may be re-seeded. urgent: a failover
+// depends on that, see seeding.Succession.
+func NextImage(list []Stop, now time.Time, urgent bool) time.Time {
 	taken := 0
 	var last time.Time
 	for _, st := range list {
@@ -231,7 +236,11 @@ func NextImage(list []Stop, now time.Time) time.Time {
 	if taken == 0 {
 		return time.Time{}
 	}
-	return last.Add(imageWaits[min(taken, len(imageWaits)-1)])
+	wait := imageWaits[min(taken, len(imageWaits)-1)]
+	if urgent {
+		wait = min(wait, UrgentPause)
+	}
+	return last.Add(wait)
 }
 
 // Refused reports whether the database refused an entry because of the content of the

@@ -49,7 +49,7 @@ func TestImagesBecomeSeldom(t *testing.T) {
 	var list []Stop
 	var waits []time.Duration
 	for range 8 {
-		next := NextImage(list, now)
+		next := NextImage(list, now, false)
 		if next.After(now) {
 			waits = append(waits, next.Sub(now))
 			now = next
@@ -60,7 +60,7 @@ func TestImagesBecomeSeldom(t *testing.T) {
 	if len(waits) != 5 || waits[0] != 10*time.Second || waits[4] != 15*time.Minute {
 		t.Errorf("the images waited %v", waits)
 	}
-	if next := NextImage(list, now.Add(imagesWithin)); !next.IsZero() {
+	if next := NextImage(list, now.Add(imagesWithin), false); !next.IsZero() {
 		t.Error("an hour later they still count")
 	}
 }

@@ -76,6 +76,28 @@ func (f followers) behind(limit time.Duration) string {
 	return fmt.Sprintf("replay in %s is more than %v behind", strings.Join(names, ", "), limit)
 }
 
+// failoverWaitMax is how far the foremost region that could lead may be behind before HEALTH says so.
+const failoverWaitMax = 10 * time.Second
+
+// slowFailover says that each region which could take over would first have much to replay; "": one
+// would not, or none could take over.
+func (f followers) slowFailover() string {
+	var lags []string
+	for _, r := range f {
+		if !r.CouldLead() {
+			continue
+		}
+		if r.Lag <= failoverWaitMax {
+			return ""
+		}
+		lags = append(lags, fmt.Sprintf("%s %v", r.Name, r.Lag.Round(time.Second)))
+	}
+	if lags == nil {
+		return ""
+	}
+	return fmt.Sprintf("a failover would have to wait for replay: every region that could take over is more than %v behind (%s)", failoverWaitMax, strings.Join(lags, ", "))
+}
+
 // NoFollowerSeedable is the value of the metric: 1 while this region leads and has that alarm.
 func (s *Shard) NoFollowerSeedable() float64 {
 	st := s.group.Status()

@@ -56,3 +56,25 @@ func TestAlarmsAboutFollowers(t *testing.T) {
 		})
 	}
 }
+
+func TestSlowFailover(t *testing.T) {
+	region := func(name, kind, state string, lag time.Duration) admin.RegionStatus {
+		return admin.RegionStatus{Name: name, Kind: kind, Reachable: true, Healthy: true, State: state, Lag: lag}
+	}
+	slow, near := region("slow", "voter", admin.StateFollowing, time.Minute), region("near", "voter", admin.StateFollowing, failoverWaitMax)
+	learner, stopped := region("learner", "learner", admin.StateFollowing, 0), region("stopped", "voter", admin.StateStopped, 0)
+	for _, tc := range []struct {
+		name   string
+		others followers
+		told   bool
+	}{
+		{"one region", nil, false},
+		{"one follower is near", followers{slow, near}, false},
+		{"only regions that cannot lead are near", followers{learner, slow, stopped}, true},
+		{"none could take over, which another note says", followers{learner, stopped}, false},
+	} {
+		if text := tc.others.slowFailover(); (text != "") != tc.told || tc.told && !strings.HasSuffix(text, "(slow 1m0s)") {
+			t.Errorf("%s: %q", tc.name, text)
+		}
+	}
+}

@@ -88,6 +88,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 	if r.Role == admin.RoleLeader {
 		others := s.followers(st)
 		p.Add(health.NoFollowerLeft, health.Of(others.stranded()))
+		p.Add(health.FollowersBehind, health.Of(others.slowFailover(), health.FollowStatus))
 		p.Add(health.FollowersBehind, health.Of(others.behind(s.cfg.Replay.MaxLag), health.FollowStatus))
 		_, changes := cluster.WantedMembership(s.cfg, st.Membership)
 		joining := cluster.Joining(s.cfg, st.Membership)

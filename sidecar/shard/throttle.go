@@ -88,7 +88,7 @@ func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 		return fmt.Sprintf("replay is %v behind", lag.Round(time.Second)), health.FollowStatus
 	}
 	return fmt.Sprintf("replay is %v behind, and table %s takes %.0f %% of its time", lag.Round(time.Second), table, 100*min(part, 1)),
-		`psql -c '\d+ ` + table + `'   # has it a primary key, or an index that tells most rows apart?`
+		`psql -c '\d+ ` + table + `'   # look for slow functions in indexes or generated columns, and for many indexes; a table without a key needs a selective index`
 }
 
 // heldUp names the session whose lock has held up replay for longer than the given time, and

@@ -118,6 +118,8 @@ func TestHeal(t *testing.T) {
 	c.scenario(t, "failover_between", failoverBetween)
 	c.scenario(t, "one_region_down", stopsWithOneDown)
 	c.scenario(t, "too_large_to_send", tooLargeToSend)
+	c.scenario(t, "failover_would_wait", failoverWouldWait)
+	c.scenario(t, "one_is_seeded_at_once", oneIsSeededAtOnce) // last, because the next seeding would have to wait
 	search(t)
 }
 
