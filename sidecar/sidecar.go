@@ -174,7 +174,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	carriers := cluster.NewClients(&cfg, p.access)
 	defer carriers.Close()
 	p.gateway = gateway.New(gateway.Config{Region: &cfg, Database: p.db, Prober: p.prober, Peers: carriers, Keeper: p.access.Keeper(), Registry: p.registry, Logger: log,
-		HasLeft: p.back.hasLeft})
+		HasLeft: p.back.hasLeft, OwnRole: p.profiles.OwnRole})
 	if err := p.gateway.Listen(); err != nil {
 		return err
 	}

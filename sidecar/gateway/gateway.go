@@ -33,6 +33,8 @@ type Config struct {
 	// HasLeft reports whether the region was removed or replaced, or has retired. It is asked only while no leader is
 	// known, and may be nil.
 	HasLeft func() bool
+	// OwnRole reports whether each server keeps its own password of a role. It may be nil.
+	OwnRole func(name string) bool
 }
 
 // Gateway takes clients' sessions to the region where they belong.

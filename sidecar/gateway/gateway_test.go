@@ -240,7 +240,8 @@ func start(t *testing.T, prepare ...func(*Gateway)) *regions {
 		t.Cleanup(db.Close)
 		peers := cluster.NewClients(cfg, access)
 		t.Cleanup(peers.Close)
-		g := New(Config{Region: cfg, Database: db, Peers: peers, Keeper: access.Keeper(), Registry: prometheus.NewRegistry(), Logger: log})
+		g := New(Config{Region: cfg, Database: db, Peers: peers, Keeper: access.Keeper(), Registry: prometheus.NewRegistry(), Logger: log,
+			OwnRole: func(name string) bool { return name == "postgres" }})
 		for _, f := range prepare {
 			f(g)
 		}
@@ -435,6 +436,7 @@ func TestGateway(t *testing.T) {
 			t.Errorf("a session that the server ends: %v, hint %q", err, hint(err))
 		}
 	})
+	t.Run("commands for one server", func(t *testing.T) { testOneServer(t, all) })
 	t.Run("other databases", func(t *testing.T) {
 		postgrestest.Exec(t, postgrestest.Connect(t, all.servers["r1"], "postgres"), "CREATE DATABASE other")
 		for _, from := range all.names {

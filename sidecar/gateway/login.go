@@ -105,6 +105,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	}
 	s := newSession(ctx, c.conn, b, o, clientKey, leader)
 	options := g.tracking(o)
+	options.Warner = oneServer{session: s, ownRole: g.cfg.OwnRole, replicatesRoles: g.cfg.Region.ReplicateRoles}
 	options.Reasons = reasonsIn(b.greeting)
 	if !g.local.apart(o.parameters) {
 		options.Listeners = g.listenRoutines.words.Load

@@ -155,7 +155,9 @@ func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 	if t.options.Listeners != nil {
 		words.routines = t.options.Listeners()
 	}
-	t.usage.statement(text, cut, name, t.options.Watched, &words)
+	if t.usage.statement(text, cut, name, t.options.Watched, &words) {
+		t.altered(text)
+	}
 	t.listening(&words, name)
 }
 

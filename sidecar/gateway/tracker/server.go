@@ -110,6 +110,9 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 				instead = t.withHint(message[:size])
 			}
 		}
+		if kind == commandComplete && !drop && whole && instead == nil {
+			instead = t.warned(message[:size])
+		}
 		if instead != nil {
 			b, size = slices.Concat(b[:at], instead, message[size:]), len(instead)
 		}

@@ -67,6 +67,8 @@ type Options struct {
 	// Listeners returns the words in the names of routines that may run LISTEN, or nil. Without it the
 	// gateway gets no turns.
 	Listeners func() *sqltext.Vocabulary
+	// Warner may be nil. Then the client gets no warnings but the server's.
+	Warner Warner
 }
 
 // Tracker follows one session. It is not safe for concurrent use.
@@ -75,6 +77,7 @@ type Tracker struct {
 	lost           Lost
 	refused        bool
 	callsUnwrapped bool
+	ownPassword    bool // see Warner
 
 	up       inbound
 	down     outbound

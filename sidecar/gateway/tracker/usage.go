@@ -46,7 +46,8 @@ func (u *Usage) MayChangeWatched() bool { return u.mayChangeWatched }
 const wordMax = 40
 
 // statement takes the text of a statement, which may be cut off, or be prepared under a name unless that is nil.
-func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, listens *listenWords) {
+// It reports whether the text has the word ALTER.
+func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, listens *listenWords) (alters bool) {
 	named := len(name) > 0
 	mutes, prepares := false, false
 	reads, calls := false, false // the text has to be read as SQL; it may call a routine of the database
@@ -74,6 +75,8 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 			u.weakens = true
 		case "execute":
 			u.Lasting = u.Lasting || len(u.setters.named) > 0 // with arguments that no Bind shows
+		case "alter":
+			alters = true
 		case "prepare":
 			prepares = true
 		case "listen":
@@ -102,6 +105,7 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 		u.parsed(name, e.Parameters)
 	}
 	u.mayChangeWatched = u.mayChangeWatched || watched != "" && (calls || u.Computed || reads && slices.Contains(u.Names, watched))
+	return alters
 }
 
 // bound takes what a Bind runs: its parameters, or the text of the unnamed statement.

@@ -1,0 +1,52 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+const everyServer = "Run it on the server of every region, or the next leader will not have the change."
+
+// oneServer implements tracker.Warner for a session. The tracker calls it under the session's mu.
+type oneServer struct {
+	session         *session
+	ownRole         func(name string) bool // nil: none is known
+	replicatesRoles bool
+}
+
+// OwnRole implements tracker.Warner.
+func (w oneServer) OwnRole(name string) bool {
+	return w.ownRole != nil && w.ownRole(cmp.Or(name, w.session.request.parameters["user"]))
+}
+
+// Warning implements tracker.Warner.
+func (w oneServer) Warning(tag []byte, ownPassword bool) []byte {
+	var message, hint string
+	switch string(tag) {
+	case "ALTER SYSTEM":
+		hint = everyServer + " paxosctl doctor names settings that differ."
+	case "CREATE TABLESPACE", "ALTER TABLESPACE", "DROP TABLESPACE":
+		hint = everyServer
+	case "CREATE DATABASE", "DROP DATABASE":
+		hint = "Quorate replicates one database of each server."
+	case "REINDEX":
+		hint = "Each region has its own indexes. Run it on the server of every region that needs it."
+	case "ALTER ROLE", "CREATE ROLE", "DROP ROLE", "GRANT ROLE", "REVOKE ROLE":
+		switch {
+		case !w.replicatesRoles:
+			hint = everyServer + " Roles are not replicated, because replicate_roles is false."
+		case ownPassword && string(tag) == "ALTER ROLE":
+			message = "the password of the first superuser or of the sidecar's role changes only on the server of region %s"
+			hint = "Set it on the server of every region, or the next leader will accept the old password."
+		}
+	}
+	if hint == "" {
+		return nil
+	}
+	message = cmp.Or(message, string(tag)+" changes only the server of region %s")
+	warning, _ := (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: codeWarning,
+		Message: fmt.Sprintf(message, w.session.backend.region), Hint: hint}).Encode(nil) // only a message of gigabytes fails
+	return warning
+}
