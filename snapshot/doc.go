@@ -31,6 +31,7 @@
 // pg_dump's custom archive, restored as a whole before the rows; indexes are filled after.
 // Tables that inherit come in archives of their own if that would change the order of
 // their columns, and so do tables that were added to an extension. Types get the oids that they have at the source, except the row types of relations.
+// What a dump does not restore, such as a child without its parent's NOT NULL, is set afterwards: see undumped.go.
 //
 // What is a region's own is not shipped: the schemas of package catalog, triggers
 // and event triggers that call their functions, the publication, subscriptions. The caller

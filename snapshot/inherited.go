@@ -130,7 +130,7 @@ func (l *loader) restoreRest(ctx context.Context, a *archive) error {
 			return err
 		}
 		for _, statement := range script {
-			if _, err := conn.PgConn().Exec(ctx, statement).ReadAll(); err != nil {
+			if err := l.execDespiteNotNull(ctx, conn, statement); err != nil {
 				return fmt.Errorf("create a table that inherits: %w", err)
 			}
 		}

@@ -321,7 +321,10 @@ func (l *loader) schema(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 	if err := judge.suspendEventTriggers(ctx); err != nil {
 		return err
 	}
-	return endPaths(ctx, conn)
+	if err := endPaths(ctx, conn); err != nil {
+		return err
+	}
+	return l.setUndumped(ctx, conn)
 }
 
 // content loads the rows without changes.

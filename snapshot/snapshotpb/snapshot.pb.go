@@ -169,6 +169,7 @@ type Manifest struct {
 	Members         []*Member       `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                        // the tables, views and sequences of extensions
 	MemberArchive   []byte          `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"`       // of pg_dump --binary-upgrade, with the definitions of these
 	GivenIdentities []*Name         `protobuf:"bytes,31,rep,name=given_identities,json=givenIdentities,proto3" json:"given_identities,omitempty"` // tables whose REPLICA IDENTITY FULL is Quorate's, not their owner's
+	Undumped        []*Property     `protobuf:"bytes,32,rep,name=undumped,proto3" json:"undumped,omitempty"`                                      // what the archive of the schema may restore wrongly
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -413,6 +414,82 @@ func (x *Manifest) GetGivenIdentities() []*Name {
 	return nil
 }
 
+func (x *Manifest) GetUndumped() []*Property {
+	if x != nil {
+		return x.Undumped
+	}
+	return nil
+}
+
+// Property is one fact about a relation, or about its column, constraint or trigger of that name.
+type Property struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // see undumped.go
+	Relation      *Name                  `protobuf:"bytes,2,opt,name=relation,proto3" json:"relation,omitempty"`
+	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Value         string                 `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Property) Reset() {
+	*x = Property{}
+	mi := &file_snapshot_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Property) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Property) ProtoMessage() {}
+
+func (x *Property) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshot_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Property.ProtoReflect.Descriptor instead.
+func (*Property) Descriptor() ([]byte, []int) {
+	return file_snapshot_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Property) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Property) GetRelation() *Name {
+	if x != nil {
+		return x.Relation
+	}
+	return nil
+}
+
+func (x *Property) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Property) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
 type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          *Name                  `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -423,7 +500,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -435,7 +512,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -448,7 +525,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{2}
+	return file_snapshot_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Member) GetName() *Name {
@@ -477,7 +554,7 @@ type TypeNumbers struct {
 
 func (x *TypeNumbers) Reset() {
 	*x = TypeNumbers{}
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +566,7 @@ func (x *TypeNumbers) String() string {
 func (*TypeNumbers) ProtoMessage() {}
 
 func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +579,7 @@ func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TypeNumbers.ProtoReflect.Descriptor instead.
 func (*TypeNumbers) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{3}
+	return file_snapshot_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TypeNumbers) GetName() *Name {
@@ -532,7 +609,7 @@ type Locale struct {
 
 func (x *Locale) Reset() {
 	*x = Locale{}
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -544,7 +621,7 @@ func (x *Locale) String() string {
 func (*Locale) ProtoMessage() {}
 
 func (x *Locale) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -557,7 +634,7 @@ func (x *Locale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locale.ProtoReflect.Descriptor instead.
 func (*Locale) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Locale) GetProvider() string {
@@ -598,7 +675,7 @@ type SearchPath struct {
 
 func (x *SearchPath) Reset() {
 	*x = SearchPath{}
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -610,7 +687,7 @@ func (x *SearchPath) String() string {
 func (*SearchPath) ProtoMessage() {}
 
 func (x *SearchPath) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -623,7 +700,7 @@ func (x *SearchPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchPath.ProtoReflect.Descriptor instead.
 func (*SearchPath) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SearchPath) GetRole() string {
@@ -650,7 +727,7 @@ type Name struct {
 
 func (x *Name) Reset() {
 	*x = Name{}
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -662,7 +739,7 @@ func (x *Name) String() string {
 func (*Name) ProtoMessage() {}
 
 func (x *Name) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -675,7 +752,7 @@ func (x *Name) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Name.ProtoReflect.Descriptor instead.
 func (*Name) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Name) GetSchema() string {
@@ -702,7 +779,7 @@ type Collation struct {
 
 func (x *Collation) Reset() {
 	*x = Collation{}
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -714,7 +791,7 @@ func (x *Collation) String() string {
 func (*Collation) ProtoMessage() {}
 
 func (x *Collation) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -727,7 +804,7 @@ func (x *Collation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collation.ProtoReflect.Descriptor instead.
 func (*Collation) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Collation) GetName() *Name {
@@ -756,7 +833,7 @@ type Extension struct {
 
 func (x *Extension) Reset() {
 	*x = Extension{}
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +845,7 @@ func (x *Extension) String() string {
 func (*Extension) ProtoMessage() {}
 
 func (x *Extension) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +858,7 @@ func (x *Extension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extension.ProtoReflect.Descriptor instead.
 func (*Extension) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Extension) GetName() string {
@@ -829,7 +906,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +918,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +931,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Table) GetName() *Name {
@@ -930,7 +1007,7 @@ type Part struct {
 
 func (x *Part) Reset() {
 	*x = Part{}
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -942,7 +1019,7 @@ func (x *Part) String() string {
 func (*Part) ProtoMessage() {}
 
 func (x *Part) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -955,7 +1032,7 @@ func (x *Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Part.ProtoReflect.Descriptor instead.
 func (*Part) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Part) GetTable() uint32 {
@@ -983,7 +1060,7 @@ type Sequence struct {
 
 func (x *Sequence) Reset() {
 	*x = Sequence{}
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -995,7 +1072,7 @@ func (x *Sequence) String() string {
 func (*Sequence) ProtoMessage() {}
 
 func (x *Sequence) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1008,7 +1085,7 @@ func (x *Sequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sequence.ProtoReflect.Descriptor instead.
 func (*Sequence) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Sequence) GetName() *Name {
@@ -1042,7 +1119,7 @@ type CatalogEntry struct {
 
 func (x *CatalogEntry) Reset() {
 	*x = CatalogEntry{}
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1054,7 +1131,7 @@ func (x *CatalogEntry) String() string {
 func (*CatalogEntry) ProtoMessage() {}
 
 func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1067,7 +1144,7 @@ func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogEntry.ProtoReflect.Descriptor instead.
 func (*CatalogEntry) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CatalogEntry) GetCatalog() uint32 {
@@ -1094,7 +1171,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1183,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1196,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FetchRequest) GetImage() uint64 {
@@ -1152,7 +1229,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1241,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1254,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Chunk) GetIndex() uint64 {
@@ -1245,7 +1322,7 @@ type CompleteRequest struct {
 
 func (x *CompleteRequest) Reset() {
 	*x = CompleteRequest{}
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1334,7 @@ func (x *CompleteRequest) String() string {
 func (*CompleteRequest) ProtoMessage() {}
 
 func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1347,7 @@ func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteRequest.ProtoReflect.Descriptor instead.
 func (*CompleteRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CompleteRequest) GetImage() uint64 {
@@ -1288,7 +1365,7 @@ type CompleteResponse struct {
 
 func (x *CompleteResponse) Reset() {
 	*x = CompleteResponse{}
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1300,7 +1377,7 @@ func (x *CompleteResponse) String() string {
 func (*CompleteResponse) ProtoMessage() {}
 
 func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1313,7 +1390,7 @@ func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteResponse.ProtoReflect.Descriptor instead.
 func (*CompleteResponse) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 type RowsRequest struct {
@@ -1330,7 +1407,7 @@ type RowsRequest struct {
 
 func (x *RowsRequest) Reset() {
 	*x = RowsRequest{}
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1419,7 @@ func (x *RowsRequest) String() string {
 func (*RowsRequest) ProtoMessage() {}
 
 func (x *RowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1432,7 @@ func (x *RowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsRequest.ProtoReflect.Descriptor instead.
 func (*RowsRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RowsRequest) GetClusterId() string {
@@ -1414,7 +1491,7 @@ type RowsReply struct {
 
 func (x *RowsReply) Reset() {
 	*x = RowsReply{}
-	mi := &file_snapshot_proto_msgTypes[18]
+	mi := &file_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1503,7 @@ func (x *RowsReply) String() string {
 func (*RowsReply) ProtoMessage() {}
 
 func (x *RowsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[18]
+	mi := &file_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1516,7 @@ func (x *RowsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsReply.ProtoReflect.Descriptor instead.
 func (*RowsReply) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RowsReply) GetSlot() uint64 {
@@ -1493,7 +1570,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\x88\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xc3\n" +
 	"\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
@@ -1531,7 +1608,13 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05types\x18\x1c \x03(\v2 .quorate.snapshot.v1.TypeNumbersR\x05types\x125\n" +
 	"\amembers\x18\x1d \x03(\v2\x1b.quorate.snapshot.v1.MemberR\amembers\x12%\n" +
 	"\x0emember_archive\x18\x1e \x01(\fR\rmemberArchive\x12D\n" +
-	"\x10given_identities\x18\x1f \x03(\v2\x19.quorate.snapshot.v1.NameR\x0fgivenIdentities\"I\n" +
+	"\x10given_identities\x18\x1f \x03(\v2\x19.quorate.snapshot.v1.NameR\x0fgivenIdentities\x129\n" +
+	"\bundumped\x18  \x03(\v2\x1d.quorate.snapshot.v1.PropertyR\bundumped\"\x7f\n" +
+	"\bProperty\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x125\n" +
+	"\brelation\x18\x02 \x01(\v2\x19.quorate.snapshot.v1.NameR\brelation\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x04 \x01(\tR\x05value\"I\n" +
 	"\x06Member\x12-\n" +
 	"\x04name\x18\x01 \x01(\v2\x19.quorate.snapshot.v1.NameR\x04name\x12\x10\n" +
 	"\x03oid\x18\x02 \x01(\rR\x03oid\"P\n" +
@@ -1634,64 +1717,67 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_snapshot_proto_goTypes = []any{
 	(Codec)(0),               // 0: quorate.snapshot.v1.Codec
 	(*OpenRequest)(nil),      // 1: quorate.snapshot.v1.OpenRequest
 	(*Manifest)(nil),         // 2: quorate.snapshot.v1.Manifest
-	(*Member)(nil),           // 3: quorate.snapshot.v1.Member
-	(*TypeNumbers)(nil),      // 4: quorate.snapshot.v1.TypeNumbers
-	(*Locale)(nil),           // 5: quorate.snapshot.v1.Locale
-	(*SearchPath)(nil),       // 6: quorate.snapshot.v1.SearchPath
-	(*Name)(nil),             // 7: quorate.snapshot.v1.Name
-	(*Collation)(nil),        // 8: quorate.snapshot.v1.Collation
-	(*Extension)(nil),        // 9: quorate.snapshot.v1.Extension
-	(*Table)(nil),            // 10: quorate.snapshot.v1.Table
-	(*Part)(nil),             // 11: quorate.snapshot.v1.Part
-	(*Sequence)(nil),         // 12: quorate.snapshot.v1.Sequence
-	(*CatalogEntry)(nil),     // 13: quorate.snapshot.v1.CatalogEntry
-	(*FetchRequest)(nil),     // 14: quorate.snapshot.v1.FetchRequest
-	(*Chunk)(nil),            // 15: quorate.snapshot.v1.Chunk
-	(*CompleteRequest)(nil),  // 16: quorate.snapshot.v1.CompleteRequest
-	(*CompleteResponse)(nil), // 17: quorate.snapshot.v1.CompleteResponse
-	(*RowsRequest)(nil),      // 18: quorate.snapshot.v1.RowsRequest
-	(*RowsReply)(nil),        // 19: quorate.snapshot.v1.RowsReply
+	(*Property)(nil),         // 3: quorate.snapshot.v1.Property
+	(*Member)(nil),           // 4: quorate.snapshot.v1.Member
+	(*TypeNumbers)(nil),      // 5: quorate.snapshot.v1.TypeNumbers
+	(*Locale)(nil),           // 6: quorate.snapshot.v1.Locale
+	(*SearchPath)(nil),       // 7: quorate.snapshot.v1.SearchPath
+	(*Name)(nil),             // 8: quorate.snapshot.v1.Name
+	(*Collation)(nil),        // 9: quorate.snapshot.v1.Collation
+	(*Extension)(nil),        // 10: quorate.snapshot.v1.Extension
+	(*Table)(nil),            // 11: quorate.snapshot.v1.Table
+	(*Part)(nil),             // 12: quorate.snapshot.v1.Part
+	(*Sequence)(nil),         // 13: quorate.snapshot.v1.Sequence
+	(*CatalogEntry)(nil),     // 14: quorate.snapshot.v1.CatalogEntry
+	(*FetchRequest)(nil),     // 15: quorate.snapshot.v1.FetchRequest
+	(*Chunk)(nil),            // 16: quorate.snapshot.v1.Chunk
+	(*CompleteRequest)(nil),  // 17: quorate.snapshot.v1.CompleteRequest
+	(*CompleteResponse)(nil), // 18: quorate.snapshot.v1.CompleteResponse
+	(*RowsRequest)(nil),      // 19: quorate.snapshot.v1.RowsRequest
+	(*RowsReply)(nil),        // 20: quorate.snapshot.v1.RowsReply
 }
 var file_snapshot_proto_depIdxs = []int32{
-	8,  // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
-	9,  // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
-	10, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
-	11, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
-	12, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
-	7,  // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
-	13, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
-	5,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
-	6,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
-	13, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
-	4,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
-	3,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
-	7,  // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
-	7,  // 13: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 14: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 15: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 16: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
-	7,  // 17: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
-	7,  // 18: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
-	0,  // 19: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
-	7,  // 20: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
-	1,  // 21: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
-	14, // 22: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
-	16, // 23: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
-	18, // 24: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
-	2,  // 25: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
-	15, // 26: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
-	17, // 27: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
-	19, // 28: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
-	25, // [25:29] is the sub-list for method output_type
-	21, // [21:25] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	9,  // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
+	10, // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
+	11, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
+	12, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
+	13, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
+	8,  // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
+	14, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
+	6,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
+	7,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
+	14, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
+	5,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
+	4,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
+	8,  // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
+	3,  // 13: quorate.snapshot.v1.Manifest.undumped:type_name -> quorate.snapshot.v1.Property
+	8,  // 14: quorate.snapshot.v1.Property.relation:type_name -> quorate.snapshot.v1.Name
+	8,  // 15: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
+	8,  // 16: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
+	8,  // 17: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
+	8,  // 18: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
+	8,  // 19: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
+	8,  // 20: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
+	0,  // 21: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
+	8,  // 22: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
+	1,  // 23: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
+	15, // 24: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
+	17, // 25: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
+	19, // 26: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
+	2,  // 27: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
+	16, // 28: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
+	18, // 29: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
+	20, // 30: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
+	27, // [27:31] is the sub-list for method output_type
+	23, // [23:27] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1705,7 +1791,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
