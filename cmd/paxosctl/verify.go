@@ -26,11 +26,13 @@ and the differences are listed by primary key: missing (the region lacks the row
 (only the region has it) or different.
 
 Writers of a table wait while the leader reads one of its ranges, which takes some
-hundredths of a second; the other regions read the same range during replay.
+hundredths of a second; the other regions read the same range during replay. Each
+partition is compared by itself, and the name of a partitioned table stands for all its
+partitions.
 
---repair copies the leader's version of the rows that differ, through the log. It needs
-a primary key. To remove differences in the schema, or in a table without a key, re-seed
-the region.
+--repair copies the leader's version of the rows that differ, through the log. It deletes
+a row only if the leader has no row with that key. It needs a primary key. To remove
+differences in the schema, or in a table without a key, re-seed the region.
 
 Any region can be asked: it passes the request on to the leader.
 
