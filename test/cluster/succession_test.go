@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -45,6 +48,22 @@ func failoverWouldWait(t *testing.T, c *Cluster) {
 	c.AwaitEqual()
 }
 
+// editStops restarts a region's sidecar with another history of stops.
+func (c *Cluster) editStops(region string, edit func([]replaystop.Stop) []replaystop.Stop) {
+	c.t.Helper()
+	dir := c.Region(region).DataDirs["sidecar"]
+	c.KillNow(region, sandbox.Sidecar)
+	text, err := json.Marshal(edit(replaystop.Load(dir, slog.New(slog.DiscardHandler)).All()))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "stoppages.json"), text, 0o600)
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.StartAgain(region)
+	c.AwaitEqual()
+}
+
 // Both followers stop after so many images that the next is due in a quarter of an hour. One is seeded
 // nevertheless, and the other waits.
 func oneIsSeededAtOnce(t *testing.T, c *Cluster) {
@@ -52,15 +71,11 @@ func oneIsSeededAtOnce(t *testing.T, c *Cluster) {
 	followers := slices.Sorted(slices.Values(c.without(leader)))
 	c.AllowStop(followers...)
 	c.AllowCopy(followers[0])
+	const madeUp = "made up by the test"
 	for _, region := range followers {
-		dir := c.Region(region).DataDirs["sidecar"]
-		c.KillNow(region, sandbox.Sidecar)
-		history := replaystop.Load(dir, slog.New(slog.DiscardHandler))
-		for range 6 {
-			history.Save(replaystop.Stop{Slot: 1, Ended: time.Now(), How: replaystop.EndedByImage, From: leader})
-		}
-		c.StartAgain(region)
-		c.AwaitEqual()
+		c.editStops(region, func(stops []replaystop.Stop) []replaystop.Stop {
+			return append(stops, slices.Repeat([]replaystop.Stop{{Problem: madeUp, Ended: time.Now(), How: replaystop.EndedByImage}}, 6)...)
+		})
 	}
 	for _, region := range followers {
 		c.byHand(region, "CREATE TABLE reminders (made_by text)")
@@ -77,4 +92,9 @@ func oneIsSeededAtOnce(t *testing.T, c *Cluster) {
 	c.awaitHealthText(followers[1], "replay has stopped too often lately", true)
 	c.byHand(followers[1], "DROP TABLE reminders")
 	c.AwaitEqual()
+	for _, region := range followers { // the guard compares the stops with the sidecar's log
+		c.editStops(region, func(stops []replaystop.Stop) []replaystop.Stop {
+			return slices.DeleteFunc(stops, func(st replaystop.Stop) bool { return st.Problem == madeUp })
+		})
+	}
 }
