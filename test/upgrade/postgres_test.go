@@ -113,9 +113,19 @@ func TestUpgradePostgres(t *testing.T) {
 		}
 	}
 
-	// The way back has ended with the last server of the old version.
+	// An old server still catches up from the log. The way back ends when it needs a copy, which only an old one could give.
 	last := c.Others(c.Leader())[0]
 	putBack(t, c, last)
+	awaitWell(c, last, admin.StateFollowing)
+	c.AwaitEqual()
+	c.KillNow(last, sandbox.Sidecar)
+	conn := c.Connect(last)
+	c.Eventually(time.Minute, "the loss of its replication slot", func(ctx context.Context) error {
+		_, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+		return err
+	})
+	c.AllowCopy(last)
+	c.StartAgain(last)
 	c.Eventually(time.Minute, "HEALTH says that nothing can seed the old server", func(context.Context) error {
 		if s := c.Region(last); s.State != admin.StateSeeding || !strings.Contains(s.Health, "upgrade this one first") {
 			return fmt.Errorf("it is %s: %s", s.State, s.Health)
@@ -182,7 +192,6 @@ func TestMixedPostgres(t *testing.T) {
 // putBack undoes replaceServer: the region gets its old server again.
 func putBack(t *testing.T, c *cluster.Cluster, region string) {
 	t.Helper()
-	c.AllowCopy(region)
 	c.Do("stop the server of "+region, func(ctx context.Context) error { return c.StopPostgres(ctx, region, syscall.SIGINT) })
 	data := c.Region(region).DataDirs["postgres"]
 	if err := errors.Join(os.Rename(data, data+".new"), os.Rename(data+".old", data)); err != nil {
