@@ -33,7 +33,7 @@ type DDL struct {
 	Validated json.RawMessage   `json:"validated,omitempty"` // constraints whose rows the leader has checked; see quorate.validated
 	Detached  string            `json:"detached,omitempty"`  // the partition whose concurrent detaching it ends
 
-	Privileges json.RawMessage `json:"privileges,omitempty"` // of the objects that it created; see quorate.new_privileges
+	Privileges json.RawMessage `json:"privileges,omitempty"` // of the objects that it created, in the log of an earlier version
 
 	// Of a command in the log of a shard beside main; see quorate.send_own.
 	Schema string `json:"schema"` // one of the shard's

@@ -37,6 +37,8 @@ var objectFiles = []string{
 	"identity",
 	"statement",
 	"overlap",
+	"footprint",
+	"chosen_names",
 	"privileges",
 	"reach",
 	"contents",

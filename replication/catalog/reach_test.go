@@ -29,10 +29,9 @@ func (m *mirror) ownersOverlap(t *testing.T) {
 		{`DROP OWNED BY "Old"`, asOld + "CREATE TABLE newer (id serial); CREATE TYPE newest AS ENUM ()"},
 		{`DROP OWNED BY heir, "Old" CASCADE`, `CREATE TABLE newer (); GRANT SELECT ON newer TO "Old"`},
 		{"CREATE TABLE older (); ALTER TABLE older OWNER TO heir; SET LOCAL ROLE heir; DROP OWNED BY CURRENT_USER", "CREATE TABLE newer (); ALTER TABLE newer OWNER TO heir"},
-		{"DROP COLLATION IF EXISTS sooner, later", `CREATE COLLATION later FROM "C"; ALTER COLLATION later OWNER TO heir`},
 	} {
 		postgrestest.Exec(t, m.client, `CREATE ROLE "Old"; CREATE ROLE heir; CREATE ROLE team ROLE "Old"; GRANT CREATE ON DATABASE app TO team; GRANT CREATE ON SCHEMA public TO team`,
-			`CREATE COLLATION IF NOT EXISTS sooner FROM "C"; CREATE TABLE shared (a int); CREATE TABLE partly (a int); GRANT SELECT ON shared TO "Old"; GRANT UPDATE (a) ON partly TO "Old"`,
+			`CREATE TABLE shared (a int); CREATE TABLE partly (a int); GRANT SELECT ON shared TO "Old"; GRANT UPDATE (a) ON partly TO "Old"`,
 			`CREATE POLICY two ON shared TO "Old", team USING (true); ALTER DEFAULT PRIVILEGES FOR ROLE team GRANT SELECT ON TABLES TO "Old"`, asOld+belongings, "RESET ROLE")
 		m.catchUp(t)
 		postgrestest.Exec(t, m.client, "BEGIN", tc.command)

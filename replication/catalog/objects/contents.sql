@@ -127,7 +127,7 @@ BEGIN
         IF kind = 'r' THEN
             PERFORM quorate.require_level(2, tag);
         END IF;
-        PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog"}', quorate.definition(relation), objects, jsonb_build_object('fills', ARRAY[relation::bigint]) || quorate.new_privileges());
+        PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog"}', quorate.definition(relation), objects, jsonb_build_object('fills', ARRAY[relation::bigint]));
     END IF;
     IF kind = 'm' AND (tag = 'REFRESH MATERIALIZED VIEW' OR (SELECT c.relispopulated FROM pg_class c WHERE c.oid = relation)) THEN
         PERFORM quorate.send_contents(relation, online);

@@ -167,6 +167,7 @@ BEGIN
             PERFORM set_config('quorate.residents', quorate.residents()::text, true); -- see quorate.reached
         END IF;
     END IF;
+    PERFORM quorate.begin_footprint();
 END $$;
 
 -- ddl_drop records for ddl_end whether the command dropped permanent objects ('l'),
@@ -201,7 +202,7 @@ BEGIN
     END IF;
     PERFORM set_config('quorate.dropped', coalesce(current_setting('quorate.dropped', true), '') || coalesce(kinds, ''), true),
             set_config('quorate.dropped_names', names, true);
-    PERFORM quorate.forget_dropped();
+    PERFORM quorate.forget_dropped(), quorate.note_dropped_keys();
     IF EXISTS (SELECT FROM quorate.unfinished) AND NOT quorate.is_bookkeeping() THEN -- the log has this command
         PERFORM quorate.forget_unfinished(ARRAY(SELECT d.objid FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objsubid = 0));
     END IF;

@@ -187,8 +187,6 @@ BEGIN
     IF NOT lasting AND tag <> 'DROP OWNED' -- which revokes privileges too
        AND (temps OR tag LIKE 'CREATE %' OR tag LIKE 'DROP %' OR tag LIKE 'ALTER %' AND text_of ~* '\mif\s+exists\M') THEN
         RETURN NULL; -- only temporary objects, or IF EXISTS or IF NOT EXISTS left nothing to do
-    ELSIF NOT lasting AND tag IN ('ALTER TYPE', 'ALTER DOMAIN') THEN
-        PERFORM quorate.refuse_overtaken(); -- the server does not notice that the type is gone, but no longer lists it
     END IF;
     RETURN text_of;
 END $$;
@@ -245,10 +243,6 @@ BEGIN
         text_of := format('DROP INDEX IF EXISTS %s%s', names, CASE WHEN text_of ~* '\mcascade\M' THEN ' CASCADE' END);
     ELSIF temps THEN
         text_of := format('%s %s CASCADE', tag, names); -- the permanent objects only
-    ELSIF text_of ~* '\mif\s+exists\M.*,' AND tag = ANY ('{DROP TABLE,DROP VIEW,DROP MATERIALIZED VIEW,DROP SEQUENCE,DROP TYPE,DROP DOMAIN,DROP SCHEMA,DROP FUNCTION,DROP PROCEDURE,DROP ROUTINE,DROP AGGREGATE}'::text[]
-            || '{DROP FOREIGN TABLE,DROP COLLATION,DROP CONVERSION,DROP STATISTICS,DROP EXTENSION,DROP SERVER,DROP FOREIGN DATA WRAPPER,DROP PUBLICATION}'::text[]
-            || '{DROP TEXT SEARCH CONFIGURATION,DROP TEXT SEARCH DICTIONARY,DROP TEXT SEARCH PARSER,DROP TEXT SEARCH TEMPLATE}'::text[]) THEN
-        text_of := format('%s IF EXISTS %s%s', tag, names, CASE WHEN text_of ~* '\mcascade\M' THEN ' CASCADE' ELSE '' END); -- see overlap.sql
     END IF;
     RETURN text_of;
 END $$;
@@ -304,9 +298,7 @@ BEGIN
     IF quorate.has_time_word(text_of) THEN
         text_of := quorate.with_fixed_times(tag, text_of, tables);
     END IF;
-    IF tag IN ('GRANT', 'REVOKE') AND text_of ~* '\min\s+schema\M' THEN
-        text_of := quorate.named_grant(text_of);
-    ELSIF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mfrom\s+current\M' THEN
+    IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mfrom\s+current\M' THEN
         SELECT coalesce(max(pg_get_functiondef(p.oid)), text_of) INTO text_of
           FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND c.classid = 'pg_proc'::regclass AND p.prokind <> 'a';
     END IF;
@@ -383,9 +375,6 @@ BEGIN
     IF tag IN ('CREATE TYPE', 'CREATE DOMAIN', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
         effects := effects || jsonb_strip_nulls(jsonb_build_object('types', quorate.type_numbers(tag)));
     END IF;
-    IF tag LIKE 'CREATE %' AND tag NOT IN ('CREATE INDEX', 'CREATE EXTENSION') OR tag = 'IMPORT FOREIGN SCHEMA' OR strpos(objects, '"sequence"') > 0 THEN
-        effects := effects || quorate.new_privileges();
-    END IF;
     IF virtual THEN
         PERFORM quorate.note_virtual(tables);
     END IF;
@@ -454,9 +443,6 @@ BEGIN
     ELSIF strpos(made.objects, '"pg_toast') > 0 AND made.objects ~ '"pg_toast(?:_temp_\d+)?\.' THEN
         PERFORM quorate.refuse_toast(tag);
     END IF;
-    IF made.lasting THEN
-        PERFORM quorate.lock_objects(tag);
-    END IF;
     IF tag IN ('CREATE TABLE', 'ALTER TABLE') THEN
         -- Most tables have only built-in types that are not made of others.
         IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = ANY (made.tables)
@@ -471,7 +457,8 @@ BEGIN
         -- the first version.
         IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR (SELECT l.level FROM quorate.level l) >= 2 THEN
             IF made.lasting THEN
-                PERFORM quorate.capture_query_result(tag, caller, own_log, context, made.objects), quorate.send_facts(tag);
+                PERFORM quorate.capture_query_result(tag, caller, own_log, context, made.objects), quorate.send_facts(tag),
+                        quorate.record_footprint(tag, caller, NULL);
             END IF;
             RETURN;
         END IF;
@@ -504,14 +491,14 @@ BEGIN
     text_of := quorate.portable_statement(tag, caller, text_of, made.tables);
     collected := quorate.collect_effects(tag, caller, made.tables, rewritten, traits.missing, text_of);
     IF collected.text_of IS NULL THEN
-        IF tag IN ('ALTER EXTENSION', 'GRANT', 'REVOKE', 'IMPORT FOREIGN SCHEMA') THEN
-            RETURN; -- the extension was up to date, or the schema had no such objects
+        IF tag IN ('ALTER EXTENSION', 'IMPORT FOREIGN SCHEMA') THEN
+            RETURN; -- the extension was up to date, or the schema had no such tables
         END IF;
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate this %s: it cannot be rebuilt from the catalogs', tag),
             HINT = 'Run the command by itself, in a transaction that is READ COMMITTED.';
     END IF;
     PERFORM quorate.emit_ddl(tag, caller, collected.text_of, made.objects, made.tables, traits.virtual, collected.effects, collected.refills);
-    PERFORM quorate.send_facts(tag);
+    PERFORM quorate.send_facts(tag), quorate.record_footprint(tag, caller, collected.text_of);
 END $ddl_end$;
 
 REVOKE ALL ON FUNCTION quorate.ddl_end(text, jsonb), quorate.leave_command, quorate.beside_script, quorate.classify_ddl, quorate.fence_new_tables, quorate.inspect_tables, quorate.end_replayed_ddl,

@@ -4,7 +4,7 @@
 
 -- note_names lists these settings.
 CREATE OR REPLACE FUNCTION quorate.note_names() RETURNS text[] LANGUAGE sql IMMUTABLE
-RETURN '{quorate.dropped,quorate.dropped_names,quorate.dropped_owned,quorate.dropped_publication,quorate.rewritten,quorate.residents,quorate.captured}'::pg_catalog.text[];
+RETURN '{quorate.began,quorate.dropped,quorate.dropped_keys,quorate.dropped_names,quorate.dropped_owned,quorate.dropped_publication,quorate.rewritten,quorate.residents,quorate.captured}'::pg_catalog.text[];
 
 -- set_notes_aside runs before a command. If there are no notes at any depth, there is nothing to keep.
 CREATE OR REPLACE FUNCTION quorate.set_notes_aside() RETURNS void
@@ -155,7 +155,7 @@ BEGIN
         IF current_setting('quorate.loose', true) <> '' THEN
             PERFORM quorate.fasten();
         END IF;
-    ELSIF TG_TAG IN ('ALTER TYPE', 'ALTER DOMAIN', 'ALTER SCHEMA', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE', 'ALTER AGGREGATE', 'ALTER COLLATION', 'ALTER EXTENSION') THEN
+    ELSIF TG_TAG IN ('ALTER TYPE', 'ALTER DOMAIN', 'ALTER SCHEMA', 'ALTER EXTENSION') THEN
         PERFORM quorate.await_writers(TG_TAG);
     END IF;
     IF TG_TAG = 'CREATE INDEX' THEN

@@ -1,6 +1,6 @@
--- A new object gets the default privileges of the moment of its command. Other regions run the command
--- at its commit, when another transaction may have changed those. So the leader sends the privileges
--- with the command, and replay corrects those that it got.
+-- An earlier version sent the privileges of new objects with the command, because another transaction might have changed the
+-- default privileges meanwhile. Its logs need the correction below. Today one of the two is refused: see overlap.sql.
+DROP FUNCTION IF EXISTS quorate.new_privileges();
 
 -- new_acl returns the owner and the privileges of an object whose row this transaction has written, and
 -- no row for any other object. No other transaction can change those privileges before this one ends.
@@ -29,28 +29,7 @@ BEGIN
               FROM aclexplode(coalesce(acl, acldefault(letter, owner))) g WHERE g.grantor = owner);
 END $$;
 
--- new_privileges returns the part of a command's message that has the privileges of the objects that it
--- created. An object without grants has the built-in ones.
-CREATE OR REPLACE FUNCTION quorate.new_privileges() RETURNS jsonb
-LANGUAGE plpgsql AS $$
-DECLARE
-    objects jsonb;
-    names   text;
-BEGIN
-    SELECT jsonb_agg(jsonb_build_object('kind', o.kind, 'identity', o.identity, 'grants', o.grants)), string_agg((SELECT string_agg(g->>0, ' ') FROM jsonb_array_elements(o.grants) g), ' ')
-      INTO objects, names
-      FROM (SELECT a.kind, c.object_identity AS identity, CASE WHEN a.acl IS NOT NULL THEN quorate.owner_grants(a.letter, a.owner, a.acl) END AS grants
-              FROM pg_event_trigger_ddl_commands() c, quorate.new_acl(c.classid, c.objid) a
-             WHERE (c.command_tag LIKE 'CREATE %' OR c.command_tag = 'SELECT INTO') AND c.schema_name IS DISTINCT FROM 'pg_temp' OFFSET 0) o;
-    IF objects IS NULL THEN
-        RETURN '{}';
-    ELSIF names IS NOT NULL THEN
-        PERFORM quorate.lock_role_names(names, '');
-    END IF;
-    RETURN jsonb_build_object('privileges', jsonb_build_object('server', current_setting('server_version_num')::integer, 'objects', objects));
-END $$;
-
--- take_privileges gives the objects that replay has just created the privileges that new_privileges has sent.
+-- take_privileges gives the objects that replay has just created the privileges that the leader has sent.
 CREATE OR REPLACE FUNCTION quorate.take_privileges(told jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off AS $$
 DECLARE
@@ -93,4 +72,4 @@ BEGIN
         PERFORM quorate.wake_event_triggers(loud);
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.new_acl, quorate.owner_grants, quorate.new_privileges, quorate.take_privileges FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.new_acl, quorate.owner_grants, quorate.take_privileges FROM PUBLIC;

@@ -397,42 +397,6 @@ BEGIN
     RETURN statement;
 END $$;
 
--- await_ddl waits until no other transaction is changing the schema. PostgreSQL renames a
--- type, a function or a schema without waiting for a transaction that has just used it for a
--- table. That transaction's command would reach the other regions after the renaming, with a
--- name that no longer exists there. Its locks tell: on the schema of a new relation, on
--- pg_trigger, to which quorate.protect writes for a new table, or strong ones on a table.
--- Temporary tables have none of these. No queue of the server knows of this wait, so the
--- function looks for circles and heeds lock_timeout itself.
-CREATE OR REPLACE FUNCTION quorate.await_ddl() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    patience integer := (SELECT s.setting::integer FROM pg_settings s WHERE s.name = 'lock_timeout');
-    here     oid := (SELECT d.oid FROM pg_database d WHERE d.datname = current_database());
-    others   integer[];
-BEGIN
-    PERFORM pg_advisory_xact_lock('quorate.identity'::regclass::oid::integer, 0); -- two renamings do wait in a queue
-    FOR attempt IN 1..2147483647 LOOP
-        others := ARRAY(SELECT DISTINCT l.pid FROM pg_locks l
-                         WHERE l.granted AND l.pid <> pg_backend_pid() AND l.database = here
-                           AND CASE l.locktype
-                               WHEN 'object' THEN l.classid = 'pg_namespace'::regclass AND EXISTS (SELECT FROM pg_namespace n WHERE n.oid = l.objid AND n.nspname NOT LIKE 'pg\_%')
-                               WHEN 'relation' THEN l.relation = 'pg_trigger'::regclass AND l.mode = 'RowExclusiveLock'
-                                                 OR l.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'AccessExclusiveLock')
-                                                    AND EXISTS (SELECT FROM pg_class c WHERE c.oid = l.relation AND c.relpersistence <> 't') END);
-        EXIT WHEN others = '{}';
-        IF EXISTS (WITH RECURSIVE waiting (pid) AS (SELECT unnest(others) UNION SELECT b FROM waiting w, unnest(pg_blocking_pids(w.pid)) b)
-                   SELECT FROM waiting w WHERE w.pid = pg_backend_pid()) THEN
-            RAISE EXCEPTION USING ERRCODE = '40P01', MESSAGE = 'deadlock detected',
-                DETAIL = 'A renaming waits for a transaction that changes the schema, and that transaction waits for this one.';
-        ELSIF patience > 0 AND clock_timestamp() > statement_timestamp() + patience * interval '1 ms' THEN
-            RAISE EXCEPTION USING ERRCODE = '55P03', MESSAGE = 'canceling statement due to lock timeout',
-                DETAIL = format('A renaming waits for transactions that change the schema, in the sessions %s.', array_to_string(others, ', '));
-        END IF;
-        PERFORM pg_sleep(least(attempt, 10) * 0.01);
-    END LOOP;
-END $$;
-
 -- When a type, a label of an enum or a schema is renamed, await_writers waits until no
 -- transaction has uncommitted rows that refer to it, and blocks new ones. The server
 -- itself does not wait for them, because its rows refer to types by number. The log
@@ -449,7 +413,6 @@ BEGIN
     IF quorate.is_replay() OR quorate.is_bookkeeping() OR concat_ws(' ', context, current_query()) !~* '\m(?:rename|schema)\M' THEN
         RETURN;
     END IF;
-    PERFORM quorate.await_ddl();
     FOR relation IN
         WITH RECURSIVE users(class, id) AS (
             SELECT d.classid, d.objid FROM pg_event_trigger_ddl_commands() d
@@ -472,5 +435,5 @@ BEGIN
         END IF;
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION quorate.await_ddl(), quorate.await_writers(text), quorate.path_of(jsonb), quorate.named_relation(text, text), quorate.named_type(text, text),
+REVOKE ALL ON FUNCTION quorate.await_writers(text), quorate.path_of(jsonb), quorate.named_relation(text, text), quorate.named_type(text, text),
     quorate.copied_tables(text, text), quorate.lasting_grant(text, text) FROM PUBLIC;

@@ -1,0 +1,450 @@
+-- PostgreSQL does not say what a command has read. But a command finds nearly everything by name, so its words are an upper bound.
+-- They also cover names that no object has yet. The functions here turn a command into the keys that overlap.sql compares.
+--
+-- The key of a name is "schema.name", or the name alone if the object has no schema. A command writes it when it creates, renames or
+-- drops the object, or alters an object that is no relation. The server locks a relation for most of its users, so other changes of a
+-- relation write narrower keys, which only the remaining commands read:
+--
+--   key                            written by                                  read by
+--   the columns of X               a change of its columns                     what depends on X or its row type, %TYPE, column grants
+--   the parts of X                 its indexes, comments and statistics        LIKE … INCLUDING
+--   the dependents of X            what newly depends on X                     DROP, ALTER of a type or a schema, ALL … IN SCHEMA
+--   the uses of type X             what newly has that type in it              DROP, a change of the type or of its columns
+--   the privileges on X            REVOKE, grant options, a new owner          column grants
+--   the column privileges on X     column grants                               REVOKE, grant options, a new owner
+--   the default privileges of R.S  ALTER DEFAULT PRIVILEGES, DROP OWNED        what role R creates in schema S
+--   the access to S (GRANT)        GRANT on the schema; likewise REVOKE        commands with S in search_path
+--   the free names like X          what frees a name that the server chooses   what has got such a name with a number
+--   all lookups                    what needs no name, such as a cast          every command
+--   the schema                     every command                               ALTER EXTENSION, whose script may do anything
+--
+-- Two grants on the same row of a catalog need no key, because the server refuses one of them.
+-- The functions run with the search_path and the rights of their callers in ddl.sql and ddl_end.sql.
+
+-- object_kind sorts the types of objects. A part goes by the name of its table, and a nameless object is found without a name.
+CREATE OR REPLACE FUNCTION quorate.object_kind(type text) RETURNS text
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN type IN ('table', 'view', 'materialized view', 'foreign table', 'index', 'sequence') THEN 'relation'
+                WHEN type LIKE '% column' THEN 'column'
+                WHEN type IN ('trigger', 'rule', 'policy', 'table constraint', 'default value', 'publication relation', 'publication namespace',
+                              'user mapping', 'large object', 'default acl') THEN 'part'
+                WHEN type IN ('cast', 'transform', 'operator class', 'operator family') OR type LIKE '% of access method' THEN 'nameless'
+                ELSE 'other' END
+$$;
+
+-- object_name returns the schema and the name in an object's address. An array goes by its element.
+CREATE OR REPLACE FUNCTION quorate.object_name(type text, names text[]) RETURNS text[]
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN type IN ('type', 'domain constraint') THEN pg_catalog.parse_ident(names[1], false)
+                WHEN type IN ('operator class', 'operator family') THEN names[2:3] ELSE names[1:2] END
+$$;
+
+-- tokens_of returns the names in a text, each with its qualifiers, and the punctuation that the functions below look for.
+CREATE OR REPLACE FUNCTION quorate.tokens_of(statement text) RETURNS text[]
+LANGUAGE plpgsql STABLE AS $tokens$
+DECLARE
+    word CONSTANT text := '(?:"(?:[^"]|"")+"|[^\x01-\x40\x5B-\x5E\x60\x7B-\x7F][^\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]*)';
+BEGIN
+    IF statement ~ $re$['$/]|--$re$ THEN
+        statement := (SELECT string_agg(s.bare, ' ') FROM quorate.split(statement) s);
+    END IF;
+    RETURN ARRAY(SELECT m[1] FROM regexp_matches(statement, word || '(?:[ \t\n\r\f]*\.[ \t\n\r\f]*' || word || ')*|[(),%]', 'g') m);
+END $tokens$;
+
+-- place_after returns the position after the first occurrence of a phrase among words in lower case, or null.
+CREATE OR REPLACE FUNCTION quorate.place_after(words text[], VARIADIC phrase text[]) RETURNS integer
+LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    place integer;
+BEGIN
+    FOREACH place IN ARRAY coalesce(array_positions(words, phrase[1]), '{}') LOOP
+        IF words[place:place + cardinality(phrase) - 1] = phrase THEN
+            RETURN place + cardinality(phrase);
+        END IF;
+    END LOOP;
+    RETURN NULL;
+END $$;
+
+-- list_at returns the unqualified names of the list that begins at a position, if there is one.
+CREATE OR REPLACE FUNCTION quorate.list_at(tokens text[], place integer) RETURNS text[]
+LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    names text[] := '{}';
+BEGIN
+    WHILE tokens[place] NOT IN ('(', ')', ',', '%') LOOP
+        names := names || (parse_ident(tokens[place]))[1]::name::text;
+        place := CASE tokens[place + 1] WHEN ',' THEN place + 2 END;
+    END LOOP;
+    RETURN names;
+END $$;
+
+-- lookups returns the keys of all objects that tokens may mean. In a.b, a may be a schema, a table or the database.
+CREATE OR REPLACE FUNCTION quorate.lookups(tokens text[], path text[]) RETURNS text[]
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT k.key FROM (SELECT DISTINCT parse_ident(t)::name[] FROM unnest(tokens) t WHERE t NOT IN ('(', ')', ',', '%')) n (parts),
+               LATERAL (VALUES (n.parts[1]::text), (n.parts[1] || '.' || n.parts[2]), (n.parts[2] || '.' || n.parts[3]),
+                               (CASE WHEN n.parts[1] = current_database() THEN n.parts[2]::text END)
+                        UNION ALL SELECT s || '.' || n.parts[1] FROM unnest(path) s) k (key)
+         WHERE k.key IS NOT NULL);
+END $$;
+
+-- keys_of puts a description before each name.
+CREATE OR REPLACE FUNCTION quorate.keys_of(description text, names text[]) RETURNS text[]
+LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN ARRAY(SELECT description || ' ' || n FROM unnest(names) n); END $$;
+
+-- free_name_key returns the key of a name that the server may have chosen, without its number, and null for other names.
+CREATE OR REPLACE FUNCTION quorate.free_name_key(schema text, name text) RETURNS text
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT 'the free names like ' || schema || '.' || pg_catalog.substring(name, '^(.*_(?:pkey|key|idx|excl|seq|check|fkey|not_null))\d*$')
+$$;
+
+-- begin_footprint notes the snapshot before a command. The lock on a schema makes the session discard what it has cached of the
+-- catalogs from before that snapshot. A command with CONCURRENTLY loses the note with its first transaction.
+CREATE OR REPLACE FUNCTION quorate.begin_footprint() RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM set_config('quorate.began', pg_current_snapshot()::text, true), pg_get_object_address('schema', '{pg_catalog}', '{}');
+END $$;
+
+-- note_dropped_keys notes the keys of dropped objects for record_footprint.
+CREATE OR REPLACE FUNCTION quorate.note_dropped_keys() RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    keys jsonb;
+BEGIN
+    IF pg_replication_origin_session_is_setup() THEN
+        RETURN;
+    END IF;
+    SELECT jsonb_object_agg(g.use, g.keys) INTO keys FROM (
+        SELECT k.use, jsonb_agg(DISTINCT k.key)
+          FROM (SELECT d.object_type AS type, quorate.object_kind(d.object_type) AS kind, d.original, d.address_names AS names,
+                       array_to_string(quorate.object_name(d.object_type, d.address_names), '.') AS name
+                  FROM pg_event_trigger_dropped_objects() d WHERE NOT d.is_temporary OFFSET 0) o,
+               LATERAL (VALUES
+                   ('writes', o.name, o.kind IN ('relation', 'other') OR o.type = 'composite type column'),
+                   ('writes', o.names[1], o.type = 'operator'),
+                   ('writes', 'all lookups', o.kind = 'nameless' AND o.original OR o.names[1] = 'pg_catalog' AND o.kind = 'other'),
+                   ('writes', 'the columns of ' || o.name, o.kind = 'column'),
+                   ('writes', 'the parts of any table', o.type = 'statistics object' AND o.original),
+                   ('writes', 'the default privileges of ' || o.name, o.type = 'default acl'),
+                   ('writes', quorate.free_name_key(o.names[1], o.names[cardinality(o.names)]), o.kind IN ('relation', 'part')),
+                   ('reads', 'the dependents of ' || o.name, o.kind NOT IN ('part', 'column')),
+                   ('reads', 'the uses of type ' || o.name, o.type = 'type'),
+                   ('locked', o.name, o.kind IN ('relation', 'part', 'column')),
+                   ('locked', 'the dependents of ' || o.name, o.kind = 'relation' AND o.type <> 'sequence')) k (use, key, applies)
+         WHERE k.applies AND k.key IS NOT NULL GROUP BY k.use) g (use, keys);
+    PERFORM set_config('quorate.dropped_keys', coalesce(keys::text, ''), true);
+END $$;
+
+-- command_objects lists what a command has created or changed. The server does not report the members of a new extension.
+CREATE OR REPLACE FUNCTION quorate.command_objects(tag text) RETURNS TABLE (classid oid, objid oid, is_member boolean)
+LANGUAGE sql STABLE AS $$
+    SELECT c.classid, c.objid, false FROM pg_catalog.pg_event_trigger_ddl_commands() c WHERE c.objid IS NOT NULL AND c.schema_name IS DISTINCT FROM 'pg_temp'
+    UNION
+    SELECT m.classid, m.objid, true FROM pg_catalog.pg_extension e, LATERAL (
+        SELECT e.tableoid, e.oid UNION ALL
+        SELECT d.classid, d.objid FROM pg_catalog.pg_depend d WHERE d.refclassid = e.tableoid AND d.refobjid = e.oid AND d.deptype = 'e') m (classid, objid)
+     WHERE tag = 'CREATE EXTENSION' AND age(e.xmin) <= 0
+$$;
+
+-- dependency_keys returns the keys of what the command's objects and their parts newly depend on. That finds the names in string
+-- constants, too. A type counts with all types within it, because values have their names and labels.
+CREATE OR REPLACE FUNCTION quorate.dependency_keys(tag text, path text[], OUT reads text[], OUT locked text[], OUT writes text[])
+LANGUAGE plpgsql AS $$
+DECLARE
+    own  CONSTANT xid := pg_current_xact_id()::xid;
+    item record;
+    name text;
+BEGIN
+    FOR item IN
+        WITH RECURSIVE part (classid, objid, is_reported) AS (
+            SELECT o.classid, o.objid, true FROM quorate.command_objects(tag) o
+            UNION
+            SELECT d.classid, d.objid, false FROM part p, LATERAL (
+                SELECT * FROM pg_depend d WHERE d.refclassid = p.classid AND d.refobjid = p.objid AND d.deptype IN ('a', 'i', 'P')
+                   AND CASE WHEN d.xmin = own THEN true WHEN age(d.xmin) < 0 THEN quorate.is_own(d.xmin) END OFFSET 0) d
+             WHERE d.classid <> 'pg_class'::regclass OR (SELECT c.relkind NOT IN ('r', 'p', 'f', 't') FROM pg_class c WHERE c.oid = d.objid)),
+        used (classid, objid) AS (
+            SELECT d.refclassid, d.refobjid FROM part p, LATERAL (
+                SELECT * FROM pg_depend d WHERE d.classid = p.classid AND d.objid = p.objid AND d.deptype IN ('n', 'a', 'x')
+                   AND CASE WHEN d.xmin = own THEN true WHEN age(d.xmin) < 0 THEN quorate.is_own(d.xmin) END OFFSET 0) d
+             WHERE d.refobjid <> 'quorate_fence.fence()'::regprocedure
+            UNION
+            SELECT w.refclassid, w.refobjid FROM used u, LATERAL (
+                SELECT d.refclassid, d.refobjid FROM pg_depend d WHERE d.classid = u.classid AND d.objid = u.objid
+                UNION ALL
+                SELECT d.refclassid, d.refobjid FROM pg_depend d
+                 WHERE d.classid = 'pg_class'::regclass AND d.objid = (SELECT t.typrelid FROM pg_type t WHERE t.oid = u.objid) OFFSET 0) w
+             WHERE u.classid = 'pg_type'::regclass AND w.refclassid = u.classid)
+        SELECT o.is_used, a.type, a.object_names AS names, quorate.object_name(a.type, a.object_names) AS name
+          FROM (SELECT u.classid, u.objid, true FROM used u
+                UNION ALL -- take_names corrects the other chosen names
+                SELECT p.classid, p.objid, false FROM part p
+                 WHERE NOT p.is_reported AND tag <> 'CREATE TABLE' AND p.classid IN ('pg_class'::regclass, 'pg_constraint'::regclass)) o (classid, objid, is_used),
+               pg_identify_object_as_address(o.classid, o.objid, 0) a
+    LOOP
+        IF NOT item.is_used THEN
+            IF item.names[cardinality(item.names)] ~ '\d$' THEN
+                locked := locked || quorate.free_name_key(item.names[1], item.names[cardinality(item.names)]);
+            END IF;
+            CONTINUE;
+        ELSIF item.names IS NULL THEN
+            PERFORM quorate.refuse_overlapping(tag, 'an object that the command uses');
+        END IF;
+        name := array_to_string(item.name, '.');
+        reads := reads || name || item.name[1];
+        IF item.type = 'type' THEN
+            reads := reads || ('the columns of ' || name);
+            writes := writes || ('the uses of type ' || name);
+        ELSE
+            writes := writes || ('the dependents of ' || name);
+        END IF;
+        IF quorate.object_kind(item.type) = 'relation' THEN
+            locked := locked || ('the columns of ' || name);
+        END IF;
+        IF item.name[2] IS NOT NULL THEN -- another schema may hide it
+            reads := reads || ARRAY(SELECT s || '.' || item.name[2] FROM unnest(path) s);
+        END IF;
+    END LOOP;
+END $$;
+
+-- altered_name returns the token with which an ALTER command names its object.
+CREATE OR REPLACE FUNCTION quorate.altered_name(tag text, tokens text[], words text[], OUT place integer, OUT parts name[])
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    place := cardinality(string_to_array(tag, ' ')) + CASE words[2] WHEN 'procedural' THEN 2 ELSE 1 END;
+    IF words[place:place + 1] = '{if,exists}' THEN
+        place := place + 2;
+    END IF;
+    WHILE words[place] IN ('only', '(') LOOP
+        place := place + 1;
+    END LOOP;
+    parts := CASE WHEN words[place] NOT IN (')', ',', '%') THEN parse_ident(tokens[place]) END;
+END $$;
+
+-- former_names returns the keys of the names that an ALTER command has taken from an object, and from what has moved with it.
+CREATE OR REPLACE FUNCTION quorate.former_names(object oid, present text[], named name[], words text[], path text[]) RETURNS text[]
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    last CONSTANT integer := cardinality(named);
+BEGIN
+    IF quorate.place_after(words, 'rename', 'to') IS NOT NULL THEN
+        RETURN ARRAY[array_to_string(present[:cardinality(present) - 1] || named[last]::text, '.')];
+    ELSIF quorate.place_after(words, 'set', 'schema') IS NULL THEN
+        RETURN NULL;
+    END IF;
+    RETURN ARRAY(
+        SELECT s || '.' || n FROM unnest(CASE last WHEN 1 THEN path ELSE ARRAY[named[last - 1]::text] END) s,
+               unnest(named[last] || ARRAY(SELECT c.relname FROM pg_class c WHERE c.relkind IN ('i', 'I', 'S') AND c.oid = ANY (ARRAY(
+                   SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = object UNION ALL
+                   SELECT d.objid FROM pg_depend d WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = object)))) n);
+END $$;
+
+-- object_keys returns the keys of the objects that a command has created or changed.
+CREATE OR REPLACE FUNCTION quorate.object_keys(tag text, tokens text[], words text[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
+LANGUAGE plpgsql AS $$
+DECLARE
+    creates CONSTANT boolean := tag LIKE 'CREATE %' OR tag IN ('SELECT INTO', 'IMPORT FOREIGN SCHEMA');
+    alters  boolean := tag LIKE 'ALTER %';
+    target  record;
+    item    record;
+    name    text;
+    names   text[]; -- the present one, and former ones
+BEGIN
+    IF alters THEN
+        target := quorate.altered_name(tag, tokens, words);
+        -- A further label or table changes nothing for a command that has done without it.
+        alters := NOT coalesce(words[target.place + 1] = 'add' AND (tag = 'ALTER PUBLICATION' OR tag = 'ALTER TYPE' AND words[target.place + 2] = 'value'), false);
+        IF alters AND tag = 'ALTER PUBLICATION' THEN -- which may report only its tables
+            reads := ARRAY['the dependents of ' || target.parts[1]];
+            writes := target.parts[:1];
+        ELSIF tag IN ('ALTER EXTENSION', 'ALTER OPERATOR') THEN
+            reads := CASE tag WHEN 'ALTER EXTENSION' THEN '{the schema}'::text[] END;
+            writes := '{all lookups}';
+        END IF;
+    END IF;
+    FOR item IN SELECT o.*, a.type, quorate.object_kind(a.type) AS kind, quorate.object_name(a.type, a.object_names) AS name
+                  FROM quorate.command_objects(tag) o, pg_identify_object_as_address(o.classid, o.objid, 0) a WHERE a.object_names IS NOT NULL LOOP
+        name := array_to_string(item.name, '.');
+        names := ARRAY[name];
+        reads := reads || name || item.name[1];
+        IF item.kind IN ('relation', 'part') THEN
+            locked := locked || name;
+        END IF;
+        IF alters AND item.kind <> 'part' THEN
+            names := names || quorate.former_names(item.objid, item.name, target.parts, words, path);
+        END IF;
+
+        IF creates AND item.kind IN ('relation', 'other') OR alters AND (item.kind = 'other' OR cardinality(names) > 1) THEN
+            writes := writes || names || CASE item.type WHEN 'operator' THEN item.name[1] END;
+        END IF;
+        IF (creates OR alters) AND NOT item.is_member AND (item.kind = 'nameless' OR item.name[1] = 'pg_catalog') THEN
+            writes := writes || 'all lookups'::text;
+        END IF;
+        IF creates AND item.type <> 'index' OR tag = 'ALTER TABLE' AND item.type = 'sequence' THEN
+            reads := reads || ARRAY(SELECT 'the default privileges of ' || pg_get_userbyid(a.owner) || s
+                                      FROM quorate.new_acl(item.classid, item.objid) a, unnest(ARRAY['', '.' || item.name[1]]) s);
+        END IF;
+
+        IF alters AND item.type IN ('type', 'composite type', 'schema') THEN
+            reads := reads || quorate.keys_of('the dependents of', names) || quorate.keys_of('the uses of type', names);
+        ELSIF alters AND item.kind IN ('relation', 'part') THEN
+            IF item.kind = 'relation' AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = item.objid AND age(a.xmin) <= 0 AND quorate.is_own(a.xmin)) THEN
+                reads := reads || ('the uses of type ' || name);
+                writes := writes || ('the columns of ' || name);
+            END IF;
+            IF quorate.place_after(words, 'owner', 'to') IS NOT NULL THEN
+                reads := reads || ('the column privileges on ' || name);
+                writes := writes || ('the privileges on ' || name);
+            END IF;
+            IF cardinality(names) > 1 OR 'rename' = ANY (words) THEN
+                writes := writes || ARRAY(SELECT quorate.free_name_key(split_part(k, '.', 1), split_part(k, '.', 2))
+                                            FROM unnest(names || quorate.lookups(tokens, item.name[:1])) k);
+            END IF;
+        END IF;
+
+        IF tag = 'COMMENT' THEN
+            writes := writes || ('the parts of ' || name);
+        END IF;
+        IF item.type IN ('index', 'sequence', 'statistics object') AND tag NOT IN ('CREATE TABLE', 'ALTER TABLE') THEN
+            writes := writes || ARRAY(
+                SELECT 'the parts of ' || array_to_string((pg_identify_object_as_address('pg_class'::regclass, t.oid, 0)).object_names, '.')
+                  FROM (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = item.objid AND item.type = 'index' UNION
+                        SELECT d.refobjid FROM pg_depend d WHERE d.classid = item.classid AND d.objid = item.objid AND d.refclassid = 'pg_class'::regclass) t (oid));
+        END IF;
+    END LOOP;
+END $$;
+
+-- grant_keys returns the keys of a GRANT or REVOKE, for which the server reports no object.
+CREATE OR REPLACE FUNCTION quorate.grant_keys(tag text, role text, tokens text[], words text[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    first      CONSTANT integer := quorate.place_after(words, 'on');
+    last       CONSTANT integer := least(array_position(words, 'to', first), array_position(words, 'from', first)) - 1;
+    privileges CONSTANT text := regexp_replace(array_to_string(words[2:first - 2], ' '), '"[^"]*"', 'name', 'g');
+    targets    text[]; -- relations, or schemas
+    scopes     text[]; -- those and what contains them
+    columns    text[];
+BEGIN
+    IF words[first] = 'schema' AND first < last THEN
+        writes := ARRAY(SELECT format('the access to %s (%s)', s, tag) FROM unnest(quorate.list_at(tokens, first + 1)) s);
+    END IF;
+    IF words[first] = 'all' THEN
+        targets := quorate.list_at(tokens, quorate.place_after(words, 'in', 'schema'));
+        scopes := targets;
+        reads := quorate.keys_of('the dependents of', targets);
+    ELSIF first = last OR words[first] NOT IN ('function', 'procedure', 'routine', 'type', 'domain', 'schema', 'language', 'foreign', 'large')
+          OR words[first + 1] = ',' THEN
+        SELECT array_agg(r.key), array_agg(r.key) || array_agg(r.schema) INTO targets, scopes
+          FROM (SELECT parse_ident(t)::name[] FROM unnest(tokens[first:last]) t WHERE t NOT IN ('(', ')', ',', '%')) n (parts), cardinality(n.parts) size,
+               LATERAL (SELECT s, s || '.' || n.parts[size] FROM unnest(CASE size WHEN 1 THEN path ELSE ARRAY[n.parts[size - 1]::text] END) s
+                         WHERE to_regclass(format('%I.%I', s, n.parts[size])) IS NOT NULL
+                           AND (size > 1 OR has_schema_privilege(role, to_regnamespace(quote_ident(s)), 'USAGE')) LIMIT 1) r (schema, key);
+    END IF;
+    -- A plain GRANT on a table changes nothing for grants on its columns.
+    IF (tag = 'REVOKE' OR 'option' = ANY (words)) AND regexp_replace(privileges, '^grant option for|(?:all )?\w+ \([^)]*\)', '', 'g') ~ '\w' THEN
+        reads := reads || quorate.keys_of('the column privileges on', targets);
+        writes := writes || quorate.keys_of('the privileges on', targets);
+    END IF;
+    IF strpos(privileges, '(') > 0 THEN
+        columns := ARRAY(SELECT format('the privileges on column %s of %s', c, t)
+                           FROM unnest(array_positions(words[:first], '(')) p, unnest(quorate.list_at(tokens, p + 1)) c, unnest(targets) t);
+        scopes := scopes || 'any table'::text;
+        reads := reads || columns || quorate.keys_of('the privileges on', scopes) || quorate.keys_of('the columns of', targets);
+        writes := writes || columns || quorate.keys_of('the column privileges on', scopes);
+        IF words[first] = 'all' THEN -- the keys do not name its tables
+            reads := reads || 'the schema'::text;
+            writes := writes || 'all lookups'::text;
+        END IF;
+    END IF;
+END $$;
+
+-- default_privilege_keys returns the keys of ALTER DEFAULT PRIVILEGES and DROP OWNED, for which the server reports no object either.
+CREATE OR REPLACE FUNCTION quorate.default_privilege_keys(tag text, role text, tokens text[], words text[], OUT reads text[], OUT locked text[], OUT writes text[])
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    options CONSTANT text[] := words[:quorate.place_after(words, 'on')];
+    roles   CONSTANT text[] := quorate.list_at(tokens, coalesce(quorate.place_after(options, 'for', 'role'), quorate.place_after(options, 'for', 'user')));
+    schemas CONSTANT text[] := quorate.list_at(tokens, quorate.place_after(options, 'in', 'schema'));
+BEGIN
+    IF tag = 'DROP OWNED' THEN
+        reads := '{the column privileges on any table}';
+        writes := 'the privileges on any table'::text || ARRAY(
+            SELECT 'the default privileges of ' || array_to_string((pg_identify_object_as_address(a.tableoid, a.oid, 0)).object_names, '.')
+              FROM pg_default_acl a WHERE age(a.xmin) <= 0 AND quorate.is_own(a.xmin));
+        RETURN;
+    END IF;
+    writes := ARRAY(SELECT 'the default privileges of ' || concat_ws('.', CASE WHEN r IN ('current_user', 'current_role') THEN role
+                                                                               WHEN r = 'session_user' THEN session_user::text ELSE r END, s)
+                      FROM unnest(coalesce(nullif(roles, '{}'), ARRAY[role])) r LEFT JOIN unnest(schemas) s ON true);
+    reads := ARRAY(SELECT k || ' on ' || replace(words[cardinality(options)], 'routines', 'functions') FROM unnest(writes) k);
+    writes := writes || reads || quorate.keys_of('the dependents of', schemas);
+END $$;
+
+-- record_footprint records the keys of a command that goes into the log. statement is the text that followers run, or null if that
+-- comes from the catalogs.
+--
+-- The server looks a relation up again when it has waited for its lock. So the locked keys are compared only from the end of the
+-- command on, and a command that has waited for another one succeeds.
+CREATE OR REPLACE FUNCTION quorate.record_footprint(tag text, caller jsonb, statement text) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    ended   CONSTANT pg_snapshot := pg_current_snapshot();
+    began   CONSTANT pg_snapshot := coalesce(nullif(current_setting('quorate.began', true), ''), ended::text);
+    dropped CONSTANT jsonb := nullif(current_setting('quorate.dropped_keys', true), '');
+    role    CONSTANT text := caller->>'role';
+    tokens  CONSTANT text[] := quorate.tokens_of(statement);
+    words   CONSTANT text[] := lower(tokens::text COLLATE "C");
+    path    text[];
+    named   text[];
+    reads   text[];
+    locked  text[];
+    writes  text[];
+    made    record;
+    used    record;
+BEGIN
+    SELECT array_agg(s.name), array_agg(s.name) || array_agg(format('the access to %s (%s)', s.name,
+               CASE WHEN has_schema_privilege(role, to_regnamespace(quote_ident(s.name)), 'USAGE') THEN 'REVOKE' ELSE 'GRANT' END))
+      INTO path, reads
+      FROM regexp_matches(caller->>'search_path', '"((?:[^"]|"")*)"|([^\s,]+)', 'g') m,
+           coalesce(nullif(coalesce(replace(m[1], '""', '"'), lower(m[2] COLLATE "C")), '$user'), role) n, LATERAL (SELECT n::name::text) s (name);
+    named := quorate.lookups(tokens, path);
+    IF tag IN ('GRANT', 'REVOKE') THEN
+        made := quorate.grant_keys(tag, role, tokens, words, path);
+    ELSIF tag IN ('ALTER DEFAULT PRIVILEGES', 'DROP OWNED') THEN
+        made := quorate.default_privilege_keys(tag, role, tokens, words);
+    ELSE
+        made := quorate.object_keys(tag, tokens, words, path);
+    END IF;
+    used := quorate.dependency_keys(tag, path);
+    reads := reads || named || made.reads || used.reads || 'all lookups'::text;
+    locked := made.locked || used.locked;
+    writes := made.writes || used.writes || 'the schema'::text;
+    IF dropped IS NOT NULL THEN
+        reads := reads || ARRAY(SELECT jsonb_array_elements_text(dropped->'reads'));
+        locked := locked || ARRAY(SELECT jsonb_array_elements_text(dropped->'locked'));
+        writes := writes || ARRAY(SELECT jsonb_array_elements_text(dropped->'writes'));
+    END IF;
+    IF 'including' = ANY (words) THEN
+        reads := reads || quorate.keys_of('the parts of', named || 'any table'::text);
+    END IF;
+    IF quorate.place_after(words, '%', 'type') IS NOT NULL THEN
+        reads := reads || quorate.keys_of('the columns of', named);
+    END IF;
+
+    IF tag = 'CREATE INDEX' AND coalesce(current_setting('quorate.began', true), '') = '' THEN
+        -- A finished concurrent build is not refused: see was_overtaken.
+        PERFORM quorate.keep_footprint(tag, ended, '{}', array_remove(writes, NULL));
+    ELSIF began::text = ended::text OR locked IS NULL THEN
+        PERFORM quorate.keep_footprint(tag, began, array_remove(reads || locked, NULL), array_remove(writes, NULL));
+    ELSE
+        PERFORM quorate.keep_footprint(tag, began, array_remove(ARRAY(SELECT unnest(reads) EXCEPT SELECT unnest(locked)), NULL), array_remove(writes, NULL)),
+                quorate.keep_footprint(tag, ended, array_remove(locked, NULL), '{}');
+    END IF;
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.object_kind, quorate.object_name, quorate.tokens_of, quorate.place_after, quorate.list_at, quorate.lookups, quorate.keys_of,
+    quorate.free_name_key, quorate.begin_footprint, quorate.note_dropped_keys, quorate.command_objects, quorate.dependency_keys,
+    quorate.altered_name, quorate.former_names, quorate.object_keys, quorate.grant_keys, quorate.default_privilege_keys, quorate.record_footprint FROM PUBLIC;
