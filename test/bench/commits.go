@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"time"
 
@@ -32,6 +33,9 @@ func (b *bench) commits(ctx context.Context, wan string) error {
 	defer peer.stop()
 	defer ours.stop()
 	if err := b.idle(ctx, place, both); err != nil {
+		return err
+	}
+	if err := b.asApplications(ctx, place, ours, peer, limit); err != nil {
 		return err
 	}
 	if wan == sandbox.WANGlobal {
@@ -65,10 +69,36 @@ func (b *bench) commits(ctx context.Context, wan string) error {
 	return b.failover(ctx, ours)
 }
 
+// asApplications measures the way that the README recommends: through the gateway, with a serial key and
+// default settings. The figures of direct connections follow it.
+func (b *bench) asApplications(ctx context.Context, place string, ours *quorateCluster, peer contender, limit time.Duration) error {
+	address, err := ours.gatewayIn(ours.leads, "gateway", plainText)
+	if err != nil {
+		return err
+	}
+	both := []contender{viaGateway{ours, address}, peer}
+	for _, c := range both {
+		if err := exec1(ctx, c.dsn(), serialTable); err != nil {
+			return err
+		}
+	}
+	if place == places[sandbox.WANGlobal] {
+		if err := b.latency(ctx, place, both, serial, limit); err != nil {
+			return err
+		}
+	}
+	for _, clients := range b.scalingClients {
+		if err := b.throughput(ctx, place, both, serial, clients); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // startBoth starts the contenders, with empty tables. The region that leads is counted from 0.
-func (b *bench) startBoth(ctx context.Context, dir, place, wan string, leads int) (both []contender, ours *quorateCluster, peer *quorumCommit, err error) {
+func (b *bench) startBoth(ctx context.Context, dir, place, wan string, leads int) (both []contender, _ *quorateCluster, _ *quorumCommit, err error) {
 	b.progress("%s: starting the peer", place)
-	peer, err = startQuorumCommit(ctx, filepath.Join(dir, "peer"), b.pgBin, wan, leads, replicas)
+	peer, err := startQuorumCommit(ctx, filepath.Join(dir, "peer"), b.pgBin, wan, leads, replicas)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("start the peer: %w", err)
 	}
@@ -77,8 +107,11 @@ func (b *bench) startBoth(ctx context.Context, dir, place, wan string, leads int
 			peer.stop()
 		}
 	}()
+	if err := peer.encrypt(ctx); err != nil {
+		return nil, nil, nil, err
+	}
 	b.progress("%s: starting quorate", place)
-	ours, err = b.startQuorate(ctx, filepath.Join(dir, "quorate"), wan, replicas)
+	ours, err := b.startQuorate(ctx, filepath.Join(dir, "quorate"), wan, replicas)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("start quorate: %w", err)
 	}
@@ -183,6 +216,24 @@ const untargetedClients = 32
 // throughputTargets are by place.
 var throughputTargets = map[string]string{"wan": ">=0.95", "distant": ">=0.95", "local": ">=0.7", "cores": ">=0.7", "logical": ">=1"}
 
+// serialTargets are those of the workload serial without delays, by the number of clients.
+var serialTargets = map[int]string{1: ">=0.65", 8: ">=0.55", 64: ">=0.4"}
+
+func throughputTarget(place, workload string, clients int) string {
+	local := place == places[sandbox.WANNone]
+	switch {
+	case local && workload == serial:
+		return serialTargets[clients]
+	case local && workload == insert && clients == 1:
+		return ">=0.8"
+	case clients >= untargetedClients:
+		return ""
+	case place == "cores" && runtime.NumCPU() < replicas: // the followers' cores are the limit then, not the leader's
+		return ""
+	}
+	return throughputTargets[place]
+}
+
 // throughput measures what several clients commit. The last contender is the peer, and the first
 // has the place's target.
 func (b *bench) throughput(ctx context.Context, place string, all []contender, workload string, clients int) error {
@@ -199,10 +250,7 @@ func (b *bench) throughput(ctx context.Context, place string, all []contender, w
 		}
 		ratios := slices.Sorted(slices.Values(r.ratios(results[last])))
 		b.report.note("%s; ratio in half of the rounds %.2f to %.2f", told, ratios[len(ratios)/4], ratios[len(ratios)-1-len(ratios)/4])
-		name, target := fmt.Sprintf("throughput_%s_%s_%d", workload, place, clients), throughputTargets[place]
-		if clients >= untargetedClients {
-			target = ""
-		}
+		name, target := fmt.Sprintf("throughput_%s_%s_%d", workload, place, clients), throughputTarget(place, workload, clients)
 		if i > 0 {
 			name, target = name+"_"+all[i].name(), ""
 		}

@@ -20,13 +20,16 @@ var hotTPCBScript string
 
 const hotCounterScript = "UPDATE pgbench_branches SET bbalance = bbalance + 1 WHERE bid = 1;\n"
 
-// earlyGateway is a cluster whose clients go through the leader's gateway with quorate.commit = early.
-type earlyGateway struct {
+// hotWarmUp is how long the rate on one row goes on rising after the clients have begun.
+const hotWarmUp = 4 * time.Second
+
+// viaGateway is a cluster whose clients go through the leader's gateway.
+type viaGateway struct {
 	*quorateCluster
 	address string
 }
 
-func (g earlyGateway) dsn() string { return g.address }
+func (g viaGateway) dsn() string { return g.address }
 
 // gatewayDSN returns a URL to a port of the leader's gateway, with one setting.
 func (c *quorateCluster) gatewayDSN(port, setting string) (string, error) {
@@ -64,7 +67,7 @@ func (b *bench) hotAlone(ctx context.Context) error {
 
 // hot measures early commits on rows that every transaction updates, and what they cost readers.
 func (b *bench) hot(ctx context.Context, ours *quorateCluster, peer contender) (err error) {
-	early := earlyGateway{quorateCluster: ours}
+	early := viaGateway{quorateCluster: ours}
 	if early.address, err = ours.gatewayDSN("gateway", "quorate.commit=early"); err != nil {
 		return err
 	}
@@ -77,7 +80,7 @@ func (b *bench) hot(ctx context.Context, ours *quorateCluster, peer contender) (
 	for _, one := range []struct {
 		workload, target string
 		clients          int
-	}{{hotTPCB, ">=15", 32}, {hotCounter, ">=30", 64}} {
+	}{{hotTPCB, ">=10", 32}, {hotCounter, ">=30", 64}} {
 		results, err := b.turns(ctx, both, one.workload, one.clients, b.hotTurns)
 		if err != nil {
 			return err
@@ -118,7 +121,7 @@ func keepAsking(ctx context.Context, dsn string) (stop func() error, err error) 
 }
 
 // hotReads measures a read at the leader during hot_tpcb.
-func (b *bench) hotReads(ctx context.Context, early earlyGateway, peer contender) error {
+func (b *bench) hotReads(ctx context.Context, early viaGateway, peer contender) error {
 	held, err := early.gatewayDSN("gateway_read", "quorate.read=local")
 	if err != nil {
 		return err

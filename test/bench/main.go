@@ -56,14 +56,14 @@ func planOf(short bool) plan {
 			kills: 3, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, memoryScale: 20,
 			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000,
 			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
-			hotTurns: schedule{time.Second, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1},
+			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1},
 			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
 	}
 	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
 		kills: 10, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, memoryScale: 100,
 		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3, migrationRows: 5_000_000,
 		latencyTurns: schedule{time.Second, 3 * time.Second, 16}, loadTurns: schedule{3 * time.Second, 2 * time.Second, 14},
-		hotTurns: schedule{3 * time.Second, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6},
+		hotTurns: schedule{hotWarmUp, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6},
 		trafficTurns: schedule{time.Second, 10 * time.Second, 1}, fenceTurns: schedule{2 * time.Second, 50 * time.Millisecond, 600}}
 }
 

@@ -42,6 +42,9 @@ func serverSettings() map[string]string {
 // benchDatabase is written to in the peer's servers.
 const benchDatabase = "app"
 
+// plainText is in the URLs of clients whose contender may offer TLS.
+const plainText = "sslmode=disable"
+
 // quorumCommit is PostgreSQL with four physical standbys, two of which must have
 // flushed a commit: with the primary a majority of five.
 type quorumCommit struct {
@@ -89,7 +92,8 @@ func startQuorumCommit(ctx context.Context, dir, pgBin, wan string, from, replic
 			return nil, err
 		}
 		port := r.Addr()[strings.LastIndexByte(r.Addr(), ':')+1:]
-		s.Settings["primary_conninfo"] = "host=127.0.0.1 port=" + port + " user=postgres application_name=" + name
+		// By default libpq looks for a certificate in $HOME, and goes without TLS if it may not look there.
+		s.Settings["primary_conninfo"] = "host=127.0.0.1 port=" + port + " user=postgres sslcert=absent application_name=" + name
 		if _, err := s.Start(ctx); err != nil {
 			return nil, err
 		}
@@ -140,7 +144,7 @@ func (q *quorumCommit) awaitQuorum(ctx context.Context, want int) error {
 
 func (q *quorumCommit) name() string { return "PostgreSQL" }
 func (q *quorumCommit) is() string   { return quorumCommitIs }
-func (q *quorumCommit) dsn() string  { return q.primary.DSN(benchDatabase) }
+func (q *quorumCommit) dsn() string  { return q.primary.DSN(benchDatabase) + "?" + plainText }
 
 // settle returns when every standby has replayed all there is.
 func (q *quorumCommit) settle(ctx context.Context) error {

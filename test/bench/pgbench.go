@@ -22,8 +22,15 @@ var insertScript string
 // the workload uses no sequence.
 const insertTable = "CREATE TABLE bench_insert (id bigint PRIMARY KEY, payload text NOT NULL, at timestamptz NOT NULL DEFAULT clock_timestamp())"
 
+// serialTable is insertTable with a key from a sequence, as applications usually have.
+const (
+	serialTable  = "CREATE TABLE bench_serial (id bigserial PRIMARY KEY, payload text NOT NULL, at timestamptz NOT NULL DEFAULT clock_timestamp())"
+	serialScript = "INSERT INTO bench_serial (payload) VALUES (repeat('x', 100));\n"
+)
+
 // The workloads.
 const (
+	serial = "serial" // through the gateway, where the contender has one
 	insert = "insert"
 	tpcb   = "tpcb"
 
@@ -36,7 +43,7 @@ const (
 	neverReconnects = "kept" // a numbered row in a transaction block, and then a rest
 )
 
-var scripts = map[string]string{insert: insertScript, hotTPCB: hotTPCBScript, hotCounter: hotCounterScript, neverReconnects: keptScript}
+var scripts = map[string]string{serial: serialScript, insert: insertScript, hotTPCB: hotTPCBScript, hotCounter: hotCounterScript, neverReconnects: keptScript}
 
 // pgbenchRun is the result of one pgbench.
 type pgbenchRun struct {
@@ -88,7 +95,7 @@ func (b *bench) startLoad(ctx context.Context, dsn, workload string, clients int
 		"-T", strconv.Itoa(int(lasts.Seconds())), "-l", "--log-prefix", filepath.Join(dir, "log")}
 	args = append(args, options...)
 	switch workload {
-	case insert, hotTPCB, hotCounter, neverReconnects:
+	case serial, insert, hotTPCB, hotCounter, neverReconnects:
 		script := filepath.Join(dir, workload+".sql")
 		if err := os.WriteFile(script, []byte(scripts[workload]), 0o644); err != nil {
 			return nil, err

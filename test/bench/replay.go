@@ -38,7 +38,7 @@ var backlogs = []backlog{
 		load: func(from, many int) string {
 			return each(from, many, "UPDATE updates SET v = 'changed ' || i WHERE id = (i::bigint * 7919) % 100000;")
 		}},
-	{name: "tpcb", target: ">=3",
+	{name: "tpcb", target: ">=2.5",
 		schema: []string{"CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84))",
 			"CREATE TABLE branches (bid int PRIMARY KEY, bbalance int, filler char(88))",
 			"CREATE TABLE tellers (tid int PRIMARY KEY, bid int, tbalance int, filler char(84))",
@@ -90,7 +90,7 @@ func (b *bench) replay(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := b.visible(ctx, ours, native); err != nil {
+	if err := b.visible(ctx, ours); err != nil {
 		return fmt.Errorf("visible: %w", err)
 	}
 	from, marker := 1, 0

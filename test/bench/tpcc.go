@@ -63,7 +63,7 @@ func (b *bench) tpcc(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		all = append(all, earlyGateway{ours, address})
+		all = append(all, viaGateway{ours, address})
 	}
 	results, err := b.tpccTurns(ctx, append(all, peer))
 	if err != nil {

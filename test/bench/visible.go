@@ -2,10 +2,15 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
 	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox"
 )
 
 const (
@@ -15,21 +20,26 @@ const (
 )
 
 // visible measures how long after its INSERT was sent a row can be read in another region,
-// while other clients commit a tenth and half as often as they could.
-func (b *bench) visible(ctx context.Context, ours *quorateCluster, native *subscription) error {
+// while other clients commit a tenth and half as often as they could. The peer waits for a majority
+// of as many servers, because replay can begin only when a commit has one.
+func (b *bench) visible(ctx context.Context, ours *quorateCluster) error {
+	peer, err := startQuorumCommit(ctx, filepath.Join(b.dir, "visible"), b.pgBin, sandbox.WANNone, 0, len(ours.names))
+	if err != nil {
+		return fmt.Errorf("start the peer: %w", err)
+	}
+	defer peer.stop()
+	if err := peer.encrypt(ctx); err != nil {
+		return err
+	}
+	settle := func(ctx context.Context) error { return errors.Join(ours.settle(ctx), peer.settle(ctx)) }
 	ways := [2]probePath{
 		ours.probePath(),
-		{write: native.publisher.DSN(benchDatabase), read: native.subscriber.DSN(benchDatabase), is: "native logical replication", settle: ours.settle},
+		{write: peer.dsn(), read: peer.standbys[len(peer.standbys)-1].DSN(benchDatabase), is: "a physical standby, with quorum commit", settle: settle},
 	}
-	for _, sql := range []string{insertTable, probeTable} {
-		for _, dsn := range []string{ways[0].write, ways[1].write, ways[1].read} {
-			if err := exec1(ctx, dsn, sql); err != nil {
-				return err
-			}
+	for _, way := range ways {
+		if err := execAll(ctx, way.write, insertTable, probeTable); err != nil {
+			return err
 		}
-	}
-	if err := native.refresh(ctx); err != nil {
-		return err
 	}
 	return b.visibleBeside(ctx, ways, "visible", "<=2")
 }
