@@ -164,20 +164,27 @@ func (o *overlapping) knownPairs(t *testing.T) {
 	}
 }
 
-// generatedPairs mostly takes commands that name the same object, because the others rarely conflict.
+// generatedPairs mostly takes commands that name the same object, one of which creates something. Other pairs rarely conflict, or
+// the server's locks put them in order.
 func (o *overlapping) generatedPairs(t *testing.T) {
 	random := rand.New(rand.NewPCG(*overlapSeed, 0))
-	objects := regexp.MustCompile(`\b(t|u|f|n|old|seq|mood|pair|dom|cfg|pub|parted|reader|granter|u_id_key)\b`)
-	pick := func() string { return overlapCommands[random.IntN(len(overlapCommands))] }
+	objects := []string{"t", "u", "f", "seq", "mood", "pair", "dom", "cfg", "pub", "a", "b", "reader|granter"}
+	pick := func(pattern string) string {
+		matches := regexp.MustCompile(pattern).MatchString
+		among := slices.DeleteFunc(slices.Clone(overlapCommands), func(command string) bool { return !matches(command) })
+		if len(among) == 0 || random.IntN(8) == 0 {
+			among = overlapCommands
+		}
+		return among[random.IntN(len(among))]
+	}
 	var outcomes [3]int
 	for range *overlapPairs {
-		p := overlap{first: pick(), second: pick(), commits: commitOrder(random.IntN(3)),
+		names := `\b(` + objects[random.IntN(len(objects))] + `)\b`
+		p := overlap{first: pick("^CREATE.*" + names), second: pick("^(ALTER|DROP|COMMENT|GRANT|REVOKE|CREATE (OR|FUNCTION)).*" + names + "([^.]|$)"),
+			commits:   []commitOrder{secondCommitsFirst, secondCommitsFirst, firstCommitsFirst, bothCommitAtOnce}[random.IntN(4)],
 			isolation: []string{"", "", "", "", "ISOLATION LEVEL REPEATABLE READ", "ISOLATION LEVEL SERIALIZABLE"}[random.IntN(6)]}
-		for tries := random.IntN(12); tries > 0; tries-- {
-			if slices.ContainsFunc(objects.FindAllString(p.second, -1), func(name string) bool { return slices.Contains(objects.FindAllString(p.first, -1), name) }) {
-				break
-			}
-			p.second = pick()
+		if random.IntN(3) == 0 {
+			p.first, p.second = p.second, pick(names)
 		}
 		if random.IntN(4) == 0 {
 			p.first = "DO $do$ BEGIN " + p.first + "; EXCEPTION WHEN division_by_zero THEN END $do$"
