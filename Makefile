@@ -170,7 +170,7 @@ step-short-differential:
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-stalls step-chaos-mutants)
 
 step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
@@ -190,6 +190,8 @@ step-speed:
 	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed
 step-chaos:
 	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release
+step-stalls:
+	@$(GO_TEST) -timeout 1h -run '^TestStalls$$' ./test/chaos -chaos.stalls
 step-chaos-mutants:
 	@$(GO_TEST) -timeout 3h -run '^TestMutants$$' ./test/chaos -chaos.mutants
 

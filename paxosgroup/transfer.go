@@ -201,3 +201,12 @@ func (r *Replica) Resign(now Instant, why Reason) {
 	}
 	r.electionAt = r.now.Add(r.cfg.LeaseDuration + r.random(r.electionTimeout()))
 }
+
+// ResignTo is Resign with a successor of the caller's choice. If that is no other voter with a database, Resign chooses.
+func (r *Replica) ResignTo(now Instant, to ReplicaID, why Reason) {
+	leading := r.stage == proposing
+	r.Resign(now, why)
+	if m, ok := r.membership.Member(to); leading && ok && m.Kind == Voter && to != r.cfg.ID {
+		r.successor = to
+	}
+}

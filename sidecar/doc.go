@@ -24,7 +24,7 @@
 //	takePart      the consensus engine and its transport; the port for other regions;
 //	              whether this replica was superseded; the rates of other regions' clocks; the parts
 //	parts         changes of members; the change feed; the archiver; the region
-//	region        the shards (spans of traced commits, hand-back, a full disk); deadlocks; the
+//	region        the shards (spans of traced commits, hand-back, a full disk); deadlocks; the proofs of liveness; the
 //	              database's incarnations, one after the other
 //	incarnation   each shard's learner, which reads its log once; healing; connections to
 //	              PostgreSQL, one after the other
@@ -37,7 +37,7 @@
 //
 //	cluster.Member.updating → cluster.Member.mu
 //	Shard.applying (a token, held over SQL) → the monitor → health.Board, replaystop.History,
-//	    shardlog.Holds, recent.Commits, runner.Group
+//	    shardlog.Holds, recent.Commits, runner.Group, prover.Prover
 //	pgserver.Server.mu (held over SQL on the maintenance connection)
 //
 // Under the monitor no SQL runs and no other region is asked. The only method of the shards

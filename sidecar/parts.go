@@ -45,7 +45,8 @@ type parts struct {
 
 func (p *process) newParts(c shard.Config) *parts {
 	outcomes := &compare.Outcomes{}
-	r := region.New(region.Config{Shards: c, Seeding: p.back.seeding, Outcomes: outcomes, Prober: p.prober, Examiner: p.profiles,
+	flushed := func() uint64 { return p.slots.Flushed(mainGroup) }
+	r := region.New(region.Config{Shards: c, LogFlushed: flushed, Seeding: p.back.seeding, Outcomes: outcomes, Prober: p.prober, Examiner: p.profiles,
 		DeadlocksBroken: p.db.DeadlocksBroken, Doubt: p.gateway.Doubt()})
 	shards := r.Shards()
 	feed := changefeed.New(p.cfg, c.ClusterID, shards, p.registry)

@@ -65,6 +65,14 @@ groups:
           summary: "The database at {{ $labels.instance }} is stopped"
           description: "PostgreSQL does not answer there, or is not fit, or refuses an entry of the log."
           runbook: docs/troubleshooting.md#a-region-is-not-well
+      - alert: QuorateStalled
+        expr: quorate_proof_age_seconds > 15
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The region at {{ $labels.instance }} has not proved its {{ $labels.proof }} for {{ $value | humanizeDuration }}"
+          description: "Its PostgreSQL or a disk hangs, or a large transaction or a lock holds up commits. If it still leads, clients wait."
+          runbook: docs/troubleshooting.md#a-region-is-stalled
       - alert: QuorateUnhealthy
         expr: quorate_healthy == 0
         for: 5m

@@ -99,6 +99,22 @@ tests:
       - expr: count(ALERTS{alertname="QuorateDatabaseStopped",alertstate="firing"}) or vector(0)
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: QuorateStalled
+    interval: 1m
+    input_series:
+      - {series: 'quorate_proof_age_seconds{job="quorate",instance="a",proof="flush"}', values: '0+60x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateStalled",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: QuorateStalled, all is well
+    interval: 1m
+    input_series:
+      - {series: 'quorate_proof_age_seconds{job="quorate",instance="a",proof="flush"}', values: '2x8 40 2x10'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateStalled",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: QuorateUnhealthy
     interval: 1m
     input_series:

@@ -34,6 +34,7 @@ type EngineGroup struct {
 	parted    int   // how often the end of its lease was announced
 	full      bool  // the group's disk is full
 	electable bool  // whether the database could lead
+	stalled   bool  // see SetStalled
 	proposals proposals
 	reads     map[uint64]func(paxosgroup.Slot, error) // waiting; nil if there are none
 	readID    uint64
@@ -440,8 +441,20 @@ func (g *EngineGroup) BaseAt(slot paxosgroup.Slot) (paxosgroup.Base, error) {
 // SetElectable sets whether the database could lead; see paxosgroup.
 func (g *EngineGroup) SetElectable(now paxosgroup.Instant, ok bool) {
 	g.electable = ok
-	g.core.SetElectable(now, ok && !g.full)
+	g.core.SetElectable(now, ok && !g.full && !g.stalled)
 	g.engine.touch(g)
+}
+
+// ResignTo is Resign with a successor; see paxosgroup.
+func (g *EngineGroup) ResignTo(now paxosgroup.Instant, to paxosgroup.ReplicaID, why paxosgroup.Reason) {
+	g.core.ResignTo(now, to, why)
+	g.engine.touch(g)
+}
+
+// SetStalled keeps the replica from being elected, whatever SetElectable says: the goroutine that calls that may hang.
+func (g *EngineGroup) SetStalled(now paxosgroup.Instant, on bool) {
+	g.stalled = on
+	g.SetElectable(now, g.electable)
 }
 
 // SetUnsettled sets whether the database may hold commits of this group that are not effective,

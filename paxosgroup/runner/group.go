@@ -128,6 +128,11 @@ func (g *Group) SetElectable(ok bool) {
 	g.runner.tell(func(now paxosgroup.Instant) { g.engine.SetElectable(now, ok) })
 }
 
+// SetStalled is EngineGroup.SetStalled.
+func (g *Group) SetStalled(on bool) {
+	g.runner.tell(func(now paxosgroup.Instant) { g.engine.SetStalled(now, on) })
+}
+
 // SetIncarnation sets the incarnation for openings.
 func (g *Group) SetIncarnation(i paxosgroup.Incarnation) {
 	g.runner.tell(func(paxosgroup.Instant) { g.engine.SetIncarnation(i) })
@@ -143,6 +148,11 @@ func (g *Group) SetApplied(s paxosgroup.Slot) { g.engine.SetApplied(s) }
 // Resign gives up leadership and lease. The other replicas learn why.
 func (g *Group) Resign(why paxosgroup.Reason) {
 	g.runner.tell(func(now paxosgroup.Instant) { g.engine.Resign(now, why) })
+}
+
+// ResignTo is Resign with a successor, which campaigns first.
+func (g *Group) ResignTo(to paxosgroup.ReplicaID, why paxosgroup.Reason) {
+	g.runner.tell(func(now paxosgroup.Instant) { g.engine.ResignTo(now, to, why) })
 }
 
 // Restart replaces everything at or below b.Slot by an image. It returns when that is

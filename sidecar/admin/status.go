@@ -8,6 +8,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/liveness"
 )
 
 // The roles of a region.
@@ -115,6 +116,7 @@ type RegionStatus struct {
 	Decoding    bool                   `json:"-"`                      // the server still has to decode a large transaction that replay wrote: elected now, the region would take writes only after that
 	Unfit       string                 `json:"-"`                      // why it should not lead, although it is healthy; empty: it may
 	StandsStill bool                   `json:"-"`                      // its replay waits for a lock or runs one long command
+	Liveness    liveness.State         `json:"-"`                      // how promptly it proves what clients need
 	Drained     bool                   `json:"-"`                      // known of this region only
 	Unapplied   string                 `json:"unapplied,omitempty"`    // the last entry that replay could not apply there, and how that was resolved; empty: none recently
 	Standing    string                 `json:"standing,omitempty"`     // a Standing constant; empty: it takes part, or is only down
@@ -180,6 +182,8 @@ func (r RegionStatus) Obstacle() string {
 		return "has indexes that rest on a changed collation"
 	case r.State != StateFollowing && r.State != StatePromoting && r.State != StateLeading && r.State != StateDemoting:
 		return "is " + r.State
+	case r.Liveness.Stalled():
+		return "is stalled"
 	case r.Role == RoleLeader:
 		return ""
 	case r.Unfit != "":
@@ -265,6 +269,7 @@ func StatusToProto(s ClusterStatus) *adminpb.StatusResponse {
 			Unapplied:     r.Unapplied,
 			Unfit:         r.Unfit,
 			Standing:      r.Standing,
+			Liveness:      string(r.Liveness),
 			IndexBuilds:   indexBuildsToProto(r.IndexBuilds),
 			EqualAtNs:     r.Comparison.EqualAtNanoseconds(),
 			RegionsDiffer: r.Comparison.Differ,
@@ -321,6 +326,7 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			Unapplied:   r.GetUnapplied(),
 			Unfit:       r.GetUnfit(),
 			Standing:    r.GetStanding(),
+			Liveness:    liveness.State(r.GetLiveness()),
 			IndexBuilds: indexBuildsFromProto(r.GetIndexBuilds()),
 			Comparison:  ComparisonOf(r),
 		})

@@ -60,6 +60,10 @@ type Config struct {
 	// regions: on, off, or auto, which is on unless the other region is on this machine.
 	// It needs tls.
 	PeerCompression string `yaml:"peer_compression"`
+	// StallTimeout is the time within which writes go on in another region if this one leads and
+	// [stalls](../troubleshooting.md#a-region-is-stalled): its PostgreSQL or a disk hangs, while
+	// the sidecar runs. The region steps down after two thirds of this time.
+	StallTimeout time.Duration `yaml:"stall_timeout"`
 
 	Gateway        Gateway        `yaml:"gateway"`
 	Consensus      Consensus      `yaml:"consensus"`
@@ -403,6 +407,7 @@ func Default() Config {
 		ReplicateRoles:    true,
 		PeerCompression:   CompressionAuto,
 		DurabilityRegions: -1,
+		StallTimeout:      15 * time.Second,
 		Postgres:          Postgres{ApplicationName: "quorate"},
 		Listen: Listen{
 			Peer:        "0.0.0.0:7460",

@@ -59,9 +59,10 @@ func TestMinimal(t *testing.T) {
 func TestEverySetting(t *testing.T) {
 	want := Config{
 		Cluster: "c", Region: "b", DataDir: "/d",
-		Postgres: Postgres{DSN: "host=/run/postgresql dbname=app", Superuser: "boss", BinDir: "/opt/pg/bin", ApplicationName: "quorate_b", DefaultReadOnly: new(false), AdvanceTransactionIDs: new(false), ScratchDatabases: []string{"tmp_*"}},
-		Listen:   Listen{Peer: "[::1]:1", Admin: ":2", Probes: ":5", Postgres: ":6", PostgresRead: ":7", NATS: "127.0.0.1:3", NATSCluster: "127.0.0.1:4"},
-		TLS:      TLS{CA: "/t/ca.crt", Cert: "/t/b.crt", Key: "/t/b.key", AllowPlain: true},
+		Postgres: Postgres{DSN: "host=/run/postgresql dbname=app", Superuser: "boss", BinDir: "/opt/pg/bin", ApplicationName: "quorate_b", DefaultReadOnly: new(false), AdvanceTransactionIDs: new(false), ScratchDatabases: []string{"tmp_*"},
+			IntendedDifferences: []string{"TimeZone"}},
+		Listen: Listen{Peer: "[::1]:1", Admin: ":2", Probes: ":5", Postgres: ":6", PostgresRead: ":7", NATS: "127.0.0.1:3", NATSCluster: "127.0.0.1:4"},
+		TLS:    TLS{CA: "/t/ca.crt", Cert: "/t/b.crt", Key: "/t/b.key", AllowPlain: true},
 		Regions: []Region{
 			{Name: "a", Peer: "h1:1", Kind: KindVoter, NATSRoute: "h1:2"},
 			{Name: "b", Peer: "h2:1", Kind: KindVoter, NATSRoute: "h2:2"},
@@ -70,7 +71,8 @@ func TestEverySetting(t *testing.T) {
 			{Name: "e", Peer: "h5:1", Kind: KindLearner, NATSRoute: "h5:2"},
 		},
 		ClusterRecord: true, PreferredLeader: "a", LeaderHandBack: true, DurabilityRegions: 1, RemoteApplyRegions: []string{"a", "e"}, PeerCompression: CompressionOn,
-		Gateway: Gateway{SessionsMax: 300, SessionsPerAddressMax: 20, ReuseSessions: 30 * time.Second, KeepSessions: new(false)},
+		StallTimeout: time.Minute,
+		Gateway:      Gateway{SessionsMax: 300, SessionsPerAddressMax: 20, ReuseSessions: 30 * time.Second, KeepSessions: new(false)},
 		Consensus: Consensus{HeartbeatInterval: 50 * time.Millisecond, ElectionTimeoutMin: 700 * time.Millisecond, ElectionRoundTrips: 5, LeaseDuration: 900 * time.Millisecond,
 			ClockDriftPPMMax: 7, WindowSlotsMax: 99, WindowBytesMax: 5 << 20, Phase1Quorum: 3, Phase2Quorum: 2},
 		Log:            Log{Dirs: []string{"/l", "/m/log"}, SegmentBytes: 3 << 20, KeepBytes: 5 << 20, MaxBytes: 99 << 20},

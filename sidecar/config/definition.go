@@ -185,6 +185,9 @@ func (c *Config) Inherited() []byte {
 	if !c.ReplicateRoles {
 		settings["replicate_roles"] = false
 	}
+	if c.StallTimeout != Default().StallTimeout {
+		settings["stall_timeout"] = c.StallTimeout
+	}
 	if c.Verify != Default().Verify {
 		settings["verify"] = c.Verify
 	}

@@ -8,6 +8,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/health"
+	"quorate/sidecar/liveness"
 )
 
 type regions = []admin.RegionStatus
@@ -41,6 +42,10 @@ func TestCondition(t *testing.T) {
 		{func(r regions) { r[1].Unfit, r[2].State = "behind", admin.StateSeeding }, ConditionNoSuccessor, "r2 is far behind in transaction ids, r3 is seeding", "paxosctl doctor", 0},
 		{func(r regions) { r[1].State, r[2].State = admin.StateStopped, admin.StateRepairing }, ConditionNoSuccessor, "r2 is stopped, r3 is repairing", "paxosctl doctor", 0},
 		{func(r regions) { r[1].Healthy, r[2].Reachable = false, false }, ConditionNoSuccessor, "r2 has a fault, which its HEALTH names, r3 does not answer", "paxosctl doctor", 0},
+		{func(r regions) { r[1].Liveness, r[1].Health = liveness.LogStalled, "stalled" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 0},
+		{func(r regions) { r[0].Liveness, r[0].Health = liveness.LogStalled, "stalled" }, ConditionAttention, "a problem in r1", "paxosctl doctor", 0},
+		{func(r regions) { r[1].Liveness, r[1].Health = liveness.ServerStalled, "stalled" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},
+		{func(r regions) { r[1].Liveness, r[2].Liveness = liveness.ServerStalled, liveness.ServerStalled }, ConditionNoSuccessor, "r2 is stalled, r3 is stalled", "paxosctl doctor", 0},
 		{func(r regions) { r[1].Unfit, r[1].Health = "behind", "ok, but" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},
 		{func(r regions) {
 			r[1].Health, r[2].Health = "ok, but no new region can be seeded", "ok, but no new region can be seeded"

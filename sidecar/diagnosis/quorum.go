@@ -8,6 +8,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/health"
+	"quorate/sidecar/liveness"
 )
 
 // Quorum is what decides how many regions may fail before writes stop.
@@ -20,13 +21,13 @@ type Quorum struct {
 }
 
 // QuorumOf counts who takes part: a region that follows no leader, or another one, is cut
-// off. The kind of a region that does not answer may be unknown; then it counts as a voter
-// with a database.
+// off, and one whose log's disk hangs accepts nothing. The kind of a region that does not
+// answer may be unknown; then it counts as a voter with a database.
 func QuorumOf(v admin.ClusterStatus, reports []*diagnosispb.Report) Quorum {
 	q := Quorum{Voters: v.Voters, Phase1: v.Phase1, Phase2: v.Phase2, status: v}
 	for _, r := range v.Regions {
 		silent := slices.ContainsFunc(reports, func(p *diagnosispb.Report) bool { return p.GetRegion() == r.Name && p.GetSilent() })
-		takesPart := r.Reachable && !silent && v.Leader != "" && r.Leader == v.Leader
+		takesPart := r.Reachable && !silent && r.Liveness != liveness.LogStalled && v.Leader != "" && r.Leader == v.Leader
 		if takesPart && (r.Kind == config.KindVoter || r.Kind == config.KindWitness) {
 			q.Voting++
 		}

@@ -27,6 +27,7 @@ const (
 	Unseedable
 	OtherShard
 	LogDiskFull
+	Stalled
 	NoLeader
 
 	// Notes: the region works, and an operator should look.

@@ -92,7 +92,7 @@ func (db *Server) DeadlocksBroken() uint64 {
 // The walsender may need that catalog to decode the commit, or the type to read a value of
 // it, and then neither can continue. PostgreSQL does not detect this, because COMMIT does
 // not wait for a lock. New connections to that database block as well, so the check uses a
-// standing connection to another one.
+// standing connection to another one. Activity gets its answers through the same connection.
 func (db *Server) BreakDeadlocks(ctx context.Context) {
 	var conn *pgx.Conn
 	defer func() {
@@ -123,7 +123,10 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 			db.log.Warn("terminated sessions that blocked replication: they held a lock on a system catalog, or on a composite type whose values they had stored, while waiting in COMMIT. "+
 				"Their transactions are committed and will be replicated; lock catalogs with synchronous_commit = local, and create types and store values of them through the gateway", "pids", ended)
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return db.readWaits(ctx, conn)
 	}
 	told := ""
 	for {

@@ -61,8 +61,7 @@ func anyRuns(proc, parent string) bool {
 	if parent == "" {
 		return false
 	}
-	children, _ := os.ReadFile(proc + "/" + parent + "/task/" + parent + "/children")
-	for _, pid := range append([]string{parent}, strings.Fields(string(children))...) {
+	for _, pid := range append([]string{parent}, childrenOf(proc, parent)...) {
 		stat, _ := os.ReadFile(proc + "/" + pid + "/stat")
 		if _, rest, _ := bytes.Cut(stat, []byte(") ")); bytes.HasPrefix(rest, []byte("R")) {
 			return true

@@ -45,6 +45,8 @@ type Server struct {
 	main    atomic.Pointer[string] // id of the server's main process, if this machine shows it
 	passed  atomic.Int64           // start time of the server for which PassLostIDs has run, in Unix microseconds
 
+	waits waits // see Activity
+
 	mu    sync.Mutex
 	maint *pgx.Conn // connection to the maintenance database; opened at first use and kept
 
@@ -226,6 +228,11 @@ func (db *Server) Knock(ctx context.Context) error {
 		return main != nil && anyRuns("/proc", *main)
 	})
 	defer cancel()
+	return db.login(ctx)
+}
+
+// login opens and closes a session in the maintenance database, where no lock or trigger of the application holds it up.
+func (db *Server) login(ctx context.Context) error {
 	cfg := db.base.Config.Copy()
 	cfg.Database = maintenanceDatabase
 	cfg.RuntimeParams["application_name"] = db.SessionName("knock")

@@ -69,7 +69,7 @@ type connection struct {
 	nextvalConn  *pgx.Conn         // terminates sessions that call nextval where the region does not lead
 	viewsConn    *pgx.Conn         // publishes the SQL views
 	position     *pgx.Conn         // reads the replication slot's position
-	syncTestConn *pgx.Conn         // runs the test commit
+	syncTestConn *pgx.Conn         // runs the test commit, and then those of proveFlushes
 	globals      *pgx.Conn         // roles and settings
 	undo         *pgx.Conn         // reads what must be undone, if anything; otherwise only waits for the server to close it
 	committed    catalog.Committed // reads commits that wait, for changes of roles
@@ -172,6 +172,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 	for _, run := range []func(context.Context) error{
 		c.untilEnded, c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
 		c.announceBuilds, c.tidyBuilds, c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles, c.session.RunReplay,
+		c.proveFlushes,
 	} {
 		g.Go(func() error { return run(together) })
 	}

@@ -31,8 +31,12 @@ func (r *Region) probe(ctx context.Context, start time.Time) (internals.Report, 
 
 // openForSession opens a closed database for the sidecar's own sessions. Superusers can enter
 // until it is closed again, so the probes, which need only the maintenance database, run before.
+// The database of a former leader is closed first.
 func (r *Region) openForSession(ctx context.Context, db *pgserver.Server) (shut bool, err error) {
 	closed, err := db.Closed(ctx)
+	if err == nil && !closed {
+		closed, err = r.closeIfSuperseded(ctx, db)
+	}
 	if err == nil && closed {
 		err = r.probeClosed(ctx, db)
 	}

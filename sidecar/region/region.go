@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
+	"quorate/sidecar/prover"
 	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
@@ -47,6 +48,7 @@ type Region struct {
 	prober    *probing.Prober
 	examiner  Examiner
 	doubt     *doubt.State
+	proofs    *prover.Prover
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -86,6 +88,7 @@ type Config struct {
 	Outcomes        *compare.Outcomes // receives what replay finds for paxosctl verify
 	Prober          *probing.Prober   // of this region's server; nil in a witness
 	Examiner        Examiner          // of that server; nil: there is none
+	LogFlushed      func() uint64     // see prover.Config
 	DeadlocksBroken func() uint64     // see pgserver.Server
 	Doubt           *doubt.State      // that the gateway obeys; nil: there is no gateway
 }
@@ -106,6 +109,10 @@ func New(c Config) *Region {
 	r.log = r.main.Logger()
 	r.shards.AddToStatus(r.addToStatus)
 	r.health.AddSource(r.reportHealth)
+	r.proofs = prover.New(prover.Config{
+		Region: r.cfg, ClusterID: r.clusterID, Shards: r.shards, Health: r.health, Pipeline: r.pipeline, LogFlushed: c.LogFlushed,
+		Registry: s.Registry, Logger: s.Logger,
+	})
 	r.exportMetrics(s.Registry, c.DeadlocksBroken)
 	return r
 }
@@ -115,6 +122,7 @@ func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.M
 	g, ctx := errgroup.WithContext(pgsession.WithInterrupter(ctx, r.doubt.Interrupt))
 	g.Go(func() error { return r.shards.Run(ctx, member) })
 	g.Go(func() error { return r.awaitTags(ctx) })
+	g.Go(func() error { return r.proofs.Run(ctx, db) })
 	if db != nil {
 		g.Go(func() error { return r.runIncarnations(ctx, db, member) })
 	}

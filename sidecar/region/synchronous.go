@@ -26,7 +26,6 @@ func (c *connection) makeSynchronous(ctx context.Context) error {
 	if err := catalog.EnsureSynchronous(ctx, c.ctl, c.cfg.Postgres.ApplicationName); err != nil {
 		return err
 	}
-	defer c.syncTestConn.Close(context.WithoutCancel(ctx))
 	if _, err := c.syncTestConn.Exec(ctx, "SET synchronous_commit = on; SET client_min_messages = warning"); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/preflight"
+	"quorate/sidecar/liveness"
 	"quorate/sidecar/pgserver"
 )
 
@@ -75,6 +76,7 @@ type watchdog struct {
 	conn               *connection
 	watching, checking pgserver.PeriodicCheck
 	databases          string // identifies the server's set of databases
+	logins             int64  // how many sessions of clients the server has begun
 	suspected          bool   // the last round saw another standby with the sidecar's name
 }
 
@@ -93,6 +95,7 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	ctx, cancel := c.whileAlive(ctx, silentWithin)
 	defer cancel()
 	var sessions int
+	var logins int64
 	var databases string
 	var visible []uint64
 	var sending bool
@@ -100,15 +103,20 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 		AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = $3 AND s.active_pid = r.pid)),
 		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot())),
 		EXISTS (SELECT FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid WHERE s.slot_name = $3),
-		(SELECT sum(oid::int8)::text FROM pg_database), (SELECT sum(numbackends) FROM pg_stat_database), `+pgserver.PublicationMark,
+		(SELECT sum(oid::int8)::text FROM pg_database), d.sessions, d.logins, `+pgserver.PublicationMark+`
+		FROM (SELECT sum(numbackends), sum(sessions) FROM pg_stat_database) d(sessions, logins)`,
 		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(c.start),
-	).Scan(&seen.start, &seen.standbys, &visible, &sending, &databases, &sessions, &seen.publication)
+	).Scan(&seen.start, &seen.standbys, &visible, &sending, &databases, &sessions, &logins, &seen.publication)
 	if err != nil {
 		return seen, whyEnded(ctx, err)
 	}
 	if sending {
 		c.sending.Store(time.Now().UnixNano())
 	}
+	if logins > w.logins && w.logins != 0 {
+		c.region.proofs.Note(liveness.Login, liveness.Passed)
+	}
+	w.logins = logins
 	c.region.noteNotWaiting(visible)
 	c.region.cpus.ShareWith(sessions)
 	if databases != w.databases && w.databases != "" {

@@ -24,7 +24,8 @@ func (s *Shard) handBack(ctx context.Context) error {
 		s.mu.Lock()
 		rests := !s.Apart()
 		s.mu.Unlock()
-		if s.group.Status().HandBackDue == 0 || rests {
+		// The stall for which a region gave way may return with the load.
+		if s.group.Status().HandBackDue == 0 || rests || s.others.Heard(s.Preferred()).Liveness.GaveWay() {
 			select {
 			case <-ctx.Done():
 				return ctx.Err()

@@ -792,6 +792,7 @@ type RegionReply struct {
 	EqualAtNs       int64                  `protobuf:"varint,50,opt,name=equal_at_ns,json=equalAtNs,proto3" json:"equal_at_ns,omitempty"` // this and the next two: see admin.Comparison
 	RegionsDiffer   bool                   `protobuf:"varint,51,opt,name=regions_differ,json=regionsDiffer,proto3" json:"regions_differ,omitempty"`
 	Comparison      string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	Liveness        string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"` // see liveness.State
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1053,6 +1054,13 @@ func (x *RegionReply) GetRegionsDiffer() bool {
 func (x *RegionReply) GetComparison() string {
 	if x != nil {
 		return x.Comparison
+	}
+	return ""
+}
+
+func (x *RegionReply) GetLiveness() string {
+	if x != nil {
+		return x.Liveness
 	}
 	return ""
 }
@@ -1516,7 +1524,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xf7\a\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x93\b\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1554,7 +1562,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0eregions_differ\x183 \x01(\bR\rregionsDiffer\x12\x1e\n" +
 	"\n" +
 	"comparison\x184 \x01(\tR\n" +
-	"comparison\"~\n" +
+	"comparison\x12\x1a\n" +
+	"\bliveness\x18F \x01(\tR\bliveness\"~\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x14\n" +

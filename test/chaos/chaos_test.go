@@ -245,6 +245,13 @@ func (r *run) finish(ctx context.Context, rng *rand.Rand) bool {
 
 // round runs a plan under load, and reports whether all promises were kept.
 func (r *run) round(seed uint64, p plan) bool {
+	return r.roundWith(seed, func(ctx context.Context, begun time.Time) bool {
+		return r.inflictAll(ctx, p, r.awaitKeptSessions(ctx, p, begun))
+	})
+}
+
+// roundWith is round for faults that follow no plan. inflict reports whether they came about.
+func (r *run) roundWith(seed uint64, inflict func(ctx context.Context, begun time.Time) bool) bool {
 	if err := r.eventually(context.Background(), *within, r.spread); err != nil {
 		r.violate("the shards cannot be led where they belong: %v", err)
 		return false
@@ -260,7 +267,7 @@ func (r *run) round(seed uint64, p plan) bool {
 	}()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	if !r.inflictAll(ctx, p, r.awaitKeptSessions(ctx, p, begun)) {
+	if !inflict(ctx, begun) {
 		return false
 	}
 	mendCtx, cancelMend := context.WithTimeout(ctx, 2*time.Minute)

@@ -58,6 +58,9 @@
 // A round in which no fault came about fails. Each plan has a fault that comes about in any
 // state of the cluster, unless -chaos.only leaves no such kind.
 //
+// TestStalls has rounds without a plan, in which a region's disks or processes hang while its
+// sidecar answers. New clients must write while each of these faults lasts.
+//
 // The seed decides the times and kinds of the faults, and the roles of the regions that
 // they hit. The processes run in real time, so that a seed repeats the plan, but not the
 // run.

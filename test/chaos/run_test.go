@@ -43,6 +43,7 @@ type journal struct {
 
 	features features
 	brief    bool          // brief is true if the run is one short round, as those of CI are.
+	rest     time.Duration // of each client between two transactions
 	checked  cluster.State // of all regions at the last check; nil: they differ
 
 	disks *disks // nil: all logs lie in their regions' directories
@@ -367,6 +368,9 @@ func (l *load) run(ctx context.Context, w workload, c *client) {
 		}()
 		for ctx.Err() == nil {
 			w.step(ctx, c)
+			if c.run.rest > 0 {
+				sleep(ctx, c.run.rest)
+			}
 		}
 	})
 }

@@ -55,7 +55,7 @@ var rules = []rule{
 		"a shard sees its region through interfaces, and needs only the types of package admin",
 	},
 	{
-		[]string{"sidecar/gateway/flow", "sidecar/gateway/tracker", "sidecar/ledger", "sidecar/placement", "sidecar/role"},
+		[]string{"sidecar/gateway/flow", "sidecar/gateway/tracker", "sidecar/ledger", "sidecar/liveness", "sidecar/placement", "sidecar/role"},
 		[]string{"io", "log", "net", "os", "syscall", "golang.org/x/sys", "github.com/jackc/pgx", "google.golang.org/grpc"},
 		"these packages only decide, and do no I/O",
 	},

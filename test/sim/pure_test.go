@@ -16,7 +16,7 @@ import (
 func TestDecisionsArePure(t *testing.T) {
 	allowed := []string{"errors", "fmt", "math", "slices", "time", "quorate/paxosgroup", "quorate/replication/entry", "quorate/replication/sequence", "quorate/sidecar/ledger"}
 	impure := regexp.MustCompile(`time\.(Now|Since|Until|Sleep|After|New)|\tgo |fmt\.(Print|Fprint)|sequence\.(Apply|Advance|NewSampler)`)
-	for _, name := range []string{"ledger", "role", "placement"} {
+	for _, name := range []string{"ledger", "liveness", "role", "placement"} {
 		paths, _ := filepath.Glob(filepath.Join("../../sidecar", name, "*.go"))
 		if len(paths) == 0 {
 			t.Errorf("package %s has no files", name)

@@ -287,6 +287,7 @@ type RegionStatus struct {
 	EqualAtNs     int64                  `protobuf:"varint,50,opt,name=equal_at_ns,json=equalAtNs,proto3" json:"equal_at_ns,omitempty"` // since 1970: when the last pass began that found everything equal; 0: none has
 	RegionsDiffer bool                   `protobuf:"varint,51,opt,name=regions_differ,json=regionsDiffer,proto3" json:"regions_differ,omitempty"`
 	Comparison    string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"` // what else there is to say about the comparison of the regions
+	Liveness      string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`     // how promptly it proves what clients need: see liveness.State
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -548,6 +549,13 @@ func (x *RegionStatus) GetRegionsDiffer() bool {
 func (x *RegionStatus) GetComparison() string {
 	if x != nil {
 		return x.Comparison
+	}
+	return ""
+}
+
+func (x *RegionStatus) GetLiveness() string {
+	if x != nil {
+		return x.Liveness
 	}
 	return ""
 }
@@ -1502,7 +1510,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\rR\treplicaId\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xed\a\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\"\x89\b\n" +
 	"\fRegionStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1541,7 +1549,8 @@ const file_admin_proto_rawDesc = "" +
 	"\x0eregions_differ\x183 \x01(\bR\rregionsDiffer\x12\x1e\n" +
 	"\n" +
 	"comparison\x184 \x01(\tR\n" +
-	"comparison\"h\n" +
+	"comparison\x12\x1a\n" +
+	"\bliveness\x18F \x01(\tR\bliveness\"h\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\tR\x05index\x12\x14\n" +

@@ -1,0 +1,79 @@
+package prover
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"quorate/sidecar/health"
+	"quorate/sidecar/liveness"
+)
+
+// symptoms say of a region which proof it lacks.
+var symptoms = [liveness.Proofs]string{
+	liveness.Login:        "its PostgreSQL has accepted no new connection",
+	liveness.Flush:        "its PostgreSQL has flushed no commit",
+	liveness.Confirmation: "no commit has got from its PostgreSQL to a confirmation",
+	liveness.LogDisk:      "the disk of its log or data_dir has completed no flush",
+}
+
+// showStuck lists the processes that are stopped or wait for a disk.
+const showStuck = "ps -eLo stat,pid,wchan:32,args | grep '^[DT]'; dmesg | tail"
+
+// overdue lists the proofs that are, causes before their consequences. The caller holds mu.
+func (p *Prover) overdue() (proofs []liveness.Proof) {
+	for _, proof := range []liveness.Proof{liveness.LogDisk, liveness.Flush, liveness.Login, liveness.Confirmation} {
+		if p.monitor.Overdue(proof) {
+			proofs = append(proofs, proof)
+		}
+	}
+	return proofs
+}
+
+// reportHealth is a health.Source.
+func (p *Prover) reportHealth(_ string, _ time.Time, r *health.Report) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, proof := range p.overdue() {
+		if i == 0 || proof != liveness.Confirmation {
+			r.Add(health.Stalled, health.Of("the region is stalled: "+symptoms[proof]+" for "+p.monitor.Age(proof).Round(time.Second).String(), showStuck))
+		}
+	}
+}
+
+// teller logs the beginning and the end of a stall. It has a goroutine of its own, because the log may be on the disk that hangs.
+type teller struct {
+	prover *Prover
+	told   bool
+}
+
+func (t *teller) logChanges() {
+	p := t.prover
+	p.mu.Lock()
+	overdue := p.overdue()
+	p.mu.Unlock()
+	switch {
+	case len(overdue) > 0 && !t.told:
+		p.cfg.Logger.Error("region is stalled: it leaves the lead to another region if one is steady", "proof", overdue[0].String(), "reason", symptoms[overdue[0]])
+	case len(overdue) == 0 && t.told:
+		p.cfg.Logger.Info("region is no longer stalled")
+	}
+	t.told = len(overdue) > 0
+}
+
+func (p *Prover) exportMetrics() {
+	for proof := range liveness.Proofs {
+		if proof != liveness.LogDisk && !p.cfg.Region.Own().HasDatabase() {
+			continue
+		}
+		promauto.With(p.cfg.Registry).NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "quorate_proof_age_seconds", ConstLabels: prometheus.Labels{"proof": proof.String()},
+			Help: "Time since this region last proved a step that clients need: login, flush, confirmation or log_disk.",
+		}, func() float64 {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return p.monitor.Age(proof).Seconds()
+		})
+	}
+}
