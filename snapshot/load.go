@@ -379,6 +379,9 @@ func (l *loader) finish(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 	if err := takePaths(ctx, conn); err != nil {
 		return err
 	}
+	if err := l.takeUnfinished(ctx, conn); err != nil {
+		return err
+	}
 	if l.cfg.ResetIdentities {
 		if err := l.resetIdentities(ctx, conn); err != nil {
 			return err

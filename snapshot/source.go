@@ -56,7 +56,7 @@ func (s *survey) run(ctx context.Context) ([]partQuery, error) {
 	if s.m.Level == 0 {
 		steps = append(steps, s.viewsToFill)
 	} else {
-		steps = append(steps, s.searchPaths, s.globals, s.tablesInOrder, s.members, s.givenIdentities, s.undumped, s.typeNumbers)
+		steps = append(steps, s.searchPaths, s.globals, s.tablesInOrder, s.members, s.givenIdentities, s.undumped, s.unfinished, s.typeNumbers)
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {

@@ -15,3 +15,15 @@ func ReplayUnfinished(ctx context.Context, conn *pgx.Conn, content []byte) error
 	}
 	return nil
 }
+
+// SharedInvalidIndexes returns the invalid indexes that the log has, and so all regions. conn is a superuser's.
+func SharedInvalidIndexes(ctx context.Context, conn *pgx.Conn) (indexes []uint32, err error) {
+	var installed bool
+	if err = conn.QueryRow(ctx, "SELECT to_regclass('quorate.unfinished') IS NOT NULL").Scan(&installed); err == nil && installed {
+		err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT object FROM quorate.unfinished WHERE state IN ('ready', 'idle', 'dead'))").Scan(&indexes)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the invalid indexes that all regions have: %w", err)
+	}
+	return indexes, nil
+}

@@ -15,13 +15,15 @@ import (
 
 // Watcher finds in the WAL the commits that may have changed the State. It errs only to one
 // side: a commit that it does not report has written neither a catalog of the whole server nor
-// an event trigger.
+// an event trigger. It also reports those that may have made an index valid or invalid, which no
+// event trigger tells of either.
 type Watcher struct {
 	conn   *pgx.Conn
 	reader *wal.Reader
 
 	eventTriggers uint32 // files of catalogs
 	dependencies  uint32
+	indexes       uint32
 	exact         bool
 
 	newest    uint64          // transaction id, by which those of the WAL get their epoch
@@ -48,14 +50,15 @@ func NewWatcher(ctx context.Context, conn *pgx.Conn, from uint64) (*Watcher, err
 
 // OnlyCertain makes the Watcher err to the other side, for a caller that cannot examine what is
 // reported: it reports only the commits that it has seen write such a catalog. pg_shdepend does not
-// count, because DROP TABLE and CREATE TYPE write it as REASSIGN OWNED does.
+// count, because DROP TABLE and CREATE TYPE write it as REASSIGN OWNED does. Nor does pg_index.
 func (w *Watcher) OnlyCertain() { w.exact = true }
 
 // locate looks up the files of catalogs, and suspects all transactions that have begun so far.
 func (w *Watcher) locate(ctx context.Context) error {
 	// A snapshot does not tell the id that comes next, but age counts up to it.
 	err := w.conn.QueryRow(ctx, `SELECT pg_catalog.pg_relation_filenode('pg_catalog.pg_event_trigger'), pg_catalog.pg_relation_filenode('pg_catalog.pg_shdepend'),
-		x::text::bigint + pg_catalog.age(x::xid) FROM pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x`).Scan(&w.eventTriggers, &w.dependencies, &w.unseen)
+		pg_catalog.pg_relation_filenode('pg_catalog.pg_index'), x::text::bigint + pg_catalog.age(x::xid)
+		FROM pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x`).Scan(&w.eventTriggers, &w.dependencies, &w.indexes, &w.unseen)
 	if err != nil {
 		return fmt.Errorf("watch for changes of roles: %w", err)
 	}
@@ -97,11 +100,12 @@ func (w *Watcher) CommitsFor(ctx context.Context, need wal.Need) (xids []uint64,
 	return xids, lost, nil
 }
 
-// Relocate notices that VACUUM FULL or CLUSTER has given pg_event_trigger another file.
+// Relocate notices that VACUUM FULL or CLUSTER has given pg_event_trigger or pg_index another file.
 func (w *Watcher) Relocate(ctx context.Context) error {
-	var file uint32
-	err := w.conn.QueryRow(ctx, "SELECT pg_catalog.pg_relation_filenode('pg_catalog.pg_event_trigger')").Scan(&file)
-	if err != nil || file == w.eventTriggers {
+	var eventTriggers, indexes uint32
+	err := w.conn.QueryRow(ctx, "SELECT pg_catalog.pg_relation_filenode('pg_catalog.pg_event_trigger'), pg_catalog.pg_relation_filenode('pg_catalog.pg_index')").
+		Scan(&eventTriggers, &indexes)
+	if err != nil || eventTriggers == w.eventTriggers && indexes == w.indexes {
 		return err
 	}
 	return w.locate(ctx)
@@ -165,7 +169,8 @@ func (w *Watcher) Visit(r wal.Record) error {
 	}
 	// New objects, temporary tables too, only add their owners. REASSIGN OWNED changes them.
 	harmless := r.Manager() == wal.ManagerHeap2 || op == heapInsert || w.exact
-	if tablespace == globalTablespace && !(file == w.dependencies && harmless) || database == w.reader.Database && file == w.eventTriggers {
+	validity := file == w.indexes && r.Manager() == wal.ManagerHeap && (op == heapUpdate || op == heapHotUpdate) && !w.exact
+	if tablespace == globalTablespace && !(file == w.dependencies && harmless) || database == w.reader.Database && (file == w.eventTriggers || validity) {
 		w.writers[xid], w.writerMax = true, max(w.writerMax, xid)
 	}
 	if len(w.writers) > writersMax {

@@ -3,6 +3,7 @@ package preflight
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -121,29 +122,36 @@ func keptWAL(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 }
 
 // invalidIndexes finds indexes that a failed CREATE INDEX or REINDEX CONCURRENTLY left
-// behind. REINDEX is local, so what it leaves is in this region only.
+// behind. What REINDEX leaves in a follower is in that region only.
 func invalidIndexes(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 	region, beside, err := follows(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
-	rows, err := conn.Query(ctx, `SELECT format('%I.%I', n.nspname, c.relname), c.relname ~ '_cc(new|old)\d*$',
+	shared, err := catalog.SharedInvalidIndexes(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := conn.Query(ctx, `SELECT c.oid, format('%I.%I', n.nspname, c.relname), c.relname ~ '_cc(new|old)\d*$',
 			CASE WHEN n.nspname = 'pg_toast' THEN format(' of the long values of table %I.%I', s.nspname, t.relname) ELSE '' END, coalesce(s.nspname = ANY ($2), false)
 		FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 			JOIN pg_class t ON i.indrelid IN (t.oid, t.reltoastrelid) AND t.relkind <> 't' JOIN pg_namespace s ON s.oid = t.relnamespace
 		WHERE NOT i.indisvalid AND c.relkind = 'i' AND c.relpersistence <> 't' AND c.relname !~ '^quorate_ahead_[0-9a-f]{32}$'
 			AND NOT EXISTS (SELECT FROM pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)
-		ORDER BY 1 LIMIT $1`, hazardsMax, beside)
+		ORDER BY 2 LIMIT $1`, hazardsMax, beside)
 	if err != nil {
 		return nil, err
 	}
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (Problem, error) {
+		var oid uint32
 		var index, of string
 		var remains bool   // of a failed REINDEX CONCURRENTLY, which names them so
 		var elsewhere bool // may its table be led
-		err := row.Scan(&index, &remains, &of, &elsewhere)
+		err := row.Scan(&oid, &index, &remains, &of, &elsewhere)
 		p := Problem{Name: "invalid_index", Text: fmt.Sprintf("index %s%s is invalid: no query uses it, and every write maintains it", index, of)}
 		switch {
+		case region != "" && slices.Contains(shared, oid):
+			p.Mend = "all regions have this index: run paxosctl doctor in the region that takes its table's writes"
 		case remains && (region != "" || elsewhere):
 			p.Mend = writing("SELECT quorate.drop_invalid_index(" + sqltext.Literal(index) + ")")
 		case remains:

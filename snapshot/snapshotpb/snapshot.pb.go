@@ -170,6 +170,7 @@ type Manifest struct {
 	MemberArchive   []byte          `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"`       // of pg_dump --binary-upgrade, with the definitions of these
 	GivenIdentities []*Name         `protobuf:"bytes,31,rep,name=given_identities,json=givenIdentities,proto3" json:"given_identities,omitempty"` // tables whose REPLICA IDENTITY FULL is Quorate's, not their owner's
 	Undumped        []*Property     `protobuf:"bytes,32,rep,name=undumped,proto3" json:"undumped,omitempty"`                                      // what the archive of the schema may restore wrongly
+	Unfinished      []string        `protobuf:"bytes,33,rep,name=unfinished,proto3" json:"unfinished,omitempty"`                                  // invalid indexes and pending detachments, as quorate.table_state writes them
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -417,6 +418,13 @@ func (x *Manifest) GetGivenIdentities() []*Name {
 func (x *Manifest) GetUndumped() []*Property {
 	if x != nil {
 		return x.Undumped
+	}
+	return nil
+}
+
+func (x *Manifest) GetUnfinished() []string {
+	if x != nil {
+		return x.Unfinished
 	}
 	return nil
 }
@@ -1570,7 +1578,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xc3\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xe3\n" +
 	"\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
@@ -1609,7 +1617,10 @@ const file_snapshot_proto_rawDesc = "" +
 	"\amembers\x18\x1d \x03(\v2\x1b.quorate.snapshot.v1.MemberR\amembers\x12%\n" +
 	"\x0emember_archive\x18\x1e \x01(\fR\rmemberArchive\x12D\n" +
 	"\x10given_identities\x18\x1f \x03(\v2\x19.quorate.snapshot.v1.NameR\x0fgivenIdentities\x129\n" +
-	"\bundumped\x18  \x03(\v2\x1d.quorate.snapshot.v1.PropertyR\bundumped\"\x7f\n" +
+	"\bundumped\x18  \x03(\v2\x1d.quorate.snapshot.v1.PropertyR\bundumped\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18! \x03(\tR\n" +
+	"unfinished\"\x7f\n" +
 	"\bProperty\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x125\n" +
 	"\brelation\x18\x02 \x01(\v2\x19.quorate.snapshot.v1.NameR\brelation\x12\x12\n" +

@@ -57,6 +57,30 @@ var mutantsOfBuildsAhead = []mutant{
 		tests:   []string{"replication/replay TestAheadMeetsEvents"},
 	},
 	{
+		name:    "an invalid index waits for the sidecar",
+		breaks:  "a command that depends on what an interrupted one has left is refused, or stops replay",
+		objects: []edit{{"unfinished", "PERFORM quorate.settle_table(relation, false);", "NULL;"}},
+		tests:   []string{"replication/replay TestInterruptedCommandsAtRandom"},
+	},
+	{
+		name:    "a follower reads the rows for an invalid index",
+		breaks:  "replay stops at the duplicate on which the leader's build has failed",
+		objects: []edit{{"unfinished_replay", "SET relfilenode = e.relfilenode, ", "SET "}},
+		tests:   []string{"replication/replay TestInterruptedCommands"},
+	},
+	{
+		name:   "the WAL is not searched for valid indexes",
+		breaks: "a commit that follows REINDEX reaches the log before the index",
+		edits:  []edit{{"replication/globals/watch.go", "\tvalidity := file == w.indexes &&", "\tvalidity := !ON && file == w.indexes &&"}},
+		tests:  []string{"replication/catalog TestValidityIsSentWhileCommitWaits"},
+	},
+	{
+		name:    "a nested command erases the notes",
+		breaks:  "a DROP whose event trigger drops something never reaches the followers",
+		objects: []edit{{"event_triggers", "coalesce(aside->(-1)->>n, '')", "''"}},
+		tests:   []string{"replication/replay TestCommandsWithinCommands"},
+	},
+	{
 		name:    "a child's constraint is left out",
 		breaks:  "the constraint of a partition stays invalid in followers",
 		objects: []edit{{"validation", "quorate.family(tables) f", "unnest(tables) f"}},

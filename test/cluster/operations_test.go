@@ -41,6 +41,7 @@ func TestOperations(t *testing.T) {
 	c.scenario(t, "slow_replay", slowReplay)
 	c.scenario(t, "index_is_built_ahead", indexIsBuiltAhead)
 	c.scenario(t, "index_builds_meet_faults", indexBuildsMeetFaults)
+	c.scenario(t, "interrupted_commands", interruptedCommands)
 	c.scenario(t, "connections_stay_local", connectionsStayLocal)
 	c.scenario(t, "large_transaction", largeTransaction)
 	c.scenario(t, "seed_killed_half_way", seedKilledHalfWay)

@@ -319,8 +319,8 @@ BEGIN
             INSERT INTO quorate.unfinished (relation, object, name, state)
             SELECT locked, n.object, n.name, n.state FROM quorate.unfinished_of(locked) n WHERE n.object = ANY (changed);
             sent := true;
-        EXCEPTION WHEN lock_not_available THEN
-            NULL;
+        EXCEPTION WHEN lock_not_available OR internal_error THEN
+            NULL; -- the server's caches do not show the commits ahead; send_unfinished will
         END;
     END LOOP;
     RETURN sent;

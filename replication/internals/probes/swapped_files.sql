@@ -9,7 +9,10 @@ DECLARE
 BEGIN
     UPDATE pg_class SET relfilenode = (SELECT relfilenode FROM pg_class WHERE oid = 'quorate_probe.empty'::regclass) WHERE oid = 'quorate_probe.full'::regclass;
     PERFORM pg_temp.expect(pg_temp.outcome('ALTER TABLE quorate_probe.full ADD CHECK (i > 0)') = 'ok', 'a table with the file of an empty one does not appear empty');
+    CREATE INDEX late ON quorate_probe.full ((1 / i)); -- which the row would make fail
+    UPDATE pg_index SET indisvalid = false, indisready = false WHERE indexrelid = 'quorate_probe.late'::regclass;
     UPDATE pg_class SET relfilenode = file WHERE oid = 'quorate_probe.full'::regclass;
 END $$;
 DROP TABLE quorate_probe.empty;
 SELECT pg_temp.expect(count(*) = 1, 'a table does not get its rows back with its file') FROM quorate_probe.full;
+SELECT pg_temp.expect(pg_temp.outcome('REINDEX INDEX quorate_probe.late') <> 'ok', 'REINDEX does not read the rows for an index that was made without them');

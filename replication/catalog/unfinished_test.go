@@ -1,0 +1,103 @@
+package catalog_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/replication/globals"
+)
+
+// A commit that makes an index valid or invalid is found in the WAL, and the index is in the log while that commit
+// still waits. The test stands in for the sidecar, and releases each commit by cancelling its wait.
+func TestValidityIsSentWhileCommitWaits(t *testing.T) {
+	s := postgrestest.Start(t, map[string]string{"synchronous_commit": "local", "synchronous_standby_names": "absent"})
+	own, client := leader(t, s, "app")
+	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelUnfinished); err != nil {
+		t.Fatal(err)
+	}
+	c := catalog.Committed{Exporter: sidecarTo(t, s, "app"), Importer: own}
+	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE TABLE t (n int)", "INSERT INTO t VALUES (1), (1)")
+	refused(t, client, "23505", "CREATE UNIQUE INDEX CONCURRENTLY sent ON t (n)")
+	if _, err := catalog.SendUnreported(ctx(t), own, true, 0); err != nil {
+		t.Fatal(err)
+	}
+	refused(t, client, "23505", "CREATE UNIQUE INDEX CONCURRENTLY unsent ON t (n)")
+	postgrestest.Exec(t, client, "DELETE FROM t", "SET synchronous_commit = on")
+	if _, err := c.Announce(ctx(t), true); err != nil {
+		t.Fatal(err)
+	}
+	sentMessages(t, own)
+	watcher, err := globals.NewWatcher(ctx(t), c.Exporter, query[uint64](t, own, "SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// A cancel that ends a wait leaves the command running. So DROP INDEX goes through all its phases.
+	for _, step := range []struct{ sql, want string }{
+		{"REINDEX INDEX sent", "sent valid"},
+		{"REINDEX INDEX CONCURRENTLY unsent", "unsent valid"},
+		{"REINDEX INDEX CONCURRENTLY sent", ""},
+		{"CREATE INDEX CONCURRENTLY third ON t (n)", ""},
+		{"DROP INDEX CONCURRENTLY third", "third ready, third dead"},
+	} {
+		ended := make(chan error, 1)
+		go func() { _, err := client.Exec(t.Context(), step.sql); ended <- err }()
+		var got []string
+		var released []uint64
+		for len(ended) == 0 {
+			waiting, err := c.Waiting(ctx(t), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(waiting) == 0 || slices.Contains(released, waiting[0]) {
+				time.Sleep(5 * time.Millisecond)
+				continue
+			}
+			found, lost, err := watcher.Commits(ctx(t))
+			if lost != nil || err != nil {
+				t.Fatal(lost, err)
+			}
+			if slices.Contains(found, waiting[0]) {
+				if _, err := c.Announce(ctx(t), false); err != nil {
+					t.Fatal(err)
+				}
+			}
+			got = append(got, indexStates(t, sentMessages(t, own))...)
+			released = append(released, waiting[0])
+			postgrestest.Exec(t, c.Exporter, fmt.Sprintf("SELECT pg_cancel_backend(%d)", client.PgConn().PID()))
+		}
+		if err := <-ended; err != nil || strings.Join(got, ", ") != step.want {
+			t.Errorf("%s: sent %q, want %q: %v", step.sql, got, step.want, err)
+		}
+	}
+}
+
+// indexStates lists what messages say about indexes.
+func indexStates(t *testing.T, messages [][]string) (states []string) {
+	t.Helper()
+	for _, m := range messages {
+		if m[0] != entry.UnfinishedPrefix {
+			continue
+		}
+		var table struct {
+			Indexes []struct{ Name, State, Using string }
+		}
+		if err := json.Unmarshal([]byte(m[1]), &table); err != nil {
+			t.Fatal(err)
+		}
+		for _, x := range table.Indexes {
+			if x.Using != "btree (n)" {
+				t.Errorf("index %s is sent as %q", x.Name, x.Using)
+			}
+			states = append(states, x.Name+" "+x.State)
+		}
+	}
+	return states
+}
