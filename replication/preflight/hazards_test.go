@@ -194,6 +194,13 @@ func TestChangedCollationOfColumns(t *testing.T) {
 	if found, err := preflight.Hazards(ctx(t), own); err != nil || len(found) != 0 {
 		t.Errorf("after the fix: %+v (%v)", found, err)
 	}
+	// The manual's step for the collations that nothing uses.
+	const changed = " FROM pg_collation WHERE collversion <> pg_collation_actual_version(oid)"
+	postgrestest.Exec(t, own, "SELECT quorate.refresh_collation(oid)"+changed)
+	var left int
+	if err := own.QueryRow(ctx(t), "SELECT count(*)"+changed).Scan(&left); err != nil || left != 0 {
+		t.Errorf("%d collations keep their old versions: %v", left, err)
+	}
 }
 
 func TestFixesCanBePasted(t *testing.T) {

@@ -92,9 +92,9 @@ func TestTwoServers(t *testing.T) {
 		expect(t)
 	}
 
-	t.Run("a value of the command line that the sidecar's session hides", func(t *testing.T) {
-		fix(t, expect(t, "leader r1: lock_timeout is '0' here and '1min' there: "))
-	})
+	// This value is on the command line, and the sidecar's session hides it. All cases begin with equal servers.
+	fix(t, expect(t, "leader r1: lock_timeout is '0' here and '1min' there: "))
+
 	t.Run("nothing is read again without a reload", func(t *testing.T) {
 		before, changed := follower.configuration, follower.Changed()
 		expect(t)
@@ -215,5 +215,13 @@ func TestTwoServers(t *testing.T) {
 		}
 		leader.collations.versions = map[string]string{`pg_catalog."de-x-icu"`: "57.1", "public.other": "1"}
 		expect(t, `text may sort differently than on the leader r1: pg_catalog."de-x-icu" has version `, " here and 57.1 there: ")
+	})
+	t.Run("a collation that pg_depend leaves out", func(t *testing.T) {
+		postgrestest.NeedICU(t, follower.server)
+		postgrestest.Since(t, follower.server, 16)
+		postgrestest.Exec(t, follower.admin, "CREATE INDEX ON words (word COLLATE unicode)", "UPDATE pg_collation SET collversion = '57.1' WHERE collname = 'unicode'")
+		if err := follower.Examine(t.Context(), follower.admin); err != nil || !follower.StaleIndexes() {
+			t.Errorf("no index is stale: %v", err)
+		}
 	})
 }

@@ -44,7 +44,7 @@ func readSettings(ctx context.Context, conn *pgx.Conn) ([]*profilepb.Setting, er
 			FROM pg_settings s WHERE s.name = ANY ($1))
 		SELECT name,
 			CASE WHEN NOT hidden THEN shown WHEN name = 'search_path' THEN coalesce(argument, filed, boot_val)
-				ELSE set_config(name, coalesce(argument, filed, boot_val, ''), true) END,
+				ELSE set_config(name, coalesce(argument, filed, boot_val, shown), true) END,
 			coalesce(CASE WHEN hidden THEN coalesce(argument, filed, boot_val) ELSE setting END = boot_val, false),
 			context = 'postmaster', argument IS NOT NULL
 		FROM found ORDER BY name COLLATE "C"`, compared, arguments(options))
