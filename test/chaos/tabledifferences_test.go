@@ -2,6 +2,8 @@ package chaos
 
 const followerKeeps = "replication/catalog TestFollowerKeepsToWhatTheLeaderDid/"
 
+const generatedRepairs = "replication/verify TestGeneratedRepairs"
+
 // noDoubtAtInterrupt lets the sidecar terminate a session in COMMIT without a doubt.
 var noDoubtAtInterrupt = edit{"sidecar/doubt/doubt.go", "\tif !s.HasLed() {\n", "\tif ON {\n\t\treturn func([]string) {}\n\t}\n\tif !s.HasLed() {\n"}
 
@@ -141,5 +143,35 @@ var mutantsOfDifferences = []mutant{
 		breaks: "the display of a schema change shows the part of a password that is in the next line",
 		edits:  []edit{{"replication/sqltext/lexer.go", "\t\t\tif quote != '\\'' || n == 0 {\n", "\t\t\tif ON || quote != '\\'' || n == 0 {\n"}},
 		tests:  []string{"replication/catalog TestShown"},
+	},
+	{
+		name:   "a repair goes by the range",
+		breaks: "a region that sorts a key differently loses rows that the leader has",
+		edits:  []edit{{"replication/verify/repair.go", "\t\tif key == nil {\n", "\t\tif ON || key == nil {\n"}},
+		tests:  []string{generatedRepairs},
+	},
+	{
+		name:   "triggers fire in a repair",
+		breaks: "a trigger that is always enabled keeps a repair from inserting the leader's rows",
+		edits:  []edit{{"replication/verify/repair.go", "\tif allOff == \"\" {\n", "\tif ON || allOff == \"\" {\n"}},
+		tests:  []string{generatedRepairs},
+	},
+	{
+		name:   "keys have the operators of pg_catalog",
+		breaks: "a key of type citext, or with a collation of its own, is compared in another order than that of its index",
+		edits:  []edit{{"replication/verify/tables.go", "&t.Types, &t.Order)\n", "&t.Types, &t.Order)\n\t\tif ON {\n\t\t\tt.Order = nil\n\t\t}\n"}},
+		tests:  []string{generatedRepairs},
+	},
+	{
+		name:   "a comparison follows the statistics",
+		breaks: "the planner may read a whole table for each range, and for each row of a repair",
+		edits:  []edit{{"replication/verify/rows.go", "\t\tfmt.Fprintf(&set, ", "\t\tif ON {\n\t\t\tbreak\n\t\t}\n\t\tfmt.Fprintf(&set, "}},
+		tests:  []string{generatedRepairs},
+	},
+	{
+		name:   "an image is only a dump",
+		breaks: "a seeded region lacks what a dump does not restore, and differs for good",
+		edits:  []edit{{"snapshot/undumped.go", "\tif len(relations) == 0 {\n", "\tif ON || len(relations) == 0 {\n"}},
+		tests:  []string{"snapshot TestCopyIsCalledEqual"},
 	},
 }
