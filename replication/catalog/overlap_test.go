@@ -39,6 +39,7 @@ func TestOverlappingTransactions(t *testing.T) {
 	t.Run("harmless pairs", o.harmlessPairs)
 	t.Run("a commit that waits", o.commitThatWaits)
 	t.Run("early checks and savepoints", o.earlyChecks)
+	t.Run("an old snapshot", o.oldSnapshot)
 	t.Run("claims are forgotten", o.claimsAreForgotten)
 	t.Run("chosen names", o.chosenNames)
 	t.Run("privileges in an old log", o.privilegesInOldLog)
@@ -145,6 +146,24 @@ func (o *overlapping) earlyChecks(t *testing.T) {
 		}
 		postgrestest.Exec(t, o.client, "RESET ALL")
 		o.sameCatalogs(t, tc)
+	}
+}
+
+// A command sees what was committed after the snapshot of its transaction, but not what was still open.
+func (o *overlapping) oldSnapshot(t *testing.T) {
+	for _, open := range []bool{false, true} {
+		o.reset(t)
+		postgrestest.Exec(t, o.client, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT")
+		postgrestest.Exec(t, o.other, "BEGIN", hidesType)
+		if open {
+			postgrestest.Exec(t, o.client, usesType)
+			postgrestest.Exec(t, o.other, "COMMIT")
+			refused(t, o.client, "40001", "COMMIT")
+		} else {
+			postgrestest.Exec(t, o.other, "COMMIT")
+			postgrestest.Exec(t, o.client, usesType, "COMMIT")
+		}
+		o.sameCatalogs(t, open)
 	}
 }
 

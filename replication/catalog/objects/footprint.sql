@@ -105,7 +105,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.begin_footprint() RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM set_config('quorate.began', pg_current_snapshot()::text, true), pg_get_object_address('schema', '{pg_catalog}', '{}');
+    PERFORM set_config('quorate.began', quorate.catalog_snapshot()::text, true), pg_get_object_address('schema', '{pg_catalog}', '{}');
 END $$;
 
 -- note_dropped_keys notes the keys of dropped objects for record_footprint.
@@ -391,7 +391,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.record_footprint(tag text, caller jsonb, statement text) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
-    ended   CONSTANT pg_snapshot := pg_current_snapshot();
+    ended   CONSTANT pg_snapshot := quorate.catalog_snapshot();
     began   CONSTANT pg_snapshot := coalesce(nullif(current_setting('quorate.began', true), ''), ended::text);
     dropped CONSTANT jsonb := nullif(current_setting('quorate.dropped_keys', true), '');
     role    CONSTANT text := caller->>'role';

@@ -26,6 +26,28 @@ LANGUAGE plpgsql AS $$ BEGIN RETURN CASE WHEN pg_catalog.pg_trigger_depth() OPER
 SELECT quorate.guard_by('quorate.claim', 'quorate.admit_claim()');
 DELETE FROM quorate.claim c WHERE lower(c.writers) >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
 
+CREATE OR REPLACE FUNCTION quorate.keeps_snapshot() RETURNS boolean
+LANGUAGE sql STABLE AS $$ SELECT pg_catalog.current_setting('transaction_isolation') IN ('repeatable read', 'serializable') $$;
+
+-- catalog_snapshot returns a snapshot that shows no more than a command would find in the catalogs now. Commands do not read these with
+-- the snapshot that a transaction keeps. So that one is advanced to the transaction's own id, by 10 000 ids at most.
+CREATE OR REPLACE FUNCTION quorate.catalog_snapshot() RETURNS pg_snapshot
+LANGUAGE plpgsql AS $$
+DECLARE
+    snapshot CONSTANT pg_snapshot := pg_current_snapshot();
+    first    bigint;
+    bound    bigint;
+BEGIN
+    IF NOT quorate.keeps_snapshot() THEN
+        RETURN snapshot;
+    END IF;
+    first := pg_snapshot_xmax(snapshot)::text;
+    bound := first + least(greatest(age(pg_snapshot_xmax(snapshot)::xid), 0), 10000);
+    RETURN (SELECT format('%s:%s:%s', coalesce(min(x.id), bound), bound, string_agg(x.id::text, ',' ORDER BY x.id))
+              FROM (SELECT pg_snapshot_xip(snapshot)::text::bigint UNION ALL SELECT generate_series(first, bound - 1)) x (id)
+             WHERE pg_xact_status(x.id::text::xid8) = 'in progress');
+END $$;
+
 -- unseen returns the transactions that a snapshot does not show, also all future ones, without the running one.
 CREATE OR REPLACE FUNCTION quorate.unseen(snapshot pg_snapshot, own int8multirange) RETURNS int8multirange
 LANGUAGE plpgsql IMMUTABLE AS $$
@@ -82,6 +104,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan
 SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
 DECLARE
     own      int8multirange;
+    missed   int8multirange; -- what any of the commands has not seen
     others   int8multirange;
     commands quorate.footprint[];
     read     int8multirange;
@@ -93,18 +116,18 @@ BEGIN
         RETURN NULL;
     END IF;
     own := int8multirange(int8range(NEW.xid::text::bigint, NEW.xid::text::bigint, '[]'));
-    others := quorate.unseen(pg_current_snapshot(), own);
     WITH taken AS (DELETE FROM quorate.footprint f WHERE f.xid = NEW.xid RETURNING f) SELECT array_agg(t.f) INTO commands FROM taken t;
+    missed := (SELECT range_agg(quorate.unseen(c.since, own)) FROM unnest(commands) c);
+    others := CASE WHEN quorate.keeps_snapshot() THEN missed ELSE quorate.unseen(pg_current_snapshot(), own) END;
 
     -- The reader's claim meets the writers that are committing now. Later writers wait for it, although it is deleted at once.
-    -- If the transaction keeps its snapshot, the claim meets all writers since then, and the server itself raises 40001.
+    -- If the transaction keeps its snapshot, the claim meets all writers since its first command, and the server itself raises 40001.
     read := quorate.hashed(ARRAY(SELECT unnest(c.reads) FROM unnest(commands) c));
     INSERT INTO quorate.claim VALUES (own, others, read) ON CONFLICT DO NOTHING RETURNING ctid INTO place;
     DELETE FROM quorate.claim c WHERE c.ctid = place;
-    IF current_setting('transaction_isolation') IN ('read committed', 'read uncommitted') THEN
+    IF NOT quorate.keeps_snapshot() THEN
         WITH suspect AS MATERIALIZED (
-                SELECT w.writers, w.keys * read AS keys FROM quorate.claim w
-                 WHERE w.writers && (SELECT range_agg(quorate.unseen(c.since, own)) FROM unnest(commands) c) AND w.keys && read),
+                SELECT w.writers, w.keys * read AS keys FROM quorate.claim w WHERE w.writers && missed AND w.keys && read),
             command AS MATERIALIZED (
                 SELECT c.tag, c.reads, quorate.unseen(c.since, own) AS writers, quorate.hashed(c.reads) AS keys FROM unnest(commands) c
                  WHERE EXISTS (SELECT FROM suspect))
@@ -139,8 +162,8 @@ DO $$ BEGIN
         ALTER TABLE quorate.footprint ENABLE ALWAYS TRIGGER check_overlap;
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.unseen, quorate.hashed, quorate.refuse_overlapping, quorate.keep_footprint, quorate.forget_claims,
-    quorate.check_overlap FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.keeps_snapshot, quorate.catalog_snapshot, quorate.unseen, quorate.hashed, quorate.refuse_overlapping,
+    quorate.keep_footprint, quorate.forget_claims, quorate.check_overlap FROM PUBLIC;
 
 -- Earlier versions locked or corrected some pairs of commands instead.
 DROP FUNCTION IF EXISTS quorate.named_grant(text), quorate.lock_objects(text), quorate.lock_object(oid, oid), quorate.refuse_overtaken(), quorate.await_ddl();
