@@ -134,9 +134,27 @@ var mutantsOfDifferences = []mutant{
 	},
 	{
 		name:   "new objects get the follower's default privileges",
-		breaks: "an object that is created while the default privileges change has other grants in followers",
+		breaks: "an object in the log of an earlier version has other grants in followers",
 		edits:  []edit{{"replication/catalog/ddl.go", "\tif d.Privileges != nil {\n", "\tif !ON && d.Privileges != nil {\n"}},
-		tests:  []string{"replication/catalog TestOverlappingTransactions"},
+		tests:  []string{"replication/catalog TestOverlappingTransactions/privileges_in_an_old_log"},
+	},
+	{
+		name:    "the words of a command are not read",
+		breaks:  "a command commits although a name in it has got another meaning, and followers differ",
+		objects: []edit{{"footprint", "named := quorate.lookups(tokens, path);", ""}},
+		tests:   []string{"replication/catalog TestOverlappingTransactions/known_pairs"},
+	},
+	{
+		name:    "visible schema changes are not compared",
+		breaks:  "a command commits although another one has overtaken it, and followers stop or differ",
+		objects: []edit{{"overlap", "AND w.keys && read)", "AND false)"}},
+		tests:   []string{"replication/catalog TestOverlappingTransactions/generated_pairs"},
+	},
+	{
+		name:    "a reader makes no claim",
+		breaks:  "a command commits although a conflicting one waits for the majority",
+		objects: []edit{{"overlap", "VALUES (own, others, read)", "VALUES (own, others, '{}')"}},
+		tests:   []string{"replication/catalog TestOverlappingTransactions/a_commit_that_waits"},
 	},
 	{
 		name:   "a constant ends with its line",
