@@ -112,9 +112,15 @@ func startsAndFollows(t *testing.T, c *Cluster, table string, upgrades bool) {
 	})
 
 	closings := c.startUpgraded(leader, upgrades)
-	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
+	heal := func() { c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) }) }
+	if !upgrades {
+		heal()
+	}
 	if returned() == nil {
 		t.Error("the COMMIT succeeded, although no other region has it")
+	}
+	if upgrades { // a sidecar that hears of its successor closes the database before the upgrade has to
+		heal()
 	}
 	c.replaced(leader, was, "had not reached a majority")
 	closings()
