@@ -121,6 +121,10 @@ func TestInterruptedCommands(t *testing.T) {
 	m.timesOut("CREATE INDEX CONCURRENTLY ON day1 (v)", aWriter, "day1")
 	m.run("ALTER TABLE events ATTACH PARTITION day1 FOR VALUES IN (1)", "DROP INDEX CONCURRENTLY day1_v_idx")
 
+	// Among equal indexes ATTACH takes the oldest, which REINDEX CONCURRENTLY changes on the leader alone.
+	m.run("CREATE TABLE day3 (LIKE events); CREATE INDEX elder ON day3 (v); CREATE INDEX younger ON day3 (v)", "REINDEX INDEX CONCURRENTLY elder",
+		"ALTER TABLE events ATTACH PARTITION day3 FOR VALUES IN (3)", "DROP INDEX elder", "ALTER TABLE events DETACH PARTITION day3", "DROP INDEX younger")
+
 	m.timesOut("REINDEX INDEX CONCURRENTLY by_customer", aWriter, "orders")
 	m.run("CREATE TABLE shadow (LIKE orders INCLUDING ALL)", "DROP INDEX by_customer_ccnew")
 

@@ -251,6 +251,45 @@ BEGIN
     EXECUTE format('DROP INDEX %s', index);
 END $$;
 
+-- index_parents returns, for the partitions whose indexes this transaction has attached and that have several on the same
+-- columns, the parent of each of these indexes. Among equal ones the server takes the lowest OID, and REINDEX CONCURRENTLY or
+-- the repair of an invalid index gives them another order in each region.
+CREATE OR REPLACE FUNCTION quorate.index_parents() RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH attached AS MATERIALIZED (SELECT h.inhrelid, h.inhparent FROM pg_inherits h WHERE age(h.xmin) <= 0)
+    SELECT jsonb_object_agg(o.indexrelid::regclass::text, (SELECT h.inhparent::regclass::text FROM pg_inherits h WHERE h.inhrelid = o.indexrelid))
+      FROM attached a JOIN pg_index i ON i.indexrelid = a.inhrelid JOIN pg_index o ON o.indrelid = i.indrelid AND o.indkey = i.indkey AND o.indisvalid
+     WHERE EXISTS (SELECT FROM pg_index e WHERE e.indrelid = i.indrelid AND e.indkey = i.indkey AND e.indisvalid AND e.indexrelid <> i.indexrelid)
+$$;
+
+-- take_index_parents attaches the listed indexes as the leader has, after replay has run the command. It changes nothing
+-- if this region lacks one of them, or if a constraint would have to follow.
+CREATE OR REPLACE FUNCTION quorate.take_index_parents(listed jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    indexes oid[];
+    parents oid[];
+    former  oid[];
+BEGIN
+    SELECT array_agg(w.index), array_agg(w.parent), array_agg(h.inhparent) INTO indexes, parents, former
+      FROM (SELECT to_regclass(l.key)::oid, to_regclass(l.value)::oid FROM jsonb_each_text(listed) l) w (index, parent) LEFT JOIN pg_inherits h ON h.inhrelid = w.index
+     WHERE h.inhparent IS DISTINCT FROM w.parent;
+    IF indexes IS NULL OR array_position(indexes, NULL) IS NOT NULL OR EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = ANY (parents || former))
+       OR ARRAY(SELECT unnest(parents) ORDER BY 1) <> ARRAY(SELECT unnest(former) ORDER BY 1) THEN
+        RETURN;
+    END IF;
+    DELETE FROM pg_inherits h WHERE h.inhrelid = ANY (indexes);
+    DELETE FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = ANY (indexes) AND d.deptype IN ('P', 'S');
+    INSERT INTO pg_inherits (inhrelid, inhparent, inhseqno, inhdetachpending)
+    SELECT w.index, w.parent, 1, false FROM unnest(indexes, parents) w (index, parent) WHERE w.parent IS NOT NULL;
+    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+    SELECT 'pg_class'::regclass, w.index, 0, 'pg_class'::regclass, r.object, 0, r.kind
+      FROM unnest(indexes, parents) w (index, parent) JOIN pg_index i ON i.indexrelid = w.index,
+           LATERAL (VALUES (w.parent, 'P'::"char"), (i.indrelid, 'S')) r (object, kind) WHERE w.parent IS NOT NULL;
+    UPDATE pg_class c SET relispartition = w.parent IS NOT NULL FROM unnest(indexes, parents) w (index, parent) WHERE c.oid = w.index;
+END $$;
+REVOKE ALL ON FUNCTION quorate.index_parents(), quorate.take_index_parents(jsonb) FROM PUBLIC;
+
 -- drop_here drops an index in this region alone, and no event trigger learns of it.
 CREATE OR REPLACE FUNCTION quorate.drop_here(index regclass) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
