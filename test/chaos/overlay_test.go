@@ -52,25 +52,13 @@ func changes(t testing.TB) (o *overlay.Overlay, switches string) {
 			o.Apply(m.name, overlay.Edit(e), variable)
 		}
 		for _, e := range m.objects {
-			o.Apply(m.name, overlay.Edit(atInstallation(t, m.name, e)), variable)
+			o.ApplySQL(m.name, overlay.Edit(e), variable)
 		}
 	}
 	for _, e := range slices.Concat(pointEdits, memberEdits, clockEdits) {
 		o.Apply("a point", overlay.Edit(e), "")
 	}
 	return o, switches
-}
-
-// atInstallation returns a change of the code that installs SQL, which makes a change of that SQL.
-func atInstallation(t testing.TB, mutant string, e edit) edit {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "replication/catalog/objects", e.File+".sql"))
-	if n := strings.Count(string(text), e.Before); n != 1 {
-		t.Errorf("%s: objects/%s.sql holds %d times, want once (%v):\n%s", mutant, e.File, n, err, e.Before)
-	}
-	const read = "\t\tdigest.Write([]byte(texts[i]))\n"
-	return edit{"replication/catalog/install.go", read,
-		read + fmt.Sprintf("\t\tif ON && name == %q {\n\t\t\ttexts[i] = strings.Replace(texts[i], %q, %q, 1)\n\t\t}\n", e.File, e.Before, e.After)}
 }
 
 // buildOverlay builds the daemon with every bug of the table in it, each switched

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/test/cluster"
 )
 
 var (
@@ -22,13 +24,14 @@ var (
 )
 
 // shortSeeds is the number of seeds in the short form. They have every dimension, and every phase of each concurrent command.
-const shortSeeds = 24
+const shortSeeds = 12
 
 // racesEvery is the number of seeds for each round of sessions that run at the same time.
 const racesEvery = 8
 
 // TestDifferential checks the property. A failure prints its statements, and the command that repeats it.
 func TestDifferential(t *testing.T) {
+	cluster.Binaries(t) // The build does not count towards the duration.
 	seed := *first
 	if seed == 0 && *duration > 0 {
 		seed = 1 + rand.Uint64N(1e9)

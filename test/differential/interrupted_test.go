@@ -69,7 +69,7 @@ var phases = []phase{
 var pendingDetach = phases[len(phases)-3]
 
 // phasesInTry is how many phases a try goes through on new tables.
-const phasesInTry = 5
+const phasesInTry = 10
 
 // interruptions draws the turns of one try. Consecutive rounds go through all phases, each on a new family, where nothing
 // can keep the command from reaching it. Further interruptions meet whatever the try has made of a family.
@@ -88,11 +88,11 @@ func interruptions(r *rand.Rand, round uint64) (all []func(*player)) {
 			prepare(p)
 			interrupt(p)
 		})
-		for range r.IntN(8) {
+		for range r.IntN(7) {
 			n, sql := r.IntN(sessions), f.upkeep(r)
 			all = append(all, func(p *player) { p.session(n).run(sql) })
 		}
-		if r.IntN(2) == 0 {
+		if r.IntN(3) == 0 {
 			all = append(all, interruption(r, one(r, []family{0, f}), one(r, phases), fill(r, "{pg_cancel_backend|pg_terminate_backend|}"), false))
 		}
 	}

@@ -48,10 +48,10 @@ var falsehoods = []struct{ before, sample, after string }{
 	{"INSERT INTO queue# SELECT -g, 0, 'old' FROM generate_series(100, 900) g; DELETE FROM queue# WHERE id::bigint > -900", "VACUUM ANALYZE queue#", ""},
 }
 
-// bursts draws two tables that get many rows after their statistics were taken. Consecutive rounds go through all falsehoods.
+// bursts draws three tables that get many rows after their statistics were taken. Consecutive rounds go through all falsehoods.
 func bursts(r *rand.Rand, round uint64) (all []func(*player)) {
-	for f := range family(2) {
-		falsehood := falsehoods[(2*round+uint64(f))%uint64(len(falsehoods))]
+	for f := range family(3) {
+		falsehood := falsehoods[(3*round+uint64(f))%uint64(len(falsehoods))]
 		create := f.fill(r, one(r, shapes)+"; "+falsehood.before)
 		sample, after := f.fill(r, falsehood.sample), f.fill(r, falsehood.after)
 		changes := func(rows int) []string {

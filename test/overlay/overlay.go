@@ -62,6 +62,19 @@ func (o *Overlay) Apply(name string, e Edit, variable string) {
 	o.changed[e.File] = strings.Replace(o.changed[e.File], e.Before, on.ReplaceAllString(e.After, variable), 1)
 }
 
+// ApplySQL is Apply for the SQL that Quorate installs. File is the name of a file in replication/catalog/objects,
+// without .sql. It changes the code that installs the file, so After has no need for ON.
+func (o *Overlay) ApplySQL(name string, e Edit, variable string) {
+	o.t.Helper()
+	text, err := os.ReadFile(filepath.Join(o.root, "replication/catalog/objects", e.File+".sql"))
+	if n := strings.Count(string(text), e.Before); n != 1 {
+		o.t.Errorf("%s: objects/%s.sql holds %d times, want once (%v):\n%s", name, e.File, n, err, e.Before)
+	}
+	const read = "\t\tdigest.Write([]byte(texts[i]))\n"
+	replace := fmt.Sprintf("\t\tif ON && name == %q {\n\t\t\ttexts[i] = strings.Replace(texts[i], %q, %q, 1)\n\t\t}\n", e.File, e.Before, e.After)
+	o.Apply(name, Edit{"replication/catalog/install.go", read, read + replace}, variable)
+}
+
 // Build runs a go command, build or test, with args so that it makes output. Each
 // package that is changed gets a file more, with source behind its package clause.
 // The copies are put in dir.
