@@ -89,10 +89,12 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.send_table_state(relation oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    -- A concurrent command may add an index between the two statements. What is sent without a record is sent again later,
+    -- but what had a record without being sent would never arrive.
+    PERFORM quorate.record_unfinished(relation);
     PERFORM quorate.send('quorate.ddl.unfinished', quorate.table_state(relation,
         ARRAY(SELECT x.object FROM quorate.indexes_of(relation) x UNION SELECT n.object FROM quorate.unfinished_of(relation) n),
         current_setting('transaction_isolation') = 'read committed')::text);
-    PERFORM quorate.record_unfinished(relation);
 END $$;
 
 -- sends_unfinished reports whether this session is one that sends such states.
