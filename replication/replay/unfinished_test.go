@@ -149,6 +149,13 @@ func TestInterruptedCommands(t *testing.T) {
 		m.settle("its repair")
 	}
 
+	// GIN finds fault with these indexes only when it builds them, with or without rows. So the follower cannot have them.
+	m.run("CREATE TABLE papers (docs json[])")
+	failsWith(t, m.client, "42883", "CREATE INDEX CONCURRENTLY given_up ON papers USING gin (docs)")
+	failsWith(t, m.client, "42883", "CREATE INDEX CONCURRENTLY mended ON papers USING gin (docs)")
+	postgrestest.Exec(t, m.client, "DROP INDEX CONCURRENTLY given_up", "INSERT INTO papers VALUES ('{1}')", "ALTER TABLE papers ALTER docs TYPE jsonb[]")
+	m.settle("definitions that cannot be built")
+
 	// An index of pg_toast has another name in each region.
 	m.timesOut("REINDEX TABLE CONCURRENTLY shadow", aWriter, "shadow")
 	m.settle("REINDEX TABLE")

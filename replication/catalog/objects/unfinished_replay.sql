@@ -53,12 +53,25 @@ END $$;
 
 -- take_invalid_index gives an index the state ready, idle or dead, but none in which writes have to maintain an index
 -- that has missed some. Writes stop maintaining it only under a lock, because a running query may still use it.
+--
+-- An access method checks some definitions only when it builds, so the leader's build may have failed on a definition
+-- that fails without rows too. This region then does without the index: the command that drops it says IF EXISTS.
 CREATE OR REPLACE FUNCTION quorate.take_invalid_index(relation regclass, here regclass, wanted jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    index CONSTANT regclass := coalesce(here, quorate.make_idle_index(relation, wanted));
+    index regclass := here;
     ready CONSTANT boolean := wanted->>'state' = 'ready';
 BEGIN
+    IF index IS NULL THEN
+        BEGIN
+            index := quorate.make_idle_index(relation, wanted);
+        EXCEPTION WHEN lock_not_available OR transaction_rollback OR insufficient_resources OR operator_intervention OR system_error THEN
+            RAISE; -- the next attempt may succeed
+        WHEN OTHERS THEN
+            RAISE LOG 'table % does without the invalid index %: %', relation, wanted->>'name', SQLERRM;
+            RETURN;
+        END;
+    END IF;
     IF NOT ready AND EXISTS (SELECT FROM pg_index i JOIN pg_class t ON t.oid = i.indrelid AND t.relkind = 'r' WHERE i.indexrelid = index AND i.indisready) THEN
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', relation);
     END IF;
