@@ -29,7 +29,11 @@ func TestValidityIsSentWhileCommitWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	refused(t, client, "23505", "CREATE UNIQUE INDEX CONCURRENTLY unsent ON t (n)")
-	postgrestest.Exec(t, client, "DELETE FROM t", "SET synchronous_commit = on")
+	postgrestest.Exec(t, client, "CREATE TABLE other (n int)", "CREATE INDEX rebuilt ON other (n)", "SET lock_timeout = '20ms'")
+	postgrestest.Exec(t, own, "BEGIN", "LOCK other IN ROW EXCLUSIVE MODE")
+	refused(t, client, "55P03", "REINDEX INDEX CONCURRENTLY rebuilt")
+	postgrestest.Exec(t, own, "COMMIT")
+	postgrestest.Exec(t, client, "RESET lock_timeout", "DELETE FROM t", "SET synchronous_commit = on")
 	if _, err := c.Announce(ctx(t), true); err != nil {
 		t.Fatal(err)
 	}
@@ -46,6 +50,7 @@ func TestValidityIsSentWhileCommitWaits(t *testing.T) {
 		{"REINDEX INDEX CONCURRENTLY sent", ""},
 		{"CREATE INDEX CONCURRENTLY third ON t (n)", ""},
 		{"DROP INDEX CONCURRENTLY third", "third ready, third dead"},
+		{"REINDEX TABLE other", "rebuilt_ccnew valid"},
 	} {
 		ended := make(chan error, 1)
 		go func() { _, err := client.Exec(t.Context(), step.sql); ended <- err }()

@@ -309,6 +309,7 @@ BEGIN
     LOOP
         changed := ARRAY(SELECT x.object FROM quorate.indexes_of(locked) x WHERE CASE x.state
             WHEN 'valid' THEN EXISTS (SELECT FROM quorate.unfinished u WHERE u.relation = locked AND (u.object = x.object OR u.name = x.name))
+                           OR x.name ~ '_cc(new|old)\d*$' -- what REINDEX CONCURRENTLY has left has no record until it is sent
             ELSE x.name !~ '_cc(new|old)\d*$' AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = x.object AND u.state IN (x.state, 'building'))
                  AND NOT EXISTS (SELECT FROM quorate.index_build) END); -- which has builds from before level 11
         CONTINUE WHEN changed = '{}';
