@@ -211,6 +211,12 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 			return 0, err
 		}
 		conn.Close(setup)
+		// Commands on roles also run in the server's other databases. A region that is alone gets its database from the operator.
+		if id.Founded && r.cfg.ReplicateRoles && !r.main.Alone() {
+			if err := db.Reserve(setup, true); err != nil {
+				return 0, err
+			}
+		}
 		return 0, pgserver.ErrReplace
 	}
 	// The cluster has just been created: the database is empty, or it is the one that

@@ -6,6 +6,8 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"sync"
@@ -237,31 +239,40 @@ func (c *Cluster) awaitRoles() {
 	})
 }
 
+// runInSession runs statements in a new session, and returns the first error.
+func (c *Cluster) runInSession(dsn string, statements ...string) error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	defer cancel()
+	conn, err := pgx.Connect(ctx, dsn)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer conn.Close(ctx)
+	for _, statement := range statements {
+		if _, err := conn.Exec(ctx, statement); err != nil {
+			return errors.Join(err, ctx.Err())
+		}
+	}
+	return nil
+}
+
 // refusesWritesWithoutCopy checks that a wiped region, which cannot load its copy, acknowledges no command.
 func (c *Cluster) refusesWritesWithoutCopy(region string) {
 	c.t.Helper()
-	run := func(dsn string, statements ...string) error {
-		ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-		defer cancel()
-		conn, err := pgx.Connect(ctx, dsn)
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		defer conn.Close(ctx)
-		for _, statement := range statements {
-			if _, err := conn.Exec(ctx, statement); err != nil {
-				return errors.Join(err, ctx.Err())
-			}
-		}
-		return nil
-	}
 	for _, command := range []string{"CREATE ROLE stray", "CREATE TABLE stray ()"} {
-		if refused, ok := errors.AsType[*pgconn.PgError](run(c.DSN(region), command)); !ok || refused.Code != "25006" {
+		if refused, ok := errors.AsType[*pgconn.PgError](c.runInSession(c.DSN(region), command)); !ok || refused.Code != "25006" {
 			c.t.Errorf("%s in a region without a copy: %v, want 25006", command, refused)
 		}
 	}
-	// The other databases of the server are not read-only. The session ends, and does not hold up the load.
-	if err := run(c.maintenanceDSN(region), asOperator, "SET synchronous_commit = on", "COMMENT ON ROLE gone IS 'stray'"); err == nil || errors.Is(err, context.DeadlineExceeded) {
+	c.endsCommitsWithoutCopy(region)
+}
+
+// endsCommitsWithoutCopy checks the other databases of such a server, which are not read-only. The session ends, and
+// does not hold up the load.
+func (c *Cluster) endsCommitsWithoutCopy(region string) {
+	c.t.Helper()
+	err := c.runInSession(c.maintenanceDSN(region), asOperator, "SET synchronous_commit = on", "COMMENT ON ROLE gone IS 'stray'")
+	if err == nil || errors.Is(err, context.DeadlineExceeded) {
 		c.t.Errorf("a command on roles in another database of a region without a copy: %v, want the end of the session", err)
 	}
 }
@@ -276,6 +287,20 @@ func TestRolesOfFailedLoad(t *testing.T) {
 		"CREATE FUNCTION fails_in_seed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1 / (current_database() !~ ''seed'')::int; END'",
 		"CREATE INDEX obstacle ON t (fails_in_seed(n))")
 	c.AwaitEqual()
+
+	// First the region loses only its server. The sidecar keeps its identity, and so does not join again.
+	c.AllowCopy(joiner)
+	c.KillNow(joiner, sandbox.Both)
+	if err := errors.Join(os.RemoveAll(c.Region(joiner).DataDirs["postgres"]), os.Remove(filepath.Join(c.Dir, joiner, "database-created"))); err != nil {
+		t.Fatal(err)
+	}
+	c.StartAgain(joiner)
+	c.Eventually(time.Minute, "the beginning of the load", func(ctx context.Context) error {
+		_, err := queryIn[int](ctx, c.maintenanceDSN(joiner), "SELECT 1 FROM pg_roles WHERE rolname = 'gone'")
+		return err
+	})
+	c.endsCommitsWithoutCopy(joiner)
+
 	c.Do("wipe", func(ctx context.Context) error { return c.Wipe(ctx, joiner) })
 	c.StartAgain(joiner)
 	awaitRoles := func(want string) {
