@@ -41,6 +41,7 @@ type indexColumn struct {
 
 func (t *target) loadTableIndexes(ctx context.Context, conn *pgx.Conn) error {
 	// The operators of enums accept no domain. The cast in ORDER BY keeps the planner from reading all indexes in their order.
+	// A GiST index on floating-point numbers does not find NaN.
 	rows, err := query(ctx, conn, `
 		SELECT i.indexrelid, i.indisunique, coalesce(i.indpred::text, ''),
 		       coalesce(pg_get_expr(i.indpred, i.indrelid) = '(' || quote_ident(a.attname) || ' IS NOT NULL)', false),
@@ -57,6 +58,7 @@ func (t *target) loadTableIndexes(ctx context.Context, conn *pgx.Conn) error {
 		                           WHERE o.oid = m.amopopr AND (c.amname = 'btree' OR o.oprname = '=')) AS name
 		                    FROM pg_amop m WHERE (m.amopfamily, m.amoplefttype, m.amoprighttype) = (c.opcfamily, c.opcintype, c.opcintype)
 		                     AND CASE WHEN c.amname = 'btree' THEN m.amopstrategy = s ELSE c.amname IN ('hash', 'gist', 'spgist') AND s = 3 END
+		                     AND NOT (c.amname = 'gist' AND c.opcintype IN ('float4'::regtype, 'float8'::regtype))
 		                   ORDER BY name LIMIT 1), '') FROM generate_series(1, 5) s),
 		       c.opcdefault AND (c.generic OR c.opcintype IN (a.atttypid, a.typbasetype)) IS TRUE, i.indoption[k], c.arrays
 		  FROM pg_index i CROSS JOIN generate_series(0, i.indnkeyatts - 1) k

@@ -220,6 +220,19 @@ func TestOddTablesWithoutKey(t *testing.T) {
 	}
 }
 
+// TestNaNWithoutKey changes rows that the only index of their table does not find.
+func TestNaNWithoutKey(t *testing.T) {
+	p := newPair(t)
+	p.both(`CREATE EXTENSION btree_gist`, `CREATE TABLE readings (value float8, n int)`, `CREATE INDEX ON readings USING gist (value)`,
+		`ALTER TABLE readings REPLICA IDENTITY FULL`, `INSERT INTO readings SELECT CASE WHEN g < 3 THEN 'NaN'::float8 ELSE g END, g FROM generate_series(1, 40) g`)
+	s := p.connect()
+	for _, change := range []string{`DELETE FROM readings WHERE n = 1`, `UPDATE readings SET n = -n`} {
+		p.do(change)
+		p.apply(s, p.transactions())
+	}
+	p.same("readings")
+}
+
 // TestWideTableWithoutKey has as many columns as a table can.
 func TestWideTableWithoutKey(t *testing.T) {
 	p := newPair(t)
