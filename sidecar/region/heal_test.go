@@ -3,6 +3,7 @@ package region
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"quorate/sidecar/config"
 )
@@ -19,6 +20,24 @@ func TestSeedingAskedInVain(t *testing.T) {
 		r := &Region{database: database{seedAsked: tc.asked, seedFailed: tc.failed}}
 		if got := r.askedInVain(); (got != "") != tc.told {
 			t.Errorf("%+v: HEALTH says %q", tc, got)
+		}
+	}
+}
+
+// TestWaitAfterFailedLoads: the wait doubles with each failure, but stays short while a failover depends on the region.
+func TestWaitAfterFailedLoads(t *testing.T) {
+	for _, tc := range []struct {
+		failures      int
+		usual, urgent time.Duration
+	}{
+		{1, time.Second, time.Second},
+		{5, 16 * time.Second, 16 * time.Second},
+		{6, 32 * time.Second, 30 * time.Second},
+		{11, 10 * time.Minute, 30 * time.Second},
+		{1000, 10 * time.Minute, 30 * time.Second},
+	} {
+		if usual, urgent := retryAfter(tc.failures, false), retryAfter(tc.failures, true); usual != tc.usual || urgent != tc.urgent {
+			t.Errorf("after %d failures the wait is %v, or %v if urgent; want %v and %v", tc.failures, usual, urgent, tc.usual, tc.urgent)
 		}
 	}
 }
