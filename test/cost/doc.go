@@ -7,7 +7,9 @@
 //     calls of write, and the bytes of WAL. What an idle region does in the same time is subtracted
 //     from the figures of a commit and of a schema change.
 //   - On the leader's server alone, under valgrind: the instructions of the backend that runs a
-//     statement, as a multiple of those in a database without Quorate.
+//     statement, as a multiple of those in a database without Quorate. The schema changes are rolled
+//     back, so this figure leaves out what they do at COMMIT.
 //
-// A figure without a limit is a failure, and so is a limit without a figure, or a missing tool.
+// A figure without a limit is a failure, and so is a limit without a figure, a figure of zero or less,
+// or a missing tool.
 package main

@@ -47,6 +47,8 @@ func (r *report) add(name string, value float64, remark string) {
 		r.faults = append(r.faults, fmt.Errorf("%s has no limit", name))
 	case !(value <= limit): // also if it is not a number
 		r.faults = append(r.faults, fmt.Errorf("%s is %.2f, above its limit of %g", name, value, limit))
+	case value <= 0:
+		r.faults = append(r.faults, fmt.Errorf("%s is %.2f, so its counter does not work on this machine", name, value))
 	}
 	fmt.Fprintln(r.out, strings.TrimSpace(fmt.Sprintf("%-34s %10.2f  limit %-7g %s", name, value, limit, remark)))
 }

@@ -15,7 +15,9 @@ func TestVerdict(t *testing.T) {
 		{"at the limits", map[string]float64{"a": 1.5, "b": 10}, true},
 		{"above a limit", map[string]float64{"a": 1.51, "b": 10}, false},
 		{"not a number", map[string]float64{"a": math.NaN(), "b": 10}, false},
-		{"a figure without a limit", map[string]float64{"a": 1, "b": 1, "c": 0}, false},
+		{"a counter that stands still", map[string]float64{"a": 0, "b": 10}, false},
+		{"a counter that falls", map[string]float64{"a": -1, "b": 10}, false},
+		{"a figure without a limit", map[string]float64{"a": 1, "b": 1, "c": 1}, false},
 		{"a limit without a figure", map[string]float64{"a": 1}, false},
 	} {
 		r, err := newReport(io.Discard, "# limits\na 1.5 # why\n\nb 10\n")
