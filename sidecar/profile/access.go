@@ -100,6 +100,7 @@ func readIdent(ctx context.Context, conn *pgx.Conn) ([]*profilepb.Rule, error) {
 }
 
 // compareRules names the first rule of a file that differs. The order counts, because the first match decides.
+// Only the fix quotes the rule: every role can read the text in quorate.regions, and PostgreSQL shows rules only to superusers.
 func (c comparison) compareRules(file string, here, there []*profilepb.Rule) health.Problem {
 	if c.intended(file) {
 		return health.Problem{}
@@ -117,9 +118,10 @@ func (c comparison) compareRules(file string, here, there []*profilepb.Rule) hea
 		}
 		return `"` + rules[i].GetText() + `"`
 	}
-	return health.Of(fmt.Sprintf("%s differs from that of the leader %s: rule %d is %s here and %s there: use the same rules, or list %[1]s in %[6]s",
-		file, c.leader, i+1, show(here), show(there), intendedKey),
-		fmt.Sprintf("SELECT pg_reload_conf(); -- after you have copied the rules of %s from region %s", file, c.leader))
+	return health.Of(fmt.Sprintf("%s differs from that of the leader %s in rule %d, which paxosctl doctor shows: use the same rules, or list %[1]s in %[4]s",
+		file, c.leader, i+1, intendedKey),
+		fmt.Sprintf("SELECT pg_reload_conf(); -- after you have copied the rules of %s from region %s: rule %d is %s here and %s there",
+			file, c.leader, i+1, show(here), show(there)))
 }
 
 func sameRule(a, b *profilepb.Rule) bool {

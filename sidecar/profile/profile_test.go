@@ -132,14 +132,21 @@ func TestTwoServers(t *testing.T) {
 	t.Run("rules of access, without their secrets", func(t *testing.T) {
 		const rule = "host all clerk 192.0.2.0/24 radius radiusservers=127.0.0.1 radiussecrets="
 		leader.prepend(t, "pg_hba.conf", rule+"hush")
-		p := expect(t, `rule 1 is "local all all trust" here and "host all clerk 192.0.2.0/24 radius radiusservers=127.0.0.1 radiussecrets=…" there`)
+		quotedInFixOnly := func(p health.Problem, rules string) {
+			t.Helper()
+			if !strings.HasSuffix(p.Fix, rules) || strings.Contains(p.Text, "clerk") {
+				t.Errorf("found %q, want only the fix to say: %s", p, rules)
+			}
+		}
+		p := expect(t, "pg_hba.conf differs from that of the leader r1 in rule 1,")
+		quotedInFixOnly(p, `rule 1 is "local all all trust" here and "host all clerk 192.0.2.0/24 radius radiusservers=127.0.0.1 radiussecrets=…" there`)
 		if strings.Contains(p.Text+p.Fix+leader.profile("r1").String(), "hush") {
 			t.Error("the profile has a secret")
 		}
 		follower.prepend(t, "pg_hba.conf", rule+"hush")
 		expect(t)
 		follower.prepend(t, "pg_ident.conf", "staff alice clerk")
-		expect(t, `pg_ident.conf differs from that of the leader r1: rule 1 is "staff alice clerk" here and missing there`)
+		quotedInFixOnly(expect(t, "pg_ident.conf differs from that of the leader r1 in rule 1,"), `rule 1 is "staff alice clerk" here and missing there`)
 		leader.prepend(t, "pg_ident.conf", "staff   alice   clerk # the same")
 		expect(t)
 	})
