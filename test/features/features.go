@@ -198,6 +198,10 @@ var All = []Feature{
 	}},
 	{Name: "`pg_logical_emit_message`", Way: Replicated, SQL: []string{"SELECT pg_logical_emit_message(true, 'outbox', 'order placed')"}},
 	{Name: "`ANALYZE`", Way: Replicated, SQL: []string{"CREATE TABLE sampled (id int PRIMARY KEY)", "INSERT INTO sampled VALUES (1)", "ANALYZE sampled", "ANALYZE"}},
+	{Name: "Writes to `pg_enum`", Way: Refused, SQL: []string{"CREATE TYPE stage AS ENUM ('open', 'void')"},
+		Refused: []string{"DELETE FROM pg_enum WHERE enumtypid = 'stage'::regtype AND enumlabel = 'void'"}},
+	{Name: "Commands on tables in the schema `pg_toast`", Way: Refused, SQL: []string{"CREATE TABLE letter (id int PRIMARY KEY, body text)", "SET allow_system_table_mods = on"},
+		Refused: []string{"DO $$ BEGIN EXECUTE format('ALTER TABLE %s RENAME TO long', (SELECT reltoastrelid::regclass FROM pg_class WHERE oid = 'letter'::regclass)); END $$"}},
 	{Name: "Two-phase commit", Way: Refused, RefusedBy: "prepared transactions are disabled", SQL: []string{"BEGIN"}, Refused: []string{"PREPARE TRANSACTION 'x'"}},
 	{Name: "Temporary objects, and grants on them", Way: Local, SQL: []string{
 		"CREATE TABLE title (id int PRIMARY KEY, name text)", "INSERT INTO title VALUES (1, 'Dr')", "BEGIN", "CREATE TEMP TABLE work (a int)", "CREATE INDEX ON work (a)", "ALTER TABLE work ADD b int", "DROP TABLE work", "UPDATE title SET name = 'Prof'", "COMMIT",
@@ -209,6 +213,7 @@ var All = []Feature{
 		"CREATE MATERIALIZED VIEW leans AS SELECT pg_temp.fill(1)", "CREATE POLICY leans ON title USING (pg_temp.fill(id) <> '')",
 	}},
 	{Name: "Rows of unlogged tables", Way: Local, SQL: []string{"CREATE UNLOGGED TABLE cache (id int PRIMARY KEY)", "INSERT INTO cache VALUES (1)"}},
+	{Name: "Writes to other catalogs", Way: Local, SQL: []string{"CREATE TABLE guessed (id int PRIMARY KEY)", "UPDATE pg_class SET reltuples = 1000 WHERE oid = 'guessed'::regclass"}},
 	{Name: "`VACUUM`, `CLUSTER`, `REINDEX`", Way: Local, SQL: []string{"CREATE TABLE worn (id int PRIMARY KEY)", "INSERT INTO worn VALUES (1)", "VACUUM worn", "REINDEX TABLE worn", "VACUUM FULL worn"}},
 	{Name: "`LISTEN`, `NOTIFY`, advisory locks, `SET`", Way: Local, SQL: []string{"LISTEN x", "NOTIFY x, 'y'", "UNLISTEN x", "SELECT pg_advisory_lock(1)", "SELECT pg_advisory_unlock(1)"}},
 }
