@@ -3,6 +3,7 @@ package replay
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -147,4 +148,19 @@ func TestCatalogWritesAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, p.target, "DELETE FROM pg_enum WHERE enumlabel = 'void'")
+}
+
+// The script of an extension brings a trigger on drops, and then drops something itself.
+func TestScriptThatWatchesItsOwnDrops(t *testing.T) {
+	p, s := installedAt(t, catalog.LevelUnfinished)
+	name := fmt.Sprint("watchful", os.Getpid())
+	extension(t, p.server, name, map[string]string{"--1.1": `
+		CREATE FUNCTION watch() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
+		CREATE EVENT TRIGGER watch ON sql_drop EXECUTE FUNCTION watch();
+		CREATE TYPE pair AS (a int, b int);
+		ALTER TYPE pair DROP ATTRIBUTE b;`})
+	p.agreeAfter(s, p.source, "CREATE EXTENSION "+name)
+	if !one[bool](t, p.target, "SELECT to_regtype('public.pair') IS NOT NULL") {
+		t.Error("the extension has not reached the follower")
+	}
 }

@@ -91,7 +91,9 @@ BEGIN
         END IF;
         -- The command has done its work. If a trigger of the application fires next, what that does must follow
         -- the command in the log. So ddl_end_capture runs now, where it has a trigger for this: see watch_drops.
-        PERFORM pg_catalog.set_config('quorate.caller', CASE WHEN NOT quorate.is_replay() AND EXISTS (
+        -- Most commands in the script of an extension set no notes aside, so their mark would count for the script.
+        PERFORM pg_catalog.set_config('quorate.caller', CASE WHEN NOT quorate.is_replay()
+            AND coalesce(pg_catalog.current_setting('quorate.in_script', true), '') OPERATOR(pg_catalog.<>) 'on' AND EXISTS (
                 SELECT FROM pg_catalog.pg_event_trigger e WHERE e.evtevent OPERATOR(pg_catalog.=) 'sql_drop'
                    AND e.evtenabled OPERATOR(pg_catalog.<>) 'D' AND e.evtname OPERATOR(pg_catalog.!~) '^[!~]quorate')
             THEN pg_catalog.jsonb_build_object('role', current_user::text, 'search_path', pg_catalog.current_setting('search_path'),
