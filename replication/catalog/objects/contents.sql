@@ -143,6 +143,23 @@ BEGIN
     SELECT f.relation FROM family f;
 END $$;
 
+-- is_own reports whether this transaction has written a row that it sees.
+CREATE OR REPLACE FUNCTION quorate.is_own(writer xid) RETURNS boolean
+LANGUAGE plpgsql AS $$
+DECLARE
+    top   CONSTANT bigint := pg_current_xact_id_if_assigned()::text::bigint;
+    later CONSTANT bigint := (writer::text::bigint - top) & 4294967295; -- subtransactions have later ids
+BEGIN
+    IF top IS NULL OR later = 0 OR later >= 2147483648 THEN
+        RETURN coalesce(later = 0, false);
+    END IF;
+    BEGIN
+        RETURN pg_xact_status((top + later)::text::xid8) IS NOT DISTINCT FROM 'in progress';
+    EXCEPTION WHEN invalid_parameter_value THEN
+        RETURN false; -- a frozen row keeps an id that seems to be in the future
+    END;
+END $$;
+
 -- new_columns returns the columns that this transaction added to a table, and perhaps a
 -- few that others added while it ran.
 CREATE OR REPLACE FUNCTION quorate.new_columns(relation oid) RETURNS SETOF pg_attribute
@@ -171,7 +188,7 @@ BEGIN
                     JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
                    WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.atthasmissing
                      AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) -- see new_columns
-                     AND (t.typcategory = 'D' OR quorate.varying(d.adbin) OR pg_get_expr(d.adbin, d.adrelid) ~ '::(?:date|time)')) m;
+                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin)) OR pg_get_expr(d.adbin, d.adrelid) ~ '::(?:date|time)')) m;
     END LOOP;
     IF found IS NOT NULL THEN
         PERFORM quorate.require_level(2, 'a new column whose default is not a constant');
@@ -231,7 +248,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(string_agg(format(E'\n; ALTER TABLE %1$s DETACH PARTITION %2$s; ALTER TABLE %1$s ATTACH PARTITION %2$s %3$s',
                                       i.inhparent::regclass, c.oid::regclass, pg_get_expr(c.relpartbound, c.oid)), ''), '')
       FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid
-     WHERE c.relispartition AND (c.oid = ANY (tables) OR i.inhparent = ANY (tables)) AND c.xmin::text::bigint = (pg_current_xact_id()::text::bigint & 4294967295)
+     WHERE c.relispartition AND (c.oid = ANY (tables) OR i.inhparent = ANY (tables)) AND CASE WHEN age(c.xmin) <= 0 THEN quorate.is_own(c.xmin) END
        AND (quorate.has_time_word(statement)
             OR (SELECT bool_or(quorate.varying_text(substring(s.bare FROM '(?i)\mfor\s+values\M(.*)$'))) FROM quorate.split(statement) s))
 $$;
@@ -289,7 +306,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                       CASE k.contypid WHEN 0 THEN 'TABLE ' || k.conrelid::regclass ELSE 'DOMAIN ' || k.contypid::regtype END, k.conname, d)
           FROM pg_constraint k, pg_get_constraintdef(k.oid) d
          WHERE k.contype = 'c' AND (k.contypid = ANY (domains) OR k.conrelid = ANY (tables) AND k.coninhcount = 0)
-           AND k.xmin::text::bigint = (pg_current_xact_id()::text::bigint & 4294967295) AND d ~ '::(?:date|time)'
+           AND CASE WHEN age(k.xmin) <= 0 THEN quorate.is_own(k.xmin) END AND d ~ '::(?:date|time)'
         UNION ALL
         SELECT format(E'\n; ALTER DOMAIN %s SET DEFAULT %s', y.oid::regtype, pg_get_expr(y.typdefaultbin, 0))
           FROM pg_type y WHERE y.oid = ANY (domains) AND y.typcategory = 'D' AND y.typdefaultbin IS NOT NULL AND NOT quorate.varying(y.typdefaultbin)) f (command)
@@ -374,4 +391,4 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
             OR NOT current_setting('track_counts')::boolean)
 $$;
 
-REVOKE ALL ON FUNCTION quorate.send_contents(oid, boolean), quorate.detached_partition(text, text), quorate.send_result(text, jsonb, oid, text, boolean) FROM PUBLIC;
+REVOKE ALL ON FUNCTION quorate.is_own(xid), quorate.send_contents(oid, boolean), quorate.detached_partition(text, text), quorate.send_result(text, jsonb, oid, text, boolean) FROM PUBLIC;

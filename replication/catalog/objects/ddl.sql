@@ -113,7 +113,7 @@ BEGIN
     END IF;
     IF tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
         -- Count them, because scripts of extensions use ALTER EXTENSION too.
-        PERFORM set_config('quorate.in_extension', (coalesce(nullif(current_setting('quorate.in_extension', true), ''), '0')::integer + 1)::text, true),
+        PERFORM set_config('quorate.in_extension', (greatest(nullif(current_setting('quorate.in_extension', true), '')::integer, 0) + 1)::text, true),
                 -- Beside shards each of its commands is examined, see refuse_reach.
                 set_config('quorate.in_script', CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN '' ELSE 'on' END, true);
     ELSIF tag = 'REFRESH MATERIALIZED VIEW' THEN
@@ -265,7 +265,8 @@ END $$;
 -- sent_settings returns the settings that a command ran with: all that change how the
 -- server reads its text, how it converts values to text and back, or what the command
 -- creates. The server does not list an application's own settings: of these, there are
--- those that the statement reads, or a function that it may evaluate.
+-- those that the statement reads, or a function that it may evaluate. Quorate's internal
+-- settings stay here, because they would steer replay.
 CREATE OR REPLACE FUNCTION quorate.sent_settings(caller jsonb, statement text) RETURNS json
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -294,11 +295,16 @@ DECLARE
         'default_toast_compression', current_setting('default_toast_compression')]);
 BEGIN
     IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(|\mfor\s+values\M' THEN
+        IF statement ~* '\mcurrent_setting\s*\(\s*''quorate\.(?!(?:read|commit|shard)'')\w+''(?!\s*,\s*true)' THEN
+            RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate a command that reads an internal setting of Quorate, which other regions may lack',
+                HINT = 'Pass true as the second argument of current_setting.';
+        END IF;
         settings := settings::jsonb || quorate.settings_of_calls(statement);
     END IF;
     IF strpos(statement, 'current_setting') > 0 THEN
         RETURN settings::jsonb || (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(f[1], current_setting(f[1], true))), '{}')
-                                     FROM regexp_matches(statement, 'current_setting\s*\(\s*''([[:alpha:]_]\w*\.\w+)''', 'g') f);
+                                     FROM regexp_matches(statement, 'current_setting\s*\(\s*''([[:alpha:]_]\w*\.\w+)''', 'g') f
+                                    WHERE f[1] !~* '^quorate\.(?!(?:read|commit|shard)$)');
     END IF;
     RETURN settings;
 END $$;

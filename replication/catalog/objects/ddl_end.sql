@@ -33,23 +33,39 @@ BEGIN
     RETURN true;
 END $$;
 
--- beside_script reports whether a command that an extension's script seems to run comes from an event trigger of the
--- application instead, and has to be captured. Other regions run the script without these triggers. So what one of them
--- does before the script can precede it in the log, but what it does in the middle has no place there, and is refused.
+-- script_runs reports whether the server is running the script of an extension. No setting proves that, and the event
+-- of a DROP does not say it. pg_extension_config_dump refuses to work outside a script before it looks for its table.
+CREATE OR REPLACE FUNCTION quorate.script_runs() RETURNS boolean
+LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM pg_extension_config_dump(0::oid, '');
+    RETURN true;
+EXCEPTION
+    WHEN undefined_table THEN RETURN true;
+    WHEN feature_not_supported THEN RETURN false;
+END $$;
+
+-- beside_script reports whether a command that an extension's script seems to run has to be captured after all: a client
+-- has set quorate.in_extension, or the command comes from an event trigger of the application. Other regions run the
+-- script without these triggers. So what one of them does before the script can precede it in the log, but what it does
+-- in the middle has no place there, and is refused.
 CREATE OR REPLACE FUNCTION quorate.beside_script(tag text, context text, dropped text) RETURNS boolean
 LANGUAGE plpgsql AS $$
 DECLARE
     fired name;
 BEGIN
+    IF quorate.is_replay() THEN
+        RETURN false;
+    ELSIF NOT quorate.script_runs() THEN
+        RETURN true;
+    END IF;
     SELECT e.evtname INTO fired FROM pg_event_trigger e JOIN pg_proc p ON p.oid = e.evtfoid
      WHERE e.evtname !~ '^[!~]quorate' AND strpos(context, quote_ident(p.proname) || '() line ') > 0 LIMIT 1;
-    IF NOT FOUND OR quorate.is_replay() OR NOT (quorate.classify_ddl(dropped)).lasting THEN
-        RETURN false;
-    ELSIF (SELECT bool_or(c.in_extension) FROM pg_event_trigger_ddl_commands() c) IS NOT FALSE THEN
+    IF FOUND AND (quorate.classify_ddl(dropped)).lasting THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s: event trigger %I runs it within a command on an extension', tag, fired),
             HINT = format('Run ALTER EVENT TRIGGER %I DISABLE first, and enable the trigger again afterwards.', fired);
     END IF;
-    RETURN true;
+    RETURN false;
 END $$;
 
 -- classify_ddl lists what the command created or changed, and reports whether any of that, or
@@ -269,11 +285,30 @@ BEGIN
           FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND (p.pronargdefaults > 0 OR p.prosqlbody IS NOT NULL);
     ELSIF tag IN ('CREATE POLICY', 'ALTER POLICY') THEN
         SELECT text_of || coalesce(max(format(E'\n; ALTER POLICY %I ON %s', p.polname, p.polrelid::regclass)
-                   || coalesce(format(' USING (%s)', pg_get_expr(p.polqual, p.polrelid)), '')
-                   || coalesce(format(' WITH CHECK (%s)', pg_get_expr(p.polwithcheck, p.polrelid)), '')), '') INTO text_of
+                   || coalesce(' USING (' || pg_get_expr(p.polqual, p.polrelid) || ')', '')
+                   || coalesce(' WITH CHECK (' || pg_get_expr(p.polwithcheck, p.polrelid) || ')', '')), '') INTO text_of
           FROM pg_event_trigger_ddl_commands() c JOIN pg_policy p ON p.oid = c.objid AND c.classid = 'pg_policy'::regclass;
     END IF;
     RETURN text_of;
+END $$;
+
+-- refuse_beyond_definition refuses a table that is made LIKE a temporary one, and has something that quorate.definition leaves out.
+CREATE OR REPLACE FUNCTION quorate.refuse_beyond_definition(relation oid) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    part CONSTANT text := CASE
+        WHEN EXISTS (SELECT FROM pg_partitioned_table p WHERE p.partrelid = relation) THEN 'a partition key'
+        WHEN EXISTS (SELECT FROM pg_inherits i WHERE i.inhrelid = relation) THEN 'a parent'
+        WHEN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'f') THEN 'a foreign key'
+        WHEN EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON d.classid = 'pg_class'::regclass AND s.seqrelid = d.objid
+                      WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = relation
+                        AND (d.deptype = 'a' OR (s.seqstart, s.seqincrement, s.seqmin, s.seqcycle) <> (1, 1, 1, false)))
+            THEN 'a serial column, or an identity column with options' END;
+BEGIN
+    IF part IS NOT NULL THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate CREATE TABLE: %s is LIKE a temporary table, and has %s', relation::regclass, part),
+            HINT = 'List the columns in place of LIKE, or add the rest with ALTER TABLE afterwards.';
+    END IF;
 END $$;
 
 -- portable_statement replaces what another region would read differently, or could not read,
@@ -289,6 +324,7 @@ BEGIN
         PERFORM quorate.refuse_copies(text_of, quorate.path_of(caller));
         IF pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM quorate.copied_tables(text_of, quorate.path_of(caller)) t
                                                   JOIN pg_class c ON c.oid = t.relation AND c.relpersistence = 't') THEN
+            PERFORM quorate.refuse_beyond_definition(tables[1]);
             text_of := quorate.definition(tables[1]); -- LIKE a table that no other region has
         END IF;
     END IF;
@@ -343,7 +379,7 @@ BEGIN
     ELSIF tag = 'CREATE EXTENSION' THEN
         text_of := quorate.extensions();
         effects := jsonb_strip_nulls(jsonb_build_object('fills', quorate.scripted()::bigint[]));
-    ELSIF tag = 'ALTER EXTENSION' AND text_of ~* '\mupdate\M' THEN
+    ELSIF tag = 'ALTER EXTENSION' AND quorate.updates_extension(text_of) THEN
         SELECT format('ALTER EXTENSION %I UPDATE TO %L', e.extname, e.extversion) INTO text_of
           FROM pg_event_trigger_ddl_commands() c JOIN pg_extension e ON e.oid = c.objid WHERE c.object_type = 'extension';
         refills := quorate.scripted();
@@ -508,4 +544,4 @@ END $ddl_end$;
 
 REVOKE ALL ON FUNCTION quorate.ddl_end(text, jsonb), quorate.leave_command, quorate.beside_script, quorate.classify_ddl, quorate.fence_new_tables, quorate.inspect_tables, quorate.end_replayed_ddl,
     quorate.capture_query_result, quorate.lasting_statement, quorate.refuse_toast, quorate.admit_ddl, quorate.exact_drop, quorate.with_fixed_times, quorate.portable_statement,
-    quorate.collect_effects, quorate.emit_ddl FROM PUBLIC;
+    quorate.script_runs, quorate.refuse_beyond_definition, quorate.collect_effects, quorate.emit_ddl FROM PUBLIC;

@@ -13,23 +13,6 @@ BEGIN
     LOCK TABLE pg_largeobject_metadata IN ROW EXCLUSIVE MODE;
 END $$;
 
--- is_own reports whether this transaction has written a row that it sees.
-CREATE OR REPLACE FUNCTION quorate.is_own(writer xid) RETURNS boolean
-LANGUAGE plpgsql AS $$
-DECLARE
-    top   CONSTANT bigint := pg_current_xact_id_if_assigned()::text::bigint;
-    later CONSTANT bigint := (writer::text::bigint - top) & 4294967295; -- subtransactions have later ids
-BEGIN
-    IF top IS NULL OR later = 0 OR later >= 2147483648 THEN
-        RETURN coalesce(later = 0, false);
-    END IF;
-    BEGIN
-        RETURN pg_xact_status((top + later)::text::xid8) IS NOT DISTINCT FROM 'in progress';
-    EXCEPTION WHEN invalid_parameter_value THEN
-        RETURN false; -- a frozen row keeps an id that seems to be in the future
-    END;
-END $$;
-
 CREATE OR REPLACE FUNCTION quorate.large_object_page() RETURNS bigint
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT current_setting('block_size')::bigint / 4 $$;
 
@@ -258,7 +241,7 @@ CREATE OR REPLACE VIEW quorate.large_objects AS
       FROM pg_catalog.pg_largeobject_metadata m LEFT JOIN pg_catalog.pg_description d ON d.objoid = m.oid AND d.classoid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass;
 REVOKE ALL ON quorate.large_objects FROM PUBLIC;
 
-REVOKE ALL ON FUNCTION quorate.is_own(xid), quorate.send_pages(oid, integer, integer), quorate.check_written(oid, integer), quorate.note_large_object_owner(oid),
+REVOKE ALL ON FUNCTION quorate.send_pages(oid, integer, integer), quorate.check_written(oid, integer), quorate.note_large_object_owner(oid),
     quorate.large_object_kind(), quorate.replay_large_object(jsonb) FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION quorate.enter_large_objects(text), quorate.large_object_opened(integer, oid), quorate.large_object_of(integer), quorate.large_object_created(oid),
     quorate.large_object_written(oid, bigint, bigint), quorate.large_object_truncated(oid, bigint), quorate.large_object_goes(oid), quorate.large_object_unlinked(oid) TO PUBLIC;

@@ -154,10 +154,10 @@ BEGIN
            AND regexp_replace(regexp_replace(bare, '"[^"]*"', '""', 'g'), '\m(?:insert|merge)\s+into\M', '', 'gi') ~* '\minto\M';
     END IF;
     IF tag IN ('GRANT', 'REVOKE', 'COMMENT', 'SECURITY LABEL') AND words LIKE tag || ' %' THEN
-        -- Commands about role memberships and about objects of the whole server fire no
-        -- event trigger.
-        words := regexp_replace(upper(regexp_replace(bare, '"[^"]*"', '""', 'g')), '\s+', ' ', 'g');
-        RETURN words ~ '\mON\M' AND words !~ '\mON (?:DATABASE|TABLESPACE|ROLE|PARAMETER)\M';
+        -- Commands about role memberships, event triggers and objects of the whole server fire no
+        -- event trigger. The kind of object follows the first ON, where a table may have the same name.
+        words := substring(regexp_replace(upper(regexp_replace(bare, '"[^"]*"', '""', 'g')), '\s+', ' ', 'g') FROM '\mON\M.*');
+        RETURN coalesce(words !~ '^ON (?:DATABASE|TABLESPACE|ROLE|PARAMETER|EVENT TRIGGER)\M(?! ?[,.]| (?:TO|FROM) )', false);
     END IF;
     words := regexp_replace(words, '^CREATE (?:(?:OR REPLACE|GLOBAL|LOCAL|TEMP|TEMPORARY|UNLOGGED|UNIQUE|TRUSTED|PROCEDURAL|RECURSIVE|CONSTRAINT|DEFAULT) )*', 'CREATE ');
     IF tag LIKE 'CREATE TABLE%' AND words ~ '^CREATE TABLE\M' THEN
@@ -382,19 +382,29 @@ END $$;
 -- without_concurrently removes CONCURRENTLY from a command, which replay could not run
 -- with it inside its transaction.
 CREATE OR REPLACE FUNCTION quorate.without_concurrently(tag text, statement text) RETURNS text
-LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    gap    text := '(?:\s|--[^\n]*\n|/\*(?:[^*]|\*[^/])*\*/)+';
-    before text;
+    spot   integer := 0;
+    before record;
 BEGIN
-    before := CASE tag
-        WHEN 'CREATE INDEX' THEN 'create' || gap || '(?:unique' || gap || ')?index' || gap
-        WHEN 'DROP INDEX' THEN 'drop' || gap || 'index' || gap
-        END;
-    IF before IS NOT NULL THEN
-        RETURN regexp_replace(statement, '^((?:' || gap || ')?' || before || ')concurrently\M', '\1', 'i');
-    END IF;
-    RETURN statement;
+    LOOP
+        spot := regexp_instr(statement, '\mconcurrently(?![\w$])', spot + 1, 1, 0, 'i');
+        IF spot = 0 THEN
+            RETURN statement;
+        END IF;
+        before := quorate.end_of_statement(left(statement, spot - 1) || ';'); -- which does not end within a comment or quotes
+        IF before.ends > 0 AND before.bare ~* ('^\s*' || replace(tag, ' ', '\s+(?:unique\s+)?') || '\s+$') THEN
+            RETURN overlay(statement PLACING '' FROM spot FOR length('concurrently'));
+        END IF;
+    END LOOP;
+END $$;
+
+-- updates_extension reports whether an ALTER EXTENSION has UPDATE after the name of the extension.
+CREATE OR REPLACE FUNCTION quorate.updates_extension(statement text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN regexp_replace((quorate.end_of_statement(statement)).bare, '(?:u&)?(?:"[^"]*")+(?:\s*uescape)?', ' name ', 'gi')
+        ~* '^\s*alter\s+extension\s+\S+\s+update\M';
 END $$;
 
 -- When a type, a label of an enum or a schema is renamed, await_writers waits until no
