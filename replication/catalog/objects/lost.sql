@@ -1,5 +1,5 @@
 -- A region refuses the statements of a feature that rests on something that its PostgreSQL does
--- not do: see docs/internals.md. The names of the features are those of package internals.
+-- not do: see docs/internals/postgresql.md. The names of the features are those of package internals.
 --
 -- Replay is refused too, because it would not give the leader's result. Only roles are exempt:
 -- their loss keeps a region from sending changes, not from applying them. So is a feature whose
