@@ -43,6 +43,7 @@ func enterAs(t *testing.T, dsn string) error {
 
 // newRegion returns a region whose shards have no groups.
 func newRegion(cfg *config.Config) *Region {
+	cfg.StallTimeout = config.Default().StallTimeout
 	return New(Config{Shards: shard.Config{Region: cfg, Name: "main", Logger: slog.New(slog.DiscardHandler)}})
 }
 
