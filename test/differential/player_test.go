@@ -132,6 +132,11 @@ func (p *player) play() error {
 		if *kills && p.seed%5 == 0 && i == len(p.turns)/2 {
 			p.tell("the leader is killed")
 			p.KillNow(p.leader, sandbox.Both)
+			// Their backends have ended, and the former leader closes its database while it starts.
+			for _, s := range p.opened {
+				s.Close(p.t.Context())
+			}
+			p.opened = nil
 			p.Leader(p.Others(p.leader)...)
 			p.StartAgain(p.leader)
 			p.observer(p.leader).Close(p.t.Context())
