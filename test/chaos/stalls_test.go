@@ -246,7 +246,10 @@ func (s *stalls) play(ctx context.Context, f stall, leads bool) (err error) {
 
 func (s *stalls) awaitHealth(ctx context.Context, region, says string) error {
 	return s.eventually(ctx, *within, func(context.Context) error {
-		if r := s.Region(region); r.Healthy || !strings.Contains(r.Health, says) {
+		r := s.Region(region)
+		// After a while the sidecar gives up its sessions with such a server, and HEALTH says that it cannot connect.
+		disconnected := says == saysNoLogin && r.State == "stopped" && strings.Contains(r.Health, "connect to PostgreSQL")
+		if r.Healthy || !disconnected && !strings.Contains(r.Health, says) {
 			return fmt.Errorf("the HEALTH of %s does not say %q", region, says)
 		}
 		return nil
