@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/region"
+	"quorate/sidecar/site"
 )
 
 // examination collects what is wrong with this region.
@@ -37,6 +38,7 @@ func (b *backend) examine(ctx context.Context) *diagnosispb.Report {
 	defer cancel()
 	build := admin.Build()
 	e := &examination{&diagnosispb.Report{Region: b.cfg.Region, Examined: true, Version: build.Version, Commit: build.Commit, LogLevelMax: catalog.LevelMax}}
+	e.Site = diagnosis.DescribeSite(site.Here().WithServer(b.cfg.Postgres.DSN))
 	var known region.Examined
 	if s, note := b.running(); s != nil {
 		known = s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))

@@ -8,13 +8,14 @@ import (
 )
 
 // Findings returns what the regions found, what is wrong between them, and any others,
-// errors first.
+// errors first. Each fix is for the site of its region.
 func Findings(reports []*diagnosispb.Report, quorum Quorum, others ...*diagnosispb.Finding) []*diagnosispb.Finding {
 	var all, errs, warnings []*diagnosispb.Finding
 	for _, r := range reports {
 		all = append(all, findingsOf(r, quorum.status)...)
 	}
 	for _, f := range slices.Concat(all, quorum.Findings(), Compare(reports), others) {
+		f = atItsSite(f, reports)
 		if f.GetSeverity() == SeverityError {
 			errs = append(errs, f)
 		} else {

@@ -209,6 +209,7 @@ type Report struct {
 	TypeOids      map[string]uint32      `protobuf:"bytes,11,rep,name=type_oids,json=typeOids,proto3" json:"type_oids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // of the types that the database defines, by name
 	Leads         bool                   `protobuf:"varint,12,opt,name=leads,proto3" json:"leads,omitempty"`                                                                                                 // its database takes the writes of main
 	Database      string                 `protobuf:"bytes,13,opt,name=database,proto3" json:"database,omitempty"`                                                                                            // name of the replicated one; empty in a witness
+	Site          *Site                  `protobuf:"bytes,14,opt,name=site,proto3" json:"site,omitempty"`                                                                                                    // unset: the usual installation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,6 +335,66 @@ func (x *Report) GetDatabase() string {
 	return ""
 }
 
+func (x *Report) GetSite() *Site {
+	if x != nil {
+		return x.Site
+	}
+	return nil
+}
+
+// Site is where a sidecar runs, which decides the commands that fix its problems.
+type Site struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Instance      string                 `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`                              // empty: it has no instance name
+	PostgresPort  uint32                 `protobuf:"varint,2,opt,name=postgres_port,json=postgresPort,proto3" json:"postgres_port,omitempty"` // 0: it has no server
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Site) Reset() {
+	*x = Site{}
+	mi := &file_diagnosis_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Site) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Site) ProtoMessage() {}
+
+func (x *Site) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Site.ProtoReflect.Descriptor instead.
+func (*Site) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Site) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *Site) GetPostgresPort() uint32 {
+	if x != nil {
+		return x.PostgresPort
+	}
+	return 0
+}
+
 type Finding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Severity      string                 `protobuf:"bytes,1,opt,name=severity,proto3" json:"severity,omitempty"` // error or warning
@@ -347,7 +408,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_diagnosis_proto_msgTypes[5]
+	mi := &file_diagnosis_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +420,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[5]
+	mi := &file_diagnosis_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +433,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{5}
+	return file_diagnosis_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Finding) GetSeverity() string {
@@ -421,7 +482,7 @@ type Offset struct {
 
 func (x *Offset) Reset() {
 	*x = Offset{}
-	mi := &file_diagnosis_proto_msgTypes[6]
+	mi := &file_diagnosis_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -433,7 +494,7 @@ func (x *Offset) String() string {
 func (*Offset) ProtoMessage() {}
 
 func (x *Offset) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[6]
+	mi := &file_diagnosis_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -446,7 +507,7 @@ func (x *Offset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offset.ProtoReflect.Descriptor instead.
 func (*Offset) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{6}
+	return file_diagnosis_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Offset) GetAheadNs() int64 {
@@ -471,7 +532,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_diagnosis_proto_msgTypes[7]
+	mi := &file_diagnosis_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -483,7 +544,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[7]
+	mi := &file_diagnosis_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -496,7 +557,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{7}
+	return file_diagnosis_proto_rawDescGZIP(), []int{8}
 }
 
 type ClockReply struct {
@@ -510,7 +571,7 @@ type ClockReply struct {
 
 func (x *ClockReply) Reset() {
 	*x = ClockReply{}
-	mi := &file_diagnosis_proto_msgTypes[8]
+	mi := &file_diagnosis_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -522,7 +583,7 @@ func (x *ClockReply) String() string {
 func (*ClockReply) ProtoMessage() {}
 
 func (x *ClockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[8]
+	mi := &file_diagnosis_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -535,7 +596,7 @@ func (x *ClockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
 func (*ClockReply) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{8}
+	return file_diagnosis_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ClockReply) GetWallNs() int64 {
@@ -573,7 +634,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_diagnosis_proto_msgTypes[9]
+	mi := &file_diagnosis_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -585,7 +646,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[9]
+	mi := &file_diagnosis_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -598,7 +659,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{9}
+	return file_diagnosis_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TraceRequest) GetSlot() uint64 {
@@ -648,7 +709,7 @@ type TraceReply struct {
 
 func (x *TraceReply) Reset() {
 	*x = TraceReply{}
-	mi := &file_diagnosis_proto_msgTypes[10]
+	mi := &file_diagnosis_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +721,7 @@ func (x *TraceReply) String() string {
 func (*TraceReply) ProtoMessage() {}
 
 func (x *TraceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[10]
+	mi := &file_diagnosis_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +734,7 @@ func (x *TraceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceReply.ProtoReflect.Descriptor instead.
 func (*TraceReply) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{10}
+	return file_diagnosis_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TraceReply) GetEntry() *Entry {
@@ -722,7 +783,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_diagnosis_proto_msgTypes[11]
+	mi := &file_diagnosis_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -734,7 +795,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[11]
+	mi := &file_diagnosis_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -747,7 +808,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{11}
+	return file_diagnosis_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Entry) GetSlot() uint64 {
@@ -821,7 +882,7 @@ type Passage struct {
 
 func (x *Passage) Reset() {
 	*x = Passage{}
-	mi := &file_diagnosis_proto_msgTypes[12]
+	mi := &file_diagnosis_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +894,7 @@ func (x *Passage) String() string {
 func (*Passage) ProtoMessage() {}
 
 func (x *Passage) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[12]
+	mi := &file_diagnosis_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +907,7 @@ func (x *Passage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passage.ProtoReflect.Descriptor instead.
 func (*Passage) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{12}
+	return file_diagnosis_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Passage) GetRegion() string {
@@ -901,7 +962,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_diagnosis_proto_msgTypes[13]
+	mi := &file_diagnosis_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +974,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[13]
+	mi := &file_diagnosis_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +987,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{13}
+	return file_diagnosis_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Moment) GetName() string {
@@ -954,7 +1015,7 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\x12\n" +
 	"\x10TrySchemaRequest\"H\n" +
 	"\x0eTrySchemaReply\x126\n" +
-	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\x81\x04\n" +
+	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xae\x04\n" +
 	"\x06Report\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x126\n" +
 	"\bfindings\x18\x02 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\x12\x1a\n" +
@@ -969,10 +1030,14 @@ const file_diagnosis_proto_rawDesc = "" +
 	" \x01(\v2\x19.quorate.diagnosis.OffsetR\x05clock\x12D\n" +
 	"\ttype_oids\x18\v \x03(\v2'.quorate.diagnosis.Report.TypeOidsEntryR\btypeOids\x12\x14\n" +
 	"\x05leads\x18\f \x01(\bR\x05leads\x12\x1a\n" +
-	"\bdatabase\x18\r \x01(\tR\bdatabase\x1a;\n" +
+	"\bdatabase\x18\r \x01(\tR\bdatabase\x12+\n" +
+	"\x04site\x18\x0e \x01(\v2\x17.quorate.diagnosis.SiteR\x04site\x1a;\n" +
 	"\rTypeOidsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x7f\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"G\n" +
+	"\x04Site\x12\x1a\n" +
+	"\binstance\x18\x01 \x01(\tR\binstance\x12#\n" +
+	"\rpostgres_port\x18\x02 \x01(\rR\fpostgresPort\"\x7f\n" +
 	"\aFinding\x12\x1a\n" +
 	"\bseverity\x18\x01 \x01(\tR\bseverity\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
@@ -1039,47 +1104,49 @@ func file_diagnosis_proto_rawDescGZIP() []byte {
 	return file_diagnosis_proto_rawDescData
 }
 
-var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_diagnosis_proto_goTypes = []any{
 	(*ExamineRequest)(nil),   // 0: quorate.diagnosis.ExamineRequest
 	(*ExamineReply)(nil),     // 1: quorate.diagnosis.ExamineReply
 	(*TrySchemaRequest)(nil), // 2: quorate.diagnosis.TrySchemaRequest
 	(*TrySchemaReply)(nil),   // 3: quorate.diagnosis.TrySchemaReply
 	(*Report)(nil),           // 4: quorate.diagnosis.Report
-	(*Finding)(nil),          // 5: quorate.diagnosis.Finding
-	(*Offset)(nil),           // 6: quorate.diagnosis.Offset
-	(*ClockRequest)(nil),     // 7: quorate.diagnosis.ClockRequest
-	(*ClockReply)(nil),       // 8: quorate.diagnosis.ClockReply
-	(*TraceRequest)(nil),     // 9: quorate.diagnosis.TraceRequest
-	(*TraceReply)(nil),       // 10: quorate.diagnosis.TraceReply
-	(*Entry)(nil),            // 11: quorate.diagnosis.Entry
-	(*Passage)(nil),          // 12: quorate.diagnosis.Passage
-	(*Moment)(nil),           // 13: quorate.diagnosis.Moment
-	nil,                      // 14: quorate.diagnosis.Report.TypeOidsEntry
+	(*Site)(nil),             // 5: quorate.diagnosis.Site
+	(*Finding)(nil),          // 6: quorate.diagnosis.Finding
+	(*Offset)(nil),           // 7: quorate.diagnosis.Offset
+	(*ClockRequest)(nil),     // 8: quorate.diagnosis.ClockRequest
+	(*ClockReply)(nil),       // 9: quorate.diagnosis.ClockReply
+	(*TraceRequest)(nil),     // 10: quorate.diagnosis.TraceRequest
+	(*TraceReply)(nil),       // 11: quorate.diagnosis.TraceReply
+	(*Entry)(nil),            // 12: quorate.diagnosis.Entry
+	(*Passage)(nil),          // 13: quorate.diagnosis.Passage
+	(*Moment)(nil),           // 14: quorate.diagnosis.Moment
+	nil,                      // 15: quorate.diagnosis.Report.TypeOidsEntry
 }
 var file_diagnosis_proto_depIdxs = []int32{
 	4,  // 0: quorate.diagnosis.ExamineReply.reports:type_name -> quorate.diagnosis.Report
-	5,  // 1: quorate.diagnosis.TrySchemaReply.findings:type_name -> quorate.diagnosis.Finding
-	5,  // 2: quorate.diagnosis.Report.findings:type_name -> quorate.diagnosis.Finding
-	6,  // 3: quorate.diagnosis.Report.clock:type_name -> quorate.diagnosis.Offset
-	14, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
-	11, // 5: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
-	12, // 6: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
-	13, // 7: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
-	6,  // 8: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
-	0,  // 9: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
-	7,  // 10: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
-	9,  // 11: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
-	2,  // 12: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
-	1,  // 13: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
-	8,  // 14: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
-	10, // 15: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
-	3,  // 16: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
-	13, // [13:17] is the sub-list for method output_type
-	9,  // [9:13] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	6,  // 1: quorate.diagnosis.TrySchemaReply.findings:type_name -> quorate.diagnosis.Finding
+	6,  // 2: quorate.diagnosis.Report.findings:type_name -> quorate.diagnosis.Finding
+	7,  // 3: quorate.diagnosis.Report.clock:type_name -> quorate.diagnosis.Offset
+	15, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
+	5,  // 5: quorate.diagnosis.Report.site:type_name -> quorate.diagnosis.Site
+	12, // 6: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
+	13, // 7: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
+	14, // 8: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
+	7,  // 9: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
+	0,  // 10: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
+	8,  // 11: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
+	10, // 12: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
+	2,  // 13: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
+	1,  // 14: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
+	9,  // 15: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
+	11, // 16: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
+	3,  // 17: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
+	14, // [14:18] is the sub-list for method output_type
+	10, // [10:14] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_diagnosis_proto_init() }
@@ -1093,7 +1160,7 @@ func file_diagnosis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_diagnosis_proto_rawDesc), len(file_diagnosis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,10 @@
+// Package site describes where a sidecar runs: as the usual installation of its machine, or as a named instance beside
+// others (docs/decisions/0188-named-instances.md).
+//
+// Invariants:
+//
+//   - The zero Site is the usual installation. Its paths never change, and Rewrite leaves its texts as they are.
+//   - No directory of one site lies within that of another, so removing one leaves the others whole.
+//   - Messages and fixes are written for the usual installation everywhere. Rewrite adapts them once, where they leave
+//     a program. Rewriting a text again changes nothing.
+package site
