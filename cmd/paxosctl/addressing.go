@@ -30,8 +30,9 @@ const (
 var answerWait = 2 * time.Second
 
 const addressingHelp = `Which cluster: with --addr, the sidecar at that address answers. Otherwise, with
---dir or if ./.sandbox exists, all regions of that sandbox do. Otherwise the sidecar
-on this machine does, at the listen.admin of its region.yaml, or at ` + defaultAdminAddress + `.
+--instance, that instance on this machine does. Otherwise, with --dir or if ./.sandbox
+exists, all regions of that sandbox do. Otherwise the sidecar on this machine does, at
+the listen.admin of its region.yaml, or at ` + defaultAdminAddress + `.
 
 ` + certificateHelp
 
@@ -69,11 +70,17 @@ func (a *addressing) endpoints(cmd *cobra.Command) ([]endpoint, error) {
 	if a.addr != "" && !strings.Contains(a.addr, ":") {
 		return nil, coded(exitUsage, "--addr %s: the port is missing, such as %[1]s:7461", a.addr)
 	}
-	in, err := sandbox.Load(dir)
-	if err != nil && a.addr == "" && (given || !errors.Is(err, sandbox.ErrNoSandbox)) {
-		return nil, err
+	at := siteOf(cmd)
+	own := readOwnRegion(at.ConfigDir())
+	var in *sandbox.Description
+	if at.Instance == "" {
+		var err error
+		if in, err = sandbox.Load(dir); err != nil && a.addr == "" && (given || !errors.Is(err, sandbox.ErrNoSandbox)) {
+			return nil, err
+		}
+	} else if a.addr == "" && own.admin == "" {
+		return nil, errUnknownInstance(at)
 	}
-	own := readOwnRegion(configurationDir)
 	if a.addr != "" && a.addr != own.admin {
 		own = ownRegion{}
 	}
@@ -92,7 +99,7 @@ func (a *addressing) endpoints(cmd *cobra.Command) ([]endpoint, error) {
 			in = nil // the address is none of this sandbox's
 		}
 	}
-	how, err := a.certificate.transport(in, dir, own.files)
+	how, err := a.certificate.transport(in, dir, at.ConfigDir(), own.files)
 	if err != nil {
 		return nil, err
 	}

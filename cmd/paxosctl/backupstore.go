@@ -44,7 +44,7 @@ func (s *storeFlags) open(cmd *cobra.Command) (*backup.Archive, error) {
 		v, _, err := s.a.backups(cmd)
 		source.From, source.ClusterID = v.Store, cmp.Or(source.ClusterID, v.ClusterID)
 		dir := cmd.Flag("dir").Value.String()
-		if in, _ := sandbox.Load(dir); in != nil && in.Backup && s.a.addr == "" { // it need not run
+		if in, _ := sandbox.Load(dir); in != nil && in.Backup && s.a.addr == "" && siteOf(cmd).Instance == "" { // it need not run
 			own := in.BackupSource(dir)
 			source.From, source.IdentityFile = cmp.Or(source.From, own.From), cmp.Or(source.IdentityFile, own.IdentityFile)
 			source.CAFile, source.Unsigned = cmp.Or(source.CAFile, own.CAFile), source.Unsigned || own.Unsigned
@@ -53,7 +53,7 @@ func (s *storeFlags) open(cmd *cobra.Command) (*backup.Archive, error) {
 		}
 	}
 	if source.CAFile == "" && !source.Unsigned {
-		cert := cmp.Or(s.a.files.Cert, os.Getenv(environment+"CERT"), filepath.Join(configurationDir, operatorName+".crt"))
+		cert := cmp.Or(s.a.files.Cert, os.Getenv(environment+"CERT"), filepath.Join(siteOf(cmd).ConfigDir(), operatorName+".crt"))
 		source.CAFile = cmp.Or(os.Getenv(environment+"CA"), filepath.Join(filepath.Dir(cert), "ca.crt"))
 		if _, err := os.Stat(source.CAFile); errors.Is(err, os.ErrNotExist) {
 			return nil, coded(exitUsage, "%w", backup.ErrNoRoots)

@@ -26,7 +26,8 @@ const (
 sandbox its own is the default, otherwise that of PAXOSCTL_CERT, PAXOSCTL_KEY and
 PAXOSCTL_CA, or else ` + configurationDir + `/` + operatorName + `.crt, if that exists. Beside NAME.crt, the
 key defaults to NAME.key and the CA to ca.crt. Without any of these, paxosctl uses the
-certificate in ` + configurationDir + `/region.yaml, which the sidecar accepts from its own machine.`
+certificate in ` + configurationDir + `/region.yaml, which the sidecar accepts from its own machine.
+An instance has these files in /etc/quorate-instances/NAME.`
 )
 
 // certificate is what paxosctl presents to sidecars.
@@ -75,7 +76,7 @@ func defaultFiles(dir string, region credentials.Files) credentials.Files {
 
 // transport returns the credentials for connections to sidecars, those of a sandbox if it
 // is given. It returns nil if there is no certificate. region is the last resort, and may be zero.
-func (c *certificate) transport(in *sandbox.Description, sandboxDir string, region credentials.Files) (grpccredentials.TransportCredentials, error) {
+func (c *certificate) transport(in *sandbox.Description, sandboxDir, configDir string, region credentials.Files) (grpccredentials.TransportCredentials, error) {
 	files := c.files
 	if files == (credentials.Files{}) { // flags and environment are not mixed
 		if in != nil {
@@ -84,7 +85,7 @@ func (c *certificate) transport(in *sandbox.Description, sandboxDir string, regi
 		files = credentials.Files{CA: os.Getenv(environment + "CA"), Cert: os.Getenv(environment + "CERT"), Key: os.Getenv(environment + "KEY")}
 	}
 	if files == (credentials.Files{}) {
-		if files = defaultFiles(configurationDir, region); files.Cert == "" {
+		if files = defaultFiles(configDir, region); files.Cert == "" {
 			return nil, nil
 		}
 	}

@@ -140,7 +140,7 @@ func fixFrom(cmd *cobra.Command, e endpoint, fix, region string) string {
 	if e.in != nil {
 		fix = inSandbox(fix, e.dir, region)
 	}
-	return again(cmd, fix)
+	return withFlags(cmd, fix) // diagnosis.Findings has made it for the site of the region
 }
 
 // inSandbox returns a fix as it is done for a region of the sandbox in dir, which has no

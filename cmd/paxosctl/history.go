@@ -113,7 +113,7 @@ func describeCalls(cmd *cobra.Command, args []string) {
 }
 
 // unrecordedFlags say how the cluster is reached or the result is printed, or are recorded by themselves.
-var unrecordedFlags = []string{"dir", "addr", "cert", "key", "ca", "allow-plain", "output", "reason"}
+var unrecordedFlags = []string{"dir", instanceFlag, "addr", "cert", "key", "ca", "allow-plain", "output", "reason"}
 
 var (
 	secretName    = regexp.MustCompile(`(?i)token|secret|password`)

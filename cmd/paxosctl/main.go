@@ -50,10 +50,15 @@ func newRootCommand() *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 
-		PersistentPreRun: describeCalls,
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
+			describeCalls(cmd, args)
+			_, err := chooseSite(cmd)
+			return err
+		},
 	}
 	root.SetFlagErrorFunc(flagError)
 	root.PersistentFlags().String("dir", defaultSandboxDir, "`directory` of a sandbox")
+	addInstanceFlag(root)
 	var a addressing
 	root.AddCommand(
 		statusCommand(&a),

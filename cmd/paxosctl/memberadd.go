@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/machine"
+	"quorate/sidecar/site"
 )
 
 const invitationHelp = `
@@ -87,7 +88,7 @@ func newInviter(cmd *cobra.Command, a *addressing) *inviter {
 			return err
 		}
 		return in.change(cmd, a, in.invite, func(ctx context.Context, c *recordClient) error {
-			if err := in.instruct(in.progress(cmd)); err != nil || !*wait {
+			if err := in.instruct(in.progress(cmd), siteOf(cmd)); err != nil || !*wait {
 				return err
 			}
 			return in.accompany(ctx, c, in.progress(cmd))
@@ -189,14 +190,15 @@ func (in *inviter) resumes(r cluster.Recorded, region config.RecordedRegion) boo
 }
 
 // instruct says what to run on the new machines.
-func (in *inviter) instruct(w io.Writer) error {
+func (in *inviter) instruct(w io.Writer, at site.Site) error {
+	join := at.Rewrite("quorate join")
 	for _, name := range in.names {
 		if in.ca == nil && len(in.seeds) > 0 {
 			files := ""
 			if in.tls {
-				files = fmt.Sprintf(" --ca %s/ca.crt --cert %[1]s/%s.crt --key %[1]s/%[2]s.key", configurationDir, name)
+				files = fmt.Sprintf(" --ca %s/ca.crt --cert %[1]s/%s.crt --key %[1]s/%[2]s.key", at.ConfigDir(), name)
 			}
-			fmt.Fprintf(w, "on %s, run: quorate join --region %[1]s --seed %s --start%s\n", name, strings.Join(in.seeds, ","), files)
+			fmt.Fprintf(w, "on %s, run: %s --region %[1]s --seed %[3]s --start%s\n", name, join, strings.Join(in.seeds, ","), files)
 		}
 		token, ok := in.tokens[name]
 		if !ok {
@@ -207,7 +209,7 @@ func (in *inviter) instruct(w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintf(w, "on %s, run within %v: quorate join --token-file - --start\nand paste this token, which is a secret:\n%s\n", name, in.valid, text); err != nil {
+		if _, err := fmt.Fprintf(w, "on %s, run within %v: %s --token-file - --start\nand paste this token, which is a secret:\n%s\n", name, in.valid, join, text); err != nil {
 			return err
 		}
 	}

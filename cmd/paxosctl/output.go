@@ -175,9 +175,14 @@ func asCalled(text string) string {
 	return ownCommand.ReplaceAllString(text, "${1}"+strings.ReplaceAll(called, "$", "$$")+" ${2}")
 }
 
-// again returns a text whose commands of this program ask the cluster that cmd asked: they get
-// the flags given that say where that is, unless they have them.
+// again returns a text whose commands concern the cluster that cmd asked.
 func again(cmd *cobra.Command, text string) string {
+	return withFlags(cmd, siteOf(cmd).Rewrite(text))
+}
+
+// withFlags gives the commands of this program in a text the flags of cmd that say where the
+// cluster is, unless they have them.
+func withFlags(cmd *cobra.Command, text string) string {
 	var b strings.Builder
 	for {
 		at := ownCommand.FindStringSubmatchIndex(text)
@@ -201,6 +206,9 @@ func again(cmd *cobra.Command, text string) string {
 		}
 		given, _, _ := strings.Cut(text, "`")
 		given, _, _ = strings.Cut(given, "\n")
+		if instance := siteOf(cmd).Instance; instance != "" && !strings.Contains(given, "--"+instanceFlag) && !strings.HasPrefix(hinted.CommandPath(), "paxosctl dev") {
+			b.WriteString(" --" + instanceFlag + "=" + instance)
+		}
 		if strings.Contains(given, "# on ") { // another machine
 			continue
 		}

@@ -23,6 +23,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
+	"quorate/sidecar/site"
 )
 
 // connect opens a session that does not wait for the sidecar, which may not be running,
@@ -188,7 +189,10 @@ and the database, and try on the server what Quorate relies on and PostgreSQL do
 promise. Every problem comes with its fix. Nothing is changed. Run it as the user of
 the sidecar, on its machine.`,
 		`  quorate check --config /etc/quorate/region.yaml`,
-		func(cmd *cobra.Command, cfg config.Config) error {
+		func(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+			if err := requireApart(cmd, at, cfg); err != nil {
+				return err
+			}
 			out := cmd.OutOrStdout()
 			recorded := withRecord(cfg)
 			for _, w := range append(recorded.Warnings(), foreignAddresses(cfg.Listen)...) {
@@ -315,7 +319,10 @@ A database in which nothing is installed yet is left unchanged: the schema recor
 the identity of the cluster and of this database, so the sidecar itself installs it
 when it creates or joins the cluster.`,
 		`  quorate install --config /etc/quorate/region.yaml`,
-		func(cmd *cobra.Command, cfg config.Config) error {
+		func(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+			if err := requireApart(cmd, at, cfg); err != nil {
+				return err
+			}
 			ctx, out := cmd.Context(), cmd.OutOrStdout()
 			return withDatabase(ctx, cfg, func(conn *pgx.Conn) error {
 				if err := checkServer(ctx, conn, cfg.Postgres, out); err != nil {

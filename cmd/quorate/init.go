@@ -39,18 +39,20 @@ replicated; otherwise --dsn must name one.
 ` + startHelp + "\n\n" + exitCodesHelp,
 		Example: `  sudo quorate init --region r1 --peer r1=10.1.0.5:7460 --ca-dir /root/ca --start
   sudo -u postgres quorate init --region r1 --out region.yaml \
-    --peer r1=10.1.0.5:7460 --peer r2=10.2.0.5:7460 --peer r3=10.3.0.5:7460`,
+    --peer r1=10.1.0.5:7460 --peer r2=10.2.0.5:7460 --peer r3=10.3.0.5:7460
+  sudo quorate init --instance shop --region r1 --peer r1=10.1.0.5:7480 --ca-dir /root/ca-shop \
+    --dsn 'postgres://postgres@/?host=/var/run/postgresql&port=5433' --start`,
 		Args: noArgs,
 	}
 	f := cmd.Flags()
-	f.StringVar(&in.cluster, "cluster", "main", "`name` of the cluster, the same in every region")
+	f.StringVar(&in.cluster, "cluster", "main", "`name` of the cluster, the same in every region; an instance has its own name as the default")
 	f.StringVar(&in.region, "region", "", "`name` of this machine's region")
 	f.StringArrayVar(&in.peers, "peer", nil, "a region and where its sidecar is reached: `NAME=HOST:PORT`; repeat it for each")
 	f.StringVar(&in.out, "out", "", "`file` to write, which must not exist; default: stdout")
 	f.StringVar(&caDir, "ca-dir", "", "`directory` of the cluster's CA, which is made if it is missing: certificates for this region and for paxosctl are written beside --out")
 	f.Uint64Var(&in.transactionID, "transaction-id", 0, "on a new server beside an old one: the transaction `id` that quorate check prints there")
 	in.addFlags(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = in.runAtSite(func(cmd *cobra.Command) error {
 		in.founds = true
 		if err := errors.Join(in.complete(), in.checkOut()); err != nil {
 			return &usageError{err}
@@ -61,8 +63,8 @@ replicated; otherwise --dsn must name one.
 			}
 			in.tls = in.certificateFiles()
 		}
-		if _, err := in.file(); err != nil { // before anything is changed
-			return &usageError{err}
+		if err := in.validate(cmd.Context()); err != nil {
+			return err
 		}
 		lacking, err := in.examine(cmd.Context(), cmd.ErrOrStderr(), "")
 		if err != nil {
@@ -82,7 +84,7 @@ replicated; otherwise --dsn must name one.
 			return err
 		}
 		return tellLacking(cmd.ErrOrStderr(), lacking)
-	}
+	})
 	return cmd
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -22,6 +23,8 @@ import (
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/machine"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/site"
+	"quorate/sidecar/site/neighbours"
 )
 
 // initial is what the first configuration of a region is made of, for init and join.
@@ -37,11 +40,12 @@ type initial struct {
 	founds                        bool              // the file creates a cluster
 	transactionID                 uint64            // that the server must reach before the region can lead; 0: not known
 
+	at    site.Site
 	out   string // empty: stdout
 	start bool
 }
 
-// usualFile is where the systemd unit looks for the configuration.
+// usualFile is where the systemd unit looks for the configuration, unless the sidecar is a named instance.
 const usualFile = "/etc/quorate/region.yaml"
 
 func (in *initial) addFlags(cmd *cobra.Command) {
@@ -50,13 +54,67 @@ func (in *initial) addFlags(cmd *cobra.Command) {
 	f.StringVar(&in.dsn, "dsn", localServer, "`URL` of the server, and of the database if it has several; as a superuser")
 	f.StringToStringVar(&in.listen, "listen", nil, "an address of the section listen, as `KEY=HOST:PORT`, such as postgres=0.0.0.0:7464")
 	f.BoolVar(&in.start, "start", false, "also prepare and restart PostgreSQL, and start the systemd unit; needs root")
+	addInstanceFlag(cmd)
+}
+
+// runAtSite returns a command's function that gives the flags the defaults of the chosen site before it calls run.
+func (in *initial) runAtSite(run func(*cobra.Command) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) (err error) {
+		flags, out := cmd.Flags(), in.out
+		if !flags.Changed("out") {
+			out = ""
+		}
+		if in.at, err = chooseSite(cmd, out); err != nil {
+			return err
+		}
+		if !flags.Changed("out") && in.out != "" {
+			in.out = in.at.ConfigFile()
+		}
+		if !flags.Changed("data-dir") {
+			in.dataDir = in.at.DataDir()
+		}
+		if !flags.Changed("cluster") { // the sidecars and certificates of clusters with different names refuse each other
+			in.cluster = cmp.Or(in.at.Instance, in.cluster)
+		}
+		cmd.SetErr(siteWriter{cmd.ErrOrStderr(), in.at})
+		return atSite(in.at, run(cmd))
+	}
+}
+
+// validate refuses, before anything is changed, a configuration that cannot be used, or that takes what another sidecar of this machine has.
+func (in *initial) validate(ctx context.Context) error {
+	text, err := in.file()
+	if err != nil {
+		return &usageError{err}
+	}
+	cfg, err := config.Parse("region.yaml", text)
+	if err != nil {
+		return &usageError{err}
+	}
+	others, err := neighbours.Of(in.at)
+	if err != nil {
+		return &usageError{err}
+	}
+	compare := func() error { return neighbours.Conflicts(ctx, cfg, others) }
+	if in.start {
+		err = asServiceUser(compare)
+	} else {
+		err = compare()
+	}
+	if err == nil && in.at.Instance != "" {
+		err = neighbours.RequireUnused(cfg.Listen)
+	}
+	if err != nil {
+		return &usageError{err}
+	}
+	return nil
 }
 
 // checkOut makes out absolute, and refuses a file that is there.
 func (in *initial) checkOut() (err error) {
 	if in.start {
-		if in.out = cmp.Or(in.out, usualFile); in.out != usualFile {
-			return errors.New("--start goes without --out: the systemd unit reads " + usualFile)
+		if in.out = cmp.Or(in.out, in.at.ConfigFile()); in.out != in.at.ConfigFile() {
+			return errors.New("--start goes without --out: the systemd unit reads " + in.at.ConfigFile())
 		}
 		if os.Geteuid() != 0 {
 			return errors.New("--start needs root: use sudo")
@@ -69,16 +127,21 @@ func (in *initial) checkOut() (err error) {
 		return err
 	}
 	if _, err := os.Lstat(in.out); err == nil && (in.start || !in.founds) {
-		return fmt.Errorf("%s exists, and is not overwritten: this machine is set up already; otherwise move the file away", in.out)
+		return fmt.Errorf("%s exists, and is not overwritten: this machine is set up already; otherwise move the file away, or give a further cluster an --instance name of its own", in.out)
 	}
 	return nil
 }
 
-// makeDirectory makes that of the configuration if it is missing, so that the sidecar's user can enter it.
-func (in *initial) makeDirectory() error {
-	dir := filepath.Dir(in.out)
-	if _, err := os.Stat(dir); err == nil {
-		return nil
+// makeDirectory makes that of the configuration if it is missing.
+func (in *initial) makeDirectory() error { return makeOpenDirectory(filepath.Dir(in.out)) }
+
+// makeOpenDirectory makes a directory and those above it where they are missing, so that the sidecar's user can enter them.
+func makeOpenDirectory(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := makeOpenDirectory(filepath.Dir(dir)); err != nil {
+		return err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -172,7 +235,7 @@ func (in *initial) finish(cmd *cobra.Command) error {
 		_, err = cmd.OutOrStdout().Write(text)
 		return err
 	}
-	if in.start {
+	if in.start || in.at.Instance != "" {
 		if err := in.makeDirectory(); err != nil {
 			return err
 		}
@@ -180,7 +243,7 @@ func (in *initial) finish(cmd *cobra.Command) error {
 	if err := writeNew(in.out, text); err != nil {
 		return err
 	}
-	if in.creates() && cluster.PermitCreation(in.dataDir) != nil { // without root
+	if in.creates() && (makeOpenDirectory(filepath.Dir(in.dataDir)) != nil || cluster.PermitCreation(in.dataDir) != nil) { // without root
 		in.tellPermission(cmd.ErrOrStderr())
 	}
 	if !in.start {
@@ -232,6 +295,12 @@ data_dir: %s
 		fmt.Fprintf(&b, "\npostgres:\n  # The one replicated database, as a superuser.\n  dsn: %s\n", quoted(dsn))
 		listen["postgres_read"] = "127.0.0.1:7465"
 	}
+	if in.at.Instance != "" {
+		maps.Copy(listen, neighbours.ListenAfter(cmp.Or(in.listen["peer"], in.address)))
+		if !in.hasDatabase() {
+			delete(listen, "postgres_read")
+		}
+	}
 	if route := in.routes[in.region]; route != "" {
 		listen["nats_cluster"] = route
 	}
@@ -251,10 +320,10 @@ listen:
 		fmt.Fprintf(&b, `
 # Certificates, for a network that others use too: see docs/guides/security.md.
 # tls:
-#   ca: /etc/quorate/ca.crt
-#   cert: /etc/quorate/%s.crt
-#   key: /etc/quorate/%[1]s.key
-`, in.region)
+#   ca: %s/ca.crt
+#   cert: %[1]s/%s.crt
+#   key: %[1]s/%[2]s.key
+`, in.at.ConfigDir(), in.region)
 	}
 	if len(in.inherited) > 0 {
 		fmt.Fprintf(&b, "\n# As in the other regions.\n%s", in.inherited)

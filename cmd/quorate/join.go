@@ -67,7 +67,7 @@ region's certificate.
 	f.StringVar(&j.out, "out", usualFile, "`file` to write, which must not exist; key and certificates are written beside it")
 	f.DurationVar(&j.timeout, "timeout", 5*time.Minute, "how long to wait for the cluster and for the certificate")
 	j.addFlags(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = j.runAtSite(func(cmd *cobra.Command) error {
 		if err := j.checkOut(); err != nil {
 			return &usageError{err}
 		}
@@ -75,7 +75,7 @@ region's certificate.
 			return &usageError{err}
 		}
 		return j.run(cmd)
-	}
+	})
 	return cmd
 }
 
@@ -154,8 +154,8 @@ func (j *joiner) run(cmd *cobra.Command) error {
 	if err := j.learn(reply); err != nil {
 		return err
 	}
-	if _, err := j.file(); err != nil {
-		return &usageError{err}
+	if err := j.validate(ctx); err != nil {
+		return err
 	}
 	if j.hasDatabase() {
 		lacking, err := j.examine(ctx, log, reply.Database)

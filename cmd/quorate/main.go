@@ -19,6 +19,8 @@ import (
 	"quorate/sidecar/cputuning"
 	"quorate/sidecar/gateway"
 	"quorate/sidecar/restore"
+	"quorate/sidecar/site"
+	"quorate/sidecar/site/neighbours"
 )
 
 const (
@@ -101,21 +103,45 @@ the transactions in the same order.
 	return root
 }
 
-// command returns a command whose only argument is the configuration file.
-func command(use, short, long, example string, run func(*cobra.Command, config.Config) error) *cobra.Command {
-	cmd := &cobra.Command{Use: use + " --config FILE", Short: short, Long: long + "\n\n" + exitCodesHelp, Example: example, Args: noArgs}
+// command returns a command whose only argument is the configuration file, or the instance that has it.
+func command(use, short, long, example string, run func(*cobra.Command, site.Site, config.Config) error) *cobra.Command {
+	cmd := &cobra.Command{Use: use + " (--config FILE | --instance NAME)", Short: short, Long: long + "\n\n" + exitCodesHelp, Example: example, Args: noArgs}
 	file := cmd.Flags().String("config", "", "the region's configuration `file`")
+	addInstanceFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if *file == "" {
+		at, err := chooseSite(cmd, *file)
+		switch {
+		case err != nil:
+			return err
+		case *file != "":
+		case at.Instance == "":
 			return &usageError{errors.New("--config is missing: which region's configuration?")}
+		case !at.IsConfigured():
+			return &usageError{fmt.Errorf("this machine has no %s: %s does not exist", at, at.ConfigFile())}
+		default:
+			*file = at.ConfigFile()
 		}
 		cfg, err := config.Load(*file)
 		if err != nil {
 			return &usageError{fmt.Errorf("invalid configuration:\n%w", err)}
 		}
-		return run(cmd, cfg)
+		at = at.WithServer(cfg.Postgres.DSN)
+		cmd.SetOut(siteWriter{cmd.OutOrStdout(), at})
+		return atSite(at, run(cmd, at, cfg))
 	}
 	return cmd
+}
+
+// requireApart refuses a configuration that takes what another sidecar of this machine has. It warns of those that it cannot compare.
+func requireApart(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+	others, unread := neighbours.Of(at)
+	if unread != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v\n", unread)
+	}
+	if err := neighbours.Conflicts(cmd.Context(), cfg, others); err != nil {
+		return &usageError{err}
+	}
+	return nil
 }
 
 func noArgs(cmd *cobra.Command, args []string) error {

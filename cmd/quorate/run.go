@@ -12,6 +12,8 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/cputuning"
+	"quorate/sidecar/site"
+	"quorate/sidecar/site/neighbours"
 )
 
 func runCommand() *cobra.Command {
@@ -22,9 +24,17 @@ is as safe, but another region then takes over one lease later.
 
 It logs to stderr.`,
 		`  quorate run --config /etc/quorate/region.yaml`,
-		func(cmd *cobra.Command, cfg config.Config) error {
+		func(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+			if !neighbours.Established(cfg) { // no file of another sidecar keeps a region of a cluster from starting
+				if err := requireApart(cmd, at, cfg); err != nil {
+					return err
+				}
+			}
+			if err := os.Setenv(site.InstanceVariable, at.Instance); err != nil { // for site.Here
+				return err
+			}
 			cputuning.Share()
-			log := newLogger(cfg)
+			log := newLogger(cfg, at)
 			build := admin.Build()
 			log.Info("sidecar starting", "region", cfg.Region, "version", build.Version, "commit", build.Commit)
 			for _, w := range withRecord(cfg).Warnings() {
@@ -42,13 +52,13 @@ It logs to stderr.`,
 }
 
 // newLogger returns a logger to stderr with the configured level and format.
-func newLogger(cfg config.Config) *slog.Logger {
+func newLogger(cfg config.Config, at site.Site) *slog.Logger {
 	level := map[string]slog.Level{"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}
 	options := &slog.HandlerOptions{Level: level[cfg.Logging.Level], ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Value.Kind() == slog.KindDuration {
 			a.Value = slog.StringValue(a.Value.Duration().Round(time.Microsecond).String()) // JSON would have nanoseconds
 		}
-		return a
+		return siteAttr(at, a)
 	}}
 	var handler slog.Handler = slog.NewJSONHandler(os.Stderr, options)
 	if cfg.Logging.Format == "text" {

@@ -22,7 +22,12 @@ import (
 const startHelp = `With --start, as root, the command does the rest too, and prints each step: it creates the
 database if the server has none, makes the settings that the server lacks, RESTARTS the
 server if one of them needs that, writes ` + usualFile + `, and enables and starts
-the systemd unit.`
+the systemd unit.
+
+--instance sets up a further cluster on this machine, beside a server of its own, which --dsn
+names. Its unit is quorate@NAME, its file is in /etc/quorate-instances/NAME, and its state in
+/var/lib/quorate-instances/NAME. It takes the five ports after its peer port: with 7480,
+paxosctl asks at 7481, and applications connect to 7484 and 7485.`
 
 // serviceUser is the user of the systemd unit.
 const serviceUser = "postgres"
@@ -149,7 +154,7 @@ func (in *initial) startSidecar(ctx context.Context, log io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := systemctl(ctx, log, "enable", "--quiet", "--now", "quorate"); err != nil {
+	if err := systemctl(ctx, log, "enable", "--quiet", "--now", in.at.Unit()); err != nil {
 		return err
 	}
 	err = retry(ctx, func() error {

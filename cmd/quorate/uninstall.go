@@ -15,6 +15,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/site"
 )
 
 func uninstallCommand() *cobra.Command {
@@ -32,7 +33,10 @@ clients may go on reading and writing, and COMMIT no longer waits.
 
 If it fails or is interrupted, run it again: until then the server may refuse clients.`,
 		`  systemctl stop quorate && quorate uninstall --config /etc/quorate/region.yaml`,
-		func(cmd *cobra.Command, cfg config.Config) error {
+		func(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+			if err := requireApart(cmd, at, cfg); err != nil {
+				return err
+			}
 			return uninstall(cmd.Context(), cfg, writable, cmd.OutOrStdout())
 		})
 	cmd.Flags().BoolVar(&writable, "writable", false, "this copy of the database goes on, and no other region does: let it take writes")

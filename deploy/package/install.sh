@@ -16,8 +16,10 @@ put() { # MODE FILE DIRECTORY
 put 0755 "$programs/quorate" "$root/bin"
 put 0755 "$programs/paxosctl" "$root/bin"
 mkdir -p "$root/lib/systemd/system" "$root/share/man/man1"
-sed "s|/usr/local/bin/|${PREFIX:-/usr/local}/bin/|" deploy/systemd/quorate.service >"$root/lib/systemd/system/quorate.service"
-chmod 0644 "$root/lib/systemd/system/quorate.service"
+for unit in quorate.service quorate@.service; do
+	sed "s|/usr/local/bin/|${PREFIX:-/usr/local}/bin/|" "deploy/systemd/$unit" >"$root/lib/systemd/system/$unit"
+	chmod 0644 "$root/lib/systemd/system/$unit"
+done
 for page in "$manual"/man1/*.1; do
 	gzip -9n <"$page" >"$root/share/man/man1/${page##*/}.gz"
 	chmod 0644 "$root/share/man/man1/${page##*/}.gz"

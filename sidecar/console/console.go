@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/history"
 	"quorate/sidecar/replicationslots/slotspb"
+	"quorate/sidecar/site"
 	"quorate/tracing/recent"
 )
 
@@ -70,7 +71,11 @@ func (c *Console) Handler() http.Handler {
 	mux.Handle("GET "+Path+"api/services", shared(time.Second, c.services))
 	mux.Handle("GET "+Path+"api/capacity", shared(5*time.Second, c.capacity))
 	mux.HandleFunc("GET "+Path+"api/commit", c.serveCommit)
-	mux.Handle("GET "+Path+"api/viewer", Viewer{Program: "paxosctl"})
+	viewer := Viewer{Program: "paxosctl"}
+	if instance := site.Here().Instance; instance != "" {
+		viewer.Flags = " --instance=" + instance
+	}
+	mux.Handle("GET "+Path+"api/viewer", viewer)
 	return guard(mux)
 }
 

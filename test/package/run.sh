@@ -54,11 +54,12 @@ say install
 apt-get update -qq
 apt-get install -y -qq /var/tmp/quorate.deb >/var/tmp/apt.log 2>&1 || { tail -30 /var/tmp/apt.log; exit 1; }
 quorate version
-for file in /usr/lib/systemd/system/quorate.service /usr/share/man/man1/paxosctl-dev-up.1.gz \
+for file in /usr/lib/systemd/system/quorate.service /usr/lib/systemd/system/quorate@.service /usr/share/man/man1/paxosctl-dev-up.1.gz \
 	/usr/share/bash-completion/completions/paxosctl; do
 	dpkg -L quorate | grep -qx "$file" || { echo "the package lacks $file"; exit 1; }
 done
 grep -q '^ExecStart=/usr/bin/quorate ' /usr/lib/systemd/system/quorate.service
+grep -q '^ExecStart=/usr/bin/quorate ' /usr/lib/systemd/system/quorate@.service
 
 say "a cluster"
 paxosctl dev up --regions 3 --detach
