@@ -72,7 +72,7 @@ CORE := ./test/core
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
 SLOW_CONSENSUS := Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost
 SLOW_UNITS := ^Test($(SLOW_CONSENSUS)|LogOfOverlappingWriters|FlippedByte|Choice)$$
-SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|SlowDial|ReuseIsNotNoticed|ConversationsAcrossLoss|UnreadIsNeverWrong)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
+SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|ReuseIsNotNoticed|ConversationsAcrossLoss|UnreadIsNeverWrong)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
 # Each of these takes minutes of processor time, so make test runs only their central tests.
 SAMPLED := ./replication/catalog ./replication/replay
 CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|OutcomeOfOwnTransactions|Identity|SecondInstallOnlyReads
@@ -277,7 +277,7 @@ race: versions ## the race detector, on the packages where goroutines meet
 
 step-race-units:
 	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
-		./sidecar/gateway/earlycommit ./sidecar/gateway/notify \
+		$(addprefix ./sidecar/gateway/,earlycommit localserver lookup notify routing) \
 		$$(go list ./sidecar/... | grep -Ev '/(gateway|restore|role|ledger|placement)(/|$$)')
 step-race-servers:
 	@$(GO_TEST) -race -timeout 10m $(RACE_SKIP) ./sidecar/gateway ./replication/capture

@@ -47,7 +47,7 @@ func (p *process) newParts(c shard.Config) *parts {
 	outcomes := &compare.Outcomes{}
 	flushed := func() uint64 { return p.slots.Flushed(mainGroup) }
 	r := region.New(region.Config{Shards: c, LogFlushed: flushed, Seeding: p.back.seeding, Outcomes: outcomes, Prober: p.prober, Examiner: p.profiles,
-		DeadlocksBroken: p.db.DeadlocksBroken, Doubt: p.gateway.Doubt()})
+		DeadlocksBroken: p.db.DeadlocksBroken, Doubt: p.gateway.Local().Doubt()})
 	shards := r.Shards()
 	feed := changefeed.New(p.cfg, c.ClusterID, shards, p.registry)
 	if p.cfg.Feed.Enabled {
@@ -56,7 +56,7 @@ func (p *process) newParts(c shard.Config) *parts {
 		r.Health().AddSource(feed.ReportHealth)
 	}
 	comparer := compare.New(p.cfg, c.ClusterID, shards, outcomes)
-	patrolling := patrol.New(patrol.Config{Region: p.cfg, ClusterID: c.ClusterID, Shards: shards, Database: r, Doubt: p.gateway.Doubt(),
+	patrolling := patrol.New(patrol.Config{Region: p.cfg, ClusterID: c.ClusterID, Shards: shards, Database: r, Doubt: p.gateway.Local().Doubt(),
 		Comparer: comparer, Registry: p.registry, Logger: p.log})
 	shards.AddToStatus(patrolling.AddToStatus)
 	r.Health().AddSource(patrolling.ReportHealth)

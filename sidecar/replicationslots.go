@@ -15,7 +15,7 @@ func (p *process) keepReplicationSlots(parts *parts) (err error) {
 	parts.placer.CheckSchemas = parts.slots.CheckSchemas
 	parts.records.CheckLeaving = parts.slots.CheckLeaving
 	if p.db != nil {
-		p.gateway.ServeSlots(parts.slots)
+		p.gateway.Local().ServeSlots(parts.slots)
 	}
 	return nil
 }

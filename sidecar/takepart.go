@@ -60,7 +60,7 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 	engine := &consensus{cfg: cfg, slots: slots, replica: replica}
 	parts := p.newParts(shard.Config{
 		IDs: p.transactionIDs(), Profiles: p.profiles,
-		Region: cfg, ClusterID: id.ClusterID, Others: p.back.regions, Clients: p.gateway, CPUs: cputuning.Process{}, Pacing: rules,
+		Region: cfg, ClusterID: id.ClusterID, Others: p.back.regions, Clients: p.gateway.Local(), CPUs: cputuning.Process{}, Pacing: rules,
 		Registry: p.registry, Tracer: tracer, Logger: log,
 		Name: mainShard, Group: mainGroup, Disk: engine.diskOf(mainGroup), Shards: id.Shards, Recovered: id.Recovered, Start: engine.startGroup,
 	})
@@ -141,7 +141,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 	g.Go(func() error { return p.proveSchema(ctx, parts) })
 	g.Go(func() error { return parts.watchRegions(ctx, p.back.events) })
 	g.Go(func() error { return p.recovery.Run(ctx, p.slots) })
-	g.Go(func() error { return p.gateway.KeepEarlyCommits(ctx, parts.region.Routes()) })
+	g.Go(func() error { return p.gateway.Local().KeepEarlyCommits(ctx, parts.region.Routes()) })
 	g.Go(func() error { return parts.run(ctx, p.db, p.member) })
 	return g.Wait()
 }

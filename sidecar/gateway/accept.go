@@ -36,7 +36,7 @@ func (g *Gateway) accept(ctx context.Context, l listener) {
 // refuseWhileExhausted has a port refuse clients until the process can open files again. The kernel would
 // go on completing their connections, and they would wait instead of trying their next host.
 func (g *Gateway) refuseWhileExhausted(ctx context.Context, l listener, why error) {
-	if !g.local.toldRecently("files: " + l.key) {
+	if !g.recent.Told("files: " + l.key) {
 		g.cfg.Logger.Error("clients refused: out of file descriptors; raise LimitNOFILE or lower gateway.sessions_max", "port", l.key, "err", why)
 	}
 	fdstore.Suspend(l.key, l.pending.listener)

@@ -16,6 +16,7 @@ import (
 
 	"quorate/deploy/sandbox/ports"
 	"quorate/sidecar/config"
+	"quorate/sidecar/gateway/refusal"
 )
 
 // A gateway without file descriptors refuses clients instead of leaving them waiting, and serves them again
@@ -65,7 +66,7 @@ func TestOutOfFiles(t *testing.T) {
 	}
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		_, err := pgconn.Connect(ctx, "postgres://me@"+cfg.Listen.Postgres+"/app?sslmode=disable&replication=true&application_name="+cfg.Postgres.ApplicationName)
-		if code(err) == codeInvalidValue { // the gateway's own answer
+		if code(err) == refusal.CodeInvalidValue { // the gateway's own answer
 			break
 		}
 		if time.Since(began) > 30*time.Second {

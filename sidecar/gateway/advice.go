@@ -4,6 +4,10 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/pgwire"
 )
 
 const (
@@ -15,23 +19,20 @@ const (
 // These are the hints for errors of the server, by SQLSTATE or by the function that raises them.
 // PostgreSQL does not know that there are other regions.
 var (
-	adviceToWriters = map[string]string{codeAdminShutdown: comeBack, "MarkAsPreparing": onePhase, "lastval": drawn, "currval_oid": drawn}
-	adviceToReaders = map[string]string{codeAdminShutdown: comeBack, codeReadOnly: "Sessions on listen.postgres_read are for reads. To write, connect to listen.postgres: it always reaches the region that leads."}
+	adviceToWriters = map[string]string{refusal.CodeAdminShutdown: comeBack, "MarkAsPreparing": onePhase, "lastval": drawn, "currval_oid": drawn}
+	adviceToReaders = map[string]string{refusal.CodeAdminShutdown: comeBack, refusal.CodeReadOnly: "Sessions on listen.postgres_read are for reads. To write, connect to listen.postgres: it always reaches the region that leads."}
 )
-
-// readOnlySession begins the warning of a leader that has made a session read-only because its database is not replicated.
-const readOnlySession = "this session is read-only: "
 
 // reasonsIn returns what the errors of a session must say if its greeting has that warning. The gateway of a witness
 // cannot know by itself which database is replicated.
 func reasonsIn(greeting []byte) (reasons map[string]string) {
-	keepMessages(greeting, func(kind byte, body []byte) bool {
+	pgwire.KeepMessages(greeting, func(kind byte, body []byte) bool {
 		var warning pgproto3.NoticeResponse
 		if kind != 'N' || warning.Decode(body) != nil {
 			return false
 		}
-		if why, found := strings.CutPrefix(warning.Message, readOnlySession); found {
-			reasons = map[string]string{codeReadOnly: why + ". " + warning.Hint}
+		if why, found := strings.CutPrefix(warning.Message, localserver.ReadOnlySession); found {
+			reasons = map[string]string{refusal.CodeReadOnly: why + ". " + warning.Hint}
 		}
 		return false
 	})

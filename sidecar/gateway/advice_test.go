@@ -10,14 +10,15 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/tracker"
 )
 
 // What comes before and after an error with a hint arrives unchanged, and so do other errors.
 func TestAdvice(t *testing.T) {
-	readOnly := pgproto3.ErrorResponse{Severity: "ERROR", Code: codeReadOnly, Message: "cannot execute INSERT in a read-only transaction"}
+	readOnly := pgproto3.ErrorResponse{Severity: "ERROR", Code: refusal.CodeReadOnly, Message: "cannot execute INSERT in a read-only transaction"}
 	hinted, other, advised := readOnly, readOnly, readOnly
-	hinted.Hint, other.Code, advised.Hint = "as the server says", "22P02", adviceToReaders[codeReadOnly]
+	hinted.Hint, other.Code, advised.Hint = "as the server says", "22P02", adviceToReaders[refusal.CodeReadOnly]
 	for _, tc := range []struct {
 		name       string
 		sent, want pgproto3.ErrorResponse

@@ -3,7 +3,6 @@ package gateway
 import (
 	"io"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -12,6 +11,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/replication/sqlnotice"
+	"quorate/sidecar/gateway/readbuffer"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -70,24 +72,6 @@ func TestAnnouncements(t *testing.T) {
 	}
 }
 
-// The last announcement counts, and none that a client has only quoted.
-func TestAnnounced(t *testing.T) {
-	var all []byte
-	for _, m := range []pgproto3.BackendMessage{
-		&pgproto3.NoticeResponse{Severity: "INFO", SeverityUnlocalized: "INFO", Code: sqlnotice.Announcement, Message: "a"},
-		&pgproto3.NoticeResponse{Severity: "INFORMACIÓN", SeverityUnlocalized: "INFO", Code: sqlnotice.Announcement, Message: "b"},
-		&pgproto3.DataRow{Values: [][]byte{[]byte("VINFO C" + sqlnotice.Announcement + " Mc")}},
-	} {
-		var err error
-		if all, err = m.Encode(all); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if ids := announced(all); !slices.Equal(ids, []string{"a", "b"}) {
-		t.Errorf("transactions %q were announced, want a and b", ids)
-	}
-}
-
 // A session that the server ends while it waits in a COMMIT gets a warning and no error.
 func TestStruckDown(t *testing.T) {
 	warning := &pgproto3.NoticeResponse{Severity: "WARNING", Code: "57P01", Message: "canceling the wait for synchronous replication and terminating connection due to administrator command"}
@@ -96,11 +80,11 @@ func TestStruckDown(t *testing.T) {
 		server []pgproto3.BackendMessage
 		want   string
 	}{
-		{"while it waits", []pgproto3.BackendMessage{warning}, codeAdminShutdown},
-		{"a function has warned like that", []pgproto3.BackendMessage{warning, &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}, &pgproto3.ReadyForQuery{TxStatus: 'I'}}, codeConnectionFailure},
+		{"while it waits", []pgproto3.BackendMessage{warning}, refusal.CodeAdminShutdown},
+		{"a function has warned like that", []pgproto3.BackendMessage{warning, &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}, &pgproto3.ReadyForQuery{TxStatus: 'I'}}, refusal.CodeConnectionFailure},
 	} {
 		client, us := net.Pipe()
-		s := &session{ctx: t.Context(), client: us, backend: &backend{region: "r1"}, track: asked(tracker.Options{}, 1)}
+		s := &session{ctx: t.Context(), client: us, backend: &routing.Backend{Region: "r1"}, track: asked(tracker.Options{}, 1)}
 		s.changed = sync.NewCond(&s.mu)
 		for _, m := range tc.server {
 			b, err := m.Encode(nil)
@@ -131,16 +115,16 @@ func asked(o tracker.Options, queries int) *tracker.Tracker {
 // passedOn returns what the client gets of what the server sends.
 func passedOn(t *testing.T, traffic *tracker.Tracker, r io.Reader) string {
 	t.Helper()
-	var in buffer
-	defer in.release()
+	var in readbuffer.Buffer
+	defer in.Release()
 	var got strings.Builder
 	for {
-		b, err := in.read(r)
+		b, err := in.Read(r)
 		pass, rest, wrong := traffic.Received(b)
 		if wrong != tracker.More {
 			t.Fatal(wrong)
 		}
-		in.keep(rest)
+		in.Keep(rest)
 		got.Write(pass)
 		if err != nil {
 			return got.String()

@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"quorate/sidecar/config"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
-	"quorate/sidecar/sidecarpb"
 )
 
 // A client's cancel key has the process number of its first server session, and a secret of the gateway's.
@@ -61,14 +62,14 @@ func (s *sessions) add(one *session, process, minor uint32) error {
 	secret := make([]byte, size)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var r *refusal
+	var r *refusal.Error
 	switch {
 	case len(s.all) >= s.limits.SessionsMax:
-		r = refuse(codeTooMany, "the gateway has %d sessions, which is the limit", len(s.all))
-		r.hint = "The setting gateway.sessions_max of the sidecar is the limit."
+		r = refusal.New(refusal.CodeTooMany, "the gateway has %d sessions, which is the limit", len(s.all))
+		r.Hint = "The setting gateway.sessions_max of the sidecar is the limit."
 	case s.hosts[one.host] >= s.limits.SessionsPerAddressMax:
-		r = refuse(codeTooMany, "the gateway has %d sessions from address %s, which is the limit", s.hosts[one.host], one.host)
-		r.hint = "The setting gateway.sessions_per_address_max of the sidecar is the limit."
+		r = refusal.New(refusal.CodeTooMany, "the gateway has %d sessions from address %s, which is the limit", s.hosts[one.host], one.host)
+		r.Hint = "The setting gateway.sessions_per_address_max of the sidecar is the limit."
 	}
 	if r != nil {
 		return r
@@ -122,7 +123,7 @@ func (s *sessions) count() int {
 // cancel passes on a client's request, to the region whose gateway has the session. The
 // client gets no answer, whatever happens.
 func (g *Gateway) cancel(ctx context.Context, key pgwire.CancelKey) {
-	ctx, stop := context.WithTimeout(ctx, cancelWithin)
+	ctx, stop := context.WithTimeout(ctx, routing.CancelWithin)
 	defer stop()
 	if g.cancelHere(ctx, key) {
 		return
@@ -134,7 +135,7 @@ func (g *Gateway) cancel(ctx context.Context, key pgwire.CancelKey) {
 			continue
 		}
 		asking.Go(func() {
-			if found, _ := g.cancelAt(ctx, region.Name, key, true); found { // a region that is down has no sessions
+			if found, _ := g.router.CancelClient(ctx, region.Name, key); found { // a region that is down has no sessions
 				stop() // the client waits for the end of its connection
 			}
 		})
@@ -161,7 +162,7 @@ func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found b
 		s.movers.Go(func() {
 			defer s.cancelArrived()
 			b, answers := s.awaitSent()
-			ctx, stop := context.WithTimeout(s.ctx, cancelWithin)
+			ctx, stop := context.WithTimeout(s.ctx, routing.CancelWithin)
 			defer stop()
 			// The server ignores a request that is there before the statement.
 			for wait := cancelAgain; ctx.Err() == nil && !s.hasAnswered(answers); wait *= 2 {
@@ -199,7 +200,7 @@ func (s *session) hasAnswered(answers uint64) bool {
 
 // awaitSent returns the server that has got what was kept from it, if the session has not ended, and
 // how many answers there had been before.
-func (s *session) awaitSent() (b *backend, answers uint64) {
+func (s *session) awaitSent() (b *routing.Backend, answers uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	answers = s.track.Answers()
@@ -210,32 +211,16 @@ func (s *session) awaitSent() (b *backend, answers uint64) {
 	return s.backend, answers
 }
 
-func (g *Gateway) cancelBackend(ctx context.Context, b *backend) {
-	var err error
-	if b.region == g.cfg.Region.Region {
-		err = g.local.cancel(ctx, b.key)
-	} else {
-		_, err = g.cancelAt(ctx, b.region, b.key, false)
+func (g *Gateway) cancelBackend(ctx context.Context, b *routing.Backend) {
+	if err := g.router.Cancel(ctx, b); err != nil {
+		g.cfg.Logger.Warn("cancel request failed", "peer_region", b.Region, "err", err)
 	}
-	if err != nil {
-		g.cfg.Logger.Warn("cancel request failed", "peer_region", b.region, "err", err)
-	}
-}
-
-// cancelAt sends another region a key of its gateway, or one of its server.
-func (g *Gateway) cancelAt(ctx context.Context, region string, key pgwire.CancelKey, gateway bool) (found bool, err error) {
-	conn, err := g.cfg.Peers.Conn(region)
-	if err != nil {
-		return false, err
-	}
-	reply, err := sidecarpb.NewGatewayClient(conn).Cancel(ctx, &sidecarpb.CancelRequest{Process: key.Process, Secret: []byte(key.Secret), Gateway: gateway})
-	return reply.GetFound(), err
 }
 
 // clientProcess returns the process number for the client of a server session; see sessions.add.
-func (g *Gateway) clientProcess(b *backend) uint32 {
-	if shards := g.leaders.joined(); shards != nil && shards.Upgraded() {
-		return b.key.Process
+func (g *Gateway) clientProcess(b *routing.Backend) uint32 {
+	if shards := g.leaders.Joined(); shards != nil && shards.Upgraded() {
+		return b.Key.Process
 	}
 	return 0
 }

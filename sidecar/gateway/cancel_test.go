@@ -9,6 +9,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/pgwire"
 )
 
@@ -65,7 +66,7 @@ func testProcessNumbers(t *testing.T, all *regions) {
 				t.Errorf("an older gateway would not find process %d in %s", key.Process, from)
 			}
 			if !mixed {
-				for function, want := range map[string]string{"pg_cancel_backend": "57014", "pg_terminate_backend": codeAdminShutdown} {
+				for function, want := range map[string]string{"pg_cancel_backend": "57014", "pg_terminate_backend": refusal.CodeAdminShutdown} {
 					conn := connect(t, all.dsn(from, "client:secret", ""))
 					cancelled(conn, "r1", want, func(admin *pgx.Conn) {
 						postgrestest.Exec(t, admin, fmt.Sprintf("SELECT %s(%d)", function, conn.PgConn().PID()))

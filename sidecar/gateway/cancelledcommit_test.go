@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqlnotice"
+	"quorate/sidecar/gateway/refusal"
 )
 
 // announceID tells the gateway a transaction's id, as the fence does.
@@ -39,10 +40,10 @@ func testCancelledCommit(t *testing.T, all *regions) {
 			byAdmin   bool
 			want      string
 		}{
-			{"simple query", "BEGIN; " + announceID + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
+			{"simple query", "BEGIN; " + announceID + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, refusal.CodeInDoubt},
 			// The server sends no warning then.
-			{"without warnings", "SET client_min_messages = error; BEGIN; " + announceID + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, codeInDoubt},
-			{"extended query", "INSERT INTO awaited VALUES (1)", pgx.QueryExecModeExec, false, codeConnectionFailure}, // this server tells no id
+			{"without warnings", "SET client_min_messages = error; BEGIN; " + announceID + "; INSERT INTO awaited VALUES (1); COMMIT", pgx.QueryExecModeSimpleProtocol, false, refusal.CodeInDoubt},
+			{"extended query", "INSERT INTO awaited VALUES (1)", pgx.QueryExecModeExec, false, refusal.CodeConnectionFailure}, // this server tells no id
 			{"by another session", "INSERT INTO awaited VALUES (1)", pgx.QueryExecModeExec, true, ""},
 		} {
 			conn := connect(t, all.dsn(from, "postgres:secret", ""))
@@ -61,7 +62,7 @@ func testCancelledCommit(t *testing.T, all *regions) {
 			} else if err := conn.PgConn().CancelRequest(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if err := <-ended; code(err) != tc.want || tc.want == codeInDoubt && detail(err) != "r1:1:2:3" {
+			if err := <-ended; code(err) != tc.want || tc.want == refusal.CodeInDoubt && detail(err) != "r1:1:2:3" {
 				t.Errorf("%s from %s: %v %s, want %s", tc.name, from, err, detail(err), tc.want)
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -43,10 +45,10 @@ const askChangers = `SELECT 'routine', p.oid::pg_catalog.text, pg_catalog.concat
 
 // findChangers asks a server.
 func findChangers(conn io.ReadWriter) (*changers, error) {
-	var request script
-	request.run(withoutTimeout)
-	request.run(askChangers)
-	rows, _, err := request.send(conn)
+	var request script.Script
+	request.Run(withoutTimeout)
+	request.Run(askChangers)
+	rows, _, err := request.Send(conn)
 	if err != nil {
 		return nil, err
 	}
@@ -98,14 +100,14 @@ type changerSurvey struct {
 }
 
 // of returns the changers as they were after a region began to lead. It may ask on conn.
-func (s *changerSurveys) of(ctx context.Context, leader leadership, conn io.ReadWriter) (_ *changers, err error) {
+func (s *changerSurveys) of(ctx context.Context, leader routing.Leadership, conn io.ReadWriter) (_ *changers, err error) {
 	s.mu.Lock()
-	one := s.shard[leader.shard]
-	if one == nil || one.leader != leader.ctx {
-		if one = (&changerSurvey{leader: leader.ctx, turn: make(chan struct{}, 1)}); s.shard == nil {
+	one := s.shard[leader.Shard]
+	if one == nil || one.leader != leader.Ctx {
+		if one = (&changerSurvey{leader: leader.Ctx, turn: make(chan struct{}, 1)}); s.shard == nil {
 			s.shard = map[string]*changerSurvey{}
 		}
-		s.shard[leader.shard] = one
+		s.shard[leader.Shard] = one
 	}
 	s.mu.Unlock()
 	select {

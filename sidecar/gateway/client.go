@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
 )
 
@@ -45,9 +47,9 @@ func (c *client) send(messages ...pgproto3.BackendMessage) error {
 }
 
 // refuse tells the client why there will be no session.
-func (c *client) refuse(r *refusal) {
+func (c *client) refuse(r *refusal.Error) {
 	_ = c.conn.SetWriteDeadline(time.Now().Add(farewellWithin))
-	_, _ = c.conn.Write(r.encode())
+	_, _ = c.conn.Write(r.Encode())
 }
 
 // readStartup reads up to the start-up packet, and encrypts the connection if the client asks.
@@ -125,7 +127,7 @@ func (c wholeRecords) Write(b []byte) (int, error) {
 func (c *client) negotiate() error {
 	p := c.packet
 	if p.Major() != pgwire.MajorVersion {
-		return refuse(codeNotSupported, "unsupported frontend protocol %d.%d: the gateway supports 3.0 to 3.%d", p.Major(), p.Minor(), pgwire.NewestMinor)
+		return refusal.New(refusal.CodeNotSupported, "unsupported frontend protocol %d.%d: the gateway supports 3.0 to 3.%d", p.Major(), p.Minor(), pgwire.NewestMinor)
 	}
 	if p.Minor() > pgwire.NewestMinor || len(p.Options) > 0 {
 		return c.send(&pgproto3.NegotiateProtocolVersion{NewestMinorProtocol: pgwire.MajorVersion<<16 | min(pgwire.NewestMinor, p.Minor()), UnrecognizedOptions: p.Options})
@@ -135,8 +137,8 @@ func (c *client) negotiate() error {
 
 // authenticate makes the client prove that it knows the password of its role, and
 // returns the key that proves it.
-func (c *client) authenticate(a attempt) (clientKey []byte, err error) {
-	e := pgwire.NewSCRAMServer(a.verifier(), c.binding)
+func (c *client) authenticate(a routing.Attempt) (clientKey []byte, err error) {
+	e := pgwire.NewSCRAMServer(a.Verifier(), c.binding)
 	if err := c.send(&pgproto3.AuthenticationSASL{AuthMechanisms: e.Mechanisms()}); err != nil {
 		return nil, err
 	}
@@ -146,7 +148,7 @@ func (c *client) authenticate(a attempt) (clientKey []byte, err error) {
 	}
 	var initial pgproto3.SASLInitialResponse
 	if err := initial.Decode(body); err != nil {
-		return nil, refuse(codeProtocol, "malformed SASL message")
+		return nil, refusal.New(refusal.CodeProtocol, "malformed SASL message")
 	}
 	challenge, err := e.First(initial.AuthMechanism, initial.Data)
 	if err != nil {
@@ -169,7 +171,7 @@ func (c *client) authenticate(a attempt) (clientKey []byte, err error) {
 func (c *client) answer() ([]byte, error) {
 	kind, body, err := pgwire.ReadMessage(c.conn, pgwire.SASLBytesMax)
 	if errors.Is(err, pgwire.ErrMalformed) || err == nil && kind != 'p' {
-		return nil, refuse(codeProtocol, "expected SASL response, got message type %d", kind)
+		return nil, refusal.New(refusal.CodeProtocol, "expected SASL response, got message type %d", kind)
 	}
 	return body, err
 }
@@ -179,12 +181,12 @@ func (c *client) answer() ([]byte, error) {
 func (c *client) failed(err error) error {
 	switch {
 	case errors.Is(err, pgwire.ErrExchange):
-		return refuse(codeProtocol, "%v", err)
+		return refusal.New(refusal.CodeProtocol, "%v", err)
 	case errors.Is(err, pgwire.ErrBinding):
-		return refuse(codeNotAuthorized, "%v", err)
+		return refusal.New(refusal.CodeNotAuthorized, "%v", err)
 	}
-	r := refuse(codePassword, "password authentication failed for user %q", c.packet.Parameters["user"])
-	r.hint = "Through the gateway a role needs a password stored as SCRAM-SHA-256, even where pg_hba.conf asks for none."
+	r := refusal.New(refusal.CodePassword, "password authentication failed for user %q", c.packet.Parameters["user"])
+	r.Hint = "Through the gateway a role needs a password stored as SCRAM-SHA-256, even where pg_hba.conf asks for none."
 	return r
 }
 
@@ -192,8 +194,8 @@ func (c *client) failed(err error) error {
 func (c *client) welcome(s *session) error {
 	_ = c.raw.SetWriteDeadline(time.Now().Add(farewellWithin))
 	greeting, err := (&pgproto3.AuthenticationOk{}).Encode(nil)
-	greeting = append(greeting, s.backend.greeting...)
-	s.backend.greeting = nil
+	greeting = append(greeting, s.backend.Greeting...)
+	s.backend.Greeting = nil
 	if err == nil {
 		greeting, err = (&pgproto3.BackendKeyData{ProcessID: s.key.Process, SecretKey: []byte(s.key.Secret)}).Encode(greeting)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqlnotice"
+	"quorate/sidecar/gateway/refusal"
 )
 
 // The server leaves it to the gateway to await a COMMIT. The client hears of it afterwards, with all
@@ -60,7 +61,7 @@ func testAwaitedCommit(t *testing.T, all *regions) {
 				by     string
 				answer error
 				want   string
-			}{{"confirmation", nil, ""}, {"lost term", errors.New("lost"), codeInDoubt}, {"cancel request", nil, codeInDoubt}} {
+			}{{"confirmation", nil, ""}, {"lost term", errors.New("lost"), refusal.CodeInDoubt}, {"cancel request", nil, refusal.CodeInDoubt}} {
 				conn := connect(t, all.dsn(from, "postgres:secret", ""))
 				ended := make(chan error, 1)
 				go func() { ended <- tc.commit(conn) }()
@@ -121,7 +122,7 @@ func testMutedCancel(t *testing.T, all *regions) {
 		}()
 		awaitRow(t, admin, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 		postgrestest.Exec(t, admin, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
-		if err := <-ended; code(err) != codeConnectionFailure {
+		if err := <-ended; code(err) != refusal.CodeConnectionFailure {
 			t.Errorf("%s: %v", tc.sql, err)
 		}
 	}
@@ -141,7 +142,7 @@ func awaitRow(t *testing.T, conn *pgx.Conn, sql string) {
 // server's region knows that no majority has the transaction.
 func testUnconfirmedCommit(t *testing.T, all *regions) {
 	defer all.set(func() { all.confirmed, all.unconfirmed = nil, 0 })
-	for xid, want := range map[uint64]string{3: codeInDoubt, 4: ""} { // announceID has 3
+	for xid, want := range map[uint64]string{3: refusal.CodeInDoubt, 4: ""} { // announceID has 3
 		all.set(func() {
 			all.confirmed, all.unconfirmed = func(context.Context) error { return errors.New("cut off") }, xid
 		})

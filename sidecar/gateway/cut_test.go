@@ -4,6 +4,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"quorate/sidecar/gateway/refusal"
 )
 
 // slowly reads nothing until resume is closed.
@@ -37,7 +39,7 @@ func testCutOff(t *testing.T, all *regions) {
 		all.elect("r2")
 		time.Sleep(farewellWithin + 500*time.Millisecond)
 		close(resume)
-		if err := <-ended; code(err) != codeAdminShutdown {
+		if err := <-ended; code(err) != refusal.CodeAdminShutdown {
 			t.Errorf("from %s: %v", from, err)
 		}
 	}

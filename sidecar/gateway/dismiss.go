@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/pgwire"
 )
 
@@ -17,9 +18,9 @@ func (g *Gateway) Sessions() int { return g.sessions.count() }
 
 func (g *Gateway) drained() bool { return g.cfg.Region.Record().Drained(g.cfg.Region.Region) }
 
-func (g *Gateway) drainedRefusal(code, format string) *refusal {
-	r := refuse(code, format, g.cfg.Region.Region)
-	r.hint = "Connect to another region."
+func (g *Gateway) drainedRefusal(code, format string) *refusal.Error {
+	r := refusal.New(code, format, g.cfg.Region.Region)
+	r.Hint = "Connect to another region."
 	return r
 }
 
@@ -27,10 +28,10 @@ func (g *Gateway) drainedRefusal(code, format string) *refusal {
 func (g *Gateway) dismissWhileDrained(ctx context.Context) {
 	for {
 		changed := g.cfg.Region.Changed()
-		var why *refusal
+		var why *refusal.Error
 		var again <-chan time.Time
 		if g.drained() {
-			why, again = g.drainedRefusal(codeAdminShutdown, "terminating connection because region %s is drained"), time.After(dismissEvery)
+			why, again = g.drainedRefusal(refusal.CodeAdminShutdown, "terminating connection because region %s is drained"), time.After(dismissEvery)
 		}
 		g.sessions.mu.Lock()
 		all := slices.Collect(maps.Values(g.sessions.all))
@@ -49,14 +50,14 @@ func (g *Gateway) dismissWhileDrained(ctx context.Context) {
 
 // dismiss ends the session if it is between two transactions, and otherwise keeps it from beginning
 // another. nil takes that back. A replication connection has no such moment, and ends at once.
-func (s *session) dismiss(why *refusal) {
+func (s *session) dismiss(why *refusal.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.flow.Dismiss(why != nil)
 	switch {
 	case why == nil:
 		s.changed.Broadcast()
-	case s.track.Idle() && !s.flow.Delivering() && s.asking == nil, pgwire.IsReplication(s.request.parameters):
+	case s.track.Idle() && !s.flow.Delivering() && s.asking == nil, pgwire.IsReplication(s.request.Parameters):
 		s.endLocked(why)
 	}
 }

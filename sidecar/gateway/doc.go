@@ -3,6 +3,9 @@
 // it belongs: from listen.postgres to the region that leads its shard, from
 // listen.postgres_read to this region's own.
 //
+// This package is the side of the client. Package routing finds and reaches a session's server, and package
+// localserver is the side of this region's server. Neither knows a client's session.
+//
 // A connection passes these steps: read the start-up packet, route, authenticate, connect, proxy.
 // Package pgwire has the protocol's formats. Package tracker follows the proxied bytes and decides
 // which may leave. Package flow decides when the client has to wait. At a planned transfer
@@ -11,6 +14,16 @@
 // package verdict says what became of its request (recover.go). Between two transactions a session also
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
 // gateway and the server in the sessions of roles that may use the cluster's replication slots.
+//
+// A COMMIT normally waits in the server until a majority has it. Where it has not, four things can hold its
+// answer. The answer meets them in this order, the first three in the server's region:
+//
+//  1. The gate of earlycommit.Conn holds it while an early commit, of any session, may still be lost.
+//  2. The same Conn holds it, and results within transactions too, while the region is in doubt (package doubt).
+//     One wait serves both.
+//  3. The commitWatch of package localserver marks it if the sidecar knows that no majority has the commit.
+//  4. The gate of package tracker, in the client's region, holds it if it has that mark, if the server has left
+//     the wait to the gateway, or if a cancel may have ended the wait. The session then waits (confirm.go).
 //
 // What is always true:
 //

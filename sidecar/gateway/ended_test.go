@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -15,7 +16,7 @@ func TestRequestThatWaitsEndsWithItsSession(t *testing.T) {
 	client, gateway := net.Pipe()
 	defer client.Close()
 	server, _ := net.Pipe()
-	s := newSession(t.Context(), gateway, &backend{conn: server}, loginRequest{}, nil, leadership{})
+	s := newSession(t.Context(), gateway, &routing.Backend{Conn: server}, routing.Request{}, nil, routing.Leadership{})
 	s.track = tracker.New(tracker.Options{Listeners: func() *sqltext.Vocabulary { return nil }})
 	s.track.WantTurn()
 	if s.track.TakeTurn(); !s.track.HasTurn() {

@@ -3,6 +3,8 @@ package gateway
 import (
 	"fmt"
 
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 )
 
@@ -28,9 +30,9 @@ func (s *session) farewell(broken bool) {
 	switch {
 	case why != nil:
 	case t.Terminated():
-		why = struckDown(b.region)
+		why = struckDown(b.Region)
 	default:
-		why = lostServer(b.region)
+		why = lostServer(b.Region)
 	}
 	heard := t.LastTransaction()
 	s.mu.Unlock()
@@ -44,72 +46,95 @@ func (s *session) farewell(broken bool) {
 		}
 	}
 	if settled {
-		why = why.settled(id, outcome.Committed)
+		why = why.Settled(id, outcome.Committed)
 	} else if id != "" {
-		why = why.inDoubt(id)
+		why = why.InDoubt(id)
 	}
 	s.hurry()
-	_ = s.tell(why.encode()) // the client may be gone
+	_ = s.tell(why.Encode()) // the client may be gone
 }
 
 const mayHaveCommitted = "A statement that had no answer yet may have been committed."
 
 // ending is a refusal in the middle of a session.
-func ending(code, format string, args ...any) *refusal {
-	r := refuse(code, format, args...)
-	r.detail = mayHaveCommitted
+func ending(code, format string, args ...any) *refusal.Error {
+	r := refusal.New(code, format, args...)
+	r.Detail = mayHaveCommitted
 	return r
 }
 
-func lostServer(region string) *refusal {
-	r := ending(codeConnectionFailure, "terminating connection because the server of region %s cannot be reached any more", region)
-	r.hint = "Connect again, and repeat the transaction. If that is not safe, look for its rows first."
+func lostServer(region string) *refusal.Error {
+	r := ending(refusal.CodeConnectionFailure, "terminating connection because the server of region %s cannot be reached any more", region)
+	r.Hint = "Connect again, and repeat the transaction. If that is not safe, look for its rows first."
 	return r
 }
 
 // cancelledCommit keeps the client from taking a commit for acknowledged that no majority of the
 // regions may have.
-func cancelledCommit() *refusal {
-	return ending(codeConnectionFailure, "terminating connection because its wait in COMMIT was cancelled")
+func cancelledCommit() *refusal.Error {
+	return ending(refusal.CodeConnectionFailure, "terminating connection because its wait in COMMIT was cancelled")
 }
 
-func unconfirmed(region string) *refusal {
-	return ending(codeConnectionFailure, "terminating connection because region %s cannot tell whether a majority of the regions has a commit", region)
+func unconfirmed(region string) *refusal.Error {
+	return ending(refusal.CodeConnectionFailure, "terminating connection because region %s cannot tell whether a majority of the regions has a commit", region)
 }
 
 // struckDown is what the server says itself, unless the session waits in a COMMIT.
-func struckDown(region string) *refusal {
-	r := ending(codeAdminShutdown, "terminating connection due to administrator command")
-	r.hint = "Region " + region + " ends sessions that call nextval for a sequence of a shard led elsewhere, and all sessions when it stops leading."
+func struckDown(region string) *refusal.Error {
+	r := ending(refusal.CodeAdminShutdown, "terminating connection due to administrator command")
+	r.Hint = "Region " + region + " ends sessions that call nextval for a sequence of a shard led elsewhere, and all sessions when it stops leading."
 	return r
 }
 
-func leaderMoved(from leadership) *refusal {
+func leaderMoved(from routing.Leadership) *refusal.Error {
 	what := ""
-	if from.shard != mainShard {
-		what = " shard " + from.shard
+	if from.Shard != routing.MainShard {
+		what = " shard " + from.Shard
 	}
-	r := ending(codeAdminShutdown, "terminating connection because region %s does not lead%s any more", from.region, what)
-	r.hint = "Connect again: the new session reaches the region that leads."
+	r := ending(refusal.CodeAdminShutdown, "terminating connection because region %s does not lead%s any more", from.Region, what)
+	r.Hint = "Connect again: the new session reaches the region that leads."
 	return r
 }
 
-func typesMoved(to string) *refusal {
-	r := ending(codeAdminShutdown, "terminating connection because types have other numbers in region %s, which leads now", to)
-	r.hint = "Connect again: the driver may be looking up a type of an earlier result."
+func typesMoved(to string) *refusal.Error {
+	r := ending(refusal.CodeAdminShutdown, "terminating connection because types have other numbers in region %s, which leads now", to)
+	r.Hint = "Connect again: the driver may be looking up a type of an earlier result."
 	return r
 }
 
 // notMoved ends a session that could not follow its leader.
-func notMoved(from leadership, reason error) *refusal {
+func notMoved(from routing.Leadership, reason error) *refusal.Error {
 	why := leaderMoved(from)
-	why.detail = fmt.Sprintf("The session could not continue there: %v.", reason)
+	why.Detail = fmt.Sprintf("The session could not continue there: %v.", reason)
 	return why
 }
 
 // lostTransaction ends a session whose client goes on with a lost transaction in a way that cannot just fail.
-func lostTransaction() *refusal {
-	r := refuse(codeAdminShutdown, "terminating connection because its transaction was lost when the leader changed")
-	r.detail, r.hint = "The transaction was not committed, and the last request was not run.", "Connect again, and repeat the transaction."
+func lostTransaction() *refusal.Error {
+	r := refusal.New(refusal.CodeAdminShutdown, "terminating connection because its transaction was lost when the leader changed")
+	r.Detail, r.Hint = "The transaction was not committed, and the last request was not run.", "Connect again, and repeat the transaction."
+	return r
+}
+
+func rolesRefused(region string) *refusal.Error {
+	r := refusal.New(refusal.CodeNotSupported, "commands on roles, databases and event triggers cannot be replicated from the PostgreSQL server of region %s", region)
+	r.Detail = "That server has failed a probe. The command was not run."
+	r.Hint = "paxosctl status names the probe. Let a region lead whose server has passed it, or upgrade Quorate."
+	return r
+}
+
+func calledByNumber() *refusal.Error {
+	r := refusal.New(refusal.CodeNotSupported, "a function that writes large objects or logical messages cannot be replicated if it is called by its built-in OID")
+	r.Detail = "The function was not called."
+	r.Hint = "Use a driver that looks the OID up in pg_proc by the function's name, as libpq and JDBC do, or call the function in SQL."
+	return r
+}
+
+// slotStays refuses to make a slot on the leader's server, whichever that is. One that is there
+// can be read: its client hears of its absence after a change of leader, and may not make
+// another one that skips what lies between.
+func slotStays() *refusal.Error {
+	r := refusal.New(refusal.CodeNotSupported, "a replication slot cannot follow the leader: it belongs to one region's server")
+	r.Hint = "For a slot of the whole cluster, run paxosctl slot allow for this role. Or connect to listen.postgres_read of a region: it sends all changes, whichever region leads."
 	return r
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"quorate/sidecar/gateway/lookup"
 )
 
 // freshWithin bounds how long a read waits until this region's database is new enough.
@@ -17,7 +19,7 @@ type freshness struct {
 	// look returns when the database shows every commit acknowledged before the call.
 	look func(context.Context) error
 
-	looks lookups[error]
+	looks lookup.Shared[error]
 
 	mu   sync.Mutex
 	asOf time.Time // it shows what was acknowledged before
@@ -32,7 +34,7 @@ func (f *freshness) await(ctx context.Context, since time.Time) error {
 	if fresh {
 		return nil
 	}
-	failed, err := f.looks.get(ctx, "", since, f.run)
+	failed, err := f.looks.Get(ctx, "", since, f.run)
 	return cmp.Or(err, failed)
 }
 

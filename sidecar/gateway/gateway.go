@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,13 +11,16 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
 
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/fdstore"
-	"quorate/sidecar/gateway/earlycommit"
+	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/notify"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
 )
@@ -35,28 +39,30 @@ type Config struct {
 	HasLeft func() bool
 	// OwnRole reports whether each server keeps its own password of a role. It may be nil.
 	OwnRole func(name string) bool
+
+	leaderWait time.Duration // 0: routing.LeaderWait
 }
 
 // Gateway takes clients' sessions to the region where they belong.
 type Gateway struct {
-	cfg      Config
-	local    *localServer
-	leaders  *leaders
+	cfg     Config
+	leaders *routing.Leaders
+	router  *routing.Router
+	local   *localserver.Server
+	pool    *localserver.Pool
+
 	sessions *sessions
 	metrics  *metrics
+	recent   refusal.Recent
 	new      *freshness
 	writers  writers
-	inDoubt  *inDoubtTransactions
 	turns    chan struct{} // holds a token for each session that is being moved
-	writable lookups[error]
 	surveys  surveys
 	changers changerSurveys
-	probes   lookups[bool] // whether a region that has lost a session still takes others
+	traces   traces
 
 	notifications  *notify.Hub
 	listenRoutines listenRoutines
-
-	leaderWait time.Duration
 
 	listeners []listener
 	serving   sync.WaitGroup
@@ -71,12 +77,14 @@ type listener struct {
 // New returns a gateway that listens nowhere yet.
 func New(cfg Config) *Gateway {
 	region := cfg.Region.Region
-	g := &Gateway{cfg: cfg, leaderWait: leaderWait, leaders: newLeaders(region), inDoubt: newInDoubtTransactions(), turns: make(chan struct{}, movingMax),
+	g := &Gateway{cfg: cfg, leaders: routing.NewLeaders(region), pool: localserver.NewPool(cfg.Region.Gateway.ReuseSessions), turns: make(chan struct{}, movingMax),
 		sessions: newSessions(slices.IndexFunc(cfg.Region.Regions, func(r config.Region) bool { return r.Name == region }), cfg.Region.Gateway)}
-	g.local = &localServer{db: cfg.Database, region: region, leaders: g.leaders, prober: cfg.Prober, log: cfg.Logger, logins: make(queue, loginsMax), pool: backendPool{lasting: cfg.Region.Gateway.ReuseSessions}, told: map[string]time.Time{}, clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}}}
-	g.local.earlyCommits = earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger)
+	g.local = localserver.New(localserver.Config{Region: cfg.Region, Database: cfg.Database, Prober: cfg.Prober, Leaders: g.leaders, Pool: g.pool,
+		CancelClient: g.cancelHere, Registry: cfg.Registry, Logger: cfg.Logger})
+	g.router = &routing.Router{Region: region, Leaders: g.leaders, Local: g.local, Dial: cfg.Peers.Conn, HasLeft: cfg.HasLeft,
+		LeaderWait: cmp.Or(cfg.leaderWait, routing.LeaderWait)}
 	g.new = &freshness{look: func(ctx context.Context) error {
-		shards := g.leaders.joined()
+		shards := g.leaders.Joined()
 		if shards == nil {
 			return errors.New("the sidecar has not joined the cluster yet")
 		}
@@ -89,9 +97,18 @@ func New(cfg Config) *Gateway {
 
 // Join gives the gateway the shards that it routes to. Until then clients are told that
 // no region takes writes. clusterID is the same in all regions, and strangers do not know it.
-func (g *Gateway) Join(s Shards, clusterID uint64) {
-	g.local.secret = fmt.Sprintf("%016x", clusterID)
-	g.leaders.join(s)
+func (g *Gateway) Join(s routing.Shards, clusterID uint64) {
+	g.local.Join(clusterID)
+	g.leaders.Join(s)
+}
+
+// Local returns the side of this region's server.
+func (g *Gateway) Local() *localserver.Server { return g.local }
+
+// Register offers this region's server and its notifications to the other regions' gateways.
+func (g *Gateway) Register(server *grpc.Server) {
+	g.local.Register(server)
+	g.notifications.Register(server)
 }
 
 // portKeys name the ports in the configuration and in systemd's store.
@@ -133,7 +150,7 @@ func (g *Gateway) close() {
 
 // Run serves clients until ctx ends, and then ends their sessions.
 func (g *Gateway) Run(ctx context.Context) error {
-	g.serving.Go(func() { g.leaders.follow(ctx, g.adopt) })
+	g.serving.Go(func() { g.leaders.Follow(ctx, g.adopt) })
 	g.serving.Go(func() { g.notifications.Run(ctx) })
 	g.serving.Go(func() { g.dismissWhileDrained(ctx) })
 	if g.cfg.Database != nil && len(g.listeners) > 0 {
@@ -145,6 +162,6 @@ func (g *Gateway) Run(ctx context.Context) error {
 	<-ctx.Done()
 	g.close()
 	g.serving.Wait()
-	g.local.pool.close()
+	g.pool.Close()
 	return nil
 }

@@ -30,6 +30,8 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/verdict"
@@ -45,6 +47,8 @@ type election struct {
 	unconfirmed uint64                      // the transaction that no majority has
 	mixed       bool                        // some regions have older sidecars
 	confirmed   func(context.Context) error // what Confirmed does; nil: nothing
+
+	behind atomic.Bool // replay does not show the newest commits
 
 	judge   *verdict.Judge // nil: no session is kept
 	returns atomic.Uint64  // how often a region has lost the lead and regained it
@@ -83,7 +87,7 @@ type standing struct {
 func (s standing) Names() ([]string, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	names := []string{mainShard}
+	names := []string{routing.MainShard}
 	for _, one := range s.beside {
 		names = append(names, one.name)
 	}
@@ -117,7 +121,12 @@ func (s standing) TakesWrites(shard string) bool {
 	return leader == s.region
 }
 
-func (s standing) Fresh(context.Context) error { return nil }
+func (s standing) Fresh(ctx context.Context) error {
+	for s.behind.Load() && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	return ctx.Err()
+}
 
 func (s standing) Verdicts() *verdict.Judge {
 	s.mu.Lock()
@@ -165,8 +174,8 @@ type regions struct {
 }
 
 // start starts them; r1 leads. Clients need passwords of pg_hba.conf too, except for role
-// trusted. Prepare changes a gateway before it serves clients.
-func start(t *testing.T, prepare ...func(*Gateway)) *regions {
+// trusted. Change edits what a gateway is made of.
+func start(t *testing.T, change ...func(*Config)) *regions {
 	t.Helper()
 	all := &regions{election: &election{leader: "r1", changed: make(chan struct{})}, names: []string{"r1", "r2"},
 		servers: map[string]*postgres.Server{}, gateways: map[string]*Gateway{}}
@@ -240,11 +249,12 @@ func start(t *testing.T, prepare ...func(*Gateway)) *regions {
 		t.Cleanup(db.Close)
 		peers := cluster.NewClients(cfg, access)
 		t.Cleanup(peers.Close)
-		g := New(Config{Region: cfg, Database: db, Peers: peers, Keeper: access.Keeper(), Registry: prometheus.NewRegistry(), Logger: log,
-			OwnRole: func(name string) bool { return name == "postgres" }})
-		for _, f := range prepare {
-			f(g)
+		made := Config{Region: cfg, Database: db, Peers: peers, Keeper: access.Keeper(), Registry: prometheus.NewRegistry(), Logger: log,
+			OwnRole: func(name string) bool { return name == "postgres" }}
+		for _, f := range change {
+			f(&made)
 		}
+		g := New(made)
 		if err := g.Listen(); err != nil {
 			t.Fatal(err)
 		}
@@ -271,8 +281,8 @@ func (r *regions) elect(region string) {
 	r.election.elect(region)
 	for _, g := range r.gateways {
 		for {
-			leader, known, moved := g.leaders.get(mainShard)
-			if known == (region != "") && (!known || leader.region == region) {
+			leader, known, moved := g.leaders.Get(routing.MainShard)
+			if known == (region != "") && (!known || leader.Region == region) {
 				break
 			}
 			<-moved
@@ -345,12 +355,12 @@ func gauge(t *testing.T, g *Gateway, name string) float64 {
 func TestNoLeader(t *testing.T) {
 	t.Parallel()
 	var left atomic.Bool
-	all := start(t, func(g *Gateway) { g.leaderWait, g.cfg.HasLeft = 100*time.Millisecond, left.Load })
+	all := start(t, func(c *Config) { c.leaderWait, c.HasLeft = 100*time.Millisecond, left.Load })
 	for leader, want := range map[string]string{"": "no region leads", oldRegion: "too old"} {
 		all.elect("r1")
 		all.elect(leader)
 		_, err := pgx.Connect(t.Context(), all.dsn("r1", "client:secret", ""))
-		if code(err) != codeCannotConnectNow || !strings.Contains(fmt.Sprintf("%+v", err)+detail(err), want) || hint(err) == "" {
+		if code(err) != refusal.CodeCannotConnectNow || !strings.Contains(fmt.Sprintf("%+v", err)+detail(err), want) || hint(err) == "" {
 			t.Errorf("leader %q: %v %s", leader, err, detail(err))
 		}
 	}
@@ -361,7 +371,7 @@ func TestNoLeader(t *testing.T) {
 	connect(t, all.readDSN("r1", "client:secret"))
 	all.elect("")
 	for _, dsn := range []string{all.dsn("r1", "client:secret", ""), all.readDSN("r1", "client:secret")} {
-		if _, err := pgx.Connect(t.Context(), dsn); code(err) != codeCannotConnectNow || !strings.Contains(err.Error(), "has left the cluster") {
+		if _, err := pgx.Connect(t.Context(), dsn); code(err) != refusal.CodeCannotConnectNow || !strings.Contains(err.Error(), "has left the cluster") {
 			t.Errorf("in a region that has left: %v", err)
 		}
 	}
@@ -391,7 +401,7 @@ func TestGateway(t *testing.T) {
 		there := postgrestest.Connect(t, all.servers["r2"], "app")
 		postgrestest.Exec(t, there, "DROP TABLE content")
 		for _, role := range []string{"client:secret", "nobody:secret"} {
-			if _, err := pgx.Connect(t.Context(), all.readDSN("r2", role)); code(err) != codeCannotConnectNow || !strings.Contains(err.Error(), "being seeded") {
+			if _, err := pgx.Connect(t.Context(), all.readDSN("r2", role)); code(err) != refusal.CodeCannotConnectNow || !strings.Contains(err.Error(), "being seeded") {
 				t.Errorf("%s: %v", role, err)
 			}
 		}
@@ -404,9 +414,9 @@ func TestGateway(t *testing.T) {
 		first := connect(t, all.dsn("r2", "single:secret", ""))
 		_ = port(t, first)
 		for _, tc := range []struct{ role, want string }{
-			{"client:wrong", codePassword}, {"trusted:wrong", codePassword}, {"trusted:", codePassword}, {"bare:secret", codePassword}, {"bare:x", codePassword},
-			{"nobody:secret", codePassword}, {"expired:secret", codePassword}, {"old:secret", codePassword},
-			{"locked:secret", "28000"}, {"single:secret", codeTooMany},
+			{"client:wrong", refusal.CodePassword}, {"trusted:wrong", refusal.CodePassword}, {"trusted:", refusal.CodePassword}, {"bare:secret", refusal.CodePassword}, {"bare:x", refusal.CodePassword},
+			{"nobody:secret", refusal.CodePassword}, {"expired:secret", refusal.CodePassword}, {"old:secret", refusal.CodePassword},
+			{"locked:secret", "28000"}, {"single:secret", refusal.CodeTooMany},
 		} {
 			for _, from := range all.names {
 				conn, err := pgx.Connect(t.Context(), all.dsn(from, tc.role, ""))
@@ -424,7 +434,7 @@ func TestGateway(t *testing.T) {
 		if _, err := reads.Exec(t.Context(), "SET default_transaction_read_only = on"); err != nil { // as where another region leads
 			t.Fatal(err)
 		}
-		if _, err := reads.Exec(t.Context(), "CREATE TEMP TABLE t (); DROP TABLE content"); code(err) != codeReadOnly || !strings.Contains(hint(err), "listen.postgres:") {
+		if _, err := reads.Exec(t.Context(), "CREATE TEMP TABLE t (); DROP TABLE content"); code(err) != refusal.CodeReadOnly || !strings.Contains(hint(err), "listen.postgres:") {
 			t.Errorf("a write on listen.postgres_read: %v, hint %q", err, hint(err))
 		}
 		for sql, want := range map[string]string{"BEGIN; PREPARE TRANSACTION 'x'": onePhase, "SELECT lastval()": drawn} {
@@ -432,7 +442,7 @@ func TestGateway(t *testing.T) {
 				t.Errorf("%s: %v, hint %q", sql, err, hint(err))
 			}
 		}
-		if _, err := writes.Exec(t.Context(), "SELECT pg_terminate_backend(pg_backend_pid())"); code(err) != codeAdminShutdown || hint(err) != comeBack {
+		if _, err := writes.Exec(t.Context(), "SELECT pg_terminate_backend(pg_backend_pid())"); code(err) != refusal.CodeAdminShutdown || hint(err) != comeBack {
 			t.Errorf("a session that the server ends: %v, hint %q", err, hint(err))
 		}
 	})
@@ -468,17 +478,17 @@ func TestGateway(t *testing.T) {
 	t.Run("replicates", func(t *testing.T) {
 		writes, reads := all.dsn("r2", "postgres:secret", ""), all.readDSN("r2", "postgres:secret")
 		for _, tc := range []struct{ dsn, options, command, want string }{
-			{writes, "replication=database&application_name=Quorate", "", codeInvalidValue}, // in place of the sidecar
-			{reads, "replication=database&application_name=Quorate", "", codeInvalidValue},
-			{writes, "replication=database", `CREATE_REPLICATION_SLOT "shop" LOGICAL pgoutput (SNAPSHOT 'nothing')`, codeNotSupported},
+			{writes, "replication=database&application_name=Quorate", "", refusal.CodeInvalidValue}, // in place of the sidecar
+			{reads, "replication=database&application_name=Quorate", "", refusal.CodeInvalidValue},
+			{writes, "replication=database", `CREATE_REPLICATION_SLOT "shop" LOGICAL pgoutput (SNAPSHOT 'nothing')`, refusal.CodeNotSupported},
 			{writes, "replication=database", `CREATE_REPLICATION_SLOT "pg_16394_sync_16386_7123" LOGICAL pgoutput (SNAPSHOT 'nothing')`, ""},
 			{writes, "replication=database", "DROP_REPLICATION_SLOT pg_16394_sync_16386_7123", ""},
 			{reads, "replication=database", `CREATE_REPLICATION_SLOT "shop" LOGICAL pgoutput (SNAPSHOT 'nothing')`, ""},
 			{reads, "replication=database", "DROP_REPLICATION_SLOT shop", ""},
-			{writes, "replication=true", "CREATE_REPLICATION_SLOT wal PHYSICAL", codeNotSupported},
+			{writes, "replication=true", "CREATE_REPLICATION_SLOT wal PHYSICAL", refusal.CodeNotSupported},
 			{writes, "replication=true", "CREATE_REPLICATION_SLOT wal TEMPORARY PHYSICAL", ""},
-			{writes, "", "SELECT pg_catalog.pg_create_logical_replication_slot('shop', 'pgoutput')", codeNotSupported},
-			{writes, "", "DO $$BEGIN PERFORM pg_create_physical_replication_slot('shop'); END$$", codeNotSupported},
+			{writes, "", "SELECT pg_catalog.pg_create_logical_replication_slot('shop', 'pgoutput')", refusal.CodeNotSupported},
+			{writes, "", "DO $$BEGIN PERFORM pg_create_physical_replication_slot('shop'); END$$", refusal.CodeNotSupported},
 			{writes, "", "SELECT pg_create_physical_replication_slot('mine', false, true), 'pg_create_physical_replication_slot()'", ""},
 			{writes, "replication=true", "IDENTIFY_SYSTEM", ""}, // pg_basebackup
 		} {
@@ -594,7 +604,7 @@ func TestGateway(t *testing.T) {
 			t.Errorf("a client that came while no region led: %v", err)
 		}
 		for _, conn := range old {
-			if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown {
+			if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown {
 				t.Errorf("a session of before: %v", err)
 			}
 		}

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/pgwire"
 )
 
@@ -24,7 +27,7 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	conn := s.askLocked(ctx)
 	b, usage, lost := s.backend, *s.track.Usage(), s.track.Lost()
 	q := s.question()
-	q.survey, q.unnamed = surveys.of(b.region), s.track.Unnamed()
+	q.survey, q.unnamed = surveys.of(b.Region), s.track.Unnamed()
 	q.canDefer = func(statement string) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -33,11 +36,11 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 	s.mu.Unlock()
 	was, err := readState(conn, q)
 	if was == nil { // and the rest of the answer would come to the client
-		s.end(unanswered(b.region, err))
+		s.end(unanswered(b.Region, err))
 		conn.end(false)
 		return nil, errors.Join(errEnded, err)
 	}
-	surveys.put(b.region, q.survey)
+	surveys.put(b.Region, q.survey)
 	_ = s.tell(was.reported) // the client may be gone
 	s.mu.Lock()
 	s.track.Detach(true)
@@ -61,13 +64,13 @@ func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, er
 
 // question returns what the gateway knows of the session. The caller holds mu.
 func (s *session) question() *question {
-	return &question{user: s.request.parameters["user"], names: slices.Concat(s.track.Usage().Names, s.transit.carried, s.request.names()), types: s.track.KnownTypes()}
+	return &question{user: s.request.Parameters["user"], names: slices.Concat(s.track.Usage().Names, s.transit.carried, settingsOf(s.request)), types: s.track.KnownTypes()}
 }
 
-// names lists the settings of the start-up packet.
-func (o loginRequest) names() []string {
-	names := slices.Collect(maps.Keys(o.parameters))
-	for _, setting := range pgwire.ParseOptions(o.parameters["options"]) {
+// settingsOf lists the settings of the start-up packet.
+func settingsOf(o routing.Request) []string {
+	names := slices.Collect(maps.Keys(o.Parameters))
+	for _, setting := range pgwire.ParseOptions(o.Parameters["options"]) {
 		names = append(names, setting[0])
 	}
 	return names
@@ -92,7 +95,7 @@ func (s *session) hearOut(ctx context.Context) error {
 	}
 	conn := s.askLocked(ctx)
 	s.mu.Unlock()
-	_, reported, err := new(script).send(conn)
+	_, reported, err := new(script.Script).Send(conn)
 	defer conn.end(err == nil)
 	if told := s.tell(reported); err == nil {
 		return told
@@ -110,36 +113,36 @@ func (s *session) enterServer(ctx context.Context, was *state) ([]byte, error) {
 	if next == nil {
 		return nil, errors.New("it was not opened there")
 	}
-	conn := next.conn
+	conn := next.Conn
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	reported, renumbered, err := was.restore(conn, knows)
-	next.renumbered = renumbered
-	return append(next.greeting, reported...), err
+	next.Renumbered = renumbered
+	return append(next.Greeting, reported...), err
 }
 
 // changeServer continues the session with the next server, and returns the old one.
-func (s *session) changeServer(leader leadership) *backend {
+func (s *session) changeServer(leader routing.Leadership) *routing.Backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.changeServerLocked(leader)
 }
 
-func (s *session) changeServerLocked(leader leadership) *backend {
+func (s *session) changeServerLocked(leader routing.Leadership) *routing.Backend {
 	old := s.backend
 	s.backend, s.transit.next, s.leader = s.transit.next, nil, leader
 	s.track.Moved()
-	s.track.SetLost(lostIn(s.backend.greeting))
+	s.track.SetLost(localserver.LostIn(s.backend.Greeting))
 	if s.keeping != nil {
-		s.keeping.serverChanged(s.backend.greeting)
+		s.keeping.serverChanged(s.backend.Greeting)
 	}
-	s.backend.greeting = nil
-	if s.backend.renumbered {
+	s.backend.Greeting = nil
+	if s.backend.Renumbered {
 		s.transit.renumbered = time.Now()
 		s.track.Renumbered()
 	}
 	s.releaseLocked()
 	if s.flow.Ended() { // meanwhile, and the old one was closed
-		s.backend.conn.Close()
+		s.backend.Conn.Close()
 	}
 	return old
 }

@@ -7,13 +7,17 @@ import (
 	"sync"
 	"time"
 
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/readbuffer"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 )
 
 const (
 	// freezeAfter replaces stepFreeze where the leader is too old to send that. Such a region usually waits
 	// for silentMax.
-	freezeAfter = silentMax - 200*time.Millisecond
+	freezeAfter = localserver.SilentMax - 200*time.Millisecond
 	// committedWithin is how long the answer to a COMMIT may take to arrive when another region leads.
 	committedWithin = time.Second
 )
@@ -52,7 +56,7 @@ func (s *session) holdLocked(ctx context.Context) error {
 
 // holdWhileLed is hold for a session whose region hands over. A transaction that is still open when
 // another region leads has locks that exclude nobody, so its client hears nothing more of it.
-func (s *session) holdWhileLed(ctx context.Context, leader leadership, stay <-chan struct{}) error {
+func (s *session) holdWhileLed(ctx context.Context, leader routing.Leadership, stay <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -61,14 +65,14 @@ func (s *session) holdWhileLed(ctx context.Context, leader leadership, stay <-ch
 		defer cancel()
 		freeze := time.NewTimer(freezeAfter)
 		defer freeze.Stop()
-		if s.server().freezes {
+		if s.server().Freezes {
 			freeze.Stop()
 		}
 		for {
 			select {
 			case <-freeze.C:
 				s.freeze(false)
-			case <-leader.ctx.Done():
+			case <-leader.Ctx.Done():
 				if s.freeze(true) {
 					freeze.Reset(committedWithin)
 					select {
@@ -101,10 +105,10 @@ func (s *session) freeze(superseded bool) (written bool) {
 }
 
 // overdue says why a session ends whose transaction was open when its region handed over. The caller holds mu.
-func (s *session) overdue() *refusal {
+func (s *session) overdue() *refusal.Error {
 	why := notMoved(s.leader, errOverdue)
 	if s.track.Due() {
-		why.detail += " " + mayHaveCommitted
+		why.Detail += " " + mayHaveCommitted
 	}
 	return why
 }
@@ -115,7 +119,7 @@ var sessionLocks = []string{"pg_advisory_lock", "pg_advisory_lock_shared", "pg_t
 // heardFrozen is heard for a session whose region may have handed over. Locks there exclude nobody, so an
 // answer leaves only if its transaction has written, or has ended without leaving a lock. The region ends
 // transactions that have written before it hands over. Any other answer ends the session. The caller holds mu.
-func (s *session) heardFrozen(b *backend, in *buffer, p []byte) ([]byte, tracker.Event) {
+func (s *session) heardFrozen(b *routing.Backend, in *readbuffer.Buffer, p []byte) ([]byte, tracker.Event) {
 	t := s.track
 	due, wrote, last, midMessage := t.Due(), t.Transaction() != "", t.LastTransaction(), t.MidMessage()
 	pass, e := s.heard(b, in, p)

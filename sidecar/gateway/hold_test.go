@@ -8,6 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 )
 
 // However briefly a region waits, it serves no open transaction once it may hand over, although no
@@ -36,7 +38,7 @@ func testFrozen(t *testing.T, all *regions) {
 		postgrestest.Exec(t, idle, "BEGIN; SELECT pg_advisory_xact_lock(8)")
 
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
-		_, release := all.gateways["r1"].Hold(short, mainShard, "r2")
+		_, release := all.gateways["r1"].local.Hold(short, routing.MainShard, "r2")
 		cancel()
 		run(idle, "SELECT 'still mine'")
 		postgrestest.Exec(t, admin, "SELECT pg_advisory_unlock(7)")
@@ -44,7 +46,7 @@ func testFrozen(t *testing.T, all *regions) {
 		all.elect("r2")
 		release(false)
 		for sql, answer := range answers {
-			if err := <-answer; sql == harmless && err != nil || sql != harmless && code(err) != codeAdminShutdown {
+			if err := <-answer; sql == harmless && err != nil || sql != harmless && code(err) != refusal.CodeAdminShutdown {
 				t.Errorf("%s from %s: %v", sql, from, err)
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/sqlnotice"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/verdict"
@@ -39,8 +40,8 @@ type keptScene struct {
 func startKept(t *testing.T) *keptScene {
 	s := &keptScene{t: t, log: &sceneLog{}, leads: "r1"}
 	var dsn *url.URL
-	s.regions = start(t, func(g *Gateway) {
-		cfg := g.cfg.Region.Postgres
+	s.regions = start(t, func(c *Config) {
+		cfg := c.Region.Postgres
 		if dsn == nil {
 			var err error
 			if dsn, err = url.Parse(cfg.DSN); err != nil {
@@ -50,12 +51,12 @@ func startKept(t *testing.T) *keptScene {
 			dsn.Host, dsn.RawQuery = s.link.Addr().String(), "sslmode=disable"
 		}
 		cfg.DSN = dsn.String()
-		db, err := pgserver.New(pgserver.Config{Postgres: cfg, Shard: mainShard, Logger: g.cfg.Logger})
+		db, err := pgserver.New(pgserver.Config{Postgres: cfg, Shard: routing.MainShard, Logger: c.Logger})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(db.Close)
-		g.cfg.Database, g.local.db, g.cfg.Region.Gateway.KeepSessions = db, db, new(true)
+		c.Database, c.Region.Gateway.KeepSessions = db, new(true)
 	})
 	s.admin = postgrestest.Connect(t, s.servers["r1"], "app")
 	postgrestest.Exec(t, s.admin, "CREATE TABLE written (n int, by text DEFAULT current_setting('application_name'), tag text DEFAULT current_setting('quorate.tag', true), id xid8 DEFAULT pg_current_xact_id())",

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -13,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/sidecar/gateway/notify"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -64,7 +65,7 @@ func (l *listening) start() {
 	if l.listener != nil || s.flow.Ended() {
 		return
 	}
-	l.listener = l.gateway.notifications.NewListener(s.backend.region, !s.request.writes)
+	l.listener = l.gateway.notifications.NewListener(s.backend.Region, !s.request.Writes)
 	s.movers.Go(func() {
 		defer l.listener.Close()
 		if err := l.listener.Run(l.life, l.wantTurn); err != nil {
@@ -161,15 +162,15 @@ type turnExchange struct {
 // rows runs one statement for each list of arguments, and returns all their rows.
 func (x *turnExchange) rows(statement string, arguments ...[]string) (rows [][]string, err error) {
 	for range askTries {
-		var request script
-		request.run(withoutTimeout)
+		var request script.Script
+		request.Run(withoutTimeout)
 		for _, a := range arguments {
-			request.run(statement, a...)
+			request.Run(statement, a...)
 		}
 		var reported []byte
-		rows, reported, err = request.send(x.conn)
+		rows, reported, err = request.Send(x.conn)
 		x.out = append(x.out, reported...)
-		if !isSQLState(err) {
+		if !script.IsSQLState(err) {
 			break
 		}
 	}
@@ -208,7 +209,7 @@ func (l *listening) subscribe(ctx context.Context, server *turnExchange, late er
 	l.channels = channels
 	l.mute()
 	if len(old) > 0 {
-		warning := pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: codeWarning,
+		warning := pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
 			Message: "this session does not hear notifications of region " + strings.Join(old, ", "), Hint: "Upgrade Quorate there."}
 		server.out, err = warning.Encode(server.out)
 	}
@@ -238,7 +239,7 @@ func (l *listening) relay(server *turnExchange) error {
 	s.mu.Unlock()
 	for _, n := range ready {
 		m := pgproto3.NotificationResponse{PID: n.Process, Channel: l.channels[n.Channel], Payload: n.Payload}
-		if n.Region == b.region && n.Process == b.key.Process {
+		if n.Region == b.Region && n.Process == b.Key.Process {
 			m.PID = s.key.Process
 		} else if n.Process == s.key.Process { // programs ignore what bears their own number
 			m.PID ^= 1 << 30
@@ -309,17 +310,17 @@ func (l *listening) move(ctx context.Context, to string) error {
 
 // hearUpTo sends a mark, ends all listening, and returns the notifications before the mark.
 func hearUpTo(conn io.ReadWriter, mark string) ([]byte, error) {
-	var marking, ending script
-	marking.run(withoutTimeout)
-	marking.run(`LISTEN "` + notify.CutChannel + `"`)
-	marking.run("SELECT pg_catalog.pg_notify($1, $2)", notify.CutChannel, mark)
-	ending.run("UNLISTEN *")
-	_, reported, err := marking.send(conn)
+	var marking, ending script.Script
+	marking.Run(withoutTimeout)
+	marking.Run(`LISTEN "` + notify.CutChannel + `"`)
+	marking.Run("SELECT pg_catalog.pg_notify($1, $2)", notify.CutChannel, mark)
+	ending.Run("UNLISTEN *")
+	_, reported, err := marking.Send(conn)
 	if err == nil {
-		_, _, err = ending.send(conn)
+		_, _, err = ending.Send(conn)
 	}
 	marked := false
-	before := keepMessages(reported, func(kind byte, body []byte) bool {
+	before := pgwire.KeepMessages(reported, func(kind byte, body []byte) bool {
 		var n pgproto3.NotificationResponse
 		isMark := kind == pgwire.Notification && n.Decode(body) == nil && n.Channel == notify.CutChannel
 		marked = marked || isMark && n.Payload == mark
@@ -333,25 +334,13 @@ func hearUpTo(conn io.ReadWriter, mark string) ([]byte, error) {
 
 // unmuted returns whole messages without the notifications that are muted. The caller holds mu.
 func (s *session) unmuted(messages []byte) []byte {
-	return keepMessages(messages, func(kind byte, body []byte) bool { return !s.track.Muted(kind, body) })
-}
-
-func keepMessages(messages []byte, keep func(kind byte, body []byte) bool) (kept []byte) {
-	for r := bytes.NewReader(messages); ; {
-		kind, body, err := pgwire.ReadMessage(r, r.Len())
-		if err != nil {
-			return kept
-		}
-		if keep(kind, body) {
-			kept = append(kept, pgwire.Frame(kind, body)...)
-		}
-	}
+	return pgwire.KeepMessages(messages, func(kind byte, body []byte) bool { return !s.track.Muted(kind, body) })
 }
 
 // unheard ends a session that listens.
-func unheard(why error) *refusal {
-	r := refuse(codeAdminShutdown, "terminating connection because it may miss notifications")
-	r.detail = "The session listens, and " + why.Error() + "."
-	r.hint = "Connect again, run LISTEN, and then read what the notifications would have told."
+func unheard(why error) *refusal.Error {
+	r := refusal.New(refusal.CodeAdminShutdown, "terminating connection because it may miss notifications")
+	r.Detail = "The session listens, and " + why.Error() + "."
+	r.Hint = "Connect again, run LISTEN, and then read what the notifications would have told."
 	return r
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
 )
 
 // hearing is a session that keeps what it is notified of.
@@ -86,22 +87,14 @@ func (h *hearing) hears(t *testing.T, want ...string) {
 func (h *hearing) ends(t *testing.T, detail string) {
 	t.Helper()
 	_, err := h.until(t.Context(), "nothing")
-	if code(err) != codeAdminShutdown || !strings.Contains(err.Error(), "may miss notifications") {
+	if code(err) != refusal.CodeAdminShutdown || !strings.Contains(err.Error(), "may miss notifications") {
 		t.Fatalf("got %v, want the end of the session because %s", err, detail)
 	}
 }
 
 func TestListen(t *testing.T) {
 	t.Parallel()
-	var unshown atomic.Bool // replay is behind
-	all := start(t, func(g *Gateway) {
-		g.new.look = func(ctx context.Context) error {
-			for unshown.Load() && ctx.Err() == nil {
-				time.Sleep(time.Millisecond)
-			}
-			return ctx.Err()
-		}
-	})
+	all := start(t)
 	r1, r2 := postgrestest.Connect(t, all.servers["r1"], "app"), postgrestest.Connect(t, all.servers["r2"], "app")
 	notify := func(t *testing.T, conn *pgx.Conn, channel, payload string) {
 		t.Helper()
@@ -113,7 +106,7 @@ func TestListen(t *testing.T) {
 	place := func(name, leader string) {
 		all.place(name, name, leader)
 		for _, g := range all.gateways {
-			for now, _, moved := g.leaders.get(name); now.region != leader; now, _, moved = g.leaders.get(name) {
+			for now, _, moved := g.leaders.Get(name); now.Region != leader; now, _, moved = g.leaders.Get(name) {
 				<-moved
 			}
 		}
@@ -187,11 +180,11 @@ func TestListen(t *testing.T) {
 		h, witness := reader(t), reader(t)
 		h.must(t, "LISTEN c", "LISTEN gone", "BEGIN")
 		witness.must(t, "LISTEN c")
-		unshown.Store(true)
+		all.behind.Store(true)
 		notify(t, r1, "gone", "too late")
 		notify(t, r1, "c", "one")
 		witness.must(t, "SELECT pg_sleep(0.2)", "SELECT 1")
-		if unshown.Store(false); len(witness.heard) > 0 {
+		if all.behind.Store(false); len(witness.heard) > 0 {
 			t.Error("notified of what the region does not show")
 		}
 		witness.hears(t, "one")
@@ -204,11 +197,11 @@ func TestListen(t *testing.T) {
 
 	t.Run("LISTEN returns when the region shows what was notified before", func(t *testing.T) {
 		h, returned := reader(t), make(chan error, 1)
-		unshown.Store(true)
+		all.behind.Store(true)
 		go func() { returned <- h.run(t.Context(), "LISTEN c") }()
 		time.Sleep(200 * time.Millisecond)
 		early := len(returned) > 0
-		unshown.Store(false)
+		all.behind.Store(false)
 		if err := <-returned; err != nil || early {
 			t.Errorf("returned while replay was behind: %v; %v", early, err)
 		}
@@ -216,7 +209,7 @@ func TestListen(t *testing.T) {
 
 	// The leader's server has notified of such a commit, early or in doubt, and no other region shows it yet.
 	t.Run("LISTEN returns when the commits that the leader shows are effective", func(t *testing.T) {
-		h, returned, leader := reader(t), make(chan error, 1), all.gateways["r1"].Doubt()
+		h, returned, leader := reader(t), make(chan error, 1), all.gateways["r1"].local.Doubt()
 		leader.Begin()
 		notify(t, r1, "new", "before LISTEN")
 		go func() { returned <- h.run(t.Context(), "LISTEN new") }()
@@ -233,12 +226,12 @@ func TestListen(t *testing.T) {
 	t.Run("its own server does not overtake another", func(t *testing.T) {
 		h := reader(t)
 		h.must(t, "LISTEN c")
-		unshown.Store(true)
+		all.behind.Store(true)
 		notify(t, r1, "c", "first")
 		time.Sleep(200 * time.Millisecond) // as a change of leader takes
 		notify(t, r2, "c", "second")
 		time.Sleep(50 * time.Millisecond)
-		unshown.Store(false)
+		all.behind.Store(false)
 		h.hears(t, "first", "second")
 	})
 
@@ -281,7 +274,7 @@ func TestListen(t *testing.T) {
 
 			h.must(t, "BEGIN", "LISTEN c", commit)
 			notify(t, r1, "c", "missed")
-			if err := h.run(t.Context(), "COMMIT"); code(err) != codeAdminShutdown {
+			if err := h.run(t.Context(), "COMMIT"); code(err) != refusal.CodeAdminShutdown {
 				t.Errorf("after %s: %v, want the end of the session", commit, err)
 			}
 		}

@@ -19,7 +19,7 @@ import (
 
 // newHub returns what brings other regions' notifications to this gateway.
 func (g *Gateway) newHub() *notify.Hub {
-	cfg := notify.Config{Region: g.cfg.Region.Region, Leaders: g.leaders.all, Fresh: g.new.await, Early: g.local.earlyCommits, Dial: g.cfg.Peers.Conn, Logger: g.cfg.Logger}
+	cfg := notify.Config{Region: g.cfg.Region.Region, Leaders: g.notifyingLeaders, Fresh: g.new.await, Early: g.local.EarlyCommits(), Dial: g.cfg.Peers.Conn, Logger: g.cfg.Logger}
 	cfg.Sources = func() []string { return g.cfg.Region.Names(config.Region.HasDatabase) }
 	if g.cfg.Database != nil {
 		cfg.Connect = func(ctx context.Context) (*pgx.Conn, error) { return g.cfg.Database.Connect(ctx, "notifications") }
@@ -27,17 +27,10 @@ func (g *Gateway) newHub() *notify.Hub {
 	return notify.New(cfg)
 }
 
-// all returns the leaders of all shards.
-func (l *leaders) all() notify.Leaders {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	all := notify.Leaders{Sharded: len(l.last) > 1, Changed: l.moved}
-	for _, leader := range l.last {
-		if !slices.Contains(all.Regions, leader.region) {
-			all.Regions = append(all.Regions, leader.region)
-		}
-	}
-	return all
+// notifyingLeaders returns the leaders of all shards.
+func (g *Gateway) notifyingLeaders() notify.Leaders {
+	regions, shards, changed := g.leaders.Regions()
+	return notify.Leaders{Regions: regions, Sharded: shards > 1, Changed: changed}
 }
 
 // listenersEvery is how often the database is searched for routines that run LISTEN.
@@ -169,7 +162,7 @@ func (g *Gateway) watchListeners(ctx context.Context) {
 		case <-ctx.Done():
 		}
 		var err error
-		if conn == nil && g.leaders.joined() != nil {
+		if conn == nil && g.leaders.Joined() != nil {
 			conn, err = g.cfg.Database.Connect(ctx, "notifications")
 		}
 		if conn != nil {

@@ -135,7 +135,7 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 		c.failOver(crash)
 		c.kept.send(r.messages...)
 		c.owed, lost = c.owed || c.status == 'T', false
-		c.awaitSessions(func(one *session) bool { return one.backend.region == c.leads })
+		c.awaitSessions(func(one *session) bool { return one.backend.Region == c.leads })
 	case lost:
 		c.history = append(c.history, fmt.Sprintf("  the leader is lost after %d messages of the answer; crash: %v", passes, crash))
 		reached := c.link.arm(passes)
@@ -153,7 +153,7 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 		c.checkEnding(r, got, inLog)
 		return false
 	}
-	c.awaitSessions(func(one *session) bool { return one.backend.region == c.leads })
+	c.awaitSessions(func(one *session) bool { return one.backend.Region == c.leads })
 	was := c.status
 	want := c.mirror(r, got)
 	if !slices.Equal(got, want) {

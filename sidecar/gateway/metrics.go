@@ -5,7 +5,6 @@ import "github.com/prometheus/client_golang/prometheus"
 // metrics are those of this region's gateway.
 type metrics struct {
 	refused *prometheus.CounterVec
-	carried prometheus.Gauge
 	moved   prometheus.Counter
 	kept    *prometheus.CounterVec
 	notKept prometheus.Counter
@@ -16,8 +15,6 @@ func newMetrics(r prometheus.Registerer, open func() int) *metrics {
 	m := &metrics{
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "quorate_gateway_refused_total",
 			Help: "Connections to listen.postgres and listen.postgres_read that became no session, by SQLSTATE; empty: they did not speak the protocol."}, []string{"code"}),
-		carried: prometheus.NewGauge(prometheus.GaugeOpts{Name: "quorate_gateway_peer_sessions",
-			Help: "Sessions with this region's PostgreSQL whose clients are connected to other regions' gateways."}),
 	}
 	m.moved = prometheus.NewCounter(prometheus.CounterOpts{Name: "quorate_gateway_moved_total",
 		Help: "Sessions that continued in another region after a planned transfer of leadership."})
@@ -28,7 +25,7 @@ func newMetrics(r prometheus.Registerer, open func() int) *metrics {
 	}
 	m.notKept = prometheus.NewCounter(prometheus.CounterOpts{Name: "quorate_gateway_not_kept_total",
 		Help: "Sessions that ended with their server although gateway.keep_sessions is on. The log says why."})
-	r.MustRegister(m.refused, m.carried, m.moved, m.kept, m.notKept, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_gateway_sessions",
+	r.MustRegister(m.refused, m.moved, m.kept, m.notKept, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_gateway_sessions",
 		Help: "Open sessions of clients that are connected to this region's gateway."}, func() float64 { return float64(open()) }))
 	return m
 }

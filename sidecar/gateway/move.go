@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"quorate/sidecar/gateway/routing"
 )
 
 // A planned transfer of leadership moves sessions instead of ending them. The region that
@@ -44,7 +46,7 @@ func (s *session) closeNext() {
 	s.transit.next = nil
 	s.mu.Unlock()
 	if next != nil {
-		next.close()
+		next.Close()
 	}
 }
 
@@ -53,17 +55,17 @@ func (g *Gateway) prepare(life context.Context, s *session, to string) {
 	s.mu.Lock()
 	next := s.transit.next
 	s.mu.Unlock()
-	if next != nil && next.region == to {
+	if next != nil && next.Region == to {
 		return
 	}
 	ctx, cancel := context.WithTimeout(life, prepareWithin)
 	defer cancel()
 	o := s.request
-	o.early, o.place = true, s.belongs()
-	a, err := g.beginLogin(ctx, life, to, o)
-	var b *backend
+	o.Early, o.Place = true, s.belongs()
+	a, err := g.router.BeginLogin(ctx, life, to, o)
+	var b *routing.Backend
 	if err == nil {
-		b, err = a.login(ctx, s.proof)
+		b, err = a.Login(ctx, s.proof)
 	}
 	if err != nil && life.Err() == nil {
 		g.cfg.Logger.Warn("session cannot move to the next leader", "peer_region", to, "err", err)
@@ -72,7 +74,7 @@ func (g *Gateway) prepare(life context.Context, s *session, to string) {
 	s.transit.next = b
 	s.mu.Unlock()
 	if next != nil {
-		next.close()
+		next.Close()
 	}
 }
 
@@ -108,17 +110,17 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 			// This may fail where replay is behind, and is then tried again.
 			reported, err = s.enterServer(ctx, was)
 			restored = err == nil
-			listened = restored && !unwaited.Load() && leader.ctx.Err() == nil
+			listened = restored && !unwaited.Load() && leader.Ctx.Err() == nil
 		}
 		<-g.turns
 	}
 	done()
 	immovable := (*immovableError)(nil)
-	var next leadership
+	var next routing.Leadership
 	for {
 		var stays bool
-		next, stays = g.awaitLeader(ctx, s.belongs(), to, leader, stay)
-		stays = stays && (next.region == "" || s.keeping == nil) // a session with a tag cannot return to its server
+		next, stays = g.router.AwaitLeader(ctx, s.belongs(), to, leader, stay)
+		stays = stays && (next.Region == "" || s.keeping == nil) // a session with a tag cannot return to its server
 		if stays && was == nil && ctx.Err() != nil && s.isFrozen() {
 			break // another region may lead without this one knowing
 		}
@@ -128,15 +130,15 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 			g.resume(s)
 			return
 		}
-		if was == nil || next.region == "" || next.region == to || errors.As(err, &immovable) {
+		if was == nil || next.Region == "" || next.Region == to || errors.As(err, &immovable) {
 			break
 		}
-		to, restored, listened, err = next.region, false, false, nil // leadership has moved once more
+		to, restored, listened, err = next.Region, false, false, nil // leadership has moved once more
 		g.prepare(life, s, to)
 	}
 	switch {
 	case was == nil: // err says why
-	case next.region == "":
+	case next.Region == "":
 		err = errors.New("no region took over in time")
 	case !restored && !errors.As(err, &immovable):
 		reported, err = s.enterServer(ctx, was)
@@ -147,20 +149,20 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		}
 	}
 	if err == nil && s.listening != nil {
-		err = s.listening.move(ctx, next.region)
+		err = s.listening.move(ctx, next.Region)
 	}
 	if err == nil {
 		err = s.tell(reported)
 	}
 	if err != nil {
-		if life.Err() == nil && !g.local.toldRecently("moved: "+err.Error()) {
-			g.cfg.Logger.Info("a session ended because it could not continue with the next leader; others may have for the same reason", "peer_region", next.region, "reason", err)
+		if life.Err() == nil && !g.recent.Told("moved: "+err.Error()) {
+			g.cfg.Logger.Info("a session ended because it could not continue with the next leader; others may have for the same reason", "peer_region", next.Region, "reason", err)
 		}
 		s.end(notMoved(leader, err))
 		return
 	}
 	old := s.changeServer(next)
-	old.close()
+	old.Close()
 	g.attach(life, s, s.server())
 	g.watch(s)
 	g.metrics.moved.Inc()

@@ -13,12 +13,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 )
 
 // transfer hands leadership over as package shard does.
 func (r *regions) transfer(t *testing.T, from, to string, stays bool) {
 	t.Helper()
-	_, release := r.gateways[from].Hold(t.Context(), mainShard, to)
+	_, release := r.gateways[from].local.Hold(t.Context(), routing.MainShard, to)
 	if !stays {
 		r.elect(to)
 	}
@@ -121,7 +123,7 @@ func testImmovable(t *testing.T, all *regions) {
 			t.Errorf("%s: the leader stayed, and the session is at port %d", sql, got)
 		}
 		all.transfer(t, "r1", "r2", false)
-		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown {
+		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown {
 			t.Errorf("%s: the session ends with %v", sql, err)
 		}
 	}
@@ -130,10 +132,10 @@ func testImmovable(t *testing.T, all *regions) {
 	all.elect("r1")
 	locks, plain := connect(t, all.dsn("r2", "client:secret", "")), connect(t, all.dsn("r2", "client:secret", ""))
 	postgrestest.Exec(t, locks, "SELECT pg_advisory_lock(1)")
-	_, release := all.gateways["r1"].Hold(t.Context(), mainShard, oldRegion)
+	_, release := all.gateways["r1"].local.Hold(t.Context(), routing.MainShard, oldRegion)
 	all.elect("r2")
 	release(false)
-	if _, err := locks.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown {
+	if _, err := locks.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown {
 		t.Errorf("the session with a lock ends with %v", err)
 	}
 	if got := port(t, plain); got != all.servers["r2"].Port {
@@ -157,7 +159,7 @@ func testMoveWhileReplayLags(t *testing.T, all *regions) {
 		}
 	}
 	begun := time.Now()
-	since, release := all.gateways["r1"].Hold(t.Context(), mainShard, "r2")
+	since, release := all.gateways["r1"].local.Hold(t.Context(), routing.MainShard, "r2")
 	if since.Before(begun) || since.After(time.Now()) {
 		t.Errorf("the client is said to wait since %v, want a time after %v", since, begun)
 	}
@@ -179,7 +181,7 @@ func testNotifiedWhileMoving(t *testing.T, all *regions) {
 			t.Fatal(err)
 		}
 		old := postgrestest.Connect(t, all.servers["r1"], "app")
-		_, release := all.gateways["r1"].Hold(t.Context(), mainShard, "r2")
+		_, release := all.gateways["r1"].local.Hold(t.Context(), routing.MainShard, "r2")
 		postgrestest.Exec(t, old, "NOTIFY news, 'early'") // by a transaction that ends later than others
 		time.Sleep(100 * time.Millisecond)
 		postgrestest.Exec(t, old, "NOTIFY news, 'late'")
@@ -207,14 +209,14 @@ func testEndlessTransaction(t *testing.T, all *regions) {
 	}
 	g := all.gateways["r1"]
 	for _, s := range g.sessions.writing() {
-		if s.request.parameters["application_name"] != name {
+		if s.request.Parameters["application_name"] != name {
 			continue
 		}
 		life, cancel := context.WithTimeout(t.Context(), time.Second) // instead of moveWithin
 		defer cancel()
 		g.move(life, s, "r2", nil, func() { all.elect("r2") })
 	}
-	if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown || !strings.Contains(detail(err), "did not end in time") {
+	if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown || !strings.Contains(detail(err), "did not end in time") {
 		t.Errorf("the session ends with %v: %s", err, detail(err))
 	}
 }
@@ -226,7 +228,7 @@ func testCancelWhileHeld(t *testing.T, all *regions) {
 	_ = port(t, conn)
 	g := all.gateways["r1"]
 	open := g.sessions.writing()
-	s := open[slices.IndexFunc(open, func(s *session) bool { return s.request.parameters["application_name"] == "cancelled" })]
+	s := open[slices.IndexFunc(open, func(s *session) bool { return s.request.Parameters["application_name"] == "cancelled" })]
 	for _, sent := range []bool{false, true} {
 		if err := s.hold(t.Context()); err != nil {
 			t.Fatal(err)
@@ -278,7 +280,7 @@ func testShortStatementTimeout(t *testing.T, all *regions) {
 // The rest of an answer that comes late must not reach the client. If the client's own
 // timeout has ended the question, the answer is complete.
 func testLateAnswer(t *testing.T, all *regions) {
-	for timeout, want := range map[string]string{"0": codeAdminShutdown, "20ms": ""} {
+	for timeout, want := range map[string]string{"0": refusal.CodeAdminShutdown, "20ms": ""} {
 		all.elect("r1")
 		conn := connect(t, all.dsn("r1", "client:secret", "application_name=late"+timeout+"&lock_timeout="+timeout))
 		_ = port(t, conn)
@@ -286,7 +288,7 @@ func testLateAnswer(t *testing.T, all *regions) {
 		postgrestest.Exec(t, locker, "BEGIN", "LOCK TABLE pg_proc")
 		g := all.gateways["r1"]
 		for _, s := range g.sessions.writing() {
-			if s.request.parameters["application_name"] == "late"+timeout {
+			if s.request.Parameters["application_name"] == "late"+timeout {
 				within := time.Minute // instead of moveWithin
 				if want != "" {
 					within = time.Second // No answer comes while the lock is held.
@@ -371,7 +373,7 @@ func testConnectWhileMoving(t *testing.T, all *regions) {
 	}
 	for i := range transfers {
 		time.Sleep(200 * time.Millisecond)
-		_, release := all.gateways[all.names[i%2]].Hold(t.Context(), mainShard, all.names[(i+1)%2])
+		_, release := all.gateways[all.names[i%2]].local.Hold(t.Context(), routing.MainShard, all.names[(i+1)%2])
 		time.Sleep(100 * time.Millisecond) // as long as it takes to step down
 		all.elect(all.names[(i+1)%2])
 		release(false)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/refusal"
 )
 
 const everyServer = "Run it on the server of every region, or the next leader will not have the change."
@@ -18,7 +20,7 @@ type oneServer struct {
 
 // OwnRole implements tracker.Warner.
 func (w oneServer) OwnRole(name string) bool {
-	return w.ownRole != nil && w.ownRole(cmp.Or(name, w.session.request.parameters["user"]))
+	return w.ownRole != nil && w.ownRole(cmp.Or(name, w.session.request.Parameters["user"]))
 }
 
 // Warning implements tracker.Warner.
@@ -46,7 +48,7 @@ func (w oneServer) Warning(tag []byte, ownPassword bool) []byte {
 		return nil
 	}
 	message = cmp.Or(message, string(tag)+" changes only the server of region %s")
-	warning, _ := (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: codeWarning,
-		Message: fmt.Sprintf(message, w.session.backend.region), Hint: hint}).Encode(nil) // only a message of gigabytes fails
+	warning, _ := (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
+		Message: fmt.Sprintf(message, w.session.backend.Region), Hint: hint}).Encode(nil) // only a message of gigabytes fails
 	return warning
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/sidecar/gateway/routing"
 )
 
 // testOneServer: a command that changes only the leader's server says so, by either protocol and through any region.
@@ -58,7 +60,7 @@ func testOneServer(t *testing.T, all *regions) {
 
 func TestRolesThatAreNotReplicatedWarn(t *testing.T) {
 	for _, replicated := range []bool{false, true} {
-		w := oneServer{session: &session{backend: &backend{region: "r1"}}, replicatesRoles: replicated}
+		w := oneServer{session: &session{backend: &routing.Backend{Region: "r1"}}, replicatesRoles: replicated}
 		if warning := string(w.Warning([]byte("CREATE ROLE"), false)); strings.Contains(warning, "replicate_roles is false") == replicated {
 			t.Errorf("with replicate_roles %v the warning is %q", replicated, warning)
 		}

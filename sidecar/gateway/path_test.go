@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"quorate/sidecar/gateway/readbuffer"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/socket"
 )
@@ -30,10 +32,10 @@ func BenchmarkRoundTrip(b *testing.B) {
 		}},
 		{"copy", func(client, server net.Conn) {
 			go func() {
-				_, _ = io.CopyBuffer(struct{ io.Writer }{server}, struct{ io.Reader }{client}, make([]byte, smallBytes))
+				_, _ = io.CopyBuffer(struct{ io.Writer }{server}, struct{ io.Reader }{client}, make([]byte, readbuffer.SmallBytes))
 				server.Close()
 			}()
-			_, _ = io.CopyBuffer(struct{ io.Writer }{client}, struct{ io.Reader }{server}, make([]byte, smallBytes))
+			_, _ = io.CopyBuffer(struct{ io.Writer }{client}, struct{ io.Reader }{server}, make([]byte, readbuffer.SmallBytes))
 		}},
 		{"direct", nil},
 	} {
@@ -101,5 +103,5 @@ func connected(b testing.TB) (one, other net.Conn) {
 
 // socketSession returns a session between two sockets, as the gateway creates it.
 func socketSession(ctx context.Context, front, back net.Conn) *session {
-	return newSession(ctx, socket.Quick(front), &backend{conn: socket.Quick(back)}, loginRequest{}, nil, leadership{ctx: ctx})
+	return newSession(ctx, socket.Quick(front), &routing.Backend{Conn: socket.Quick(back)}, routing.Request{}, nil, routing.Leadership{Ctx: ctx})
 }

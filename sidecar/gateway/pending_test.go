@@ -10,6 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 )
 
 // TestPendingLoginsMakeRoom: those who keep the gateway waiting make room for others, and nobody else
@@ -77,7 +81,7 @@ func TestKeptWaiting(t *testing.T) {
 // TestCrowdWaitsForLeader: after a failover many clients are there before the next leader. All
 // of them get in, or are told by the server why not.
 func TestCrowdWaitsForLeader(t *testing.T) {
-	all := start(t, func(g *Gateway) { g.leaderWait = startupWithin })
+	all := start(t, func(c *Config) { c.leaderWait = startupWithin })
 	// This is the password "secret" with one iteration. With the usual 4096, the clients need so much processor
 	// time that on a busy machine they do not answer within startupWithin.
 	all.exec(t, "ALTER ROLE client PASSWORD 'SCRAM-SHA-256$1:YSBzYWx0IGZvciB0ZXN0cw==$pZDQLhLM/rQT6skSpe5sUifkMlqL9wIMkWKPJ/ZTRgw=:yd+uAe1tGzxTGVmT4AR6X944C0+HuT0dUGUuqmqCeQQ='")
@@ -98,13 +102,13 @@ func TestCrowdWaitsForLeader(t *testing.T) {
 				in++
 				mu.Unlock()
 				conn.Close(context.Background())
-			case !errors.As(err, &told) || told.Code != codeTooMany:
+			case !errors.As(err, &told) || told.Code != refusal.CodeTooMany:
 				t.Error(err)
 			}
 		})
 	}
 	port := g.listeners[0].pending
-	for deadline := time.Now().Add(leaderWait / 2); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(routing.LeaderWait / 2); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		if port.unknown.Len() == crowd {
 			break
 		}
@@ -117,15 +121,14 @@ func TestCrowdWaitsForLeader(t *testing.T) {
 	t.Logf("%d of %d got in", in, crowd)
 
 	// A lookup of the password that outlasts one attempt to reach the leader refuses nobody.
-	begun := make(chan struct{})
+	admin := postgrestest.Connect(t, all.servers["r1"], "app")
+	postgrestest.Exec(t, admin, "BEGIN", "LOCK pg_authid")
 	clients.Go(func() {
-		_, _ = g.local.verifiers.get(t.Context(), "client", time.Now(), func() verification {
-			close(begun)
-			time.Sleep(attemptWithin + time.Second)
-			return verification{}
-		})
+		time.Sleep(routing.AttemptWithin + time.Second)
+		if _, err := admin.Exec(t.Context(), "ROLLBACK"); err != nil {
+			t.Error(err)
+		}
 	})
-	<-begun
 	conn, err := pgx.Connect(t.Context(), dsn)
 	if err != nil {
 		t.Fatalf("behind a slow lookup: %v", err)

@@ -9,37 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
 )
-
-// A start-up packet leads to the shard that it names, or that has a schema of its search_path.
-func TestSeek(t *testing.T) {
-	l := newLeaders("r1")
-	e := &election{leader: "r1", changed: make(chan struct{})}
-	l.join(standing{e, "r1"})
-	if shard, named := l.seek(map[string]string{shardSetting: "eu"}); shard != mainShard || named.shard != "eu" {
-		t.Errorf("before there is a shard: %s, %+v", shard, named)
-	}
-	e.place("eu", "europe", "r2")
-	for _, is := range []struct {
-		parameters map[string]string
-		shard      string
-		named      string
-	}{
-		{map[string]string{}, mainShard, ""},
-		{map[string]string{shardSetting: "eu"}, "eu", "eu"},
-		{map[string]string{shardSetting: mainShard, "search_path": "europe"}, mainShard, mainShard},
-		{map[string]string{"options": "-c quorate.shard=eu"}, "eu", "eu"},
-		{map[string]string{"options": "-c quorate.shard=eu", shardSetting: mainShard}, mainShard, mainShard},
-		{map[string]string{shardSetting: "asia"}, mainShard, "asia"},
-		{map[string]string{"search_path": "europe"}, "eu", ""},
-		{map[string]string{"options": `-csearch_path="$user",\ "europe",public`}, "eu", ""},
-		{map[string]string{"search_path": "eu, public"}, mainShard, ""}, // the name of the shard, not of its schema
-	} {
-		if shard, named := l.seek(is.parameters); shard != is.shard || named.shard != is.named {
-			t.Errorf("%v: %s, %+v", is.parameters, shard, named)
-		}
-	}
-}
 
 // testShards has shard eu led by r2 while r1 leads main.
 func testShards(t *testing.T, all *regions) {
@@ -56,7 +27,7 @@ func testShards(t *testing.T, all *regions) {
 	// The shard moves as package shard has it do.
 	transfer := func(t *testing.T, from, to, leader string) {
 		t.Helper()
-		_, release := all.gateways[from].Hold(t.Context(), "eu", to)
+		_, release := all.gateways[from].local.Hold(t.Context(), "eu", to)
 		time.Sleep(20 * time.Millisecond)
 		all.place("eu", "europe", leader)
 		release(from == to)
@@ -119,11 +90,11 @@ func testShards(t *testing.T, all *regions) {
 			}
 			for _, role := range []string{"client:secret", "expired:secret", "client:wrong"} {
 				_, err := pgx.Connect(t.Context(), all.dsn(from, role, map[bool]string{true: "quorate.shard=asia"}[role != "expired:secret"]))
-				want := codeInvalidValue
+				want := refusal.CodeInvalidValue
 				if role == "client:wrong" {
-					want = codePassword // a stranger does not learn which shards there are
+					want = refusal.CodePassword // a stranger does not learn which shards there are
 				}
-				if code(err) != want || want == codeInvalidValue && !strings.Contains(err.Error(), `no shard "asia"`) {
+				if code(err) != want || want == refusal.CodeInvalidValue && !strings.Contains(err.Error(), `no shard "asia"`) {
 					t.Errorf("%s with an unknown shard: %v", role, err)
 				}
 			}
@@ -138,7 +109,7 @@ func testShards(t *testing.T, all *regions) {
 				at(t, conn, "r2")
 				conn.Close(t.Context())
 			}
-			if _, err := pgx.Connect(t.Context(), all.dsn(from, "trusted:secret", "search_path=public")); code(err) != codeNotAuthorized {
+			if _, err := pgx.Connect(t.Context(), all.dsn(from, "trusted:secret", "search_path=public")); code(err) != refusal.CodeNotAuthorized {
 				t.Errorf("a session for main from %s: %v", from, err)
 			}
 		}
@@ -158,7 +129,7 @@ func testShards(t *testing.T, all *regions) {
 		all.transfer(t, "r1", "r2", false)
 		for i, conn := range append(old, others...) {
 			if i == len(old)+1 { // has a temporary table
-				if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown {
+				if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown {
 					t.Errorf("a session that cannot move: %v", err)
 				}
 				continue
@@ -184,7 +155,7 @@ func testShards(t *testing.T, all *regions) {
 			for end := time.Now().Add(10 * time.Second); err == nil && time.Now().Before(end); { // the gateway learns it a moment later
 				_, err = conn.Exec(t.Context(), "SELECT 1")
 			}
-			if code(err) != codeAdminShutdown {
+			if code(err) != refusal.CodeAdminShutdown {
 				t.Errorf("a session of the shard ends with %v", err)
 			}
 		}

@@ -10,23 +10,25 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/refusal"
 )
 
+type watchedPool struct{ *localserver.Pool }
+
 // await waits until clients have left so many sessions.
-func (s *backendPool) await(t *testing.T, count int) {
+func (s watchedPool) await(t *testing.T, count int) {
 	t.Helper()
 	s.awaitLast(t, count, "")
 }
 
 // awaitLast is the same if the last of them was left by a client that asked for something.
-func (s *backendPool) awaitLast(t *testing.T, count int, asked string) {
+func (s watchedPool) awaitLast(t *testing.T, count int, asked string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
-		s.mu.Lock()
-		n := len(s.all)
-		done := n == count && (asked == "" || strings.Contains(s.all[n-1].asked, asked))
-		s.mu.Unlock()
-		if done {
+		kept := s.Kept()
+		n := len(kept)
+		if n == count && (asked == "" || strings.Contains(kept[n-1], asked)) {
 			return
 		}
 		if time.Now().After(deadline) {
@@ -52,9 +54,9 @@ func leave(t *testing.T, conn *pgx.Conn) {
 
 func TestReuseSessions(t *testing.T) {
 	t.Parallel()
-	all := start(t, func(g *Gateway) { g.local.pool.lasting = time.Hour })
+	all := start(t, func(c *Config) { c.Region.Gateway.ReuseSessions = time.Hour })
 	g := all.gateways["r1"]
-	backendPool := &g.local.pool
+	backendPool := watchedPool{g.pool}
 	plain := "postgres://client:secret@" + g.cfg.Region.Listen.Postgres + "/app?sslmode=disable"
 	read := "postgres://client:secret@" + g.cfg.Region.Listen.PostgresRead + "/app?sslmode=disable"
 	encrypted := all.dsn("r1", "client:secret", "")
@@ -97,7 +99,7 @@ func TestReuseSessions(t *testing.T) {
 			}
 			leave(t, conn)
 			backendPool.await(t, 1)
-			backendPool.clear()
+			backendPool.Clear()
 		})
 	}
 
@@ -110,11 +112,11 @@ func TestReuseSessions(t *testing.T) {
 			}
 			leave(t, conn)
 		}
-		if _, err := pgx.Connect(t.Context(), "postgres://client:wrong@"+g.cfg.Region.Listen.Postgres+"/app?sslmode=disable"); code(err) != codePassword {
+		if _, err := pgx.Connect(t.Context(), "postgres://client:wrong@"+g.cfg.Region.Listen.Postgres+"/app?sslmode=disable"); code(err) != refusal.CodePassword {
 			t.Errorf("a wrong password gives %v", err)
 		}
 		backendPool.await(t, 4)
-		backendPool.clear()
+		backendPool.Clear()
 	})
 
 	for _, last := range []string{"BEGIN", "SET app.tenant = 'a'", "SELECT set_config('app.tenant', 'a', true)"} {
@@ -129,7 +131,7 @@ func TestReuseSessions(t *testing.T) {
 				leave(t, conn)
 			}
 			backendPool.await(t, 1)
-			backendPool.clear()
+			backendPool.Clear()
 		})
 	}
 
@@ -144,28 +146,28 @@ func TestReuseSessions(t *testing.T) {
 				t.Errorf("%s: process %d serves the second client, %d served the first", change, second, first)
 			}
 			leave(t, conn)
-			backendPool.clear()
+			backendPool.Clear()
 		}
 		leftOver(t)
 		postgrestest.Exec(t, admin, "ALTER ROLE client NOLOGIN")
-		if _, err := pgx.Connect(t.Context(), plain); code(err) != codeNotAuthorized {
+		if _, err := pgx.Connect(t.Context(), plain); code(err) != refusal.CodeNotAuthorized {
 			t.Errorf("a role that may not log in gets %v", err)
 		}
 		postgrestest.Exec(t, admin, "GRANT CONNECT ON DATABASE app TO PUBLIC", "ALTER ROLE client RENAME TO made", "ALTER ROLE away RENAME TO client")
-		backendPool.clear()
+		backendPool.Clear()
 	})
 
 	t.Run("many kinds", func(t *testing.T) {
 		kind := func(i int) string { return fmt.Sprintf("kind%d.", i) }
-		for i := range pooledMax + 3 {
+		for i := range localserver.PooledMax + 3 {
 			leave(t, connect(t, plain+"&application_name="+kind(i)))
-			backendPool.awaitLast(t, min(i+1, pooledMax), kind(i))
+			backendPool.awaitLast(t, min(i+1, localserver.PooledMax), kind(i))
 		}
-		conn := connect(t, plain+"&application_name="+kind(pooledMax+2))
-		backendPool.await(t, pooledMax-1)
+		conn := connect(t, plain+"&application_name="+kind(localserver.PooledMax+2))
+		backendPool.await(t, localserver.PooledMax-1)
 		leave(t, conn)
-		backendPool.await(t, pooledMax)
-		backendPool.clear()
+		backendPool.await(t, localserver.PooledMax)
+		backendPool.Clear()
 	})
 
 	t.Run("ended by the server", func(t *testing.T) {
@@ -178,7 +180,7 @@ func TestReuseSessions(t *testing.T) {
 			leave(t, conn)
 		}
 		backendPool.await(t, 1)
-		backendPool.clear()
+		backendPool.Clear()
 	})
 
 	t.Run("give way", func(t *testing.T) { // the role may have one session
@@ -187,15 +189,15 @@ func TestReuseSessions(t *testing.T) {
 		backendPool.await(t, 1)
 		leave(t, connect(t, at+"&application_name=other"))
 		backendPool.await(t, 1)
-		backendPool.clear()
+		backendPool.Clear()
 	})
 }
 
 func TestReusedSessionsExpire(t *testing.T) {
 	t.Parallel()
-	all := start(t, func(g *Gateway) { g.local.pool.lasting = 200 * time.Millisecond })
+	all := start(t, func(c *Config) { c.Region.Gateway.ReuseSessions = 200 * time.Millisecond })
 	leave(t, connect(t, all.dsn("r1", "client:secret", "")))
-	all.gateways["r1"].local.pool.await(t, 0)
+	watchedPool{all.gateways["r1"].pool}.await(t, 0)
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		var names []string
@@ -214,8 +216,8 @@ func TestReusedSessionsExpire(t *testing.T) {
 // TestReuseIsNotNoticed compares what a client finds after another one with what a new session gives it.
 func TestReuseIsNotNoticed(t *testing.T) {
 	t.Parallel()
-	all := start(t, func(g *Gateway) { g.local.pool.lasting = time.Hour })
-	pool := &all.gateways["r1"].local.pool
+	all := start(t, func(c *Config) { c.Region.Gateway.ReuseSessions = time.Hour })
+	pool := watchedPool{all.gateways["r1"].pool}
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
 	postgrestest.Exec(t, admin, "CREATE FUNCTION enter(t text) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.tenant', t, true)$$",
 		"CREATE FUNCTION fixed() RETURNS int LANGUAGE sql SET app.mode = 'on' AS 'SELECT 1'",
@@ -224,7 +226,7 @@ func TestReuseIsNotNoticed(t *testing.T) {
 	// visit runs a statement, and returns when the session is kept or has ended.
 	visit := func(t *testing.T, dsn, statement string) {
 		t.Helper()
-		pool.clear()
+		pool.Clear()
 		conn := connect(t, dsn)
 		process := pid(t, conn)
 		postgrestest.Exec(t, conn, statement)
@@ -234,9 +236,7 @@ func TestReuseIsNotNoticed(t *testing.T) {
 			if err != nil || time.Now().After(deadline) {
 				t.Fatalf("the session is neither kept nor ended, error %v", err)
 			}
-			pool.mu.Lock()
-			runs = runs && len(pool.all) == 0
-			pool.mu.Unlock()
+			runs = runs && len(pool.Kept()) == 0
 		}
 	}
 

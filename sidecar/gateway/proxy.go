@@ -6,6 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"quorate/sidecar/gateway/readbuffer"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 )
 
@@ -15,15 +18,12 @@ func (s *session) run(end func()) {
 	up.Go(s.up)
 	s.down()
 	s.mu.Lock()
-	pooled := s.backend.pooled
-	if !s.cleared() || !s.track.Discarded() || s.flow.Ended() {
-		pooled = nil
-	}
+	reusable := s.cleared() && s.track.Discarded() && !s.flow.Ended()
 	s.finishLocked()
 	s.mu.Unlock()
 	s.client.Close() // ends up
-	if pooled == nil {
-		s.server().conn.Close() // which may wait for the server, and that for down
+	if !reusable {
+		s.server().Conn.Close() // which may wait for the server, and that for down
 	}
 	up.Wait()
 	end()
@@ -32,25 +32,25 @@ func (s *session) run(end func()) {
 		s.unwatch()
 	}
 	if s.transit.next != nil {
-		s.transit.next.close()
+		s.transit.next.Close()
 	}
-	if pooled != nil {
-		pooled.leave(s.track.Usage())
+	if reusable {
+		s.passOn()
 		return
 	}
-	s.backend.close()
+	s.backend.Close()
 }
 
 // up carries what the client sends. PostgreSQL goes on with what it has received when a
 // client goes away, so only this direction is closed then.
 func (s *session) up() {
-	var in buffer
-	defer in.release()
+	var in readbuffer.Buffer
+	defer in.Release()
 	for {
-		p, err := in.read(s.client)
+		p, err := in.Read(s.client)
 		if s.reading != nil {
 			if stale := s.refresh(p); stale != nil {
-				var why *refusal
+				var why *refusal.Error
 				errors.As(stale, &why) // nil: the server is lost
 				s.end(why)
 				return
@@ -84,7 +84,7 @@ func (s *session) up() {
 		b, clearing := s.backend, s.flow.Clearing()
 		s.mu.Unlock()
 		if len(p) > 0 {
-			if _, err := b.conn.Write(p); err != nil && !s.outlasts(b) {
+			if _, err := b.Conn.Write(p); err != nil && !s.outlasts(b) {
 				return // down learns why
 			}
 		}
@@ -98,14 +98,14 @@ func (s *session) up() {
 			s.mu.Unlock()
 		}
 		if err != nil {
-			closeWrite(b.conn)
+			routing.CloseWrite(b.Conn)
 			return
 		}
 	}
 }
 
 // outlasts waits until a server that takes nothing more is replaced, and reports whether it was.
-func (s *session) outlasts(b *backend) bool {
+func (s *session) outlasts(b *routing.Backend) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.flow.Wait(false)
@@ -126,7 +126,7 @@ func (s *session) keeps() bool {
 
 // upwards takes note of what the client has sent, and returns what the server is to get of it. rest says
 // that the next read returns the remainder. The caller holds mu.
-func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
+func (s *session) upwards(in *readbuffer.Buffer, p []byte) (up []byte, rest bool) {
 	if s.clears(p) {
 		s.flow.Clear()
 		s.track.Refreshed()
@@ -142,20 +142,20 @@ func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
 	}
 	n := s.track.Sent(p)
 	if rest = n < len(p); rest {
-		in.keep(p[n:])
-		in.again()
+		in.Keep(p[n:])
+		in.Again()
 	}
 	switch looks, keeps := s.track.LooksTypesUp(); {
 	case looks && !s.transit.renumbered.IsZero() && (keeps || time.Since(s.transit.renumbered) < lookUpWithin):
-		s.endLocked(typesMoved(s.backend.region))
-	case s.request.writes && s.track.Usage().CreatesSlot && !s.clusterSlots:
+		s.endLocked(typesMoved(s.backend.Region))
+	case s.request.Writes && s.track.Usage().CreatesSlot && !s.clusterSlots:
 		s.endLocked(slotStays())
 	case s.track.CallsUnwrapped() && s.wrapped:
 		s.endLocked(calledByNumber())
 	case s.track.Tangled():
 		s.endLocked(lostTransaction())
 	case s.track.Refused():
-		s.endLocked(rolesRefused(s.backend.region))
+		s.endLocked(rolesRefused(s.backend.Region))
 	default:
 		return p[:n], rest
 	}
@@ -165,10 +165,10 @@ func (s *session) upwards(in *buffer, p []byte) (up []byte, rest bool) {
 // down carries what the server sends.
 func (s *session) down() {
 	b := s.server()
-	var in buffer
-	defer in.release()
+	var in readbuffer.Buffer
+	defer in.Release()
 	for {
-		p, err := in.read(b.conn)
+		p, err := in.Read(b.Conn)
 		p, e, cleared := s.downwards(b, &in, p)
 		if cleared || len(p) > 0 && s.deliver(p) != nil || !s.handle(e) {
 			return
@@ -185,14 +185,14 @@ func (s *session) down() {
 			return
 		}
 		b = next
-		in.keep(nil)
+		in.Keep(nil)
 	}
 }
 
 // downwards gives what a server has sent to the question of the gateway, if there is one, and returns
 // what is for the client. The caller must deliver that, unless it is empty.
-func (s *session) downwards(b *backend, in *buffer, p []byte) (pass []byte, e tracker.Event, cleared bool) {
-	unconfirmed := b.unconfirmed(p)
+func (s *session) downwards(b *routing.Backend, in *readbuffer.Buffer, p []byte) (pass []byte, e tracker.Event, cleared bool) {
+	unconfirmed := b.Unconfirmed(p)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.track.Unconfirmed(unconfirmed)
@@ -226,10 +226,10 @@ func (s *session) downwards(b *backend, in *buffer, p []byte) (pass []byte, e tr
 
 // heard takes note of what the server has sent, and returns what the client is to get of it. The
 // next read begins with the rest. The caller holds mu.
-func (s *session) heard(b *backend, in *buffer, p []byte) ([]byte, tracker.Event) {
-	s.track.Identify(b.key.Process, s.key.Process)
+func (s *session) heard(b *routing.Backend, in *readbuffer.Buffer, p []byte) ([]byte, tracker.Event) {
+	s.track.Identify(b.Key.Process, s.key.Process)
 	p, rest, e := s.track.Received(p)
-	in.keep(rest)
+	in.Keep(rest)
 	if s.track.HasTurn() {
 		s.listening.start()
 	}
@@ -237,7 +237,7 @@ func (s *session) heard(b *backend, in *buffer, p []byte) ([]byte, tracker.Event
 		s.keeping.remember()
 	}
 	if e == tracker.Await {
-		in.again()
+		in.Again()
 	}
 	return p, e
 }
@@ -308,7 +308,7 @@ func (s *session) noteAnswer() {
 
 // successor returns the server session that goes on after b has ended: b itself if there
 // is none.
-func (s *session) successor(b *backend, why error) *backend {
+func (s *session) successor(b *routing.Backend, why error) *routing.Backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.silent = b; s.asking != nil && s.backend == b {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
 )
 
@@ -106,7 +107,7 @@ func TestProxyWhileHeld(t *testing.T) {
 	}
 	close(over)
 	holder.Wait()
-	if _, err := client.Write(goodbye); err != nil {
+	if _, err := client.Write(pgwire.Goodbye); err != nil {
 		t.Error(err)
 	}
 	if kind, _, err := next(client); err != io.EOF {
@@ -141,7 +142,7 @@ func TestProxyToSlowServers(t *testing.T) {
 			if _, err := client.Write(sent); err != nil {
 				t.Error(err)
 			}
-			closeWrite(client)
+			routing.CloseWrite(client)
 		})
 		all.Go(func() {
 			var got bytes.Buffer

@@ -24,7 +24,7 @@ func (s *session) askLocked(ctx context.Context) ownExchange {
 		w.CloseWithError(errEnded)
 	}
 	stop := context.AfterFunc(ctx, func() { answers.CloseWithError(ctx.Err()) })
-	return ownExchange{answers, s.backend.conn, func(complete bool) {
+	return ownExchange{answers, s.backend.Conn, func(complete bool) {
 		if stop(); !complete {
 			answers.Close()
 			return

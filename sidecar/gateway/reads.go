@@ -9,14 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
-
-// readSetting is the setting with which a session on listen.postgres_read says how new
-// the data must be that it reads. The server keeps it, with all that SET, ROLLBACK and RESET
-// do to it, and is asked before each request once the client has sent one that may change it.
-const readSetting = "quorate.read"
 
 const (
 	// boundMin is the smallest staleness that can be asked for. Below it every statement
@@ -33,7 +31,7 @@ type level struct {
 
 // levelOf returns the level that a start-up packet asks for.
 func (g *Gateway) levelOf(parameters map[string]string) (level, error) {
-	asked, ok := pgwire.Setting(parameters, readSetting)
+	asked, ok := pgwire.Setting(parameters, routing.ReadSetting)
 	if !ok {
 		asked = "local"
 	}
@@ -44,7 +42,7 @@ func (g *Gateway) levelOf(parameters map[string]string) (level, error) {
 func (g *Gateway) levelNamed(asked, role string) (level, error) {
 	within, bounded := strings.CutPrefix(asked, "bounded:")
 	switch {
-	case asked == "local", asked == unconfirmedLevel:
+	case asked == "local", asked == routing.UnconfirmedLevel:
 		return level{name: asked}, nil
 	case asked == "linearizable":
 		return level{name: asked, since: time.Now}, nil
@@ -57,8 +55,8 @@ func (g *Gateway) levelNamed(asked, role string) (level, error) {
 			return level{name: asked, since: func() time.Time { return time.Now().Add(-d) }}, nil
 		}
 	}
-	r := refuse(codeInvalidValue, "invalid value for parameter %q: %q", readSetting, asked)
-	r.hint = "It is unconfirmed, local, own, linearizable, or bounded: and a duration from 100ms to 24h, such as bounded:5s."
+	r := refusal.New(refusal.CodeInvalidValue, "invalid value for parameter %q: %q", routing.ReadSetting, asked)
+	r.Hint = "It is unconfirmed, local, own, linearizable, or bounded: and a duration from 100ms to 24h, such as bounded:5s."
 	return level{}, r
 }
 
@@ -123,7 +121,7 @@ func (s *session) refresh(p []byte) error {
 	name := level.name
 	if asks {
 		var err error
-		if name, err = s.show(readSetting); err != nil {
+		if name, err = s.show(routing.ReadSetting); err != nil {
 			return err
 		}
 	} else if stale && (r.waited || s.namesLevel()) {
@@ -136,8 +134,8 @@ func (s *session) refresh(p []byte) error {
 		}
 	}
 	s.mu.Lock()
-	r.level, r.waited = level, r.waited || level.since != nil || level.name == unconfirmedLevel
-	s.backend.readAt(level)
+	r.level, r.waited = level, r.waited || level.since != nil || level.name == routing.UnconfirmedLevel
+	s.backend.ReadUnconfirmed(level.name == routing.UnconfirmedLevel)
 	if stale {
 		t.Refreshed()
 	}
@@ -149,9 +147,9 @@ func (s *session) refresh(p []byte) error {
 	if tooOld == nil {
 		return nil
 	}
-	why := refuse(codeCannotConnectNow, "terminating connection because this region cannot show data that is new enough for %s = %s", readSetting, r.level.name)
-	why.detail = tooOld.Error()
-	why.hint = "Connect to another region, or read with a larger bound."
+	why := refusal.New(refusal.CodeCannotConnectNow, "terminating connection because this region cannot show data that is new enough for %s = %s", routing.ReadSetting, r.level.name)
+	why.Detail = tooOld.Error()
+	why.Hint = "Connect to another region, or read with a larger bound."
 	return why
 }
 
@@ -161,7 +159,7 @@ func (s *session) namesLevel() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	u := s.track.Usage()
-	return slices.Contains(u.Names, readSetting) || u.Computed
+	return slices.Contains(u.Names, routing.ReadSetting) || u.Computed
 }
 
 // show asks the server for a setting. What the client has prepared stays, and its
@@ -173,9 +171,9 @@ func (s *session) show(setting string) (string, error) {
 	}
 	q := s.askLocked(s.ctx)
 	s.mu.Unlock()
-	var request script
-	request.run("SHOW " + setting)
-	rows, reported, err := request.send(q)
+	var request script.Script
+	request.Run("SHOW " + setting)
+	rows, reported, err := request.Send(q)
 	if err == nil {
 		err = s.tell(reported)
 	}

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 )
 
 func TestLevels(t *testing.T) {
@@ -46,7 +49,7 @@ func TestLevels(t *testing.T) {
 			t.Errorf("%q is accepted", bad)
 		}
 	}
-	own, err := g.levelOf(map[string]string{"user": "app", readSetting: "own"})
+	own, err := g.levelOf(map[string]string{"user": "app", routing.ReadSetting: "own"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +135,7 @@ func testReadSetting(t *testing.T, all *regions) {
 	if _, err := reader.Exec(t.Context(), "SET quorate.read = strong"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := reader.Exec(t.Context(), "SELECT 1"); code(err) != codeInvalidValue {
+	if _, err := reader.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeInvalidValue {
 		t.Errorf("with an unknown level: %v", err)
 	}
 }

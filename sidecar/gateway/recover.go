@@ -7,6 +7,9 @@ import (
 	"io"
 	"time"
 
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/verdict"
 )
@@ -19,9 +22,9 @@ type keeping struct {
 	judge   *verdict.Judge
 
 	// session.mu guards these.
-	tagging  tagging       // of the session's server
-	defaults string        // of the role and the database, when the client logged in
-	mark     *verdict.Mark // from before the open requests
+	tagging  localserver.Tagging // of the session's server
+	defaults string              // of the role and the database, when the client logged in
+	mark     *verdict.Mark       // from before the open requests
 
 	state     *state // as it was read last; nil: that of a new session
 	immovable error  // why no other server can be given that state
@@ -29,14 +32,14 @@ type keeping struct {
 	willRead  bool
 	refusals  int // of the last readings; after too many the state stays unread
 
-	why     *refusal           // the client gets this if the session ends after all; nil: farewell decides
+	why     *refusal.Error     // the client gets this if the session ends after all; nil: farewell decides
 	outcome tracker.Plan       // of a recovery that has failed
 	stop    context.CancelFunc // ends a recovery
 }
 
 // judge returns nil until all regions keep tags.
 func (g *Gateway) judge() *verdict.Judge {
-	if shards := g.leaders.joined(); shards != nil {
+	if shards := g.leaders.Joined(); shards != nil {
 		return shards.Verdicts()
 	}
 	return nil
@@ -44,8 +47,8 @@ func (g *Gateway) judge() *verdict.Judge {
 
 // serverChanged takes the greeting of the session's server. The caller holds session.mu.
 func (k *keeping) serverChanged(greeting []byte) {
-	k.tagging = taggingIn(greeting)
-	k.session.track.Tagged(k.tagging.reused)
+	k.tagging = localserver.TaggingIn(greeting)
+	k.session.track.Tagged(k.tagging.Reused)
 }
 
 // obstacle says why the session cannot go on without its server; empty: it may. The caller holds session.mu.
@@ -53,7 +56,7 @@ func (k *keeping) obstacle() string {
 	switch why := k.session.track.Obstacle(); {
 	case why != "":
 		return why
-	case k.tagging.tag == 0:
+	case k.tagging.Tag == 0:
 		return "its server has given it no tag"
 	case k.immovable != nil:
 		return k.immovable.Error()
@@ -65,7 +68,7 @@ func (k *keeping) obstacle() string {
 
 // loseLocked gives the session's server up. The session waits for the next leader if it can, and otherwise
 // ends for a reason.
-func (s *session) loseLocked(why *refusal) {
+func (s *session) loseLocked(why *refusal.Error) {
 	if !s.mayRecover() {
 		s.endLocked(why)
 		return
@@ -76,7 +79,7 @@ func (s *session) loseLocked(why *refusal) {
 	if s.giveUp != nil {
 		s.giveUp()
 	}
-	s.backend.conn.Close() // down recovers
+	s.backend.Conn.Close() // down recovers
 }
 
 // mayRecover reports whether a session whose server is gone waits for another one. The caller holds mu.
@@ -86,14 +89,14 @@ func (s *session) mayRecover() bool {
 
 // recover continues a session whose server has ended with the next leader, and returns its new server
 // session; nil: it ends. The caller reads from servers, so nothing more of the old one reaches the client.
-func (s *session) recover(why error) *backend {
+func (s *session) recover(why error) *routing.Backend {
 	k := s.keeping
 	if k == nil {
 		return nil
 	}
 	s.mu.Lock()
 	r := recovery{keeping: k, old: s.backend, leader: s.leader}
-	r.findings.Crashed = !s.flow.Lost() && (errors.Is(why, io.EOF) || r.old.region == k.gateway.cfg.Region.Region)
+	r.findings.Crashed = !s.flow.Lost() && (errors.Is(why, io.EOF) || r.old.Region == k.gateway.cfg.Region.Region)
 	may, obstacle, ending := s.mayRecover(), k.obstacle(), s.track.Gone() || s.track.ToldError() || s.ctx.Err() != nil
 	// The next server session lives as long as this context.
 	ctx, stop := context.WithCancel(k.life)
@@ -107,8 +110,8 @@ func (s *session) recover(why error) *backend {
 		}
 	}
 	stop()
-	if !ending && (may || obstacle != "") && !errors.Is(err, errStillLeads) {
-		k.gateway.notKept(r.old.region, err)
+	if !ending && (may || obstacle != "") && !errors.Is(err, routing.ErrStillLeads) {
+		k.gateway.notKept(r.old.Region, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +124,7 @@ func (s *session) recover(why error) *backend {
 // notKept counts a session that ends with its server.
 func (g *Gateway) notKept(region string, why error) {
 	g.metrics.notKept.Inc()
-	if !g.local.toldRecently("kept: " + why.Error()) {
+	if !g.recent.Told("kept: " + why.Error()) {
 		g.cfg.Logger.Info("a session ended with its server; others may have for the same reason", "peer_region", region, "reason", why)
 	}
 }
@@ -129,40 +132,35 @@ func (g *Gateway) notKept(region string, why error) {
 // recovery is one attempt to keep a session.
 type recovery struct {
 	*keeping
-	old      *backend
-	leader   leadership // that is lost
+	old      *routing.Backend
+	leader   routing.Leadership // that is lost
 	findings tracker.Findings
 	plan     tracker.Plan
 }
 
-var errStillLeads = errors.New("its region goes on leading")
-
 func (r *recovery) run(ctx context.Context) error {
 	g, s := r.gateway, r.session
-	if r.old.detach != nil {
-		r.old.detach()
-		r.old.detach = nil
-	}
-	r.old.conn.Close()
+	r.old.Detach()
+	r.old.Conn.Close()
 	s.transit.steps.Lock()
 	defer s.transit.steps.Unlock()
 	s.closeNext()
 	o := s.request
-	o.shard, o.place = r.leader.shard, s.belongs()
+	o.Shard, o.Place = r.leader.Shard, s.belongs()
 	if err := r.decide(ctx, o); err != nil {
 		return err
 	}
-	next, leader, err := g.reconnect(ctx, o, s.proof)
+	next, leader, err := g.router.Reconnect(ctx, o, s.proof)
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
 	s.transit.next = next // the session closes it
 	s.mu.Unlock()
-	if shard, _ := g.leaders.shardOf(o.place); shard != leader.shard {
+	if shard, _ := g.leaders.ShardOf(o.Place); shard != leader.Shard {
 		return errors.New("its schema has changed shards")
 	}
-	defer context.AfterFunc(ctx, func() { next.conn.Close() })()
+	defer context.AfterFunc(ctx, func() { next.Conn.Close() })()
 	if err := r.enter(ctx, next, leader); err != nil {
 		return err
 	}
@@ -172,15 +170,15 @@ func (r *recovery) run(ctx context.Context) error {
 }
 
 // decide waits for the next leader, and makes the plan.
-func (r *recovery) decide(life context.Context, o loginRequest) error {
+func (r *recovery) decide(life context.Context, o routing.Request) error {
 	s := r.session
-	ctx, cancel := context.WithTimeout(life, r.gateway.leaderWait)
+	ctx, cancel := context.WithTimeout(life, r.gateway.router.LeaderWait)
 	defer cancel()
-	if err := r.gateway.awaitSuccessor(ctx, r.leader, o); err != nil {
+	if err := r.gateway.router.AwaitSuccessor(ctx, r.leader, o); err != nil {
 		return err
 	}
 	s.mu.Lock()
-	due, mark, tag := s.track.Due(), r.mark, r.tagging.tag
+	due, mark, tag := s.track.Due(), r.mark, r.tagging.Tag
 	s.mu.Unlock()
 	if due {
 		found, err := r.awaitVerdict(ctx, mark)
@@ -198,47 +196,26 @@ func (r *recovery) decide(life context.Context, o loginRequest) error {
 	return nil
 }
 
+// verdictPause is the interval at which a session looks whether the lost region still leads a shard.
+const verdictPause = 50 * time.Millisecond
+
 // awaitVerdict also waits until the lost region leads no other shard either.
 func (r *recovery) awaitVerdict(ctx context.Context, mark *verdict.Mark) (*verdict.Findings, error) {
 	for {
-		found, err := r.judge.Await(ctx, mark, r.old.region)
+		found, err := r.judge.Await(ctx, mark, r.old.Region)
 		if !errors.Is(err, verdict.ErrStillLeads) {
 			return found, err
 		}
 		select {
-		case <-time.After(retryPause):
+		case <-time.After(verdictPause):
 		case <-ctx.Done():
 			return nil, err
 		}
 	}
 }
 
-// awaitSuccessor returns nil when another region leads. If the lost one still takes sessions, the session
-// has ended for a reason of its own, such as pg_terminate_backend, and must stay so.
-func (g *Gateway) awaitSuccessor(ctx context.Context, lost leadership, o loginRequest) error {
-	for since := time.Now(); lost.ctx.Err() == nil; since = time.Now() {
-		takes, _ := g.probes.get(ctx, lost.region+" "+lost.shard, since, func() bool {
-			a, err := g.beginLeaderLogin(context.WithoutCancel(ctx), lost, o)
-			if err == nil {
-				a.close()
-			}
-			return err == nil
-		})
-		if takes {
-			return errStillLeads
-		}
-		select {
-		case <-lost.ctx.Done():
-		case <-time.After(retryPause):
-		case <-ctx.Done():
-			return errors.New("no other region took over in time")
-		}
-	}
-	return nil
-}
-
 // enter gives the next server the session's state and the client the rest of its answer.
-func (r *recovery) enter(ctx context.Context, next *backend, leader leadership) error {
+func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader routing.Leadership) error {
 	s := r.session
 	if err := r.admit(ctx, next, leader); err != nil {
 		return err
@@ -249,28 +226,28 @@ func (r *recovery) enter(ctx context.Context, next *backend, leader leadership) 
 	s.mu.Unlock()
 	reported, deferred, err := rebuild(next, was, knows, statements, unnamed, r.plan.Doomed)
 	if err == nil && s.listening != nil {
-		err = s.listening.move(ctx, next.region)
+		err = s.listening.move(ctx, next.Region)
 	}
 	if err != nil {
 		_ = s.tell(answer) // it is true whatever becomes of the session
 		return err
 	}
-	if err := s.tell(append(append(next.greeting, reported...), answer...)); err != nil {
+	if err := s.tell(append(append(next.Greeting, reported...), answer...)); err != nil {
 		return err
 	}
 	return r.resume(leader, deferred)
 }
 
 // admit returns why the session cannot go on with a server, whatever its state.
-func (r *recovery) admit(ctx context.Context, next *backend, leader leadership) error {
+func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader routing.Leadership) error {
 	s := r.session
-	if taggingIn(next.greeting).defaults != r.defaults {
+	if localserver.TaggingIn(next.Greeting).Defaults != r.defaults {
 		return errors.New("the defaults of its role or database have changed since it began")
 	}
-	if err := checkCommits(next.conn, r.plan.Committed); err != nil {
+	if err := checkCommits(next.Conn, r.plan.Committed); err != nil {
 		return err
 	}
-	changers, err := r.gateway.changers.of(ctx, leader, next.conn)
+	changers, err := r.gateway.changers.of(ctx, leader, next.Conn)
 	if err != nil {
 		return err
 	}
@@ -283,7 +260,7 @@ func (r *recovery) admit(ctx context.Context, next *backend, leader leadership) 
 }
 
 // resume lets the client go on with the next server.
-func (r *recovery) resume(leader leadership, deferred map[string][]byte) error {
+func (r *recovery) resume(leader routing.Leadership, deferred map[string][]byte) error {
 	s, outcome := r.session, "idle"
 	s.mu.Lock()
 	s.track.Defer(deferred)
@@ -316,7 +293,7 @@ func (r *recovery) resume(leader leadership, deferred map[string][]byte) error {
 	if next := s.backend; request != nil && !s.flow.Ended() {
 		r.mark = r.judge.Mark()
 		s.movers.Go(func() { // the caller reads the answers meanwhile
-			_, _ = next.conn.Write(request) // down learns why it fails
+			_, _ = next.Conn.Write(request) // down learns why it fails
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.flow.Resent()

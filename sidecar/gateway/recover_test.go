@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/tracker"
 )
 
@@ -57,7 +58,7 @@ func testKeptState(t *testing.T, s *keptScene) {
 		}
 		s.awaitRead()
 		s.failOver(round == 1)
-		s.awaitSessions(func(one *session) bool { return one.backend.region == s.leads })
+		s.awaitSessions(func(one *session) bool { return one.backend.Region == s.leads })
 	}
 }
 
@@ -154,7 +155,7 @@ func testKeptStatements(t *testing.T, s *keptScene) {
 	if err := conn.QueryRow(t.Context(), "dropped").Scan(&n); err != nil || n != 2 {
 		t.Errorf("a statement that is valid again gives %d: %v", n, err)
 	}
-	if err := conn.QueryRow(t.Context(), "priced").Scan(&n); code(err) != codeAdminShutdown {
+	if err := conn.QueryRow(t.Context(), "priced").Scan(&n); code(err) != refusal.CodeAdminShutdown {
 		t.Errorf("a statement with other columns gives %d: %v", n, err)
 	}
 }

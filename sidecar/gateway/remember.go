@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 )
 
@@ -55,12 +57,12 @@ func (k *keeping) read() {
 	}
 	ctx, cancel := context.WithTimeout(k.life, askWithin)
 	defer cancel()
-	conn, q, region := s.askLocked(ctx), s.question(), s.backend.region
+	conn, q, region := s.askLocked(ctx), s.question(), s.backend.Region
 	s.mu.Unlock()
 	q.within = readWithin
 	was := &state{}
 	rows, _, err := was.ask(conn, q, customNames(q.names))
-	refused := isSQLState(err) // a request to cancel may have hit it
+	refused := script.IsSQLState(err) // a request to cancel may have hit it
 	if err != nil && !refused {
 		s.end(unanswered(region, err))
 	} else {
@@ -91,8 +93,8 @@ func (s *state) takeStatements() (statements []tracker.Statement) {
 }
 
 // unanswered ends a session whose server has not answered the gateway in full.
-func unanswered(region string, err error) *refusal {
-	why := refuse(codeAdminShutdown, "terminating connection because region %s did not say what the session has", region)
-	why.detail, why.hint = fmt.Sprintf("Asking it failed: %v.", err), "Connect again."
+func unanswered(region string, err error) *refusal.Error {
+	why := refusal.New(refusal.CodeAdminShutdown, "terminating connection because region %s did not say what the session has", region)
+	why.Detail, why.Hint = fmt.Sprintf("Asking it failed: %v.", err), "Connect again."
 	return why
 }

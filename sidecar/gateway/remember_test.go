@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -57,7 +59,7 @@ func compareRemembered(t *testing.T, conn net.Conn, seed uint64) (compared int) 
 			t.Fatalf("%v\n%s", err, strings.Join(history, "\n"))
 		}
 		obstacle := fmt.Sprint(s.take(rows))
-		s.reported, s.place = nil, place{}
+		s.reported, s.place = nil, routing.Place{}
 		return s, s.takeStatements(), obstacle
 	}
 	texts := func(statements []tracker.Statement) (all []string) {
@@ -77,13 +79,13 @@ func compareRemembered(t *testing.T, conn net.Conn, seed uint64) (compared int) 
 		prepare := []pgproto3.FrontendMessage{&pgproto3.Close{ObjectType: 'S', Name: name}, &pgproto3.Parse{Name: name, Query: sql}}
 		step := choose(r, []pgproto3.FrontendMessage{&pgproto3.Query{String: sql}}, []pgproto3.FrontendMessage{&pgproto3.Query{String: sql}},
 			slices.Concat(prepare, run), slices.Concat(prepare, run[2:]), slices.Concat(prepare[1:], run), slices.Concat(prepare[:1], run[2:]), run)
-		var request script
+		var request script.Script
 		for _, m := range step {
-			request.add(m)
+			request.Add(m)
 			history = append(history, fmt.Sprintf("  %T%+[1]v", m))
 		}
-		track.Sent(request.messages)
-		if _, err := conn.Write(request.messages); err != nil {
+		track.Sent(request.Messages)
+		if _, err := conn.Write(request.Messages); err != nil {
 			t.Fatal(err)
 		}
 		for track.Due() {

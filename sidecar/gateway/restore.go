@@ -14,9 +14,13 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
+
+const ownStatement = tracker.OwnStatement
 
 // state is what a session has beside its data, as the server tells it between two
 // transactions.
@@ -26,13 +30,13 @@ type state struct {
 	jit      string      // empty: the client has not set it
 	channels []string
 	prepared []prepared
-	types    string // digest of the types that the database defines
-	learned  string // those that the client has looked up, with their numbers
-	numbers  string // the latter alone
-	takes    string // the types of the prepared statements' parameters, see parameterTypes
-	declared string // those of them that the database defines, see declaredTypes
-	reported []byte // what the server had to tell the client meanwhile
-	place    place  // as it is by now
+	types    string        // digest of the types that the database defines
+	learned  string        // those that the client has looked up, with their numbers
+	numbers  string        // the latter alone
+	takes    string        // the types of the prepared statements' parameters, see parameterTypes
+	declared string        // those of them that the database defines, see declaredTypes
+	reported []byte        // what the server had to tell the client meanwhile
+	place    routing.Place // as it is by now
 
 	unnamed  *pgproto3.Parse   // the unnamed statement, if the client has yet to run it
 	defaults string            // see roleDefaults
@@ -101,7 +105,7 @@ const lastStep = `SELECT pg_catalog.set_config('statement_timeout', $1, false), 
 // that the client may know any type by its number. Clients wait for the answer, hundreds of them
 // at once: each CASE keeps a scan from running that seldom finds anything.
 const askState = `
-SELECT 0, 'place', a.shard, a.schema, '' FROM (` + askPlace + `) a (shard, schema)
+SELECT 0, 'place', a.shard, a.schema, '' FROM (` + routing.AskPlace + `) a (shard, schema)
 UNION ALL
 SELECT 1, 'immovable', 'it has temporary tables or functions', '', '' WHERE CASE WHEN pg_catalog.pg_my_temp_schema() = 0 THEN false
 	ELSE EXISTS (SELECT FROM pg_catalog.pg_depend WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema()) END
@@ -175,7 +179,7 @@ func readState(conn io.ReadWriter, q *question) (*state, error) {
 			}
 			s.reported = append(s.reported, reported...)
 		}
-		if refused, ok := errors.AsType[sqlState](err); ok {
+		if refused, ok := errors.AsType[script.SQLState](err); ok {
 			return s, &immovableError{"its server did not say what it has: " + refused.Error()}
 		}
 		if err != nil {
@@ -198,15 +202,15 @@ const surveysMax = 3
 // client's statement_timeout.
 func rollBack(conn io.ReadWriter) (reported []byte, err error) {
 	for range askTries {
-		var request script
-		request.sync()
-		request.run("ROLLBACK")
-		_, more, err := request.send(conn)
+		var request script.Script
+		request.Sync()
+		request.Run("ROLLBACK")
+		_, more, err := request.Send(conn)
 		reported = append(reported, more...)
-		if err != nil && !isSQLState(err) {
+		if err != nil && !script.IsSQLState(err) {
 			return reported, err
 		}
-		if request.status == tracker.Idle {
+		if request.Status == tracker.Idle {
 			return reported, nil
 		}
 	}
@@ -215,20 +219,20 @@ func rollBack(conn io.ReadWriter) (reported []byte, err error) {
 
 // ask returns the rows of askState, and, if the question has a survey, those of surveyTexts with the digest first.
 func (s *state) ask(conn io.ReadWriter, q *question, names []string) (rows, texts [][]string, err error) {
-	var request script
-	request.run("BEGIN ISOLATION LEVEL READ COMMITTED") // the session's default may wait for a safe snapshot
-	request.run(ownTimeout, strconv.FormatInt(q.within.Milliseconds(), 10))
-	request.run(ownJIT)
-	request.run(learnedTypes, array(q.types.Numbers))
+	var request script.Script
+	request.Run("BEGIN ISOLATION LEVEL READ COMMITTED") // the session's default may wait for a safe snapshot
+	request.Run(ownTimeout, strconv.FormatInt(q.within.Milliseconds(), 10))
+	request.Run(ownJIT)
+	request.Run(learnedTypes, array(q.types.Numbers))
 	// No name has a character that needs more than the quotes.
-	request.run(askState, array(names), q.user, strconv.FormatBool(q.types.Told || q.types.All))
+	request.Run(askState, array(names), q.user, strconv.FormatBool(q.types.Told || q.types.All))
 	if q.survey != nil {
-		request.run(surveyTexts, q.survey.digest)
+		request.Run(surveyTexts, q.survey.digest)
 	}
-	request.sync()
-	request.run("ROLLBACK")
-	all, reported, err := request.send(conn)
-	if isSQLState(err) && request.status != tracker.Idle {
+	request.Sync()
+	request.Run("ROLLBACK")
+	all, reported, err := request.Send(conn)
+	if script.IsSQLState(err) && request.Status != tracker.Idle {
 		more, failed := rollBack(conn)
 		reported, err = append(reported, more...), cmp.Or(failed, err)
 	}
@@ -271,7 +275,7 @@ func (s *state) take(rows [][]string) (obstacle error) {
 	for _, row := range rows {
 		switch kind, name, value := row[1], row[2], row[3]; kind {
 		case "place":
-			s.place = place{shard: name, schema: value}
+			s.place = routing.Place{Shard: name, Schema: value}
 		case "immovable":
 			obstacle = cmp.Or(obstacle, error(&immovableError{name}))
 		case "setting":
@@ -318,11 +322,11 @@ func (s *state) sharedTypes(conn io.ReadWriter) (shared []uint32, differed bool,
 	if s.declared == "" {
 		return nil, false, nil, nil
 	}
-	var request script
-	request.run("SET statement_timeout = 0")
-	request.run(digestOfTypes)
-	request.run(sameTypes, s.declared)
-	rows, reported, err := request.send(conn)
+	var request script.Script
+	request.Run("SET statement_timeout = 0")
+	request.Run(digestOfTypes)
+	request.Run(sameTypes, s.declared)
+	rows, reported, err := request.Send(conn)
 	if err != nil {
 		return nil, false, nil, err
 	}
@@ -371,42 +375,42 @@ func (s *state) restore(conn io.ReadWriter, knows tracker.KnownTypes) (reported 
 	if err != nil {
 		return nil, false, err
 	}
-	request := script{}
-	request.run("SET statement_timeout = 0")
-	request.run("DEALLOCATE ALL") // what an attempt that failed has prepared, which no rollback removes
+	request := script.Script{}
+	request.Run("SET statement_timeout = 0")
+	request.Run("DEALLOCATE ALL") // what an attempt that failed has prepared, which no rollback removes
 	learned := 0                  // rows about them
 	if s.learned != "" {
-		request.run(learnedTypes, s.numbers)
+		request.Run(learnedTypes, s.numbers)
 		learned = 1
 	}
 	if knows.Told || knows.All {
-		request.run(digestOfTypes)
+		request.Run(digestOfTypes)
 	}
 	for _, setting := range s.settings {
-		request.run("SELECT pg_catalog.set_config($1, $2, false)", setting[0], setting[1])
+		request.Run("SELECT pg_catalog.set_config($1, $2, false)", setting[0], setting[1])
 	}
 	if s.jit != "" {
-		request.run("SELECT pg_catalog.set_config('jit', $1, false)", s.jit)
+		request.Run("SELECT pg_catalog.set_config('jit', $1, false)", s.jit)
 	}
-	request.run("SELECT " + withoutJIT)
+	request.Run("SELECT " + withoutJIT)
 	for _, channel := range s.channels {
-		request.run("LISTEN " + pgx.Identifier{channel}.Sanitize())
+		request.Run("LISTEN " + pgx.Identifier{channel}.Sanitize())
 	}
 	for _, p := range s.prepared {
 		if p.sql {
-			request.run(p.statement)
+			request.Run(p.statement)
 		} else {
-			request.add(&pgproto3.Parse{Name: p.name, Query: p.statement, ParameterOIDs: inferred(p.types, shared)})
+			request.Add(&pgproto3.Parse{Name: p.name, Query: p.statement, ParameterOIDs: inferred(p.types, shared)})
 		}
 	}
 	if knows.Told || knows.All {
-		request.run(parameterTypes)
+		request.Run(parameterTypes)
 	}
 	if s.unnamed != nil {
-		request.add(&pgproto3.Parse{Query: s.unnamed.Query, ParameterOIDs: inferred(s.unnamed.ParameterOIDs, shared)})
+		request.Add(&pgproto3.Parse{Query: s.unnamed.Query, ParameterOIDs: inferred(s.unnamed.ParameterOIDs, shared)})
 	}
-	request.run(lastStep, s.timeout, array(s.unset))
-	rows, reported, err := request.send(conn)
+	request.Run(lastStep, s.timeout, array(s.unset))
+	rows, reported, err := request.Send(conn)
 	const why = "types have other numbers in the other region, and its driver may remember them"
 	misled := learned > 0 && len(rows) > 0 && rows[0][0] != s.learned
 	renumbered = (knows.Told || knows.All) && (len(rows) <= learned || !slices.Equal(rows[learned], []string{s.types}))

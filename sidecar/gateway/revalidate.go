@@ -7,6 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/sidecar/gateway/readbuffer"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -50,22 +53,22 @@ func (s *state) revalidate(conn io.ReadWriter, q *question) (*state, error) {
 // describe describes statements, together or each in a transaction of its own, and returns the transactions that
 // have failed.
 func (s *state) describe(conn io.ReadWriter, names []string, each bool) (failed map[int]bool, err error) {
-	var request script
+	var request script.Script
 	for i, name := range names {
 		if i > 0 && each {
-			request.sync()
+			request.Sync()
 		}
 		if i == 0 || each {
-			request.run(withoutTimeout)
+			request.Run(withoutTimeout)
 		}
-		request.add(&pgproto3.Describe{ObjectType: 'S', Name: name})
+		request.Add(&pgproto3.Describe{ObjectType: 'S', Name: name})
 	}
-	_, reported, err := request.send(conn)
+	_, reported, err := request.Send(conn)
 	s.reported = append(s.reported, reported...)
-	if err != nil && !isSQLState(err) {
+	if err != nil && !script.IsSQLState(err) {
 		return nil, err
 	}
-	return request.failed, nil
+	return request.Failed, nil
 }
 
 // deferStatement puts a placeholder instead of a statement, if that can be prepared again at its next use.
@@ -86,16 +89,16 @@ func (s *state) deferStatement(p *prepared, q *question) bool {
 }
 
 // reprepare is upwards for a message that may need a deferred statement. The caller holds mu.
-func (s *session) reprepare(in *buffer, p []byte) (up []byte, rest bool) {
+func (s *session) reprepare(in *readbuffer.Buffer, p []byte) (up []byte, rest bool) {
 	own, short, err := s.track.Reprepare(p)
 	if err != nil {
-		why := refuse(codeAdminShutdown, "terminating connection because the session cannot continue in region %s, which leads now", s.backend.region)
-		why.detail, why.hint = fmt.Sprintf("The session has moved, and %v.", err), comeBack
+		why := refusal.New(refusal.CodeAdminShutdown, "terminating connection because the session cannot continue in region %s, which leads now", s.backend.Region)
+		why.Detail, why.Hint = fmt.Sprintf("The session has moved, and %v.", err), comeBack
 		s.endLocked(why)
 		return nil, false
 	}
-	if in.keep(p); !short {
-		in.again()
+	if in.Keep(p); !short {
+		in.Again()
 	}
 	return own, !short
 }

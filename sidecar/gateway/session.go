@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/flow"
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/replicationslots"
@@ -33,7 +36,7 @@ type session struct {
 	client  net.Conn
 	host    string           // the client's address
 	key     pgwire.CancelKey // that the client has
-	request loginRequest
+	request routing.Request
 	proof   []byte // the ClientKey, with which the session is opened again elsewhere
 
 	clusterSlots bool // the replication slots that it creates are the cluster's
@@ -44,27 +47,28 @@ type session struct {
 	listening *listening
 	keeping   *keeping // nil: the session ends with its server
 	last      *moment  // when the client was last told something; nil: nobody asks
+	traces    *traces
 	// inquire asks another region for the last transaction of its session, after the stream broke.
-	inquire func(leadership, *backend) string
+	inquire func(routing.Leadership, *routing.Backend) string
 
 	// confirm waits as COMMIT would for all that a server has committed.
-	confirm func(ctx context.Context, b *backend, applied bool) error
+	confirm func(ctx context.Context, b *routing.Backend, applied bool) error
 
 	movers sync.WaitGroup // goroutines beside the two that copy; none begins when the session has ended
 
 	mu      sync.Mutex
 	changed *sync.Cond // of mu: flow, asking or backend has changed
 	flow    flow.State
-	backend *backend
+	backend *routing.Backend
 	track   *tracker.Tracker
-	leader  leadership  // for a session that writes
-	place   place       // where that belongs
-	unwatch func() bool // ends what waits for another leader; nil: nothing does
-	why     *refusal    // why the gateway ends the session; nil: it does not
+	leader  routing.Leadership // for a session that writes
+	place   routing.Place      // where that belongs
+	unwatch func() bool        // ends what waits for another leader; nil: nothing does
+	why     *refusal.Error     // why the gateway ends the session; nil: it does not
 	// giveUp ends the wait for a commit; nil: there is none.
 	giveUp context.CancelFunc
-	asking *io.PipeWriter // takes what the server sends; nil: the client does
-	silent *backend       // the one that has ended last
+	asking *io.PipeWriter   // takes what the server sends; nil: the client does
+	silent *routing.Backend // the one that has ended last
 
 	transit transit
 }
@@ -73,26 +77,26 @@ type session struct {
 type transit struct {
 	steps sync.Mutex // one step of a move at a time; taken before session.mu
 
-	idled  chan struct{} // is sent a value when the session becomes idle while it is held
-	next   *backend      // the session in the region that will lead; nil: none
-	stay   chan struct{} // closed when the region does not hand over leadership after all
-	parked *time.Timer   // runs from when a parked client first has to wait; nil: it has not
+	idled  chan struct{}    // is sent a value when the session becomes idle while it is held
+	next   *routing.Backend // the session in the region that will lead; nil: none
+	stay   chan struct{}    // closed when the region does not hand over leadership after all
+	parked *time.Timer      // runs from when a parked client first has to wait; nil: it has not
 
 	carried    []string  // custom settings that the session has brought from another server
 	renumbered time.Time // when types that the client was told of got other numbers; zero: never
 }
 
-func newSession(ctx context.Context, client net.Conn, b *backend, o loginRequest, proof []byte, leader leadership) *session {
-	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.place}
+func newSession(ctx context.Context, client net.Conn, b *routing.Backend, o routing.Request, proof []byte, leader routing.Leadership) *session {
+	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.Place}
 	s.transit.idled = make(chan struct{}, 1)
 	s.changed = sync.NewCond(&s.mu)
-	s.clusterSlots = bytes.Contains(b.greeting, replicationslots.Marker)
-	s.wrapped = bytes.Contains(b.greeting, wrappedMarker)
-	s.track = tracker.New(tracker.Options{Writes: o.writes})
+	s.clusterSlots = bytes.Contains(b.Greeting, replicationslots.Marker)
+	s.wrapped = bytes.Contains(b.Greeting, localserver.WrappedMarker)
+	s.track = tracker.New(tracker.Options{Writes: o.Writes})
 	return s
 }
 
-func (s *session) server() *backend {
+func (s *session) server() *routing.Backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.backend
@@ -104,20 +108,20 @@ func (s *session) position() flow.Position {
 }
 
 // belongs returns where the session belongs.
-func (s *session) belongs() place {
+func (s *session) belongs() routing.Place {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.place
 }
 
 // end ends the session. The client is told why, if it is between two messages.
-func (s *session) end(why *refusal) {
+func (s *session) end(why *refusal.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.endLocked(why)
 }
 
-func (s *session) endLocked(why *refusal) {
+func (s *session) endLocked(why *refusal.Error) {
 	if s.flow.Ended() {
 		return
 	}
@@ -129,9 +133,9 @@ func (s *session) endLocked(why *refusal) {
 		s.keeping.stop()
 	}
 	s.hurry()
-	s.backend.conn.Close()
+	s.backend.Conn.Close()
 	if s.transit.next != nil {
-		s.transit.next.conn.Close() // a transfer from there would wait for it
+		s.transit.next.Conn.Close() // a transfer from there would wait for it
 	}
 	s.finishLocked()
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/sidecar/gateway/refusal"
 )
 
 // A session moves if the protocol shows the name of each setting that it has made, and ends if SQL may have
@@ -26,13 +28,13 @@ func testBoundNames(t *testing.T, all *regions) {
 		{[]call{{"SELECT set_config($2::text, $1, $3)", exec, "b", name, false}, {"SELECT $1::text", exec, "other"}}, "b"},
 		{[]call{{"SELECT set_config($1, $2, false)", described, name, "b"}}, "b"},
 		{[]call{{computed, simple}, {"DISCARD ALL", simple}}, ""},
-		{[]call{{"DISCARD ALL", simple}, {computed, simple}}, codeAdminShutdown},
-		{[]call{{"LOAD 'auto_explain'", simple}, {"DISCARD ALL", simple}}, codeAdminShutdown},
-		{[]call{{"SELECT set_config($1 || 'bound', 'b', false)", exec, "app."}}, codeAdminShutdown},
-		{[]call{{"SELECT hiding.evaluate($1)", exec, strings.Repeat(" ", 100_000) + "SET_CONFIG('app.bound', 'b', false)"}}, codeAdminShutdown},
-		{[]call{{"SELECT query_to_xml($1 || $2, true, true, '')", exec, "SELECT set_", "config('app.bound', 'b', false)"}}, codeAdminShutdown},
-		{[]call{{"SELECT hiding.alias($1, 'b', false)", exec, name}}, codeAdminShutdown},
-		{[]call{{"SET dynamic_library_path = '/x'; SET ROLE boss", simple}}, codeAdminShutdown},
+		{[]call{{"DISCARD ALL", simple}, {computed, simple}}, refusal.CodeAdminShutdown},
+		{[]call{{"LOAD 'auto_explain'", simple}, {"DISCARD ALL", simple}}, refusal.CodeAdminShutdown},
+		{[]call{{"SELECT set_config($1 || 'bound', 'b', false)", exec, "app."}}, refusal.CodeAdminShutdown},
+		{[]call{{"SELECT hiding.evaluate($1)", exec, strings.Repeat(" ", 100_000) + "SET_CONFIG('app.bound', 'b', false)"}}, refusal.CodeAdminShutdown},
+		{[]call{{"SELECT query_to_xml($1 || $2, true, true, '')", exec, "SELECT set_", "config('app.bound', 'b', false)"}}, refusal.CodeAdminShutdown},
+		{[]call{{"SELECT hiding.alias($1, 'b', false)", exec, name}}, refusal.CodeAdminShutdown},
+		{[]call{{"SET dynamic_library_path = '/x'; SET ROLE boss", simple}}, refusal.CodeAdminShutdown},
 	}
 	var conns []*pgx.Conn
 	for i, tc := range cases {

@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/pgwire"
 )
 
@@ -125,10 +127,10 @@ func callersOf(conn io.ReadWriter, routines []string) (rows [][]string, reported
 	if len(routines) == 0 {
 		return nil, nil, nil
 	}
-	var request script
-	request.run(withoutTimeout)
-	request.run(surveyCallers, "{"+strings.Join(routines, ",")+"}")
-	if rows, reported, err = request.send(conn); err != nil {
+	var request script.Script
+	request.Run(withoutTimeout)
+	request.Run(surveyCallers, "{"+strings.Join(routines, ",")+"}")
+	if rows, reported, err = request.Send(conn); err != nil {
 		return nil, reported, err
 	}
 	if len(rows) == 0 || slices.ContainsFunc(rows, func(row []string) bool { return len(row) != 2 }) {
@@ -137,11 +139,14 @@ func callersOf(conn io.ReadWriter, routines []string) (rows [][]string, reported
 	return rows[1:], reported, nil
 }
 
+// commitSetting is the setting with which a transaction asks to commit early. The server obeys it.
+const commitSetting = "quorate.commit"
+
 // customNames returns those of custom settings that move with a session, sorted and each once. The
 // others of Quorate belong to a transaction, a server or the start-up packet.
 func customNames(lists ...[]string) []string {
 	names := slices.DeleteFunc(slices.Concat(lists...), func(name string) bool {
-		return !sqltext.IsCustom(name) || strings.HasPrefix(name, "quorate.") && name != shardSetting && name != readSetting && name != commitSetting
+		return !sqltext.IsCustom(name) || strings.HasPrefix(name, "quorate.") && name != routing.ShardSetting && name != routing.ReadSetting && name != commitSetting
 	})
 	slices.Sort(names)
 	return slices.Compact(names)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -39,9 +40,9 @@ func (t *traces) left(conn net.Conn, used *tracker.Usage) bool {
 	if len(names) == 0 {
 		return false
 	}
-	var request script
-	request.run(askEmpty, array(names))
-	rows, reported, err := request.send(conn)
+	var request script.Script
+	request.Run(askEmpty, array(names))
+	rows, reported, err := request.Send(conn)
 	return err != nil || len(rows)+len(reported) > 0
 }
 
@@ -54,9 +55,9 @@ func (t *traces) surveyed(conn io.ReadWriter) (*survey, error) {
 		return s, nil
 	}
 	asOf = time.Now()
-	var request script
-	request.run(surveyTexts, s.digest)
-	rows, reported, err := request.send(conn)
+	var request script.Script
+	request.Run(surveyTexts, s.digest)
+	rows, reported, err := request.Send(conn)
 	if err != nil {
 		return nil, err
 	}

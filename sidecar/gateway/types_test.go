@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
 )
 
 func testRenumberedTypes(t *testing.T, all *regions) {
@@ -57,7 +58,7 @@ func testRenumberedTypes(t *testing.T, all *regions) {
 	}
 	all.transfer(t, "r1", "r2", false)
 	for sql, conn := range ending {
-		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown || !strings.Contains(detail(err), "types have other numbers") {
+		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown || !strings.Contains(detail(err), "types have other numbers") {
 			t.Errorf("%s: the session ends with %v: %s", sql, err, detail(err))
 		}
 	}
@@ -66,7 +67,7 @@ func testRenumberedTypes(t *testing.T, all *regions) {
 	}
 	for mode, conn := range staying {
 		read(mode)
-		if _, err := conn.Exec(t.Context(), "SELECT typname FROM pg_type WHERE oid = $1", pgx.QueryExecModeExec, number); code(err) != codeAdminShutdown || !strings.Contains(err.Error(), "types have other numbers") {
+		if _, err := conn.Exec(t.Context(), "SELECT typname FROM pg_type WHERE oid = $1", pgx.QueryExecModeExec, number); code(err) != refusal.CodeAdminShutdown || !strings.Contains(err.Error(), "types have other numbers") {
 			t.Errorf("%v: a number of the other region is looked up: %v", mode, err)
 		}
 	}

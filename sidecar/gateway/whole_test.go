@@ -16,6 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 )
 
 // A session moves whole, or ends with 57P01.
@@ -34,7 +36,7 @@ func testMovesWhole(t *testing.T, all *regions) {
 		conn := connect(t, all.dsn("r2", "client:secret", ""))
 		postgrestest.Exec(t, conn, "INSERT INTO entered VALUES ('app.hidden')")
 		all.transfer(t, "r1", "r2", false)
-		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown || !strings.Contains(detail(err), "routine enter") {
+		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown || !strings.Contains(detail(err), "routine enter") {
 			t.Errorf("the session ends with %v: %s", err, detail(err))
 		}
 	})
@@ -50,7 +52,7 @@ func testMovesWhole(t *testing.T, all *regions) {
 		}
 		all.transfer(t, "r1", "r2", false)
 		for why, conn := range conns {
-			if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown || !strings.Contains(detail(err), why) {
+			if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown || !strings.Contains(detail(err), why) {
 				t.Errorf("%s: the session ends with %v: %s", why, err, detail(err))
 			}
 		}
@@ -89,7 +91,7 @@ func testMovesWhole(t *testing.T, all *regions) {
 			}
 			all.exec(t, change)
 			all.transfer(t, "r1", "r2", false)
-			if _, err := conn.Exec(t.Context(), "price"); code(err) != codeAdminShutdown || !strings.Contains(detail(err), why) {
+			if _, err := conn.Exec(t.Context(), "price"); code(err) != refusal.CodeAdminShutdown || !strings.Contains(detail(err), why) {
 				t.Errorf("after %s the session ends with %v: %s", change, err, detail(err))
 			}
 		}
@@ -107,7 +109,7 @@ func testMovesWhole(t *testing.T, all *regions) {
 		postgrestest.Exec(t, conn, "SET ROLE north")
 		all.exec(t, "ALTER ROLE north RENAME TO former", "ALTER ROLE south RENAME TO north")
 		all.transfer(t, "r1", "r2", false)
-		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != codeAdminShutdown || !strings.Contains(detail(err), "renamed") {
+		if _, err := conn.Exec(t.Context(), "SELECT 1"); code(err) != refusal.CodeAdminShutdown || !strings.Contains(detail(err), "renamed") {
 			t.Errorf("the session ends with %v: %s", err, detail(err))
 		}
 	})
@@ -154,7 +156,7 @@ func testMovesWhole(t *testing.T, all *regions) {
 		}
 		all.transfer(t, "r1", "r2", false)
 		for sql, conn := range open {
-			if _, err := conn.Exec(t.Context(), "COMMIT", simple); code(err) != codeAdminShutdown {
+			if _, err := conn.Exec(t.Context(), "COMMIT", simple); code(err) != refusal.CodeAdminShutdown {
 				t.Errorf("%s, and COMMIT when another region leads: %v", sql, err)
 			}
 		}
@@ -168,11 +170,11 @@ func testMovesWhole(t *testing.T, all *regions) {
 		postgrestest.Exec(t, old, "CREATE TABLE later ()", "GRANT ALL ON later TO client")
 		conn := connect(t, all.dsn("r2", "client:secret", ""))
 		postgrestest.Exec(t, conn, "LISTEN news", "PREPARE p AS TABLE later")
-		_, release := all.gateways["r1"].Hold(t.Context(), mainShard, "r2")
+		_, release := all.gateways["r1"].local.Hold(t.Context(), routing.MainShard, "r2")
 		postgrestest.Exec(t, next, "CREATE TABLE later ()", "GRANT ALL ON later TO client", "NOTIFY news")
 		all.elect("r2")
 		release(false)
-		if _, err := conn.Exec(t.Context(), "SELECT 1", simple); code(err) != codeAdminShutdown || !strings.Contains(detail(err), "notifications") {
+		if _, err := conn.Exec(t.Context(), "SELECT 1", simple); code(err) != refusal.CodeAdminShutdown || !strings.Contains(detail(err), "notifications") {
 			t.Errorf("the session ends with %v: %s", err, detail(err))
 		}
 	})
@@ -239,7 +241,7 @@ func testCustomSettings(t *testing.T, all *regions) {
 			var value string
 			var at int
 			err := w.conn.QueryRow(t.Context(), "SELECT coalesce(current_setting($1, true), 'lost'), inet_server_port()", w.name).Scan(&value, &at)
-			if moved := err == nil && value == "b" && at == all.servers["r2"].Port; !moved && (w.known || code(err) != codeAdminShutdown) {
+			if moved := err == nil && value == "b" && at == all.servers["r2"].Port; !moved && (w.known || code(err) != refusal.CodeAdminShutdown) {
 				t.Errorf("%s: %s is %q: %v %s", w.how, w.name, value, err, detail(err))
 			}
 			w.conn.Close(t.Context())

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/refusal"
 )
 
 // No built-in function that has a wrapper and writes can be called by its OID, on either port.
@@ -26,7 +27,7 @@ func testCallsByNumber(t *testing.T, all *regions) {
 		if err := conn.Frontend().Flush(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := conn.ReceiveMessage(t.Context()); code(err) != codeNotSupported {
+		if _, err := conn.ReceiveMessage(t.Context()); code(err) != refusal.CodeNotSupported {
 			t.Errorf("function %d: %v", oid, err)
 		}
 	}

@@ -1,6 +1,7 @@
 package pgwire
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -74,4 +75,20 @@ func TextRow(body []byte) ([]string, error) {
 		b = b[n:]
 	}
 	return row, nil
+}
+
+// Goodbye is the message by which a client ends its session.
+var Goodbye = []byte{Terminate, 0, 0, 0, 4}
+
+// KeepMessages returns those of some whole messages for which keep is true.
+func KeepMessages(messages []byte, keep func(kind byte, body []byte) bool) (kept []byte) {
+	for r := bytes.NewReader(messages); ; {
+		kind, body, err := ReadMessage(r, r.Len())
+		if err != nil {
+			return kept
+		}
+		if keep(kind, body) {
+			kept = append(kept, Frame(kind, body)...)
+		}
+	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // Routes says where clients can write in each shard, and when they may be told of a commit. It
-// implements gateway.Shards.
+// implements routing.Shards.
 type Routes struct {
 	region        *Region
 	confirmations *pgserver.SharedConn
@@ -17,30 +17,30 @@ type Routes struct {
 // Routes returns those of all shards.
 func (r *Region) Routes() Routes { return Routes{r, pgserver.NewSharedConn()} }
 
-// Names implements gateway.Shards.
+// Names implements routing.Shards.
 func (r Routes) Names() ([]string, <-chan struct{}) { return r.region.shards.Names() }
 
-// Schemas implements gateway.Shards.
+// Schemas implements routing.Shards.
 func (r Routes) Schemas(shard string) []string { return r.region.shards.Schemas(shard) }
 
-// Folded implements gateway.Shards.
+// Folded implements routing.Shards.
 func (r Routes) Folded(shard string) bool { return r.region.shards.Folded(shard) }
 
-// Leader implements gateway.Shards.
+// Leader implements routing.Shards.
 func (r Routes) Leader(shard string) (region string, changed, moved <-chan struct{}) {
 	return r.region.shards.Leader(shard)
 }
 
-// TakesWrites implements gateway.Shards.
+// TakesWrites implements routing.Shards.
 func (r Routes) TakesWrites(shard string) bool { return r.region.shards.TakesWrites(shard) }
 
-// Fresh implements gateway.Shards.
+// Fresh implements routing.Shards.
 func (r Routes) Fresh(ctx context.Context) error {
 	_, err := r.region.shards.Fresh(ctx)
 	return err
 }
 
-// Upgraded implements gateway.Shards.
+// Upgraded implements routing.Shards.
 func (r Routes) Upgraded() bool {
 	r.region.mu.Lock()
 	defer r.region.mu.Unlock()

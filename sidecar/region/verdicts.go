@@ -8,7 +8,7 @@ import (
 	"quorate/sidecar/verdict"
 )
 
-// Verdicts implements gateway.Shards.
+// Verdicts implements routing.Shards.
 func (r Routes) Verdicts() *verdict.Judge {
 	if judge := r.region.shards.Judge(); r.region.keepsTags.Load() && judge.Mark() != nil {
 		return judge
@@ -16,10 +16,10 @@ func (r Routes) Verdicts() *verdict.Judge {
 	return nil
 }
 
-// Departures implements gateway.Shards.
+// Departures implements routing.Shards.
 func (r Routes) Departures() uint64 { return r.region.shards.Departures() }
 
-// Returned implements gateway.Shards.
+// Returned implements routing.Shards.
 func (r Routes) Returned(shard string) uint64 { return r.region.shards.Returned(shard) }
 
 // awaitTags returns when the log level is known to be catalog.LevelTags, or ctx ends. Only databases

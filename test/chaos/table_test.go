@@ -525,7 +525,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "open transactions are not frozen",
 		breaks: "a transaction gets answers after its region has stopped waiting for it",
 		edits: []edit{
-			{"sidecar/gateway/notice.go", "if n.step == stepFreeze {", "if n.step == stepFreeze && !ON {"},
+			{"sidecar/gateway/notice.go", "if n.Step == routing.StepFreeze {", "if n.Step == routing.StepFreeze && !ON {"},
 		},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole/a_transfer_in_a_hurry"},
 	},

@@ -59,13 +59,13 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a terminated session returns",
 		breaks: "a session that an administrator has ended goes on after the next failover",
-		edits:  []edit{{"sidecar/gateway/recover.go", "\t\tif takes {", "\t\tif takes && !ON {"}},
+		edits:  []edit{{"sidecar/gateway/routing/await.go", "\t\tif takes {", "\t\tif takes && !ON {"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/termination"},
 	},
 	{
 		name:   "a late request reaches its old server",
 		breaks: "a request takes effect there and with the leader in between",
-		edits:  []edit{{"sidecar/gateway/relay.go", "&& c.superseded() {", "&& c.superseded() && !ON {"}},
+		edits:  []edit{{"sidecar/gateway/localserver/relay.go", "&& c.superseded() {", "&& c.superseded() && !ON {"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/a_region_that_leads_again"},
 	},
 }

@@ -55,6 +55,17 @@ var rules = []rule{
 		"a shard sees its region through interfaces, and needs only the types of package admin",
 	},
 	{
+		[]string{"sidecar/gateway/localserver"},
+		[]string{"quorate/sidecar/gateway/flow", "quorate/sidecar/gateway/notify", "quorate/sidecar/credentials"},
+		"the server's side knows nothing of a client's session or connection",
+	},
+	{
+		[]string{"sidecar/gateway/routing"},
+		[]string{"quorate/sidecar/gateway/localserver", "quorate/sidecar/gateway/earlycommit", "quorate/sidecar/gateway/flow",
+			"quorate/sidecar/gateway/notify", "quorate/sidecar/gateway/tracker", "quorate/sidecar/pgserver"},
+		"routing sees this region's server through an interface, and knows nothing of what a session does",
+	},
+	{
 		[]string{"sidecar/gateway/flow", "sidecar/gateway/tracker", "sidecar/ledger", "sidecar/liveness", "sidecar/placement", "sidecar/role"},
 		[]string{"io", "log", "net", "os", "syscall", "golang.org/x/sys", "github.com/jackc/pgx", "google.golang.org/grpc"},
 		"these packages only decide, and do no I/O",

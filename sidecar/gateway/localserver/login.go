@@ -1,0 +1,417 @@
+package localserver
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgwire"
+	"quorate/sidecar/replicationslots"
+)
+
+const (
+	// greetingMax is the longest message of a server during a log-in.
+	greetingMax = 64 << 10
+	// greetingsMax is how many of them there may be.
+	greetingsMax = 1000
+	// openSilent is how long a log-in waits while the server answers no other one either, and
+	// openWithin how long in any case, its turn included.
+	openSilent = 10 * time.Second
+	openWithin = 5 * time.Minute
+	// dialSilent is like openSilent, for a connection to one of the server's addresses. It is
+	// shorter, so that the next address has its turn.
+	dialSilent = 5 * time.Second
+)
+
+// tell logs why a role that exists cannot log in. Strangers can make it happen at will.
+func (h *Server) tell(role, why string) {
+	if !h.recent.Told(role) {
+		h.log.Warn("client refused: the role cannot log in through the gateway", "role", role, "reason", why)
+	}
+}
+
+// BeginLogin implements routing.Local.
+func (h *Server) BeginLogin(ctx context.Context, o routing.Request) (routing.Attempt, error) {
+	a, err := h.begin(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+func (h *Server) begin(ctx context.Context, o routing.Request) (*localAttempt, error) {
+	if h.db == nil {
+		return nil, refusal.New(refusal.CodeCannotConnectNow, "region %s has no database", h.region)
+	}
+	if o.Writes && !o.Early {
+		if err := h.AwaitWritable(ctx, o.Shard); err != nil {
+			return nil, err
+		}
+	}
+	if !o.Writes && h.Replicated(o.Parameters) {
+		// Before the client proves its password: its role may arrive only with the database.
+		if err := h.readable(ctx); err != nil {
+			return nil, err
+		}
+		if err := h.beyondDoubt(ctx, o.Parameters); err != nil {
+			return nil, err
+		}
+	}
+	role := o.Parameters["user"]
+	is, err := h.verifiers.Get(ctx, role, time.Now(), func() (is verification) {
+		is.verifier, is.why, is.err = h.db.Verifier(context.WithoutCancel(ctx), role, h.secret, h.pool.lasting > 0)
+		return is
+	})
+	if err != nil && o.Writes {
+		return nil, err // only this attempt has ended; the gateway goes on looking for the leader
+	}
+	if err = cmp.Or(err, is.err); err != nil {
+		return nil, h.unanswered(ctx, err)
+	}
+	if is.why != "" {
+		h.tell(role, is.why)
+	}
+	return &localAttempt{local: h, request: o, password: is.verifier}, nil
+}
+
+// verification is what pgserver.Server.Verifier returns.
+type verification struct {
+	verifier pgserver.Verifier
+	why      string
+	err      error
+}
+
+// unreadable is what pgserver.Server.Unreadable returns.
+type unreadable struct {
+	why string
+	err error
+}
+
+// readable refuses a client while the replicated database has nothing that it should read. Drivers
+// that know several hosts take this code for a reason to go on to the next.
+func (h *Server) readable(ctx context.Context) error {
+	is, err := h.contents.Get(ctx, "", time.Now(), func() (is unreadable) {
+		is.why, is.err = h.db.Unreadable(context.WithoutCancel(ctx))
+		return is
+	})
+	if err = cmp.Or(err, is.err); err != nil {
+		return h.unanswered(ctx, err)
+	}
+	if is.why == "" {
+		return nil
+	}
+	r := refusal.New(refusal.CodeCannotConnectNow, "region %s cannot be read at the moment: %s", h.region, is.why)
+	r.Hint = refusal.ElsewhereOrLater
+	return r
+}
+
+type localAttempt struct {
+	local    *Server
+	request  routing.Request
+	password pgserver.Verifier
+	begun    func() // is called when the server answers; nil: nobody waits for that
+
+	slots *replicationslots.Admission // nil: the session has the server's own replication slots
+}
+
+func (a *localAttempt) Verifier() pgwire.Verifier { return a.password.Verifier }
+func (a *localAttempt) Close()                    {}
+
+// Login implements routing.Attempt.
+func (a *localAttempt) Login(ctx context.Context, clientKey []byte) (*routing.Backend, error) {
+	b, err := a.login(ctx, clientKey)
+	if err != nil {
+		return nil, err
+	}
+	return &b.Backend, nil
+}
+
+// login opens the session. The key is checked here too: where pg_hba.conf trusts the
+// sidecar, PostgreSQL asks for no password.
+func (a *localAttempt) login(ctx context.Context, clientKey []byte) (*session, error) {
+	if a.request.Writes && !a.request.Early && a.local.areMoving(a.request.Shard) {
+		return nil, routing.ErrNotLeading
+	}
+	if !a.password.Matches(clientKey) {
+		return nil, refusal.New(refusal.CodePassword, "password authentication failed for user %q", a.request.Parameters["user"])
+	}
+	var err error
+	if a.slots, err = a.local.admitToSlots(ctx, a.request); err != nil {
+		return nil, err
+	}
+	if b := a.local.pool.take(a); b != nil {
+		if a.request.Writes && a.local.AwaitWritable(ctx, a.request.Shard) != nil {
+			b.Close()
+			return nil, routing.ErrNotLeading
+		}
+		a.tellTag(b, true)
+		return b, nil
+	}
+	here := ctx
+	ctx, cancel := a.local.whileAnswering(here, openSilent)
+	defer cancel()
+	if !a.request.Early { // of these there are few at a time, and a transfer waits for them
+		turn, err := a.local.logins.await(ctx)
+		if err != nil {
+			return nil, a.local.late(here, ctx, err)
+		}
+		defer turn.end()
+		a.begun = turn.begun
+		if a.request.Writes && a.local.AwaitWritable(ctx, a.request.Shard) != nil {
+			return nil, routing.ErrNotLeading
+		}
+	}
+	addresses := a.local.db.ClientAddresses()
+	first := int(a.local.way.Load())
+	var failed error
+	for i := range addresses {
+		at := (first + i) % len(addresses)
+		b, err := a.loginAt(ctx, addresses[at], clientKey)
+		if isFull(err) && a.local.pool.Clear() > 0 {
+			b, err = a.loginAt(ctx, addresses[at], clientKey)
+		}
+		if err == nil {
+			a.local.pool.lend(a, b)
+			a.tellTag(b, false)
+			a.local.way.Store(int32(at))
+			if a.request.Writes && !a.request.Early && a.local.AwaitWritable(ctx, a.request.Shard) != nil {
+				b.Close()
+				return nil, routing.ErrNotLeading // a transfer has begun meanwhile, and does not know the session
+			}
+			return b, nil
+		}
+		var r *refusal.Error
+		if errors.As(err, &r) && !errors.Is(err, errKeptOut) {
+			return nil, err // the server knows the client and refuses it: another address changes nothing
+		}
+		if failed == nil || r != nil {
+			failed = err
+		}
+	}
+	if r := (*refusal.Error)(nil); errors.As(failed, &r) {
+		return nil, r
+	}
+	return nil, a.local.late(here, ctx, failed)
+}
+
+// whileAnswering returns a context that ends when the server has answered no log-in for silent,
+// and in any case after openWithin. A busy server, or a machine that holds up the sidecar, makes
+// clients wait and refuses none.
+func (h *Server) whileAnswering(ctx context.Context, silent time.Duration) (context.Context, context.CancelFunc) {
+	answers := h.answers.Load()
+	return pgserver.WhileAlive(ctx, silent, openWithin, func() bool {
+		before := answers
+		answers = h.answers.Load()
+		return answers != before
+	})
+}
+
+// dial opens a connection to one of the server's addresses for a log-in.
+func (h *Server) dial(ctx context.Context, address pgserver.ClientAddress) (net.Conn, error) {
+	ctx, cancel := h.whileAnswering(ctx, dialSilent)
+	defer cancel()
+	conn, err := h.db.DialForClient(ctx, address)
+	if err != nil && ctx.Err() != nil {
+		return nil, fmt.Errorf("%w: %w", context.Cause(ctx), err)
+	}
+	return conn, err
+}
+
+// late says why a log-in has failed that had to end with ctx. If here has ended too, the client
+// has left or another region leads.
+func (h *Server) late(here, ctx context.Context, err error) error {
+	if here.Err() != nil {
+		return here.Err()
+	}
+	return h.unanswered(here, cmp.Or(context.Cause(ctx), err))
+}
+
+// unanswered refuses a client because of the server. The log says so, unless the client has
+// gone and nobody waited for the answer.
+func (h *Server) unanswered(ctx context.Context, err error) *refusal.Error {
+	if !errors.Is(ctx.Err(), context.Canceled) && !h.recent.Told("") {
+		h.log.Warn("client refused: PostgreSQL does not answer", "err", err)
+	}
+	r := refusal.New(refusal.CodeCannotConnectNow, "PostgreSQL of region %s does not answer", h.region)
+	r.Hint = refusal.ElsewhereOrLater
+	return r
+}
+
+// errKeptOut: pg_hba.conf does not let the role in at this address, whatever it knows.
+var errKeptOut = errors.New("kept out by pg_hba.conf")
+
+func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddress, clientKey []byte) (*session, error) {
+	conn, err := a.local.dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
+	b, err := a.handshake(conn, clientKey)
+	if err == nil {
+		err = a.locate(b)
+	}
+	if !stop() && err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	b.Greeting = append(b.Greeting, lostMarkers(a.local.prober.Report())...)
+	if a.local.Replicated(a.request.Parameters) {
+		b.Greeting = append(b.Greeting, WrappedMarker...)
+	}
+	guard := func(conn net.Conn) net.Conn { return a.local.earlyCommits.Watch(conn, b.Key.Process) }
+	if a.slots != nil {
+		b.Conn, b.Greeting = a.slots.Attach(conn, b.Key.Process, guard), append(b.Greeting, replicationslots.Marker...)
+	} else if a.local.Replicated(a.request.Parameters) {
+		b.Conn = guard(conn)
+	}
+	return b, nil
+}
+
+// guarded returns the parameters with which the server opens a session, and whether it has made the
+// session read-only. It does in a database that is not replicated, unless the client asks otherwise:
+// what is written there is in one region only. Programs such as createuser and the scripts of pg_dumpall
+// work in databases postgres and template1.
+func (h *Server) guarded(parameters map[string]string) (with map[string]string, closed bool) {
+	const readOnly = "default_transaction_read_only"
+	name := cmp.Or(parameters["database"], parameters["user"])
+	if _, asked := parameters[readOnly]; asked || !h.Apart(parameters) || pgwire.IsReplication(parameters) || name == "postgres" || name == "template1" || h.scratch(parameters) {
+		return parameters, false
+	}
+	guarded := maps.Clone(parameters)
+	guarded[readOnly] = "on"
+	return guarded, true
+}
+
+// notReplicated tells a client that has come to write why it cannot. PostgreSQL's error does not, and
+// comes before the guard of the database could.
+func (h *Server) notReplicated() ([]byte, error) {
+	return (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
+		Message: ReadOnlySession + fmt.Sprintf("Quorate replicates only database %s of this server", h.db.DatabaseName()),
+		Hint:    fmt.Sprintf("Create tables in database %s, or on another server.", h.db.DatabaseName())}).Encode(nil)
+}
+
+// locate finds out where the session belongs, if there is a choice.
+func (a *localAttempt) locate(b *session) error {
+	o := a.request
+	if b.Place = o.Place; !o.Writes || o.Place != (routing.Place{}) {
+		return nil
+	}
+	if a.local.Apart(o.Parameters) {
+		b.Place = routing.Place{Shard: routing.MainShard}
+		return nil
+	}
+	if !a.local.leaders.Many() {
+		return nil
+	}
+	is, reported, err := routing.PlaceOf(b.Conn)
+	b.Place, b.Greeting = is, append(b.Greeting, reported...)
+	return err
+}
+
+// handshake logs in on a new connection.
+func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, error) {
+	send := func(m pgproto3.FrontendMessage) error {
+		b, err := m.Encode(nil)
+		if err == nil {
+			_, err = conn.Write(b)
+		}
+		return err
+	}
+	scratch := a.request.Writes && a.local.scratch(a.request.Parameters)
+	if scratch && a.request.Early {
+		return nil, errScratchStays
+	}
+	parameters, closed := a.local.guarded(a.request.Parameters)
+	if a.slots != nil {
+		parameters = a.slots.Parameters
+	}
+	parameters, tag := a.tagged(parameters)
+	if err := send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: parameters}); err != nil {
+		return nil, err
+	}
+	b := a.local.newSession(conn, tag)
+	proof := pgwire.NewSCRAMClient(clientKey, a.password.Verifier)
+	asked := false // the server has said how it authenticates
+	for range greetingsMax {
+		kind, body, err := pgwire.ReadMessage(conn, greetingMax)
+		if err != nil {
+			return nil, err
+		}
+		a.local.answers.Add(1)
+		if a.begun != nil {
+			a.begun()
+		}
+		switch kind {
+		case 'E':
+			r := &refusal.Error{Raw: pgwire.Frame(kind, body)}
+			if !asked && pgwire.ErrorCode(body) == refusal.CodeNotAuthorized {
+				return nil, errors.Join(errKeptOut, r)
+			}
+			return nil, r
+		case 'R':
+			asked = true
+			if err := a.authenticate(body, proof, send); err != nil {
+				return nil, err
+			}
+		case 'K':
+			var key pgproto3.BackendKeyData
+			if err := key.Decode(body); err != nil {
+				return nil, err
+			}
+			b.Key = pgwire.CancelKey{Process: key.ProcessID, Secret: string(key.SecretKey)}
+		case pgwire.ReadyForQuery:
+			if scratch {
+				warning, err := scratchWarning(a.local.region)
+				b.Greeting = append(b.Greeting, warning...)
+				return b, err
+			}
+			if closed && a.request.Writes && !a.request.Early { // a session that moves has been told
+				why, err := a.local.notReplicated()
+				b.Greeting = append(b.Greeting, why...)
+				return b, err
+			}
+			return b, nil
+		default: // ParameterStatus, notices
+			b.Greeting = append(b.Greeting, pgwire.Frame(kind, body)...)
+		}
+	}
+	return nil, pgwire.ErrMalformed
+}
+
+// authenticate answers one request of the server.
+func (a *localAttempt) authenticate(body []byte, p *pgwire.SCRAMClient, send func(pgproto3.FrontendMessage) error) error {
+	if len(body) < 4 {
+		return pgwire.ErrMalformed
+	}
+	switch kind, data := binary.BigEndian.Uint32(body), body[4:]; kind {
+	case pgproto3.AuthTypeOk:
+		return nil
+	case pgproto3.AuthTypeSASL:
+		return send(&pgproto3.SASLInitialResponse{AuthMechanism: pgwire.Mechanism, Data: p.First()})
+	case pgproto3.AuthTypeSASLContinue:
+		answer, err := p.Final(data)
+		if err != nil {
+			return err
+		}
+		return send(&pgproto3.SASLResponse{Data: answer})
+	case pgproto3.AuthTypeSASLFinal:
+		return p.Check(data)
+	default:
+		r := refusal.New(refusal.CodeNotAuthorized, "pg_hba.conf of region %s asks for a method that cannot be used through the gateway", a.local.region)
+		r.Hint = "Use scram-sha-256 for the connections that come from the sidecar."
+		return r
+	}
+}

@@ -1,0 +1,177 @@
+package localserver
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"quorate/sidecar/gateway/earlycommit"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/pgwire"
+	"quorate/sidecar/socket"
+)
+
+// Pool has sessions with this region's server whose clients have left in order. The next client
+// that asks for the same gets one of them instead of a new session, if gateway.reuse_sessions is set.
+type Pool struct {
+	lasting time.Duration // after its log-in; 0: none is kept
+
+	mu     sync.Mutex
+	closed bool
+	all    []*pooled // the one that was left last is the last
+}
+
+// NewPool returns a Pool that keeps a session until it has lasted for some time; 0: it keeps none.
+func NewPool(lasting time.Duration) *Pool { return &Pool{lasting: lasting} }
+
+// Kept says for each session what its last client had asked for. The one that was left last is the last.
+func (s *Pool) Kept() (asked []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, one := range s.all {
+		asked = append(asked, one.asked)
+	}
+	return asked
+}
+
+const (
+	// PooledMax bounds the sessions: each occupies one of the server's connections, of which it has 100 by default.
+	PooledMax = 20
+	// endWithin is how long the server may take to end one.
+	endWithin = 2 * time.Second
+)
+
+// pooled is a session that another client may have.
+type pooled struct {
+	of       *Pool
+	asked    string // see asks
+	greeting []byte
+	until    time.Time
+	expiry   *time.Timer
+	backend  *session
+}
+
+// asks identifies what a client asks for: two that ask for the same get sessions that differ in
+// nothing. If the role, its password, rights or settings were changed meanwhile, it is not the same.
+func (a *localAttempt) asks() string {
+	return fmt.Sprintf("%t %q %x %s", a.request.Writes, a.request.Parameters, a.password.StoredKey, a.password.Login)
+}
+
+// lend notes that another client may have a new session later. One with another database than the
+// replicated one would keep that from being dropped or copied.
+func (s *Pool) lend(a *localAttempt, b *session) {
+	if s.lasting > 0 && !a.request.Early && a.slots == nil && !a.local.Apart(a.request.Parameters) {
+		one := &pooled{of: s, asked: a.asks(), greeting: bytes.Clone(b.Greeting), until: time.Now().Add(s.lasting), backend: b}
+		b.Reuse = one.leave
+	}
+}
+
+// take returns a session for a client that has proved its password; nil: there is none.
+func (s *Pool) take(a *localAttempt) *session {
+	if s.lasting == 0 || a.request.Early || a.slots != nil {
+		return nil
+	}
+	for asked := a.asks(); ; {
+		one := s.find(asked)
+		if one == nil {
+			return nil
+		}
+		b := one.backend
+		placed := !a.request.Writes || b.Place != (routing.Place{}) || !a.local.leaders.Many()
+		if placed && socket.Quiet(b.socket()) {
+			b.Greeting = bytes.Clone(one.greeting)
+			return b
+		}
+		b.Close() // the server has ended it, or changed a setting that clients are told of
+	}
+}
+
+func (s *Pool) find(asked string) *pooled {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, one := range slices.Backward(s.all) {
+		if one.asked == asked && one.expiry.Stop() {
+			s.all = slices.Delete(s.all, i, i+1)
+			return one
+		}
+	}
+	return nil
+}
+
+// leave keeps the session for another client.
+func (one *pooled) leave() {
+	b, s := one.backend, one.of
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	rest := time.Until(one.until)
+	if s.closed || rest <= 0 {
+		b.Close()
+		return
+	}
+	if len(s.all) >= PooledMax {
+		s.all[0].expiry.Reset(0) // nobody has asked for it for longest
+	}
+	one.expiry = time.AfterFunc(rest, one.expire)
+	s.all = append(s.all, one)
+}
+
+func (one *pooled) expire() {
+	s := one.of
+	s.mu.Lock()
+	s.all = slices.DeleteFunc(s.all, func(other *pooled) bool { return other == one })
+	s.mu.Unlock()
+	one.backend.Close()
+}
+
+// Clear ends all sessions, and returns how many there were. The server has their connections back
+// then, unless it is too slow.
+func (s *Pool) Clear() int {
+	s.mu.Lock()
+	var all []*pooled
+	for _, one := range s.all {
+		if one.expiry.Stop() {
+			all = append(all, one)
+		}
+	}
+	s.all = nil
+	s.mu.Unlock()
+	for _, one := range all {
+		_, _ = one.backend.Conn.Write(pgwire.Goodbye) // it may have ended
+	}
+	for _, one := range all {
+		if conn, ok := one.backend.Conn.(net.Conn); ok {
+			_ = conn.SetReadDeadline(time.Now().Add(endWithin))
+			_, _ = conn.Read(make([]byte, 1)) // until the server has closed it
+		}
+		one.backend.Conn.Close()
+	}
+	return len(all)
+}
+
+// Close ends all sessions, also those that are left later.
+func (s *Pool) Close() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.Clear()
+}
+
+// isFull reports whether the server refused a client because there are too many sessions.
+func isFull(err error) bool {
+	var r *refusal.Error
+	return errors.As(err, &r) && r.Raw != nil && pgwire.ErrorCode(r.Raw[pgwire.HeaderBytes:]) == refusal.CodeTooMany
+}
+
+// socket returns the connection with this region's server; nil if there is none, or it has unread bytes.
+func (b *session) socket() net.Conn {
+	if conn, ok := b.Conn.(*earlycommit.Conn); ok {
+		return conn.Unwrap()
+	}
+	conn, _ := b.Conn.(net.Conn)
+	return conn
+}

@@ -1,0 +1,154 @@
+package localserver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"quorate/replication/entry"
+	"quorate/sidecar/config"
+	"quorate/sidecar/gateway/earlycommit"
+	"quorate/sidecar/gateway/lookup"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgwire"
+	"quorate/sidecar/probing"
+	"quorate/sidecar/replicationslots"
+)
+
+// Config says which server a Server stands for.
+type Config struct {
+	Region   *config.Config
+	Database *pgserver.Server // nil: a witness
+	Prober   *probing.Prober  // of that server; nil: a witness
+	Leaders  *routing.Leaders
+	Pool     *Pool
+	// CancelClient takes a client's request to cancel that has arrived in another region. It reports whether
+	// this region's gateway has the session.
+	CancelClient func(context.Context, pgwire.CancelKey) (found bool)
+	Registry     prometheus.Registerer
+	Logger       *slog.Logger
+}
+
+// Server opens clients' sessions with this region's own server, for the gateways of all regions. It
+// implements routing.Local and shard.Clients.
+type Server struct {
+	db      *pgserver.Server // nil: a witness
+	region  string
+	secret  string // see pgserver.Server.Verifier
+	leaders *routing.Leaders
+	prober  *probing.Prober
+	log     *slog.Logger
+	recent  refusal.Recent // why a role that exists cannot log in, or nobody can
+
+	cancelClient func(context.Context, pgwire.CancelKey) bool
+	carried      prometheus.Gauge
+
+	earlyCommits *earlycommit.Keeper
+	slots        atomic.Pointer[replicationslots.Service] // nil: the sidecar has not joined the cluster yet
+
+	clients   leaderClients
+	inDoubt   *inDoubtTransactions
+	verifiers lookup.Shared[verification]
+	contents  lookup.Shared[unreadable]
+	logins    queue
+	pool      *Pool
+	answers   atomic.Int64 // of the server during log-ins
+
+	way atomic.Int32 // of db.ClientAddresses: the one that worked last
+}
+
+// New returns a Server without sessions.
+func New(cfg Config) *Server {
+	h := &Server{db: cfg.Database, region: cfg.Region.Region, leaders: cfg.Leaders, prober: cfg.Prober, log: cfg.Logger,
+		cancelClient: cfg.CancelClient, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
+		clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}},
+		inDoubt: newInDoubtTransactions(), logins: make(queue, loginsMax), pool: cfg.Pool}
+	h.carried = prometheus.NewGauge(prometheus.GaugeOpts{Name: "quorate_gateway_peer_sessions",
+		Help: "Sessions with this region's PostgreSQL whose clients are connected to other regions' gateways."})
+	cfg.Registry.MustRegister(h.carried)
+	return h
+}
+
+// Join takes the cluster's number, which is the same in all regions, and which strangers do not know.
+func (h *Server) Join(clusterID uint64) { h.secret = fmt.Sprintf("%016x", clusterID) }
+
+// SettingsOf implements routing.Local. A witness knows of none.
+func (h *Server) SettingsOf(ctx context.Context, role string, names ...string) (map[string]string, error) {
+	if h.db == nil {
+		return nil, errors.New("a witness has no roles")
+	}
+	return h.db.SettingsOf(ctx, role, names...)
+}
+
+// session is one with this region's server.
+type session struct {
+	routing.Backend
+	tag     entry.Tag // 0: none
+	commits *commitWatch
+}
+
+func (h *Server) newSession(conn net.Conn, tag entry.Tag) *session {
+	b := &session{Backend: routing.Backend{Conn: conn, Region: h.region, Freezes: true}, tag: tag, commits: &commitWatch{leaders: h.leaders}}
+	b.Commits = b.commits.read
+	b.Notices = func(follow routing.NoticeFunc) func() { return h.clients.add(follow, b.Place, b.Key.Process) }
+	return b
+}
+
+// Replicated reports whether a client asks for the replicated database.
+func (h *Server) Replicated(parameters map[string]string) bool {
+	return h.db != nil && cmp.Or(parameters["database"], parameters["user"]) == h.db.DatabaseName()
+}
+
+// Apart reports whether a session has nothing to do with shards: it is with another database
+// than the replicated one, or with none.
+func (h *Server) Apart(parameters map[string]string) bool {
+	return pgwire.IsReplication(parameters) || h.db != nil && !h.Replicated(parameters)
+}
+
+// AwaitWritable waits, while this region is being promoted, until it takes writes.
+func (h *Server) AwaitWritable(ctx context.Context, shard string) error {
+	if h.areMoving(shard) {
+		return routing.ErrNotLeading
+	}
+	return h.leaders.AwaitWritable(ctx, shard)
+}
+
+// Cancel asks the server to cancel what a session runs.
+func (h *Server) Cancel(ctx context.Context, key pgwire.CancelKey) error {
+	if h.db == nil {
+		return nil
+	}
+	defer h.earlyCommits.Cancel(key.Process)
+	if slots := h.slots.Load(); slots != nil {
+		slots.Cancel(key.Process)
+	}
+	ctx, cancel := context.WithTimeout(ctx, routing.CancelWithin)
+	defer cancel()
+	addresses := h.db.ClientAddresses()
+	conn, err := h.db.DialForClient(ctx, addresses[int(h.way.Load())%len(addresses)])
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(routing.CancelWithin))
+	request := pgproto3.CancelRequest{ProcessID: key.Process, SecretKey: []byte(key.Secret)}
+	b, err := request.Encode(nil)
+	if err != nil {
+		return err
+	}
+	if _, err := conn.Write(b); err != nil {
+		return fmt.Errorf("cancel: %w", err)
+	}
+	_, _ = conn.Read(make([]byte, 1)) // the server closes the connection when it has sent the signal
+	return nil
+}

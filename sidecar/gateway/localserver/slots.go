@@ -1,0 +1,27 @@
+package localserver
+
+import (
+	"context"
+
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/replicationslots"
+)
+
+// ServeSlots gives the sessions of some roles the cluster's replication slots. Call it before Join.
+func (h *Server) ServeSlots(s *replicationslots.Service) { h.slots.Store(s) }
+
+// admitToSlots returns nil unless the session is to have the cluster's replication slots.
+func (h *Server) admitToSlots(ctx context.Context, o routing.Request) (*replicationslots.Admission, error) {
+	slots := h.slots.Load()
+	if slots == nil || !o.Writes || !h.Replicated(o.Parameters) {
+		return nil, nil
+	}
+	admission, err := slots.Admit(ctx, o.Parameters)
+	if err != nil {
+		r := refusal.New(refusal.CodeCannotConnectNow, "region %s cannot serve replication slots at the moment", h.region)
+		r.Detail, r.Hint = err.Error(), "Try again later."
+		return nil, r
+	}
+	return admission, nil
+}

@@ -1,0 +1,107 @@
+package localserver
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"quorate/sidecar/gateway/routing"
+)
+
+// transfer is the leader's side of moving the sessions of a shard.
+type transfer struct {
+	local     *Server
+	clients   *leaderClients
+	shard     string
+	notice    routing.Notice // without a step
+	concerned func(routing.Place) bool
+	wasLate   map[uint32]bool // server processes whose clients did not answer an earlier hold; see Drain
+}
+
+func (h *Server) newTransfer(shard, to string) *transfer {
+	t := &transfer{local: h, clients: &h.clients, shard: shard, notice: routing.Notice{To: to}, concerned: h.leaders.InMain}
+	if shard != routing.MainShard {
+		schemas := h.leaders.Joined().Schemas(shard)
+		t.notice.Shard, t.notice.Schemas = shard, schemas
+		t.concerned = func(p routing.Place) bool { return p == (routing.Place{}) || p.Within(shard, schemas) }
+	}
+	return t
+}
+
+// Hold prepares the clients of all gateways for a region that takes over a shard's writes:
+// it returns when they are between two transactions, or soon. That region may be this one,
+// if the writes only pause. since is when the first of them had to wait, zero if there are
+// none. Call release with whether this region takes the writes afterwards.
+func (h *Server) Hold(ctx context.Context, shard, to string) (since time.Time, release func(stays bool)) {
+	t := h.newTransfer(shard, to)
+	t.prepare(ctx)
+	since = t.hold(ctx)
+	if to != h.region {
+		t.clients.freeze(shard)
+	}
+	return since, t.release
+}
+
+// Overdue lists the server processes of the clients for which Hold has not waited.
+func (h *Server) Overdue(shard string) []uint32 {
+	return h.newTransfer(shard, "").processes(func(c *leaderClient) bool { return c.pending.Load() })
+}
+
+// processes lists the server processes of some clients that are known to belong to the shard.
+func (t *transfer) processes(of func(*leaderClient) bool) (processes []uint32) {
+	for _, c := range t.clients.where(t.concerned) {
+		if (t.shard == routing.MainShard || c.place != routing.Place{}) && of(c) {
+			processes = append(processes, c.process)
+		}
+	}
+	return processes
+}
+
+func (t *transfer) step(s routing.Step) routing.Notice {
+	n := t.notice
+	n.Step = s
+	return n
+}
+
+// share bounds a step to a part of the time that is left, so that the transfer itself has the rest.
+func share(ctx context.Context, most, parts time.Duration) (context.Context, context.CancelFunc) {
+	if end, ok := ctx.Deadline(); ok {
+		most = min(most, time.Until(end)/parts)
+	}
+	return context.WithTimeout(ctx, most)
+}
+
+// prepare has sessions opened in the next region, while the clients continue.
+func (t *transfer) prepare(ctx context.Context) {
+	ctx, cancel := share(ctx, prepareAllWithin, 2)
+	defer cancel()
+	begun := time.Now()
+	if ready, of := t.clients.ask(ctx, t.step(routing.StepPrepare), preparingMax, unpreparedMax, t.concerned); of > 0 {
+		t.local.log.Info("sessions opened with the next leader", "shard", t.shard, "peer_region", t.notice.To, "sessions", of, "ready", ready, "took", time.Since(begun))
+	}
+}
+
+// hold has the clients wait between two transactions. It returns since when; zero if there are none.
+func (t *transfer) hold(ctx context.Context) time.Time {
+	ctx, cancel := share(ctx, holdAllWithin, 4)
+	defer cancel()
+	since := time.Now()
+	t.clients.setMoving(t.shard, &moving{notice: t.step(routing.StepHold), concerned: t.concerned})
+	waiting, of := t.clients.ask(ctx, t.step(routing.StepHold), math.MaxInt32, SilentMax, t.concerned)
+	if of == 0 {
+		return time.Time{}
+	}
+	t.local.log.Info("clients wait for the next leader", "shard", t.shard, "peer_region", t.notice.To, "sessions", of, "waiting", waiting, "held", time.Since(since))
+	return since
+}
+
+// release ends the transfer. If this region stays the leader, the clients continue here.
+func (t *transfer) release(stays bool) {
+	t.clients.setMoving(t.shard, nil)
+	if !stays {
+		return
+	}
+	for _, c := range t.clients.where(t.concerned) {
+		c.notify(t.step(routing.StepStay), func() {})
+	}
+}
