@@ -11,5 +11,6 @@ const installationChanges = `the installation will:
     and put wrappers under their names
   - write directly to system catalogs, such as pg_proc, pg_trigger, pg_depend, pg_class and pg_type
   - create event triggers that refuse tables in the server's other databases
-  quorate uninstall takes this back. pg_upgrade leaves out the triggers and the wrappers, and the sidecar installs them again
+  - make its objects parts of the extension plpgsql, which keeps them out of every dump
+  quorate uninstall takes this back. pg_upgrade refuses the database until you run SELECT quorate.before_pg_upgrade()
 `

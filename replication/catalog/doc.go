@@ -19,13 +19,9 @@
 //   - Installing is idempotent, and the schema has versions; uninstalling leaves the
 //     database as it was.
 //
-// A dump for a server without Quorate is taken with
-//
-//	pg_dump -N quorate -N quorate_fence
-//
-// It contains nothing of Quorate: the fence's triggers are marked internal, like those of
-// a foreign key, and the event triggers are members of the extension plpgsql, which
-// pg_dump leaves out and which cannot be dropped.
+// From LevelUnfinished on, no dump contains anything of Quorate. The fence's triggers are marked
+// internal, like those of a foreign key. All other objects belong to the extension plpgsql, so
+// pg_dump leaves them out, and they cannot be dropped: see objects/dumps.sql.
 //
 // Every statement of this package that commits runs with synchronous_commit = local,
 // because it is needed to start synchronous replication.

@@ -27,6 +27,7 @@ var files embed.FS
 // objectFiles are listed in the order in which they must be run.
 var objectFiles = []string{
 	"level",
+	"dumps",
 	"lost",
 	"fence",
 	"early",
@@ -187,7 +188,7 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		if _, err := tx.Exec(ctx, "SELECT quorate.attend_all(), quorate.identify_all()"); err != nil {
 			return fmt.Errorf("complete the fences: %w", err)
 		}
-		return nil
+		return hideFromDumps(ctx, tx)
 	})
 }
 
@@ -242,6 +243,9 @@ func Prepare(ctx context.Context, conn *pgx.Conn) error {
 			}
 			return replaceObjects(ctx, tx)
 		}); err != nil {
+			return err
+		}
+		if err := showToDumps(ctx, tx); err != nil { // Approach drops a function
 			return err
 		}
 		return dropEventTriggers(ctx, tx) // what is loaded must not be captured as DDL
@@ -336,6 +340,9 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 		return nil
 	}
 	if err := dropEventTriggers(ctx, tx); err != nil {
+		return err
+	}
+	if err := showToDumps(ctx, tx); err != nil {
 		return err
 	}
 	for i, text := range texts {

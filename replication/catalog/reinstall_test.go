@@ -145,6 +145,8 @@ const installation = `SELECT string_agg(x, E'\n' ORDER BY x) FROM (
 	UNION ALL SELECT format('publication %s', to_jsonb(p) - 'oid') FROM pg_publication p
 	UNION ALL SELECT format('%s depends on %s', pg_describe_object(classid, objid, 0), pg_describe_object(refclassid, refobjid, 0)) FROM pg_depend
 		WHERE classid IN ('pg_publication'::regclass, 'pg_event_trigger'::regclass) OR objid = 'quorate_fence.fence()'::regprocedure
+		   OR 'pg_extension'::regclass IN (classid, refclassid)
+	UNION ALL SELECT format('privileges of %s in dumps', pg_describe_object(classoid, objoid, objsubid)) FROM quorate.dumped_privileges
 	UNION ALL SELECT format('opened %s', pg_sequence_last_value('quorate.opened') = quorate.started())
 	UNION ALL SELECT format('reached %s', pg_sequence_last_value('quorate.reached'))) s (x)`
 
@@ -173,7 +175,7 @@ func TestInstallMends(t *testing.T) {
 	}
 	want := query[string](t, own, installation)
 
-	const release = "DELETE FROM pg_depend WHERE deptype = 'e' AND classid = "
+	const release = "DELETE FROM pg_depend WHERE refclassid = 'pg_extension'::regclass AND classid = "
 	const emptied = "() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'"
 	for _, damage := range []struct {
 		name, sql string
@@ -196,7 +198,10 @@ func TestInstallMends(t *testing.T) {
 		{"function of the fence", "CREATE OR REPLACE FUNCTION quorate_fence.fence" + emptied, false},
 		{"function of a gate", "CREATE OR REPLACE FUNCTION quorate_fence.fence_2" + emptied, false},
 		{"function with the caller's rights", "ALTER FUNCTION quorate.pass(text, oid) SECURITY INVOKER", false},
-		{"function missing", "DROP FUNCTION quorate.tell_id()", false},
+		{"function missing", release + "'pg_proc'::regclass AND deptype = 'i'; DROP FUNCTION quorate.tell_id()", false},
+		{"schemas in dumps", "SELECT quorate.before_pg_upgrade()", false},
+		{"relations in dumps", release + "'pg_class'::regclass", false},
+		{"privileges in dumps", "DELETE FROM pg_init_privs WHERE objoid = 'quorate.status'::regclass", false},
 		{"dependency of the fence", "DELETE FROM pg_depend WHERE refobjid = 'quorate.opened'::regclass AND classid = 'pg_proc'::regclass", false},
 		{"replica identity", "UPDATE pg_class SET relreplident = 'd' WHERE oid = 'keyless'::regclass", false},
 		{"wrappers", "SELECT quorate.unwrap_builtins()", false},

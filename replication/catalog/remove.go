@@ -40,6 +40,9 @@ func disarm(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 		if err := dropEventTriggers(ctx, tx); err != nil {
 			return err
 		}
+		if err := showToDumps(ctx, tx); err != nil {
+			return err
+		}
 		if err := releasePublication(ctx, tx, publication); err != nil {
 			return err
 		}

@@ -13,13 +13,13 @@ import (
 )
 
 // TestBeginsWithARestoredDatabase makes new clusters of what was saved of an old one: a dump
-// taken without -N, and a physical backup. Both hold the old cluster's state.
+// with schema quorate, as earlier versions gave, and a physical backup. Both hold the old cluster's state.
 func TestBeginsWithARestoredDatabase(t *testing.T) {
 	t.Parallel() // it mostly waits
 	old := newSite(t, "demo", "r1", newServer(t, nil))
 	old.start()
 	old.awaitWritable()
-	old.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+	old.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)", "SELECT quorate.before_pg_upgrade()")
 	for name, restore := range map[string]func(*testing.T, *postgres.Server){
 		"dump": func(t *testing.T, to *postgres.Server) {
 			file := filepath.Join(t.TempDir(), "dump")

@@ -228,7 +228,16 @@ func TestPgUpgradeOfTheOnlyDatabase(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if err := server.Run(ctx, "pg_upgrade", "--link", "-U", "postgres", "-b", installed, "-B", bin, "-d", old, "-D", server.DataDir()); err != nil {
+		upgrade := func() error {
+			return server.Run(ctx, "pg_upgrade", "--link", "-U", "postgres", "-b", installed, "-B", bin, "-d", old, "-D", server.DataDir())
+		}
+		if err := upgrade(); err == nil || !strings.Contains(err.Error(), "reg* data types") {
+			return fmt.Errorf("pg_upgrade has not refused the hidden schema in its checks: %v", err)
+		}
+		if err := beforePgUpgrade(ctx, &postgres.Server{BinDir: installed, Dir: server.Dir, Port: server.Port}, old); err != nil {
+			return err
+		}
+		if err := upgrade(); err != nil {
 			return err
 		}
 		_, err = server.Start(ctx)
@@ -241,6 +250,18 @@ func TestPgUpgradeOfTheOnlyDatabase(t *testing.T) {
 	if err := c.Connect("r1").QueryRow(ctx, "SELECT count(*) FROM t").Scan(&rows); err != nil || rows != 1001 {
 		t.Errorf("%d rows, want 1001: %v", rows, err)
 	}
+	requireNothingOfQuorate(t, filepath.Join(bin, "pg_dump"), c.DSN("r1"))
+}
+
+// beforePgUpgrade starts the old server once more, for the step that the operator has forgotten.
+func beforePgUpgrade(ctx context.Context, s *postgres.Server, data string) error {
+	port := fmt.Sprint(s.Port)
+	options := fmt.Sprintf("-p %s -k %s -c listen_addresses= -c wal_level=logical", port, s.Dir)
+	if err := s.Run(ctx, "pg_ctl", "start", "-w", "-D", data, "-l", filepath.Join(s.Dir, "old.log"), "-o", options); err != nil {
+		return err
+	}
+	return errors.Join(s.Run(ctx, "psql", "-h", s.Dir, "-p", port, "-U", "postgres", "-d", "app", "-c", "SELECT quorate.before_pg_upgrade()"),
+		s.Run(context.WithoutCancel(ctx), "pg_ctl", "stop", "-w", "-D", data))
 }
 
 // A new server whose database will be replaced takes no writes: they would be acknowledged, and

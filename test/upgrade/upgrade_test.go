@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -302,7 +303,7 @@ func (r *rolling) sameSchema() {
 	}
 }
 
-// levels waits until a region knows that the log may hold a level.
+// levels waits until a region knows that the log may hold a level, and checks what that means for dumps.
 func (r *rolling) levels(region string, want int) {
 	r.t.Helper()
 	conn := r.Connect(region)
@@ -313,6 +314,24 @@ func (r *rolling) levels(region string, want int) {
 		}
 		return err
 	})
+	if want >= catalog.LevelUnfinished {
+		requireNothingOfQuorate(r.t, "pg_dump", r.DSN(region))
+	}
+}
+
+// ofQuorate matches a line of a dump that names one of Quorate's schemas or objects.
+var ofQuorate = regexp.MustCompile(`(?m)^.*(\bquorate[._]|(SCHEMA|PUBLICATION) quorate\b).*$`)
+
+// requireNothingOfQuorate checks a superuser's dump that was taken without filters.
+func requireNothingOfQuorate(t *testing.T, pgDump, dsn string) {
+	t.Helper()
+	out, err := exec.Command(pgDump, "--schema-only", "-d", dsn).CombinedOutput()
+	if err != nil {
+		t.Fatalf("pg_dump: %v\n%s", err, out)
+	}
+	if lines := ofQuorate.FindAll(out, 10); lines != nil {
+		t.Errorf("the dump has objects of Quorate: %q", lines)
+	}
 }
 
 // takeOver continues the sandbox with this tree's paxosctl.

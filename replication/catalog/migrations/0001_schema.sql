@@ -1,8 +1,7 @@
 -- Version 1 of Quorate's objects in a database.
 --
--- There are two schemas. "quorate" holds state; pg_dump -N quorate leaves it out.
--- "quorate_fence" holds only the functions that the triggers and event triggers call.
--- pg_dump cannot leave event triggers out, so a dump contains these functions too, and
+-- There are two schemas. "quorate" holds state. "quorate_fence" holds only the functions
+-- that the triggers and event triggers call. A dump of an earlier version may contain these, and
 -- they do nothing in a database without schema "quorate".
 --
 -- Names are qualified everywhere, and operators resolve in pg_catalog: each function

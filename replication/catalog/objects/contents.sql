@@ -386,7 +386,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.scripted() RETURNS oid[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(c.oid) FROM pg_class c JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
-     WHERE c.relkind = 'r' AND c.relpersistence = 'p'
+     WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.relnamespace <> 'quorate'::regnamespace
        AND (pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) + pg_stat_get_xact_tuples_deleted(c.oid) > 0
             OR NOT current_setting('track_counts')::boolean)
 $$;

@@ -57,7 +57,7 @@ CREATE OR REPLACE FUNCTION quorate.refuse_ours() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot change what Quorate installed',
-        HINT = 'quorate uninstall removes it. To leave it out of a dump, use pg_dump -N quorate -N quorate_fence.';
+        HINT = 'quorate uninstall removes it. If this is the restore of a dump that an earlier version left it in, see docs/guides/dumps.md.';
 END $$;
 
 -- refuse_on_temporary refuses permanent objects that depend on a temporary one: they

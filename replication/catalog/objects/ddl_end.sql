@@ -470,7 +470,7 @@ BEGIN
     made := quorate.classify_ddl(dropped);
     PERFORM quorate.fence_new_tables(tag, made.tables, made.temps OR made.ours);
     IF tag IN ('GRANT', 'REVOKE', 'DROP OWNED', 'CREATE EXTENSION') THEN
-        PERFORM quorate.align_wrapped();
+        PERFORM quorate.align_wrapped(), quorate.hide_privileges();
     END IF;
     traits := quorate.inspect_tables(tag, made.tables, made.indexes, made.temps);
     IF pg_replication_origin_session_is_setup() THEN

@@ -50,6 +50,7 @@ BEGIN
     IF NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure(signature) AND strpos(command, '$' || p.prosrc || '$') > 0
                       AND p.prosecdef = (strpos(command, 'SECURITY DEFINER') > 0) AND p.proconfig IS NULL) THEN
         EXECUTE command;
+        PERFORM quorate.hide_new_objects();
     END IF;
 END $ensure$;
 REVOKE ALL ON FUNCTION quorate.ensure_function(text, text) FROM PUBLIC;
@@ -324,10 +325,10 @@ END $$;
 REVOKE ALL ON quorate.unfenced FROM PUBLIC;
 REVOKE ALL ON FUNCTION quorate.make_fence(), quorate.add_trigger(oid, name, oid, integer, "char"), quorate.protect(oid), quorate.protect_all(), quorate.fasten() FROM PUBLIC;
 
--- A dump of schema quorate contains the row of quorate.open that was there at the time. Where
--- the server has not been restarted since, it would open the fence again. So a row stays only
--- if one of the functions below has inserted it. The trigger is marked internal, and so in no
--- dump.
+-- A dump that has schema quorate, as those of earlier versions do, contains the row of
+-- quorate.open that was there at the time. Where the server has not been restarted since, it
+-- would open the fence again. So a row stays only if one of the functions below has inserted it.
+-- The trigger is marked internal, and so in no dump.
 CREATE OR REPLACE FUNCTION quorate.admit() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

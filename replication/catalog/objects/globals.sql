@@ -160,7 +160,7 @@ BEGIN
         RETURNING o.role, quorate.owner_of(o.classid, o.objid) AS owner)
     SELECT array_agg(f.role) || array_agg(f.owner) INTO concerned FROM forgotten f;
     IF concerned IS NOT NULL THEN
-        PERFORM quorate.note_owned(concerned);
+        PERFORM quorate.note_owned(concerned), quorate.hide_privileges(); -- REASSIGN OWNED fires no event trigger
     END IF;
 END $$;
 

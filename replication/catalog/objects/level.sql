@@ -31,6 +31,6 @@ BEGIN
     IF FOUND AND NOT quorate.is_replay() THEN
         PERFORM quorate.send('quorate.ddl.level', jsonb_build_object('level', raised)::text);
     END IF;
-    PERFORM quorate.require_binary(), quorate.watch_types(), quorate.watch_drops(), quorate.guard_enums();
+    PERFORM quorate.require_binary(), quorate.watch_types(), quorate.watch_drops(), quorate.guard_enums(), quorate.hide_from_dumps();
 END $$;
 REVOKE ALL ON FUNCTION quorate.raise_level(integer) FROM PUBLIC;

@@ -12,6 +12,7 @@ CREATE OR REPLACE FUNCTION quorate.make_lost_features(reasons jsonb) RETURNS voi
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     EXECUTE format('CREATE OR REPLACE FUNCTION quorate.lost_features() RETURNS jsonb LANGUAGE sql STABLE RETURN %L::jsonb', reasons);
+    PERFORM quorate.hide_new_objects();
 END $$;
 REVOKE ALL ON FUNCTION quorate.make_lost_features(jsonb) FROM PUBLIC;
 SELECT quorate.make_lost_features('{}') WHERE pg_catalog.to_regprocedure('quorate.lost_features()') IS NULL;
