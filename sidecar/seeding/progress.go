@@ -184,3 +184,18 @@ const Unseedable = "this region cannot be re-seeded"
 // WayOut is what to do if every copy fails. A copy rebuilds the schema and the indexes
 // from the leader's, so that is where the cause has to be removed.
 const WayOut = "on the leader, drop or correct the object that the error names, such as an index or its function; the next attempt then succeeds"
+
+// olderServer is how snapshot.Load refuses the image of a newer major version.
+const olderServer = "upgrade this one first"
+
+// WayOutOf is what to do after a failure to load a copy. An older server refuses every copy, whatever it holds.
+func WayOutOf(failure string) string {
+	if strings.Contains(failure, olderServer) {
+		return "upgrade the server that cannot be re-seeded to the leader's major version of PostgreSQL"
+	}
+	return WayOut
+}
+
+// noSource is the problem of a region that needs a copy while all others need one too.
+const noSource = "no region can give a copy, because the databases of all regions are being replaced: " +
+	"put back the data directory that one of them had, or restore from a backup"

@@ -50,7 +50,13 @@ func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error)
 		s.Progress.setProblem("no other region has a database: restore the one that this region had")
 	}
 	for {
-		for _, region := range s.ImageSources(ctx, above) {
+		sources := s.ImageSources(ctx, above)
+		if len(sources) == 0 && s.othersNeedCopies(ctx) {
+			s.Progress.setProblem(noSource)
+		} else if s.Progress.Problem() == noSource {
+			s.Progress.setProblem("")
+		}
+		for _, region := range sources {
 			image, err := Image{}, s.RequireOwn(ctx)
 			if err == nil {
 				stop := s.Server.WatchStranded(ctx)
@@ -76,6 +82,20 @@ func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error)
 		case <-time.After(500 * time.Millisecond):
 		}
 	}
+}
+
+// othersNeedCopies reports whether other regions have a database, and all of them say that they wait for a copy too.
+func (s *Seeder) othersNeedCopies(ctx context.Context) (need bool) {
+	for _, r := range s.Region.Current().Regions {
+		if r.Name == s.Region.Region || !r.HasDatabase() {
+			continue
+		}
+		there := s.Peers.Ask(ctx, r.Name, s.ClusterID)
+		if need = there.Reachable && there.State == admin.StateSeeding; !need {
+			return false
+		}
+	}
+	return need
 }
 
 // Sources lists the regions that could supply an image at the given slot or later, the best first.

@@ -43,19 +43,20 @@ func (f followers) standsStill(id paxosgroup.ReplicaID) bool {
 // "": that is not so.
 func (f followers) stranded() (text, fix string) {
 	var failing []string
+	var failure string
 	for _, r := range f {
 		if replays(r) {
 			return "", ""
 		}
 		if r.Reachable && strings.Contains(r.Health, seeding.Unseedable) {
-			failing = append(failing, r.Name)
+			failing, failure = append(failing, r.Name), r.Health
 		}
 	}
 	if failing == nil {
 		return "", ""
 	}
 	return fmt.Sprintf("no other region can take over: no database follows, and re-seeding fails in %s. Keep this region running, and read the error in their HEALTH: %s",
-		strings.Join(failing, ", "), seeding.WayOut), health.ShowStatus
+		strings.Join(failing, ", "), seeding.WayOutOf(failure)), health.ShowStatus
 }
 
 // behind names the followers whose replay lags by more than the limit; "": none does, or the

@@ -57,6 +57,15 @@ func TestAlarmsAboutFollowers(t *testing.T) {
 	}
 }
 
+// No change of the leader's schema lets an older server load a copy.
+func TestAlarmAboutOlderFollowers(t *testing.T) {
+	older := admin.RegionStatus{Name: "older", Reachable: true, State: admin.StateStopped,
+		Health: seeding.Unseedable + " (this server has version 150018, the source 180001: upgrade this one first)"}
+	if text, _ := (followers{older}).stranded(); !strings.Contains(text, "major version") || strings.Contains(text, seeding.WayOut) {
+		t.Errorf("alarm: %q", text)
+	}
+}
+
 func TestSlowFailover(t *testing.T) {
 	region := func(name, kind, state string, lag time.Duration) admin.RegionStatus {
 		return admin.RegionStatus{Name: name, Kind: kind, Reachable: true, Healthy: true, State: state, Lag: lag}
