@@ -36,6 +36,7 @@ type backend struct {
 	cfg     *config.Config
 	regions *cluster.Regions
 	db      *pgserver.Server // nil: a witness
+	member  *cluster.Member  // nil while the sidecar stands still
 	log     *slog.Logger
 
 	stopped bool // permanently, and note says why

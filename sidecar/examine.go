@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -39,11 +40,12 @@ func (b *backend) examine(ctx context.Context) *diagnosispb.Report {
 	build := admin.Build()
 	e := &examination{&diagnosispb.Report{Region: b.cfg.Region, Examined: true, Version: build.Version, Commit: build.Commit, LogLevelMax: catalog.LevelMax}}
 	e.Site = diagnosis.DescribeSite(site.Here().WithServer(b.cfg.Postgres.DSN))
+	e.Revision = os.Getenv(site.RevisionVariable)
 	var known region.Examined
 	if s, note := b.running(); s != nil {
 		known = s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))
 	} else {
-		e.Silent = true
+		e.Silent, e.AwaitsOthers = true, b.member != nil && b.member.AwaitsOthers()
 		known.Findings = []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: e.Region, Check: "health",
 			Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: "journalctl -u quorate -n 50"}}
 	}
@@ -96,6 +98,10 @@ func reconnection(err error) string {
 	}
 	if pgserver.IsCode(err, "28P01") || pgserver.IsCode(err, "28000") { // the server runs, and refuses the role
 		return "correct postgres.dsn in /etc/quorate/region.yaml, then run systemctl restart quorate"
+	}
+	if pgserver.IsCode(err, "3D000") {
+		return "psql -d postgres -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c 'CREATE DATABASE NAME' " +
+			"# unless postgres.dsn has the wrong name"
 	}
 	if pgserver.IsCode(err, "58P01") || pgserver.IsCode(err, "XX000") && strings.Contains(err.Error(), "could not load library") {
 		return "systemctl restart postgresql # if its package was upgraded while it ran"

@@ -130,3 +130,10 @@ func TestExamineBusyServer(t *testing.T) {
 		}
 	}
 }
+
+// A server whose first start has failed half way runs, and lacks the database.
+func TestFixForAMissingDatabase(t *testing.T) {
+	if fix := reconnection(fmt.Errorf("connect: %w", &pgconn.PgError{Code: "3D000"})); !strings.Contains(fix, "CREATE DATABASE") {
+		t.Error(fix)
+	}
+}

@@ -145,6 +145,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	p.history = p.openHistory()
 	first := cluster.NewFirstLook(p.db, cfg.Region)
 	p.member = cluster.NewMember(&cfg, id, p.peers, log, first.State)
+	p.back.member = p.member
 	p.member.Directory, p.member.Database = p.directory, p.back.Gateway().Database
 	if p.db != nil {
 		p.member.Reserve = func(ctx context.Context) error { return p.db.Reserve(ctx, cfg.ReplicateRoles) }

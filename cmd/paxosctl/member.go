@@ -23,14 +23,14 @@ func memberCommand(a *addressing) *cobra.Command {
 gateway) and the sizes of the quorums.
 
 A cluster that quorate init has made keeps its members in a cluster record, which these
-commands change. A cluster without a record takes only list, check and apply: there,
-edit region.yaml in every region, restart the sidecars one after the other, and run
+commands change. A cluster without a record takes only list, check, await and apply:
+there, edit region.yaml in every region, restart the sidecars one after the other, and run
 paxosctl member apply.`,
 		Args: usage(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	a.addFlags(cmd)
-	cmd.AddCommand(memberListCommand(a), memberCheckCommand(a), memberApplyCommand(a))
+	cmd.AddCommand(memberListCommand(a), memberCheckCommand(a), memberAwaitCommand(a), memberApplyCommand(a))
 	cmd.AddCommand(memberAddCommand(a), memberRemoveCommand(a), memberReplaceCommand(a), memberSetCommand(a), memberDrainCommand(a), memberUndrainCommand(a))
 	return cmd
 }

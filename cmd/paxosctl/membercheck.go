@@ -27,8 +27,10 @@ func memberCheckCommand(a *addressing) *cobra.Command {
 		Use:   "check REGION",
 		Short: "Check that a region can be restarted",
 		Long: `Check that a region can be restarted: the sidecar that answers is that region's, and the
-other regions are a healthy quorum, of which one can lead. Nothing is changed, and the
-cluster needs no record. The Helm chart runs this command before an upgrade.
+other regions are a healthy quorum, of which one can lead. A region whose database is out
+of service passes unless its restart would stop writes that go on now, because the restart
+may be the repair. Nothing is changed, and the cluster needs no record. The Helm chart runs
+this command before an upgrade.
 
 ` + addressingHelp + "\n\n" + exitCodesHelp,
 		Example: "  paxosctl member check r2\n  paxosctl member check r2 --addr 10.2.0.5:7461 --cluster shop --postgres 18",
@@ -58,7 +60,7 @@ cluster needs no record. The Helm chart runs this command before an upgrade.
 		if err := r.check(answers[0].value, reports); err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "region %s can be restarted: the other regions are a healthy quorum\n", r.region)
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "region %s can be restarted: writes do not depend on it\n", r.region)
 		return err
 	}
 	return cmd
@@ -72,16 +74,20 @@ func (r restart) check(v admin.ClusterStatus, reports []*diagnosispb.Report) err
 	case v.Region != r.region:
 		return fmt.Errorf("the sidecar that answers belongs to region %s, not %s", v.Region, r.region)
 	}
-	if err := r.checkServer(reports); err != nil {
+	outOfService := slices.Contains([]string{admin.StateStarting, admin.StateStopped, admin.StateSeeding}, v.Own().State)
+	if err := r.checkServer(reports, outOfService); err != nil {
 		return err
 	}
-	if v.Leader == "" {
+	switch {
+	case v.Leader == "" && outOfService: // it serves nobody, and its vote completes no quorum
+		return nil
+	case v.Leader == "":
 		return coded(exitNoLeader, "region %s knows of no leader: see paxosctl status", r.region)
 	}
-	return r.checkOthers(v, reports)
+	return r.checkOthers(v, reports, outOfService)
 }
 
-func (r restart) checkServer(reports []*diagnosispb.Report) error {
+func (r restart) checkServer(reports []*diagnosispb.Report, outOfService bool) error {
 	if len(r.postgres) == 0 {
 		return nil
 	}
@@ -92,6 +98,7 @@ func (r restart) checkServer(reports []*diagnosispb.Report) error {
 		}
 	}
 	switch {
+	case major == 0 && outOfService: // a server of the wrong version does not start, which is no worse
 	case major == 0:
 		return fmt.Errorf("region %s has not reached its PostgreSQL server, whose version is therefore not known: see paxosctl doctor", r.region)
 	case !slices.Contains(r.postgres, major):
@@ -100,7 +107,9 @@ func (r restart) checkServer(reports []*diagnosispb.Report) error {
 	return nil
 }
 
-func (r restart) checkOthers(v admin.ClusterStatus, reports []*diagnosispb.Report) error {
+// checkOthers counts the regions that stay. The cluster loses only the vote of a region that is out of service, so then the
+// votes of other regions with a fault count too.
+func (r restart) checkOthers(v admin.ClusterStatus, reports []*diagnosispb.Report, outOfService bool) error {
 	v.Regions = slices.Clone(v.Regions)
 	var faults []error
 	for i := range v.Regions {
@@ -108,7 +117,7 @@ func (r restart) checkOthers(v admin.ClusterStatus, reports []*diagnosispb.Repor
 		if other.Name != r.region && !other.Healthy && other.Kind != config.KindLearner {
 			faults = append(faults, fmt.Errorf("%s: %s", other.Name, printable(plain(other.Health))))
 		}
-		other.Reachable = other.Reachable && other.Healthy && other.Name != r.region
+		other.Reachable = other.Reachable && (other.Healthy || outOfService) && other.Name != r.region
 	}
 	q := diagnosis.QuorumOf(v, reports)
 	if q.Voters > 0 && q.Spare() >= 0 {

@@ -19,6 +19,17 @@ func TestMemberCheck(t *testing.T) {
 	witness := func(r *admin.RegionStatus) {
 		r.Kind, r.Role, r.State = config.KindWitness, admin.RoleWitness, admin.StateWitness
 	}
+	// stop has r3 lead, while the databases of some other regions are out of service.
+	stop := func(w *world, regions ...int) {
+		w.Leader = "r3"
+		for i := range w.Regions {
+			w.Regions[i].Leader, w.Regions[i].Role, w.Regions[i].State = "r3", admin.RoleFollower, admin.StateFollowing
+		}
+		w.Regions[2].Role, w.Regions[2].State = admin.RoleLeader, admin.StateLeading
+		for _, i := range regions {
+			w.Regions[i].State, w.Regions[i].Healthy = admin.StateStopped, false
+		}
+	}
 	for _, tc := range []struct {
 		name   string
 		change func(*world)
@@ -28,6 +39,12 @@ func TestMemberCheck(t *testing.T) {
 		{"its own fault is a reason to restart it", func(w *world) { w.Regions[0].Healthy = false }, ""},
 		{"a witness completes the quorum", func(w *world) { witness(&w.Regions[2]) }, ""},
 		{"the version that is being left", func(w *world) { w.postgres = []uint{19, 18} }, ""},
+		{"both followers have stopped, and still vote", func(w *world) { stop(w, 0, 1) }, ""},
+		{"its server has never started", func(w *world) { stop(w, 0); w.reports[0].Postgres = "" }, ""},
+		{"it has stopped, and none leads", func(w *world) { stop(w, 0, 1); w.Leader = "" }, ""},
+		{"it has stopped, and its vote is needed", func(w *world) { stop(w, 0); w.Regions[1].Reachable = false }, "the others have 1"},
+		{"it has stopped, and is of another version", func(w *world) { stop(w, 0); w.postgres = []uint{19} }, "PostgreSQL 18, not 19"},
+		{"it is the last follower that works", func(w *world) { stop(w, 1) }, "the others have 1"},
 		{"another cluster", func(w *world) { w.cluster = "bank" }, "cluster shop, not bank"},
 		{"another region", func(w *world) { w.region = "r2" }, "region r1, not r2"},
 		{"another major version", func(w *world) { w.postgres = []uint{19} }, "PostgreSQL 18, not 19"},

@@ -204,6 +204,9 @@ func withFlags(cmd *cobra.Command, text string) string {
 		if strings.HasSuffix(before, "Usage: ") || strings.HasPrefix(hinted.CommandPath(), "paxosctl cert") { // which asks no cluster
 			continue
 		}
+		if strings.HasSuffix(before, " -- ") { // kubectl exec runs it beside its sidecar
+			continue
+		}
 		given, _, _ := strings.Cut(text, "`")
 		given, _, _ = strings.Cut(given, "\n")
 		if instance := siteOf(cmd).Instance; instance != "" && !strings.Contains(given, "--"+instanceFlag) && !strings.HasPrefix(hinted.CommandPath(), "paxosctl dev") {

@@ -183,13 +183,20 @@ func followRecord(cfg *config.Config) error {
 }
 
 func checkCommand() *cobra.Command {
-	return command("check", "Check the configuration and the server",
+	var settingsOnly bool
+	cmd := command("check", "Check the configuration and the server",
 		`Check the configuration with the files and directories that it names, then the server
 and the database, and try on the server what Quorate relies on and PostgreSQL does not
 promise. Every problem comes with its fix. Nothing is changed. Run it as the user of
-the sidecar, on its machine.`,
+the sidecar, on its machine.
+
+With --settings-only it checks only the settings in the file and those of the server, which
+may be an empty one that was started for this check. The Helm chart tries new values so.`,
 		`  quorate check --config /etc/quorate/region.yaml`,
 		func(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+			if settingsOnly {
+				return checkSettings(cmd.Context(), cfg, cmd.OutOrStdout())
+			}
 			if err := requireApart(cmd, at, cfg); err != nil {
 				return err
 			}
@@ -261,6 +268,20 @@ the sidecar, on its machine.`,
 				return nil
 			})
 		})
+	cmd.Flags().BoolVar(&settingsOnly, "settings-only", false, "leave out files, directories, and what the database holds of a cluster")
+	return cmd
+}
+
+// checkSettings judges a configuration that has been loaded, and its server, away from the region's machine.
+func checkSettings(ctx context.Context, cfg config.Config, out io.Writer) error {
+	for _, w := range cfg.Warnings() {
+		fmt.Fprintf(out, "warning: %s\n", w)
+	}
+	fmt.Fprintf(out, "configuration: region %s of cluster %s: its settings are ok\n", cfg.Region, cfg.Cluster)
+	if !cfg.Own().HasDatabase() {
+		return nil
+	}
+	return withDatabase(ctx, cfg, func(conn *pgx.Conn) error { return checkServer(ctx, conn, cfg.Postgres, out) })
 }
 
 // checkFeedStore prints what is lost if the embedded NATS server fails its probe.

@@ -152,3 +152,20 @@ func TestUninstallBesideALivingCluster(t *testing.T) {
 		t.Errorf("in a restored copy: %v", err)
 	}
 }
+
+func TestCheckOfSettingsOnly(t *testing.T) {
+	server := postgrestest.Start(t, map[string]string{"max_slot_wal_keep_size": "50GB"})
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE DATABASE app")
+	file := filepath.Join(t.TempDir(), "region.yaml")
+	text := fmt.Sprintf(`{cluster: c, region: r1, data_dir: /dev/null, tls: {ca: /none/ca.crt, cert: /none/tls.crt, key: /none/tls.key},
+  postgres: {dsn: "%s"}, regions: [{name: r1, peer: "h:1"}]}`, server.DSN("app"))
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := execute(t, "check", "--config", file); exitCode(err) != exitUsage {
+		t.Errorf("the files are missing: %v\n%s", err, out)
+	}
+	if out, err := execute(t, "check", "--settings-only", "--config", file); exitCode(err) != exitUnfit || !strings.Contains(out, "error: max_slot_wal_keep_size") {
+		t.Errorf("the server's setting: %v\n%s", err, out)
+	}
+}

@@ -73,7 +73,7 @@ func siteAttr(at site.Site, a slog.Attr) slog.Attr {
 	case slog.KindString:
 		a.Value = slog.StringValue(at.RewriteAll(a.Value.String()))
 	case slog.KindAny:
-		if err, ok := a.Value.Any().(error); ok && at.Instance != "" {
+		if err, ok := a.Value.Any().(error); ok && (at.Instance != "" || at.Pod != "") {
 			a.Value = slog.AnyValue(atSite(at, err))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -73,8 +74,13 @@ func (m *Member) await(ctx context.Context, say func(string)) (Identity, error) 
 	}
 }
 
+// AwaitsOthers reports whether this region is ready for a new cluster, and another one is not.
+func (m *Member) AwaitsOthers() bool { return m.awaitsOthers.Load() }
+
 // attempt takes one step towards membership, and returns what is still missing.
 func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err error) {
+	awaitsOthers := false
+	defer func() { m.awaitsOthers.Store(awaitsOthers) }()
 	if id != nil && id.Superseded != "" {
 		// The database belongs to this cluster, so an image may replace it.
 		return m.joinRunning(ctx)
@@ -149,6 +155,9 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 	if m.cfg.Record() != nil { // the cluster exists, and must not be created again
 		return "waiting for a member of the cluster; not reachable: " + fmt.Sprint(missing), nil
 	}
+	awaitsOthers = probes[m.cfg.Region].GetDatabaseProblem() == "" && slices.ContainsFunc(regions, func(r config.Region) bool {
+		return probes[r.Name] == nil || probes[r.Name].GetDatabaseProblem() != ""
+	})
 	if len(missing) > 0 {
 		return "waiting for all regions, to create the cluster; not reachable: " + fmt.Sprint(missing), nil
 	}

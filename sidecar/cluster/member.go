@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/replication/entry"
@@ -35,6 +36,8 @@ type Member struct {
 	process   uint64    // tells this sidecar from another machine with its name
 	listening time.Time // since when await has run
 	outgrown  string    // the members of an existing cluster that have called meanwhile
+
+	awaitsOthers atomic.Bool // see AwaitsOthers
 
 	// dbState is called as long as the sidecar belongs to no cluster.
 	dbState func() (empty bool, problem string)

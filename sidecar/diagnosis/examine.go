@@ -39,6 +39,9 @@ const (
 	checkVersion   = "sidecar_version"
 )
 
+// ShowSidecar is the fix for a sidecar that does not answer.
+const ShowSidecar = "systemctl status quorate; journalctl -u quorate -n 50; systemctl start quorate"
+
 const upgradeSidecar = "apt install ./quorate_VERSION_amd64.deb && systemctl restart quorate"
 
 // Region asks the sidecar of a region to examine itself.
@@ -65,7 +68,7 @@ var hungUp = regexp.MustCompile(`connection reset|broken pipe|\bEOF\b|deadline e
 // Unexamined is the report of a region that did not examine itself because of err.
 func Unexamined(region string, err error) *diagnosispb.Report {
 	f := &diagnosispb.Finding{Severity: SeverityError, Region: region, Check: checkReachable, Problem: "the region does not answer",
-		Fix: "systemctl status quorate; journalctl -u quorate -n 50; systemctl start quorate"}
+		Fix: ShowSidecar}
 	switch s := status.Convert(err); s.Code() {
 	case codes.OK:
 	case codes.Unimplemented:

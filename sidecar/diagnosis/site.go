@@ -11,7 +11,7 @@ import (
 
 // DescribeSite returns a site as a report carries it.
 func DescribeSite(s site.Site) *diagnosispb.Site {
-	return &diagnosispb.Site{Instance: s.Instance, PostgresPort: uint32(s.PostgresPort)}
+	return &diagnosispb.Site{Instance: s.Instance, PostgresPort: uint32(s.PostgresPort), Pod: s.Pod}
 }
 
 // siteOf returns where a region runs. One that has not answered is taken to run as the first that has.
@@ -24,9 +24,11 @@ func siteOf(region string, reports []*diagnosispb.Report) site.Site {
 		}
 	}
 	described := reports[i].GetSite()
-	s := site.Site{Instance: described.GetInstance()}
+	s := site.Site{Instance: described.GetInstance(), Pod: described.GetPod()}
 	if own {
 		s.PostgresPort = uint16(described.GetPostgresPort())
+	} else if s.Pod != "" {
+		s.Pod = site.PodOf(region)
 	}
 	if s.Validate() != nil { // the name becomes part of a command
 		return site.Site{}

@@ -24,3 +24,11 @@ func TestFixesAreForTheSiteOfTheirRegion(t *testing.T) {
 		}
 	}
 }
+
+func TestASilentMemberRunsInItsOwnPod(t *testing.T) {
+	reports := []*diagnosispb.Report{{Region: "r1", Examined: true, Site: DescribeSite(site.Site{Pod: "quorate-0"})}}
+	got := atItsSite(&diagnosispb.Finding{Region: "r2-gateway-1", Fix: "systemctl restart quorate"}, reports).GetFix()
+	if got != "kubectl delete pod quorate-gateway-1" {
+		t.Error(got)
+	}
+}

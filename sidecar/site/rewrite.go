@@ -22,6 +22,9 @@ var (
 // Rewrite returns a text with its commands and files as they are at this site. It leaves the commands of paxosctl to
 // that program, which knows how the operator reaches the cluster.
 func (s Site) Rewrite(text string) string {
+	if s.Pod != "" {
+		return s.rewriteForPod(text)
+	}
 	if s.Instance == "" {
 		return text
 	}

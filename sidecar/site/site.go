@@ -29,10 +29,11 @@ const (
 type Site struct {
 	Instance     string // empty: the usual installation
 	PostgresPort uint16 // of its server; 0: not known
+	Pod          string // empty: it runs on a machine
 }
 
 // Here returns the site that the environment of this process describes.
-func Here() Site { return Site{Instance: os.Getenv(InstanceVariable)} }
+func Here() Site { return Site{Instance: os.Getenv(InstanceVariable), Pod: os.Getenv(PodVariable)} }
 
 // WithServer returns the site with the port of the server at dsn, which is empty in a region without a database.
 func (s Site) WithServer(dsn string) Site {
@@ -45,10 +46,13 @@ func (s Site) WithServer(dsn string) Site {
 // instanceName needs no escaping in a path, in the name of a systemd unit or in a shell.
 var instanceName = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,31}$`)
 
-// Validate returns an error if the instance has a name that cannot be used.
+// Validate returns an error if the instance or the pod has a name that cannot be used.
 func (s Site) Validate() error {
 	if s.Instance != "" && !instanceName.MatchString(s.Instance) {
 		return fmt.Errorf("%q cannot be the name of an instance: use at most 32 lower-case letters, digits, _ and -, and begin with a letter or a digit", s.Instance)
+	}
+	if s.Pod != "" && !podName.MatchString(s.Pod) {
+		return fmt.Errorf("%s: %q is not the name of a pod", PodVariable, s.Pod)
 	}
 	return nil
 }

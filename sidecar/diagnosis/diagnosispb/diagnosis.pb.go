@@ -210,6 +210,8 @@ type Report struct {
 	Leads         bool                   `protobuf:"varint,12,opt,name=leads,proto3" json:"leads,omitempty"`                                                                                                 // its database takes the writes of main
 	Database      string                 `protobuf:"bytes,13,opt,name=database,proto3" json:"database,omitempty"`                                                                                            // name of the replicated one; empty in a witness
 	Site          *Site                  `protobuf:"bytes,14,opt,name=site,proto3" json:"site,omitempty"`                                                                                                    // unset: the usual installation
+	Revision      string                 `protobuf:"bytes,15,opt,name=revision,proto3" json:"revision,omitempty"`                                                                                            // what its deployment has put into QUORATE_REVISION
+	AwaitsOthers  bool                   `protobuf:"varint,16,opt,name=awaits_others,json=awaitsOthers,proto3" json:"awaits_others,omitempty"`                                                               // it is ready for a new cluster, and another region is not
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -342,11 +344,26 @@ func (x *Report) GetSite() *Site {
 	return nil
 }
 
+func (x *Report) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *Report) GetAwaitsOthers() bool {
+	if x != nil {
+		return x.AwaitsOthers
+	}
+	return false
+}
+
 // Site is where a sidecar runs, which decides the commands that fix its problems.
 type Site struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Instance      string                 `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`                              // empty: it has no instance name
 	PostgresPort  uint32                 `protobuf:"varint,2,opt,name=postgres_port,json=postgresPort,proto3" json:"postgres_port,omitempty"` // 0: it has no server
+	Pod           string                 `protobuf:"bytes,3,opt,name=pod,proto3" json:"pod,omitempty"`                                        // empty: it runs on a machine
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +410,13 @@ func (x *Site) GetPostgresPort() uint32 {
 		return x.PostgresPort
 	}
 	return 0
+}
+
+func (x *Site) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
 }
 
 type Finding struct {
@@ -1015,7 +1039,7 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\x12\n" +
 	"\x10TrySchemaRequest\"H\n" +
 	"\x0eTrySchemaReply\x126\n" +
-	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xae\x04\n" +
+	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xef\x04\n" +
 	"\x06Report\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x126\n" +
 	"\bfindings\x18\x02 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\x12\x1a\n" +
@@ -1031,13 +1055,16 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\ttype_oids\x18\v \x03(\v2'.quorate.diagnosis.Report.TypeOidsEntryR\btypeOids\x12\x14\n" +
 	"\x05leads\x18\f \x01(\bR\x05leads\x12\x1a\n" +
 	"\bdatabase\x18\r \x01(\tR\bdatabase\x12+\n" +
-	"\x04site\x18\x0e \x01(\v2\x17.quorate.diagnosis.SiteR\x04site\x1a;\n" +
+	"\x04site\x18\x0e \x01(\v2\x17.quorate.diagnosis.SiteR\x04site\x12\x1a\n" +
+	"\brevision\x18\x0f \x01(\tR\brevision\x12#\n" +
+	"\rawaits_others\x18\x10 \x01(\bR\fawaitsOthers\x1a;\n" +
 	"\rTypeOidsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"G\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"Y\n" +
 	"\x04Site\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\tR\binstance\x12#\n" +
-	"\rpostgres_port\x18\x02 \x01(\rR\fpostgresPort\"\x7f\n" +
+	"\rpostgres_port\x18\x02 \x01(\rR\fpostgresPort\x12\x10\n" +
+	"\x03pod\x18\x03 \x01(\tR\x03pod\"\x7f\n" +
 	"\aFinding\x12\x1a\n" +
 	"\bseverity\x18\x01 \x01(\tR\bseverity\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
