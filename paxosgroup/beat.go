@@ -58,6 +58,7 @@ type Beats struct {
 	id       ReplicaID
 	life     uint64
 	interval time.Duration
+	origin   Instant // a point in time: see point
 	now      Instant
 	links    []*beatLink
 	changes  uint64 // whenever a replica could have something to absorb
@@ -114,11 +115,14 @@ const (
 // that of heartbeats.
 func NewBeats(id ReplicaID, life uint64, interval time.Duration) *Beats {
 	invariant(life != 0 && id != 0 && interval > 0, "beats of replica %d: life %d, interval %v", id, life, interval)
-	return &Beats{id: id, life: life, interval: interval}
+	return &Beats{id: id, life: life, interval: interval, origin: Instant(life % uint64(interval))}
 }
 
 // SetTimings changes the lease that beats grant, and their interval.
 func (b *Beats) SetTimings(lease, interval time.Duration) { b.lease, b.interval = lease, interval }
+
+// Align moves the points in time at which beats are sent, so that one of them is at.
+func (b *Beats) Align(at Instant) { b.origin = at }
 
 // link returns the link to a peer process, which receives beats from now on.
 func (b *Beats) link(id ReplicaID) *beatLink {
@@ -149,7 +153,7 @@ func (b *Beats) due(k *beatLink) Instant {
 // differ between processes, so that the processes of one machine do not all wake up at
 // once.
 func (b *Beats) point(at Instant) Instant {
-	since := (at - Instant(b.life%uint64(b.interval))) % Instant(b.interval)
+	since := (at - b.origin) % Instant(b.interval)
 	if since < 0 {
 		since += Instant(b.interval)
 	}

@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"quorate/tick"
 )
 
 // Go's runtime collects when the heap has doubled, and returns memory to the system slowly. So a
@@ -51,18 +53,12 @@ func (m *spareMemory) givenBack(now memoryUse) { m.kept, m.loaded = now.held, fa
 
 // giveBackMemory does so until ctx ends.
 func giveBackMemory(ctx context.Context) error {
-	tick := time.NewTicker(memoryEvery)
-	defer tick.Stop()
 	var spare spareMemory
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for tick.Wait(ctx, memoryEvery) == nil {
 		if spare.due(readMemoryUse()) {
 			debug.FreeOSMemory()
 			spare.givenBack(readMemoryUse())
 		}
 	}
+	return nil
 }

@@ -21,6 +21,8 @@ func (p *process) newIDKeeper() *xidfloor.Keeper {
 	advance := p.cfg.Postgres.AdvanceTransactionIDs
 	cfg := xidfloor.Config{Region: p.cfg.Region, Advance: advance == nil || *advance, Dial: p.peers.Conn, Logger: p.log,
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return p.db.ConnectToServer(ctx, "transaction ids") }}
+	cfg.ConnectToWatch = func(ctx context.Context) (*pgx.Conn, error) { return p.db.ConnectToServer(ctx, "transaction id watch") }
+	cfg.Answered = p.db.Answered
 	cfg.Others = func() []string {
 		return p.cfg.Names(func(r config.Region) bool { return r.HasDatabase() && r.Name != p.cfg.Region })
 	}

@@ -8,11 +8,12 @@ import (
 	"quorate/sidecar/console"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/health"
+	"quorate/tick"
 )
 
 const (
 	// statusLook is the interval at which the other regions' last answers are looked at.
-	statusLook = 250 * time.Millisecond
+	statusLook = tick.Idle
 	// noSuccessorAfter is how long all followers may be unable to lead before HEALTH says so: a restart takes less.
 	noSuccessorAfter = 5 * time.Second
 )
@@ -20,15 +21,8 @@ const (
 // watchRegions has the leader's HEALTH say when no other region could take over, and keeps the console's
 // events, until ctx ends.
 func (p *parts) watchRegions(ctx context.Context, events *console.Events) error {
-	tick := time.NewTicker(statusLook)
-	defer tick.Stop()
 	covered := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for tick.Wait(ctx, statusLook) == nil {
 		st, own := p.main.Group().Status(), admin.RegionStatus{Name: p.cfg.Region, Reachable: true}
 		leader, _ := st.Membership.Member(st.Leader)
 		own.Leader = leader.Region
@@ -44,4 +38,5 @@ func (p *parts) watchRegions(ctx context.Context, events *console.Events) error 
 		}
 		p.region.Health().Set(health.NoSuccessor, health.Of(text, health.ShowStatus))
 	}
+	return nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/paxospb"
+	"quorate/tick"
 )
 
 // GroupMessage is a message and the group it belongs to.
@@ -106,12 +107,9 @@ const (
 	refusedBackoff = 2 * time.Second // a hello that was refused seldom mends itself
 )
 
-// began is the time from which pings are counted.
-var began = time.Now()
-
 // untilPing returns how long it is until the next ping. All streams of a process have theirs at
 // the same moments, because waking up costs more than sending one.
-func untilPing() time.Duration { return pingInterval - time.Since(began)%pingInterval }
+func untilPing() time.Duration { return tick.Until(pingInterval) }
 
 // Transport sends messages to its peers and receives theirs.
 type Transport struct {

@@ -25,6 +25,9 @@ func (e *Engine) share(g *EngineGroup) error {
 	id := g.core.ID()
 	if e.beats == nil {
 		e.beats = paxosgroup.NewBeats(id, e.cfg.Life, beatInterval(g.beat, g.leaseDuration()))
+		if e.tickAt != 0 {
+			e.beats.Align(e.tickAt)
+		}
 	}
 	if first := e.order[0].core.ID(); first != id {
 		return fmt.Errorf("runner: group %d is to be run by replica %d in the process of replica %d", g.id, id, first)

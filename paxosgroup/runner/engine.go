@@ -147,6 +147,7 @@ type Engine struct {
 	due      deadlines
 	dirty    []*EngineGroup     // touched since the last Step
 	beats    *paxosgroup.Beats  // nil: heartbeats are not shared
+	tickAt   paxosgroup.Instant // a moment at which the process wakes anyway; 0: none is known
 	timings  paxosgroup.Timings // zero: as the groups were configured
 	missed   missedTime
 	done     []done

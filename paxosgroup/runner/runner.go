@@ -12,6 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
+	"quorate/tick"
 )
 
 // Errors that callers compare.
@@ -140,6 +141,7 @@ func New(cfg Config) (*Runner, error) {
 	var err error
 	r.engine, err = newEngine(&Engine{
 		cfg:     ecfg,
+		tickAt:  cfg.Clock().Add(tick.Until(tick.Idle)),
 		durable: r.durable,
 		settled: func(g *EngineGroup) { g.shell.publish(r.now) },
 		moved:   func(g *EngineGroup) { g.shell.moved() },

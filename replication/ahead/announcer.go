@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
+	"quorate/tick"
 )
 
 // Announcer tells the followers of the leader's long builds, and holds their commands until the
@@ -43,7 +44,7 @@ func (a Announcer) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(a.Every):
+		case <-tick.After(a.Every):
 		}
 	}
 	return nil

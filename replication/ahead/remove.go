@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
+	"quorate/tick"
 )
 
 // The pause between attempts to drop hidden indexes doubles while their tables are in use.
@@ -59,7 +60,7 @@ func (b *Builder) Run(ctx context.Context) {
 			defer cancel()
 			_ = b.EndAll(last, "replay has ended") // the server may be gone, and the next Builder does the same
 			return
-		case <-time.After(pause):
+		case <-tick.After(pause):
 		}
 		err := b.dropLeftovers(ctx)
 		if err == nil {

@@ -19,6 +19,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
+	"quorate/tick"
 )
 
 // Stream is one replication connection. It ends at the first error; to continue, open
@@ -331,8 +332,8 @@ const (
 // write sends confirmations: a new one at once, and the last one again when the server
 // asks for it or after StatusInterval.
 func (s *Stream) write(ctx context.Context) error {
-	tick := time.NewTicker(s.cfg.StatusInterval)
-	defer tick.Stop()
+	timer := time.NewTimer(tick.Until(s.cfg.StatusInterval))
+	defer timer.Stop()
 	var sent positions
 	var last time.Time
 	var status [39]byte
@@ -342,7 +343,8 @@ func (s *Stream) write(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-s.wake:
-		case <-tick.C:
+		case <-timer.C:
+			timer.Reset(tick.Until(s.cfg.StatusInterval))
 			due = true
 			if since := s.reading.Load(); since != 0 {
 				silence := time.Since(s.opened) - time.Duration(since)

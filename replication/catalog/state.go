@@ -43,7 +43,8 @@ type RegionState struct {
 	LastHeard  *time.Time `json:"last_heard,omitempty"`
 }
 
-// Publish shows states in the views, in place of the previous ones of their shards.
+// Publish shows states in the views, in place of the previous ones of their shards. It runs every second, so it is
+// one statement: conn must be one of the sidecar's sessions, which may write and whose commits do not wait.
 func Publish(ctx context.Context, conn *pgx.Conn, states ...State) error {
 	shards, packed := make([]string, len(states)), make([]string, len(states))
 	for i, s := range states {
@@ -56,13 +57,12 @@ func Publish(ctx context.Context, conn *pgx.Conn, states ...State) error {
 		}
 		shards[i], packed[i] = s.Shard, string(b)
 	}
-	b := &pgx.Batch{}
-	b.Queue(`INSERT INTO quorate.published (shard, at, state)
+	_, err := conn.Exec(ctx, `INSERT INTO quorate.published (shard, at, state)
 		SELECT s.shard, clock_timestamp(), s.state::jsonb FROM unnest($1::text[], $2::text[]) s (shard, state)
 		ON CONFLICT (shard) DO UPDATE SET at = excluded.at, state = excluded.state
-			|| jsonb_build_object('applied', greatest((published.state->>'applied')::bigint, (excluded.state->>'applied')::bigint))`, shards, packed)
-	b.Queue("SELECT quorate.note_reached(quorate.applied_slot(quorate.shard()))")
-	if err := commitAllLocally(ctx, conn, b); err != nil {
+			|| jsonb_build_object('applied', greatest((published.state->>'applied')::bigint, (excluded.state->>'applied')::bigint))
+		RETURNING quorate.note_reached(CASE WHEN shard = quorate.shard() THEN (state->>'applied')::bigint END)`, shards, packed)
+	if err != nil {
 		return fmt.Errorf("publish the state of shards %s: %w", strings.Join(shards, ", "), err)
 	}
 	return nil

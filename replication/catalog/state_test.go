@@ -11,7 +11,7 @@ import (
 func TestSQLFaceForAnOrdinaryRole(t *testing.T) {
 	t.Parallel()
 	s, own := installed(t)
-	postgrestest.Exec(t, own, "CREATE ROLE app", "SET default_transaction_read_only = on")
+	postgrestest.Exec(t, own, "CREATE ROLE app")
 	now := time.Now().UTC().Truncate(time.Microsecond)
 	state := catalog.State{Shard: "main", Region: "r1", Role: "follower", Leader: "r2", Ballot: "7.2", Chosen: 90, Applied: 88, LagSlots: 2, LagSeconds: 0.5,
 		Health: "ok", Synchronous: true, DurabilityRegions: 2,
@@ -28,6 +28,7 @@ func TestSQLFaceForAnOrdinaryRole(t *testing.T) {
 	if err := catalog.Publish(ctx(t), own, state); err != nil {
 		t.Fatal(err)
 	}
+	postgrestest.Exec(t, own, "SET default_transaction_read_only = on")
 	for i := range 3 {
 		var rows []catalog.LogRow
 		for j := range 10 {

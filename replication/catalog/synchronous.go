@@ -46,6 +46,11 @@ func IsSynchronous(ctx context.Context, conn *pgx.Conn, applicationName string) 
 	if err := conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names')").Scan(&value); err != nil {
 		return false, fmt.Errorf("read synchronous_standby_names: %w", err)
 	}
+	return NamesStandby(value, applicationName)
+}
+
+// NamesStandby is IsSynchronous for a value of synchronous_standby_names.
+func NamesStandby(value, applicationName string) (bool, error) {
 	switch value {
 	case pgx.Identifier{applicationName}.Sanitize(), applicationName:
 		return true, nil

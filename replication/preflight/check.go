@@ -38,6 +38,7 @@ type CheckOptions struct {
 	ReplicationSlot string          // ours, not counted as one still needed; empty: the existing one
 	Standby         string          // the name under which the sidecar confirms commits; empty: the default
 	Guarded         bool            // the caller uses catalog.GuardNeighbours: the other databases are not checked
+	ServerOnly      bool            // leave out the warnings about tables, which take the longest to find
 	Scratch         catalog.Scratch // other databases that may hold tables
 }
 
@@ -156,11 +157,13 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	if err := checkSlot(ctx, conn, o.ReplicationSlot, add); err != nil {
 		return fail("replication slot", err)
 	}
-	if err := checkVirtualColumns(ctx, conn, add); err != nil {
-		return fail("virtual generated columns", err)
-	}
-	if err := checkColumnTypes(ctx, conn, add); err != nil {
-		return fail("types of columns", err)
+	if !o.ServerOnly {
+		if err := checkVirtualColumns(ctx, conn, add); err != nil {
+			return fail("virtual generated columns", err)
+		}
+		if err := checkColumnTypes(ctx, conn, add); err != nil {
+			return fail("types of columns", err)
+		}
 	}
 	if !o.Guarded {
 		if err := checkNeighbours(ctx, conn, info.Database, o.Scratch, add); err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/pgsession"
+	"quorate/tick"
 )
 
 const (
@@ -53,11 +54,11 @@ func (w Worker) Run(ctx context.Context) error {
 		return fmt.Errorf("prepare the session for ANALYZE: %w", err)
 	}
 	for {
-		pause := lookEvery
+		var rest time.Duration // beyond lookEvery
 		if w.Due == nil || w.Due() {
 			began := time.Now()
 			err := Send(ctx, conn, 0)
-			pause = max(lookEvery, min(100*time.Since(began), 10*lookEvery))
+			rest = min(100*time.Since(began), 10*lookEvery).Truncate(lookEvery)
 			if err == nil {
 				err = w.drain(ctx, conn)
 			}
@@ -65,10 +66,8 @@ func (w Worker) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if tick.Sleep(ctx, rest+tick.Until(lookEvery)) != nil {
 			return nil
-		case <-time.After(pause):
 		}
 	}
 }

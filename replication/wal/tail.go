@@ -114,17 +114,17 @@ func (n noticing) Wants(header Record) uint64 {
 const bareCommitBytes = HeaderBytes + 2 + 8 + 4 + 8
 
 // changesNothing reports whether a record is one of a checkpoint, a list of running transactions, the
-// pruning of a page, which any reader may do, or a bare commit, as of the sidecar's writes to its unlogged tables.
-// What else that transaction wrote has its own records.
+// pruning of a page, which any reader may do, or a bare commit or abort. The sidecar writes these when it changes
+// its unlogged tables, and when it uses up transaction ids. What else a transaction wrote has its own records.
 func changesNothing(r Record) bool {
-	const operation, commit, prune = 0x70, 0x00, 0x10
+	const operation, commit, abort, prune = 0x70, 0x00, 0x20, 0x10
 	switch r.Manager() {
 	case managerXLOG, managerStandby:
 		return true
 	case ManagerHeap2:
 		return r.Info()&operation == prune
 	case ManagerXact:
-		return r.Info()&operation == commit && r.Length() <= bareCommitBytes
+		return (r.Info()&operation == commit || r.Info()&operation == abort) && r.Length() <= bareCommitBytes
 	}
 	return false
 }

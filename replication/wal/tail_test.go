@@ -122,7 +122,9 @@ func TestTail(t *testing.T) {
 		}{
 			{writer, "INSERT INTO t VALUES ('x')", true},
 			{writer, "INSERT INTO u VALUES (1)", false},
+			{writer, "BEGIN; SELECT pg_current_xact_id(); ROLLBACK", false},
 			{other, "COMMIT", true},
+			{writer, "BEGIN; SELECT nextval('s') FROM generate_series(1, 40); ROLLBACK", true},
 			{writer, "SELECT setval('s', 1)", true},
 			{writer, "ANALYZE t", true},
 			{writer, "CREATE ROLE r", true},

@@ -16,6 +16,7 @@ package xid
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -30,6 +31,35 @@ func Next(ctx context.Context, conn *pgx.Conn) (next uint64, err error) {
 		return 0, fmt.Errorf("read the next transaction id: %w", err)
 	}
 	return next, nil
+}
+
+// PrepareWatch readies a superuser's session for Watch, whose statements would fill the log of slow ones.
+func PrepareWatch(ctx context.Context, conn *pgx.Conn) error {
+	if _, err := conn.Exec(ctx, "SET log_min_duration_statement = -1; SET log_min_duration_sample = -1"); err != nil {
+		return fmt.Errorf("prepare the session that watches the transaction ids: %w", err)
+	}
+	return nil
+}
+
+// age keeps its answer for a transaction, so each look has its own. None holds a snapshot for longer than a pause.
+const watch = `DO $$ -- Quorate sleeps here until clients take transaction ids.
+DECLARE x xid8; slept text;
+BEGIN
+	FOR look IN 1..%d LOOP
+		slept := pg_sleep(%g);
+		COMMIT;
+		x := pg_snapshot_xmax(pg_current_snapshot());
+		EXIT WHEN x::text::bigint + age(x::xid) > %d;
+	END LOOP;
+END $$`
+
+// Watch has the server look at its counter at an interval, which costs a fraction of a query each time. It
+// returns when the counter has passed limit, or else after the given time.
+func Watch(ctx context.Context, conn *pgx.Conn, limit uint64, every, most time.Duration) error {
+	if _, err := conn.Exec(ctx, fmt.Sprintf(watch, most/every, every.Seconds(), limit)); err != nil {
+		return fmt.Errorf("watch the transaction ids: %w", err)
+	}
+	return nil
 }
 
 // AgeError says that no id is used up until VACUUM has frozen a database.

@@ -7,12 +7,15 @@
 //     is visible and a follow-up.
 //   - Queries are skipped only on evidence. The sidecar commits once a second, to publish its status. If no
 //     read of the WAL has found that for evidenceFor, whatever the reason, all queries run.
-//   - No query is skipped for longer than skippedMax, so a change that leaves no WAL is only found later.
+//   - Every query is skipped only for a bounded time, so a change that leaves no WAL is only found later.
 package activity
 
 import (
+	"context"
 	"sync"
 	"time"
+
+	"quorate/tick"
 )
 
 const (
@@ -26,6 +29,8 @@ type Gauge struct {
 	mu        sync.Mutex
 	changed   time.Time
 	unchanged time.Time
+	calm      context.Context // ends at the next change; nil: nobody waits for that
+	endCalm   context.CancelFunc
 }
 
 // Changed says that something has changed, or that this cannot be ruled out.
@@ -33,6 +38,10 @@ func (g *Gauge) Changed() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.changed = time.Now()
+	if g.calm != nil {
+		g.endCalm()
+		g.calm = nil
+	}
 }
 
 // Unchanged says that the server has sent a new position, and that the WAL up to it changes nothing.
@@ -42,15 +51,42 @@ func (g *Gauge) Unchanged() {
 	g.unchanged = time.Now()
 }
 
+// idleSince reports whether the server was idle at a time, and is known to be so still. The caller holds mu.
+func (g *Gauge) idleSince(at time.Time) bool {
+	return at.Sub(g.changed) >= busyFor && time.Since(g.unchanged) < evidenceFor
+}
+
+// Pause returns a context that ends when a loop with a short period is to run again. That is after the period, unless
+// the server is idle. Then it is at the next tick.Idle, or one period after a change if that is sooner.
+func (g *Gauge) Pause(ctx context.Context, period time.Duration) (context.Context, context.CancelFunc) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.idleSince(time.Now()) {
+		return context.WithTimeout(ctx, period)
+	}
+	if g.calm == nil {
+		g.calm, g.endCalm = context.WithCancel(context.Background())
+	}
+	ctx, cancel := context.WithTimeout(ctx, tick.Until(tick.Idle))
+	stop := context.AfterFunc(g.calm, func() { time.AfterFunc(period, cancel) })
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
 // Due returns a function for one periodic query, which reports whether the query is to run this time. The
 // function is for one goroutine.
-func (g *Gauge) Due() func() bool {
+func (g *Gauge) Due() func() bool { return g.DueWithin(skippedMax) }
+
+// DueWithin is Due for a costly query whose answer cannot change without WAL. It may be skipped for longer.
+func (g *Gauge) DueWithin(most time.Duration) func() bool {
 	var ran time.Time
 	return func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		now := time.Now()
-		if ran.Sub(g.changed) >= busyFor && now.Sub(g.unchanged) < evidenceFor && now.Sub(ran) < skippedMax {
+		if g.idleSince(ran) && now.Sub(ran) < most {
 			return false
 		}
 		ran = now

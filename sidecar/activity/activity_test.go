@@ -5,7 +5,35 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"quorate/tick"
 )
+
+// A loop is slowed only while the server is idle, and runs one period after a change at the latest.
+func TestPause(t *testing.T) {
+	const period = 100 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		var g Gauge
+		want := func(when string, want time.Duration) {
+			t.Helper()
+			before := time.Now()
+			pause, cancel := g.Pause(t.Context(), period)
+			defer cancel()
+			if <-pause.Done(); time.Since(before) != want {
+				t.Errorf("%s: a pause of %v, want %v", when, time.Since(before), want)
+			}
+		}
+		want("without evidence", period)
+		<-tick.After(tick.Idle)
+		g.Unchanged()
+		want("idle", tick.Idle)
+		time.AfterFunc(period/2, g.Changed)
+		want("with a change meanwhile", period/2+period)
+		want("after a change", period)
+		time.Sleep(busyFor)
+		want("when the evidence is old", period)
+	})
+}
 
 // Under drawn changes and outages of the stream, a query is skipped only where the package allows it.
 func TestSkipsOnlyWhatHasNotChanged(t *testing.T) {

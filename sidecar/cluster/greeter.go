@@ -12,6 +12,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/machine"
 	"quorate/sidecar/sidecarpb"
+	"quorate/tick"
 )
 
 // greetEvery is the interval between greetings, and between looks at the callers.
@@ -26,19 +27,13 @@ type Greeter struct {
 
 // Run greets until ctx ends.
 func (g *Greeter) Run(ctx context.Context) error {
-	tick := time.NewTicker(greetEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for tick.Wait(ctx, greetEvery) == nil {
 		id, _ := g.Member.Current()
 		st := g.Main.Group.Status()
 		g.heed(id, st)
 		g.greet(ctx, id, st.Membership)
 	}
+	return nil
 }
 
 // heed takes a newer record from a caller while no leader can bring it, and reports what the callers and the record say of this region.

@@ -16,6 +16,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
 	"quorate/replication/durable"
+	"quorate/tick"
 )
 
 // lives records the newest known state of every replica's log, this one's included.
@@ -135,14 +136,12 @@ func (l *Lives) keep() error {
 // Run saves what is heard of the other replicas, and this replica's own point, until
 // ctx ends. If the disk does not accept it, only the recognition of old copies suffers.
 func (l *Lives) Run(ctx context.Context, self paxosgroup.ReplicaID, flushed func([]peer.Disk) (uint64, []peer.Disk), log *slog.Logger) error {
-	tick := time.NewTicker(livesKeptEvery)
-	defer tick.Stop()
 	failed := false
 	for ended := false; !ended; {
 		select {
 		case <-ctx.Done():
 			ended = true
-		case <-tick.C:
+		case <-tick.After(livesKeptEvery):
 		}
 		all, disks := flushed(nil)
 		l.Heard(self, all, disks)

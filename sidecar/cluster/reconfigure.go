@@ -12,6 +12,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/sidecar/config"
+	"quorate/tick"
 )
 
 // ShardGroup is the consensus group of one shard in this region.
@@ -165,15 +166,8 @@ func (c *Reconfigurer) mayVote(ctx context.Context, region string) bool {
 // replica, while this region leads. That is forgotten only when no shard's group counts on
 // it any more.
 func (c *Reconfigurer) AdmitLearners(ctx context.Context) error {
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
 	waiting := replacing{}
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for tick.Wait(ctx, tick.Idle) == nil {
 		st := c.main.Group.Status()
 		if st.Role != paxosgroup.Leader {
 			continue
@@ -201,6 +195,7 @@ func (c *Reconfigurer) AdmitLearners(ctx context.Context) error {
 			break
 		}
 	}
+	return nil
 }
 
 // AskApplyMembers asks the leader's sidecar, which may be this one, to apply the
@@ -218,14 +213,7 @@ func (c *Reconfigurer) AskApplyMembers(ctx context.Context, dryRun bool) ([]stri
 
 // FollowMain gives the shard's group the members of main's, while this region leads it.
 func (c *Reconfigurer) FollowMain(ctx context.Context, shard ShardGroup) error {
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for tick.Wait(ctx, tick.Idle) == nil {
 		st, followed := shard.Group.Status(), c.main.Group.Status().Membership
 		if st.Role != paxosgroup.Leader || followed.Joint() { // which may be taken back
 			continue
@@ -244,6 +232,7 @@ func (c *Reconfigurer) FollowMain(ctx context.Context, shard ShardGroup) error {
 			shard.Log.Info("the group's members follow those of main", "members", memberNames(want))
 		}
 	}
+	return nil
 }
 
 // memberNames lists the members for people, as "r1 (replica 1, voter)".

@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/sidecarpb"
+	"quorate/tick"
 )
 
 // Records reads and changes the cluster record, from any region. Main's leader checks each change,
@@ -368,21 +369,14 @@ func (r *Records) readFiles(ctx context.Context) (map[string]config.Definition, 
 }
 
 // recordsEvery is the interval between the steps of Run.
-const recordsEvery = 250 * time.Millisecond
+const recordsEvery = tick.Idle
 
 // Run completes changes while this region leads, and looks for a newer record while it hears of
 // no leader, until ctx ends.
 func (r *Records) Run(ctx context.Context) error {
-	tick := time.NewTicker(recordsEvery)
-	defer tick.Stop()
 	uncounted := departures{}
 	var asked time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for tick.Wait(ctx, recordsEvery) == nil {
 		st := r.members.main.Group.Status()
 		_, known := st.Membership.Member(st.Leader)
 		switch {
@@ -393,6 +387,7 @@ func (r *Records) Run(ctx context.Context) error {
 			asked = time.Now()
 		}
 	}
+	return nil
 }
 
 // lookForNewer takes a newer record from any region that this one knows. The leader may be one

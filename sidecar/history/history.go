@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/history/historypb"
+	"quorate/tick"
 )
 
 const (
@@ -64,9 +65,7 @@ func (h *History) Run(ctx context.Context) error {
 		for {
 			h.store.retry()
 			h.exchangeWithAll(ctx, exchangeWithin, nil, func() {})
-			select {
-			case <-time.After(exchangeEvery):
-			case <-ctx.Done():
+			if tick.Wait(ctx, exchangeEvery) != nil {
 				return
 			}
 		}

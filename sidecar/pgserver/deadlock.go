@@ -8,13 +8,18 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
+	"quorate/tick"
 )
 
 const (
 	// deadlocksEvery is the interval between deadlock checks.
-	deadlocksEvery = 500 * time.Millisecond
+	deadlocksEvery = tick.Idle
 	// deadlocksAgain is that after VACUUM was found waiting: other catalogs follow.
 	deadlocksAgain = 20 * time.Millisecond
+	// seenWithin is how long a check waits for NoteCommits, and how old that answer may be.
+	seenWithin = 100 * time.Millisecond
+	// deadlocksSkippedMax bounds how long checks are skipped, because only a check shows that its connection is broken.
+	deadlocksSkippedMax = 5 * time.Second
 )
 
 // Vetting begins the purpose of the sessions that look for changes of roles. No commit is confirmed
@@ -86,6 +91,49 @@ func (db *Server) DeadlocksBroken() uint64 {
 	return db.broken.Load()
 }
 
+// commitsSeen is what another session has seen of the server, not before a time.
+type commitsSeen struct {
+	asked   time.Time
+	waiting bool
+}
+
+// NoteCommits takes the answer of a query that runs at each tick.Idle anyway: whether any session waits in
+// COMMIT. If none does, there is no deadlock to look for. That query may be blocked itself, and then the check runs.
+func (db *Server) NoteCommits(asked time.Time, waiting bool) {
+	db.answered.Store(&asked)
+	for { // only a recent answer counts, so it replaces an older one
+		select {
+		case db.commits <- commitsSeen{asked, waiting}:
+			return
+		case <-db.commits:
+		}
+	}
+}
+
+// Answered returns when the last query for NoteCommits began; zero if there was none.
+func (db *Server) Answered() time.Time {
+	if asked := db.answered.Load(); asked != nil {
+		return *asked
+	}
+	return time.Time{}
+}
+
+// noCommitWaits reports whether NoteCommits says so at this tick.
+func (db *Server) noCommitWaits(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, seenWithin)
+	defer cancel()
+	for earliest := time.Now().Add(-seenWithin); ; {
+		select {
+		case seen := <-db.commits:
+			if seen.asked.After(earliest) {
+				return !seen.waiting
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
 // BreakDeadlocks checks for deadlocks until ctx ends. A session that has locked a
 // system catalog (LOCK, VACUUM FULL, REINDEX, CLUSTER) keeps the lock while it waits in
 // COMMIT. So does one that has created a composite type, unless a gateway waits instead.
@@ -102,11 +150,15 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 			conn.Close(closing)
 		}
 	}()
-	var again time.Duration // until the next check
+	var again time.Duration // the period of the next check
+	var checked time.Time
 	look := func() error {
-		again = deadlocksEvery
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
+		if again == deadlocksEvery && time.Since(checked) < deadlocksSkippedMax && !conn.IsClosed() && db.noCommitWaits(ctx) {
+			return db.readWaits(ctx, conn)
+		}
+		again, checked = deadlocksEvery, time.Time{}
 		if conn == nil || conn.IsClosed() {
 			var err error
 			if conn, err = db.connectTo(ctx, maintenanceDatabase, "deadlocks"); err != nil {
@@ -126,6 +178,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 		if err != nil {
 			return err
 		}
+		checked = time.Now()
 		return db.readWaits(ctx, conn)
 	}
 	told := ""
@@ -139,10 +192,8 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 			told = fmt.Sprint(err)
 			db.log.Debug("deadlock check failed", "err", err)
 		}
-		select {
-		case <-ctx.Done():
+		if tick.Wait(ctx, again) != nil {
 			return
-		case <-time.After(again):
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -96,6 +97,29 @@ func testDeadlockWithoutAStream(t *testing.T, table string) {
 	if err := <-vacuumed; err != nil {
 		t.Errorf("VACUUM FULL: %v", err)
 	}
+}
+
+// The check is skipped only on an answer of the present tick.
+func TestDeadlockCheckNeedsAFreshAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := &Server{commits: make(chan commitsSeen, 1)}
+		want := func(when string, skips bool) {
+			t.Helper()
+			if db.noCommitWaits(t.Context()) != skips {
+				t.Errorf("%s: the check is skipped: %v", when, !skips)
+			}
+		}
+		want("without an answer", false)
+		db.NoteCommits(time.Now().Add(-deadlocksEvery), false)
+		want("with the answer of the tick before", false)
+		db.NoteCommits(time.Now(), false)
+		db.NoteCommits(time.Now(), true)
+		want("while a commit waits", false)
+		db.NoteCommits(time.Now().Add(-deadlocksEvery), true)
+		time.AfterFunc(seenWithin/2, func() { db.NoteCommits(time.Now(), false) })
+		want("while none does", true)
+		want("with that answer used up", false)
+	})
 }
 
 // breakDeadlocks runs a sidecar's check until stop is called or the test ends.

@@ -17,6 +17,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
+	"quorate/sidecar/activity"
 	"quorate/sidecar/config"
 )
 
@@ -38,14 +39,18 @@ type Server struct {
 	app  string          // application_name of the replication stream
 	log  *slog.Logger
 
+	Gauge activity.Gauge // what the reads of the server's WAL have found
+
 	superuserDSN string
 
-	version atomic.Pointer[string] // of the server, once it has been reached
-	broken  atomic.Uint64          // sessions that BreakDeadlocks ended
-	main    atomic.Pointer[string] // id of the server's main process, if this machine shows it
-	passed  atomic.Int64           // start time of the server for which PassLostIDs has run, in Unix microseconds
+	version  atomic.Pointer[string]    // of the server, once it has been reached
+	broken   atomic.Uint64             // sessions that BreakDeadlocks ended
+	main     atomic.Pointer[string]    // id of the server's main process, if this machine shows it
+	answered atomic.Pointer[time.Time] // see Answered
+	passed   atomic.Int64              // start time of the server for which PassLostIDs has run, in Unix microseconds
 
-	waits waits // see Activity
+	waits   waits            // see Activity
+	commits chan commitsSeen // holds the last call of NoteCommits, until BreakDeadlocks takes it
 
 	mu    sync.Mutex
 	maint *pgx.Conn // connection to the maintenance database; opened at first use and kept
@@ -84,7 +89,10 @@ func New(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
-	return &Server{cfg: cfg, DSN: cfg.Postgres.DSN, superuserDSN: superuser, base: base, app: cfg.Postgres.ApplicationName, log: cfg.Logger, loginsTurn: make(chan struct{}, 1)}, nil
+	return &Server{
+		cfg: cfg, DSN: cfg.Postgres.DSN, superuserDSN: superuser, base: base, app: cfg.Postgres.ApplicationName, log: cfg.Logger,
+		loginsTurn: make(chan struct{}, 1), commits: make(chan commitsSeen, 1),
+	}, nil
 }
 
 // DatabaseName returns the name of the replicated database.

@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/profile/profilepb"
+	"quorate/tick"
 )
 
 const (
@@ -81,14 +82,12 @@ func (k *Keeper) Run(ctx context.Context, connected func() bool) error {
 	if k.seen, err = loadSighting(filepath.Join(k.cfg.DataDir, passwordFile)); err != nil {
 		k.cfg.Logger.Warn("earlier changes of the superuser's password are forgotten", "err", err)
 	}
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-k.wake:
-		case <-tick.C:
+		case <-tick.After(lookEvery):
 			if !connected() {
 				continue
 			}

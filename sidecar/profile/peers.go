@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/sidecar/profile/profilepb"
+	"quorate/tick"
 )
 
 // redialAfter is the pause before a region is asked again, and between two looks at the list of regions.
@@ -34,7 +35,7 @@ func (k *Keeper) watchAll(ctx context.Context) {
 				watching.Go(func() { k.watch(ctx, region) })
 			}
 		}
-		pause(ctx)
+		_ = tick.Wait(ctx, redialAfter)
 	}
 }
 
@@ -44,7 +45,7 @@ func (k *Keeper) watch(ctx context.Context, region string) {
 		err := k.watchOnce(ctx, region)
 		k.set(region, nil)
 		k.cfg.Logger.Debug("region sends no profile", "peer_region", region, "err", err)
-		pause(ctx)
+		_ = tick.Sleep(ctx, redialAfter)
 	}
 }
 
@@ -61,13 +62,6 @@ func (k *Keeper) watchOnce(ctx context.Context, region string) error {
 		}
 	}
 	return err
-}
-
-func pause(ctx context.Context) {
-	select {
-	case <-time.After(redialAfter):
-	case <-ctx.Done():
-	}
 }
 
 // Register lets the other regions watch this one.

@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/liveness"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 // Config is what a Prover needs.
@@ -74,14 +75,12 @@ func (p *Prover) Run(ctx context.Context, db *pgserver.Server) error {
 		start(p.login, func() { p.proveLogin(ctx, db) })
 		start(p.secondLogin, func() { p.proveLogin(ctx, db) })
 	}
-	tick := time.NewTicker(p.limits.Tick)
-	defer tick.Stop()
 	abstains := false
 	for last := time.Now(); ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick.After(p.limits.Tick):
 		}
 		now, leads := time.Now(), p.leads()
 		p.observe(now.Sub(last), leads)

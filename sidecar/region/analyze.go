@@ -16,7 +16,7 @@ const analyzeRetry = 5 * time.Second
 // repeatAnalyze has all regions analyze the tables that a client analyzes on their leader. A failure
 // costs only statistics, so it never ends the connection.
 func (c *connection) repeatAnalyze(ctx context.Context) error {
-	worker := statistics.Worker{Logger: c.log, Due: c.activity.Due(),
+	worker := statistics.Worker{Logger: c.log, Due: c.server.Gauge.Due(),
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "analyze") }}
 	for logged := ""; ; {
 		err := worker.Run(ctx)

@@ -124,7 +124,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 	}
 	var f globalsFollower
 	var unreported unreportedSender
-	unreportedDue := c.activity.Due()
+	unreportedDue := c.server.Gauge.Due()
 	// After seeding, roles that the image lacks are recorded, and no State may come to drop them.
 	recorded, err := catalog.ReplicatedRoles(ctx, c.globals)
 	if err != nil {
@@ -137,7 +137,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 	}
 	c.mu.Unlock()
 	for {
-		idle, cancel := context.WithTimeout(ctx, globalsEvery)
+		idle, cancel := c.server.Gauge.Pause(ctx, globalsEvery)
 		_ = c.mu.Await(idle, func() bool { return c.region.carried.refused }) // or the next comparison is due
 		cancel()
 		c.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"quorate/replication/ahead"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
+	"quorate/tick"
 )
 
 const (
@@ -38,7 +39,7 @@ func (c *connection) announceBuilds(ctx context.Context) error {
 	announcer := ahead.Announcer{
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "index announcements") },
 		Every:   announceEvery, Older: announceAfter, Awaited: c.main.AwaitsBuild,
-		Due:   c.activity.Due(),
+		Due:   c.server.Gauge.Due(),
 		Leads: func() bool { return c.shards.TakesWrites(c.main.Name()) },
 	}
 	for logged := ""; ; {
@@ -49,7 +50,7 @@ func (c *connection) announceBuilds(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(announceEvery):
+		case <-tick.After(announceEvery):
 		}
 		if err != nil && announcer.Leads() && pgsession.RedactError(err).Error() != logged {
 			logged = pgsession.RedactError(err).Error()

@@ -1,11 +1,11 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -14,9 +14,6 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/shard"
 )
-
-// confirmedEvery is the interval at which Confirmed checks.
-const confirmedEvery = time.Millisecond
 
 var errTermEnded = errors.New("a term of this region ended before the commit was confirmed")
 
@@ -37,21 +34,15 @@ func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) err
 	if err != nil {
 		return err
 	}
-	tick := time.NewTicker(confirmedEvery)
-	defer tick.Stop()
-	for {
-		switch confirmed, err := r.region.confirmedTo(end, terms, applied); {
-		case err != nil:
-			return err
-		case confirmed:
-			return r.confirmations.Do(ctx, connect, func(ctx context.Context, conn *pgx.Conn) error { return notUndone(ctx, conn, process) })
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	var unknown error
+	err = r.region.mu.Await(ctx, func() (confirmed bool) {
+		confirmed, unknown = r.region.confirmedTo(end, terms, applied)
+		return confirmed || unknown != nil
+	})
+	if err := cmp.Or(err, unknown); err != nil {
+		return err
 	}
+	return r.confirmations.Do(ctx, connect, func(ctx context.Context, conn *pgx.Conn) error { return notUndone(ctx, conn, process) })
 }
 
 // Unconfirmed reports whether one of some transactions is known to have committed in this region's server, and
@@ -85,10 +76,8 @@ func notUndone(ctx context.Context, conn *pgx.Conn, process uint32) error {
 }
 
 // confirmedTo reports whether the server was told that everything up to a position is confirmed.
-// Once a term has ended that may also mean that a commit was undone.
+// Once a term has ended that may also mean that a commit was undone. The caller holds mu.
 func (r *Region) confirmedTo(end entry.LSN, terms map[*shard.Shard]paxosgroup.Ballot, applied bool) (bool, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	for s, term := range terms {
 		if s.Proposing() != term {
 			return false, errTermEnded

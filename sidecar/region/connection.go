@@ -19,7 +19,6 @@ import (
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
 	"quorate/replication/wal"
-	"quorate/sidecar/activity"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
@@ -58,8 +57,7 @@ type connection struct {
 
 	levelAgreed int // every member supports it, although the database may not say so yet; under mu
 
-	wal      wal.Tail       // read once for roles and for sequences
-	activity activity.Gauge // what those reads have found
+	wal wal.Tail // read once for roles and for sequences
 
 	ctl          *pgx.Conn         // main's roles: fence and settings
 	controls     *shard.Controls   // the same for secondary shards
@@ -112,6 +110,7 @@ func (r *Region) newConnection(ctx context.Context, db *pgserver.Server, member 
 // (pgserver.ErrBeginAgain).
 func (c *connection) run(ctx context.Context) error {
 	defer c.end()
+	c.server.Gauge.Changed() // nobody has read the WAL meanwhile
 	if err := c.connect(ctx); err != nil {
 		return endOf(ctx, err)
 	}
@@ -177,7 +176,9 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 		g.Go(func() error { return run(together) })
 	}
 	g.Go(func() error { return c.captureToTheEnd(ctx, together) })
-	g.Go(func() error { return c.region.sampleSequences(together, c.sampler, c.nextvalConn, &c.wal, &c.activity) })
+	g.Go(func() error {
+		return c.region.sampleSequences(together, c.sampler, c.nextvalConn, &c.wal, &c.server.Gauge)
+	})
 	g.Go(func() error { return c.region.recogniseShards(together, names, applied) })
 	g.Go(func() error { return c.confirmApplied(together) })
 	c.shards.ForEach(together, g, func(ctx context.Context, s *shard.Shard) (err error) {

@@ -7,6 +7,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 // A doubt (see package doubt) begins when a region that has led starts, loses its server or terminates a session
@@ -17,7 +18,7 @@ const (
 	// doubtLook is how often a region in doubt looks whether the doubt is over, unless it is woken.
 	doubtLook = 20 * time.Millisecond
 	// ledLook is how often a region that has led looks whether it only follows.
-	ledLook = 250 * time.Millisecond
+	ledLook = tick.Idle
 )
 
 // NoteLeading implements shard.Connection.
@@ -31,8 +32,6 @@ func (c *connection) resolveDoubts(ctx context.Context) error {
 			state.Begin()
 		}
 	}()
-	tick := time.NewTicker(ledLook)
-	defer tick.Stop()
 	shown := c.flushed // the database may show commits up to here that are not effective
 	for ctx.Err() == nil {
 		changed := state.Changed()
@@ -53,7 +52,7 @@ func (c *connection) resolveDoubts(ctx context.Context) error {
 		}
 		select {
 		case <-changed:
-		case <-tick.C:
+		case <-tick.After(ledLook):
 		case <-ctx.Done():
 		}
 	}

@@ -69,8 +69,8 @@ func (c *connection) vet(ctx context.Context) error {
 		return endOf(ctx, err)
 	}
 	// A commit from before the replication slot's position may still wait after a repair.
-	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true, refreshDue: c.activity.Due()}
-	roundDue := c.activity.Due()
+	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true, refreshDue: c.server.Gauge.Due()}
+	roundDue := c.server.Gauge.Due()
 	round := v.round
 	if c.rolesLost() {
 		round, c.committed.WithoutWaiting = v.roundWithoutRoles, true
@@ -79,7 +79,7 @@ func (c *connection) vet(ctx context.Context) error {
 	for {
 		var upTo uint64
 		var relaxed bool
-		idle, cancel := context.WithTimeout(ctx, globalsEvery)
+		idle, cancel := c.server.Gauge.Pause(ctx, globalsEvery)
 		_ = c.mu.Await(idle, func() bool { // or refresh is due
 			term := c.sendsGlobalsIn()
 			return c.ledger.Arrivals > c.ledger.Vetting.Vetted || !term.IsZero() && term != v.sentIn
@@ -126,9 +126,9 @@ func (c *connection) vet(ctx context.Context) error {
 func (v *vetter) noteActivity(arrived, settled bool) {
 	changes := v.conn.wal.Changes()
 	if !settled || changes != v.changes {
-		v.conn.activity.Changed()
+		v.conn.server.Gauge.Changed()
 	} else if arrived {
-		v.conn.activity.Unchanged()
+		v.conn.server.Gauge.Unchanged()
 	}
 	v.changes = changes
 }
@@ -140,7 +140,7 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 	if lost != nil {
 		v.log.Warn("cannot follow the WAL, as happens after a crash: checking all waiting commits for changes of roles", "err", lost)
 		v.anyone, v.gap = true, true
-		v.conn.activity.Changed()
+		v.conn.server.Gauge.Changed()
 	}
 	if err != nil {
 		return false, err

@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 // The database of a region whose replay has stopped holds an exact prefix of the log:
@@ -31,7 +32,7 @@ const (
 	// If the connection or the server has failed brokenTries times at the same entry,
 	// the entry is taken to be the cause.
 	brokenTries = 10
-	healLook    = 200 * time.Millisecond
+	healLook    = tick.Idle
 	// A failed load is retried after healRetry, then after twice as long each time, up
 	// to healRetryMax, or up to healRetryUrgent while a failover depends on it.
 	healRetry       = time.Second
@@ -62,7 +63,7 @@ func (r *Region) heal(ctx context.Context, db *pgserver.Server, member *cluster.
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(healLook):
+		case <-tick.After(healLook):
 		}
 		now := time.Now()
 		urgent := r.seedingIsUrgent(&succession, now)

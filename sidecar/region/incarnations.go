@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/placement"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 // runIncarnations runs this region's database, one incarnation after the other.
@@ -134,19 +135,13 @@ func (r *Region) reseed(ctx context.Context, db *pgserver.Server, member *cluste
 // watchBehind ends an incarnation when the other regions have truncated entries that
 // this one still needs.
 func (r *Region) watchBehind(ctx context.Context) error {
-	tick := time.NewTicker(shard.BehindEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for tick.Wait(ctx, shard.BehindEvery) == nil {
 		if r.main.Group().NeedsSnapshot() {
 			r.log.Warn("region too far behind: the other regions have truncated the entries it needs; re-seeding", "chosen", r.main.Group().Status().Chosen)
 			return fmt.Errorf("%w: the other regions have truncated the entries it needs", pgserver.ErrReplace)
 		}
 	}
+	return nil
 }
 
 // discard closes the database to clients, also if there is no disk space to record why, and

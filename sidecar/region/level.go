@@ -12,6 +12,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
+	"quorate/tick"
 )
 
 // levelEvery is how often a leader asks which log level the other regions support,
@@ -23,8 +24,6 @@ const levelEvery = time.Second
 // replaced. The level is itself written to the log, so that every later leader knows
 // it, even one that is down at the moment.
 func (c *connection) raiseLevel(ctx context.Context) error {
-	tick := time.NewTicker(levelEvery)
-	defer tick.Stop()
 	for {
 		c.mu.Lock()
 		level, leads := c.region.logLevel, c.main.Writable()
@@ -44,7 +43,7 @@ func (c *connection) raiseLevel(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick.After(levelEvery):
 		}
 	}
 }

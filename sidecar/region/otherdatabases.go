@@ -8,18 +8,22 @@ import (
 	"quorate/replication/preflight"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/tick"
 )
 
 // guardEvery is how often the other databases of the server are looked at. The watchdog sees
 // within watchInterval that there is another one.
 const guardEvery = 10 * time.Second
 
+// guardSkippedMax is how long the looks are skipped while all is well and the WAL shows no change. Each costs
+// the server a new process for every database.
+const guardSkippedMax = time.Minute
+
 // guardOtherDatabases keeps tables out of the server's other databases. What it finds there never ends the
 // session: the region goes on, and HEALTH tells. See docs/decisions/0043-other-databases.md.
 func (c *connection) guardOtherDatabases(ctx context.Context) error {
-	tick := time.NewTicker(guardEvery)
-	defer tick.Stop()
 	looking := pgserver.PeriodicCheck{What: "guard the other databases", Log: c.log}
+	due := c.server.Gauge.DueWithin(guardSkippedMax)
 	for templates := true; ; {
 		found, err := c.server.Guard(ctx, templates)
 		if ctx.Err() != nil {
@@ -32,11 +36,15 @@ func (c *connection) guardOtherDatabases(ctx context.Context) error {
 			c.region.noteDatabases(found)
 			templates = false // the next CREATE DATABASE of a script would wait for a session with its template
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		case <-c.databases:
+		for again := false; !again; {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-tick.After(guardEvery):
+				again = due() || err != nil || len(found) > 0
+			case <-c.databases:
+				again = true
+			}
 		}
 	}
 }

@@ -38,7 +38,7 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 	for {
 		var upTo uint64
 		var sc shard.Scope
-		idle, cancel := context.WithTimeout(ctx, sampleInterval)
+		idle, cancel := gauge.Pause(ctx, sampleInterval)
 		err := r.mu.Await(idle, func() bool {
 			upTo = r.ledger.Arrivals
 			due := r.ledger.SampleDue() && r.shards.Directory().Decided()

@@ -22,14 +22,13 @@ const (
 
 // throttle delays commits while replay cannot keep up with them.
 func (c *connection) throttle(ctx context.Context) error {
-	tick := time.NewTicker(paceInterval)
-	defer tick.Stop()
 	var meter shard.LagMeter
 	for {
-		select {
-		case <-ctx.Done():
+		pause, cancel := c.server.Gauge.Pause(ctx, paceInterval)
+		<-pause.Done()
+		cancel()
+		if ctx.Err() != nil {
 			return nil
-		case <-tick.C:
 		}
 		lag := meter.Measure(c.shards, time.Now()) // all shards share the stream of confirmations
 		wait := min(max(lag-c.cfg.Replay.MaxLag, 0)/paceShare, paceMax)

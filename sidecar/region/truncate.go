@@ -11,6 +11,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 // A transaction that has written and stays open keeps the replication slot's
@@ -46,20 +47,13 @@ func (c *connection) reportTruncationBlocker(ctx context.Context, kept bool, log
 
 // truncateLogs records what the database has on disk and truncates the log, until ctx ends.
 func (c *connection) truncateLogs(ctx context.Context) error {
-	tick := time.NewTicker(shard.TruncateEvery)
-	defer tick.Stop()
 	var told string
 	var blocker int32
 	var redelivered entry.LSN // from the previous check: by now it is certainly on the server's disk
 	var landmark entry.LSN
 	reading := pgserver.PeriodicCheck{What: "read up to where PostgreSQL has flushed", Log: c.log}
-	turn := 0
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	turn, resumptionDue := 0, c.server.Gauge.Due()
+	for tick.Wait(ctx, shard.TruncateEvery) == nil {
 		parts, due := c.shards.DueForTruncation(turn)
 		turn += len(due)
 		var err error
@@ -70,8 +64,8 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 			}
 			err = errors.Join(err, part.CountDurable(ctx, applied))
 		}
-		var at entry.LSN
-		if err == nil {
+		at := redelivered
+		if err == nil && resumptionDue() {
 			at, err = c.resumption(ctx, &landmark)
 		}
 		if ended := reading.Outcome(c.position, err); ended != nil {
@@ -95,6 +89,7 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 		}
 		redelivered = max(redelivered, at)
 	}
+	return nil
 }
 
 // resumedBytesMax is the amount of WAL that a new stream, or a repair, may have to

@@ -11,12 +11,13 @@ import (
 	"quorate/replication/preflight"
 	"quorate/sidecar/liveness"
 	"quorate/sidecar/pgserver"
+	"quorate/tick"
 )
 
 // How often the watchdog checks that the server answers, and that it still meets the
 // requirements for the guarantees.
 const (
-	watchInterval = 500 * time.Millisecond
+	watchInterval = tick.Idle
 	checkEvery    = 20 // every 20th time
 	// commitsEvery is how often, while clients commit, it checks only that COMMIT still waits.
 	commitsEvery = 50 * time.Millisecond
@@ -32,8 +33,6 @@ const (
 // watchdog ends the session when the server does not answer, was restarted, or is no
 // longer configured so that COMMIT waits for the sidecar and for nothing else.
 func (c *connection) watchdog(ctx context.Context) error {
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
 	w := &watchdog{
 		conn:     c,
 		watching: pgserver.PeriodicCheck{What: "watch the server", Within: pgserver.CheckWithin, Log: c.log},
@@ -41,7 +40,7 @@ func (c *connection) watchdog(ctx context.Context) error {
 	}
 	for round := 1; ; round++ {
 		var seen observation
-		err := c.watchCommits(ctx, tick.C)
+		err := c.watchCommits(ctx)
 		if err == nil && ctx.Err() == nil {
 			seen, err = w.observe(ctx)
 		}
@@ -89,6 +88,17 @@ type observation struct {
 	proved      bool // a test commit had been seen to wait before that was read
 }
 
+// askState has all questions that are asked twice a second. It reads the list of sessions once, and calls the
+// functions behind PostgreSQL's views, whose joins would take most of its time.
+const askState = `SELECT pg_postmaster_start_time(), current_setting('synchronous_standby_names'), a.*, d.*,
+		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot())),
+		` + pgserver.PublicationMark + `
+	FROM (SELECT count(*) FILTER (WHERE application_name = $2 AND pid = ANY (senders) AND pid IS DISTINCT FROM ours) AS standbys,
+			bool_or(pid = ours) IS TRUE AS sending, bool_or(wait_event = 'SyncRep') IS TRUE AS commit_waits, count(datid) AS sessions
+		FROM pg_stat_get_activity(NULL), (SELECT ARRAY(SELECT pid FROM pg_stat_get_wal_senders()),
+			(SELECT active_pid FROM pg_get_replication_slots() WHERE slot_name = $3) OFFSET 0) s (senders, ours)) a,
+		(SELECT sum(oid::int8)::text AS databases, sum(pg_stat_get_db_sessions(oid)) AS logins FROM pg_database) d`
+
 // observe asks the server, and passes on what other goroutines need of the answer.
 func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	c := w.conn
@@ -96,20 +106,18 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	defer cancel()
 	var sessions int
 	var logins int64
-	var databases string
+	var databases, standbyNames string
 	var visible []uint64
-	var sending bool
-	err = c.watch.QueryRow(ctx, `SELECT pg_postmaster_start_time(), (SELECT count(*) FROM pg_stat_replication r WHERE application_name = $2
-		AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = $3 AND s.active_pid = r.pid)),
-		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot())),
-		EXISTS (SELECT FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid WHERE s.slot_name = $3),
-		(SELECT sum(oid::int8)::text FROM pg_database), d.sessions, d.logins, `+pgserver.PublicationMark+`
-		FROM (SELECT sum(numbackends), sum(sessions) FROM pg_stat_database) d(sessions, logins)`,
+	var sending, commitWaits bool
+	asked := time.Now()
+	seen.proved = c.synchronous()
+	err = c.watch.QueryRow(ctx, askState,
 		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(c.start),
-	).Scan(&seen.start, &seen.standbys, &visible, &sending, &databases, &sessions, &logins, &seen.publication)
+	).Scan(&seen.start, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
 	if err != nil {
 		return seen, whyEnded(ctx, err)
 	}
+	c.server.NoteCommits(asked, commitWaits)
 	if sending {
 		c.sending.Store(time.Now().UnixNano())
 	}
@@ -126,9 +134,8 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 		}
 	}
 	w.databases = databases
-	seen.proved = c.synchronous()
-	seen.synchronous, err = catalog.IsSynchronous(ctx, c.watch, c.cfg.Postgres.ApplicationName)
-	return seen, whyEnded(ctx, err)
+	seen.synchronous, err = catalog.NamesStandby(standbyNames, c.cfg.Postgres.ApplicationName)
+	return seen, err
 }
 
 // stopWrites closes all fences, because on a server with this fault COMMIT may not wait.
@@ -162,13 +169,14 @@ func (w *watchdog) checkStandbys(seen observation) error {
 	return nil
 }
 
-// checkSettings runs all checks of quorate check.
+// checkSettings runs the checks of quorate check that concern the server.
 func (w *watchdog) checkSettings(ctx context.Context) error {
 	c := w.conn
 	checkCtx, cancel := c.whileAlive(ctx, pgserver.CheckWithin)
 	defer cancel()
-	settings := ""
-	err := c.server.Check(checkCtx, c.watch, c.checkOptions(), func(p preflight.Problem) {
+	settings, options := "", c.checkOptions()
+	options.ServerOnly = true
+	err := c.server.Check(checkCtx, c.watch, options, func(p preflight.Problem) {
 		if p.Name == preflight.ProblemNotWaiting {
 			settings = p.String()
 		}
@@ -192,22 +200,13 @@ func (w *watchdog) checkSettings(ctx context.Context) error {
 
 // watchCommits returns when the next look is due: at the tick or, while clients commit, as soon as
 // synchronous_standby_names is found changed.
-func (c *connection) watchCommits(ctx context.Context, tick <-chan time.Time) error {
-	soon := time.NewTicker(commitsEvery)
-	defer soon.Stop()
+func (c *connection) watchCommits(ctx context.Context) error {
+	round, cancel := context.WithTimeout(ctx, tick.Until(watchInterval))
+	defer cancel()
 	for checked := time.Now(); ; {
-		select {
-		case <-ctx.Done():
+		committed := func() bool { return c.region.database.synchronous && c.ledger.LastCommit.After(checked) }
+		if c.mu.Await(round, committed) != nil || tick.Wait(round, commitsEvery) != nil || round.Err() != nil {
 			return nil
-		case <-tick:
-			return nil
-		case <-soon.C:
-		}
-		c.mu.Lock()
-		due := c.region.database.synchronous && c.ledger.LastCommit.After(checked)
-		c.mu.Unlock()
-		if !due {
-			continue
 		}
 		checked = time.Now()
 		queryCtx, cancel := c.whileAlive(ctx, silentWithin)

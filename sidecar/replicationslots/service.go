@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shardlog"
 	"quorate/snapshot"
+	"quorate/tick"
 )
 
 const (
@@ -109,11 +110,16 @@ func New(cfg Config) (*Service, error) {
 // Run does the periodic work until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
 	var running sync.WaitGroup
-	running.Go(func() { s.repeat(ctx, followEvery, "follow the replication slots", s.follow) })
-	running.Go(func() { s.repeat(ctx, recordEvery, "assess the replication slots", s.assess) })
+	whileWritten := func() error {
+		_, written := s.main.Group().Chosen()
+		return tick.WaitIdle(ctx, followEvery, written)
+	}
+	always := func() error { return tick.Wait(ctx, recordEvery) }
+	running.Go(func() { s.repeat(ctx, whileWritten, "follow the replication slots", s.follow) })
+	running.Go(func() { s.repeat(ctx, always, "assess the replication slots", s.assess) })
 	if s.cfg.Database != nil {
-		running.Go(func() { s.repeat(ctx, recordEvery, "record the positions of replication slots", s.recordProgress) })
-		running.Go(func() { s.repeat(ctx, recordEvery, "show the replication slots in SQL", s.refreshViews) })
+		running.Go(func() { s.repeat(ctx, always, "record the positions of replication slots", s.recordProgress) })
+		running.Go(func() { s.repeat(ctx, always, "show the replication slots in SQL", s.refreshViews) })
 	}
 	running.Wait()
 	return nil
@@ -122,16 +128,9 @@ func (s *Service) Run(ctx context.Context) error {
 // quietFor is how long periodic work may fail before the log says so. It does at every change of leader.
 const quietFor = 10 * time.Second
 
-func (s *Service) repeat(ctx context.Context, every time.Duration, what string, step func(context.Context) error) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
+func (s *Service) repeat(ctx context.Context, wait func() error, what string, step func(context.Context) error) {
 	worked, logged := time.Now(), false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for wait() == nil {
 		switch err := step(ctx); {
 		case err == nil:
 			worked, logged = time.Now(), false

@@ -7,9 +7,10 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/health"
+	"quorate/tick"
 )
 
-// roomInterval is the interval between checks for free space in the log. After a failed
+// roomInterval is the interval between checks for free space in a log that grows. After a failed
 // attempt to hand leadership over, the next one waits for roomWait, because each
 // attempt blocks writes for a moment.
 const (
@@ -29,14 +30,11 @@ func (s *Shard) handOverWhileDiskFull(ctx context.Context) error {
 	if !s.IsMain() {
 		interval = roomBeside
 	}
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
 	var next time.Time
 	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
+		_, written := s.group.Chosen()
+		if err := tick.WaitIdle(ctx, interval, written); err != nil {
+			return err
 		}
 		if time.Now().Before(next) {
 			continue

@@ -3,6 +3,8 @@ package shard
 import (
 	"context"
 	"time"
+
+	"quorate/tick"
 )
 
 // After a failed attempt to hand leadership back, the next one waits for
@@ -30,7 +32,7 @@ func (s *Shard) handBack(ctx context.Context) error {
 			case <-ctx.Done():
 				return ctx.Err()
 			case <-changed:
-			case <-time.After(handBackLook): // a secondary shard may have got a log of its own
+			case <-tick.After(handBackLook): // a secondary shard may have got a log of its own
 			}
 			continue
 		}

@@ -195,10 +195,14 @@ func (s *Shard) FenceClosed() { s.role.open = false }
 func (s *Shard) fenceYielded() {
 	s.role.open = false
 	s.setSettled(false)
+	s.set.transactionIDs().Look() // the successor asks for the counter only if the last report is recent
 }
 
 // fenceOpened records that the fence is open.
-func (s *Shard) fenceOpened(now time.Time) { s.role.open, s.role.openSince = true, now }
+func (s *Shard) fenceOpened(now time.Time) {
+	s.role.open, s.role.openSince = true, now
+	s.set.transactionIDs().Look()
+}
 
 // follow lets replay continue: every local commit is known to be effective.
 func (s *Shard) follow() {

@@ -10,6 +10,8 @@ import (
 type TransactionIDs interface {
 	// Committed takes the id of a commit in a log. It does not wait.
 	Committed(id uint64)
+	// Look says that this region begins to lead, or is about to stop. It does not wait.
+	Look()
 	// BeforeWrites returns when the server's ids are above those of the previous writer.
 	BeforeWrites(ctx context.Context, previous string) error
 	// Unfit reports whether that would take long. changed is closed when this changes.
@@ -20,6 +22,7 @@ type TransactionIDs interface {
 type anyIDs struct{}
 
 func (anyIDs) Committed(uint64)                           {}
+func (anyIDs) Look()                                      {}
 func (anyIDs) BeforeWrites(context.Context, string) error { return nil }
 func (anyIDs) Unfit() (bool, <-chan struct{})             { return false, nil }
 

@@ -7,9 +7,10 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/verdict"
+	"quorate/tick"
 )
 
-// The judge's mark follows main's log within marksApart, and the other logs within marksLate.
+// The judge's mark follows main's log within marksApart, and the other logs within marksLate while any grows.
 // An older mark is as correct, and makes the search longer.
 const (
 	marksApart = 5 * time.Millisecond
@@ -27,12 +28,13 @@ func (set *Set) advanceMarks(ctx context.Context) error {
 		seen := set.placedUpTo()
 		now := set.positions(seen)
 		set.mu.Unlock()
+		wait := tick.Until(tick.Idle)
 		if now != nil && !slices.Equal(now, last) {
 			set.judge.Advance(now)
-			last = now
+			last, wait = now, marksLate
+			time.Sleep(marksApart)
 		}
-		time.Sleep(marksApart)
-		idle, cancel := context.WithTimeout(ctx, marksLate)
+		idle, cancel := context.WithTimeout(ctx, wait)
 		_ = set.mu.Await(idle, func() bool { return set.placedUpTo() != seen })
 		cancel()
 	}

@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shardlog"
 	"quorate/sidecar/sidecarpb"
+	"quorate/tick"
 )
 
 // BehindEvery is the interval between checks whether the other regions have truncated
@@ -32,14 +33,12 @@ type witnessed struct {
 func (s *Shard) witness(ctx context.Context) error {
 	s.group.SetElectable(false)
 	s.mu.Update(s.becomeWitness)
-	tick := time.NewTicker(BehindEvery)
-	defer tick.Stop()
 	told, knowsShards := "", false
 	for looks := 0; ; looks++ {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick.After(BehindEvery):
 		}
 		if looks%int(TruncateEvery/BehindEvery) == 0 {
 			if err := s.trimWitness(ctx); err != nil && ctx.Err() == nil && err.Error() != told {

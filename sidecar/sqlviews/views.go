@@ -20,6 +20,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 // Publisher writes the views through one connection.
@@ -37,8 +38,6 @@ type Publisher struct {
 // the newest part of the log, packed into a few rows each time. The log costs this
 // database nothing else.
 func (p *Publisher) Run(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	v := &views{shown: make(map[*shard.Shard]*view)}
 	publishing := pgserver.PeriodicCheck{What: "publish the status in SQL", Log: p.Log}
 	leaders := p.Shards.WatchLeaders()
@@ -74,7 +73,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick.After(time.Second):
 		case <-leaders.Changed():
 		}
 	}

@@ -11,6 +11,8 @@
 //     a region that leads another shard, and grow without end.
 //   - When BeforeWrites returns, the counter is above all that the previous writer has assigned, if
 //     that region answers. If not, it is a margin above the floor.
+//   - A leader's counter is read ten times a second, and reported when it has moved by more than the
+//     margin allows for. While it moves slowly, the server does the reading: see sentinel.
 //
 // The floor is not stored: a region that starts hears it from all others, and reads its logs.
 package xidfloor

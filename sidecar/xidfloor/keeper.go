@@ -13,24 +13,31 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/replication/xid"
+	"quorate/tick"
 )
 
 const (
-	// interval is how often a leader reads and reports its counter.
+	// interval is how often a leader's counter is read: by a step, or by the sentinel.
 	interval = 100 * time.Millisecond
 	// followEvery is how often a region that does not lead catches up. Each time has a fixed cost.
 	followEvery = 500 * time.Millisecond
-	// idleEvery is how often it looks otherwise, because its server may have been replaced.
-	idleEvery = 5 * time.Second
+	// answeredWithin is how recent Config.Answered must be for a report without a step. So a leader whose
+	// server hangs falls silent, and its successor does not wait for an answer.
+	answeredWithin = tick.Idle * 3 / 2
 	// stepWithin bounds one step on the server.
 	stepWithin = 30 * time.Second
 	// farBehind is about a second of work. A region that is further behind should not be elected.
 	farBehind = 150_000
-	// margin covers the ids that a leader assigned after its last report, and surgeMax bounds what is
-	// added to it for a leader that was fast.
-	margin   = 4096
+	// unreportedMax is how far a leader's counter may move without a report.
+	unreportedMax = 128
+	// margin covers these, and the ids that a leader assigned after its counter was last read. surgeMax bounds
+	// what is added to it for a leader that was fast.
+	margin   = unreportedMax + 4096
 	surgeMax = 60_000
 )
+
+// idleEvery is how often a region reads its counter in any case, because its server may have been replaced. Tests lengthen it.
+var idleEvery = 5 * time.Second
 
 // Config says what a Keeper belongs to.
 type Config struct {
@@ -39,8 +46,12 @@ type Config struct {
 	// Advance says that this region's counter follows the floor. If not, the region only reports it.
 	Advance bool
 	Connect func(context.Context) (*pgx.Conn, error) // to any database of this region's server
-	Dial    func(region string) (*grpc.ClientConn, error)
-	Logger  *slog.Logger
+	// ConnectToWatch is Connect for a superuser's session, which a leader has while its counter moves slowly.
+	ConnectToWatch func(context.Context) (*pgx.Conn, error)
+	// Answered returns when the server was last known to answer queries.
+	Answered func() time.Time
+	Dial     func(region string) (*grpc.ClientConn, error)
+	Logger   *slog.Logger
 }
 
 // Keeper keeps this region's counter at the floor.
@@ -55,7 +66,7 @@ type Keeper struct {
 	reports map[string]report
 	begun   uint64        // steps
 	last    step          // the last one that has ended
-	stepped chan struct{} // closed when the next one has
+	stepped chan struct{} // closed when the next one has, or when the report is repeated
 	gap     chan struct{} // closed when last.unfit changes
 }
 
@@ -65,6 +76,7 @@ type step struct {
 	next    uint64 // 0: never read
 	left    uint64 // ids to its goal
 	leading bool
+	fast    bool    // the counter has moved by more than unreportedMax since the step before
 	far     bool    // behind
 	unfit   bool    // to lead, because of that
 	rate    float64 // ids used up in a second; 0: not known
@@ -97,6 +109,15 @@ func (k *Keeper) Join(m Member) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.member = m
+	k.Look()
+}
+
+// Look has the counter read, and a leader's reported, at once. It does not wait.
+func (k *Keeper) Look() {
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
 }
 
 // Committed takes the id of a commit in a log.
@@ -120,9 +141,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 	watching.Go(func() { k.watchAll(ctx) })
 	server := &server{connect: k.cfg.Connect}
 	defer server.close()
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+	sentinel := newSentinel(k)
+	watching.Go(func() { sentinel.run(ctx) })
 	var stepped time.Time
+	var guarded bool // the sentinel watches the counter
 	for wanted := true; ctx.Err() == nil; {
 		k.mu.Lock()
 		member, last, behind := k.member, k.last, k.behind()
@@ -130,25 +152,48 @@ func (k *Keeper) Run(ctx context.Context) error {
 		leading := member.Leads()
 		pause := idleEvery
 		switch {
-		case wanted || (leading || last.leading) && last.err == nil || behind > farBehind && !last.far:
+		case wanted || (leading != last.leading || leading && !guarded) && last.err == nil || behind > farBehind && !last.far:
 			pause = 0
 		case behind > 0 || last.err != nil:
 			pause = followEvery
+		case guarded && time.Since(k.cfg.Answered()) > answeredWithin:
+			pause = 0
+		case guarded:
+			pause = 2 * idleEvery // a watch ends sooner
 		}
-		if time.Since(stepped) >= pause {
+		if time.Since(stepped) >= pause-interval { // ticks are not exactly a period apart
 			stepped = time.Now()
-			if wanted = k.step(ctx, server, leading); wanted {
+			if last, wanted = k.step(ctx, server, leading); wanted {
 				continue
 			}
+			if leading && !guarded && !last.fast && last.err == nil {
+				guarded = sentinel.post(last.next + unreportedMax)
+			}
+		} else if guarded {
+			k.reportAgain()
+		}
+		period := tick.Idle
+		if leading && !guarded {
+			period = interval
 		}
 		select {
 		case <-k.wake:
 			wanted = true
-		case <-tick.C:
+		case <-sentinel.ended:
+			wanted, guarded = true, false
+		case <-tick.After(period):
 		case <-ctx.Done():
 		}
 	}
 	return nil
+}
+
+// reportAgain repeats a leader's report, because a successor asks only a region that has reported lately.
+func (k *Keeper) reportAgain() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	close(k.stepped)
+	k.stepped = make(chan struct{})
 }
 
 // behind returns how many ids the counter has to go. The caller holds mu.
@@ -159,8 +204,8 @@ func (k *Keeper) behind() uint64 {
 	return max(k.floor, k.goal, k.last.next) - k.last.next
 }
 
-// step reads the counter and advances it. It reports whether it stopped short of its goal.
-func (k *Keeper) step(ctx context.Context, s *server, leading bool) (more bool) {
+// step reads the counter and advances it. more says that it stopped short of its goal.
+func (k *Keeper) step(ctx context.Context, s *server, leading bool) (_ step, more bool) {
 	k.mu.Lock()
 	k.begun++
 	now := step{number: k.begun, leading: leading, rate: k.last.rate}
@@ -192,7 +237,7 @@ func (k *Keeper) step(ctx context.Context, s *server, leading bool) (more bool) 
 		k.floor = max(k.floor, now.next)
 	}
 	if now.next != 0 {
-		now.left = max(goal, now.next) - now.next
+		now.left, now.fast = max(goal, now.next)-now.next, now.next > was.next+unreportedMax
 	}
 	k.last = now
 	if k.last.far = now.left > farBehind; k.last.far != was.far {
@@ -204,7 +249,7 @@ func (k *Keeper) step(ctx context.Context, s *server, leading bool) (more bool) 
 	}
 	close(k.stepped)
 	k.stepped = make(chan struct{})
-	return more
+	return k.last, more
 }
 
 func (k *Keeper) logGap() {
@@ -221,10 +266,7 @@ func (k *Keeper) await(ctx context.Context, goal uint64) (next uint64, err error
 	k.goal = max(k.goal, goal)
 	before := k.begun
 	k.mu.Unlock()
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
+	k.Look()
 	for {
 		k.mu.Lock()
 		last, stepped := k.last, k.stepped
@@ -270,9 +312,7 @@ func (k *Keeper) BeforeWrites(ctx context.Context, previous string) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
+		if tick.Sleep(ctx, interval) != nil {
 			return fmt.Errorf("advance transaction ids to %d: %w", goal, errors.Join(err, ctx.Err()))
 		}
 	}

@@ -28,7 +28,8 @@ type region struct {
 	server           *postgres.Server
 	conn             *pgx.Conn
 	leads, upgrading atomic.Bool
-	stop             func() // as if the sidecar were killed
+	unheard          atomic.Bool // nothing else shows that the server answers
+	stop             func()      // as if the sidecar were killed
 }
 
 func (r *region) Leads() bool     { return r.leads.Load() }
@@ -63,6 +64,13 @@ func (c *regions) start(t testing.TB, r *region, advance bool) {
 	cfg := Config{Region: r.name, Advance: advance, Logger: slog.New(slog.DiscardHandler),
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, r.server.DSN("postgres")) },
 		Dial:    func(region string) (*grpc.ClientConn, error) { return conns[region], nil }}
+	cfg.ConnectToWatch = cfg.Connect
+	cfg.Answered = func() time.Time {
+		if r.unheard.Load() {
+			return time.Time{}
+		}
+		return time.Now()
+	}
 	var others []string
 	cfg.Others = func() []string { return others }
 	for _, other := range slices.DeleteFunc(slices.Clone(c.all), func(o *region) bool { return o == r }) {
@@ -117,6 +125,78 @@ func (r *region) hears(leader *region, floor uint64) bool {
 	defer r.mu.Unlock()
 	report := r.reports[leader.name]
 	return time.Since(report.at) < interval && report.floor >= floor
+}
+
+// watching reports whether the server watches its counter.
+func (r *region) watching(t testing.TB) (is bool) {
+	t.Helper()
+	if err := r.conn.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')").Scan(&is); err != nil {
+		t.Fatal(err)
+	}
+	return is
+}
+
+// steps returns how often the Keeper has asked its server for the counter.
+func (r *region) steps() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.begun
+}
+
+// awaitReports returns when n further reports of a leader have arrived.
+func (r *region) awaitReports(t testing.TB, leader *region, n int) {
+	t.Helper()
+	at := func() time.Time {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.reports[leader.name].at
+	}
+	for range n {
+		before := at()
+		eventually(t, "the leader reports again", func() bool { return at().After(before) })
+	}
+}
+
+// No timer reads the counter in this test, so only the sentinel can find that it has moved.
+func TestSentinel(t *testing.T) {
+	every := idleEvery
+	t.Cleanup(func() { idleEvery = every })
+	idleEvery = time.Hour
+	c := startRegions(t, "a", "b")
+	a, b := c.all[0], c.all[1]
+	a.leads.Store(true)
+	random := rand.New(rand.NewPCG(1, 192))
+	for round := range 12 {
+		eventually(t, "the server watches", func() bool { return a.watching(t) })
+		shown := a.use(t, 1+random.Uint64N(unreportedMax*3/2))
+		eventually(t, "the floor is near the counter", func() bool { return b.Floor()+unreportedMax >= shown })
+		if round == 0 {
+			// An id that is taken and kept writes no WAL, and is in no snapshot's xmax.
+			holder := postgrestest.Connect(t, a.server, "postgres")
+			postgrestest.Exec(t, holder, "BEGIN", strings.Repeat("SAVEPOINT s;", 2*unreportedMax), "CREATE TEMP TABLE held ()")
+			eventually(t, "open transactions count", func() bool { return b.Floor() >= shown+2*unreportedMax })
+			postgrestest.Exec(t, holder, "ROLLBACK")
+		}
+	}
+
+	eventually(t, "an idle leader reports without queries", func() bool {
+		steps := a.steps()
+		b.awaitReports(t, a, 2)
+		return a.steps() == steps
+	})
+
+	a.unheard.Store(true)
+	b.awaitReports(t, a, 2)
+	steps := a.steps()
+	b.awaitReports(t, a, 3)
+	if a.steps() == steps {
+		t.Error("a leader goes on reporting although nothing shows that its server answers")
+	}
+	a.unheard.Store(false)
+
+	postgrestest.Exec(t, a.conn, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'DO %pg_sleep%' AND pid <> pg_backend_pid()")
+	shown := a.use(t, 1)
+	eventually(t, "without its sentinel a leader asks for the counter", func() bool { return b.Floor() >= shown })
 }
 
 func eventually(t testing.TB, what string, holds func() bool) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/xidfloor/xidfloorpb"
+	"quorate/tick"
 )
 
 // Tests lengthen these.
@@ -50,10 +51,7 @@ func (k *Keeper) watchAll(ctx context.Context) {
 				watching.Go(func() { k.watch(ctx, region) })
 			}
 		}
-		select {
-		case <-time.After(redialAfter):
-		case <-ctx.Done():
-		}
+		_ = tick.Wait(ctx, redialAfter)
 	}
 }
 
@@ -64,10 +62,7 @@ func (k *Keeper) watch(ctx context.Context, region string) {
 		if ctx.Err() == nil {
 			k.cfg.Logger.Debug("region does not report its transaction ids", "peer_region", region, "err", err)
 		}
-		select {
-		case <-time.After(redialAfter):
-		case <-ctx.Done():
-		}
+		_ = tick.Sleep(ctx, redialAfter)
 	}
 }
 

@@ -50,6 +50,11 @@ var rules = []rule{
 		"consensus knows nothing of PostgreSQL",
 	},
 	{
+		[]string{"tick"},
+		[]string{"quorate"},
+		"every other package may wait for the tick",
+	},
+	{
 		[]string{"sidecar/shard"},
 		[]string{"quorate/sidecar/region", "quorate/sidecar/admin/adminserver"},
 		"a shard sees its region through interfaces, and needs only the types of package admin",
