@@ -16,6 +16,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/tick"
 )
 
 // Committed reads roles and settings as they will be when the commits that wait for the sidecar
@@ -67,7 +68,7 @@ func (c *Committed) Waiting(ctx context.Context, xids []uint64) (waiting []uint6
 		if time.Since(begun) > committedWithin {
 			return nil, fmt.Errorf("of the committed transactions %v, one neither waits nor ends", running)
 		}
-		if err := sleep(ctx, committedPoll); err != nil {
+		if err := tick.Sleep(ctx, committedPoll); err != nil {
 			return nil, err
 		}
 	}
@@ -109,7 +110,7 @@ func (c *Committed) Settle(ctx context.Context) (waiting []uint64, ended int, er
 			}
 			ended = max(ended, len(found))
 		}
-		if err := sleep(ctx, time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, time.Millisecond); err != nil {
 			return nil, ended, err
 		}
 	}
@@ -127,7 +128,7 @@ func (c *Committed) End(ctx context.Context, xids []uint64) error {
 			_, err := c.Waiting(ctx, xids)
 			return err
 		}
-		if err := sleep(ctx, time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -235,7 +236,7 @@ func (c *Committed) awaitSenders(ctx context.Context) error {
 		if time.Since(begun) > sendersWithin+committedWithin {
 			return errors.New("a transaction that has sent roles or settings does not end")
 		}
-		if err := sleep(ctx, time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, time.Millisecond); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/sqltext"
+	"quorate/tick"
 )
 
 // drawing is a condition on a session, see endSessions: its transaction has called
@@ -107,7 +108,7 @@ func AwaitRunningStatements(ctx context.Context, conn *pgx.Conn, within time.Dur
 		if !running {
 			break
 		}
-		if err := sleep(ctx, time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, time.Millisecond); err != nil {
 			return err
 		}
 	}

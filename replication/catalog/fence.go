@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/sqltext"
+	"quorate/tick"
 )
 
 // ErrStaleBallot: the fence was opened or closed by a newer ballot, which remains in
@@ -127,7 +128,7 @@ func CloseFence(ctx context.Context, conn *pgx.Conn, shard string, counter, repl
 		}
 		if time.Now().Before(patience) {
 			// Sessions that queued behind this attempt go first.
-			if err := sleep(ctx, fenceLockTimeout/2); err != nil {
+			if err := tick.Sleep(ctx, fenceLockTimeout/2); err != nil {
 				return fail(err)
 			}
 			continue
@@ -200,7 +201,7 @@ func TerminateClients(ctx context.Context, conn *pgx.Conn, database string) (int
 		if len(starting) == 0 {
 			return ended, nil
 		}
-		if err := sleep(ctx, time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, time.Millisecond); err != nil {
 			return ended, fail(err)
 		}
 	}
@@ -214,14 +215,3 @@ const entering = ` FROM pg_locks WHERE locktype = 'object' AND mode = 'RowExclus
 
 // enteredLocks is the class of the locks by which quorate.enter marks transactions.
 const enteredLocks = 1903521650
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
-}

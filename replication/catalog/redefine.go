@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/tick"
 )
 
 const (
@@ -43,7 +45,7 @@ func Redefine(ctx context.Context, conn *pgx.Conn, p Placed, decide func() (uint
 		if time.Now().After(until) {
 			return fmt.Errorf("open transactions have written in the schemas of shard %s: run the command again when they have ended: %w", p.Name, err)
 		}
-		if err := sleep(ctx, redefinePause); err != nil {
+		if err := tick.Sleep(ctx, redefinePause); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/tick"
 )
 
 const (
@@ -105,7 +107,7 @@ func persist(ctx context.Context, attempt func() (obstacle string, err error)) e
 		if time.Now().After(until) {
 			return errors.New(obstacle)
 		}
-		if err := sleep(ctx, removeAgain); err != nil {
+		if err := tick.Sleep(ctx, removeAgain); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"quorate/tick"
 )
 
 // clientTransactions selects the transactions of all databases that have an id and are not the sidecar's.
@@ -38,7 +40,7 @@ func (c *Committed) EndTransactions(ctx context.Context, xids []uint64) (ended i
 			return ended, nil
 		}
 		ended = max(ended, len(found))
-		if err := sleep(ctx, time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, time.Millisecond); err != nil {
 			return ended, err
 		}
 	}

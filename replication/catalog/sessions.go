@@ -11,6 +11,7 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
+	"quorate/tick"
 )
 
 // serversOwn are the types of processes that write no user data, or end with the
@@ -66,7 +67,7 @@ func endSessions(ctx context.Context, conn *pgx.Conn, database, which string, st
 			}
 			begun = time.Now()
 		}
-		if err := sleep(ctx, 5*time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, 5*time.Millisecond); err != nil {
 			return len(ended), err
 		}
 	}
@@ -95,7 +96,7 @@ func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error 
 	}
 	err = releaseCommits(ctx, conn)
 	for waiting && err == nil {
-		if err = sleep(ctx, 5*time.Millisecond); err == nil {
+		if err = tick.Sleep(ctx, 5*time.Millisecond); err == nil {
 			err = conn.QueryRow(ctx, left, database).Scan(&waiting)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/sqltext"
+	"quorate/tick"
 )
 
 // LevelShards is the log level from which on the log may say where shards are placed. It
@@ -269,7 +270,7 @@ func (g Gate) move(ctx context.Context, conn *pgx.Conn, what, statement string, 
 			return fail(err)
 		case time.Now().Before(patience):
 			// Sessions that queued behind this attempt go first.
-			if err := sleep(ctx, fenceLockTimeout/2); err != nil {
+			if err := tick.Sleep(ctx, fenceLockTimeout/2); err != nil {
 				return fail(err)
 			}
 			continue

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/tick"
 )
 
 // ForeignStandbysError: synchronous_standby_names has a value that Quorate did not set,
@@ -120,7 +122,7 @@ func reload(ctx context.Context, conn *pgx.Conn) error {
 		if now.After(before) {
 			return nil
 		}
-		if err := sleep(ctx, 2*time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, 2*time.Millisecond); err != nil {
 			return fmt.Errorf("wait for the configuration to be reloaded: %w", err)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/tick"
 )
 
 // UninstallOptions name what was installed in addition to the schema.
@@ -80,7 +82,7 @@ func AwaitNoSidecar(ctx context.Context, conn *pgx.Conn) error {
 		case time.Now().After(until):
 			return fmt.Errorf("nothing was changed, because the sidecar still runs: stop it first (process %d of the server sends to it, from replication slot %s)", pid, slot)
 		}
-		if err := sleep(ctx, 50*time.Millisecond); err != nil {
+		if err := tick.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}

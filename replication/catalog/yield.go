@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/tick"
 )
 
 // Patience is how long a region that could go on leading tries to close its fences for another.
@@ -76,7 +78,7 @@ func yield(ctx context.Context, conn *pgx.Conn, statement, holders string, p Pat
 			return &busy
 		}
 		before = busy.Open
-		if err := sleep(ctx, fenceLockTimeout/4); err != nil {
+		if err := tick.Sleep(ctx, fenceLockTimeout/4); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"quorate/replication/verify"
 	"quorate/sidecar/compare/verifypb"
+	"quorate/tick"
 )
 
 const (
@@ -112,7 +113,7 @@ func (j *judge) round(ctx context.Context, p verify.Part, all suspicions) error 
 // rounds returns errBusy if something is still open that was written during the rounds, and nothing else is.
 func (j *judge) rounds(ctx context.Context, p verify.Part, all suspicions) error {
 	for n := 0; n < roundsMax && len(all) > 0; n++ {
-		if err := pause(ctx, time.Duration(n)*roundsApart); err != nil {
+		if err := tick.Sleep(ctx, time.Duration(n)*roundsApart); err != nil {
 			return err
 		}
 		if err := j.round(ctx, p, all); err != nil {
@@ -129,7 +130,7 @@ func (j *judge) rounds(ctx context.Context, p verify.Part, all suspicions) error
 // leader's digest and its place in the log.
 func (j *judge) confirm(ctx context.Context, p verify.Part, all suspicions) error {
 	for n := 0; n < confirmations && len(all.regions()) > 0; n++ {
-		if err := pause(ctx, confirmationsApart); err != nil {
+		if err := tick.Sleep(ctx, confirmationsApart); err != nil {
 			return err
 		}
 		if err := j.round(ctx, p, all); err != nil {
@@ -137,15 +138,6 @@ func (j *judge) confirm(ctx context.Context, p verify.Part, all suspicions) erro
 		}
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // summary says who has suspected whom of what. While it stays the same, the log is not asked again.

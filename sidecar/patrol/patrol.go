@@ -20,6 +20,7 @@ import (
 	"quorate/sidecar/doubt"
 	"quorate/sidecar/health"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 const (
@@ -98,7 +99,7 @@ func (p *Patrol) Run(ctx context.Context) error {
 	all, budgets := &liveDatabases{patrol: p}, newBudgets()
 	var w *walker
 	var term paxosgroup.Ballot
-	for ; pause(ctx, wait) == nil; wait = apart {
+	for ; tick.Sleep(ctx, wait) == nil; wait = apart {
 		now := p.term()
 		if now.IsZero() {
 			continue
@@ -139,7 +140,7 @@ func (p *Patrol) whileLeading(ctx context.Context, term paxosgroup.Ballot, f fun
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		defer cancel()
-		for pause(running, leadershipEvery) == nil && p.term() == term {
+		for tick.Sleep(running, leadershipEvery) == nil && p.term() == term {
 		}
 	})
 	f(running)

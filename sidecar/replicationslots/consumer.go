@@ -12,6 +12,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/walsend"
 	"quorate/sidecar/admin"
+	"quorate/tick"
 )
 
 // consumer is one session of an allowed role, or an operator's command. One goroutine at a time uses it.
@@ -228,8 +229,8 @@ func (r *reading) awaitStart(ctx context.Context, start uint64) error {
 		if r.slot.Shard == admin.MainShard || time.Since(begun) > learnWithin {
 			break
 		}
-		if err := pause(ctx, movePause); err != nil {
-			return err
+		if tick.Sleep(ctx, movePause) != nil {
+			return context.Cause(ctx)
 		}
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/walsend"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 // currentWithin bounds the wait for the current position.
@@ -58,8 +59,8 @@ func (s *Service) awaitEnd(ctx context.Context, of *shard.Shard) (position, erro
 		if end, err := s.endOf(of.Name()); err != nil || end.number() > 0 {
 			return end, err
 		}
-		if err := pause(ctx, movePause); err != nil {
-			return position{}, fmt.Errorf("%w: %w", errMoving, err)
+		if tick.Sleep(ctx, movePause) != nil {
+			return position{}, fmt.Errorf("%w: %w", errMoving, context.Cause(ctx))
 		}
 	}
 }
@@ -82,7 +83,7 @@ func (s *Service) awaitVisible(ctx context.Context, log *shard.Shard, through pa
 		if err != nil {
 			return err
 		}
-		if len(xids) > 0 && pause(ctx, wait) != nil {
+		if len(xids) > 0 && tick.Sleep(ctx, wait) != nil {
 			return fmt.Errorf("transaction %d is still waiting in COMMIT", xids[0])
 		}
 	}

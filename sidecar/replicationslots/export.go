@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
 	"quorate/snapshot"
+	"quorate/tick"
 )
 
 const (
@@ -90,8 +91,8 @@ func (s *Service) awaitImage(ctx context.Context, of *shard.Shard, conn *pgx.Con
 				return nil, fmt.Errorf("export a snapshot: %w", err)
 			}
 		}
-		if err := pause(ctx, exportPause); err != nil {
-			return nil, err
+		if tick.Sleep(ctx, exportPause) != nil {
+			return nil, context.Cause(ctx)
 		}
 	}
 }
@@ -115,18 +116,9 @@ func awaitRunning(ctx context.Context, conn *pgx.Conn, patience time.Duration) e
 		} else if time.Since(since) > patience {
 			return refuse(codeLockTimeout, "The slot waits for transaction "+running[0]+": see backend_xid in pg_stat_activity.", "canceling statement due to lock timeout")
 		}
-		if err := pause(ctx, runningEvery); err != nil {
-			return err
+		if tick.Sleep(ctx, runningEvery) != nil {
+			return context.Cause(ctx)
 		}
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 

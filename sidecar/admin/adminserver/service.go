@@ -12,6 +12,7 @@ import (
 
 	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/tick"
 )
 
 // followInterval is the interval at which a followed log is read.
@@ -90,7 +91,7 @@ func (s *service) LogRead(r *adminpb.LogReadRequest, stream grpc.ServerStreaming
 		if !r.GetFollow() || r.GetLimit() > 0 && left == 0 {
 			return nil
 		}
-		if err := sleep(ctx, followInterval); err != nil {
+		if err := tick.Sleep(ctx, followInterval); err != nil {
 			return rpcError(err)
 		}
 	}
@@ -118,17 +119,6 @@ func (s *service) Version(context.Context, *adminpb.VersionRequest) (*adminpb.Ve
 func (s *service) Gateway(context.Context, *adminpb.GatewayRequest) (*adminpb.GatewayResponse, error) {
 	g := s.backend.Gateway()
 	return &adminpb.GatewayResponse{Address: g.Address, Database: g.Database}, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 // rpcError gives an error of the backend the status code on which callers act.
