@@ -70,6 +70,9 @@ func TestMutants(t *testing.T) {
 			}
 		}
 		cmd := exec.CommandContext(ctx, tests[directory], "-test.v", "-test.timeout=9m", "-test.run=^"+strings.ReplaceAll(name, "/", "$/^")+"$")
+		if directory == "test/upgrade" { // it would skip most releases
+			cmd.Args = append(cmd.Args, "-upgrade.release")
+		}
 		cmd.Dir = filepath.Join(root, directory)
 		return cmd
 	}

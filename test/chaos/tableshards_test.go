@@ -238,8 +238,8 @@ var mutantsOfShards = []mutant{
 		tests: []string{"test/cluster TestCommitOfShardWithoutLeader"},
 	},
 	{
-		name:   "every database is ready for shards",
-		breaks: "a region cannot go back to a version without shards, though none was made",
+		name:   "every database gets the newest schema version at once",
+		breaks: "a region cannot go back to the released programs, though the log level has not risen",
 		edits: []edit{
 			{"replication/catalog/install.go", "\t\tvar known bool\n", "\t\tif ON {\n\t\t\tif err := migrate(ctx, tx, steps, len(steps)); err != nil {\n\t\t\t\treturn err\n\t\t\t}\n\t\t}\n\t\tvar known bool\n"},
 		},

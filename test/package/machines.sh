@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Three Debian machines with systemd and PostgreSQL become a cluster by the commands that
 # docs/start/install.md prints. While clients on each machine write, a fourth joins, sidecars and machines
-# are restarted and lose their power, and every acknowledged row must be there once. Needs
+# are restarted and lose their power, and every acknowledged row must be there once. Then a
+# second cluster is made beside the first and removed, as docs/guides/second-application.md prints. Needs
 # root, debootstrap, systemd-container and a network for apt-get, and takes some minutes.
 #
 # machines.sh [FILE.deb]   by default that of bin/package for this machine, which is built if missing
@@ -74,8 +75,9 @@ until_true() {
 
 leader() { on "$1" 'paxosctl leader' | tr -dc 0-9; }
 healthy() { [ "$(on "$1" 'paxosctl status' | grep -c ' ok$')" = "$regions" ]; }
+shop_is_healthy() { [ "$(on "$1" 'paxosctl status --instance shop' | grep -c ' ok$')" = 3 ]; }
 
-# follow HEADING LIMIT: runs the commands of a section of docs/start/install.md, at most LIMIT on a machine.
+# follow HEADING LIMIT: runs the commands of a section of $page, at most LIMIT on a machine.
 follow() {
 	local prompt command n adding= typed=(0 0 0 0 0)
 	while read -r -u 3 prompt command; do
@@ -96,16 +98,16 @@ follow() {
 	done 3< <(section "$1" | grep '^db[0-9]# ')
 	[ -n "$adding" ] && wait "$adding" || fail "$1: paxosctl member add: $(cat "$root/adding.log")"
 	! section "$1" | sed -n '/^```console/,/^```$/p' | grep -v -e '^db[0-9]# ' -e '^```' -e '…' | grep -vxF -f "$root/typed.log" -f "$root/adding.log" ||
-		fail "docs/start/install.md shows these lines, which no command has printed"
+		fail "$page shows these lines, which no command has printed"
 }
-section() { awk -v heading="## $1" '/^## / { within = $0 == heading } within' docs/start/install.md; }
+section() { awk -v heading="## $1" '/^## / { within = $0 == heading } within' "$page"; }
 token() { grep -A2 "^on r$1, " "$root/adding.log" | grep '^qj1-'; }
 
 clean() {
 	local result=$1 n first
 	[ $result = 0 ] || for n in 1 2 3 4; do
 		echo "== machine $n"
-		on "$n" 'journalctl -u quorate -n 15 --no-pager' || tail -5 "$root/$n.log"
+		on "$n" 'journalctl -u "quorate*" -n 15 --no-pager' || tail -5 "$root/$n.log"
 		tail -5 "$root/m$n/root/writer.log"
 	done 2>/dev/null
 	for n in 1 2 3 4; do
@@ -166,6 +168,7 @@ for n in 1 2 3 4; do
 done
 start 1 2 3
 
+page=docs/start/install.md
 follow 'A new cluster' 3
 regions=3
 until_true 60 "the cluster is healthy" healthy 1
@@ -232,3 +235,37 @@ for n in 1 2 3 4; do
 	say "machine $n: $there rows"
 done
 on 1 'paxosctl verify' | tail -1
+
+page=docs/guides/second-application.md
+follow 'A second cluster on the same machines' 3
+until_true 60 "the second cluster is healthy" shop_is_healthy 1
+on 1 "sudo -u postgres psql -q -p 5433 app -c \"CREATE ROLE shop LOGIN PASSWORD 'secret'\" -c 'GRANT CREATE ON SCHEMA public TO shop'"
+shop() { on "$1" "psql -qAtX postgres://shop:secret@10.$1.0.5:7484/app -c '$2'"; }
+until_true 60 "machine 2 has the role" shop 2 'CREATE TABLE orders AS SELECT 42 AS id'
+
+say "both clusters come back with their machine"
+shut_down 1
+start 1
+until_true 60 "the second cluster is healthy" shop_is_healthy 1
+until_true 60 "the cluster is healthy" healthy 1
+[ "$(shop 1 'TABLE orders')" = 42 ] || fail "the second cluster has lost its row"
+
+say "an upgrade of the package restarts nothing"
+sidecars() { on "$1" 'systemctl show --property MainPID --value quorate quorate@shop'; }
+before=$(sidecars 1)
+on 1 'dpkg --install quorate_*.deb' >/dev/null
+[ "$(sidecars 1)" = "$before" ] || fail "a sidecar was restarted"
+
+say "remove the instance from machines 1 and 2"
+for n in 1 2; do
+	before=$(on $n 'systemctl show --property MainPID --value quorate')
+	on $n "set -e; $(section 'Remove an instance' | sed -n '/^```sh/,/^```$/p' | grep -v '^```')" >/dev/null
+	[ "$(sidecars $n | xargs)" = "$before 0" ] || fail "on machine $n, not only the instance was stopped"
+done
+until_true 60 "the cluster is healthy" healthy 1
+
+say "the removal of the package stops all sidecars of machine 3, and warns of each server"
+[ "$(on 3 'dpkg --remove quorate' 2>&1 | grep -c -e 'uninstall --instance shop$' -e 'uninstall --config /etc/quorate/region.yaml$')" = 2 ] || fail "a warning is missing"
+left=$(on 3 'pgrep -a -x quorate; find /etc/systemd/system -name "quorate*"')
+[ -z "$left" ] || fail "left behind: $left"
+say "done"

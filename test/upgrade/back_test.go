@@ -7,18 +7,16 @@ import (
 	"testing"
 	"time"
 
+	"quorate/replication/catalog"
 	"quorate/sidecar/admin"
 	"quorate/test/cluster"
 )
 
-// withoutShards is the last commit whose programs know no shards.
-const withoutShards = "6d6b9653a53cebfcbc13be9516a54edd9d53ff5b"
-
-// Until the last region is upgraded, the others can go back to programs that know no shards, and
-// forward again, while clients write. Then such a program refuses the database, and the
-// region loses nothing by the attempt.
+// Until the last region is upgraded, the others can go back to the released programs, and forward
+// again, while clients write. Then such a program refuses the database, and the region loses nothing
+// by the attempt. The programs are the oldest to which there is a way back.
 func TestDowngradeAndBack(t *testing.T) {
-	old := programsOf(t.Context(), t, withoutShards)
+	old := programsOf(t.Context(), t, releasedWithShards)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
@@ -54,6 +52,9 @@ func TestDowngradeAndBack(t *testing.T) {
 	}
 	r.check("all upgraded")
 	r.writers.Quietly(r.sameLog)
+	for _, region := range r.Names {
+		r.levels(region, catalog.LevelMax)
+	}
 
 	r.Eventually(30*time.Second, "a shard", func(ctx context.Context) error {
 		if out, err := r.createShard(ctx); err != nil {

@@ -18,7 +18,7 @@ import (
 // The leader holds back the answers about an early commit also for a gateway that knows nothing of them.
 func TestEarlyCommitThroughOlderGateway(t *testing.T) {
 	postgrestest.SkipIfShort(t)
-	old := programsOf(t.Context(), t, releasedLast)
+	old := programsOf(t.Context(), t, releasedWithShards)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()

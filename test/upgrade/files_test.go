@@ -16,7 +16,7 @@ import (
 	"quorate/test/cluster"
 )
 
-// A cluster of the last release follows its files after the upgrade too, until it adopts a record.
+// A cluster of the first release follows its files after the upgrade too, until it adopts a record.
 func TestOldFilesStillRule(t *testing.T) {
 	old := programsOf(t.Context(), t, released)
 	cluster.Binaries(t)

@@ -12,19 +12,11 @@ import (
 	"quorate/test/cluster"
 )
 
-// The commits of the releases that have shards.
-const (
-	releasedWithShards = "33c92d7e6dfa7246997622457fb9715c6ddaaffb"
-	releasedLast       = "5fcad486c53ae069693d26a58dfbb33d588a62bb"
-	releasedSameServer = "eb844f58b6bf592d66a71687f0de68d8cc8a2d86" // log level 6
-	releasedWithRecord = "1b419b74e11d231a11548421eda7f781702e4a16" // log level 7
-)
-
 // A cluster that a release with shards has filled with a shard, roles and sequences is
 // upgraded region by region. In every mix of old and new, all of them can be changed, and
 // the regions are equal afterwards.
 func TestUpgradeOfAFilledCluster(t *testing.T) {
-	for _, commit := range []string{releasedWithShards, releasedLast, releasedSameServer, releasedNewest} {
+	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedNewest} {
 		t.Run(commit[:7], func(t *testing.T) { upgradeFilledCluster(t, commit) })
 	}
 }
@@ -75,7 +67,7 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	}
 	change("released programs everywhere")
 	for _, region := range []string{"r3", "r1", "r2"} {
-		if _, err := r.Connect(r.Leader()).Exec(ctx, "SELECT lo_create(0)"); err == nil && commit != releasedSameServer && commit != releasedNewest {
+		if _, err := r.Connect(r.Leader()).Exec(ctx, "SELECT lo_create(0)"); err == nil && commit == releasedWithShards {
 			t.Errorf("before %s was upgraded, a large object was made that it could not know of", region)
 		}
 		r.upgrade(ctx, region)

@@ -10,17 +10,14 @@ import (
 	"quorate/test/cluster"
 )
 
-// releasedReadableKey is the commit of the last release whose key pg_read_all_data can read.
-const releasedReadableKey = "a1cdcca4611ea27d2675670cd26b317f459f43b9"
-
 // A cluster of the newest release has a backup store and a replication slot, and is upgraded
 // region by region. The subscriber gets each row once, whichever version serves the slot, and an
 // image of the released programs is restored with the log of both versions.
 func TestUpgradeOfTheNewestRelease(t *testing.T) { upgradeWithSubscriber(t, releasedNewest) }
 
-// Each region replaces the key that the released programs left readable. These programs get no
-// command on roles, which they cannot confirm on PostgreSQL 15.20.
-func TestUpgradeReplacesAReadableKey(t *testing.T) { upgradeWithSubscriber(t, releasedReadableKey) }
+// Each region replaces the key that the released programs left readable for pg_read_all_data. These
+// programs get no command on roles, which they cannot confirm on PostgreSQL 15.20.
+func TestUpgradeReplacesAReadableKey(t *testing.T) { upgradeWithSubscriber(t, releasedWithRecord) }
 
 func upgradeWithSubscriber(t *testing.T, commit string) {
 	old := programsOf(t.Context(), t, commit)
@@ -49,7 +46,7 @@ func upgradeWithSubscriber(t *testing.T, commit string) {
 		r.writers.AwaitProgress(t, 20, time.Minute)
 		r.check(region + " upgraded")
 		r.writers.Quietly(subscriber.AwaitEqual)
-		if readable := exposed != ""; readable != (commit == releasedReadableKey) {
+		if readable := exposed != ""; readable != (commit == releasedWithRecord) {
 			t.Errorf("pg_read_all_data could read the key of %s before the upgrade: %t", region, readable)
 		}
 		if r.keyOf(ctx, region, "NONE") == exposed || r.keyOf(ctx, region, "pg_read_all_data") != "" {

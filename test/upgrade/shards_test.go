@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os/exec"
 	"testing"
@@ -13,15 +12,11 @@ import (
 	"quorate/test/cluster"
 )
 
-// withOrigins is a commit whose programs keep the position of each shard in a replication
-// origin.
-const withOrigins = "5649184de39b36dae18204bed9e5672c3d81c3ef"
-
 // A cluster that has shards already is upgraded region by region while they are written.
 // Their tables have no key, so an entry that is applied twice shows as a row too many. The
-// log of a shard has changes of its indexes once every region can read them.
+// log of a shard has changes of its indexes in every mix of old and new.
 func TestUpgradeWithShards(t *testing.T) {
-	old := programsOf(t.Context(), t, withOrigins)
+	old := programsOf(t.Context(), t, releasedWithShards)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
@@ -74,46 +69,42 @@ func TestUpgradeWithShards(t *testing.T) {
 			}
 		}
 	}
-	index := func(ctx context.Context) error {
-		conn, err := pgx.Connect(ctx, r.DSN(leaders["eu"]))
-		if err != nil {
+	index := func(name string) {
+		t.Helper()
+		r.Eventually(30*time.Second, "an index of eu", func(ctx context.Context) error {
+			conn, err := pgx.Connect(ctx, r.DSN(leaders["eu"]))
+			if err != nil {
+				return err
+			}
+			defer conn.Close(ctx)
+			_, err = conn.Exec(ctx, "CREATE INDEX IF NOT EXISTS "+name+" ON eu.orders (n)")
 			return err
+		})
+		for _, region := range r.Names {
+			conn := r.Connect(region)
+			r.Eventually(30*time.Second, "index "+name+" in "+region, func(ctx context.Context) error {
+				return conn.QueryRow(ctx, "SELECT WHERE to_regclass($1) IS NOT NULL", "eu."+name).Scan()
+			})
 		}
-		defer conn.Close(ctx)
-		_, err = conn.Exec(ctx, "CREATE INDEX by_number ON eu.orders (n)")
-		return err
 	}
 	write()
 	same("before")
 	for _, region := range []string{"r3", "r2", "r1"} {
-		if err := index(ctx); err == nil {
-			t.Errorf("before %s was upgraded, an index was made that it could not know of", region)
-		}
+		index("before_" + region)
 		r.upgrade(ctx, region)
 		write()
 		same(region + " upgraded")
 		conn := r.Connect(region)
 		r.Eventually(30*time.Second, "the positions of "+region, func(ctx context.Context) error {
-			var positions, origins int
-			err := conn.QueryRow(ctx, `SELECT (SELECT count(*) FROM quorate.position WHERE slot > 0),
-				(SELECT count(*) FROM pg_replication_origin WHERE roname ~ '_[0-9]+$')`).Scan(&positions, &origins)
-			if err == nil && (positions != len(leaders) || origins != 0) {
-				err = errors.New(fmt.Sprint(positions, " positions, and ", origins, " origins that had them"))
+			var positions int
+			err := conn.QueryRow(ctx, "SELECT count(*) FROM quorate.position WHERE slot > 0").Scan(&positions)
+			if err == nil && positions != len(leaders) {
+				err = fmt.Errorf("it has %d", positions)
 			}
 			return err
 		})
 	}
-	r.Eventually(30*time.Second, "an index of eu", index)
-	for _, region := range r.Names {
-		conn := r.Connect(region)
-		r.Eventually(30*time.Second, "the same in "+region, func(ctx context.Context) (err error) {
-			var there bool
-			if err = conn.QueryRow(ctx, "SELECT to_regclass('eu.by_number') IS NOT NULL").Scan(&there); err == nil && !there {
-				err = errors.New("it is missing")
-			}
-			return err
-		})
-	}
+	index("after_all")
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)
