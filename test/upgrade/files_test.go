@@ -18,7 +18,7 @@ import (
 
 // A cluster of the first release follows its files after the upgrade too, until it adopts a record.
 func TestOldFilesStillRule(t *testing.T) {
-	old := programsOf(t.Context(), t, released)
+	old := programsOf(t.Context(), t, releasedFirst)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()

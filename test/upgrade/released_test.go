@@ -17,7 +17,7 @@ import (
 // The released commits, the oldest first. A cluster of each must be upgradeable without a pause, and
 // no test begins with another commit.
 const (
-	released           = "0e3dff11506164f9dc54371e41b01d7f394321f7" // log level 1
+	releasedFirst      = "0e3dff11506164f9dc54371e41b01d7f394321f7" // log level 1
 	releasedWithShards = "33c92d7e6dfa7246997622457fb9715c6ddaaffb" // log level 5; it has gateways, but no early commits
 	releasedWithRecord = "a1cdcca4611ea27d2675670cd26b317f459f43b9" // log level 7; it has large objects and backups too
 	releasedNewest     = "1e8eb32c0c97145da2d3e4eb457ab256a7cd7903" // log level 10
@@ -30,7 +30,7 @@ var allReleases = flag.Bool("upgrade.release", false, "upgrade from all released
 func programsOf(ctx context.Context, t *testing.T, commit string) string {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
-	if commit != released && commit != releasedNewest && !*allReleases {
+	if commit != releasedFirst && commit != releasedNewest && !*allReleases {
 		t.Skip("run by make test-release")
 	}
 	cache, err := os.UserCacheDir()

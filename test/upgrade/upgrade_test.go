@@ -46,13 +46,13 @@ type rolling struct {
 	whileAway func(region string) // whileAway, if not nil, runs between the end and the start of a sidecar.
 }
 
-// The regions of a cluster that the last release created get this tree's programs one
+// The regions of a cluster that the first release created get this tree's programs one
 // after the other, while clients write, and continue in the same sandbox. After each
 // region, in every mix of old and new: every acknowledged commit is in all regions,
 // they hold the same rows and schema, and DDL is replicated, both from an old leader to
 // new followers and the other way round.
 func TestRollingUpgrade(t *testing.T) {
-	old := programsOf(t.Context(), t, released)
+	old := programsOf(t.Context(), t, releasedFirst)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
