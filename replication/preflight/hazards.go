@@ -153,7 +153,7 @@ func invalidIndexes(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 		case region != "" && slices.Contains(shared, oid):
 			p.Mend = "all regions have this index: run paxosctl doctor in the region that takes its table's writes"
 		case remains && (region != "" || elsewhere):
-			p.Mend = writing("SELECT quorate.drop_invalid_index(" + sqltext.Literal(index) + ")")
+			p.Mend = inReadWriteTransaction("SELECT quorate.drop_invalid_index(" + sqltext.Literal(index) + ")")
 		case remains:
 			p.Mend = "DROP INDEX CONCURRENTLY " + index
 		case region != "": // the other regions may have none of this name, or a valid one
@@ -193,11 +193,11 @@ func gapsInFence(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 	var problems []Problem
 	for _, table := range tables {
 		problems = append(problems, Problem{Name: "fence", Fatal: true, Text: fmt.Sprintf("table %s has no fence: clients can write to it where the region does not lead", table),
-			Mend: writing("SELECT quorate.protect_all()")})
+			Mend: inReadWriteTransaction("SELECT quorate.protect_all()")})
 	}
 	for _, trigger := range triggers {
 		problems = append(problems, Problem{Name: "event_trigger", Fatal: true, Text: fmt.Sprintf("event trigger %s is disabled: schema changes are neither replicated nor refused", trigger),
-			Mend: writing(fmt.Sprintf("ALTER EVENT TRIGGER %s ENABLE ALWAYS", pgx.Identifier{trigger}.Sanitize()))})
+			Mend: inReadWriteTransaction(fmt.Sprintf("ALTER EVENT TRIGGER %s ENABLE ALWAYS", pgx.Identifier{trigger}.Sanitize()))})
 	}
 	return problems, nil
 }

@@ -29,10 +29,10 @@ func isStatement(step string) bool {
 	return slices.Contains([]string{"ALTER", "BEGIN", "COMMIT", "DROP", "REINDEX", "SELECT", "SET"}, verb) && !strings.Contains(step, "…")
 }
 
-// writing returns the steps that run a statement although transactions are read-only by
+// inReadWriteTransaction returns the steps that run a statement although transactions are read-only by
 // default, as where a region does not lead. SET would come too late with psql -c, which runs
 // all that it is given in one transaction.
-func writing(statement string) string {
+func inReadWriteTransaction(statement string) string {
 	return "BEGIN READ WRITE, then " + statement + ", then COMMIT"
 }
 

@@ -175,8 +175,8 @@ func (d Directory[S]) SequencesOf(s S) sequence.Schemas {
 	return sequence.Schemas{Except: others}
 }
 
-// LastMarks returns the marks of this region's tenure of a log that has just ended. The region
-// sets its sequences to them, as the other regions have, and then calls EndTenure.
+// LastMarks returns the upper bounds of the sequence values that this region may have handed out while it led the
+// log of s. A region that has just stopped leading raises its sequences to them, as the others have, and then calls EndTenure.
 func (d Directory[S]) LastMarks(s S) []entry.Mark {
 	if d.Marks.Tracker == nil {
 		return nil

@@ -13,8 +13,8 @@ import (
 	"quorate/replication/catalog"
 )
 
-// gate is the fence of a secondary shard, moved by the leader of the log that orders the
-// shard's commits.
+// gate returns the fence that lets clients write in the tables of s, or refuses them. log is the shard whose
+// log orders the commits of s: s itself, or main while s is folded. Only the leader of that log opens and closes it.
 func (s *Shard) gate(log *Shard) catalog.Gate {
 	return catalog.Gate{Shard: s.name, Log: log.name, Number: uint32(s.groupID)}
 }

@@ -15,7 +15,8 @@ import (
 // It names no sequence, so applying it changes nothing.
 var skippedMark = entry.Mark{Schema: "quorate", Name: "recovery"}
 
-// learnSkipped notes a skippedMark. The caller holds mu.
+// learnSkipped remembers the slot of an entry that consists of skippedMark, so that this region does not skip
+// the margin again when it leads. The caller holds mu.
 func (s *Shard) learnSkipped(slot paxosgroup.Slot, marks []entry.Mark) {
 	if len(marks) == 1 && marks[0].Schema == skippedMark.Schema && marks[0].Name == skippedMark.Name {
 		s.view.skipped = slot

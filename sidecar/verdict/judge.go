@@ -39,7 +39,8 @@ type Position struct {
 	Slot paxosgroup.Slot
 }
 
-// Judge reads the logs of this region for all sessions. The zero value has no mark yet.
+// Judge finds out from this region's logs which transactions of a session took effect before its leader was lost.
+// One Judge serves all sessions. The zero value is ready for use, but Mark returns nil until the first Advance.
 type Judge struct {
 	mark    atomic.Pointer[Mark]
 	readers map[Log]*reader // only Advance uses it
