@@ -167,7 +167,7 @@ step-short-consensus:
 step-short-differential:
 	@$(GO_TEST) -timeout 20m ./test/differential
 
-test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, PostgreSQL 16 to 19, and upgrades from intermediate commits
+test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, PostgreSQL 16 to 19, and upgrades from all four released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
 	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-stalls step-chaos-mutants)

@@ -26,7 +26,7 @@ BEGIN
     IF made IS NOT NULL THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
             MESSAGE = format('%s %s would not be replicated: Quorate replicates only database %I of this server', kind, made, replicated),
-            HINT = format('Create it in database %I, or on another server. Temporary and unlogged tables are allowed here. For a test database, choose a name that postgres.scratch_databases matches.', replicated);
+            HINT = format('Create it in database %I, or on another server. Temporary and unlogged tables are allowed here. For a test database, choose a name that postgres.scratch_databases matches. For a second application, see docs/guides/second-application.md.', replicated);
     END IF;
 END $$;
 

@@ -29,7 +29,7 @@ func NeighbourProblems(neighbours []catalog.Neighbour, replicated string) (probl
 			p.Mend = "move it to another server with pg_dump, then DROP DATABASE " + pgx.Identifier{n.Name}.Sanitize()
 		default:
 			p.Text = fmt.Sprintf("database %s on this server holds tables: its commits would be acknowledged without being replicated", n.Name)
-			p.Mend, p.Fatal = "move it to another server (Quorate replicates one database per server)", true
+			p.Mend, p.Fatal = "move it to another server (Quorate replicates one database per server): see docs/guides/second-application.md", true
 		}
 		problems = append(problems, p)
 	}
