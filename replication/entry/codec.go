@@ -18,6 +18,8 @@ const (
 	// NameBytesMax limits a schema or sequence name. In standard builds of PostgreSQL
 	// names have up to 63 bytes.
 	NameBytesMax = 255
+	// ResultBytesMax limits Payload.Result.
+	ResultBytesMax = 4 << 10
 )
 
 const (
@@ -25,6 +27,8 @@ const (
 	headerBytes = 88
 	sumOffset   = 4
 	headOffset  = 8
+
+	versionWithResult = 2
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -45,7 +49,7 @@ func headerChecksum(h []byte) uint32 {
 
 // EncodedBytes returns how many bytes Append will add.
 func (p *Payload) EncodedBytes() int {
-	n := headerBytes + len(p.Body)
+	n := headerBytes + len(p.Body) + len(p.Result)
 	if p.Type == TypePlacement {
 		n += len(p.Placement.append(nil))
 	}
@@ -84,6 +88,9 @@ func (p *Payload) Append(dst []byte) []byte {
 	}
 	b := dst[start : start+headerBytes]
 	b[0], b[1] = version, byte(p.Type)
+	if len(p.Result) > 0 {
+		b[0] = versionWithResult
+	}
 	be := binary.BigEndian
 	be.PutUint16(b[2:], uint16(p.Header.Tag>>24))
 	be.PutUint64(b[8:], p.Header.Xid)
@@ -98,8 +105,8 @@ func (p *Payload) Append(dst []byte) []byte {
 	be.PutUint32(b[68:], p.Fragment)
 	be.PutUint64(b[72:], p.Attempt)
 	be.PutUint64(b[80:], length)
-	be.PutUint32(b[sumOffset:], headerChecksum(b))
-	return dst
+	be.PutUint32(b[sumOffset:], Checksum(headerChecksum(b), p.Result))
+	return append(dst, p.Result...)
 }
 
 // check checks what encoding and decoding both require of a payload with a body of that
@@ -110,6 +117,9 @@ func (p *Payload) check(bodyBytes int) error {
 	}
 	if tag := p.Header.Tag; tag>>tagBits != 0 || tag != 0 && p.Type != TypeTransaction && p.Type != TypeCommit {
 		return corrupt("tag %s in a payload of type %d", tag, p.Type)
+	}
+	if n := len(p.Result); n > ResultBytesMax || n > 0 && p.Header.Tag == 0 {
+		return corrupt("result of %d bytes in a payload with tag %s", n, p.Header.Tag)
 	}
 	switch t := p.Type; {
 	case t == TypeTransaction, t == TypeMarks, t == TypePlacement, t.IsRecord():
@@ -136,11 +146,12 @@ func Decode(b []byte) (Payload, error) {
 	if len(b) < headerBytes {
 		return Payload{}, corrupt("%d bytes, a header has %d", len(b), headerBytes)
 	}
-	if b[0] != version {
-		return Payload{}, corrupt("version %d, this program reads %d", b[0], version)
+	b, result, err := cutResult(b)
+	if err != nil {
+		return Payload{}, err
 	}
 	be := binary.BigEndian
-	if got, want := headerChecksum(b), be.Uint32(b[sumOffset:]); got != want {
+	if got, want := Checksum(headerChecksum(b), result), be.Uint32(b[sumOffset:]); got != want {
 		return Payload{}, corrupt("header checksum %08x, computed %08x", want, got)
 	}
 	p := Payload{
@@ -157,6 +168,7 @@ func Decode(b []byte) (Payload, error) {
 		},
 		Fragment: be.Uint32(b[68:]),
 		Attempt:  be.Uint64(b[72:]),
+		Result:   result,
 	}
 	body := b[headerBytes:len(b):len(b)]
 	if err := p.check(len(body)); err != nil {
@@ -171,7 +183,6 @@ func Decode(b []byte) (Payload, error) {
 	if got := Checksum(0, body); got != p.Header.Checksum {
 		return Payload{}, corrupt("body checksum %08x, computed %08x", p.Header.Checksum, got)
 	}
-	var err error
 	switch p.Type {
 	case TypeMarks:
 		p.Marks, err = decodeMarks(body)
@@ -182,6 +193,25 @@ func Decode(b []byte) (Payload, error) {
 	}
 	p.Body = body
 	return p, nil
+}
+
+// cutResult checks the version of a payload that has a whole header, and returns its result apart from the rest.
+func cutResult(b []byte) (rest, result []byte, err error) {
+	if b[0] == version {
+		return b, nil, nil
+	}
+	if b[0] != versionWithResult {
+		return nil, nil, corrupt("version %d, this program reads %d and %d", b[0], version, versionWithResult)
+	}
+	bodyBytes := binary.BigEndian.Uint64(b[80:])
+	if Type(b[1]) == TypeCommit {
+		bodyBytes = 0
+	}
+	if bodyBytes >= uint64(len(b)-headerBytes) {
+		return nil, nil, corrupt("%d bytes leave no room for a result after a body of %d", len(b), bodyBytes)
+	}
+	end := headerBytes + int(bodyBytes)
+	return b[:end], b[end:], nil
 }
 
 func appendMarks(dst []byte, marks []Mark) []byte {

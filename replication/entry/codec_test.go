@@ -21,6 +21,8 @@ func samplePayloads() []Payload {
 		{Type: TypeTransaction, Header: h, Body: body.Body()},
 		{Type: TypeFragment, Header: Header{Xid: 9, Checksum: Checksum(0, []byte("piece")), BodyBytes: 5, CommitTime: time.UnixMicro(0).UTC()}, Attempt: 12, Fragment: 3, Body: []byte("piece")},
 		{Type: TypeCommit, Header: h, Attempt: 12, Fragment: 3},
+		{Type: TypeTransaction, Header: h, Body: body.Body(), Result: []byte("sealed")},
+		{Type: TypeCommit, Header: h, Attempt: 12, Fragment: 3, Result: []byte("sealed")},
 		{Type: TypeMarks, Header: Header{EndLSN: 5}, Marks: marks},
 	}
 }

@@ -18,12 +18,12 @@
 //   - Encoding and decoding round-trip: what Decode accepts, Append writes again
 //     byte for byte.
 //
-// # Format, version 1
+// # Format
 //
 // Integers are big-endian. A payload is a header of 88 bytes and a body.
 //
 //	offset size
-//	     0    1  version, 1
+//	     0    1  version: 1, or 2 with a result
 //	     1    1  type: 1 transaction, 2 fragment, 3 commit, 4 marks, 5 placement, 6 replication slot
 //	     2    2  tag: its upper 16 bits
 //	     4    4  CRC-32C of the header without these four bytes
@@ -43,6 +43,9 @@
 //
 // Only a transaction and a commit can have a tag, and only from log level 10 on: earlier
 // programs refuse an entry in which these bits are set.
+//
+// From log level 11 on, a payload with a tag may have version 2. Then a result of 1 to 4096
+// bytes follows the body, and the checksum of the header goes on over the result.
 //
 // The body of a transaction is a sequence of messages, each a length (unsigned
 // varint, shortest form, at most 1 GiB + 64 KiB) and then that many bytes as the

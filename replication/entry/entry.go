@@ -30,7 +30,7 @@ func (t Type) IsRecord() bool { return t == TypeReplicationSlot }
 
 // TypeOf returns the type of an encoded payload without decoding it; 0 if it is none.
 func TypeOf(payload []byte) Type {
-	if len(payload) < headerBytes || payload[0] != version {
+	if len(payload) < headerBytes || payload[0] != version && payload[0] != versionWithResult {
 		return 0
 	}
 	return Type(payload[1])
@@ -78,6 +78,9 @@ type Payload struct {
 	Fragment uint32 // Fragment: its number, 1, 2, 3, …; Commit: the number of fragments
 	Body     []byte // Transaction, Fragment and records
 	Marks    []Mark // Marks
+	// Result is the sealed answer to the request that has made a transaction with a tag; see package results of the
+	// gateway. It is no part of the transaction: a commit that is received again may lack it.
+	Result []byte
 
 	Placement *Placement // Placement
 }

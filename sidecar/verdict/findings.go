@@ -30,6 +30,16 @@ func (f *Findings) Last(tag entry.Tag) (xid uint64, found bool) {
 	return xid, found
 }
 
+// Result returns the sealed result in the entry of a transaction; nil: it has none.
+func (f *Findings) Result(tag entry.Tag, xid uint64) []byte {
+	for e := range f.all {
+		if e.tag == tag && e.xid == xid {
+			return e.result
+		}
+	}
+	return nil
+}
+
 // Untagged reports whether there is an entry that any session may have caused, and that cannot have its
 // tag: a change of roles or settings, or a change of the schema without a tag.
 func (f *Findings) Untagged() bool {

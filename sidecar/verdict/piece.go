@@ -21,6 +21,7 @@ type fact struct {
 	region   string
 	tag      entry.Tag
 	xid      uint64
+	result   []byte
 	untagged bool
 }
 
@@ -57,6 +58,7 @@ func (p *piece) add(d *paxosgroup.Delivered) error {
 	}
 	f := fact{slot: d.Slot, region: d.Entry.Region, tag: payload.Header.Tag, xid: payload.Header.Xid, untagged: onBehalf(&payload)}
 	if f.tag != 0 || f.untagged {
+		f.result = bytes.Clone(payload.Result) // or it would keep the body in memory
 		p.facts = append(p.facts, f)
 	}
 	return nil
