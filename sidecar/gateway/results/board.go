@@ -1,0 +1,67 @@
+package results
+
+import (
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"quorate/replication/entry"
+)
+
+// answerWithin is how long capture waits for an answer. The server has sent it before the commit, so only the
+// goroutine that reads the session has yet to run.
+const answerWithin = 25 * time.Millisecond
+
+// Board has the sessions with a tag that this region's server runs. The zero value is ready.
+type Board struct {
+	keepsQueries atomic.Bool
+
+	mu       sync.RWMutex
+	sessions map[entry.Tag]*Conn
+}
+
+// Watch wraps the connection of a session. clientKey has proved the password of its role.
+func (b *Board) Watch(conn net.Conn, tag entry.Tag, clientKey []byte) *Conn {
+	c := &Conn{Conn: conn, board: b, tag: tag, aead: sealer(clientKey, tag), exchange: exchange{status: idle, keepsQueries: &b.keepsQueries}}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sessions == nil {
+		b.sessions = map[entry.Tag]*Conn{}
+	}
+	b.sessions[tag] = c
+	return c
+}
+
+// KeepQueries says whether simple queries must reach the server as they are, because a routine of the database
+// could tell the difference. Then they have no results in the log.
+func (b *Board) KeepQueries(keep bool) { b.keepsQueries.Store(keep) }
+
+func (b *Board) forget(c *Conn) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sessions[c.tag] == c {
+		delete(b.sessions, c.tag)
+	}
+}
+
+// Take returns the sealed answer to the request that has made a transaction; nil: there is none. The caller has
+// seen the commit of that transaction.
+func (b *Board) Take(tag entry.Tag, xid uint64) []byte {
+	b.mu.RLock()
+	c := b.sessions[tag]
+	b.mu.RUnlock()
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.exchange.expects(xid) {
+		c.await()
+	}
+	answer := c.exchange.answerFor(xid)
+	if answer == nil {
+		return nil
+	}
+	return c.aead.Seal(nil, nonceOf(xid), answer, nil)
+}

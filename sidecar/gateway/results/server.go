@@ -1,0 +1,157 @@
+package results
+
+import (
+	"bytes"
+	"slices"
+
+	"quorate/replication/sqlnotice"
+	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/pgwire"
+)
+
+// Types of messages from the server.
+const (
+	parseComplete        = '1'
+	bindComplete         = '2'
+	closeComplete        = '3'
+	commandComplete      = 'C'
+	emptyQuery           = 'I'
+	noData               = 'n'
+	noticeResponse       = 'N'
+	parameterDescription = 't'
+	portalSuspended      = 's'
+)
+
+func (x *exchange) wantedOfServer(kind byte) int {
+	switch r := &x.request; {
+	case r.open && !r.spoilt:
+		return answerBytesMax
+	case kind == noticeResponse, kind == pgwire.ErrorResponse, kind == pgwire.ReadyForQuery, kind == commandComplete:
+		return headBytes
+	}
+	return 0
+}
+
+// received takes what the server sends, and returns what the client is to get. b is changed.
+func (x *exchange) received(b []byte) []byte {
+	b = x.down.join(b)
+	out := b[:0] // it stays behind what is yet to be read, until release moves it
+	for {
+		n := x.down.body(b)
+		if out, b = append(out, b[:n]...), b[n:]; len(b) == 0 {
+			return out
+		}
+		head, whole := x.down.next(b, x.wantedOfServer)
+		if head == nil {
+			return out
+		}
+		out, b = x.fromServer(out, head, whole), b[len(head):]
+	}
+}
+
+// fromServer takes a message, and appends to out what the client gets now.
+func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
+	kind, body, r := message[0], message[pgwire.HeaderBytes:], &x.request
+	switch kind {
+	case pgwire.ReadyForQuery:
+		x.answered, x.status = x.answered+1, 0
+		if len(body) > 0 {
+			x.status = body[0]
+		}
+		if r.open && r.xid != 0 {
+			x.statements.wrote(r.runs)
+		}
+		out, r.open = r.releaseAll(out), false
+	case pgwire.Notification, pgwire.ParameterStatus: // the server sends them between two transactions
+		out = r.releaseAll(out)
+	case noticeResponse:
+		if !x.overtakes(body) && !r.undescribed() {
+			out = r.release(out)
+		}
+	case pgwire.ErrorResponse:
+		if string(pgwire.Field(body, 'V')) != "ERROR" { // the session ends, and what is held may have been committed
+			break
+		}
+		if r.undescribed() {
+			r.held = r.held[:0]
+		}
+		out, r.tag, r.spoilt = r.release(out), r.tag[:0], r.spoilt || r.open
+	case closeComplete:
+		if l := &x.leftover; l.closing && l.after == x.answered {
+			l.closing = false
+			return out
+		}
+		fallthrough
+	default:
+		if r.open {
+			return r.take(out, message, whole)
+		}
+	}
+	return append(out, message...)
+}
+
+// overtakes takes a notice, and reports whether it is for the gateway or tells of the end of the session.
+func (x *exchange) overtakes(body []byte) bool {
+	code := pgwire.Field(body, 'C')
+	if string(code) == sqlnotice.Announcement || string(code) == sqlnotice.TagSent {
+		xid := tracker.XidOf(string(pgwire.Field(body, 'M')))
+		if r := &x.request; r.open {
+			r.spoilt, r.xid = r.spoilt || r.xid != 0 && r.xid != xid, xid
+		}
+		x.announced = max(x.announced, xid)
+	}
+	return bytes.HasPrefix(code, []byte(sqlnotice.StatePrefix)) || bytes.HasPrefix(code, []byte("57P0"))
+}
+
+// undescribed reports whether the server would not have described the rows yet. For a Query that changes rows it does
+// so when the statement has run.
+func (r *request) undescribed() bool {
+	return r.open && r.simple && r.runs.access == sqltext.WritesRows && !r.hasRows && r.done < r.sent
+}
+
+// take is fromServer for a part of the open request's answer.
+func (r *request) take(out, message []byte, whole bool) []byte {
+	kind, asked := message[0], r.done < r.flushed
+	holds := r.early && !asked && whole
+	switch kind {
+	case parseComplete, bindComplete, closeComplete, noData, pgwire.RowDescription, commandComplete, emptyQuery, portalSuspended:
+		r.done++
+	case pgwire.DataRow:
+		r.hasRows = true
+	case parameterDescription:
+	default: // of a COPY, after which the server waits for the client
+		r.spoilt, holds = true, false
+	}
+	if r.simple && (kind == parseComplete || kind == bindComplete || kind == noData) {
+		return out
+	}
+	if r.spoilt = r.spoilt || !whole || len(r.answer)+len(message) > answerBytesMax; !r.spoilt {
+		r.answer = append(r.answer, message...)
+	}
+	switch {
+	case r.simple && kind == commandComplete:
+		r.tag = append(r.tag, message...)
+		return out
+	case !holds, r.spoilt && kind == pgwire.DataRow, len(message) > answerBytesMax:
+		return append(r.release(out), message...)
+	case len(r.held)+len(message) > answerBytesMax:
+		out = r.release(out)
+	}
+	r.held = append(r.held, message...)
+	return out
+}
+
+// release appends what is held to a copy of out.
+func (r *request) release(out []byte) []byte {
+	if len(r.held) > 0 {
+		out, r.held = slices.Concat(out, r.held), r.held[:0]
+	}
+	return out
+}
+
+// releaseAll is release after the commit.
+func (r *request) releaseAll(out []byte) []byte {
+	r.held, r.tag = append(r.held, r.tag...), r.tag[:0]
+	return r.release(out)
+}
