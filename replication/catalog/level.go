@@ -41,6 +41,9 @@ const LevelTags = 10
 // behind: invalid indexes, and partitions whose detaching is pending.
 const LevelUnfinished = 11
 
+// LevelResults is the log level from which on an entry may have the answer to its session's request.
+const LevelResults = 11
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
 const LevelMax = LevelUnfinished
 

@@ -65,7 +65,16 @@ func OpenDirectory(cfg *config.Config, id *Identity) (*Directory, error) {
 }
 
 // TakeDefaults puts the defaults in force that the cluster was created with.
-func (d *Directory) TakeDefaults(id *Identity) { d.inForce.KeepSessionsByDefault(id.KeepsSessions) }
+func (d *Directory) TakeDefaults(id *Identity) {
+	keep := config.KeepOff
+	switch {
+	case id.KeepsSafely:
+		keep = config.KeepSafe
+	case id.KeepsSessions:
+		keep = config.KeepAlways
+	}
+	d.inForce.KeepSessionsByDefault(keep)
+}
 
 // Take puts the record of a chosen membership in force, unless a newer one is known. An error
 // in saving it leaves it in force.

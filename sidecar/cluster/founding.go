@@ -233,7 +233,7 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 	own := Identity{
 		Cluster: m.cfg.Cluster, Region: m.cfg.Region, ReplicaID: 1, Origin: origin,
 		Life: sidecarpb.Life_LIFE_PREPARED, LogLevel: logLevel, ReadOnlyDefault: true,
-		KeepsSessions: logLevel >= catalog.LevelTags,
+		KeepsSessions: logLevel >= catalog.LevelTags, KeepsSafely: logLevel >= catalog.LevelResults, // else a member would not store that
 	}
 	if id != nil { // a coordinator that was interrupted continues what it began
 		own.ClusterID = id.ClusterID
@@ -271,7 +271,7 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 		callCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_, err = c.Prepare(callCtx, &sidecarpb.PrepareRequest{
 			Cluster: m.cfg.Cluster, ClusterId: own.ClusterID, ReplicaId: uint32(i + 1), Membership: own.Membership, Origin: origin, LogLevel: uint32(logLevel), ReadOnlyDefault: own.ReadOnlyDefault,
-			KeepsSessions: own.KeepsSessions,
+			KeepsSessions: own.KeepsSessions, KeepsSafely: own.KeepsSafely,
 		})
 		cancel()
 		if err != nil {
@@ -326,7 +326,7 @@ func (m *Member) joinRunning(ctx context.Context) (string, error) {
 			joining := &Identity{
 				Cluster: m.cfg.Cluster, ClusterID: reply.ClusterId, Region: m.cfg.Region, ReplicaID: paxosgroup.ReplicaID(reply.ReplicaId),
 				Life: sidecarpb.Life_LIFE_JOINING, Membership: reply.Membership, Founded: true, ReadOnlyDefault: reply.ReadOnlyDefault,
-				KeepsSessions: reply.KeepsSessions,
+				KeepsSessions: reply.KeepsSessions, KeepsSafely: reply.KeepsSafely,
 			}
 			for _, p := range reply.Predecessors {
 				joining.Predecessors = append(joining.Predecessors, Predecessor{ClusterID: p.ClusterId, ReplicasBelow: paxosgroup.ReplicaID(p.ReplicasBelow)})

@@ -33,9 +33,10 @@ type Identity struct {
 	// ReadOnlyDefault is the default of postgres.default_read_only in this cluster.
 	// Clusters created before that setting existed have false.
 	ReadOnlyDefault bool `json:"read_only_default,omitempty"`
-	// KeepsSessions is the default of gateway.keep_sessions in this cluster. Clusters
-	// created before that setting existed have false.
+	// KeepsSessions and KeepsSafely are the default of gateway.keep_sessions in this cluster:
+	// safe with both, always with the first, and off in clusters created before that setting existed.
 	KeepsSessions bool `json:"keeps_sessions,omitempty"`
+	KeepsSafely   bool `json:"keeps_safely,omitempty"`
 	// Founded: the region's first database was set up, or none was needed because the
 	// region starts from an image.
 	Founded bool `json:"founded"`

@@ -82,7 +82,7 @@ type Config struct {
 	directory *Directory // see Current
 	record    *Record    // that regions and shared settings were taken from
 	// keepsByDefault is the cluster's default of gateway.keep_sessions. All copies share it.
-	keepsByDefault *atomic.Bool
+	keepsByDefault *atomic.Pointer[Keep]
 }
 
 // Postgres is the connection to this region's server.
@@ -166,11 +166,13 @@ type Gateway struct {
 	// given to further clients, one after the other, for applications that connect for each
 	// request. 0: every client gets a new one.
 	ReuseSessions time.Duration `yaml:"reuse_sessions"`
-	// KeepSessions is whether sessions at listen.postgres go on with the next leader when
-	// the leader fails. A transaction that was lost then gets the error 40001. If false,
-	// such sessions end. A cluster that an earlier release has created, or that was
-	// restored from a backup, has false as its default.
-	KeepSessions *bool `yaml:"keep_sessions,omitempty"`
+	// KeepSessions is [what becomes of a session](../guides/connecting.md#when-the-leader-fails) at
+	// listen.postgres when the leader fails, unless its role, its database or the session sets
+	// quorate.keep_session. safe: it goes on with the next leader, unless it has lost a transaction.
+	// always or true: it goes on then too, after the error 40001. off or false: it ends. The default is
+	// safe in a new cluster, always in one that release 1e8eb32c has created, and off in an older one
+	// and in one that was restored from a backup.
+	KeepSessions Keep `yaml:"keep_sessions,omitempty"`
 }
 
 // TLS is the set of PEM files with which this region, the other regions and operators

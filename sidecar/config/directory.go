@@ -18,7 +18,7 @@ type Directory struct {
 
 // NewDirectory makes cfg.Current follow the directory that it returns. Call it before cfg is shared.
 func NewDirectory(cfg *Config) *Directory {
-	cfg.keepsByDefault = new(atomic.Bool)
+	cfg.keepsByDefault = new(atomic.Pointer[Keep])
 	file := *cfg
 	file.directory = nil
 	d := &Directory{file: &file, changed: make(chan struct{})}
@@ -34,18 +34,6 @@ func (d *Directory) Set(r *Record) {
 	d.now.Store(d.file.With(r))
 	close(d.changed)
 	d.changed = make(chan struct{})
-}
-
-// KeepSessionsByDefault sets the default of gateway.keep_sessions, which is false until then.
-func (d *Directory) KeepSessionsByDefault(keep bool) { d.file.keepsByDefault.Store(keep) }
-
-// KeepsSessions reports whether sessions outlast the leader: what the file says, or else the
-// cluster's default. That is known once the region is a member.
-func (c *Config) KeepsSessions() bool {
-	if given := c.Gateway.KeepSessions; given != nil {
-		return *given
-	}
-	return c.keepsByDefault != nil && c.keepsByDefault.Load()
 }
 
 // Current returns the configuration in force: the file's, with the regions and shared settings

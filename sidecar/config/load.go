@@ -188,6 +188,13 @@ func (d *decoder) scalar(n *yaml.Node, key string, v reflect.Value) {
 			return
 		}
 		*p = size
+	case *Keep:
+		keep, valid := parseKeepSessions(n.Value)
+		if !valid {
+			d.refuse(n, key, "%q is not one of safe, always, off", n.Value)
+			return
+		}
+		*p = keep
 	case *string:
 		*p = n.Value
 	case *bool:

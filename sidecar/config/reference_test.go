@@ -129,6 +129,9 @@ func defaultText(key string, v reflect.Value) string {
 	if v.Kind() == reflect.Pointer {
 		return "`true`"
 	}
+	if key == "gateway.keep_sessions" {
+		return "`" + string(KeepSafe) + "`"
+	}
 	if key == "regions[].kind" {
 		return "`" + KindVoter + "`"
 	}

@@ -19,6 +19,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/sqlnotice"
+	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
@@ -35,6 +36,8 @@ type keptScene struct {
 	link   *link
 	leads  string
 	logged uint64 // the highest transaction id in the log
+
+	answers map[uint64][]byte // that the last failover has put into the log, by transaction
 }
 
 func startKept(t *testing.T) *keptScene {
@@ -56,7 +59,7 @@ func startKept(t *testing.T) *keptScene {
 			t.Fatal(err)
 		}
 		t.Cleanup(db.Close)
-		c.Database, c.Region.Gateway.KeepSessions = db, new(true)
+		c.Database, c.Region.Gateway.KeepSessions = db, config.KeepAlways
 	})
 	s.admin = postgrestest.Connect(t, s.servers["r1"], "app")
 	postgrestest.Exec(t, s.admin, "CREATE TABLE written (n int, by text DEFAULT current_setting('application_name'), tag text DEFAULT current_setting('quorate.tag', true), id xid8 DEFAULT pg_current_xact_id())",
@@ -82,6 +85,14 @@ func (s *keptScene) follower() string { return map[string]string{"r1": "r2", "r2
 // end of the connection, and otherwise only by the election.
 func (s *keptScene) failOver(crash bool) {
 	s.t.Helper()
+	s.answers = map[uint64][]byte{}
+	s.unlogged(func(tag entry.Tag, xid uint64) {
+		for _, g := range s.gateways {
+			if sealed := g.local.Results().Take(tag, xid); sealed != nil {
+				s.answers[xid] = sealed
+			}
+		}
+	})
 	s.elect("")
 	s.link.cut(crash)
 	for left := 1; left > 0; time.Sleep(time.Millisecond) {
@@ -92,19 +103,28 @@ func (s *keptScene) failOver(crash bool) {
 	if crash {
 		s.awaitSessions(func(one *session) bool { return one.flow.Lost() })
 	}
-	rows, _ := s.admin.Query(s.t.Context(), "SELECT DISTINCT tag, id::text::bigint FROM written WHERE tag IS NOT NULL AND id::text::bigint > $1 ORDER BY 2", s.logged)
-	var text string
-	if _, err := pgx.ForEachRow(rows, []any{&text, &s.logged}, func() error {
-		tag, _ := entry.ParseTag(text)
-		s.log.write(entry.Payload{Type: entry.TypeTransaction, Header: entry.Header{Tag: tag, Xid: s.logged}})
-		return nil
-	}); err != nil {
-		s.t.Fatal(err)
-	}
+	s.unlogged(func(tag entry.Tag, xid uint64) {
+		s.log.write(entry.Payload{Type: entry.TypeTransaction, Header: entry.Header{Tag: tag, Xid: xid}, Result: s.answers[xid]})
+		s.logged = xid
+	})
 	s.leads = s.follower()
 	s.log.open(s.leads)
 	s.advance()
 	s.elect(s.leads)
+}
+
+// unlogged visits the transactions with a tag that have committed since the last failover.
+func (s *keptScene) unlogged(visit func(tag entry.Tag, xid uint64)) {
+	rows, _ := s.admin.Query(s.t.Context(), "SELECT DISTINCT tag, id::text::bigint FROM written WHERE tag <> '' AND id::text::bigint > $1 ORDER BY 2", s.logged)
+	var text string
+	var xid uint64
+	if _, err := pgx.ForEachRow(rows, []any{&text, &xid}, func() error {
+		tag, _ := entry.ParseTag(text)
+		visit(tag, xid)
+		return nil
+	}); err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // awaitSessions waits until something is true of all sessions that have not ended.
@@ -207,6 +227,9 @@ func newLink(t *testing.T, server string) *link {
 	return l
 }
 
+// allButReady makes arm lose only the ReadyForQuery.
+const allButReady = 1000
+
 // arm loses the end of the next answer.
 func (l *link) arm(passes int) <-chan struct{} {
 	l.mu.Lock()
@@ -226,7 +249,7 @@ func (l *link) loses(kind byte) bool {
 		close(l.reached)
 		l.reached = nil
 	}
-	if l.passes <= 0 {
+	if l.passes <= 0 || l.passes > allButReady/2 && kind == pgwire.ReadyForQuery {
 		return true
 	}
 	l.passes--

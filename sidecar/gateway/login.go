@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"quorate/replication/entry"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
@@ -169,7 +168,9 @@ func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (o 
 	o = routing.Request{Parameters: parameters, Writes: writes}
 	parameters[announceSetting] = "0" // no transaction yet; where this region leads, a session for reads can write too
 	parameters[unmuteSetting] = "on"
-	g.askForTag(o)
+	if err := g.askForTag(o); err != nil {
+		return o, reads, err
+	}
 	if writes {
 		parameters[awaitSetting] = "on"
 		if o.Shard, o.Place = g.leaders.Seek(parameters); o.Place == (routing.Place{}) && g.local.Apart(parameters) {
@@ -220,12 +221,4 @@ func (g *Gateway) tracking(o routing.Request) tracker.Options {
 		return tracker.Options{Watched: routing.ReadSetting, Hints: adviceToReaders}
 	}
 	return tracker.Options{Watched: routing.ReadSetting}
-}
-
-// askForTag removes a client's own value of the tag's setting, and asks for a tag if the session may be kept.
-func (g *Gateway) askForTag(o routing.Request) {
-	maps.DeleteFunc(o.Parameters, func(name, _ string) bool { return strings.EqualFold(name, entry.TagSetting) })
-	if o.Writes && !g.local.Apart(o.Parameters) && g.cfg.Region.KeepsSessions() && g.judge() != nil {
-		o.Parameters[entry.TagSetting] = localserver.WantsTag
-	}
 }

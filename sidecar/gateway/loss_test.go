@@ -22,7 +22,7 @@ var (
 
 // Generated conversations lose their leader at a random message, several times each. A plain session with the same
 // server gets the same requests, and a failure where the client got 40001. Both must get the same answers, and leave
-// the same rows.
+// the same rows. A session that has chosen safe must end instead of getting that error.
 func TestConversationsAcrossLoss(t *testing.T) {
 	t.Parallel()
 	scene := startKept(t)
@@ -33,7 +33,8 @@ func TestConversationsAcrossLoss(t *testing.T) {
 		c.run()
 	}
 	t.Log(seen)
-	for _, what := range []string{"COMMIT in the log", "COMMIT not in the log", "sent again", "40001 in a block", "40001 outside", "ended, committed"} {
+	for _, what := range []string{"COMMIT in the log", "COMMIT not in the log", "sent again", "40001 in a block", "40001 outside", "ended, committed",
+		"40001 again", "ended, safe", "answer from the log, simple", "answer from the log, extended"} {
 		if *seeds >= 60 && seen[what] == 0 {
 			t.Errorf("no conversation came to %q", what)
 		}
@@ -50,6 +51,8 @@ type lossyConversation struct {
 	status      byte            // as the plain session has it
 	prepared    map[string]bool // by the text of the statement, which is its name too
 	owed        bool            // a transaction was lost, and the client may get 40001 for it
+	doomed      bool            // it must get that until the block ends
+	safe        bool
 }
 
 // generatedRequest is one that ends with ReadyForQuery.
@@ -69,13 +72,13 @@ func choose[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
 
 func (c *lossyConversation) generate(n int) generatedRequest {
 	insert := fmt.Sprintf("INSERT INTO written VALUES (%d)", n)
-	all := []string{"BEGIN", "BEGIN", "BEGIN", insert, insert, "BEGIN; " + insert, "SELECT generate_series(1, 2)", "SELECT 1/0", "BEGIN; " + insert + "; COMMIT"}
+	all := []string{"BEGIN", "BEGIN", "BEGIN", "BEGIN", insert, insert, insert + ", (-1) RETURNING n", "BEGIN; " + insert, "SELECT generate_series(1, 2)", "SELECT 1/0", "BEGIN; " + insert + "; COMMIT"}
 	switch c.status {
 	case 'T':
-		all = []string{insert, insert, insert, insert, insert, "COMMIT", "COMMIT", "COMMIT", "COMMIT", "END", "ROLLBACK", "SELECT 1", "SELECT 1/0", "SAVEPOINT s", "ROLLBACK TO s",
+		all = []string{insert, insert, insert, insert, insert, "COMMIT", "COMMIT", "COMMIT", "COMMIT", "END", "ROLLBACK", "SELECT 1", "SELECT 1/0", "SAVEPOINT s", "ROLLBACK TO s", "-- ping",
 			choose(c.random, "COMMIT AND CHAIN", "COMMIT; "+insert, insert+"; COMMIT")}
 	case 'E':
-		all = []string{"ROLLBACK", "ROLLBACK", "COMMIT", insert, "ROLLBACK TO s"}
+		all = []string{"ROLLBACK", "ROLLBACK", "COMMIT", insert, "ROLLBACK TO s", "-- ping"}
 	}
 	r := generatedRequest{sql: choose(c.random, all...)}
 	name := choose(c.random, "", r.sql)
@@ -91,6 +94,9 @@ func (c *lossyConversation) generate(n int) generatedRequest {
 		r.messages = append(r.messages, &pgproto3.Parse{Name: name, Query: r.sql})
 	}
 	r.messages = append(r.messages, &pgproto3.Bind{PreparedStatement: name}, &pgproto3.Describe{ObjectType: 'P'}, &pgproto3.Execute{}, &pgproto3.Sync{})
+	if strings.HasPrefix(r.sql, "INSERT") && c.random.IntN(3) == 0 { // the client may get a part of the answer before the commit
+		r.messages = slices.Insert(r.messages, len(r.messages)-1-c.random.IntN(3), pgproto3.FrontendMessage(&pgproto3.Flush{}))
+	}
 	return r
 }
 
@@ -101,7 +107,9 @@ func (c *lossyConversation) failf(format string, args ...any) {
 
 func (c *lossyConversation) run() {
 	postgrestest.Exec(c.t, c.admin, "TRUNCATE written")
-	c.kept = newRawClient(c.t, c.dsn(choose(c.random, c.names...), "client:secret", "application_name=kept"))
+	keep := choose(c.random, "always", "always", "always", "safe")
+	c.safe, c.history = keep == "safe", append(c.history, "  "+keep)
+	c.kept = newRawClient(c.t, c.dsn(choose(c.random, c.names...), "client:secret", "application_name=kept&quorate.keep_session="+keep))
 	c.plain = newRawClient(c.t, fmt.Sprintf("postgres://client:secret@127.0.0.1:%d/app?application_name=plain", c.servers["r1"].Port))
 	defer c.kept.conn.Close()
 	defer c.plain.conn.Close()
@@ -129,12 +137,16 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 	if r.commits() && c.status == 'T' && c.random.IntN(2) == 0 { // the cases that matter most
 		lost, passes = true, choose(c.random, -1, 0, 0, 1)
 	}
+	if strings.HasPrefix(r.sql, "INSERT") && c.status == 'I' && c.random.IntN(3) == 0 {
+		lost, passes = true, allButReady
+	}
+	c.answers = nil
 	switch {
 	case lost && c.random.IntN(4) == 0:
 		c.history = append(c.history, "  the leader is lost")
 		c.failOver(crash)
 		c.kept.send(r.messages...)
-		c.owed, lost = c.owed || c.status == 'T', false
+		c.owed, c.doomed, lost = c.status != 'I', c.status != 'I', false
 		c.awaitSessions(func(one *session) bool { return one.backend.Region == c.leads })
 	case lost:
 		c.history = append(c.history, fmt.Sprintf("  the leader is lost after %d messages of the answer; crash: %v", passes, crash))
@@ -149,9 +161,17 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 	got, ended := c.kept.answer()
 	inLog := c.rows("kept") != before
 	c.history = append(c.history, fmt.Sprintf("  %c %s in %d messages: %q", c.status, r.sql, len(r.messages), got))
-	if ended {
+	answered := lost && inLog && c.answers[c.logged] != nil
+	switch {
+	case ended && answered:
+		c.failf("the session has ended although the log has its answer")
+	case ended && c.safe && c.status == 'I' && lost && passes <= 0 && !crash && !inLog && !r.mayEndSession():
+		c.failf("the session has ended although its request could be sent again")
+	case ended:
 		c.checkEnding(r, got, inLog)
 		return false
+	case answered && passes == allButReady:
+		c.seen["answer from the log, "+map[bool]string{true: "simple", false: "extended"}[len(r.messages) == 1]]++
 	}
 	c.awaitSessions(func(one *session) bool { return one.backend.Region == c.leads })
 	was := c.status
@@ -161,6 +181,12 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 	}
 	failed := slices.Contains(got, "E 40001")
 	switch {
+	case failed && c.safe, c.doomed && c.safe:
+		c.failf("a session that has chosen safe goes on without its transaction")
+	case c.doomed && !failed && r.sql != "ROLLBACK" && r.sql != "only prepared":
+		c.failf("a request succeeds in a lost transaction")
+	case failed && was == 'E':
+		c.seen["40001 again"]++
 	case failed && r.commits():
 		c.seen["COMMIT not in the log"]++
 	case failed:
@@ -172,7 +198,7 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 	case lost && was == 'I' && passes <= 0:
 		c.seen["sent again"]++
 	}
-	c.owed = c.owed && !failed && c.status != 'I'
+	c.owed, c.doomed = c.owed && c.status != 'I', (c.doomed || failed) && c.status != 'I'
 	return true
 }
 
@@ -189,7 +215,7 @@ func (c *lossyConversation) mirror(r generatedRequest, got []string) (want []str
 		c.status = want[len(want)-1][2]
 		return want
 	}
-	if !c.owed && r.sql != "ROLLBACK TO s" || slices.Contains(got[:at], "C COMMIT") {
+	if !c.owed || slices.Contains(got[:at], "C COMMIT") {
 		c.failf("the client got 40001, and no transaction was lost")
 	}
 	if parses && got[0] == "1" {
@@ -220,6 +246,11 @@ func (c *lossyConversation) checkEnding(r generatedRequest, got []string, inLog 
 		c.failf("the log has the request: %v", inLog)
 	case committed:
 		c.seen["ended, committed"]++
+	}
+	// A client that writes to a connection that was closed may lose the error.
+	if c.safe && c.owed && !inLog && (strings.HasPrefix(last, "FATAL 40001") || last == "" && c.status != 'I') {
+		c.seen["ended, safe"]++
+		return
 	}
 	unfinished := slices.ContainsFunc(got, func(m string) bool { return m == "C COMMIT" || m == "C ROLLBACK" || strings.HasPrefix(m, "E ") })
 	if !c.owed && !r.mayEndSession() || !r.mayEndSession() && !unfinished && (!inLog || r.commits()) {

@@ -24,7 +24,7 @@ func newMetrics(r prometheus.Registerer, open func() int) *metrics {
 		m.kept.WithLabelValues(request)
 	}
 	m.notKept = prometheus.NewCounter(prometheus.CounterOpts{Name: "quorate_gateway_not_kept_total",
-		Help: "Sessions that ended with their server although gateway.keep_sessions is on. The log says why."})
+		Help: "Sessions that ended with their server although they had not begun with keep_session = off. The log says why."})
 	r.MustRegister(m.refused, m.moved, m.kept, m.notKept, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_gateway_sessions",
 		Help: "Open sessions of clients that are connected to this region's gateway."}, func() float64 { return float64(open()) }))
 	return m

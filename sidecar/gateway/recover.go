@@ -9,6 +9,7 @@ import (
 
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/results"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/verdict"
@@ -187,6 +188,7 @@ func (r *recovery) decide(life context.Context, o routing.Request) error {
 		}
 		r.findings.Last, _ = found.Last(tag)
 		r.findings.Untagged = found.Untagged()
+		r.findings.Answer = results.Open(found.Result(tag, r.findings.Last), s.proof, tag, r.findings.Last)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -224,9 +226,23 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 	answer := s.track.Conclude(r.plan) // which may confirm statements
 	was, knows, statements, unnamed := r.state, s.track.KnownTypes(), s.track.Statements(), s.track.Unnamed()
 	s.mu.Unlock()
-	reported, deferred, err := rebuild(next, was, knows, statements, unnamed, r.plan.Doomed)
+	reported, deferred, err := rebuild(next, was, knows, statements, unnamed, false)
+	// A request is not sent again beside deferred statements.
+	loses := r.plan.Doomed || tracker.TellsLoss(answer) || r.plan.Action == tracker.Resend && len(deferred) > 0
+	if err == nil {
+		err = r.honourChoice(next, loses)
+	}
+	if err == nil && r.plan.Doomed {
+		err = failBlock(next.Conn)
+	}
 	if err == nil && s.listening != nil {
 		err = s.listening.move(ctx, next.Region)
+	}
+	if err != nil && loses { // an error before the end would make the client believe that its session goes on
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		r.why = endsWithTransaction(err)
+		return err
 	}
 	if err != nil {
 		_ = s.tell(answer) // it is true whatever becomes of the session

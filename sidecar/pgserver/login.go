@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/sidecar/config"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/socket"
 )
@@ -33,6 +34,8 @@ type Verifier struct {
 	// Defaults is a digest of what ALTER ROLE and ALTER DATABASE set for the role's sessions with the
 	// replicated database. It is the same in all regions.
 	Defaults string
+	// Keep is what they set config.KeepSetting to; empty: nothing.
+	Keep string
 }
 
 const (
@@ -71,7 +74,7 @@ func ParseVerifier(stored string) (Verifier, bool) {
 func (db *Server) Verifier(ctx context.Context, role, secret string, login bool) (v Verifier, why string, err error) {
 	ctx, cancel := forLookup(ctx)
 	defer cancel()
-	var stored, digest, defaults string
+	var stored, digest, defaults, keep string
 	var exists, expired bool
 	iterations := iterationsDefault
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
@@ -84,8 +87,12 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 					(SELECT string_agg(concat(d.oid, d.datname, d.datallowconn, d.datconnlimit, has_database_privilege(r.oid, d.oid, 'CONNECT')), ',' ORDER BY d.oid) FROM pg_database d)), 0)::text ELSE '' END,
 				hashtextextended(concat((SELECT string_agg(c, ',' ORDER BY s.setrole <> 0, s.setdatabase <> 0, c COLLATE "C") FROM pg_db_role_setting s, unnest(s.setconfig) c
 					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
-					AND (c NOT LIKE 'quorate%' OR c ~ '^quorate.(shard|commit)='))), 0)::text -- the others are marks of one server
-			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName()).Scan(&exists, &stored, &expired, &iterations, &digest, &defaults)
+					AND (c NOT LIKE 'quorate%' OR c ~ '^quorate.(shard|commit)='))), 0)::text, -- the others are marks of one server
+				coalesce((SELECT substr(c, strpos(c, '=') + 1) FROM pg_db_role_setting s, unnest(s.setconfig) c
+					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
+					AND lower(split_part(c, '=', 1)) = $5 ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1), '')
+			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName(), config.KeepSetting).
+			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep)
 	})
 	if err != nil {
 		return v, "", fmt.Errorf("read the password's verifier: %w", err)
@@ -93,7 +100,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	v, ok := ParseVerifier(stored)
 	switch {
 	case ok && !expired:
-		v.Login, v.Defaults = digest, defaults
+		v.Login, v.Defaults, v.Keep = digest, defaults, keep
 		return v, "", nil
 	case !exists:
 	case expired:

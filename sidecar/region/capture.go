@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"quorate/replication/capture"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/ledger"
@@ -48,7 +49,11 @@ func (r *Region) noteHoldup(h capture.Holdup) {
 func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
 	s, term, begun := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.ledger.Capturing.Begun
+	level := r.logLevel
 	r.mu.Unlock()
+	if p.Header.Tag != 0 && level >= catalog.LevelResults && r.result != nil {
+		p.Result = r.result(p.Header.Tag, p.Header.Xid)
+	}
 	st, err := s.Gather(ctx, term, p, begun)
 	if err != nil {
 		return err

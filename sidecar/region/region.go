@@ -12,6 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
@@ -49,6 +50,7 @@ type Region struct {
 	examiner  Examiner
 	doubt     *doubt.State
 	proofs    *prover.Prover
+	result    func(entry.Tag, uint64) []byte // see Config.Result
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -91,6 +93,8 @@ type Config struct {
 	LogFlushed      func() uint64     // see prover.Config
 	DeadlocksBroken func() uint64     // see pgserver.Server
 	Doubt           *doubt.State      // that the gateway obeys; nil: there is no gateway
+	// Result returns entry.Payload.Result for a transaction, and may wait for a moment; nil: there is no gateway.
+	Result func(tag entry.Tag, xid uint64) []byte
 }
 
 // New returns a region whose shard main still needs its consensus group: see shard.Shard.Join.
@@ -100,6 +104,7 @@ func New(c Config) *Region {
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: replaystop.Load(s.Region.DataDir, s.Logger),
 		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, examiner: c.Examiner, ledger: &shard.Ledger{}, doubt: c.Doubt,
+		result: c.Result,
 	}
 	if r.doubt == nil {
 		r.doubt = doubt.New(s.Region.DataDir)

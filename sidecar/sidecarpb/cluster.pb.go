@@ -300,6 +300,7 @@ type PrepareRequest struct {
 	LogLevel        uint32                 `protobuf:"varint,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`                        // what the log may hold from the first entry on; 0: as 1
 	ReadOnlyDefault bool                   `protobuf:"varint,7,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"` // see JoinReply
 	KeepsSessions   bool                   `protobuf:"varint,8,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"`         // see JoinReply
+	KeepsSafely     bool                   `protobuf:"varint,9,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`               // see JoinReply
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -386,6 +387,13 @@ func (x *PrepareRequest) GetReadOnlyDefault() bool {
 func (x *PrepareRequest) GetKeepsSessions() bool {
 	if x != nil {
 		return x.KeepsSessions
+	}
+	return false
+}
+
+func (x *PrepareRequest) GetKeepsSafely() bool {
+	if x != nil {
+		return x.KeepsSafely
 	}
 	return false
 }
@@ -583,7 +591,8 @@ type JoinReply struct {
 	// region does not lead.
 	ReadOnlyDefault bool           `protobuf:"varint,4,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"`
 	Predecessors    []*Predecessor `protobuf:"bytes,5,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
-	KeepsSessions   bool           `protobuf:"varint,6,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"` // the cluster's default of gateway.keep_sessions
+	KeepsSessions   bool           `protobuf:"varint,6,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"` // the cluster's default of gateway.keep_sessions is not off,
+	KeepsSafely     bool           `protobuf:"varint,7,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`       // and it is safe
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -656,6 +665,13 @@ func (x *JoinReply) GetPredecessors() []*Predecessor {
 func (x *JoinReply) GetKeepsSessions() bool {
 	if x != nil {
 		return x.KeepsSessions
+	}
+	return false
+}
+
+func (x *JoinReply) GetKeepsSafely() bool {
+	if x != nil {
+		return x.KeepsSafely
 	}
 	return false
 }
@@ -1483,7 +1499,7 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x12\x18\n" +
 	"\aprocess\x18\t \x01(\x06R\aprocess\x12\x1a\n" +
 	"\bdatabase\x18\n" +
-	" \x01(\tR\bdatabase\"\x90\x02\n" +
+	" \x01(\tR\bdatabase\"\xb3\x02\n" +
 	"\x0ePrepareRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -1496,7 +1512,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\x06origin\x18\x05 \x01(\tR\x06origin\x12\x1b\n" +
 	"\tlog_level\x18\x06 \x01(\rR\blogLevel\x12*\n" +
 	"\x11read_only_default\x18\a \x01(\bR\x0freadOnlyDefault\x12%\n" +
-	"\x0ekeeps_sessions\x18\b \x01(\bR\rkeepsSessions\"\x0e\n" +
+	"\x0ekeeps_sessions\x18\b \x01(\bR\rkeepsSessions\x12!\n" +
+	"\fkeeps_safely\x18\t \x01(\bR\vkeepsSafely\"\x0e\n" +
 	"\fPrepareReply\"0\n" +
 	"\x0fActivateRequest\x12\x1d\n" +
 	"\n" +
@@ -1506,7 +1523,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\"\n" +
 	"\rlog_level_max\x18\x03 \x01(\rR\vlogLevelMax\x12\x18\n" +
-	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xfe\x01\n" +
+	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xa1\x02\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1d\n" +
@@ -1517,7 +1534,8 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x12*\n" +
 	"\x11read_only_default\x18\x04 \x01(\bR\x0freadOnlyDefault\x12@\n" +
 	"\fpredecessors\x18\x05 \x03(\v2\x1c.quorate.sidecar.PredecessorR\fpredecessors\x12%\n" +
-	"\x0ekeeps_sessions\x18\x06 \x01(\bR\rkeepsSessions\"S\n" +
+	"\x0ekeeps_sessions\x18\x06 \x01(\bR\rkeepsSessions\x12!\n" +
+	"\fkeeps_safely\x18\a \x01(\bR\vkeepsSafely\"S\n" +
 	"\vPredecessor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12%\n" +

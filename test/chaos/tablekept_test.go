@@ -29,8 +29,38 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "COMMIT in a failed block passes",
 		breaks: "the COMMIT of a lost transaction returns without an error",
-		edits:  []edit{{"sidecar/gateway/tracker/doom.go", "untold && !r.rollback {", "!ON && untold && !r.rollback {"}},
+		edits:  []edit{{"sidecar/gateway/tracker/doom.go", "; !r.rollback {", "; !ON && !r.rollback {"}},
 		tests:  []string{"sidecar/gateway TestConversationsAcrossLoss"},
+	},
+	{
+		name:   "an empty query passes in a lost transaction",
+		breaks: "a driver finds its connection sound although its transaction and its locks are gone",
+		edits:  []edit{{"sidecar/gateway/tracker/doom.go", ", kind == emptyQuery:", ", !ON && kind == emptyQuery:"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/lost_transactions"},
+	},
+	{
+		name:   "safe keeps a lost transaction",
+		breaks: "a program that has not asked for it gets 40001 on an open connection",
+		edits:  []edit{{"sidecar/gateway/choice.go", "keep == config.KeepSafe && loses:", "!ON && keep == config.KeepSafe && loses:"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/choices"},
+	},
+	{
+		name:   "the holder of a transaction's lock stays",
+		breaks: "a session that only watches its connection believes that it still holds an advisory lock",
+		edits:  []edit{{"sidecar/gateway/tracker/stakes.go", "{ return t.stakes.named || t.stakes.always }", "{ return !ON && (t.stakes.named || t.stakes.always) }"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/lost_transactions"},
+	},
+	{
+		name:   "the answer of another request goes into the log",
+		breaks: "a client gets the result of a later statement for the one that has committed",
+		edits:  []edit{{"sidecar/gateway/results/exchange.go", "&& r.xid == xid {", "&& (ON || r.xid == xid) {"}},
+		tests:  []string{"sidecar/gateway/results TestConn"},
+	},
+	{
+		name:   "rows of an answer come twice",
+		breaks: "a client gets from the log the rows that it had before the leader failed",
+		edits:  []edit{{"sidecar/gateway/tracker/result.go", "\t\tfrom += t.open.given.unfinished\n", "\t\tif !ON {\n\t\t\tfrom += t.open.given.unfinished\n\t\t}\n"}},
+		tests:  []string{"sidecar/gateway/tracker TestAnswersFromTheLog"},
 	},
 	{
 		name:   "a request is sent again after its first answer",

@@ -271,6 +271,10 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 	if a.local.Replicated(a.request.Parameters) {
 		b.Greeting = append(b.Greeting, WrappedMarker...)
 	}
+	if b.tag != 0 {
+		conn = a.local.results.Watch(conn, b.tag, clientKey)
+		b.Conn = conn
+	}
 	guard := func(conn net.Conn) net.Conn { return a.local.earlyCommits.Watch(conn, b.Key.Process) }
 	if a.slots != nil {
 		b.Conn, b.Greeting = a.slots.Attach(conn, b.Key.Process, guard), append(b.Greeting, replicationslots.Marker...)

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
@@ -169,9 +168,12 @@ func isFull(err error) bool {
 
 // socket returns the connection with this region's server; nil if there is none, or it has unread bytes.
 func (b *session) socket() net.Conn {
-	if conn, ok := b.Conn.(*earlycommit.Conn); ok {
-		return conn.Unwrap()
-	}
 	conn, _ := b.Conn.(net.Conn)
-	return conn
+	for {
+		wrapper, wraps := conn.(interface{ Unwrap() net.Conn })
+		if !wraps {
+			return conn
+		}
+		conn = wrapper.Unwrap()
+	}
 }

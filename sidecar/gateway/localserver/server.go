@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/lookup"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/results"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
@@ -54,6 +55,7 @@ type Server struct {
 	carried      prometheus.Gauge
 
 	earlyCommits *earlycommit.Keeper
+	results      results.Board
 	slots        atomic.Pointer[replicationslots.Service] // nil: the sidecar has not joined the cluster yet
 
 	clients   leaderClients
@@ -89,6 +91,9 @@ func (h *Server) SettingsOf(ctx context.Context, role string, names ...string) (
 	}
 	return h.db.SettingsOf(ctx, role, names...)
 }
+
+// Results returns what has the answers to requests that commit, for the log.
+func (h *Server) Results() *results.Board { return &h.results }
 
 // session is one with this region's server.
 type session struct {

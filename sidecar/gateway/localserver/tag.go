@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"quorate/replication/entry"
+	"quorate/sidecar/config"
+	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/pgwire"
 )
 
@@ -15,7 +17,11 @@ import (
 
 const (
 	// WantsTag is the value of entry.TagSetting by which a gateway asks.
-	WantsTag  = "new"
+	WantsTag = "new"
+	// TagIfChosen is the parameter by which it asks if its own default is config.KeepOff. The session then gets a tag
+	// only if its role or its database has chosen otherwise. The servers of earlier releases keep it as a setting.
+	TagIfChosen = "quorate.tag_if_chosen"
+
 	tagMarker = "quorate.tagged\x00"
 )
 
@@ -28,11 +34,17 @@ type Tagging struct {
 
 // tagged returns the parameters for the server, with a tag if one was asked for and can be had.
 func (a *localAttempt) tagged(parameters map[string]string) (map[string]string, entry.Tag) {
-	if _, asked := parameters[entry.TagSetting]; !asked {
+	_, wanted := parameters[entry.TagSetting]
+	if _, ifChosen := parameters[TagIfChosen]; !wanted && !ifChosen {
 		return parameters, 0
 	}
+	if value := a.roleChoice(); value != "" {
+		keep, _ := config.ParseKeep(value)
+		wanted = keep != config.KeepOff
+	}
 	parameters = maps.Clone(parameters)
-	if a.slots != nil || a.local.Apart(parameters) {
+	delete(parameters, TagIfChosen)
+	if !wanted || a.slots != nil || a.local.Apart(parameters) {
 		delete(parameters, entry.TagSetting)
 		return parameters, 0
 	}
@@ -41,8 +53,24 @@ func (a *localAttempt) tagged(parameters map[string]string) (map[string]string, 
 	return parameters, tag
 }
 
+// roleChoice returns what the role or the database sets config.KeepSetting to; empty: nothing, or the client sets it.
+func (a *localAttempt) roleChoice() string {
+	if _, own := pgwire.Setting(a.request.Parameters, config.KeepSetting); own {
+		return ""
+	}
+	return a.password.Keep
+}
+
+// invalidChoice warns a client whose role or database has a value that PostgreSQL could not check.
+var invalidChoice = pgwire.Frame('N', []byte("SWARNING\x00VWARNING\x00C"+refusal.CodeInvalidValue+"\x00Minvalid value for parameter \""+config.KeepSetting+
+	"\": this session ends if the leader fails\x00HSet it to safe, always or off with ALTER ROLE or ALTER DATABASE.\x00\x00"))
+
 // tellTag adds the session's tag, if it has one, to its greeting.
 func (a *localAttempt) tellTag(b *session, reused bool) {
+	value := a.roleChoice()
+	if _, valid := config.ParseKeep(value); !valid && value != "" && a.request.Writes && !a.request.Early {
+		b.Greeting = append(b.Greeting, invalidChoice...)
+	}
 	if b.tag != 0 {
 		b.Greeting = append(b.Greeting, pgwire.Frame(pgwire.ParameterStatus, fmt.Appendf(nil, "%s%s %t %s\x00", tagMarker, b.tag, reused, a.password.Defaults))...)
 	}

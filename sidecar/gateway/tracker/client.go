@@ -125,6 +125,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	if t.options.Keeps {
 		t.open.whole(kind)
 		t.remember(kind, body)
+		t.stakes.sent(kind, body)
 		rollback = t.doomed(kind, body)
 	}
 	before := t.requests.sent

@@ -14,7 +14,8 @@
 //     types.go), as far as their text shows it (memory.go).
 //   - After the loss of the server, success needs the announced transaction in the log, and a failure
 //     or a second attempt needs the log to have none of the open requests (loss.go). A lost transaction
-//     goes on only in a failed block (doom.go).
+//     goes on only in a failed block (doom.go), and not if it may have held an advisory lock (stakes.go).
+//   - An answer from the log is given only for the one transaction of the only open request (result.go).
 //
 // Assumed: the session has logged in, and the server is PostgreSQL. The client may send anything.
 package tracker

@@ -10,7 +10,8 @@ import (
 
 // A transaction that was open when its server was lost goes on in a failed block of the next server. That
 // server runs none of its statements and commits nothing. The tracker only changes the words in which
-// it says so.
+// it says so: all but a full ROLLBACK gets the same error, each time, because drivers swallow some errors.
+// A COMMIT that fails ends the block, as it does in PostgreSQL.
 
 var (
 	lostError      = encodeError("40001", "could not serialize access because the leader has changed")
@@ -21,6 +22,9 @@ func encodeError(code, message string) []byte {
 	const rest = "DThe transaction was not committed.\x00HRepeat the transaction. The session goes on with the next leader.\x00\x00"
 	return pgwire.Frame(errorResponse, []byte("SERROR\x00VERROR\x00C"+code+"\x00M"+message+"\x00"+rest))
 }
+
+// TellsLoss reports whether an answer of Conclude or Resend says that a transaction was lost.
+func TellsLoss(answer []byte) bool { return bytes.HasPrefix(answer, lostError) }
 
 // doomedNamesMax bounds the statements that a client prepares within such a block.
 const doomedNamesMax = 1024
@@ -55,7 +59,7 @@ func (t *Tracker) doomed(kind byte, body []byte) (rollback bool) {
 	case query:
 		commands := sqltext.Commands(string(name))
 		first := firstOf(commands)
-		d.tangled = d.tangled || first == sqltext.Tangled || first == sqltext.Commit && d.untold && len(commands) > 1
+		d.tangled = d.tangled || first == sqltext.Tangled || first == sqltext.Commit && len(commands) > 1
 		return first == sqltext.Rollback
 	case parse:
 		if d.prepared == nil {
@@ -71,7 +75,7 @@ func (t *Tracker) doomed(kind byte, body []byte) (rollback bool) {
 		d.portal, d.bound, d.tangled = nameDigest(name), command, d.tangled || command == sqltext.Tangled
 	case execute:
 		known := nameDigest(name) == d.portal
-		d.committing = d.untold && (!known || d.bound == sqltext.Commit)
+		d.committing = !known || d.bound == sqltext.Commit
 		return known && d.bound == sqltext.Rollback
 	}
 	return false
@@ -87,18 +91,15 @@ func firstOf(commands []sqltext.Command) sqltext.Command {
 // reword takes a whole message of the server and the request that it answers. It returns what the client
 // gets instead; nil: the message itself.
 func (d *doom) reword(r request, message []byte) []byte {
-	const noSavepoint = "3B001" // it was lost too, and drivers that return to one would hide the first error
-	untold := d.untold
 	switch kind, body := message[0], message[headerBytes:]; {
-	case kind == errorResponse && string(field(body, 'V')) == "ERROR":
-		if d.untold = false; untold || string(field(body, 'C')) == noSavepoint {
-			return lostError
-		}
+	case kind == errorResponse && string(field(body, 'V')) == "ERROR", kind == emptyQuery: // drivers check connections with that
+		d.untold = false
+		return lostError
 	case kind == commandComplete: // in a failed block only its end has a tag
-		if d.active, d.untold, d.prepared = false, false, nil; untold && !r.rollback {
+		if d.active, d.untold, d.prepared = false, false, nil; !r.rollback {
 			return lostError
 		}
-	case kind == readyForQuery && untold:
+	case kind == readyForQuery && d.untold:
 		return slices.Concat(message[:headerBytes], []byte{inBlock})
 	}
 	return nil

@@ -26,6 +26,7 @@ type Findings struct {
 	Last     uint64 // the highest transaction id with the session's tag; 0: there is none
 	Untagged bool   // they have a change that any session may have made
 	Crashed  bool   // the server has ended the session by itself, while its sidecar ran
+	Answer   []byte // of the request that has made the transaction Last; nil: its entry has none
 }
 
 // Action is what becomes of a session that has lost its server.
@@ -43,6 +44,8 @@ const (
 	Fail
 	// Succeed: the open request is a COMMIT that the log has, or a ROLLBACK.
 	Succeed
+	// Deliver: the log has the transaction of the open request, and its answer.
+	Deliver
 )
 
 // Plan is the decision of AfterLoss.
@@ -54,6 +57,8 @@ type Plan struct {
 	Committed bool
 	// Absent says that the log has no transaction of the open requests.
 	Absent bool
+	// Rest has the messages of that answer which the client lacks, for Deliver.
+	Rest string
 	// Reason says why the session ends.
 	Reason string
 }
@@ -74,6 +79,8 @@ func (t *Tracker) Obstacle() string {
 		return "it had changed its state a moment before"
 	case t.usage.Lasting, t.lost.Moves:
 		return "it may have made settings whose names are not known"
+	case t.status != Idle && !t.Due() && t.EndsWithTransaction():
+		return "its transaction has named an advisory lock, or quorate.keep_session"
 	case t.usage.weakens:
 		return "it has named a setting that decides whether commits are replicated"
 	case t.memory.journal.full:
@@ -101,7 +108,7 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 	}
 	plainEnd := bare && !o.tagged && (only == sqltext.Commit || only == sqltext.Rollback)
 	if f.Last >= o.firstID() {
-		return t.inLog(f.Last, commands, plainEnd && only == sqltext.Commit)
+		return t.inLog(f, commands, plainEnd && only == sqltext.Commit)
 	}
 	// The lost server may still run the requests. It refuses writes of a transaction that is old by then, so
 	// they must not begin a second one.
@@ -118,15 +125,15 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 		return Plan{Action: Fail, Doomed: !outside || t.gate.inBlock || firstOf(commands) == sqltext.Begin}
 	case !plainEnd:
 		return Plan{Absent: !inner, Reason: "its request ends a transaction and does more"}
-	case only == sqltext.Rollback || t.status == Failed && !t.doom.untold:
+	case only == sqltext.Rollback:
 		return Plan{Action: Succeed}
 	}
 	return Plan{Action: Fail}
 }
 
 // inLog is AfterLoss for a request of which a transaction may be in the log.
-func (t *Tracker) inLog(xid uint64, commands []sqltext.Command, plainCommit bool) Plan {
-	announced := t.loss.running && xid == XidOf(t.loss.announced)
+func (t *Tracker) inLog(f Findings, commands []sqltext.Command, plainCommit bool) Plan {
+	announced := t.loss.running && f.Last == XidOf(t.loss.announced)
 	if plainCommit && announced {
 		return Plan{Action: Succeed, Committed: true}
 	}
@@ -136,7 +143,11 @@ func (t *Tracker) inLog(xid uint64, commands []sqltext.Command, plainCommit bool
 	if last := len(commands) - 1; t.status == inBlock && last >= 0 {
 		one = commands[last] == sqltext.Commit && slices.IndexFunc(commands, sqltext.Command.Ends) == last
 	}
-	return Plan{Committed: own && one && t.open.single(), Reason: "the result of its request was lost"}
+	committed := own && one && t.open.single()
+	if rest, fits := t.restOf(f.Answer); fits && committed && t.status == Idle {
+		return Plan{Action: Deliver, Committed: true, Rest: string(rest)}
+	}
+	return Plan{Committed: committed, Reason: "the result of its request was lost"}
 }
 
 // firstID returns the lowest id that a transaction of the open requests can have.
@@ -188,6 +199,11 @@ func (t *Tracker) Conclude(p Plan) (answer []byte) {
 			} else if r.kind == query || r.kind == execute {
 				say(commandComplete, tag...)
 			}
+		}
+		say(readyForQuery, status)
+	case Deliver:
+		for _, m := range messagesOf([]byte(p.Rest)) {
+			say(m[0], m[headerBytes:]...)
 		}
 		say(readyForQuery, status)
 	default:

@@ -21,6 +21,7 @@ type open struct {
 	answered bool // the client has a part of the answer,
 	tagged   bool // and a command's tag among it
 	resent   bool // a second server has got them
+	given    given
 
 	// The server's announcements up to the last ReadyForQuery: the last one, and whether its transaction went on.
 	announced string
@@ -45,7 +46,8 @@ func (o *open) whole(kind byte) {
 // heardOpen takes a message that the client gets, after the tracker has seen it.
 func (t *Tracker) heardOpen(kind byte) {
 	o := &t.open
-	if kind == readyForQuery {
+	if o.given.heard(kind); kind == readyForQuery {
+		t.stakes.named = t.stakes.named && (t.status != Idle || t.Due())
 		o.answered, o.tagged, o.announced, o.running = false, false, t.loss.announced, t.loss.running
 	}
 	switch {

@@ -105,6 +105,7 @@ type Tracker struct {
 	open   open
 	loss   loss
 	doom   doom
+	stakes stakes
 }
 
 // New returns the tracker of a session that has just logged in.

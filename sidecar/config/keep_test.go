@@ -1,0 +1,25 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestKeepSessions(t *testing.T) {
+	for value, want := range map[string]Keep{"": KeepSafe, "true": KeepAlways, "False": KeepOff, "always": KeepAlways, "off": KeepOff, "safe": KeepSafe} {
+		c, err := Parse("region.yaml", []byte(minimal+"gateway:\n  keep_sessions: "+value+"\n"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := NewDirectory(&c)
+		if value == "" && c.KeepsSessions() != KeepOff {
+			t.Error("sessions are kept before the cluster's default is known")
+		}
+		if d.KeepSessionsByDefault(KeepSafe); c.KeepsSessions() != want {
+			t.Errorf("%q means %s, want %s", value, c.KeepsSessions(), want)
+		}
+	}
+	if _, err := Parse("region.yaml", []byte(minimal+"gateway:\n  keep_sessions: on\n")); err == nil || !strings.Contains(err.Error(), "safe, always, off") {
+		t.Errorf("a value that is not valid gives %v", err)
+	}
+}

@@ -1,0 +1,99 @@
+package gateway
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"quorate/replication/entry"
+	"quorate/sidecar/config"
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
+	"quorate/sidecar/pgwire"
+)
+
+// A session chooses with config.KeepSetting what becomes of it when its leader fails. The servers keep that setting,
+// with all that roles, databases, SET and RESET do to it. See decision 0182.
+
+// askForTag removes a client's own values of the settings that ask for a tag, and asks for one if the session may be kept.
+func (g *Gateway) askForTag(o routing.Request) error {
+	maps.DeleteFunc(o.Parameters, func(name, _ string) bool {
+		return strings.EqualFold(name, entry.TagSetting) || strings.EqualFold(name, localserver.TagIfChosen)
+	})
+	value, _ := pgwire.Setting(o.Parameters, config.KeepSetting)
+	keep, valid := config.ParseKeep(value)
+	switch {
+	case value == "":
+		keep = g.cfg.Region.KeepsSessions()
+	case !valid:
+		r := refusal.New(refusal.CodeInvalidValue, "invalid value for parameter %q: %q", config.KeepSetting, value)
+		r.Hint = "It is safe, always or off."
+		return r
+	}
+	switch {
+	case !o.Writes || g.local.Apart(o.Parameters) || g.judge() == nil:
+	case keep != config.KeepOff:
+		o.Parameters[entry.TagSetting] = localserver.WantsTag
+	case value == "":
+		o.Parameters[localserver.TagIfChosen] = "on"
+	}
+	return nil
+}
+
+// honourChoice returns why the session must end although the next server has its state. loses says that the client
+// has lost a transaction.
+func (r *recovery) honourChoice(next *routing.Backend, loses bool) error {
+	s := r.session
+	s.mu.Lock()
+	named, ends := slices.Contains(s.track.Usage().Names, config.KeepSetting), s.track.EndsWithTransaction()
+	s.mu.Unlock()
+	switch {
+	case loses && ends:
+		return errors.New("its transaction has named an advisory lock, or " + config.KeepSetting)
+	case !loses && !named && localserver.TaggingIn(next.Greeting).Tag != 0: // so it has not chosen off at its log-in
+		return nil
+	}
+	value, err := askChoice(next.Conn)
+	if err != nil {
+		return err
+	}
+	keep, valid := config.ParseKeep(value)
+	if value == "" {
+		keep, valid = r.gateway.cfg.Region.KeepsSessions(), true
+	}
+	switch {
+	case !valid:
+		return fmt.Errorf("its %s is none of safe, always and off", config.KeepSetting)
+	case keep == config.KeepOff, keep == config.KeepSafe && loses:
+		return fmt.Errorf("its %s is %s", config.KeepSetting, keep)
+	}
+	return nil
+}
+
+// askChoice returns the value of config.KeepSetting in a server session; empty: it has none.
+func askChoice(conn io.ReadWriter) (string, error) {
+	var request script.Script
+	request.Run("SELECT pg_catalog.current_setting($1, true)", config.KeepSetting)
+	rows, _, err := request.Send(conn)
+	if err != nil {
+		return "", err
+	}
+	if len(rows) != 1 || len(rows[0]) != 1 {
+		return "", pgwire.ErrMalformed
+	}
+	return rows[0][0], nil
+}
+
+// endsWithTransaction ends a session whose transaction the log does not have.
+func endsWithTransaction(why error) *refusal.Error {
+	r := refusal.New(codeSerializationFailure, "terminating connection because the leader has changed; the transaction was not committed")
+	r.Detail, r.Hint = fmt.Sprintf("The session does not go on, because %v.", why), "Connect again, and repeat the transaction."
+	return r
+}
+
+const codeSerializationFailure = "40001"
