@@ -166,12 +166,12 @@ type Gateway struct {
 	// given to further clients, one after the other, for applications that connect for each
 	// request. 0: every client gets a new one.
 	ReuseSessions time.Duration `yaml:"reuse_sessions"`
-	// KeepSessions is [what becomes of a session](../guides/connecting.md#when-the-leader-fails) at
-	// listen.postgres when the leader fails, unless its role, its database or the session sets
-	// quorate.keep_session. safe: it goes on with the next leader, unless it has lost a transaction.
-	// always or true: it goes on then too, after the error 40001. off or false: it ends. The default is
-	// safe in a new cluster, always in one that release 1e8eb32c has created, and off in an older one
-	// and in one that was restored from a backup.
+	// KeepSessions is what becomes of a session at listen.postgres [when the leader
+	// fails](../guides/connecting.md#when-the-leader-fails), unless its role, its database or the session
+	// sets quorate.keep_session. With safe it goes on with the next leader, unless it has lost a
+	// transaction. With always or true it goes on then too, after the error 40001. With off or false it
+	// ends. [An upgraded cluster](../upgrading.md#upgrade-from-1e8eb32c) keeps the default that it had,
+	// and one that was restored from a backup has off.
 	KeepSessions Keep `yaml:"keep_sessions,omitempty"`
 }
 
