@@ -314,7 +314,7 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 		if err != nil {
 			return err
 		}
-		texts[i] = strings.Replace(sqlnotice.Fill(string(b)), "/* globals.Query */", globals.Query, 1)
+		texts[i] = strings.Replace(FillLevels(sqlnotice.Fill(string(b))), "/* globals.Query */", globals.Query, 1)
 		digest.Write([]byte(texts[i]))
 	}
 	want := hex.EncodeToString(digest.Sum(nil))

@@ -16,7 +16,7 @@
 -- which constants gain; and parentheses and spaces, because (a AND b) AND c, as BETWEEN makes it, becomes one list.
 -- Options are sorted then, too. What a restore keeps as it is goes through md5, so that nothing of it is left out.
 -- Regions of different versions must list the same. So what versions below log level 10 do not list counts from that level on.
-WITH wider AS (SELECT FROM quorate.level l WHERE l.level >= 10 LIMIT 1), -- without the limit the planner expects hundreds of rows
+WITH wider AS (SELECT FROM quorate.level l WHERE l.level >= /* catalog.LevelTags */ LIMIT 1), -- without the limit the planner expects hundreds of rows
 home AS (
     SELECT n.oid, n.nspname FROM pg_namespace n
      WHERE n.nspname NOT LIKE 'pg\_%' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence')),

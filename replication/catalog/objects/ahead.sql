@@ -35,7 +35,7 @@ BEGIN
            quorate.sent_settings(jsonb_build_object('search_path', current_setting('quorate.build_path', true), 'standard_conforming_strings', 'on'), '')::jsonb
            || (SELECT coalesce(jsonb_object_agg(s.name, s.setting), '{}') FROM pg_settings s
                 WHERE s.name IN ('maintenance_work_mem', 'max_parallel_maintenance_workers') AND s.source IN ('session', 'client', 'user', 'database', 'database user'))
-      FROM quorate.level l WHERE l.level >= 8;
+      FROM quorate.level l WHERE l.level >= /* catalog.LevelChangedRoles */;
 END $$;
 
 -- running_builds lists the recorded builds whose statement has not ended.

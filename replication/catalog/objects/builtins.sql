@@ -108,7 +108,7 @@ BEGIN
                    FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid = ANY (originals) LOOP
             EXECUTE format('ALTER FUNCTION pg_catalog.%I(%s) RENAME TO %I', f.name, f.arguments, 'quorate_' || f.name);
             EXECUTE format('CREATE FUNCTION pg_catalog.%I(%s) RETURNS %s LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS %L', f.name, f.declared, f.result,
-                format('DECLARE result %s; BEGIN %s END', CASE f.result WHEN 'void' THEN 'integer' ELSE f.result END, replace(f.body, 'ORIGINAL',
+                format('%s BEGIN %s END', CASE WHEN f.body ~ 'result :=' THEN format('DECLARE result %s;', f.result) END, replace(f.body, 'ORIGINAL',
                     format('%I(%s)', 'quorate_' || f.name, (SELECT string_agg('$' || n, ', ') FROM generate_series(1, f.pronargs) n)))));
             made := to_regprocedure(format('pg_catalog.%I(%s)', f.name, f.arguments));
             UPDATE pg_proc SET oid = f.wrapper, proowner = 10 WHERE oid = made;

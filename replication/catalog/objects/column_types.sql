@@ -4,26 +4,29 @@
 CREATE OR REPLACE FUNCTION quorate.refuse_ambiguous_types(tag text, context text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    texts   text := lower(concat_ws(' ', context, current_query()));
     culprit record;
 BEGIN
     -- A column is new if this transaction has written its row, and the command names its type. So
     -- are all of a table that is created or made logged.
     -- Composite types count, because a table may use them already.
-    WITH RECURSIVE used (relation, name, type) AS (
-        SELECT a.attrelid, a.attname, a.atttypid
-          FROM pg_event_trigger_ddl_commands() c JOIN pg_class r ON r.oid = c.objid JOIN pg_attribute a ON a.attrelid = r.oid
+    WITH RECURSIVE used (relation, name, type, named_type) AS (
+        SELECT a.attrelid, a.attname, a.atttypid, CASE WHEN NOT n.is_new THEN a.atttypid END
+          FROM pg_event_trigger_ddl_commands() c JOIN pg_class r ON r.oid = c.objid JOIN pg_attribute a ON a.attrelid = r.oid,
+               LATERAL (SELECT tag NOT LIKE 'ALTER %' -- an odd reason for a rewrite says that the table was made logged
+                            OR coalesce(current_setting('quorate.rewritten', true), '') ~ format('\m%s \d*[13579],', r.oid)) n (is_new)
          WHERE c.classid = 'pg_class'::regclass AND NOT c.in_extension AND r.relkind IN ('r', 'p', 'm', 'c') AND r.relpersistence = 'p'
            AND a.attnum > 0 AND NOT a.attisdropped AND a.attinhcount = 0
-           AND (tag NOT LIKE 'ALTER %' OR tag = 'ALTER TABLE' AND age(r.xmin) <= 0 AND texts ~ '\mset\s+logged\M'
-                OR age(a.xmin) <= 0 AND strpos(texts, (SELECT lower(ltrim(y.typname, '_')) FROM pg_type y WHERE y.oid = a.atttypid)) > 0)
+           AND (n.is_new OR age(a.xmin) <= 0)
         UNION
-        SELECT u.relation, u.name, i.oid FROM used u JOIN pg_type y ON y.oid = u.type, LATERAL (
+        SELECT u.relation, u.name, i.oid, u.named_type FROM used u JOIN pg_type y ON y.oid = u.type, LATERAL (
             SELECT unnest(ARRAY[y.typbasetype, y.typelem]) AS oid
             UNION ALL SELECT g.rngsubtype FROM pg_range g WHERE y.typtype IN ('r', 'm') AND y.oid IN (g.rngtypid, g.rngmultitypid)
             UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = y.typrelid AND a.attnum > 0 AND NOT a.attisdropped) i
          WHERE i.oid <> 0)
-    SELECT u.relation::regclass, u.name, u.type::regtype INTO culprit FROM used u WHERE u.type IN ('regproc'::regtype, 'regoper'::regtype) LIMIT 1;
+    SELECT u.relation::regclass, u.name, u.type::regtype INTO culprit FROM used u
+     WHERE CASE WHEN u.type IN ('regproc'::regtype, 'regoper'::regtype) THEN u.named_type IS NULL OR EXISTS (
+               SELECT FROM pg_type y WHERE y.oid = u.named_type
+                  AND strpos(lower(quorate.bare(quorate.running_query(tag, context))), lower(ltrim(y.typname, '_'))) > 0) END LIMIT 1;
     IF FOUND THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
             MESSAGE = format('cannot replicate %s: column %I of %s would hold values of type %s', tag, culprit.name, culprit.relation, culprit.type),

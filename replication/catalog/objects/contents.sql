@@ -36,7 +36,7 @@ DECLARE
     filled boolean;
     unlogged boolean; -- then other regions have no rows
 BEGIN
-    PERFORM quorate.require_level(2, 'the rows that this command makes');
+    PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'the rows that this command makes');
     SELECT jsonb_build_object('version', 1, 'schema', n.nspname, 'name', c.relname, 'columns', coalesce(l.names, '[]'), 'online', online),
            coalesce(l.list, ''), c.relispopulated, c.relpersistence = 'u'
       INTO header, names, filled, unlogged
@@ -125,7 +125,7 @@ DECLARE
 BEGIN
     IF tag <> 'REFRESH MATERIALIZED VIEW' THEN
         IF kind = 'r' THEN
-            PERFORM quorate.require_level(2, tag);
+            PERFORM quorate.require_level(/* catalog.LevelGlobals */, tag);
         END IF;
         PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog"}', quorate.definition(relation), objects, jsonb_build_object('fills', ARRAY[relation::bigint]));
     END IF;
@@ -191,7 +191,7 @@ BEGIN
                      AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin)) OR pg_get_expr(d.adbin, d.adrelid) ~ '::(?:date|time)')) m;
     END LOOP;
     IF found IS NOT NULL THEN
-        PERFORM quorate.require_level(2, 'a new column whose default is not a constant');
+        PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'a new column whose default is not a constant');
     END IF;
     RETURN found;
 END $$;
@@ -264,7 +264,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM c
      WHERE pg_relation_size(c.oid) > 0
        AND (c.reasons & 1 <> 0 -- SET LOGGED: the rows were never in the log; SET UNLOGGED: they leave it
-            OR c.reasons & 4 <> 0 AND (quorate.varying_using(statement) OR quorate.has_time_word(statement) OR statement ~* '\mpg_temp\M' OR quorate.varying_conversions())
+            OR c.reasons & 4 <> 0 AND (quorate.varying_using(statement) OR quorate.has_time_word(statement) OR quorate.says(statement, '\mpg_temp\M')
+                                       OR quorate.varying_conversions())
             -- A column without a default has that of its domain. PostgreSQL 15.20 writes the rows of all
             -- columns when one changes its type, so a new column is also told by its new default, and a
             -- new identity column by the reason for the rewrite.

@@ -105,9 +105,10 @@ BEGIN
     END IF;
     IF tag <> 'ALTER TABLE' AND tag ~ '^(DROP|ALTER) ' AND current_query() ~* '\m(drop|alter)\M.*\mquorate(_fence)?\M' THEN
         -- Check before the command, which removes the objects that a check after it
-        -- would need. What the client sent itself means nothing in strings and comments.
+        -- would need. The first three lines of the context lead here from the event trigger.
         GET DIAGNOSTICS context = PG_CONTEXT;
-        IF split_part(context, E'\n', 4) <> '' OR regexp_replace(current_query(), $re$'[^']*'|--[^\n]*$re$, '', 'g') ~* '\m(drop|alter)\M[^;]*\mquorate(_fence)?\M' THEN
+        context := substring(context FROM '^(?:[^\n]*\n){3}(.*)$');
+        IF quorate.says(quorate.running_query(tag, context), '\m(drop|alter)\M[^;]*\mquorate(_fence)?\M') THEN
             PERFORM quorate.refuse_ours();
         END IF;
     END IF;
@@ -151,7 +152,7 @@ BEGIN
     END IF;
     IF tag = 'CREATE TABLE' THEN
         GET DIAGNOSTICS context = PG_CONTEXT;
-        IF context ~* '\mlike\M' OR current_query() ~* '\mlike\M' THEN
+        IF context ~* '\mlike\M' OR current_query() ~* '\mlike\M' THEN -- to settle in vain does no harm
             PERFORM quorate.settle_before(tag);
         END IF;
     ELSIF tag IN ('CREATE INDEX', 'COMMENT', 'REFRESH MATERIALIZED VIEW', 'ALTER TABLE', 'ALTER INDEX', 'ALTER MATERIALIZED VIEW') THEN
@@ -252,12 +253,19 @@ REVOKE ALL ON FUNCTION quorate.send(text, text) FROM PUBLIC;
 CREATE OR REPLACE FUNCTION quorate.with_session_user(tag text, statement text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    before text := '(\m(?:authorization|granted\s+by|for(?:\s+(?:role|user))?|(?<!\msimilar\s)to'
-        || CASE WHEN tag IN ('REVOKE', 'ALTER DEFAULT PRIVILEGES') THEN '|from' WHEN tag = 'DROP OWNED' THEN '|by' ELSE '' END || ')\s+(?:(?:"[^"]*"|[[:alnum:]_$]+)\s*,\s*)*)session_user\M';
-    name   text := replace(quote_ident(session_user), '\', '\\');
+    for_role CONSTANT text := '\m(?:authorization|granted\s+by|for(?:\s+(?:role|user))?|(?<!\msimilar\s)to'
+        || CASE WHEN tag IN ('REVOKE', 'ALTER DEFAULT PRIVILEGES') THEN '|from' WHEN tag = 'DROP OWNED' THEN '|by' ELSE '' END
+        || ')\s+(?:(?:"[^"]*"|[[:alnum:]_$]+)\s*,\s*)*session_user$';
+    spot     integer := 0;
 BEGIN
-    WHILE statement ~* before LOOP -- a list can name it again
-        statement := regexp_replace(statement, before, '\1' || name, 'i');
+    LOOP
+        spot := regexp_instr(statement, '\msession_user(?![\w$])', spot + 1, 1, 0, 'i');
+        EXIT WHEN spot = 0;
+        -- A text that is cut within a comment or quotes is bare only up to their beginning.
+        IF (SELECT s.bare FROM quorate.split(left(statement, spot - 1) || 'session_user') WITH ORDINALITY s
+             ORDER BY s.ordinality DESC LIMIT 1) ~* for_role THEN
+            statement := overlay(statement PLACING quote_ident(session_user) FROM spot FOR length('session_user'));
+        END IF;
     END LOOP;
     RETURN statement;
 END $$;
@@ -294,8 +302,9 @@ DECLARE
         'default_table_access_method', current_setting('default_table_access_method'),
         'default_toast_compression', current_setting('default_toast_compression')]);
 BEGIN
-    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(|\mfor\s+values\M' THEN
-        IF statement ~* '\mcurrent_setting\s*\(\s*''quorate\.(?!(?:read|commit|shard)'')\w+''(?!\s*,\s*true)' THEN
+    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(|\mfor\M.*\mvalues\M' THEN
+        IF statement ~* '\mcurrent_setting\s*\(\s*''quorate\.(?!(?:read|commit|shard)'')\w+''(?!\s*,\s*true)'
+           AND quorate.says(statement, '\mcurrent_setting\M') THEN
             RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate a command that reads an internal setting of Quorate, which other regions may lack',
                 HINT = 'Pass true as the second argument of current_setting.';
         END IF;

@@ -180,7 +180,8 @@ BEGIN
     END IF;
     IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', NULL); END IF;
     PERFORM quorate.send_result(tag, caller, c.objid, objects,
-        coalesce(substring(context FROM '^SQL statement "(.*)$'), current_query()) ~* '\mrefresh\s+materialized\s+view\s+concurrently\M')
+        tag = 'REFRESH MATERIALIZED VIEW' AND concat(context, ' ', current_query()) ~* '\mconcurrently\M'
+        AND quorate.says(quorate.running_query(tag, context), '\mrefresh\s+materialized\s+view\s+concurrently\M'))
       FROM pg_event_trigger_ddl_commands() c;
 END $$;
 
@@ -200,9 +201,10 @@ BEGIN
             PERFORM quorate.enter(quorate.shard(), tag), quorate.send_globals(); -- it may name a new role
         END IF;
     END IF;
-    IF NOT lasting AND tag <> 'DROP OWNED' -- which revokes privileges too
-       AND (temps OR tag LIKE 'CREATE %' OR tag LIKE 'DROP %' OR tag LIKE 'ALTER %' AND text_of ~* '\mif\s+exists\M') THEN
-        RETURN NULL; -- only temporary objects, or IF EXISTS or IF NOT EXISTS left nothing to do
+    IF NOT lasting AND tag <> 'DROP OWNED' THEN -- which revokes privileges too
+        IF temps OR tag LIKE 'CREATE %' OR tag LIKE 'DROP %' OR tag LIKE 'ALTER %' AND quorate.says(text_of, '\mif\s+exists\M') THEN
+            RETURN NULL; -- only temporary objects, or IF EXISTS or IF NOT EXISTS left nothing to do
+        END IF;
     END IF;
     RETURN text_of;
 END $$;
@@ -229,8 +231,10 @@ BEGIN
     IF tag IN ('CREATE INDEX', 'ALTER INDEX', 'COMMENT') AND quorate.about_invalid_index(tag) THEN
         RETURN false;
     END IF;
-    IF tag IN ('CREATE INDEX', 'CREATE TRIGGER') OR tag = 'ALTER TABLE' AND text_of !~* '\m(attach|detach)\s+partition\M' THEN
-        PERFORM quorate.refuse_half_detached(tag);
+    IF tag IN ('CREATE INDEX', 'CREATE TRIGGER', 'ALTER TABLE') THEN
+        IF tag <> 'ALTER TABLE' OR text_of !~* '\mpartition\M' OR NOT quorate.says(text_of, '\m(attach|detach)\s+partition\M') THEN
+            PERFORM quorate.refuse_half_detached(tag);
+        END IF;
     END IF;
     IF pg_my_temp_schema() <> 0 AND tag ~ '^(CREATE|ALTER) ' THEN
         PERFORM quorate.refuse_on_temporary(tag);
@@ -238,8 +242,10 @@ BEGIN
     IF to_regnamespace('pg_quorate_slots') IS NOT NULL THEN
         PERFORM quorate.refuse_on_stand_ins(tag);
     END IF;
-    IF tag IN ('GRANT', 'REVOKE') AND text_of ~* '\mpg_toast"?\s*\.|\min\s+schema\s[^;]*\mpg_toast\M' THEN -- whose events name no objects
-        PERFORM quorate.refuse_toast(tag);
+    IF tag IN ('GRANT', 'REVOKE') THEN -- whose events name no objects
+        IF quorate.says(text_of, '\mpg_toast"?\s*\.|\min\s+schema\M[^;]*\mpg_toast\M') THEN
+            PERFORM quorate.refuse_toast(tag);
+        END IF;
     ELSIF tag IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION') THEN
         PERFORM quorate.refuse_subscription(tag);
     ELSIF tag = 'CREATE EXTENSION' THEN
@@ -256,7 +262,7 @@ BEGIN
         RETURN NULL;
     ELSIF tag = 'DROP INDEX' THEN
         -- No command precedes one with CONCURRENTLY, so the log may never have had an index whose build has failed.
-        text_of := format('DROP INDEX IF EXISTS %s%s', names, CASE WHEN text_of ~* '\mcascade\M' THEN ' CASCADE' END);
+        text_of := format('DROP INDEX IF EXISTS %s%s', names, CASE WHEN quorate.says(text_of, '\mcascade\s*$') THEN ' CASCADE' END);
     ELSIF temps THEN
         text_of := format('%s %s CASCADE', tag, names); -- the permanent objects only
     END IF;
@@ -328,15 +334,19 @@ BEGIN
             text_of := quorate.definition(tables[1]); -- LIKE a table that no other region has
         END IF;
     END IF;
-    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND text_of ~* '\mfor\s+values\M' THEN
-        text_of := text_of || quorate.fixed_bounds(tables, text_of);
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND text_of ~* '\mvalues\M' THEN
+        IF quorate.says(text_of, '\mfor\s+values\M') THEN
+            text_of := text_of || quorate.fixed_bounds(tables, text_of);
+        END IF;
     END IF;
     IF quorate.has_time_word(text_of) THEN
         text_of := quorate.with_fixed_times(tag, text_of, tables);
     END IF;
-    IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mfrom\s+current\M' THEN
-        SELECT coalesce(max(pg_get_functiondef(p.oid)), text_of) INTO text_of
-          FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND c.classid = 'pg_proc'::regclass AND p.prokind <> 'a';
+    IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mcurrent\M' THEN
+        IF quorate.says(text_of, '\mfrom\s+current\M') THEN
+            SELECT coalesce(max(pg_get_functiondef(p.oid)), text_of) INTO text_of
+              FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND c.classid = 'pg_proc'::regclass AND p.prokind <> 'a';
+        END IF;
     END IF;
     RETURN text_of;
 END $$;
@@ -367,7 +377,7 @@ BEGIN
             effects := jsonb_strip_nulls(jsonb_build_object('missing', quorate.missing_values(tables),
                 'empties', CASE WHEN refills IS NOT NULL THEN quorate.emptied_first(refills, false) END));
         END IF;
-        IF text_of ~* '\mvalidate\M' THEN
+        IF text_of ~* '\mvalidate\M' AND quorate.says(text_of, '\mvalidate\s+constraint\M') THEN
             effects := effects || jsonb_strip_nulls(jsonb_build_object('validated', quorate.validated(tables)));
         END IF;
         IF pg_my_temp_schema() <> 0 AND text_of ~* '\mpg_temp\M' THEN
@@ -496,7 +506,7 @@ BEGIN
     IF tag IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN
         -- Until all regions are upgraded, each runs the query of a view itself, as in
         -- the first version.
-        IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR (SELECT l.level FROM quorate.level l) >= 2 THEN
+        IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelGlobals */ THEN
             IF made.lasting THEN
                 PERFORM quorate.capture_query_result(tag, caller, own_log, context, made.objects), quorate.send_facts(tag),
                         quorate.record_footprint(tag, caller, NULL);
@@ -514,7 +524,9 @@ BEGIN
     END IF;
     IF (CASE tag WHEN 'CREATE TABLE' THEN text_of ~* '\mlike\M'
                  ELSE made.indexes IS NOT NULL OR tag = 'ALTER TABLE' AND text_of ~* '\m(?:attach|unique|primary|exclude)\M' END) THEN
-        PERFORM quorate.refuse_unsent(tag, caller, text_of, made.tables, made.indexes);
+        IF made.indexes IS NOT NULL OR quorate.says(text_of, '[(,]\s*like\M|\m(?:attach|unique|primary|exclude)\M') THEN
+            PERFORM quorate.refuse_unsent(tag, caller, text_of, made.tables, made.indexes);
+        END IF;
     END IF;
     IF own_log IS NOT NULL THEN
         PERFORM quorate.send_own(tag, caller, own_log, names, made.objects);

@@ -85,7 +85,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.hide_from_dumps() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) >= 11 AND NOT EXISTS (SELECT FROM quorate.anchor) THEN
+    IF (SELECT l.level FROM quorate.level l) >= /* catalog.LevelUnfinished */ AND NOT EXISTS (SELECT FROM quorate.anchor) THEN
         INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
         SELECT x.tableoid, x.oid, 0, 'pg_namespace'::regclass, 'pg_catalog'::regnamespace, 0, 'i' FROM pg_extension x WHERE x.extname = 'plpgsql';
         UPDATE pg_attribute a SET atttypid = 'regproc'::regtype WHERE a.attrelid = 'quorate.stops_pg_upgrade'::regclass AND a.attnum = 1;

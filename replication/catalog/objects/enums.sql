@@ -21,7 +21,8 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.guard_enums() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) >= 11 AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = 'pg_enum'::regclass AND t.tgname = 'quorate_refuse') THEN
+    IF (SELECT l.level FROM quorate.level l) >= /* catalog.LevelUnfinished */
+       AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = 'pg_enum'::regclass AND t.tgname = 'quorate_refuse') THEN
         PERFORM quorate.add_trigger('pg_enum'::regclass, 'quorate_refuse', 'quorate.refuse_enum_write()'::regprocedure, 28, 'A'); -- AFTER INSERT OR UPDATE OR DELETE
         UPDATE pg_class c SET relhastriggers = true WHERE c.oid = 'pg_enum'::regclass;
     END IF;

@@ -68,8 +68,8 @@ BEGIN
     END IF;
     IF NOT (SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user) THEN
         GET DIAGNOSTICS texts = PG_CONTEXT;
-        texts := pg_catalog.concat_ws(' ', texts, pg_catalog.current_query());
-        IF texts OPERATOR(pg_catalog.~*) '\mtrigger\s+all\M' THEN
+        IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--))' THEN
+            texts := quorate.bare(quorate.running_query(TG_TAG, pg_catalog.substring(texts, '\n(.*)$')));
             PERFORM quorate.loosen(pg_catalog.to_regclass(f[1])) FROM pg_catalog.regexp_matches(texts,
                 '\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?((?:(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)\.)?(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*))[\s*][^;]*\mtrigger\s+all\M', 'gi') f;
         END IF;
@@ -240,7 +240,8 @@ SELECT 'pg_catalog.pg_event_trigger'::regclass, e.oid, 0, 'pg_catalog.pg_extensi
 CREATE OR REPLACE FUNCTION quorate.watch_types() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < 6 OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '~quorate_number_types') THEN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */
+       OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '~quorate_number_types') THEN
         RETURN;
     END IF;
     CREATE EVENT TRIGGER "~quorate_number_types" ON ddl_command_end WHEN TAG IN ('CREATE TYPE', 'CREATE DOMAIN', 'ALTER TYPE') EXECUTE FUNCTION quorate_number_types();
@@ -257,7 +258,8 @@ SELECT quorate.watch_types();
 CREATE OR REPLACE FUNCTION quorate.watch_drops() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < 11 OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '!quorate_ddl_drop_capture') THEN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelUnfinished */
+       OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '!quorate_ddl_drop_capture') THEN
         RETURN;
     END IF;
     CREATE EVENT TRIGGER "!quorate_ddl_drop_capture" ON sql_drop EXECUTE FUNCTION quorate_fence.ddl_end_capture();

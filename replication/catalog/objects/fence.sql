@@ -155,7 +155,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
         PERFORM setval('quorate.tags_from', coalesce((1e6 * extract(epoch FROM t.opened))::bigint, 0) + 1000)
-           FROM quorate.level l LEFT JOIN quorate.opening_time t ON t.shard = quorate.shard() WHERE l.level >= 11;
+           FROM quorate.level l LEFT JOIN quorate.opening_time t ON t.shard = quorate.shard() WHERE l.level >= /* catalog.LevelUnfinished */;
         PERFORM setval('quorate.opened', quorate.started());
     END IF;
 END $$;
@@ -356,7 +356,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT quorate.guard_by
 CREATE OR REPLACE FUNCTION quorate.admit_ours() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN CASE WHEN current_setting('application_name') LIKE 'quorate%' OR current_query() !~* '\m(copy|insert\s+into)\s+quorate\.' THEN NEW END;
+    IF current_setting('application_name') LIKE 'quorate%' OR current_query() !~* '\m(copy|insert\s+into)\s+quorate\.' THEN
+        RETURN NEW;
+    END IF;
+    RETURN CASE WHEN NOT quorate.says(current_query(), '\m(copy|insert\s+into)\s+quorate\.') THEN NEW END;
 END $$;
 REVOKE ALL ON FUNCTION quorate.guard_rows(regclass), quorate.guard_by(regclass, regprocedure) FROM PUBLIC;
 SELECT quorate.guard_rows('quorate.open');

@@ -7,7 +7,7 @@
 -- It leaves out the roles that the cluster has dropped, and that this server could only put aside.
 CREATE OR REPLACE FUNCTION quorate.globals_of(text[]) RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $state$
-SELECT CASE WHEN (SELECT l.level FROM quorate.level l) >= 6 THEN s.state ELSE s.state - 'server' END
+SELECT CASE WHEN (SELECT l.level FROM quorate.level l) >= /* catalog.LevelSameServer */ THEN s.state ELSE s.state - 'server' END
     || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE starts_with(a.rolname, 'quorate_dropped_'))
             THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name starts with "quorate_dropped_"))')) ELSE '{}' END FROM (
 /* globals.Query */
@@ -28,7 +28,8 @@ CREATE OR REPLACE VIEW quorate.standing AS
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (3::bigint << 40)) FROM pg_catalog.pg_shdescription
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (4::bigint << 40)) FROM pg_catalog.pg_event_trigger
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (5::bigint << 40)) FROM pg_catalog.pg_database WHERE datname = current_database()
-        UNION ALL SELECT hashtextextended(datname, 6) FROM pg_catalog.pg_database WHERE (SELECT l.level FROM quorate.level l) >= 6) s;
+        UNION ALL SELECT hashtextextended(datname, 6) FROM pg_catalog.pg_database
+                   WHERE (SELECT l.level FROM quorate.level l) >= /* catalog.LevelSameServer */) s;
 
 CREATE OR REPLACE FUNCTION quorate.globals_mark() RETURNS bigint
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
@@ -365,7 +366,7 @@ DECLARE
     names      jsonb;
     sent_roles text[]; -- null: all
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < 2 THEN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelGlobals */ THEN
         RETURN false;
     END IF;
     mark := quorate.globals_mark();

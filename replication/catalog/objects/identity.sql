@@ -79,7 +79,7 @@ BEGIN
     IF whole = '{}' THEN
         RETURN '';
     END IF;
-    set_here := statement ~* '\mreplica\s+identity\M';
+    set_here := quorate.says(statement, '\mreplica\s+identity\M');
     WITH forgotten AS (
         UPDATE pg_trigger t SET tginitdeferred = false
          WHERE t.tgrelid = ANY (whole) AND t.tgname = 'quorate_fence' AND t.tginitdeferred AND (set_here OR quorate.keyed(t.tgrelid))

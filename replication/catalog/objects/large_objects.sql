@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION quorate.enter_large_objects(command text) RETURNS voi
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF quorate.lost_features() ? 'large_objects' THEN PERFORM quorate.require('large_objects'); END IF;
-    PERFORM quorate.require_level(6, 'large objects');
+    PERFORM quorate.require_level(/* catalog.LevelSameServer */, 'large objects');
     PERFORM quorate.pass(command, 0);
     LOCK TABLE pg_largeobject_metadata IN ROW EXCLUSIVE MODE;
 END $$;
@@ -171,7 +171,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.large_object_unlinked(object oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < 6 THEN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
         RETURN;
     END IF;
     PERFORM quorate.enter_large_objects('lo_unlink');
@@ -186,7 +186,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.large_object_kind() RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < 6 AND NOT quorate.is_replay() THEN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ AND NOT quorate.is_replay() THEN
         RETURN 't';
     END IF;
     LOCK TABLE pg_largeobject_metadata IN ROW EXCLUSIVE MODE; -- see enter_large_objects

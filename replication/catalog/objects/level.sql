@@ -16,7 +16,9 @@ CREATE OR REPLACE FUNCTION quorate.require_binary() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO quorate.version (version, objects)
     SELECT m.version, (SELECT v.objects FROM quorate.version v ORDER BY v.version DESC LIMIT 1)
-      FROM (VALUES (10, 6), (11, 7), (12, 8), (13, 9), (14, 10), (15, 11)) m (version, level) JOIN quorate.level l ON l.level >= m.level
+      FROM (VALUES (10, /* catalog.LevelSameServer */), (11, /* catalog.LevelRecords */), (12, /* catalog.LevelChangedRoles */),
+                   (13, /* catalog.LevelGateways */), (14, /* catalog.LevelTags */), (15, /* catalog.LevelUnfinished */)) m (version, level)
+      JOIN quorate.level l ON l.level >= m.level
     ON CONFLICT DO NOTHING
 $$;
 REVOKE ALL ON FUNCTION quorate.require_binary() FROM PUBLIC;

@@ -51,7 +51,7 @@ BEGIN
         PERFORM quorate.require('owners_code');
     END IF;
     IF NOT quorate.is_replay() AND (tag = 'DROP OWNED'
-       OR tag LIKE 'ALTER %' AND EXISTS (SELECT FROM quorate.split(statement) s WHERE s.bare ~* '(?<!\m(?:rename|column|attribute|constraint)\s+)\mowner\s+to\M')) THEN
+       OR tag LIKE 'ALTER %' AND quorate.says(coalesce(statement, ''), '(?<!\m(?:rename|column|attribute|constraint)\s+)\mowner\s+to\M')) THEN
         PERFORM quorate.require('roles');
     END IF;
 END $$;
@@ -70,7 +70,8 @@ BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
     IF pg_my_temp_schema() = 0 AND concat_ws(' ', context, current_query()) !~* '\m(temp|temporary|pg_temp)\M'
        OR tag IN ('CREATE EXTENSION', 'ALTER EXTENSION', 'DROP OWNED')
-       OR tag IN ('CREATE INDEX', 'DROP INDEX', 'ALTER TABLE') AND current_query() ~* '\mconcurrently\M' THEN
+       OR tag IN ('CREATE INDEX', 'DROP INDEX', 'ALTER TABLE') AND current_query() ~* '\mconcurrently\M'
+          AND quorate.says(current_query(), '\mconcurrently\M') THEN
         PERFORM quorate.require_for_ddl(tag, role, NULL);
     END IF;
 END $$;

@@ -149,11 +149,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT n.log, n.slot FROM quorate.namesakes(id) n WHERE n.same LIMIT 1
 $$;
 
--- committed_slot returns that slot if it is in the log that the name says, or main's.
-CREATE OR REPLACE FUNCTION quorate.committed_slot(id text) RETURNS bigint
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT c.slot FROM quorate.committed_in(id) c WHERE c.log = coalesce(quorate.log_named(id), quorate.shard())
-$$;
+DROP FUNCTION IF EXISTS quorate.committed_slot(text);
 
 -- outcome_here is outcome for a transaction of this very database that quorate.log says nothing
 -- of. PostgreSQL's own record is not enough: a restored server has forgotten commits, and a repair

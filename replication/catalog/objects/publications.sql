@@ -214,7 +214,7 @@ DECLARE
 BEGIN
     -- ALTER VIEW can rename the column of a table.
     IF tag !~ ' (TABLE|SCHEMA|PUBLICATION|EXTENSION)$|^(GRANT|REVOKE|CREATE TABLE AS|SELECT INTO|ALTER (INDEX|TYPE|VIEW|MATERIALIZED VIEW)|DROP (OWNED|TYPE|DOMAIN|COLLATION))$'
-       OR (SELECT l.level FROM quorate.level l) < 7 THEN
+       OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
         RETURN;
     END IF;
     IF on_publication THEN
@@ -258,7 +258,8 @@ DECLARE
     root text[];
     leaf oid;
 BEGIN
-    IF pg_partition_root(relation) IS NULL OR pg_replication_origin_session_is_setup() OR (SELECT l.level FROM quorate.level l) < 7 THEN
+    IF pg_partition_root(relation) IS NULL OR pg_replication_origin_session_is_setup()
+       OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
         RETURN;
     END IF;
     SELECT t.relid INTO leaf FROM pg_partition_tree(relation) t WHERE t.isleaf AND t.level > 0 AND pg_relation_is_publishable(t.relid) LIMIT 1;

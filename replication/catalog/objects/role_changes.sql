@@ -28,7 +28,8 @@ CREATE OR REPLACE FUNCTION quorate.roles_to_send(client boolean, whole boolean) 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off AS $$
 DECLARE
     changed_max CONSTANT integer := 500;
-    many        CONSTANT boolean := (SELECT l.level FROM quorate.level l) >= 8 AND (SELECT count(*) FROM pg_authid) > quorate.roles_few_max();
+    many        CONSTANT boolean := (SELECT l.level FROM quorate.level l) >= /* catalog.LevelChangedRoles */
+       AND (SELECT count(*) FROM pg_authid) > quorate.roles_few_max();
     names       name[];
     stamps      bigint[];
 BEGIN

@@ -31,16 +31,17 @@ CREATE OR REPLACE FUNCTION quorate.suspend_marks(states jsonb) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on AS $$
 DECLARE
     leader    record;
-    own       record;
+    mark      bigint;
+    marked    boolean;
     suspended jsonb := '[]';
 BEGIN
     FOR leader IN SELECT s.seqrelid::regclass AS relation, l.value, l.called, least(greatest(l.value, s.seqmin), s.seqmax) AS nearest
                     FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean)
                     JOIN pg_sequence s ON s.seqrelid = to_regclass(l.name) LOOP -- none: the command creates or renames it
-        EXECUTE format('SELECT last_value, is_called FROM %s', leader.relation) INTO own;
+        EXECUTE format('SELECT last_value, is_called FROM %s', leader.relation) INTO mark, marked;
         EXECUTE format('ALTER SEQUENCE %s RESTART WITH %s', leader.relation, leader.nearest);
         PERFORM setval(leader.relation, leader.nearest, true);
-        suspended := suspended || jsonb_build_object('relation', leader.relation::oid, 'mark', own.last_value, 'marked', own.is_called,
+        suspended := suspended || jsonb_build_object('relation', leader.relation::oid, 'mark', mark, 'marked', marked,
                                                      'value', leader.value, 'called', leader.called);
     END LOOP;
     RETURN suspended;

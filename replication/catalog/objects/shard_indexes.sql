@@ -12,7 +12,7 @@ BEGIN
     IF tag NOT IN ('CREATE INDEX', 'DROP INDEX', 'COMMENT', 'REFRESH MATERIALIZED VIEW') THEN
         RETURN false;
     END IF;
-    RETURN EXISTS (SELECT FROM quorate.shard s WHERE s.apart) AND (SELECT l.level FROM quorate.level l) >= 5
+    RETURN EXISTS (SELECT FROM quorate.shard s WHERE s.apart) AND (SELECT l.level FROM quorate.level l) >= /* catalog.LevelShardIndexes */
        AND NOT quorate.is_replay() AND NOT quorate.is_bookkeeping();
 END $$;
 

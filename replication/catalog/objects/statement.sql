@@ -139,6 +139,38 @@ BEGIN
     END LOOP;
 END $$;
 
+-- bare returns a query string without its comments and constants.
+CREATE OR REPLACE FUNCTION quorate.bare(statements text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $bare$
+BEGIN
+    IF statements !~ $re$['$]|/\*|--$re$ THEN
+        RETURN statements;
+    END IF;
+    RETURN (SELECT coalesce(string_agg(s.bare, '; '), '') FROM quorate.split(statements) s);
+END $bare$;
+
+-- says reports whether a pattern matches the words of a query string: not within a comment, a constant, a longer
+-- name or a name in quotes, and also where a comment stands between two words. The names of the schemas that
+-- patterns ask for count in quotes too.
+--
+-- Each decision on a command's text goes through this function or another one of the lexer. An expression on the
+-- text itself may only save their work, or other work that does no harm. So it must match at least whenever they
+-- would, as one for a single word does.
+CREATE OR REPLACE FUNCTION quorate.says(query text, pattern text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $$
+BEGIN
+    RETURN regexp_replace(regexp_replace(quorate.bare(query), '"(pg_temp|pg_toast|quorate|quorate_fence)"|"[^"]*"', '"\1"', 'g'),
+                          '[$]|[^\x01-\x7F]', '_', 'g') ~* pattern;
+END $$;
+
+-- running_query returns the query string that has the running command. context is as for this_statement.
+-- For a command in a function in SQL, whose text no context has, it returns the client's.
+CREATE OR REPLACE FUNCTION quorate.running_query(tag text, context text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN CASE WHEN starts_with(context, 'SQL statement "') THEN quorate.nested_query(tag, context) ELSE current_query() END;
+END $$;
+
 -- has_tag reports whether a bare statement fires event triggers with this command tag.
 CREATE OR REPLACE FUNCTION quorate.has_tag(bare text, tag text) RETURNS boolean
 LANGUAGE plpgsql IMMUTABLE AS $$

@@ -24,7 +24,7 @@ DECLARE
     due   record;
     ready record;
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < 6 THEN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
         RETURN false;
     END IF;
     FOR due IN

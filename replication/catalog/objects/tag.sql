@@ -22,7 +22,7 @@ BEGIN
                         AND o.shard = coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard()))
       INTO reached, stale FROM quorate.level l;
     IF reached < 10 THEN
-        PERFORM quorate.require_level(10, 'the writes of a session with quorate.tag');
+        PERFORM quorate.require_level(/* catalog.LevelTags */, 'the writes of a session with quorate.tag');
     ELSIF stale IS NOT NULL THEN
         RAISE EXCEPTION USING ERRCODE = '25006', HINT = 'Start a new transaction.',
             MESSAGE = format('cannot write: this transaction began before this region took writes of shard %s', stale);

@@ -21,7 +21,8 @@ SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.unsent,
 CREATE OR REPLACE FUNCTION quorate.sends_unreported_in(schema name) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN NOT EXISTS (SELECT FROM quorate.shard s WHERE schema = ANY (s.schemas)) OR (SELECT l.level FROM quorate.level l) >= 6;
+    RETURN NOT EXISTS (SELECT FROM quorate.shard s WHERE schema = ANY (s.schemas))
+       OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelSameServer */;
 END $$;
 
 -- is_unreported reports whether a relation is as a query leaves it, and no event trigger has seen it.
@@ -141,7 +142,8 @@ BEGIN
     END IF;
     FOREACH suspect IN ARRAY suspects LOOP
         CONTINUE WHEN NOT quorate.is_unreported(suspect);
-        IF coalesce(current_setting('quorate.in_query', true), '') NOT IN ('', '0') OR quorate.is_replay() OR (SELECT l.level FROM quorate.level l) < 2 THEN
+        IF coalesce(current_setting('quorate.in_query', true), '') NOT IN ('', '0') OR quorate.is_replay()
+           OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelGlobals */ THEN
             RETURN false;
         END IF;
         shard := quorate.shard_of(suspect);
