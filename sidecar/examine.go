@@ -15,6 +15,7 @@ import (
 	"quorate/replication/preflight"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/health"
@@ -71,6 +72,9 @@ func (b *backend) examine(ctx context.Context) *diagnosispb.Report {
 	if b.db != nil {
 		well := !slices.ContainsFunc(known.Findings, func(f *diagnosispb.Finding) bool { return f.GetSeverity() == diagnosis.SeverityError })
 		connected = e.server(ctx, b.db, known.ReplicationSlot, well)
+		if e.Leads && b.cfg.KeepsSessions() != config.KeepOff { // all regions have the same objects
+			e.sessionChangers(ctx, b.db)
+		}
 		e.Postgres, e.Database = b.db.ServerVersion(), b.db.DatabaseName()
 	}
 	for _, f := range known.Findings {

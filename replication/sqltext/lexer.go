@@ -48,7 +48,19 @@ func isStart(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' || c == '_' ||
 // lex splits a text. backslashes says that they escape in ordinary string constants. A quote or
 // comment that is not closed ends with the text.
 func lex(text string, backslashes bool) (ts tokens) {
-	for i := 0; i < len(text); {
+	for t := nextToken(text, 0, backslashes); t.kind != none; t = nextToken(text, t.end, backslashes) {
+		if t.kind == keyword {
+			t.text = Lower(t.text)
+		}
+		ts = append(ts, t)
+	}
+	return ts
+}
+
+// nextToken returns the first token from an index on, or the zero token. It leaves the case of a keyword as
+// it is, so that most tokens need no memory.
+func nextToken(text string, i int, backslashes bool) token {
+	for i < len(text) {
 		t, c, rest := token{start: i}, text[i], text[i:]
 		if len(rest) > 2 && c|0x20 == 'u' && rest[1] == '&' && (rest[2] == '"' || rest[2] == '\'') {
 			t.escaped, i, c = true, i+2, rest[2]
@@ -80,14 +92,14 @@ func lex(text string, backslashes bool) (ts tokens) {
 		case isStart(c):
 			for i++; i < len(text) && (isStart(text[i]) || isDigit(text[i]) || text[i] == '$'); i++ {
 			}
-			t.kind, t.text = keyword, Lower(text[t.start:i])
+			t.kind, t.text = keyword, text[t.start:i]
 		default:
 			t.kind, t.text, i = symbol, rest[:1], i+1
 		}
 		t.end = i
-		ts = append(ts, t)
+		return t
 	}
-	return ts
+	return token{}
 }
 
 // Lower folds ASCII only, as PostgreSQL does: other bytes may be of any encoding.
@@ -139,6 +151,10 @@ func dollarTag(s string) string {
 // unquote reads what is quoted from text[i] on, and returns where it ends.
 func unquote(text string, i int, backslashes bool) (value string, end int) {
 	quote := text[i]
+	plain, after, closed := strings.Cut(text[i+1:], text[i:i+1])
+	if closed && !strings.HasPrefix(after, text[i:i+1]) && continuation(after) == 0 && !(backslashes && strings.Contains(plain, `\`)) {
+		return plain, len(text) - len(after)
+	}
 	var b []byte
 	for i++; i < len(text); i++ {
 		switch c := text[i]; {

@@ -19,25 +19,14 @@ func leavesSession(first string) bool {
 
 // lastingWord reports whether a word, in lower case, names something by which a query changes its session.
 func lastingWord(word string) bool {
-	switch word {
-	case "pg_settings", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite", "pg_replication_origin_session_setup":
+	if word == "pg_settings" || word == "pg_replication_origin_session_setup" || runsArgument(word) {
 		return true
 	}
 	locks := strings.HasPrefix(word, "pg_advisory_") || strings.HasPrefix(word, "pg_try_advisory_")
 	return locks && !strings.Contains(word, "_xact_") || strings.HasSuffix(word, "_replication_slot")
 }
 
-// MayChangeSession reports whether what a client sends may change something that its session keeps beyond
-// the transaction: a setting, a prepared statement, a cursor, a lock or a temporary object. What routines
-// and prepared statements that it names do is not included.
-func MayChangeSession(text []byte) bool {
-	if isPlain(text) {
-		return false
-	}
-	return changesSession(lex(string(text), false)) || bytes.Contains(text, []byte(`\`)) && changesSession(lex(string(text), true))
-}
-
-// isPlain recognises most harmless statements without the lexer.
+// isPlain recognises most texts that have no steps, without the lexer.
 func isPlain(text []byte) bool {
 	text = bytes.TrimRight(bytes.TrimLeft(text, " \t\r\n"), "; \t\r\n")
 	plain, begun, selects := bytes.IndexByte(text, ';') < 0, false, false
@@ -52,7 +41,7 @@ func isPlain(text []byte) bool {
 		switch w := string(folded[:n]); {
 		case !begun:
 			begun, selects = true, w != "insert" && w != "merge"
-			plain = plain && end == len(word) && leavesSession(w)
+			plain = plain && end == len(word) && leavesSession(w) && w != "savepoint" && w != "release" && w != "rollback" && w != "execute"
 		case w == "set_config", w == "into" && selects, w == "u" && bytes.HasPrefix(text[end:], []byte("&")), n > 6 && lastingWord(w):
 			plain = false
 		}
@@ -60,15 +49,16 @@ func isPlain(text []byte) bool {
 	return plain
 }
 
-func changesSession(ts tokens) bool {
-	for _, s := range ts.statements() {
-		if first := s[0]; first.is("set") && s.setsLasting(0) || !first.is("set") && !leavesSession(first.text) {
+// changesSession reports whether a statement may change something that its session keeps beyond the
+// transaction: a setting, a prepared statement, a cursor, a lock or a temporary object. What routines and
+// prepared statements that it names do is not included.
+func (ts tokens) changesSession() bool {
+	if first := ts.at(0); first.is("set") && ts.setsLasting(0) || !first.is("set") && !leavesSession(first.text) {
+		return true
+	}
+	for i, t := range ts {
+		if ts.callsLasting(i) || t.is("into") && !ts.at(i-1).isAny("insert", "merge") {
 			return true
-		}
-		for i, t := range s {
-			if s.callsLasting(i) || t.is("into") && !s.at(i-1).isAny("insert", "merge") {
-				return true
-			}
 		}
 	}
 	return false
@@ -99,28 +89,32 @@ func (ts tokens) lastArgumentIsTrue(open int) bool {
 	return false
 }
 
-// RoutineMayChangeSession is MayChangeSession for the body of a routine. Languages other than SQL and
-// PL/pgSQL have variables that last as long as the session.
+// RoutineMayChangeSession reports whether the body of a routine may leave something in its session. Languages
+// other than SQL and PL/pgSQL have variables that last as long as the session.
 func RoutineMayChangeSession(language, body string) bool {
 	if language != "sql" && language != "plpgsql" {
 		return true
 	}
-	return Routine(language, body).Lasting || bodyChanges(body, nestingMax)
+	return Routine(language, body).Lasting || bodyChanges(body, nestingMax, true)
 }
 
 // nestingMax is how deep string constants within string constants are read.
 const nestingMax = 3
 
-// bodyChanges also reads the string constants of a body that runs SQL from text.
-func bodyChanges(body string, depth int) bool {
+// bodyChanges also reads the string constants of a body that runs SQL from text. first says that the text may be
+// the beginning of a command.
+func bodyChanges(body string, depth int, first bool) bool {
 	ts := lex(body, false)
-	dynamic := slices.ContainsFunc(ts, func(t token) bool { return t.isAny("execute", "do") })
+	dynamic := false
+	for i, t := range ts {
+		dynamic = dynamic || t.runsConstants(ts.at(i+1), true)
+	}
 	for i, t := range ts {
 		before := ts.at(i - 1)
-		begins := i == 0 || before.isAny(";", "begin", "atomic", "then", "else", "loop")
+		begins := i == 0 && first || before.isAny(";", "begin", "atomic", "then", "else", "loop")
 		switch {
 		case t.kind == literal:
-			if dynamic && (depth == 0 || bodyChanges(t.text, depth-1)) {
+			if dynamic && (depth == 0 || bodyChanges(t.text, depth-1, ts.mayBeginCommand(i))) {
 				return true
 			}
 		case ts.callsLasting(i),
@@ -137,12 +131,53 @@ func bodyChanges(body string, depth int) bool {
 	return false
 }
 
+// runsArgument reports whether a built-in function runs a string as a query.
+func runsArgument(function string) bool {
+	return function == "query_to_xml" || function == "query_to_xml_and_xmlschema" || function == "ts_stat" || function == "ts_rewrite"
+}
+
+// mayBeginCommand reports whether the string constant at an index may be run as the beginning of a command: it
+// follows EXECUTE, is assigned to a variable that does, or is added to a piece that has ended a statement. Where a
+// command begins in any other way, commandKnown is false.
+func (ts tokens) mayBeginCommand(i int) bool {
+	j := i - 1
+	for ts.at(j).isAny("(", "format", "concat", "pg_catalog", ".") {
+		j--
+	}
+	switch before := ts.at(j); {
+	case before.is("execute"):
+		return true
+	case before.is("="):
+		return slices.ContainsFunc(ts[max(0, j-3):j], ts.executes) // as in q text :=
+	case !before.isAny("|", ","):
+		return false
+	}
+	for _, t := range slices.Backward(ts[:j]) {
+		if t.kind == literal && strings.TrimSpace(t.text) != "" {
+			last := strings.LastIndexByte(t.text, ';')
+			rest := strings.TrimSpace(t.text[last+1:])
+			return last >= 0 && (rest == "" || rest[0] == '%')
+		}
+	}
+	return false
+}
+
+// executes reports whether EXECUTE runs a variable.
+func (ts tokens) executes(variable token) bool {
+	for i, t := range ts {
+		if next := ts.at(i + 1); t.is("execute") && next.identifier() && variable.identifier() && next.text == variable.text {
+			return true
+		}
+	}
+	return false
+}
+
 // PreparesChange reports whether a query string has a PREPARE whose statement may change the session.
 func PreparesChange(text string) bool {
 	for _, backslashes := range []bool{false, true} {
 		for _, s := range lex(text, backslashes).statements() {
 			as := slices.IndexFunc(s, func(t token) bool { return t.is("as") })
-			if s[0].is("prepare") && changesSession(s[as+1:]) {
+			if s[0].is("prepare") && s[as+1:].changesSession() {
 				return true
 			}
 		}

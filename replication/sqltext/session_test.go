@@ -2,6 +2,7 @@ package sqltext
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -25,20 +26,30 @@ func TestCommands(t *testing.T) {
 
 func TestRoutineMayChangeSession(t *testing.T) {
 	for body, want := range map[string]bool{
-		"BEGIN UPDATE t SET n = 1; SET LOCAL work_mem = 100; END":                           false,
-		"BEGIN INSERT INTO t VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2; END":           false,
-		"DECLARE temp int; BEGIN SELECT n INTO temp FROM t; RAISE 'set it'; END":            false,
-		"BEGIN PERFORM set_config('a.b', f(1, false), true), pg_advisory_xact_lock(1); END": false,
-		"BEGIN IF a THEN SET work_mem = 100; END IF; END":                                   true,
-		"BEGIN PERFORM set_config('a.b', 'c', false); END":                                  true,
-		"BEGIN CREATE TEMPORARY TABLE t (); END":                                            true,
-		"BEGIN EXECUTE 'LISTEN ' || channel; END":                                           true,
-		"BEGIN EXECUTE format('INSERT INTO %I.%I (n) VALUES (1)', s, t); END":               false,
-		"BEGIN EXECUTE format('SELECT %I.%I(1)', s, f); END":                                true,
-		"BEGIN EXECUTE 'SELECT ' || f || '()'; END":                                         true,
-		"BEGIN EXECUTE 'CREATE ' || 'TEMP TABLE t ()'; END":                                 true,
-		"BEGIN EXECUTE statement; END":                                                      true,
-		"BEGIN PERFORM pg_try_advisory_lock(1); END":                                        true,
+		"BEGIN UPDATE t SET n = 1; SET LOCAL work_mem = 100; END":                              false,
+		"BEGIN INSERT INTO t VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2; END":              false,
+		"DECLARE temp int; BEGIN SELECT n INTO temp FROM t; RAISE 'set it'; END":               false,
+		"BEGIN PERFORM set_config('a.b', f(1, false), true), pg_advisory_xact_lock(1); END":    false,
+		"BEGIN IF a THEN SET work_mem = 100; END IF; END":                                      true,
+		"BEGIN PERFORM set_config('a.b', 'c', false); END":                                     true,
+		"BEGIN CREATE TEMPORARY TABLE t (); END":                                               true,
+		"BEGIN EXECUTE 'LISTEN ' || channel; END":                                              true,
+		"BEGIN EXECUTE format('INSERT INTO %I.%I (n) VALUES (1)', s, t); END":                  false,
+		"BEGIN EXECUTE format('SELECT %I.%I(1)', s, f); END":                                   true,
+		"BEGIN EXECUTE 'SELECT ' || f || '()'; END":                                            true,
+		"BEGIN EXECUTE 'CREATE ' || 'TEMP TABLE t ()'; END":                                    true,
+		"BEGIN EXECUTE statement; END":                                                         true,
+		"BEGIN EXECUTE 'UPDATE ' || t || ' SET n = n + 1'; END":                                false,
+		"BEGIN EXECUTE ('UPDATE ' || t || ' SET ' || quote_ident(c) || ' = $1;') USING n; END": false,
+		"DECLARE q text := 'UPDATE t'; BEGIN q := q || ' SET n = 1'; EXECUTE q; END":           false,
+		"BEGIN INSERT INTO t VALUES ('reset', 'load it') ON CONFLICT DO NOTHING; END":          false,
+		"BEGIN EXECUTE 'INSERT INTO t VALUES ($1)' USING 'reset'; NEW.what := 'reset'; END":    false,
+		"BEGIN EXECUTE 'UPDATE ' || t || ' SET n = 1; ' || 'SET work_mem = 100'; END":          true,
+		"BEGIN EXECUTE format('SELECT 1; %s', 'RESET ALL'); END":                               true,
+		"BEGIN EXECUTE pg_catalog.format('SET work_mem = %s', n); END":                         true,
+		"DECLARE q text := 'LISTEN'; BEGIN q := q || ' news'; EXECUTE q; END":                  true,
+		"BEGIN DO 'BEGIN RESET ALL; END'; END":                                                 true,
+		"BEGIN PERFORM pg_try_advisory_lock(1); END":                                           true,
 	} {
 		if got := RoutineMayChangeSession("plpgsql", body); got != want {
 			t.Errorf("%s: got %v", body, got)
@@ -46,5 +57,38 @@ func TestRoutineMayChangeSession(t *testing.T) {
 	}
 	if !RoutineMayChangeSession("plpython3u", "GD['n'] = 1") {
 		t.Error("a routine in Python leaves its session as it is")
+	}
+}
+
+func TestEachCall(t *testing.T) {
+	long := strings.Repeat("n", 62)
+	for _, c := range []struct {
+		text, routine string
+		want          bool
+	}{
+		{"SELECT Set_Limit /* why */ (1)", "set_limit", true},
+		{`SELECT "Set Limit"(1)`, "Set Limit", true},
+		{`SELECT "Set_Limit"(1)`, "set_limit", false},
+		{"SELECT t . f FROM t", "f", true},
+		{"SELECT f, 'a.f f()', $$f()$$ -- f()", "f", false},
+		{`SELECT '\', f() -- '`, "f", true},
+		{`SELECT '\'', f()`, "f", true},
+		{"INSERT INTO t VALUES ('f()') ON CONFLICT DO NOTHING", "f", false},
+		{"Do $$BEGIN EXECUTE format('SELECT %I()', 'f'); END$$", "f", true},
+		{"SELECT query_to_xml('SELECT f()', true, true, '')", "f", true},
+		{`SELECT U&"\0066"()`, "f", true},
+		{"SELECT " + long + "abc()", long + "a", true},
+		{"SELECT " + long + "é()", long, true},
+		{"SELECT wähle(1)", "wähle", true},
+		{"SELECT wähle(1)", "zähle", false},
+	} {
+		calls := Calls{UTF8: true}
+		if EachCall(c.text, calls.Add); calls.Has(c.routine) != c.want {
+			t.Errorf("%s: the answer for %s is not %v", c.text, c.routine, c.want)
+		}
+	}
+	var latin1 Calls
+	if EachCall("SELECT w\xe4hle(1)", latin1.Add); !latin1.Has("wähle") || latin1.Has("other") {
+		t.Error("a name in another encoding is missed, or stands for names in ASCII too")
 	}
 }

@@ -10,7 +10,8 @@
 // Package pgwire has the protocol's formats. Package tracker follows the proxied bytes and decides
 // which may leave. Package flow decides when the client has to wait. At a planned transfer
 // (Gateway.Hold) a session is held between two transactions, and its state is copied to a session with
-// the next leader. After a failover it gets the state that was read ahead of time (remember.go), and
+// the next leader; package state reads and restores that. After a failover the session gets the state that was
+// read ahead of time (remember.go), with the changes that the tracker has followed since, and
 // package verdict says what became of its request (recover.go). Between two transactions a session also
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
 // gateway and the server in the sessions of roles that may use the cluster's replication slots.

@@ -17,7 +17,7 @@ func TestRequestThatWaitsEndsWithItsSession(t *testing.T) {
 	defer client.Close()
 	server, _ := net.Pipe()
 	s := newSession(t.Context(), gateway, &routing.Backend{Conn: server}, routing.Request{}, nil, routing.Leadership{})
-	s.track = tracker.New(tracker.Options{Listeners: func() *sqltext.Vocabulary { return nil }})
+	s.track = tracker.New(tracker.Options{Listeners: func() *sqltext.Calls { return nil }})
 	s.track.WantTurn()
 	if s.track.TakeTurn(); !s.track.HasTurn() {
 		t.Fatal("the gateway has got no turn")

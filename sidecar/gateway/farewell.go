@@ -17,9 +17,13 @@ func (s *session) farewell(broken bool) {
 	if s.keeping != nil && t.Due() {
 		outcome = s.keeping.outcome
 	}
+	var unkept *unkeptError
+	if s.keeping != nil {
+		unkept = s.keeping.unkept
+	}
 	settled := outcome.Committed || outcome.Absent
 	var withheld []byte
-	if !settled {
+	if !settled && (unkept == nil || !unkept.replaced) {
 		withheld = t.Withheld()
 	}
 	silent := t.Gone() || t.MidMessage() || t.ToldError()
@@ -29,6 +33,8 @@ func (s *session) farewell(broken bool) {
 	}
 	switch {
 	case why != nil:
+	case unkept != nil && unkept.replaced:
+		why = leaderMoved(leader)
 	case t.Terminated():
 		why = struckDown(b.Region)
 	default:
@@ -49,6 +55,9 @@ func (s *session) farewell(broken bool) {
 		why = why.Settled(id, outcome.Committed)
 	} else if id != "" {
 		why = why.InDoubt(id)
+	}
+	if unkept != nil {
+		why = why.Because(fmt.Sprintf("The session could not go on with another server: %v.", unkept))
 	}
 	s.hurry()
 	_ = s.tell(why.Encode()) // the client may be gone

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,6 +22,7 @@ import (
 	"quorate/sidecar/gateway/notify"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
 )
@@ -57,9 +59,9 @@ type Gateway struct {
 	new      *freshness
 	writers  writers
 	turns    chan struct{} // holds a token for each session that is being moved
-	surveys  surveys
-	changers changerSurveys
-	traces   traces
+	surveys  state.Surveys
+	routines atomic.Pointer[state.Survey] // of this region's database; nil: it has none, or was not asked yet
+	traces   state.Traces
 
 	notifications  *notify.Hub
 	listenRoutines listenRoutines
@@ -154,7 +156,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.serving.Go(func() { g.notifications.Run(ctx) })
 	g.serving.Go(func() { g.dismissWhileDrained(ctx) })
 	if g.cfg.Database != nil && len(g.listeners) > 0 {
-		g.serving.Go(func() { g.watchListeners(ctx) })
+		g.serving.Go(func() { g.watchRoutines(ctx) })
 	}
 	for _, l := range g.listeners {
 		g.serving.Go(func() { g.accept(ctx, l) })

@@ -3,13 +3,17 @@ package gateway
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/readbuffer"
+	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/pgwire"
 )
 
@@ -18,53 +22,54 @@ const hearOutWithin = 5 * time.Second
 
 // leaveServer asks the server of a session that is held for its state. From then on only
 // notifications of the server reach the client. Without a complete answer the session ends.
-func (s *session) leaveServer(ctx context.Context, surveys *surveys) (*state, error) {
+func (s *session) leaveServer(ctx context.Context, surveys *state.Surveys) (*state.State, error) {
 	s.mu.Lock()
 	if err := s.holdLocked(ctx); err != nil {
 		s.mu.Unlock()
 		return nil, err
 	}
 	conn := s.askLocked(ctx)
-	b, usage, lost := s.backend, *s.track.Usage(), s.track.Lost()
+	b, lost := s.backend, s.track.Lost()
 	q := s.question()
-	q.survey, q.unnamed = surveys.of(b.Region), s.track.Unnamed()
-	q.canDefer = func(statement string) bool {
+	q.Survey, q.Unnamed = surveys.Last(b.Region), s.track.Unnamed()
+	q.CanDefer = func(statement string) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.track.CanDefer(statement)
 	}
 	s.mu.Unlock()
-	was, err := readState(conn, q)
+	was, err := state.Read(conn, q)
 	if was == nil { // and the rest of the answer would come to the client
 		s.end(unanswered(b.Region, err))
 		conn.end(false)
 		return nil, errors.Join(errEnded, err)
 	}
-	surveys.put(b.Region, q.survey)
-	_ = s.tell(was.reported) // the client may be gone
+	surveys.Keep(b.Region, q.Survey)
+	_ = s.tell(was.Reported) // the client may be gone
 	s.mu.Lock()
 	s.track.Detach(true)
 	if err == nil {
-		s.track.Defer(was.deferred)
+		s.track.Defer(was.Deferred)
 	}
-	s.transit.carried = customNames(s.transit.carried, was.customNames())
+	s.transit.carried = state.CustomNames(s.transit.carried, was.CustomNames())
+	lasting, setter := s.track.Usage().Lasting, q.Survey.Setter(&s.track.Usage().Calls)
 	s.mu.Unlock()
 	conn.end(true)
-	switch setter := q.survey.setter(&usage.Words); {
+	switch {
 	case err != nil:
 	case lost.Moves:
-		err = &immovableError{"its server has failed a probe, so that its settings cannot be found"}
-	case usage.Lasting:
-		err = &immovableError{"it may have made settings whose names are not known"}
+		err = &state.Immovable{Reason: "its server has failed a probe, so that its settings cannot be found"}
+	case lasting:
+		err = &state.Immovable{Reason: "it may have made settings whose names are not known"}
 	case setter != "":
-		err = &immovableError{setter + " may have made settings whose names are not known"}
+		err = &state.Immovable{Reason: setter + " may have made settings whose names are not known"}
 	}
 	return was, err
 }
 
 // question returns what the gateway knows of the session. The caller holds mu.
-func (s *session) question() *question {
-	return &question{user: s.request.Parameters["user"], names: slices.Concat(s.track.Usage().Names, s.transit.carried, settingsOf(s.request)), types: s.track.KnownTypes()}
+func (s *session) question() *state.Question {
+	return &state.Question{User: s.request.Parameters["user"], Names: slices.Concat(s.track.Usage().Names, s.transit.carried, settingsOf(s.request)), Types: s.track.KnownTypes()}
 }
 
 // settingsOf lists the settings of the start-up packet.
@@ -80,7 +85,7 @@ func settingsOf(o routing.Request) []string {
 func (s *session) mayListen() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.track.Usage().Words.MayHave("listen")
+	return s.track.Usage().NamesListen
 }
 
 // hearOut returns when the client has been notified of all that was committed on its old server.
@@ -105,18 +110,23 @@ func (s *session) hearOut(ctx context.Context) error {
 
 var errNotHeardOut = errors.New("it listens, and may have missed notifications of the region that led")
 
+// otherDefaults is that of the session's tracker.
+func (s *session) otherDefaults(greeting []byte) map[string]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.track.OtherDefaults(greeting)
+}
+
 // enterServer gives the session in the other region the state of this one.
-func (s *session) enterServer(ctx context.Context, was *state) ([]byte, error) {
+func (s *session) enterServer(ctx context.Context, was *state.State) ([]byte, error) {
 	s.mu.Lock()
 	next, knows := s.transit.next, s.track.KnownTypes()
 	s.mu.Unlock()
 	if next == nil {
 		return nil, errors.New("it was not opened there")
 	}
-	conn := next.Conn
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	reported, renumbered, err := was.restore(conn, knows)
-	next.Renumbered = renumbered
+	defer context.AfterFunc(ctx, func() { next.Conn.Close() })()
+	reported, err := was.Restore(next, knows)
 	return append(next.Greeting, reported...), err
 }
 
@@ -145,4 +155,19 @@ func (s *session) changeServerLocked(leader routing.Leadership) *routing.Backend
 		s.backend.Conn.Close()
 	}
 	return old
+}
+
+// reprepare is upwards for a message that may need a deferred statement. The caller holds mu.
+func (s *session) reprepare(in *readbuffer.Buffer, p []byte) (up []byte, rest bool) {
+	own, short, err := s.track.Reprepare(p)
+	if err != nil {
+		why := refusal.New(refusal.CodeAdminShutdown, "terminating connection because the session cannot continue in region %s, which leads now", s.backend.Region)
+		why.Detail, why.Hint = fmt.Sprintf("The session has moved, and %v.", err), comeBack
+		s.endLocked(why)
+		return nil, false
+	}
+	if in.Keep(p); !short {
+		in.Again()
+	}
+	return own, !short
 }

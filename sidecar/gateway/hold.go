@@ -123,7 +123,7 @@ func (s *session) heardFrozen(b *routing.Backend, in *readbuffer.Buffer, p []byt
 	t := s.track
 	due, wrote, last, midMessage := t.Due(), t.Transaction() != "", t.LastTransaction(), t.MidMessage()
 	pass, e := s.heard(b, in, p)
-	over := t.Idle() && !slices.ContainsFunc(sessionLocks, t.Usage().Words.MayHave)
+	over := t.Idle() && !slices.ContainsFunc(sessionLocks, t.Usage().Calls.Has)
 	if len(pass) == 0 || !due || wrote || t.LastTransaction() != last || over {
 		return pass, e
 	}

@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/gateway/notify"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/script"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -21,8 +22,6 @@ import (
 const (
 	// askWithin bounds how long the server of a session may take to answer in a turn.
 	askWithin = 30 * time.Second
-	// askTries is how often a question is asked. A request to cancel may hit it instead of a statement.
-	askTries = 3
 )
 
 // Why a session had a channel before its listener did.
@@ -115,9 +114,9 @@ func (l *listening) turn() bool {
 
 	var err error
 	if doubts.Routines {
-		var names []string
-		if names, err = findListeners(server.rows); err == nil {
-			l.gateway.learnListeners(names, false)
+		var found *state.Survey
+		if found, err = state.SurveyRoutines(func(statement string) ([][]string, error) { return server.rows(statement, nil) }); err == nil {
+			l.gateway.learnListeners(found.Listeners(), false)
 		}
 	}
 	if err == nil && (doubts.Channels || recheck) {
@@ -161,9 +160,9 @@ type turnExchange struct {
 
 // rows runs one statement for each list of arguments, and returns all their rows.
 func (x *turnExchange) rows(statement string, arguments ...[]string) (rows [][]string, err error) {
-	for range askTries {
+	for range state.AskTries {
 		var request script.Script
-		request.Run(withoutTimeout)
+		request.Run(state.WithoutTimeout)
 		for _, a := range arguments {
 			request.Run(statement, a...)
 		}
@@ -311,7 +310,7 @@ func (l *listening) move(ctx context.Context, to string) error {
 // hearUpTo sends a mark, ends all listening, and returns the notifications before the mark.
 func hearUpTo(conn io.ReadWriter, mark string) ([]byte, error) {
 	var marking, ending script.Script
-	marking.Run(withoutTimeout)
+	marking.Run(state.WithoutTimeout)
 	marking.Run(`LISTEN "` + notify.CutChannel + `"`)
 	marking.Run("SELECT pg_catalog.pg_notify($1, $2)", notify.CutChannel, mark)
 	ending.Run("UNLISTEN *")

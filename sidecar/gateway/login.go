@@ -11,6 +11,7 @@ import (
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/socket"
@@ -116,8 +117,9 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	tagged, judge := localserver.TaggingIn(b.Greeting), g.judge()
 	options.Keeps = tagged.Tag != 0 && judge != nil
 	s.track = tracker.New(options)
+	s.track.Greeted(b.Greeting)
 	if options.Keeps {
-		s.keeping = &keeping{gateway: g, session: s, judge: judge, defaults: tagged.Defaults}
+		s.keeping = &keeping{gateway: g, session: s, judge: judge, state: state.New(), defaults: tagged.Defaults}
 		s.keeping.serverChanged(b.Greeting)
 	}
 	s.track.SetLost(localserver.LostIn(s.backend.Greeting))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/state"
 )
 
 // A planned transfer of leadership moves sessions instead of ending them. The region that
@@ -62,11 +63,13 @@ func (g *Gateway) prepare(life context.Context, s *session, to string) {
 	defer cancel()
 	o := s.request
 	o.Early, o.Place = true, s.belongs()
-	a, err := g.router.BeginLogin(ctx, life, to, o)
-	var b *routing.Backend
-	if err == nil {
-		b, err = a.Login(ctx, s.proof)
-	}
+	b, err := state.Open(o, s.otherDefaults, func(o routing.Request) (*routing.Backend, error) {
+		a, err := g.router.BeginLogin(ctx, life, to, o)
+		if err != nil {
+			return nil, err
+		}
+		return a.Login(ctx, s.proof)
+	})
 	if err != nil && life.Err() == nil {
 		g.cfg.Logger.Warn("session cannot move to the next leader", "peer_region", to, "err", err)
 	}
@@ -86,7 +89,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 	s.mu.Lock()
 	leader := s.leader
 	s.mu.Unlock()
-	var was *state
+	var was *state.State
 	var reported []byte
 	restored := false
 	var unwaited atomic.Bool // the region may have handed over
@@ -115,7 +118,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		<-g.turns
 	}
 	done()
-	immovable := (*immovableError)(nil)
+	immovable := (*state.Immovable)(nil)
 	var next routing.Leadership
 	for {
 		var stays bool
@@ -143,7 +146,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 	case !restored && !errors.As(err, &immovable):
 		reported, err = s.enterServer(ctx, was)
 	}
-	if err == nil && len(was.channels) > 0 {
+	if err == nil && was.Listens() {
 		if err = s.hearOut(ctx); err == nil && !listened {
 			err = errors.New("it listens, and may have missed notifications of that region")
 		}

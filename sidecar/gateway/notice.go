@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/pgwire"
 )
 
@@ -100,13 +101,13 @@ func (g *Gateway) follow(life context.Context, s *session, n routing.Notice, don
 func (g *Gateway) find(idle, life context.Context, s *session) {
 	ctx, cancel := context.WithTimeout(life, moveWithin)
 	defer cancel()
-	var was *state
+	var was *state.State
 	if s.hold(idle) == nil {
 		was, _ = s.leaveServer(ctx, &g.surveys) // a session that cannot move has a place too
 	}
 	if was != nil {
 		s.mu.Lock()
-		s.place = was.place
+		s.place = was.Place
 		s.mu.Unlock()
 	}
 	g.resume(s)

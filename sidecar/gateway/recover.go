@@ -11,6 +11,7 @@ import (
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/results"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/verdict"
 )
@@ -27,14 +28,17 @@ type keeping struct {
 	defaults string              // of the role and the database, when the client logged in
 	mark     *verdict.Mark       // from before the open requests
 
-	state     *state // as it was read last; nil: that of a new session
-	immovable error  // why no other server can be given that state
+	state     *state.State // as it was read last, or that of a new session
+	immovable error        // why no other server can be given that state
 	readAt    time.Time
 	willRead  bool
 	refusals  int // of the last readings; after too many the state stays unread
 
+	formerChanger string // a routine that the session has named, and that has changed sessions until it was replaced
+
 	why     *refusal.Error     // the client gets this if the session ends after all; nil: farewell decides
 	outcome tracker.Plan       // of a recovery that has failed
+	unkept  *unkeptError       // nil: the state is not why the session ends
 	stop    context.CancelFunc // ends a recovery
 }
 
@@ -59,10 +63,8 @@ func (k *keeping) obstacle() string {
 		return why
 	case k.tagging.Tag == 0:
 		return "its server has given it no tag"
-	case k.immovable != nil:
-		return k.immovable.Error()
-	case k.state != nil && len(k.state.channels) > 0:
-		return "it listens"
+	case !k.awaitsVerdict():
+		return k.stateObstacle()
 	}
 	return ""
 }
@@ -103,7 +105,10 @@ func (s *session) recover(why error) *routing.Backend {
 	ctx, stop := context.WithCancel(k.life)
 	k.stop = stop
 	s.mu.Unlock()
-	err := errors.New(obstacle)
+	var err error = &unkeptError{reason: obstacle}
+	if obstacle == "" {
+		err = errEnded
+	}
 	if may {
 		defer time.AfterFunc(moveWithin, stop).Stop()
 		if err = r.run(ctx); err == nil {
@@ -116,6 +121,7 @@ func (s *session) recover(why error) *routing.Backend {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	k.unkept, _ = errors.AsType[*unkeptError](err)
 	if k.outcome = r.plan; may && k.why != nil {
 		s.endLocked(k.why)
 	}
@@ -151,7 +157,11 @@ func (r *recovery) run(ctx context.Context) error {
 	if err := r.decide(ctx, o); err != nil {
 		return err
 	}
-	next, leader, err := g.router.Reconnect(ctx, o, s.proof)
+	var leader routing.Leadership
+	next, err := state.Open(o, s.otherDefaults, func(o routing.Request) (b *routing.Backend, err error) {
+		b, leader, err = g.router.Reconnect(ctx, o, s.proof)
+		return b, err
+	})
 	if err != nil {
 		return err
 	}
@@ -224,16 +234,16 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 	}
 	s.mu.Lock()
 	answer := s.track.Conclude(r.plan) // which may confirm statements
-	was, knows, statements, unnamed := r.state, s.track.KnownTypes(), s.track.Statements(), s.track.Unnamed()
+	now, knows := r.state.After(s.track), s.track.KnownTypes()
 	s.mu.Unlock()
-	reported, deferred, err := rebuild(next, was, knows, statements, unnamed, false)
+	reported, err := now.Restore(next, knows)
 	// A request is not sent again beside deferred statements.
-	loses := r.plan.Doomed || tracker.TellsLoss(answer) || r.plan.Action == tracker.Resend && len(deferred) > 0
+	loses := r.plan.Doomed || tracker.TellsLoss(answer) || r.plan.Action == tracker.Resend && len(now.Deferred) > 0
 	if err == nil {
 		err = r.honourChoice(next, loses)
 	}
 	if err == nil && r.plan.Doomed {
-		err = failBlock(next.Conn)
+		err = state.FailBlock(next.Conn)
 	}
 	if err == nil && s.listening != nil {
 		err = s.listening.move(ctx, next.Region)
@@ -251,28 +261,22 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 	if err := s.tell(append(append(next.Greeting, reported...), answer...)); err != nil {
 		return err
 	}
-	return r.resume(leader, deferred)
+	return r.resume(leader, now.Deferred)
 }
 
-// admit returns why the session cannot go on with a server, whatever its state.
+// admit returns why the session cannot go on with a server.
 func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader routing.Leadership) error {
-	s := r.session
 	if localserver.TaggingIn(next.Greeting).Defaults != r.defaults {
 		return errors.New("the defaults of its role or database have changed since it began")
 	}
-	if err := checkCommits(next.Conn, r.plan.Committed); err != nil {
+	if err := state.CheckCommits(next.Conn, r.plan.Committed); err != nil {
 		return err
 	}
-	changers, err := r.gateway.changers.of(ctx, leader, next.Conn)
+	survey, err := r.gateway.surveys.OfLeader(ctx, leader, next.Conn)
 	if err != nil {
 		return err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if name := firstUsed(changers.routines, changers.unasked, &s.track.Usage().Words); name != "" {
-		return errors.New(name + " may have changed it unseen")
-	}
-	return nil
+	return r.admitState(survey)
 }
 
 // resume lets the client go on with the next server.

@@ -22,6 +22,7 @@ func TestKeptSessions(t *testing.T) {
 		run  func(*testing.T, *keptScene)
 	}{
 		{"state", testKeptState}, {"obstacles", testKeptObstacles}, {"a change just before", testKeptUnread}, {"a default that waits", testKeptDeferrable}, {"unnamed changers", testKeptChangers},
+		{"pools", testKeptPools}, {"the verdict first", testKeptVerdictFirst}, {"calls", testKeptCalls}, {"defaults", testKeptDefaults},
 		{"a reading that fails", testKeptRefused}, {"statements that have changed", testKeptStatements}, {"termination", testKeptTermination}, {"cancel", testKeptCancel}, {"a region that leads again", testKeptReturn},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -93,7 +94,7 @@ func testKeptObstacles(t *testing.T, s *keptScene) {
 
 // A transaction keeps the gateway from reading the state.
 func testKeptUnread(t *testing.T, s *keptScene) {
-	for _, sql := range []string{"SET work_mem = '5MB'", "SELECT pg_advisory_lock(4)"} {
+	for _, sql := range []string{"DO $$BEGIN SET work_mem = '5MB'; END$$", "SELECT pg_advisory_lock(4)"} {
 		conn := s.client("BEGIN; " + sql + "; COMMIT; BEGIN")
 		if s.failOver(false); !hasEnded(t, conn) {
 			t.Errorf("the session goes on after %s", sql)
@@ -104,7 +105,7 @@ func testKeptUnread(t *testing.T, s *keptScene) {
 func testKeptDeferrable(t *testing.T, s *keptScene) {
 	postgrestest.Exec(t, s.admin, "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO written VALUES (0)")
 	defer postgrestest.Exec(t, s.admin, "ROLLBACK")
-	conn := s.client("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE")
+	conn := s.client("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY, DEFERRABLE; SET work_mem FROM CURRENT")
 	s.awaitRead()
 	postgrestest.Exec(t, conn, "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT 1; COMMIT")
 }
@@ -113,7 +114,7 @@ func testKeptDeferrable(t *testing.T, s *keptScene) {
 func testKeptRefused(t *testing.T, s *keptScene) {
 	postgrestest.Exec(t, s.admin, "REVOKE SELECT ON pg_locks FROM PUBLIC")
 	defer postgrestest.Exec(t, s.admin, "GRANT SELECT ON pg_locks TO PUBLIC")
-	conn := s.client("SET work_mem = '5MB'")
+	conn := s.client("DO $$BEGIN SET work_mem = '5MB'; END$$")
 	s.awaitSessions(func(one *session) bool { return one.keeping.refusals > 0 })
 	if hasEnded(t, conn) || conn.PgConn().TxStatus() != tracker.Idle {
 		t.Fatal("the reading has ended the session, or left it in a transaction")

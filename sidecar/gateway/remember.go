@@ -3,12 +3,11 @@ package gateway
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/script"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/gateway/state"
 )
 
 const (
@@ -20,10 +19,11 @@ const (
 	readWithin = 5 * time.Second
 )
 
-// remember reads the session's state soon, if that may have changed. The caller holds session.mu.
+// remember reads the session's state soon, if that may have changed in a way that the tracker cannot follow, or if
+// the names that it may have called need pruning. The caller holds session.mu.
 func (k *keeping) remember() {
 	s := k.session
-	if k.willRead || k.refusals >= askTries || !s.track.Unread() || s.flow.Ended() {
+	if k.willRead || k.refusals >= state.AskTries || !s.track.Unread() && !s.track.Crowded() || s.flow.Ended() {
 		return
 	}
 	k.willRead = true
@@ -58,38 +58,22 @@ func (k *keeping) read() {
 	ctx, cancel := context.WithTimeout(k.life, askWithin)
 	defer cancel()
 	conn, q, region := s.askLocked(ctx), s.question(), s.backend.Region
+	q.Within, q.Prunes = readWithin, s.track.Crowded()
 	s.mu.Unlock()
-	q.within = readWithin
-	was := &state{}
-	rows, _, err := was.ask(conn, q, customNames(q.names))
-	refused := script.IsSQLState(err) // a request to cancel may have hit it
-	if err != nil && !refused {
+	was, err := state.Read(conn, q)
+	if was == nil {
 		s.end(unanswered(region, err))
 	} else {
-		_ = s.tell(was.reported) // the client may be gone
+		_ = s.tell(was.Reported) // the client may be gone
 	}
-	conn.end(err == nil || refused)
+	conn.end(was != nil)
 	s.mu.Lock()
-	if k.refusals++; err == nil {
-		k.refusals = 0
-		k.immovable = was.take(rows)
-		k.state = was
-		s.track.Read(was.takeStatements())
+	if was == nil || script.IsSQLState(err) { // a request to cancel may have hit it
+		k.refusals++
+		return
 	}
-}
-
-// takeStatements returns those of Parse messages, which the tracker follows from now on. The state keeps
-// those that take types of the database.
-func (s *state) takeStatements() (statements []tracker.Statement) {
-	s.prepared = slices.DeleteFunc(s.prepared, func(p prepared) bool {
-		if p.sql {
-			return false
-		}
-		one := tracker.Statement{Name: p.name, Text: p.statement, Types: p.types}
-		statements = append(statements, one)
-		return !one.OwnTypes()
-	})
-	return statements
+	k.state, k.immovable, k.refusals = was, err, 0
+	was.Remember(s.track, err != nil)
 }
 
 // unanswered ends a session whose server has not answered the gateway in full.

@@ -13,6 +13,7 @@ import (
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/replicationslots"
@@ -47,7 +48,7 @@ type session struct {
 	listening *listening
 	keeping   *keeping // nil: the session ends with its server
 	last      *moment  // when the client was last told something; nil: nobody asks
-	traces    *traces
+	traces    *state.Traces
 	// inquire asks another region for the last transaction of its session, after the stream broke.
 	inquire func(routing.Leadership, *routing.Backend) string
 

@@ -25,6 +25,7 @@ func testMovesWhole(t *testing.T, all *regions) {
 	t.Run("custom settings", func(t *testing.T) { testCustomSettings(t, all) })
 	t.Run("names in parameters", func(t *testing.T) { testBoundNames(t, all) })
 	t.Run("deferred statements", func(t *testing.T) { testDeferredStatements(t, all) })
+	t.Run("defaults", func(t *testing.T) { testMovedDefaults(t, all) })
 	simple := pgx.QueryExecModeSimpleProtocol
 
 	t.Run("a setter that is not named", func(t *testing.T) {

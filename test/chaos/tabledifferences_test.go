@@ -128,8 +128,8 @@ var mutantsOfDifferences = []mutant{
 	{
 		name:   "domains are not surveyed",
 		breaks: "a session moves without a setting that the default of a domain has made",
-		edits: []edit{{"sidecar/gateway/survey.go", "\t\tvar e sqltext.Effects\n",
-			"\t\tif ON && strings.HasPrefix(row[2], \"default of domain \") {\n\t\t\tcontinue\n\t\t}\n\t\tvar e sqltext.Effects\n"}},
+		edits: []edit{{"sidecar/gateway/state/survey.go", "\ts, e := &f.survey, sqltext.Statement(text)\n",
+			"\tif ON && strings.HasPrefix(what, \"default of domain \") {\n\t\treturn\n\t}\n\ts, e := &f.survey, sqltext.Statement(text)\n"}},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole"},
 	},
 	{

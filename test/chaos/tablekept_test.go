@@ -77,13 +77,19 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "SET leaves the state known",
 		breaks: "a session goes on without a setting that it has just made",
-		edits:  []edit{{"replication/sqltext/session.go", "first.is(\"set\") && s.setsLasting(0)", "!ON && first.is(\"set\") && s.setsLasting(0)"}},
-		tests:  []string{"sidecar/gateway TestUnreadIsNeverWrong"},
+		edits:  []edit{{"replication/sqltext/session.go", "first.is(\"set\") && ts.setsLasting(0)", "!ON && first.is(\"set\") && ts.setsLasting(0)"}},
+		tests:  []string{"sidecar/gateway/state TestRestoredStateIsTheServers"},
+	},
+	{
+		name:   "a setting outlives its savepoint",
+		breaks: "a session goes on with a tenant that ROLLBACK TO has taken back",
+		edits:  []edit{{"sidecar/gateway/tracker/changes.go", "\t\tif i >= 0 {\n", "\t\tif ON {\n\t\t\tkept = len(x.pending)\n\t\t} else if i >= 0 {\n"}},
+		tests:  []string{"sidecar/gateway/state TestRestoredStateIsTheServers"},
 	},
 	{
 		name:   "an advisory lock survives",
 		breaks: "a session goes on without the lock that it believes to hold",
-		edits:  []edit{{"sidecar/gateway/recover.go", "case k.immovable != nil:", "case !ON && k.immovable != nil:"}},
+		edits:  []edit{{"sidecar/gateway/unkept.go", "case k.immovable != nil:", "case !ON && k.immovable != nil:"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/obstacles"},
 	},
 	{

@@ -54,6 +54,12 @@ func testDoctor(t *testing.T, c *Cluster) {
 		}
 	}
 	await()
+	c.Exec(leader, "CREATE VIEW locking AS SELECT pg_try_advisory_lock(1)")
+	if found := await(leader + " kept_sessions"); !strings.Contains(found[0].Problem, "locking") {
+		t.Errorf("the finding does not name the view: %s", found[0].Problem)
+	}
+	c.Exec(leader, "DROP VIEW locking")
+	await()
 	c.KillNow(others[1], sandbox.Both)
 	await(others[1]+" reachable", " quorum")
 }

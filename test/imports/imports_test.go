@@ -65,6 +65,11 @@ var rules = []rule{
 		"the server's side knows nothing of a client's session or connection",
 	},
 	{
+		[]string{"sidecar/gateway/state"},
+		[]string{"quorate/sidecar/gateway/flow", "quorate/sidecar/gateway/localserver", "quorate/sidecar/gateway/notify", "quorate/sidecar/verdict"},
+		"the state of a session knows nothing of when the session moves, or of its client",
+	},
+	{
 		[]string{"sidecar/gateway/routing"},
 		[]string{"quorate/sidecar/gateway/localserver", "quorate/sidecar/gateway/earlycommit", "quorate/sidecar/gateway/flow",
 			"quorate/sidecar/gateway/notify", "quorate/sidecar/gateway/tracker", "quorate/sidecar/pgserver"},

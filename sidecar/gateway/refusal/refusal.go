@@ -3,6 +3,7 @@ package refusal
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -56,6 +57,18 @@ func (r *Error) Settled(id string, committed bool) *Error {
 		known.Code = CodeConnectionFailure
 	}
 	return known
+}
+
+// Because returns the same with a sentence that says why the session has not gone on. The detail of a
+// transaction in doubt stays its id.
+func (r *Error) Because(sentence string) *Error {
+	explained := *r
+	if r.Code == CodeInDoubt {
+		explained.Hint += " " + sentence
+	} else {
+		explained.Detail = strings.TrimSpace(r.Detail + " " + sentence)
+	}
+	return &explained
 }
 
 // Error implements error. It contains nothing of the server's own message.

@@ -61,7 +61,7 @@ func (t *Tracker) Sent(b []byte) (n int) {
 			t.usage.Lasting = true // a routine may run the parameter as SQL
 		}
 		if in.left > 0 || len(in.body) > 0 {
-			in.keep(part, t.usage.Computed)
+			in.keep(part, t.usage.Computed || t.memory.takesValues)
 			part = in.body
 		}
 		if in.left == 0 {
@@ -76,7 +76,7 @@ func (t *Tracker) Sent(b []byte) (n int) {
 	return n
 }
 
-// keep stores a part of the body. Parameters count where they may be names of settings.
+// keep stores a part of the body. Parameters count where they may be names or values of settings.
 func (in *inbound) keep(part []byte, parameters bool) {
 	room := namesBytes
 	if kind := in.header[0]; kind == query || kind == parse || kind == bind && parameters {
@@ -121,10 +121,11 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	case terminate:
 		t.up.gone = true
 	}
-	rollback := false
+	var rollback bool
+	var does effects
 	if t.options.Keeps {
 		t.open.whole(kind)
-		t.remember(kind, body)
+		does = t.remember(kind, body, cut)
 		t.stakes.sent(kind, body)
 		rollback = t.doomed(kind, body)
 	}
@@ -132,10 +133,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	t.requests.push(kind, unnamed)
 	if statement := t.results.about(kind, body); t.requests.sent != before {
 		r := t.requests.last()
-		r.statement, r.rollback = statement, rollback
-		if kind == parse && !unnamed && t.options.Keeps && !t.memory.journal.full {
-			r.parsed = parsed(body)
-		}
+		r.statement, r.rollback, r.effects = statement, rollback, does
 	}
 	t.deferred.checked = false
 	if u := &t.unnamed; kind == parse && unnamed && !cut && t.requests.sent != before {

@@ -11,7 +11,8 @@
 //   - No message that may tell of a commit leaves before that commit was awaited, by the server or by
 //     the gateway. The rule is gate.holds, and does not depend on the matching of requests.
 //   - What a client's statements may have done to its session is never underestimated (usage.go,
-//     types.go), as far as their text shows it (memory.go).
+//     types.go), as far as their text shows it (memory.go). A setting counts as made only when the server
+//     has said that its transaction has committed (changes.go).
 //   - After the loss of the server, success needs the announced transaction in the log, and a failure
 //     or a second attempt needs the log to have none of the open requests (loss.go). A lost transaction
 //     goes on only in a failed block (doom.go), and not if it may have held an advisory lock (stakes.go).

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"quorate/replication/sqltext"
 )
 
 // journalMax bounds the bytes of a session's named statements.
@@ -17,6 +19,7 @@ type Statement struct {
 	Types      []uint32 // of its parameters; 0 or missing: the server has inferred it, and the client has not asked
 
 	columns uint64 // see shapeOf; 0: the client has not asked
+	steps   []sqltext.Step
 }
 
 // OwnTypes reports whether the statement takes types that the database defines.
@@ -75,7 +78,7 @@ func typeList(b []byte) (types []uint32) {
 }
 
 // heard takes a message of the server, and the request that it answers. It reports whether a statement with
-// types of the database has come or gone: only the server can tell the names of these.
+// types of the database has come: only the server can tell the names of these.
 func (j *journal) heard(r request, kind byte, body []byte, whole bool) (ownTypes bool) {
 	if r.statement == 0 || j.full {
 		return false
@@ -88,7 +91,6 @@ func (j *journal) heard(r request, kind byte, body []byte, whole bool) (ownTypes
 	case s == nil:
 	case kind == closeComplete:
 		j.put(r.statement, nil)
-		return s.OwnTypes()
 	case kind == parameterDescription:
 		had := s.OwnTypes()
 		s.Types, j.full = typeList(body), !whole
@@ -129,7 +131,9 @@ func (j *journal) correct(listed []Statement) {
 		if was := old[key]; was != nil && s.Text == Placeholder {
 			s = *was
 		} else if was != nil {
-			s.columns = was.columns
+			s.columns, s.steps = was.columns, was.steps
+		} else {
+			s.steps = preparedSteps([]byte(s.Text), s.Types)
 		}
 		j.put(key, &s)
 	}

@@ -63,7 +63,8 @@ type Plan struct {
 	Reason string
 }
 
-// Obstacle says why the session cannot go on without its server, whatever the logs say; empty: it may.
+// Obstacle says why the session cannot go on without its server, whatever the logs say; empty: it may, unless
+// it is Unread.
 func (t *Tracker) Obstacle() string {
 	u := &t.unnamed
 	switch {
@@ -75,8 +76,6 @@ func (t *Tracker) Obstacle() string {
 		return "it ran a COPY, or a request that was too long to keep"
 	case t.turn.listens, t.turn.held, t.turn.Channels:
 		return "it listens"
-	case t.Unread():
-		return "it had changed its state a moment before"
 	case t.usage.Lasting, t.lost.Moves:
 		return "it may have made settings whose names are not known"
 	case t.status != Idle && !t.Due() && t.EndsWithTransaction():

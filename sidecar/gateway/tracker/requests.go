@@ -1,6 +1,10 @@
 package tracker
 
-import "slices"
+import (
+	"slices"
+
+	"quorate/replication/sqltext"
+)
 
 // request is a message of the client that the server has not finished.
 type request struct {
@@ -11,8 +15,17 @@ type request struct {
 	own       bool   // the gateway has sent it, and the client gets no answer but an error
 	statement uint64 // the digest of the named statement that it is about; 0: none
 
-	parsed   *Statement // that a Parse creates, for the journal
-	rollback bool       // see doomed
+	rollback bool // see doomed
+	effects
+}
+
+// effects are what follow needs of a request.
+type effects struct {
+	parsed *Statement     // that a Parse creates, for the journal
+	steps  []sqltext.Step // of a Query or a Parse
+	portal uint64         // the digest of that of a Bind or an Execute
+	runs   uint64         // the digest of the statement of a Bind,
+	values []byte         // and the rest of its body, if that may be needed
 }
 
 // requestsMax bounds the queue. Flow control stops a client long before.

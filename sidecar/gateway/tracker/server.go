@@ -182,6 +182,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	}
 	if t.options.Keeps {
 		t.memory.changed = t.memory.journal.heard(t.requests.head(), kind, body, whole) || t.memory.changed
+		t.follow(t.requests.head(), kind, body)
 		defer t.heardOpen(kind)
 	}
 	done := t.requests.answer(kind)
@@ -202,9 +203,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 		out.discarded = bytes.HasPrefix(body, []byte("DISCARD ALL"))
 		t.usage.mayMute = t.usage.mayMute || bytes.HasPrefix(body, []byte("RESET"))
 	case parameterStatus:
-		if bytes.HasPrefix(body, []byte("client_encoding\x00")) {
-			t.usage.reencoded()
-		}
+		t.reported(body)
 	case notification:
 		if len(body) >= 4 && binary.BigEndian.Uint32(body) == out.process {
 			binary.BigEndian.PutUint32(body, out.known) // by which programs recognise their own

@@ -67,7 +67,7 @@ func (t *Tracker) bindSetter(name, message []byte) {
 }
 
 // boundValue returns parameter n of a Bind message that begins with its format codes. A text is the same in
-// both formats.
+// both formats. NULL is nil.
 func boundValue(b []byte, n int) (value []byte, ok bool) {
 	if len(b) < 2 {
 		return nil, false
@@ -80,11 +80,14 @@ func boundValue(b []byte, n int) (value []byte, ok bool) {
 		if len(b) < 4 {
 			return nil, false
 		}
-		length := max(0, int(int32(binary.BigEndian.Uint32(b))))
-		if length > len(b)-4 {
+		switch length := int(int32(binary.BigEndian.Uint32(b))); {
+		case length > len(b)-4:
 			return nil, false
+		case length < 0:
+			value, b = nil, b[4:]
+		default:
+			value, b = b[4:4+length], b[4+length:]
 		}
-		value, b = b[4:4+length], b[4+length:]
 	}
 	return value, true
 }

@@ -66,7 +66,7 @@ type Options struct {
 	Reasons map[string]string
 	// Listeners returns the words in the names of routines that may run LISTEN, or nil. Without it the
 	// gateway gets no turns.
-	Listeners func() *sqltext.Vocabulary
+	Listeners func() *sqltext.Calls
 	// Warner may be nil. Then the client gets no warnings but the server's.
 	Warner Warner
 }
@@ -97,6 +97,7 @@ type Tracker struct {
 	results  results
 	deferred deferred
 	usage    Usage
+	defaults defaults
 	types    lookUps
 	turn     turn
 

@@ -40,7 +40,7 @@ type Doubts struct {
 
 // listenWords is what the words of one statement say about channels.
 type listenWords struct {
-	routines *sqltext.Vocabulary // that may run LISTEN or UNLISTEN; nil: there are none
+	routines *sqltext.Calls // the words in the names of those that may run LISTEN or UNLISTEN; nil: there are none
 
 	listen, unlisten mention
 	routine          bool // it may call one of routines
@@ -65,7 +65,7 @@ func (w *listenWords) see(folded, word, before []byte, call bool) {
 	case "prepare":
 		w.prepare = true
 	}
-	w.routine = w.routine || call && w.routines != nil && w.routines.MayHave(string(word))
+	w.routine = w.routine || call && w.routines != nil && w.routines.Has(sqltext.Lower(string(word)))
 }
 
 // at takes the text before the word. A command follows a semicolon or a comment, which may end with its line.

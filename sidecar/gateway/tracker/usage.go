@@ -21,16 +21,28 @@ const (
 // its session's tag.
 var Weakening = []string{"synchronous_commit", "session_replication_role", "quorate.tag", "quorate.announced", "quorate.awaits"}
 
+// moving are Quorate's settings that move with a session. The others belong to a transaction, a server or the
+// start-up packet.
+var moving = []string{"quorate.shard", "quorate.read", "quorate.commit", "quorate.keep_session"}
+
+// Moves reports whether a name is that of a custom setting which moves with its session.
+func Moves(name string) bool {
+	return sqltext.IsCustom(name) && (!strings.HasPrefix(name, "quorate.") || slices.Contains(moving, name))
+}
+
 // Usage is what a client's statements may have done to its session, by their text. That they have
 // failed, or were never run, makes no difference.
 type Usage struct {
 	// Effects are those of all statements together.
 	sqltext.Effects
-	// Words are those that may be the name of a routine that the client has called, and "listen".
-	Words sqltext.Vocabulary
+	// Calls are the names by which the client may have called a routine.
+	Calls sqltext.Calls
+	// NamesListen says that a statement has had the word LISTEN.
+	NamesListen bool
 
 	setters          setters
 	mayChangeWatched bool
+	setsDefault      bool // a statement may have set one of keptDefaults
 	weakens          bool // a statement has named one of Weakening
 	mayMute          bool // a statement of the running transaction, or one ahead of it, may change client_min_messages
 	mutesAgain       bool // the client has prepared one, and may run it at any time
@@ -50,12 +62,10 @@ const wordMax = 40
 func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, listens *listenWords) (alters bool) {
 	named := len(name) > 0
 	mutes, prepares := false, false
+	sets, namesDefault := false, false
 	reads, calls := false, false // the text has to be read as SQL; it may call a routine of the database
 	sqltext.EachWord(text, func(word []byte, end int) {
 		call := mayBeCall(text[end:])
-		if field := bytes.TrimRight(text[:end-len(word)], "\" "); call || bytes.HasSuffix(field, []byte(".")) && word[0] > '9' { // row.f calls f
-			u.Words.Add(word)
-		}
 		var folded [wordMax]byte
 		n := copy(folded[:], word)
 		for i, c := range folded[:n] {
@@ -65,7 +75,9 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 		}
 		listens.see(folded[:n], word, text[:end-len(word)], call)
 		switch string(folded[:n]) {
-		case "set", "reset", "show", "set_config", "current_setting", "load", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite":
+		case "set", "set_config":
+			reads, sets = true, true
+		case "reset", "show", "current_setting", "load", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite":
 			reads = true
 		case "do":
 			reads, calls = true, true
@@ -80,7 +92,9 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 		case "prepare":
 			prepares = true
 		case "listen":
-			u.Words.Add(word)
+			u.NamesListen = true
+		case "timezone", "zone", "datestyle", "intervalstyle", "standard_conforming_strings", "client_encoding", "names":
+			namesDefault = true
 		case "u":
 			reads = reads || bytes.HasPrefix(text[end:], []byte("&"))
 		case "create_replication_slot":
@@ -91,6 +105,10 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 		}
 	})
 	u.mayMute, u.mutesAgain = u.mayMute || mutes, u.mutesAgain || mutes && (prepares || named)
+	u.setsDefault = u.setsDefault || namesDefault && sets
+	if bytes.ContainsAny(text, "(.") {
+		sqltext.EachCall(string(text), u.Calls.Add)
+	}
 	var e sqltext.Effects
 	switch {
 	case cut:
@@ -117,6 +135,7 @@ func (u *Usage) bound(b []byte, cut bool) {
 
 // reencoded notes that the client has changed its encoding. Names that were sent before mean nothing in it.
 func (u *Usage) reencoded() {
+	u.Calls.UTF8 = false
 	if slices.ContainsFunc(u.Names, func(name string) bool { return strings.ContainsFunc(name, func(r rune) bool { return r >= 0x80 }) }) {
 		u.Computed, u.Lasting = true, true
 	}
@@ -124,7 +143,8 @@ func (u *Usage) reencoded() {
 
 func (u *Usage) unreadable() {
 	u.Computed, u.Lasting, u.Loads, u.mayMute = true, true, true, true
-	u.Words.Fill()
+	u.Calls.Add(sqltext.AnyName)
+	u.NamesListen = true
 }
 
 func (u *Usage) add(e sqltext.Effects) {
@@ -153,8 +173,8 @@ func (u *Usage) fastPath(body []byte) {
 		u.unreadable()
 		u.mayChangeWatched = true
 	case oid >= FirstOwnOID:
-		u.Words.Fill()
-		u.mayChangeWatched = true
+		u.Calls.Add(sqltext.AnyName)
+		u.mayChangeWatched, u.NamesListen = true, true
 	}
 }
 

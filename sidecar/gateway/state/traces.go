@@ -1,10 +1,9 @@
-package gateway
+package state
 
 import (
 	"cmp"
 	"io"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
@@ -13,30 +12,33 @@ import (
 	"quorate/sidecar/pgwire"
 )
 
-// traces finds custom settings in a session after DISCARD ALL. That leaves them empty, also those that
+// Traces finds custom settings in a session after DISCARD ALL. That leaves them empty, also those that
 // were local to a transaction or a routine, while a new session does not have them at all.
-type traces struct {
+type Traces struct {
 	mu     sync.Mutex
-	survey *survey
+	survey *Survey
 	asOf   time.Time
 }
 
-// resurveyAfter is how long a survey is trusted. One for each client would cost more than a new session.
-const resurveyAfter = time.Second
+const (
+	// resurveyAfter is how long a survey is trusted. One for each client would cost more than a new session.
+	resurveyAfter = time.Second
+	tracesWithin  = 30 * time.Second
+)
 
 // askEmpty returns those of the custom settings in $1 that are empty.
 const askEmpty = `SELECT n FROM pg_catalog.unnest($1::pg_catalog.text[]) n WHERE CASE WHEN pg_catalog.current_setting(n, true) = ''
 	THEN n NOT IN (SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings) END`
 
-// left reports whether an idle session may have such a setting.
-func (t *traces) left(conn net.Conn, used *tracker.Usage) bool {
-	_ = conn.SetDeadline(time.Now().Add(askWithin))
+// Left reports whether an idle session may have such a setting.
+func (t *Traces) Left(conn net.Conn, used *tracker.Usage) bool {
+	_ = conn.SetDeadline(time.Now().Add(tracesWithin))
 	defer func() { _ = conn.SetDeadline(time.Time{}) }()
 	s, err := t.surveyed(conn)
-	if err != nil || s.setter(&used.Words) != "" || slices.ContainsFunc(s.localSetters, used.Words.MayHave) {
+	if err != nil || s.Setter(&used.Calls) != "" || s.localSetters.firstUsed(&used.Calls) != "" {
 		return true
 	}
-	names := customNames(used.Names, s.names)
+	names := CustomNames(used.Names, s.names)
 	if len(names) == 0 {
 		return false
 	}
@@ -47,30 +49,22 @@ func (t *traces) left(conn net.Conn, used *tracker.Usage) bool {
 }
 
 // surveyed returns a recent survey of the session's database.
-func (t *traces) surveyed(conn io.ReadWriter) (*survey, error) {
+func (t *Traces) surveyed(conn io.ReadWriter) (*Survey, error) {
 	t.mu.Lock()
-	s, asOf := cmp.Or(t.survey, &survey{}), t.asOf
+	s, asOf := cmp.Or(t.survey, &Survey{}), t.asOf
 	t.mu.Unlock()
 	if time.Since(asOf) < resurveyAfter {
 		return s, nil
 	}
 	asOf = time.Now()
-	var request script.Script
-	request.Run(surveyTexts, s.digest)
-	rows, reported, err := request.Send(conn)
+	var reported []byte
+	ask := askerIn(conn, &reported)
+	rows, err := ask(surveyDigest)
+	if err == nil && (len(rows) != 1 || len(rows[0]) != 1 || rows[0][0] != s.digest) {
+		s, err = TakeSurvey(ask)
+	}
 	if err != nil {
 		return nil, err
-	}
-	i := slices.IndexFunc(rows, func(row []string) bool { return len(row) == 4 && row[0] == "digest" })
-	if i < 0 {
-		return nil, pgwire.ErrMalformed
-	}
-	if digest := rows[i][1]; digest != s.digest {
-		var more []byte
-		if s, more, err = newSurvey(conn, digest, slices.Delete(rows, i, i+1)); err != nil {
-			return nil, err
-		}
-		reported = append(reported, more...)
 	}
 	if len(reported) > 0 { // the greeting for the next client is out of date
 		return nil, pgwire.ErrMalformed

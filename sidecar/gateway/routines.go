@@ -1,0 +1,88 @@
+package gateway
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
+	"quorate/sidecar/gateway/state"
+)
+
+// routinesEvery is how often this region's database is asked whether a routine has changed.
+const routinesEvery = time.Second
+
+// routineSearch surveys the routines of a database again only when one has changed.
+type routineSearch struct {
+	digest [][]string
+	found  *state.Survey
+}
+
+func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
+	digest, err := ask(state.RoutinesDigest) // first, so that a change during the survey leads to another
+	if err != nil {
+		return nil, err
+	}
+	if !slices.EqualFunc(digest, s.digest, slices.Equal) {
+		found, err := state.SurveyRoutines(ask)
+		if err != nil {
+			return nil, err
+		}
+		s.digest, s.found = digest, found
+	}
+	return s.found, nil
+}
+
+// watchRoutines follows the routines of this region's database, until ctx ends.
+func (g *Gateway) watchRoutines(ctx context.Context) {
+	var conn *pgx.Conn
+	var search routineSearch
+	for {
+		select {
+		case <-time.After(routinesEvery):
+		case <-ctx.Done():
+		}
+		var err error
+		if conn == nil && g.leaders.Joined() != nil {
+			conn, err = g.cfg.Database.Connect(ctx, "notifications")
+		}
+		if conn != nil {
+			within, cancel := context.WithTimeout(ctx, askWithin)
+			var found *state.Survey
+			if found, err = search.find(state.AskerOf(within, conn)); err == nil {
+				g.learnListeners(found.Listeners(), true)
+				g.learnChangers(found)
+			} else {
+				pgsession.Close(conn)
+				conn, search = nil, routineSearch{}
+			}
+			cancel()
+		}
+		if ctx.Err() != nil && conn == nil {
+			return
+		}
+		if err != nil {
+			g.cfg.Logger.Debug("cannot survey the routines of the database", "err", err)
+		}
+	}
+}
+
+// learnChangers takes a survey of this region's routines. The next leader knows nothing of a routine that has been
+// dropped or replaced, so the sessions that may have been changed by one are marked now.
+func (g *Gateway) learnChangers(now *state.Survey) {
+	defer g.routines.Store(now) // until then a recovery asks the last one
+	last := g.routines.Load()
+	if last == nil || last == now {
+		return
+	}
+	gone := last.ChangersBefore(now)
+	for _, s := range g.sessions.every() {
+		s.mu.Lock()
+		if k := s.keeping; k != nil && k.formerChanger == "" {
+			k.formerChanger = gone.Changer(&s.track.Usage().Calls)
+		}
+		s.mu.Unlock()
+	}
+}

@@ -1,0 +1,197 @@
+package state
+
+import (
+	"cmp"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/pgwire"
+)
+
+// Survey is what the objects of a database may do to a session without its statements showing it. It does not change
+// once it is made.
+type Survey struct {
+	digest string   // of the catalogs that were read
+	names  []string // of the custom settings that routines, policies, views and defaults set or read
+
+	changers     objects // may leave anything in a session
+	weakeners    objects // those of them that name one of tracker.Weakening
+	setters      objects // may make a lasting setting whose name is computed
+	localSetters objects // may make one that ends with the transaction
+	listeners    objects // may run LISTEN or UNLISTEN
+}
+
+// objects are those that may do something.
+type objects struct {
+	routines []string // with all that may call them, sorted
+	unasked  []string // descriptions of those that run without being named, as a trigger or a view does
+}
+
+// TakeSurvey reads the catalogs of a database.
+func TakeSurvey(ask Asker) (*Survey, error) { return takeSurvey(ask, askObjects) }
+
+// SurveyRoutines reads only the routines, and locks no table. It does not see what a body of standard SQL does
+// (BEGIN ATOMIC), but only which routines that calls.
+func SurveyRoutines(ask Asker) (*Survey, error) { return takeSurvey(ask, askRoutines) }
+
+func takeSurvey(ask Asker, statement string) (*Survey, error) {
+	rows, err := ask(inHex(statement))
+	if err != nil {
+		return nil, err
+	}
+	f := findings{routines: newCallGraph()}
+	for _, row := range rows {
+		if len(row) != 5 {
+			return nil, pgwire.ErrMalformed
+		}
+		name, nameErr := hex.DecodeString(row[2])
+		text, textErr := hex.DecodeString(row[3])
+		if err := cmp.Or(nameErr, textErr); err != nil {
+			return nil, err
+		}
+		f.take(row[0], row[1], string(name), string(text), row[4])
+	}
+	s, g := &f.survey, f.routines
+	if s.names, err = asSpelled(ask, CustomNames(s.names)); err != nil {
+		return nil, err
+	}
+	g.addCallers(&s.changers, f.changers, true)
+	// Most functions in C that other objects depend on belong to types and indexes, so only a name counts.
+	g.addCallers(&s.changers, f.compiled, false)
+	g.addCallers(&s.weakeners, f.weakeners, true)
+	g.addCallers(&s.setters, f.setters, true)
+	g.addCallers(&s.localSetters, f.localSetters, false)
+	g.addCallers(&s.listeners, f.listeners, false)
+	return new(*s), nil // without the rest of the findings
+}
+
+// asSpelled converts names from the server's encoding to that of the session that asks.
+func asSpelled(ask Asker, names []string) ([]string, error) {
+	for i, name := range names {
+		if sqltext.IsASCII(name) {
+			continue
+		}
+		rows, err := ask("SELECT pg_catalog.convert_from(pg_catalog.decode('" + hex.EncodeToString([]byte(name)) + "', 'hex'), " + encoding + ")")
+		if err != nil {
+			return nil, err
+		}
+		if len(rows) != 1 || len(rows[0]) != 1 {
+			return nil, pgwire.ErrMalformed
+		}
+		names[i] = rows[0][0]
+	}
+	return names, nil
+}
+
+// findings are the rows of a survey so far. The lists have the numbers of the routines that do something themselves.
+type findings struct {
+	survey   Survey
+	routines *callGraph
+
+	changers, compiled, weakeners, setters, localSetters, listeners []string
+}
+
+// take reads a row of askObjects.
+func (f *findings) take(kind, oid, name, text, detail string) {
+	if oid != "" {
+		f.routines.names[oid] = name
+	}
+	switch kind {
+	case "digest":
+		f.survey.digest, f.routines.utf8 = text, detail == "UTF8"
+	case "name":
+		f.survey.names = append(f.survey.names, text)
+	case "routine":
+		f.takeRoutine(oid, detail, text)
+	case "compiled":
+		f.compiled = append(f.compiled, oid)
+	case "depends":
+		f.routines.dependents[detail] = append(f.routines.dependents[detail], oid)
+	case "used":
+		f.routines.users[oid] = text
+	case "expression":
+		f.takeExpression(name, text, detail == "true")
+	}
+}
+
+func (f *findings) takeRoutine(oid, language, body string) {
+	f.routines.read(oid, language, body)
+	e := sqltext.Routine(language, body)
+	f.survey.names = append(f.survey.names, e.Names...)
+	weakens := namesWeakening(body)
+	note := func(list *[]string, does bool) {
+		if does {
+			*list = append(*list, oid)
+		}
+	}
+	note(&f.changers, weakens || sqltext.RoutineMayChangeSession(language, body))
+	note(&f.weakeners, weakens || e.Lasting)
+	note(&f.setters, e.Lasting)
+	note(&f.localSetters, e.Computed && !e.Lasting)
+	note(&f.listeners, namesListen(body))
+}
+
+// takeExpression takes one that calls a function for settings or advisory locks. writes says that this is not only
+// current_setting.
+func (f *findings) takeExpression(what, text string, writes bool) {
+	s, e := &f.survey, sqltext.Statement(text)
+	s.names = append(s.names, e.Names...)
+	if e.Lasting {
+		s.setters.unasked = append(s.setters.unasked, what)
+	}
+	weakens := writes && (e.Lasting || namesWeakening(text))
+	if weakens {
+		s.weakeners.unasked = append(s.weakeners.unasked, what)
+	}
+	if weakens || writes && sqltext.RoutineMayChangeSession("sql", text) {
+		s.changers.unasked = append(s.changers.unasked, what)
+	}
+}
+
+func namesWeakening(text string) bool {
+	text = sqltext.Lower(text)
+	return slices.ContainsFunc(tracker.Weakening, func(name string) bool { return strings.Contains(text, name) })
+}
+
+func namesListen(text string) (found bool) {
+	sqltext.EachWord([]byte(sqltext.Lower(text)), func(word []byte, _ int) {
+		found = found || string(word) == "listen" || string(word) == "unlisten"
+	})
+	return found
+}
+
+// firstUsed names one of the objects that a session with these calls may have run; empty: none.
+func (o objects) firstUsed(calls *sqltext.Calls) string {
+	if i := slices.IndexFunc(o.routines, calls.Has); i >= 0 {
+		return "routine " + o.routines[i]
+	}
+	return cmp.Or(o.unasked...)
+}
+
+// Setter names what may have made a setting with a computed name in a session; empty: nothing.
+func (s *Survey) Setter(calls *sqltext.Calls) string { return s.setters.firstUsed(calls) }
+
+// Changer names what may have changed a session unseen; empty: nothing.
+func (s *Survey) Changer(calls *sqltext.Calls) string { return s.changers.firstUsed(calls) }
+
+// Weakens reports whether a routine may have let a commit of a session return before the log had it, or reach
+// the log without its tag.
+func (s *Survey) Weakens(calls *sqltext.Calls) bool { return s.weakeners.firstUsed(calls) != "" }
+
+// ChangersOfAll describes the objects for which Changer names something whatever a session has called.
+func (s *Survey) ChangersOfAll() []string { return s.changers.unasked }
+
+// Listeners returns the names of the routines whose call may change a session's channels.
+func (s *Survey) Listeners() []string { return slices.Clone(s.listeners.routines) }
+
+// ChangersBefore returns a survey of the routines that may change a session in this one, and do not in a later one.
+func (s *Survey) ChangersBefore(later *Survey) *Survey {
+	gone := slices.DeleteFunc(slices.Clone(s.changers.routines), func(name string) bool {
+		_, still := slices.BinarySearch(later.changers.routines, name)
+		return still
+	})
+	return &Survey{changers: objects{routines: gone}}
+}
