@@ -304,7 +304,7 @@ func (h *Server) guarded(parameters map[string]string) (with map[string]string, 
 func (h *Server) notReplicated() ([]byte, error) {
 	return (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
 		Message: ReadOnlySession + fmt.Sprintf("Quorate replicates only database %s of this server", h.db.DatabaseName()),
-		Hint:    fmt.Sprintf("Create tables in database %s, or on another server.", h.db.DatabaseName())}).Encode(nil)
+		Hint:    fmt.Sprintf("Create tables in database %s, or on another server. For a second application, see docs/guides/second-application.md.", h.db.DatabaseName())}).Encode(nil)
 }
 
 // locate finds out where the session belongs, if there is a choice.
