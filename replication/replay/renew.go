@@ -1,13 +1,10 @@
 package replay
 
 import (
-	"bytes"
 	"context"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
-
-	"quorate/replication/entry"
 )
 
 // A backend compiles the function of a trigger once for each table on which it fires, and
@@ -31,7 +28,7 @@ func tablesOf(conn *pgx.Conn) map[uint32]bool {
 
 // renew replaces the connection if it has written many tables and the batch may change the schema.
 func (s *Session) renew(ctx context.Context, batch []Transaction) error {
-	if len(tablesOf(s.conn)) < tablesMax || !slices.ContainsFunc(batch, mayChangeSchema) {
+	if len(tablesOf(s.conn)) < tablesMax || !slices.ContainsFunc(batch, func(t Transaction) bool { return t.Payload.MayChangeSchema() }) {
 		return nil
 	}
 	s.drop()
@@ -40,9 +37,4 @@ func (s *Session) renew(ctx context.Context, batch []Transaction) error {
 	}
 	s.using.holder.conn = nil
 	return s.using.lend(ctx, s)
-}
-
-// mayChangeSchema looks for the prefix of a schema change, with the byte that ends it in a message.
-func mayChangeSchema(t Transaction) bool {
-	return t.Payload.Type == entry.TypeCommit || bytes.Contains(t.Payload.Body, []byte(entry.DDLPrefix+"\x00"))
 }

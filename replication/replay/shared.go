@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 
@@ -121,7 +120,7 @@ func (s *Session) end() {
 // takesLong reports whether the sessions that share a connection should not wait for a batch:
 // it may build an index, fill a materialized view or be large.
 func takesLong(batch []Transaction) bool {
-	return len(batch) == 1 && (batch[0].Payload.Type == entry.TypeCommit || bytes.Contains(batch[0].Payload.Body, []byte(entry.DDLPrefix)))
+	return len(batch) == 1 && batch[0].Payload.MayHaveCommands()
 }
 
 // closed reports whether the session was closed, by Close or after an error.

@@ -1,7 +1,6 @@
 package region
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"time"
@@ -60,14 +59,14 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	messages := bytes.Contains(p.Body, []byte(entry.DDLPrefix))
-	if p.Type == entry.TypeCommit || messages {
+	commands := p.MayHaveCommands()
+	if commands {
 		r.ledger.NoteDDL(p.Header.Xid)
 	}
 	if p.Type != entry.TypeFragment {
 		r.ledger.Add(shard.Position{
 			LSN: p.Header.EndLSN, Of: s.Account(), Header: p.Header, At: time.Now(), Note: st,
-			Unawaited: r.ledger.Capturing.Unawaited || messages && announces(p.Body),
+			Unawaited: r.ledger.Capturing.Unawaited || commands && announces(p.Body),
 		})
 		r.mu.Notify()
 	}

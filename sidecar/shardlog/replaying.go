@@ -1,7 +1,6 @@
 package shardlog
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 
@@ -64,6 +63,5 @@ func ReplayTransaction(log Log, d paxosgroup.Delivered) (*replay.Transaction, er
 // NeedsOwnBatch reports whether a transaction needs a batch of its own. What DDL creates, such as a value
 // of an enum, may be usable only in later transactions, as in the region where it was run.
 func NeedsOwnBatch(tx *replay.Transaction) bool {
-	p := &tx.Payload
-	return p.Type == entry.TypeCommit || p.Type == entry.TypePlacement || bytes.Contains(p.Body, []byte(entry.DDLPrefix))
+	return tx.Payload.Type == entry.TypePlacement || tx.Payload.MayHaveCommands()
 }
