@@ -26,6 +26,7 @@ func TestRules(t *testing.T) {
 	// Readers that are not terminated would block replay forever.
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"replay.max_reader_delay": "1h"}})
 	c.scenario(t, "whole_dump_restores", wholeDumpRestores) // while the database is empty
+	c.scenario(t, "schema_for_each_application", schemaForEachApplication)
 	c.scenario(t, "straggler_across_terms_fk", stragglerAcrossTerms)
 	c.scenario(t, "noop_slot_wait_applied", noopSlotWaitApplied)
 	c.scenario(t, "confirm_past_divergent", confirmPastDivergent)
