@@ -16,7 +16,7 @@ write_rows() {
 	url=$("$ctl" dev dsn --dir "$dir" | sed -E 's#@(.*),([^,/]*)/#@\2,\1/#') # the last region first
 	trap '' PIPE
 	while "$ctl" dev status --dir "$dir" >/dev/null 2>&1; do
-		coproc session { psql "$url" -qAtX -v VERBOSITY=sqlstate 2>&1; }
+		coproc session { PGOPTIONS=-cquorate.keep_session=always psql "$url" -qAtX -v VERBOSITY=sqlstate 2>&1; }
 		exec {answers}<&"${session[0]}" {requests}>&"${session[1]}"
 		if ask '' >/dev/null; then
 			while write_row "$lost"; do sleep 0.5; done

@@ -51,8 +51,14 @@ func (r *recovery) honourChoice(next *routing.Backend, loses bool) error {
 	s := r.session
 	s.mu.Lock()
 	named, ends := slices.Contains(s.track.Usage().Names, config.KeepSetting), s.track.EndsWithTransaction()
+	locker := ""
+	if r.plan.Doomed {
+		locker = r.survey.Locker(&s.track.Usage().Calls)
+	}
 	s.mu.Unlock()
 	switch {
+	case locker != "":
+		return errors.New(locker + " may have taken an advisory lock")
 	case loses && ends:
 		return errors.New("its transaction has named an advisory lock, or " + config.KeepSetting)
 	case !loses && !named && localserver.TaggingIn(next.Greeting).Tag != 0: // so it has not chosen off at its log-in

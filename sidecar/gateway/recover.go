@@ -143,6 +143,7 @@ type recovery struct {
 	leader   routing.Leadership // that is lost
 	findings tracker.Findings
 	plan     tracker.Plan
+	survey   *state.Survey // of the next leader's database
 }
 
 func (r *recovery) run(ctx context.Context) error {
@@ -276,6 +277,7 @@ func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader rout
 	if err != nil {
 		return err
 	}
+	r.survey = survey
 	return r.admitState(survey)
 }
 

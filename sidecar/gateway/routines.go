@@ -54,6 +54,7 @@ func (g *Gateway) watchRoutines(ctx context.Context) {
 			if found, err = search.find(state.AskerOf(within, conn)); err == nil {
 				g.learnListeners(found.Listeners(), true)
 				g.learnChangers(found)
+				g.local.Results().KeepQueries(found.SeesProtocol())
 			} else {
 				pgsession.Close(conn)
 				conn, search = nil, routineSearch{}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -32,6 +31,8 @@ const (
 	// keptGateway is the region whose gateway the clients use.
 	keptGateway = "r2"
 	withoutTLS  = "sslmode=disable"
+	// alwaysKept is for clients that never reconnect, and repeat a transaction on 40001.
+	alwaysKept = withoutTLS + "&options=-cquorate.keep_session%3Dalways"
 	// goOnWithin bounds the wait for clients after a failover.
 	goOnWithin = 10 * time.Second
 )
@@ -112,7 +113,7 @@ func (b *bench) survivalOfQuorate(ctx context.Context) (_ *survival, failover fl
 	}
 	defer c.stop()
 	k := keeping{quorateCluster: c}
-	if k.gateway, err = c.gatewayIn(keptGateway, "gateway", withoutTLS); err != nil {
+	if k.gateway, err = c.gatewayIn(keptGateway, "gateway", alwaysKept); err != nil {
 		return nil, 0, err
 	}
 	if failover, err = b.failoverMedian(ctx, c); err != nil {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/url"
 	"path/filepath"
+	"strings"
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/relay"
@@ -88,10 +89,11 @@ func (b *bench) memberBesideBouncer(ctx context.Context, c *quorateCluster, memb
 
 // memberOutlivesLeader kills the leading region under clients of the member, and then under clients of its own gateway.
 func (b *bench) memberOutlivesLeader(ctx context.Context, c *quorateCluster, member string) error {
-	own, err := c.gatewayIn(first, "gateway", withoutTLS)
+	own, err := c.gatewayIn(first, "gateway", alwaysKept)
 	if err != nil {
 		return err
 	}
+	member = strings.Replace(member, withoutTLS, alwaysKept, 1)
 	var aborted [2]float64
 	for i, dsn := range []string{member, own} {
 		s := &survival{}

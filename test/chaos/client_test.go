@@ -140,6 +140,9 @@ func (c *client) readyAtGateway(ctx context.Context) bool {
 	if c.early {
 		commit = "&quorate.commit=early"
 	}
+	if c.id%2 == 0 { // the others have the default of a new cluster
+		commit += "&" + cluster.KeepAlways
+	}
 	for ctx.Err() == nil && (c.conn == nil || c.conn.IsClosed()) {
 		var err error
 		if c.conn, err = connect(ctx, c.run.gateway(c.run.someGateway(c.rng), "gateway", "")+commit, &c.warned); err != nil {

@@ -41,7 +41,8 @@
 //     order;
 //   - a client that keeps its connection and inserts without a key has one row for a success
 //     or an error that says "was committed", none for 40001, and at most one otherwise. Its
-//     session has its settings and prepared statements for as long as it goes on. Some of
+//     session has its settings and prepared statements for as long as it goes on, and goes on
+//     after a lost transaction only with quorate.keep_session = always, as half of them have. Some of
 //     these clients use a member of kind gateway, which takes writes again after the faults.
 //     The summary of a run says how many of their sessions have ended, and with which error.
 //     Its numbers of kept sessions include other clients, except at the gateway member;

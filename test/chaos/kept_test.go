@@ -80,8 +80,8 @@ func (w *keptSessions) step(context.Context, *client) {}
 func (w *keptSessions) watch(ctx context.Context, region string, rng *rand.Rand) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
-	var turn atomic.Int32 // The clients take the habits in turn.
-	turn.Store(rng.Int32N(int32(habits)))
+	var turn atomic.Int32 // The clients take the habits in turn, and both values of quorate.keep_session.
+	turn.Store(rng.Int32N(2 * int32(habits)))
 	for i := range w.clientsAt(region) {
 		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
 		dsn := w.run.gateway(region, "gateway", "")
@@ -90,7 +90,8 @@ func (w *keptSessions) watch(ctx context.Context, region string, rng *rand.Rand)
 		}
 		clients.Go(func() {
 			for ; ctx.Err() == nil; sleep(ctx, 100*time.Millisecond) {
-				s := &keptSession{work: w, rng: rng, gateway: region, habit: habit(turn.Add(1)) % habits}
+				n := turn.Add(1)
+				s := &keptSession{work: w, rng: rng, gateway: region, habit: habit(n) % habits, always: n%2 == 0}
 				if conn, err := connect(ctx, dsn+s.startUp(), nil); err == nil {
 					s.conn = conn.PgConn()
 					w.serve(ctx, s)
@@ -280,6 +281,7 @@ type keptSession struct {
 	rng     *rand.Rand
 	gateway string
 	habit   habit
+	always  bool // always says that it has asked to go on when it loses a transaction. The default is safe.
 
 	mark   string // mark is the value of the setting chaos.mark.
 	server string // server is the port of the server that has answered last.
@@ -293,12 +295,15 @@ const (
 )
 
 // startUp returns the end of the client's URL.
-func (s *keptSession) startUp() string {
+func (s *keptSession) startUp() (parameters string) {
+	if s.always {
+		parameters = "&" + cluster.KeepAlways
+	}
 	if s.habit != setsAtStartUp {
-		return ""
+		return parameters
 	}
 	s.mark = s.nextMark()
-	return "&work_mem=" + keptWorkMem + "&chaos.mark=" + s.mark
+	return parameters + "&work_mem=" + keptWorkMem + "&chaos.mark=" + s.mark
 }
 
 // begin gives the session its settings and its named statements, and reports whether it has them.
@@ -442,6 +447,10 @@ func (s *keptSession) expect(ctx context.Context, request string, err error, aft
 		want = afterError
 		s.work.run.count("errors "+pg.Code, 1)
 		switch pg.Code {
+		case "40001":
+			if !s.always {
+				s.violate("goes on after it has lost a transaction, and has not asked for that: %v", err)
+			}
 		case "26000":
 			s.violate("has lost a prepared statement: %v", err)
 		case "57014": // A fault's cancel has come late. It may have hit BEGIN or COMMIT at any step.

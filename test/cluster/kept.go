@@ -16,6 +16,9 @@ import (
 // cluster that an earlier release has created.
 func SessionsEnd() map[string]string { return map[string]string{"gateway.keep_sessions": "false"} }
 
+// KeepAlways is the parameter of pgx's URL with which a session goes on even if it loses a transaction.
+const KeepAlways = "quorate.keep_session=always"
+
 // Repeatable reports whether err is an error 40001 that has left the session open.
 func Repeatable(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)

@@ -102,13 +102,14 @@ func TestEndingsAcrossFailover(t *testing.T) {
 		// kill sends the commits, and kills the leader when they have come to the step.
 		kill func(s *keptScene)
 		// These are the fates that plainBlocks and plainRequests may have. A request whose answer has begun is not sent again.
+		// The log has no answer to a query string of several statements, and none that capture had to wait too long for.
 		block, request []fate
 	}{
 		{"not_sent", (*keptScene).killBeforeSending, []fate{isRepeatable}, []fate{succeeds}},
 		{"running", (*keptScene).killWhileRunning, []fate{isRepeatable}, []fate{succeeds, isRepeatable}},
 		{"committed_locally", (*keptScene).killBeforeCapture, []fate{isRepeatable}, []fate{succeeds, isRepeatable}},
 		{"proposed", (*keptScene).killBeforeChosen, []fate{succeeds, isRepeatable}, []fate{succeeds, isRepeatable, endsCommitted}},
-		{"answered", (*keptScene).killBeforeAnswersArrive, []fate{succeeds}, []fate{endsCommitted}},
+		{"answered", (*keptScene).killBeforeAnswersArrive, []fate{succeeds}, []fate{succeeds, endsCommitted}},
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			s := &keptScene{Cluster: c.in(t), t: t, leader: c.Names[0]}
@@ -140,7 +141,7 @@ func (s *keptScene) open(prefix string) {
 	s.t.Cleanup(s.running.Wait) // after the connections are closed
 	for i, e := range all {
 		function := query[uint32](s.Cluster, s.leader, "SELECT coalesce(to_regproc(nullif($1, ''))::oid, 0)", e.Function)
-		conn, err := pgx.Connect(s.t.Context(), s.GatewayAt(keptGateway, "gateway", "")+"?application_name=ending")
+		conn, err := pgx.Connect(s.t.Context(), s.GatewayAt(keptGateway, "gateway", "")+"?application_name=ending&"+KeepAlways)
 		if err != nil {
 			s.t.Fatal(err)
 		}

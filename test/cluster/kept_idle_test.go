@@ -29,7 +29,7 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 	if _, err := whole.Prepare(t.Context(), "state", "SELECT concat_ws(' ', current_setting('work_mem'), current_setting('shop.tenant'), current_user)"); err != nil {
 		t.Fatal(err)
 	}
-	inBlock := open("BEGIN", "INSERT INTO sink VALUES (-1)")
+	inBlock, safe := open("SET quorate.keep_session = always"), open("BEGIN", "INSERT INTO sink VALUES (-1)")
 	ending := map[string]*pgx.Conn{}
 	for _, sql := range []string{"LISTEN jobs", "CREATE TEMPORARY TABLE scratch (n int)", "SELECT pg_advisory_lock(7)",
 		"DECLARE rest CURSOR WITH HOLD FOR SELECT 1", "SET synchronous_commit = local"} {
@@ -39,6 +39,7 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 	ending["pg_terminate_backend"] = terminated
 	c.AwaitEqual()
 	time.Sleep(2 * time.Second) // in which the gateway reads the states of the sessions
+	must(t, inBlock, "BEGIN", "INSERT INTO sink VALUES (-1)")
 	before, err := c.KeptSessions(t.Context(), keptGateway)
 	if err != nil {
 		t.Fatal(err)
@@ -56,10 +57,15 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 	if err := whole.QueryRow(t.Context(), "EXECUTE twice (21)").Scan(&n); err != nil || n != 42 {
 		t.Errorf("the prepared statement returns %d: %v", n, err)
 	}
-	for i, want := range []string{"40001", "25P02"} {
-		if _, err := inBlock.Exec(t.Context(), "INSERT INTO sink VALUES (-1)"); sqlState(err) != want {
-			t.Errorf("statement %d of the lost block: %v, want %s", i+1, err, want)
+	for i := range 2 {
+		if _, err := inBlock.Exec(t.Context(), "INSERT INTO sink VALUES (-1)"); !Repeatable(err) {
+			t.Errorf("statement %d of the lost block: %v", i+1, err)
 		}
+	}
+	waiting, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, err := safe.WaitForNotification(waiting); sqlState(err) != "40001" || !safe.IsClosed() {
+		t.Errorf("with the default of a new cluster, a session that has lost its transaction gets %v", err)
 	}
 	must(t, inBlock, "ROLLBACK")
 	if err := inBlock.QueryRow(t.Context(), "SELECT count(*) FROM sink WHERE n = -1").Scan(&n); err != nil || n != 0 {

@@ -33,7 +33,7 @@ func TestPgxOutlastsLeaders(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	for i, mode := range modes {
-		conn, err := pgx.Connect(ctx, c.GatewayAt(gateway, "gateway", "")+"?default_query_exec_mode="+mode)
+		conn, err := pgx.Connect(ctx, c.GatewayAt(gateway, "gateway", "")+"?"+KeepAlways+"&default_query_exec_mode="+mode)
 		if err != nil {
 			t.Fatal(err)
 		}

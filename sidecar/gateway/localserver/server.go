@@ -75,6 +75,7 @@ func New(cfg Config) *Server {
 		cancelClient: cfg.CancelClient, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
 		clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}},
 		inDoubt: newInDoubtTransactions(), logins: make(queue, loginsMax), pool: cfg.Pool}
+	h.results.KeepQueries(true) // until the routines are known
 	h.carried = prometheus.NewGauge(prometheus.GaugeOpts{Name: "quorate_gateway_peer_sessions",
 		Help: "Sessions with this region's PostgreSQL whose clients are connected to other regions' gateways."})
 	cfg.Registry.MustRegister(h.carried)

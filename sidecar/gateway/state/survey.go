@@ -22,6 +22,9 @@ type Survey struct {
 	setters      objects // may make a lasting setting whose name is computed
 	localSetters objects // may make one that ends with the transaction
 	listeners    objects // may run LISTEN or UNLISTEN
+	lockers      objects // may take an advisory lock for the transaction
+
+	seesProtocol bool // see SeesProtocol
 }
 
 // objects are those that may do something.
@@ -65,7 +68,8 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	g.addCallers(&s.setters, f.setters, true)
 	g.addCallers(&s.localSetters, f.localSetters, false)
 	g.addCallers(&s.listeners, f.listeners, false)
-	return new(*s), nil // without the rest of the findings
+	g.addCallers(&s.lockers, f.lockers, false) // a client relies on no lock that it has not asked for
+	return new(*s), nil                        // without the rest of the findings
 }
 
 // asSpelled converts names from the server's encoding to that of the session that asks.
@@ -91,7 +95,7 @@ type findings struct {
 	survey   Survey
 	routines *callGraph
 
-	changers, compiled, weakeners, setters, localSetters, listeners []string
+	changers, compiled, weakeners, setters, localSetters, listeners, lockers []string
 }
 
 // take reads a row of askObjects.
@@ -132,6 +136,9 @@ func (f *findings) takeRoutine(oid, language, body string) {
 	note(&f.setters, e.Lasting)
 	note(&f.localSetters, e.Computed && !e.Lasting)
 	note(&f.listeners, namesListen(body))
+	text := []byte(body)
+	note(&f.lockers, sqltext.Mentions(text, "_advisory_xact_"))
+	f.survey.seesProtocol = f.survey.seesProtocol || sqltext.Mentions(text, "statement_timestamp") || sqltext.Mentions(text, "current_query")
 }
 
 // takeExpression takes one that calls a function for settings or advisory locks. writes says that this is not only
@@ -176,6 +183,12 @@ func (s *Survey) Setter(calls *sqltext.Calls) string { return s.setters.firstUse
 
 // Changer names what may have changed a session unseen; empty: nothing.
 func (s *Survey) Changer(calls *sqltext.Calls) string { return s.changers.firstUsed(calls) }
+
+// Locker names a routine by which a session may have taken an advisory lock for a transaction; empty: none.
+func (s *Survey) Locker(calls *sqltext.Calls) string { return s.lockers.firstUsed(calls) }
+
+// SeesProtocol reports whether a routine could tell a simple query from the same statement in the extended protocol.
+func (s *Survey) SeesProtocol() bool { return s.seesProtocol }
 
 // Weakens reports whether a routine may have let a commit of a session return before the log had it, or reach
 // the log without its tag.

@@ -195,6 +195,9 @@ func paxosctl(t *testing.T, c *cluster.Cluster, args ...string) {
 func TestDrivers(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Run("sessions_are_kept", func(t *testing.T) { driveThroughFailover(t, programsOf(t), nil) })
+	t.Run("sessions_always_stay", func(t *testing.T) {
+		driveThroughFailover(t, programsOf(t), map[string]string{"gateway.keep_sessions": "always"})
+	})
 	t.Run("sessions_end", func(t *testing.T) { driveThroughFailover(t, earlierPrograms(t), cluster.SessionsEnd()) })
 }
 

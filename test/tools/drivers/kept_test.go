@@ -28,7 +28,7 @@ func TestOneRule(t *testing.T) {
 	// Rows without a key cannot be undone one by one, so a killed leader may need a new copy.
 	c := cluster.Start(t, cluster.Options{Regions: 4, Gateways: []string{"r4"}, AllowCopies: true})
 	c.Exec(c.Leader(), "CREATE TABLE unkeyed (driver text, id int)", "CREATE TABLE stop (id int PRIMARY KEY)",
-		"CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON unkeyed, stop TO client")
+		"CREATE ROLE client LOGIN PASSWORD 'secret'", "GRANT SELECT, INSERT ON unkeyed, stop TO client", "ALTER ROLE client SET quorate.keep_session = always")
 	c.AwaitEqual()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	goOn, running := drive(ctx, t, programs, c.Region("r4").Addresses["gateway"], "")
