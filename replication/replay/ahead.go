@@ -59,7 +59,8 @@ func (s *Session) EndBuilds(ctx context.Context, why string) error {
 
 // hideUnfinished precedes the first entries of another region after this one may have led. The indexes
 // that its clients' failed builds have left exist only here: they could refuse these entries, and TRUNCATE
-// would make them valid. So they go the way of a build ahead that was given up.
+// would make them valid. So they go the way of a build ahead that was given up. Indexes that the log has in
+// another state get that state again.
 func (a *applier) hideUnfinished() error {
 	if a.s.cfg.Builder == nil {
 		return nil
@@ -67,13 +68,22 @@ func (a *applier) hideUnfinished() error {
 	if err := a.pl.drain(); err != nil {
 		return err
 	}
-	var names []string
-	if err := a.s.conn.QueryRow(a.ctx, "SELECT ARRAY(SELECT quorate.hide_unfinished())").Scan(&names); err != nil {
+	var names, states []string
+	// The states come first, because hiding renames the index by which a record is found.
+	if err := a.s.conn.QueryRow(a.ctx, "SELECT ARRAY(SELECT quorate.logged_states()::text), ARRAY(SELECT quorate.hide_unfinished())").Scan(&states, &names); err != nil {
 		return fmt.Errorf("take the indexes of failed builds out of use: %w", err)
 	}
 	if len(names) > 0 {
 		a.s.cfg.Builder.NoteLeftover()
-		a.s.cfg.Logger.Info("dropping invalid indexes that only this region has: repeat their CREATE INDEX CONCURRENTLY on the leader", "indexes", names)
+		a.s.cfg.Logger.Info("dropping invalid indexes that only this region has: repeat their concurrent command on the leader", "indexes", names)
+	}
+	if a.touched != nil {
+		return nil // A repair runs no command. The batch after it does.
+	}
+	for _, state := range states {
+		if err := a.command("state of an index", a.s.cfg.Commands[entry.UnfinishedCommand], []byte(state)); err != nil {
+			return err
+		}
 	}
 	return nil
 }

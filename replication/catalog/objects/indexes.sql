@@ -168,6 +168,7 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     item record;
 BEGIN
+    INSERT INTO quorate.unfinished (relation, object, name, state) SELECT u.relation, u.object, u.name, 'building' FROM quorate.unsent_changes() u WHERE u.logged IS NULL;
     IF NOT EXISTS (SELECT FROM quorate.index_build) AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.state = 'building') THEN
         RETURN;
     END IF;
@@ -239,7 +240,7 @@ CREATE OR REPLACE FUNCTION quorate.drop_invalid_index(index regclass) RETURNS vo
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET lock_timeout = '2s' AS $$
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-                    WHERE c.oid = index AND c.relkind = 'i' AND NOT i.indisvalid AND c.relname ~ '_cc(new|old)\d*$') THEN
+                    WHERE c.oid = index AND c.relkind = 'i' AND NOT i.indisvalid AND quorate.is_left_by_reindex(c.relname)) THEN
         RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = format('%s was not left by an interrupted REINDEX CONCURRENTLY', index),
             HINT = 'DROP INDEX on the leader drops an index in all regions.';
     END IF;

@@ -4,7 +4,7 @@
 -- other side. See decision 0157.
 
 -- unfinished has a row for each of these objects that the log has, with the state in which this region last sent
--- or got it: ready, idle or dead for an index, pending for a partition. The index of a CREATE INDEX CONCURRENTLY is
+-- or got it: valid, ready, idle or dead for an index, pending for a partition. The index of a CREATE INDEX CONCURRENTLY is
 -- in state building until the log has it. Rows are never updated, and are deleted without waiting.
 CREATE TABLE IF NOT EXISTS quorate.unfinished (
     id       uuid PRIMARY KEY DEFAULT gen_random_uuid(),
@@ -34,11 +34,16 @@ BEGIN
                 WHERE t.classid = d.refclassid AND t.objid = d.refobjid AND t.refclassid = 'pg_namespace'::regclass AND m.nspname ~ '^pg_temp_' OFFSET 0));
 END $$;
 
--- unfinished_of lists what is unfinished about a table.
+-- is_left_by_reindex reports whether an index has one of the names that REINDEX CONCURRENTLY uses on its way.
+CREATE OR REPLACE FUNCTION quorate.is_left_by_reindex(name name) RETURNS boolean
+LANGUAGE sql IMMUTABLE RETURN pg_catalog.strpos(name::text, '_cc') OPERATOR(pg_catalog.>) 0 AND name OPERATOR(pg_catalog.~) '_cc(new|old)[0-9]*$';
+
+-- unfinished_of lists what is unfinished about a table. What REINDEX CONCURRENTLY has left counts also after TRUNCATE
+-- or VACUUM FULL has made it valid, because nothing else tells whether the log has it.
 CREATE OR REPLACE FUNCTION quorate.unfinished_of(relation oid) RETURNS TABLE (object oid, name name, state text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN QUERY SELECT x.object, x.name, x.state FROM quorate.indexes_of(relation) x WHERE x.state <> 'valid'
+    RETURN QUERY SELECT x.object, x.name, x.state FROM quorate.indexes_of(relation) x WHERE x.state <> 'valid' OR quorate.is_left_by_reindex(x.name)
        UNION ALL SELECT h.inhrelid, NULL, 'pending' FROM pg_inherits h JOIN pg_class c ON c.oid = h.inhparent AND c.relpersistence <> 't'
                   WHERE h.inhparent = relation AND h.inhdetachpending;
 END $$;
@@ -149,20 +154,33 @@ DO $$ BEGIN
 END $$;
 
 -- tables_to_settle lists the tables about which the log is behind. Unless thorough, it looks only at those with a record and
--- at the newest indexes, so that its cost does not grow with their number. REINDEX CONCURRENTLY makes no record.
+-- at the newest relations, so that its cost does not grow with their number. REINDEX CONCURRENTLY makes no record.
 CREATE OR REPLACE FUNCTION quorate.tables_to_settle(thorough boolean) RETURNS SETOF oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
     IF thorough THEN
         RETURN QUERY SELECT s.relation FROM (
             SELECT u.relation FROM quorate.unfinished u UNION SELECT i.indrelid FROM pg_index i WHERE NOT i.indisvalid
+            UNION SELECT i.indrelid FROM pg_class c JOIN pg_index i ON i.indexrelid = c.oid WHERE quorate.is_left_by_reindex(c.relname)
             UNION SELECT h.inhparent FROM pg_inherits h WHERE h.inhdetachpending OFFSET 0) s WHERE quorate.log_is_behind(s.relation) ORDER BY 1;
     ELSE
         RETURN QUERY SELECT s.relation FROM (
             SELECT u.relation FROM quorate.unfinished u
-            UNION SELECT n.indrelid FROM (SELECT i.indrelid, i.indisvalid FROM pg_index i ORDER BY i.indexrelid DESC LIMIT 64) n WHERE NOT n.indisvalid OFFSET 0) s
+            UNION SELECT n.indrelid FROM (SELECT i.indrelid, i.indisvalid FROM pg_index i ORDER BY i.indexrelid DESC LIMIT 64) n WHERE NOT n.indisvalid
+            UNION SELECT (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = n.oid)
+                    FROM (SELECT c.oid, c.relname FROM pg_class c ORDER BY c.oid DESC LIMIT 32) n WHERE quorate.is_left_by_reindex(n.relname) OFFSET 0) s
          WHERE quorate.log_is_behind(s.relation) ORDER BY 1;
     END IF;
+END $$;
+
+-- is_in_concurrent_command reports whether another client may be running a concurrent command on a table.
+CREATE OR REPLACE FUNCTION quorate.is_in_concurrent_command(relation oid) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM pg_stat_clear_snapshot();
+    RETURN EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
+                    WHERE l.relation = is_in_concurrent_command.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
+                      AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.query !~* '^\s*(vacuum|analyze)\M');
 END $$;
 
 -- settle_table sends a table's state with this transaction. The result is done, also where that is another region's
@@ -184,10 +202,7 @@ BEGIN
         PERFORM quorate.record_unfinished(relation);
         RETURN 'done';
     END IF;
-    PERFORM pg_stat_clear_snapshot();
-    IF EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
-                WHERE l.relation = settle_table.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
-                  AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.query !~* '^\s*(vacuum|analyze)\M') THEN
+    IF quorate.is_in_concurrent_command(relation) THEN
         RETURN 'running';
     ELSIF quorate.is_unreported(relation) OR NOT pg_try_advisory_xact_lock('quorate.unfinished'::regclass::oid::integer, relation::integer) THEN
         RETURN 'later';
@@ -239,7 +254,7 @@ BEGIN
         RETURN;
     END IF;
     GET DIAGNOSTICS context = PG_CONTEXT; -- which quotes a command within a function
-    FOR relation IN SELECT quorate.tables_to_settle(false) LOOP
+    FOR relation IN SELECT quorate.tables_to_settle(strpos(context || current_query(), '_cc') > 0) LOOP -- a _ccold is not new
         words := coalesce(words, lower(replace(context || current_query(), '""', '"') COLLATE "C"));
         IF EXISTS (SELECT FROM pg_class c WHERE strpos(words, lower(c.relname::text)) > 0 AND c.oid = ANY (ARRAY(
                 SELECT relation UNION SELECT a.relid FROM pg_partition_ancestors(relation) a UNION SELECT x.object FROM quorate.indexes_of(relation) x))) THEN
@@ -309,8 +324,8 @@ BEGIN
     LOOP
         changed := ARRAY(SELECT x.object FROM quorate.indexes_of(locked) x WHERE CASE x.state
             WHEN 'valid' THEN EXISTS (SELECT FROM quorate.unfinished u WHERE u.relation = locked AND (u.object = x.object OR u.name = x.name))
-                           OR x.name ~ '_cc(new|old)\d*$' -- what REINDEX CONCURRENTLY has left has no record until it is sent
-            ELSE x.name !~ '_cc(new|old)\d*$' AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = x.object AND u.state IN (x.state, 'building'))
+                           OR quorate.is_left_by_reindex(x.name) -- which has no record until it is sent
+            ELSE NOT quorate.is_left_by_reindex(x.name) AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = x.object AND u.state IN (x.state, 'building'))
                  AND NOT EXISTS (SELECT FROM quorate.index_build) END); -- which has builds from before level 11
         CONTINUE WHEN changed = '{}';
         BEGIN
@@ -339,4 +354,5 @@ $$;
 REVOKE ALL ON FUNCTION quorate.forget_unfinished(oid[]), quorate.indexes_of(oid), quorate.unfinished_of(oid), quorate.log_is_behind(oid), quorate.record_unfinished(oid),
     quorate.table_state(oid, oid[], boolean), quorate.send_table_state(oid), quorate.sends_unfinished(), quorate.await_first_commit(), quorate.first_commit(),
     quorate.tables_to_settle(boolean), quorate.settle_table(oid, boolean), quorate.send_unfinished(boolean), quorate.settle_before(text),
-    quorate.refuse_unsent(text, jsonb, text, oid[], oid[]), quorate.send_validity(xid8[]), quorate.sent_states() FROM PUBLIC;
+    quorate.refuse_unsent(text, jsonb, text, oid[], oid[]), quorate.send_validity(xid8[]), quorate.sent_states(),
+    quorate.is_left_by_reindex(name), quorate.is_in_concurrent_command(oid) FROM PUBLIC;

@@ -166,5 +166,55 @@ BEGIN
      WHERE n.name IS NULL OR message->'indexes' @> jsonb_build_array(jsonb_build_object('name', n.name));
 END $$;
 
+-- unsent_changes lists the indexes that commands in this region have changed without the log, in the tables that it
+-- follows: it led, and failed before it had sent them. logged is the state that the log has, or null if it lacks the index.
+--
+-- An index without a record is valid in the log, unless REINDEX CONCURRENTLY has left it, or it is older than log level 11.
+-- State idle without a record is replay's own doing. An index that a later command has put to use stays.
+CREATE OR REPLACE FUNCTION quorate.unsent_changes() RETURNS TABLE (relation oid, object oid, name name, logged text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    since CONSTANT xid := (SELECT l.xmin FROM quorate.level l WHERE l.level >= 11);
+    item  record;
+BEGIN
+    FOR relation IN SELECT quorate.tables_to_settle(true) WHERE since IS NOT NULL LOOP
+        CONTINUE WHEN quorate.gate(quorate.shard_of(relation)) IS NOT NULL OR quorate.is_in_concurrent_command(relation);
+        FOR item IN
+            SELECT x.*, age(i.xmin) < age(since) AS recent, r.state AS recorded FROM quorate.indexes_of(relation) x
+              JOIN pg_index i ON i.indexrelid = x.object JOIN pg_class c ON c.oid = x.object
+              LEFT JOIN LATERAL ( -- REINDEX CONCURRENTLY gives the name, and with it the record, to the new index
+                  SELECT u.state FROM quorate.unfinished u, quorate.indexes_of(u.relation) o
+                   WHERE u.relation = unsent_changes.relation AND o.object = u.object
+                     AND CASE WHEN o.name <> u.name AND quorate.is_left_by_reindex(o.name) THEN x.name = u.name ELSE x.object = u.object END LIMIT 1) r ON true
+             WHERE NOT (c.relispartition OR i.indisreplident OR i.indisclustered) AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = x.object)
+        LOOP
+            object := item.object;
+            name := item.name;
+            IF item.recorded IS NOT NULL THEN
+                logged := item.recorded;
+                CONTINUE WHEN logged IN (item.state, 'building');
+            ELSIF quorate.is_left_by_reindex(name) THEN
+                logged := NULL;
+                CONTINUE WHEN item.state = 'valid' AND NOT item.recent;
+            ELSE
+                logged := 'valid';
+                CONTINUE WHEN item.state IN ('valid', 'idle') OR NOT item.recent OR EXISTS (SELECT FROM quorate.index_build);
+            END IF;
+            RETURN NEXT;
+        END LOOP;
+    END LOOP;
+END $$;
+
+-- logged_states returns the messages that give these indexes the log's state again.
+CREATE OR REPLACE FUNCTION quorate.logged_states() RETURNS SETOF jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
+    SELECT jsonb_set(message, '{indexes,0,state}', to_jsonb(u.logged))
+      FROM quorate.unsent_changes() u, quorate.table_state(u.relation, ARRAY[u.object], false) message
+     WHERE u.logged IS NOT NULL AND message->'indexes' <> '[]';
+END $$;
+
+REVOKE ALL ON FUNCTION quorate.unsent_changes(), quorate.logged_states() FROM PUBLIC;
 REVOKE ALL ON FUNCTION quorate.make_idle_index(regclass, jsonb), quorate.take_valid_index(regclass, regclass, jsonb), quorate.take_invalid_index(regclass, regclass, jsonb),
     quorate.take_detaching(regclass, jsonb), quorate.end_detaching(text), quorate.take_table_state(jsonb) FROM PUBLIC;
