@@ -32,6 +32,7 @@ type DDL struct {
 	Reached   []string          `json:"reached,omitzero"`    // by DROP OWNED; nil: all that the roles have. See quorate.dropped_or_revoked
 	Validated json.RawMessage   `json:"validated,omitempty"` // constraints whose rows the leader has checked; see quorate.validated
 	Detached  string            `json:"detached,omitempty"`  // the partition whose concurrent detaching it ends
+	Numbered  json.RawMessage   `json:"numbered,omitempty"`  // the shapes of indexes that it copied; see quorate.numbered_indexes
 	Parents   json.RawMessage   `json:"parents,omitempty"`   // of indexes among which it had a choice; see quorate.index_parents
 
 	Privileges json.RawMessage `json:"privileges,omitempty"` // of the objects that it created, in the log of an earlier version
@@ -172,6 +173,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	}
 	if !known {
 		return &MissingRoleError{Role: d.Role, Tag: d.Tag}
+	}
+	if d.Numbered != nil {
+		if _, err := db.Exec(ctx, "SELECT quorate.take_numbers($1)", string(d.Numbered)); err != nil {
+			return fmt.Errorf("give copied indexes the leader's names: %w", err)
+		}
 	}
 	if d.Parents != nil {
 		if _, err := db.Exec(ctx, "SELECT quorate.take_index_parents($1)", string(d.Parents)); err != nil {

@@ -125,8 +125,25 @@ func TestInterruptedCommands(t *testing.T) {
 	m.run("CREATE TABLE day3 (LIKE events); CREATE INDEX elder ON day3 (v); CREATE INDEX younger ON day3 (v)", "REINDEX INDEX CONCURRENTLY elder",
 		"ALTER TABLE events ATTACH PARTITION day3 FOR VALUES IN (3)", "DROP INDEX elder", "ALTER TABLE events DETACH PARTITION day3", "DROP INDEX younger")
 
+	// Copies are numbered in the order of the OIDs, too.
+	m.run("CREATE TABLE model (v int); CREATE UNIQUE INDEX strict ON model (v); CREATE INDEX lax ON model (v); ALTER TABLE model ADD CONSTRAINT now UNIQUE (v), ADD UNIQUE (v) DEFERRABLE",
+		"REINDEX INDEX CONCURRENTLY strict", "REINDEX INDEX CONCURRENTLY now", "CREATE TABLE replica (LIKE model INCLUDING INDEXES)")
+	m.run("CREATE TABLE hashed (v int) PARTITION BY HASH (v); CREATE INDEX first ON hashed (v); CREATE UNIQUE INDEX second ON hashed (v)")
+	postgrestest.Exec(t, m.target, "BEGIN", "SET LOCAL session_replication_role = replica", "SET LOCAL quorate.bookkeeping = on",
+		"DROP INDEX first", "CREATE INDEX first ON hashed (v)", "COMMIT") // A seeded region can have this order.
+	m.run("CREATE TABLE even PARTITION OF hashed FOR VALUES WITH (MODULUS 2, REMAINDER 0)",
+		"CREATE TABLE odd (v int); ALTER TABLE hashed ATTACH PARTITION odd FOR VALUES WITH (MODULUS 2, REMAINDER 1)")
+
 	m.timesOut("REINDEX INDEX CONCURRENTLY by_customer", aWriter, "orders")
 	m.run("CREATE TABLE shadow (LIKE orders INCLUDING ALL)", "DROP INDEX by_customer_ccnew")
+
+	// These commands make valid what REINDEX has left, before the sidecar has sent it.
+	m.timesOut("REINDEX INDEX CONCURRENTLY by_customer", aWriter, "orders")
+	postgrestest.Exec(t, m.client, "VACUUM FULL orders")
+	m.run("COMMENT ON INDEX by_customer_ccnew IS 'valid'", "DROP INDEX by_customer_ccnew")
+	m.timesOut("REINDEX INDEX CONCURRENTLY shadow_customer_idx", aReader, "shadow")
+	postgrestest.Exec(t, m.client, "TRUNCATE shadow")
+	m.settle("TRUNCATE after an interrupted REINDEX")
 
 	m.timesOut("DROP INDEX CONCURRENTLY by_customer", aReader, "orders")
 	m.run("ALTER INDEX by_customer RENAME TO aside", "CREATE INDEX CONCURRENTLY by_customer ON orders (customer, id)", "DROP INDEX CONCURRENTLY aside")

@@ -44,3 +44,55 @@ BEGIN
     END LOOP;
 END $$;
 REVOKE ALL ON FUNCTION quorate.take_names() FROM PUBLIC;
+
+-- copied_shape describes an index by all that a copy takes from it.
+CREATE OR REPLACE FUNCTION quorate.copied_shape(index oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN encode(sha256(convert_to(concat_ws(' ', quorate.index_shape(index) - 'tablespace', obj_description(index, 'pg_class'),
+        (SELECT concat(k.contype, k.condeferrable, k.condeferred) FROM pg_constraint k JOIN pg_index i ON i.indrelid = k.conrelid
+          WHERE i.indexrelid = index AND k.conindid = index AND k.contype <> 'f')), 'UTF8')), 'hex');
+END $$;
+
+-- numbered_indexes returns the shape of each index of those tables on which a command has made an index with a number in its
+-- name, or null. LIKE and a new partition copy indexes in the order of their OIDs, and number those on the same columns. That
+-- order differs between regions after a seeding, or after REINDEX CONCURRENTLY. created lists the tables of CREATE TABLE.
+CREATE OR REPLACE FUNCTION quorate.numbered_indexes(created oid[]) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    tables oid[] := created;
+BEGIN
+    IF created IS NULL THEN
+        tables := ARRAY(SELECT (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = h.inhrelid) FROM pg_inherits h WHERE age(h.xmin) <= 0);
+    END IF;
+    tables := ARRAY(SELECT i.indrelid FROM pg_index i WHERE i.indrelid = ANY (tables) AND (SELECT c.relname ~ '[0-9]$' FROM pg_class c WHERE c.oid = i.indexrelid));
+    RETURN (SELECT jsonb_object_agg(i.indexrelid::regclass::text, quorate.copied_shape(i.indexrelid)) FROM pg_index i WHERE i.indrelid = ANY (tables));
+END $$;
+
+-- take_numbers lets indexes exchange their names, so that each name has the shape that numbered_indexes has told.
+CREATE OR REPLACE FUNCTION quorate.take_numbers(told jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
+DECLARE
+    indexes  regclass[];
+    names    name[];
+    silenced jsonb;
+BEGIN
+    WITH wrong AS MATERIALIZED (
+        SELECT c.oid, c.relname, t.value AS wanted, s.shape FROM jsonb_each_text(told) t, LATERAL (SELECT * FROM pg_class c WHERE c.oid = to_regclass(t.key) OFFSET 0) c,
+               quorate.copied_shape(c.oid) s (shape) WHERE c.relkind IN ('i', 'I') AND s.shape <> t.value)
+    SELECT array_agg(h.oid), array_agg(w.relname) INTO indexes, names
+      FROM (SELECT oid, shape, row_number() OVER (PARTITION BY shape ORDER BY oid) AS n FROM wrong) h
+      LEFT JOIN (SELECT relname, wanted AS shape, row_number() OVER (PARTITION BY wanted ORDER BY oid) AS n FROM wrong) w USING (shape, n);
+    IF indexes IS NULL OR array_position(names, NULL) IS NOT NULL THEN
+        RETURN; -- no exchange gives them these shapes: another version of the server may print them in other words
+    END IF;
+    silenced := quorate.silence_event_triggers();
+    FOR i IN 1..cardinality(indexes) LOOP
+        EXECUTE format('ALTER INDEX %s RENAME TO %I', indexes[i], 'quorate_renamed_' || indexes[i]::oid);
+    END LOOP;
+    FOR i IN 1..cardinality(indexes) LOOP
+        EXECUTE format('ALTER INDEX %s RENAME TO %I', indexes[i], names[i]);
+    END LOOP;
+    PERFORM quorate.wake_event_triggers(silenced);
+END $$;
+REVOKE ALL ON FUNCTION quorate.copied_shape(oid), quorate.numbered_indexes(oid[]), quorate.take_numbers(jsonb) FROM PUBLIC;

@@ -426,6 +426,9 @@ BEGIN
             effects := effects || coalesce(nullif(jsonb_build_object('parents', quorate.index_parents()), '{"parents": null}'), '{}');
         END IF;
     END IF;
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND text_of ~* '\m(like|partition)\M' THEN -- Too many commands match, which only costs a look.
+        effects := effects || jsonb_strip_nulls(jsonb_build_object('numbered', quorate.numbered_indexes(CASE tag WHEN 'CREATE TABLE' THEN tables END)));
+    END IF;
     IF virtual THEN
         PERFORM quorate.note_virtual(tables);
     END IF;
