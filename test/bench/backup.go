@@ -122,7 +122,7 @@ func backupSettings() map[string]string {
 
 // fill makes pgbench's tables, in transactions of 15 MB.
 func (r *backupRun) fill(ctx context.Context, dsn string) error {
-	steps := func(which string) error { return r.program(ctx, "pgbench", "-i", "-q", "-I", which, dsn) }
+	steps := func(which string) error { return r.runProgram(ctx, "pgbench", "-i", "-q", "-I", which, dsn) }
 	if err := steps("t"); err != nil {
 		return err
 	}
@@ -147,16 +147,6 @@ func (r *backupRun) backlog() string {
 // hasBacklog returns an error unless a restored database has all transactions.
 func (r *backupRun) hasBacklog(ctx context.Context, dsn string) error {
 	return exec1(ctx, dsn, fmt.Sprintf(`DO $$ BEGIN ASSERT (SELECT (count(*), sum(delta)) = (%d, (SELECT sum(abalance) FROM pgbench_accounts)) FROM pgbench_history); END $$`, r.transactions))
-}
-
-func (r *backupRun) program(ctx context.Context, name string, args ...string) error {
-	if !filepath.IsAbs(name) {
-		name = filepath.Join(r.pgBin, name)
-	}
-	if out, err := exec.CommandContext(ctx, name, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w\n%s", filepath.Base(name), strings.Join(args, " "), err, out)
-	}
-	return nil
 }
 
 // latencies has one client commit during backups and between them, in turns.
@@ -272,7 +262,7 @@ func (r *backupRun) archive(ctx context.Context, a *archived) (err error) {
 	}
 	a.source = description.BackupSource(dir)
 	now := func(ctx context.Context, flags ...string) error {
-		return r.program(ctx, filepath.Join(r.bin, "paxosctl"), append([]string{"backup", "now", "--dir", dir}, flags...)...)
+		return r.runProgram(ctx, filepath.Join(r.bin, "paxosctl"), append([]string{"backup", "now", "--dir", dir}, flags...)...)
 	}
 	// The follower has applied a marker, and the store has it.
 	quiet := func(marker int) error {
@@ -351,10 +341,10 @@ func (r *backupRun) restore(ctx context.Context, a *archived) (err error) {
 	if a.restore, _, err = r.restoreOnce(ctx, a, dsn); err != nil {
 		return err
 	}
-	if err := errors.Join(r.program(ctx, "pg_dump", "-Fd", "-j", backupJobs, "-f", dump, dsn), drop(), exec1(ctx, q.primary.DSN("postgres"), "CREATE DATABASE "+benchDatabase)); err != nil {
+	if err := errors.Join(r.runProgram(ctx, "pg_dump", "-Fd", "-j", backupJobs, "-f", dump, dsn), drop(), exec1(ctx, q.primary.DSN("postgres"), "CREATE DATABASE "+benchDatabase)); err != nil {
 		return err
 	}
-	a.pgRestore, err = timed(func() error { return r.program(ctx, "pg_restore", "-j", backupJobs, "-d", dsn, dump) })
+	a.pgRestore, err = timed(func() error { return r.runProgram(ctx, "pg_restore", "-j", backupJobs, "-d", dsn, dump) })
 	if err = errors.Join(err, drop()); err != nil {
 		return err
 	}

@@ -103,7 +103,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|flexible|seed|fence|ddl)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, tls, replay, migration, gateway, member, slots, copy, failover, kept, manytables, near, transfer, availability, repair, backup, against")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, migration, gateway, member, slots, copy, failover, kept, manytables, near, transfer, availability, repair, backup, against")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
 	verbose := flag.Bool("v", false, "tell what the sandbox does")
@@ -170,6 +170,7 @@ func run(ctx context.Context) (err error) {
 		{"seed", b.seed},
 		{"fence", b.fence},
 		{"ddl", b.ddl},
+		{"restore", b.restoreSchema},
 		{"sequences", b.sequences},
 		{"tls", b.tls},
 		{"replay", b.replay},
