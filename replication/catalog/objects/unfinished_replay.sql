@@ -174,7 +174,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.unsent_changes() RETURNS TABLE (relation oid, object oid, name name, logged text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    since CONSTANT xid := (SELECT l.xmin FROM quorate.level l WHERE l.level >= 11);
+    since CONSTANT xid := (SELECT l.xmin FROM quorate.level l WHERE l.level >= /* catalog.LevelUnfinished */);
     item  record;
 BEGIN
     FOR relation IN SELECT quorate.tables_to_settle(true) WHERE since IS NOT NULL LOOP
