@@ -76,6 +76,7 @@ var objectFiles = []string{
 	"unreported",
 	"unfinished",
 	"unfinished_replay",
+	"orphans",
 	"enums",
 	"publications",
 	"collations",

@@ -60,13 +60,16 @@ func (s *Session) EndBuilds(ctx context.Context, why string) error {
 // hideUnfinished precedes the first entries of another region after this one may have led. The indexes
 // that its clients' failed builds have left exist only here: they could refuse these entries, and TRUNCATE
 // would make them valid. So they go the way of a build ahead that was given up. Indexes that the log has in
-// another state get that state again.
+// another state get that state again, and the temporary objects that a crash has left are dropped.
 func (a *applier) hideUnfinished() error {
 	if a.s.cfg.Builder == nil {
 		return nil
 	}
 	if err := a.pl.drain(); err != nil {
 		return err
+	}
+	if _, err := a.s.conn.Exec(a.ctx, "SELECT quorate.drop_orphans()"); err != nil {
+		return fmt.Errorf("drop the temporary objects that a crash has left: %w", err)
 	}
 	var names, states []string
 	// The states come first, because hiding renames the index by which a record is found.
