@@ -78,6 +78,13 @@ func TestDecisionsReadOnlyWords(t *testing.T) {
 		})
 	}
 
+	t.Run("concurrently", func(t *testing.T) {
+		postgrestest.Exec(t, client, "BEGIN", "CREATE INDEX ON t (w) WHERE w <> 'concurrently'")
+		defer postgrestest.Exec(t, client, "ROLLBACK")
+		if query[bool](t, client, "SELECT current_setting('quorate.index_horizon', true) IS NOT NULL") {
+			t.Error("it was taken for a concurrent build")
+		}
+	})
 	t.Run("rows of our tables", func(t *testing.T) {
 		postgrestest.Exec(t, client, "CREATE ROLE heir", "CREATE SCHEMA inherited AUTHORIZATION heir -- no copy quorate.owned")
 		if !query[bool](t, own, "SELECT EXISTS (SELECT FROM quorate.owned WHERE role = 'heir'::regrole)") {

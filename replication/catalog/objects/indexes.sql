@@ -17,7 +17,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM set_config('quorate.index_build', '', false); -- of one that failed
-    IF current_query() ~* '\mconcurrently\M' THEN
+    IF current_query() ~* '\mconcurrently\M' AND quorate.says(current_query(), '\mindex\s+concurrently\M') THEN
         PERFORM quorate.refuse_concurrent_build(current_query());
         IF quorate.sends_unfinished() THEN
             PERFORM quorate.await_first_commit();
@@ -92,7 +92,7 @@ BEGIN
     IF NOT FOUND THEN
         RETURN;
     END IF;
-    statement := CASE WHEN statement !~* '\mtablespace\M' THEN built.definition
+    statement := CASE WHEN NOT quorate.says(statement, '\mtablespace\M') THEN built.definition
                       ELSE format('%s TABLESPACE %I%s', left(built.definition, length(built.definition) - length(built.predicate)), built.spcname, built.predicate) END;
     caller := caller || '{"standard_conforming_strings": "on"}';
     IF NOT pg_has_role(caller->>'role', built.relowner, 'USAGE') THEN
@@ -147,7 +147,7 @@ BEGIN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s of %s: index %s of a partition is invalid', tag, made, invalid),
             HINT = format('REINDEX INDEX %s repairs it, DROP INDEX removes it.', invalid);
     END IF;
-    RETURN coalesce(made = invalid, false) AND (SELECT l.level FROM quorate.level l) < 11;
+    RETURN coalesce(made = invalid, false) AND (SELECT l.level FROM quorate.level l) < /* catalog.LevelUnfinished */;
 END $$;
 
 -- unfinished_indexes lists the invalid indexes that recorded builds have created, and that no other

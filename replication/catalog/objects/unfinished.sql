@@ -106,7 +106,8 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.sends_unfinished() RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN (SELECT l.level FROM quorate.level l) >= 11 AND NOT pg_replication_origin_session_is_setup() AND NOT quorate.lost_features() ? 'table_changes';
+    RETURN (SELECT l.level FROM quorate.level l) >= /* catalog.LevelUnfinished */
+       AND NOT pg_replication_origin_session_is_setup() AND NOT quorate.lost_features() ? 'table_changes';
 END $$;
 
 -- await_first_commit has first_commit run when the first transaction of a concurrent command commits.
@@ -261,7 +262,8 @@ BEGIN
             PERFORM quorate.settle_table(relation, false);
         END IF;
     END LOOP;
-    IF tag = 'ALTER TABLE' AND split_part(context, E'\n', 6) = '' AND current_query() ~* '\mdetach\M.*\mconcurrently\M' THEN
+    IF tag = 'ALTER TABLE' AND split_part(context, E'\n', 6) = '' AND current_query() ~* '\mconcurrently\M'
+       AND quorate.says(current_query(), '\mdetach\s+partition\M[^;]*\mconcurrently\M') THEN
         PERFORM quorate.await_first_commit();
     END IF;
 END $$;
@@ -276,7 +278,7 @@ DECLARE
     relation oid;
     unsent   regclass;
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < 11 THEN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelUnfinished */ THEN
         RETURN;
     ELSIF tag = 'CREATE TABLE' THEN
         involved := ARRAY(SELECT t.relation::oid FROM quorate.copied_tables(statement, quorate.path_of(caller)) t WHERE t.with_indexes);
