@@ -41,6 +41,7 @@ type Setting struct {
 	Command string // a SET or RESET; empty: call set_config with the following
 	Value   string
 	Null    bool // the setting gets its default
+	Partial bool // the value changes only a part of the setting, which is always the same part
 }
 
 // Step is one effect of a statement. A statement may have several.
@@ -216,7 +217,8 @@ func setStep(s Setting, value string, resets bool) Step {
 	case "datestyle": // the half that is left out stays as it was
 		w := words()
 		both := len(w) == 2 && slices.Contains([]string{"iso", "sql", "postgres", "german"}, w[0]) && slices.Contains([]string{"ymd", "dmy", "mdy"}, w[1])
-		repeats = repeats && (resets || both)
+		s.Partial = len(w) == 1 && slices.Contains([]string{"iso", "sql", "postgres"}, w[0]) // as PgBouncer sets it for JDBC
+		repeats = repeats && (resets || both || s.Partial)
 	case "client_encoding": // another one changes what the texts after it mean
 		repeats = repeats && (resets || slices.Contains([]string{"utf8", "unicode"}, strings.Join(words(), "")))
 	}

@@ -34,7 +34,7 @@ var (
 	repeatable = []string{"SET app.tenant = '#'", "SET app.tenant = '#'", `set /* local */ session "App".tenant to 'Müller #'`, "SELECT set_config('app.tenant', '#', false)", "RESET app.tenant",
 		"SET app.tenant TO DEFAULT", "SET app.n = #", "RESET app.n", "SET local.n = #", "SET work_mem = #", "SET sort_mem = #", "SET work_mem = 'none'", "RESET work_mem",
 		"SELECT pg_catalog.set_config('work_mem', '#'::text, false) AS w, set_config('app.n', NULL, false)", "SET statement_timeout = '#s'", "SET jit = off", "SET search_path = s#, \"$user\"", "SET SCHEMA 's#'",
-		"SET TIME ZONE 'Asia/Tokyo'", "SET timezone = 'Europe/Rome'", "RESET TIME ZONE", "SET DateStyle = 'SQL, DMY'", "SET application_name='web#'", "SET client_encoding = 'utf-8'",
+		"SET TIME ZONE 'Asia/Tokyo'", "SET timezone = 'Europe/Rome'", "RESET TIME ZONE", "SET DateStyle = 'SQL, DMY'", "SET DateStyle = 'ISO'", "SET application_name='web#'", "SET client_encoding = 'utf-8'",
 		"SET standard_conforming_strings = off", "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ, NOT DEFERRABLE",
 		"SET SESSION CHARACTERISTICS AS TRANSACTION READ WRITE ISOLATION LEVEL READ COMMITTED",
 		"SET ROLE ann", "SET ROLE bob", "SET ROLE NONE", "RESET ROLE", "SELECT set_config('role', 'bob', false)", "SET SESSION AUTHORIZATION ann", "RESET SESSION AUTHORIZATION",
@@ -140,6 +140,8 @@ var stories = []struct {
 	{true, []request{{&pgproto3.Parse{Name: "a", Query: withParameter[0]}, &pgproto3.Sync{}}, {&pgproto3.Parse{Name: "a", Query: "SELECT $1::text"}, &pgproto3.Sync{}},
 		{&pgproto3.Bind{PreparedStatement: "a", ParameterFormatCodes: []int16{1}, Parameters: [][]byte{[]byte("b")}}, &pgproto3.Execute{MaxRows: 1}, &pgproto3.Sync{}}}},
 	{false, simple("SET app.tenant = 'a'", "BEGIN; SET LOCAL app.tenant TO DEFAULT; RESET ALL; COMMIT")},
+	{true, simple("SET DateStyle = 'SQL, DMY'", "SET DateStyle = postgres", "SET DateStyle='ISO';")},
+	{false, simple("BEGIN; SET LOCAL DateStyle = 'YMD'; SET DateStyle = 'SQL'; COMMIT")},
 	{false, pipeline("SET app.tenant = 'a'", "CALL commits_and_fails()")},
 	{false, []request{{&pgproto3.Query{String: "BEGIN"}}, {&pgproto3.Parse{Query: repeatable[3]}, &pgproto3.Bind{DestinationPortal: "p"}, &pgproto3.Sync{}}, {&pgproto3.Query{String: "FETCH p; COMMIT"}}}},
 }

@@ -41,7 +41,7 @@ func (c *Changes) add(step sqltext.Step) {
 		if step.Kind == sqltext.ResetsAll {
 			return !IsIdentity(s.Name)
 		}
-		return s.Name == step.Name || s.Name == sqltext.Role && step.Name == sqltext.SessionUser
+		return s.Name == step.Name && (s.Partial || !step.Partial) || s.Name == sqltext.Role && step.Name == sqltext.SessionUser
 	})
 	if step.Kind == sqltext.Sets {
 		c.Settings = append(c.Settings, step.Setting)
@@ -172,7 +172,7 @@ func (t *Tracker) take(step sqltext.Step) {
 	case sqltext.Deallocates:
 		m.deallocateNamed(step.Name)
 	case sqltext.Sets:
-		m.changed = m.changed || !t.repeats(step.Setting)
+		m.changed = m.changed || !t.repeats(step.Setting) || step.Partial && x.ranOthers // its other part may be local
 		m.define(step.Name)
 		m.pend(step)
 	case sqltext.ResetsAll:

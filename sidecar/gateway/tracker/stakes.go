@@ -20,9 +20,9 @@ type stakes struct {
 }
 
 // namesStake also finds the setting with which a session chooses its fate. What a lost transaction has made of that
-// is not known.
+// is not known. Functions that only unlock do not count: the pool of asyncpg calls one at each use.
 func namesStake(text []byte) bool {
-	return sqltext.Mentions(text, "_advisory_") || sqltext.Mentions(text, "keep_session")
+	return sqltext.Mentions(text, "_advisory_lock") || sqltext.Mentions(text, "_advisory_xact_lock") || sqltext.Mentions(text, "keep_session")
 }
 
 // sent takes a whole message of the client.
