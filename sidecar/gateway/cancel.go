@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"sync"
-	"time"
 
 	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/refusal"
@@ -142,79 +141,32 @@ func (g *Gateway) cancel(ctx context.Context, key pgwire.CancelKey) {
 	}
 }
 
-// cancelHere cancels what a session of this gateway runs. While the session is held, its server
-// runs nothing of the client's, and may have a question of the gateway to answer. What the client
-// has sent since is cancelled when a server has it.
+// cancelHere cancels what a session of this gateway runs, and what its client has sent that no server has yet.
 func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found bool) {
 	s := g.sessions.find(key)
 	if s == nil {
 		return false
 	}
 	s.mu.Lock()
-	b, held := s.backend, s.flow.RunsNothing(s.position())
+	defer s.mu.Unlock()
+	b, runs := s.backend, !s.flow.RunsNothing(s.position())
 	s.track.CancelSent()
-	defer s.cancelArrived()
+	defer s.track.CancelArrived()
 	if s.giveUp != nil {
 		s.endLocked(cancelledCommit())
 	}
-	if s.flow.CancelWaiting() {
-		s.track.CancelSent()
-		s.movers.Go(func() {
-			defer s.cancelArrived()
-			b, answers := s.awaitSent()
-			ctx, stop := context.WithTimeout(s.ctx, routing.CancelWithin)
-			defer stop()
-			// The server ignores a request that is there before the statement.
-			for wait := cancelAgain; ctx.Err() == nil && !s.hasAnswered(answers); wait *= 2 {
-				g.cancelBackend(ctx, b)
-				select {
-				case <-time.After(wait):
-				case <-ctx.Done():
-				}
-			}
-		})
+	if s.flow.Cancel() {
+		s.reading.interrupt()
+		s.changed.Broadcast()
 	}
-	s.mu.Unlock()
-	if !held {
-		g.cancelBackend(ctx, b)
+	if runs {
+		s.mu.Unlock()
+		if err := g.router.Cancel(ctx, b); err != nil {
+			g.cfg.Logger.Warn("cancel request failed", "peer_region", b.Region, "err", err)
+		}
+		s.mu.Lock()
 	}
 	return true
-}
-
-// cancelArrived notes that a request to cancel is no longer on its way.
-func (s *session) cancelArrived() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.track.CancelArrived()
-}
-
-// cancelAgain is how long the server may take to cancel, at first, before it is asked again.
-const cancelAgain = 100 * time.Millisecond
-
-// hasAnswered reports whether the server has given more answers, or the session has ended.
-func (s *session) hasAnswered(answers uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.flow.Ended() || s.track.Answers() != answers
-}
-
-// awaitSent returns the server that has got what was kept from it, if the session has not ended, and
-// how many answers there had been before.
-func (s *session) awaitSent() (b *routing.Backend, answers uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	answers = s.track.Answers()
-	for s.flow.Waiting() && !s.flow.Ended() {
-		s.changed.Wait()
-	}
-	s.flow.Cancelled()
-	return s.backend, answers
-}
-
-func (g *Gateway) cancelBackend(ctx context.Context, b *routing.Backend) {
-	if err := g.router.Cancel(ctx, b); err != nil {
-		g.cfg.Logger.Warn("cancel request failed", "peer_region", b.Region, "err", err)
-	}
 }
 
 // clientProcess returns the process number for the client of a server session; see sessions.add.

@@ -18,7 +18,8 @@ func (s *session) awaitCommit() bool {
 	if wait.Cancelled {
 		defer time.AfterFunc(cancelledWait, cancel).Stop()
 	}
-	if s.giveUp = cancel; s.flow.Ended() {
+	s.giveUp = cancel
+	if s.flow.Ended() {
 		cancel()
 	}
 	s.mu.Unlock()

@@ -57,7 +57,7 @@ func (s *session) dismiss(why *refusal.Error) {
 	switch {
 	case why == nil:
 		s.changed.Broadcast()
-	case s.track.Idle() && !s.flow.Delivering() && s.asking == nil, pgwire.IsReplication(s.request.Parameters):
+	case s.flow.MayDismiss(s.position()), pgwire.IsReplication(s.request.Parameters):
 		s.endLocked(why)
 	}
 }

@@ -28,14 +28,18 @@ type freshness struct {
 // await returns when the database shows every commit acknowledged before a time, which is
 // not in the future.
 func (f *freshness) await(ctx context.Context, since time.Time) error {
-	f.mu.Lock()
-	fresh := !f.asOf.Before(since)
-	f.mu.Unlock()
-	if fresh {
+	if f.shows(since) {
 		return nil
 	}
 	failed, err := f.looks.Get(ctx, "", since, f.run)
 	return cmp.Or(err, failed)
+}
+
+// shows reports whether that is known without a look.
+func (f *freshness) shows(since time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return !f.asOf.Before(since)
 }
 
 func (f *freshness) run() error {

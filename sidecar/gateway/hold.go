@@ -22,7 +22,10 @@ const (
 	committedWithin = time.Second
 )
 
-var errOverdue = errors.New("its transaction did not end in time")
+var (
+	errOverdue  = errors.New("its transaction did not end in time")
+	errNoServer = errors.New("it has ended, or lost its server")
+)
 
 // hold keeps what the client sends from its server as soon as the session is idle, and returns
 // then.
@@ -34,7 +37,9 @@ func (s *session) hold(ctx context.Context) error {
 
 // holdLocked is hold for a caller that holds mu, which is free while it waits.
 func (s *session) holdLocked(ctx context.Context) error {
-	s.flow.Hold()
+	if !s.flow.Hold() {
+		return errNoServer
+	}
 	for !s.flow.Ended() {
 		if s.flow.AtRest(s.position()) {
 			return nil

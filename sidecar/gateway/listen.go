@@ -91,17 +91,15 @@ func (l *listening) turn() bool {
 	s.mu.Lock()
 	var doubts tracker.Doubts
 	for ok := false; ; s.changed.Wait() {
-		if s.flow.Ended() {
+		if !s.await(s.flow.MayUseTurn) {
 			s.mu.Unlock()
 			return false
 		}
-		if s.asking != nil || s.flow.Delivering() {
-			continue
-		}
-		if !s.flow.Holding() {
+		if s.flow.MayTakeTurn() {
 			s.track.TakeTurn()
 		}
-		if doubts, ok = s.track.UseTurn(); ok {
+		doubts, ok = s.track.UseTurn()
+		if ok {
 			break
 		}
 	}
@@ -137,10 +135,9 @@ func (l *listening) turn() bool {
 		return false
 	}
 	s.mu.Lock()
-	for s.flow.Delivering() {
+	for !s.flow.BeginDelivery() { // what the server sends from now on comes afterwards
 		s.changed.Wait()
 	}
-	s.flow.Deliver(true) // what the server sends from now on comes afterwards
 	s.mu.Unlock()
 	server.conn.end(true)
 	s.mu.Lock()

@@ -51,6 +51,7 @@ func (g *Gateway) serve(ctx context.Context, pending *pendingLogin, writes bool)
 		return
 	}
 	defer g.sessions.remove(s)
+	s.socket = pending.accepted
 	_ = raw.SetDeadline(time.Time{})
 	g.proxy(ctx, s)
 }

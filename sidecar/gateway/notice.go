@@ -51,14 +51,13 @@ func (g *Gateway) follow(life context.Context, s *session, n routing.Notice, don
 		s.unpark()
 		s.movers.Go(s.dropNext)
 	}
-	if s.flow.Ended() || s.flow.Lost() || pgwire.IsReplication(s.request.Parameters) || n.Step == routing.StepStay {
+	if pgwire.IsReplication(s.request.Parameters) || !s.beginStep(n.Step) {
 		done()
 		return
 	}
 	stay := make(chan struct{})
 	if n.Step == routing.StepHold {
 		s.transit.stay = stay
-		s.flow.AskMove()
 	}
 	s.movers.Go(func() {
 		s.transit.steps.Lock()
@@ -94,6 +93,14 @@ func (g *Gateway) follow(life context.Context, s *session, n routing.Notice, don
 			done()
 		}
 	})
+}
+
+// beginStep reports whether a step of a transfer has work for the session. The caller holds mu.
+func (s *session) beginStep(step routing.Step) bool {
+	if step == routing.StepHold {
+		return s.flow.AskMove()
+	}
+	return step != routing.StepStay && s.flow.MayMove()
 }
 
 // find finds out where a session belongs that began before there was a shard beside main.

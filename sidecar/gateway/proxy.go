@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"quorate/sidecar/gateway/flow"
 	"quorate/sidecar/gateway/readbuffer"
-	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 )
@@ -48,32 +48,21 @@ func (s *session) up() {
 	defer in.Release()
 	for {
 		p, err := in.Read(s.client)
-		if s.reading != nil {
-			if stale := s.refresh(p); stale != nil {
-				var why *refusal.Error
-				errors.As(stale, &why) // nil: the server is lost
-				s.end(why)
-				return
-			}
-		}
 		s.mu.Lock()
-		for s.track.Repreparing() && !s.flow.Ended() {
-			s.changed.Wait()
+		verdict, waited := s.admit(p, err != nil)
+		if verdict == flow.Withdraw {
+			s.mu.Unlock()
+			s.withdraw(&in, p)
+			continue // the next read has the error again
 		}
-		for s.keeps() || s.track.AwaitsTurn(p) && !s.flow.Ended() {
-			if s.flow.Lost() && err != nil && len(p) == 0 { // nobody is left for whom the request could be sent again
-				s.track.Left()
-				s.endLocked(nil)
-				break
-			}
-			s.flow.Wait(len(p) > 0)
-			s.changed.Wait()
-		}
-		if s.flow.Ended() { // what had to wait would be offered again and again
+		s.flow.Done()
+		if verdict != flow.Forward {
 			s.mu.Unlock()
 			return
 		}
-		kept := s.flow.Waiting()
+		if waited && s.track.Runs(p) && hasLeft(s.socket) { // it has given up what no server has
+			p, err = nil, errLeft
+		}
 		p, rest := s.upwards(&in, p)
 		if rest {
 			err = nil // the next read has it again
@@ -91,15 +80,41 @@ func (s *session) up() {
 		if clearing {
 			return
 		}
-		if kept {
-			s.mu.Lock()
-			s.flow.Wait(false)
-			s.changed.Broadcast()
-			s.mu.Unlock()
-		}
 		if err != nil {
 			routing.CloseWrite(b.Conn)
 			return
+		}
+	}
+}
+
+// admit waits until it is decided what becomes of p, which is the last that the client sends if closed is set. The caller
+// holds mu, which is free meanwhile.
+func (s *session) admit(p []byte, closed bool) (_ flow.Verdict, waited bool) {
+	runs := s.track.Runs(p)
+	if runs {
+		s.flow.Arrive()
+	}
+	for fresh := s.reading == nil; ; {
+		at := s.position()
+		at.Interposed = s.track.Repreparing() || s.track.AwaitsTurn(p)
+		switch verdict := s.flow.Admit(at); {
+		case verdict == flow.Forward && !fresh:
+			var long bool
+			fresh, long = s.refresh(p)
+			waited = waited || long
+		case verdict == flow.Abort:
+			s.endLocked(cancelledInPart())
+		case verdict != flow.Wait:
+			return verdict, waited
+		case s.flow.Lost() && !runs && (closed || len(p) > 0): // nobody is left for whom a request could be sent again
+			s.track.Left()
+			s.endLocked(nil)
+		default:
+			if s.flow.Parked() && at.Idle {
+				s.boundParking()
+			}
+			waited = true
+			s.changed.Wait()
 		}
 	}
 }
@@ -108,27 +123,13 @@ func (s *session) up() {
 func (s *session) outlasts(b *routing.Backend) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.flow.Wait(false)
-	for s.keeping != nil && s.backend == b && !s.flow.Ended() {
-		s.changed.Wait()
-	}
-	return s.keeping != nil && !s.flow.Ended()
-}
-
-// keeps reports whether what the client sends has to wait. The caller holds mu.
-func (s *session) keeps() bool {
-	at := s.position()
-	if s.flow.Parked() && at.Idle {
-		s.boundParking()
-	}
-	return !s.flow.MayForward(at)
+	return s.keeping != nil && s.await(func(flow.Position) bool { return s.flow.HasOutlasted(s.backend != b) })
 }
 
 // upwards takes note of what the client has sent, and returns what the server is to get of it. rest says
 // that the next read returns the remainder. The caller holds mu.
 func (s *session) upwards(in *readbuffer.Buffer, p []byte) (up []byte, rest bool) {
-	if s.clears(p) {
-		s.flow.Clear()
+	if s.reusable(p) && s.flow.Clear(s.position()) {
 		s.track.Refreshed()
 		s.track.Sent(discardAll)
 		s.track.Left()
@@ -141,7 +142,8 @@ func (s *session) upwards(in *readbuffer.Buffer, p []byte) (up []byte, rest bool
 		k.mark = k.judge.Mark()
 	}
 	n := s.track.Sent(p)
-	if rest = n < len(p); rest {
+	rest = n < len(p)
+	if rest {
 		in.Keep(p[n:])
 		in.Again()
 	}
@@ -152,6 +154,8 @@ func (s *session) upwards(in *readbuffer.Buffer, p []byte) (up []byte, rest bool
 		s.endLocked(slotStays())
 	case s.track.CallsUnwrapped() && s.wrapped:
 		s.endLocked(calledByNumber())
+	case s.track.Diverged():
+		s.endLocked(cancelledInPart())
 	case s.track.Tangled():
 		s.endLocked(lostTransaction())
 	case s.track.Refused():
@@ -197,7 +201,7 @@ func (s *session) downwards(b *routing.Backend, in *readbuffer.Buffer, p []byte)
 	defer s.mu.Unlock()
 	s.track.Unconfirmed(unconfirmed)
 	for answered := (*io.PipeWriter)(nil); len(p) > 0 && s.backend == b && !s.flow.Lost(); {
-		if s.flow.Delivering() {
+		if !s.flow.MayHear() {
 			s.changed.Wait()
 			continue
 		}
@@ -207,17 +211,21 @@ func (s *session) downwards(b *routing.Backend, in *readbuffer.Buffer, p []byte)
 			if s.flow.Frozen() {
 				hear = s.heardFrozen
 			}
-			if pass, e = hear(b, in, p); s.flow.Clearing() {
+			pass, e = hear(b, in, p)
+			if s.flow.Clearing() {
 				pass = nil
 			}
-			s.flow.Deliver(len(pass) > 0)
+			if len(pass) > 0 {
+				s.flow.BeginDelivery()
+			}
 			s.wake()
 			break
 		}
 		s.mu.Unlock()
 		n, closed := asking.Write(p)
 		s.mu.Lock()
-		if p, answered = p[n:], asking; !errors.Is(closed, errAnswered) {
+		p, answered = p[n:], asking
+		if !errors.Is(closed, errAnswered) {
 			break // all was read, or it is an answer that nobody reads any more
 		}
 	}
@@ -269,13 +277,13 @@ func (s *session) handle(e tracker.Event) bool {
 	return false
 }
 
-// deliver writes to the client, for the caller that has set delivering.
+// deliver writes to the client, for the caller that has begun a delivery.
 func (s *session) deliver(p []byte) error {
 	s.noteAnswer()
 	_, err := s.client.Write(p)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.flow.Deliver(false)
+	s.flow.EndDelivery()
 	s.wake()
 	return err
 }
@@ -286,15 +294,13 @@ func (s *session) tell(p []byte) error {
 		return nil
 	}
 	s.mu.Lock()
-	for s.flow.Delivering() || s.track.MidMessage() {
-		if s.flow.Ended() && !s.flow.Delivering() { // the message will never be whole
-			s.mu.Unlock()
-			return errEnded
-		}
-		s.changed.Wait()
+	s.await(s.flow.MayTell)
+	if s.track.MidMessage() { // the message will never be whole
+		s.mu.Unlock()
+		return errEnded
 	}
 	p = s.unmuted(p)
-	s.flow.Deliver(true)
+	s.flow.BeginDelivery()
 	s.mu.Unlock()
 	return s.deliver(p)
 }
@@ -311,11 +317,10 @@ func (s *session) noteAnswer() {
 func (s *session) successor(b *routing.Backend, why error) *routing.Backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.silent = b; s.asking != nil && s.backend == b {
+	s.silent = b
+	if s.asking != nil && s.backend == b {
 		s.asking.CloseWithError(why)
 	}
-	for (s.asking != nil || s.track.Detached()) && s.backend == b && !s.flow.Ended() {
-		s.changed.Wait()
-	}
+	s.await(func(at flow.Position) bool { return s.flow.FateIsKnown(at, s.backend != b) })
 	return s.backend
 }

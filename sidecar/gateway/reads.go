@@ -12,7 +12,6 @@ import (
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
-	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
 
@@ -104,53 +103,80 @@ type reading struct {
 	waited  bool // the session has had another level than local
 	levelOf func(name string) (level, error)
 	new     *freshness
+
+	stop context.CancelFunc // ends the wait for newer data; nil: there is none. session.mu guards it
 }
 
-// refresh returns when this region's database is new enough for what the client sends:
-// PostgreSQL takes the snapshot of a statement afterwards.
-func (s *session) refresh(p []byte) error {
-	r := s.reading
-	s.mu.Lock()
-	t := s.track
-	begins, stale := t.Runs(p), t.Stale(p)
-	for stale && (t.Answering() || s.flow.Delivering() || t.Status() != tracker.Failed && !t.Due() && !t.Quiet()) && !s.flow.Ended() {
-		s.changed.Wait()
+// interrupt ends the wait for newer data, if the session is one that reads. The caller holds session.mu.
+func (r *reading) interrupt() {
+	if r != nil && r.stop != nil {
+		r.stop()
 	}
-	asks, level := stale && t.Settled() && !s.flow.Ended(), r.level
+}
+
+// refresh reports whether this region's database is new enough for what the client sends: PostgreSQL takes the snapshot
+// of a statement afterwards. It waits for that until the client cancels, and ends the session if it waits in vain. The
+// caller holds mu, which is free meanwhile.
+func (s *session) refresh(p []byte) (fresh, waited bool) {
+	r, begins := s.reading, s.track.Runs(p)
+	if s.track.Stale(p) {
+		s.await(s.flow.LevelIsSettled)
+		asks := s.track.Settled() && !s.flow.Ended()
+		s.mu.Unlock()
+		level, err := s.currentLevel(asks)
+		s.mu.Lock()
+		if err != nil {
+			why, _ := errors.AsType[*refusal.Error](err) // nil: the server is lost
+			s.endLocked(why)
+			return false, false
+		}
+		r.level = level
+		s.track.Refreshed()
+	}
+	r.waited = r.waited || r.level.since != nil || r.level.name == routing.UnconfirmedLevel
+	s.backend.ReadUnconfirmed(r.level.name == routing.UnconfirmedLevel)
+	if !begins || r.level.since == nil {
+		return true, false
+	}
+	since := r.level.since()
+	if r.new.shows(since) {
+		return true, false
+	}
+	if !s.flow.Waiting() { // it has cancelled meanwhile
+		return false, false
+	}
+	ctx, stop := context.WithCancel(r.ctx)
+	defer stop()
+	r.stop = stop
 	s.mu.Unlock()
-	name := level.name
+	tooOld := r.new.await(ctx, since)
+	s.mu.Lock()
+	r.stop = nil
+	if tooOld != nil && s.flow.Waiting() {
+		why := refusal.New(refusal.CodeCannotConnectNow, "terminating connection because this region cannot show data that is new enough for %s = %s", routing.ReadSetting, r.level.name)
+		why.Detail = tooOld.Error()
+		why.Hint = "Connect to another region, or read with a larger bound."
+		s.endLocked(why)
+	}
+	return tooOld == nil, true
+}
+
+// currentLevel returns the level of a session that may have changed it. asks says that the server can tell.
+func (s *session) currentLevel(asks bool) (level, error) {
+	r := s.reading
+	name := r.level.name
 	if asks {
 		var err error
 		if name, err = s.show(routing.ReadSetting); err != nil {
-			return err
+			return level{}, err
 		}
-	} else if stale && (r.waited || s.namesLevel()) {
+	} else if r.waited || s.namesLevel() {
 		name = "linearizable" // a failed transaction answers no question, and its end may bring any level back
 	}
-	if name != level.name {
-		var err error
-		if level, err = r.levelOf(name); err != nil {
-			return err
-		}
+	if name == r.level.name {
+		return r.level, nil
 	}
-	s.mu.Lock()
-	r.level, r.waited = level, r.waited || level.since != nil || level.name == routing.UnconfirmedLevel
-	s.backend.ReadUnconfirmed(level.name == routing.UnconfirmedLevel)
-	if stale {
-		t.Refreshed()
-	}
-	s.mu.Unlock()
-	if !begins || r.level.since == nil {
-		return nil
-	}
-	tooOld := r.new.await(r.ctx, r.level.since())
-	if tooOld == nil {
-		return nil
-	}
-	why := refusal.New(refusal.CodeCannotConnectNow, "terminating connection because this region cannot show data that is new enough for %s = %s", routing.ReadSetting, r.level.name)
-	why.Detail = tooOld.Error()
-	why.Hint = "Connect to another region, or read with a larger bound."
-	return why
+	return r.levelOf(name)
 }
 
 // namesLevel reports whether the client may have set the level by a statement of its own, perhaps in
@@ -166,9 +192,7 @@ func (s *session) namesLevel() bool {
 // transaction gets no snapshot yet.
 func (s *session) show(setting string) (string, error) {
 	s.mu.Lock()
-	for !s.track.Quiet() && !s.flow.Ended() { // a notification may have begun to arrive
-		s.changed.Wait()
-	}
+	s.await(s.flow.MayAsk) // a notification may have begun to arrive
 	q := s.askLocked(s.ctx)
 	s.mu.Unlock()
 	var request script.Script

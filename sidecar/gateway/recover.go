@@ -87,7 +87,7 @@ func (s *session) loseLocked(why *refusal.Error) {
 
 // mayRecover reports whether a session whose server is gone waits for another one. The caller holds mu.
 func (s *session) mayRecover() bool {
-	return s.keeping != nil && s.keeping.obstacle() == "" && s.flow.Lose()
+	return s.keeping != nil && s.keeping.obstacle() == "" && s.flow.Lose(s.position())
 }
 
 // recover continues a session whose server has ended with the next leader, and returns its new server
@@ -122,7 +122,8 @@ func (s *session) recover(why error) *routing.Backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k.unkept, _ = errors.AsType[*unkeptError](err)
-	if k.outcome = r.plan; may && k.why != nil {
+	k.outcome = r.plan
+	if may && k.why != nil {
 		s.endLocked(k.why)
 	}
 	return nil
@@ -285,17 +286,27 @@ func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader rout
 func (r *recovery) resume(leader routing.Leadership, deferred map[string][]byte) error {
 	s, outcome := r.session, "idle"
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.track.Defer(deferred)
 	var request, answer []byte
-	if ok := true; r.plan.Action == tracker.Resend {
-		if request, answer, ok = s.track.Resend(); !ok {
-			s.mu.Unlock()
+	if r.plan.Action == tracker.Resend {
+		if hasLeft(s.socket) { // up does not read while it has more of a pipeline
+			s.track.Left()
+			return errLeft
+		}
+		var ok bool
+		request, answer, ok = s.track.Resend()
+		if !ok {
 			return errors.New("its request can neither be sent again nor fail")
 		}
 	}
-	s.mu.Unlock()
-	if err := s.tell(answer); err != nil {
-		return err
+	if len(answer) > 0 { // otherwise mu stays held, or a cancel would come too late for Resend and too early for the server
+		s.mu.Unlock()
+		err := s.tell(answer)
+		s.mu.Lock()
+		if err != nil {
+			return err
+		}
 	}
 	switch {
 	case request != nil:
@@ -306,8 +317,6 @@ func (r *recovery) resume(leader routing.Leadership, deferred map[string][]byte)
 		outcome = "failed"
 	}
 	r.gateway.metrics.kept.WithLabelValues(outcome).Inc()
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.changeServerLocked(leader)
 	r.why, r.stop = nil, nil
 	s.flow.Recover(request != nil)

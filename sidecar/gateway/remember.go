@@ -49,7 +49,7 @@ func (k *keeping) read() {
 		k.remember()
 	}()
 	s.flow.WantReading()
-	for s.asking != nil || s.track.Detached() || !s.flow.BeginReading(s.position()) {
+	for !s.flow.BeginReading(s.position()) {
 		if s.flow.Ended() {
 			return
 		}

@@ -20,12 +20,11 @@ var discardAll = func() []byte {
 	return b
 }()
 
-// clears reports whether the server is to get discardAll instead of p, which the client has sent: that
-// is its goodbye, and another client may have the session. The caller holds mu.
-func (s *session) clears(p []byte) bool {
+// reusable reports whether p, which the client has sent, is its goodbye, and another client may have the session
+// after discardAll. The caller holds mu.
+func (s *session) reusable(p []byte) bool {
 	t := s.track
-	return s.backend.Reuse != nil && bytes.Equal(p, pgwire.Goodbye) && t.Quiet() && t.Status() == tracker.Idle && !t.EverCancelled() &&
-		!s.flow.Holding() && s.asking == nil && !s.flow.Ended() &&
+	return s.backend.Reuse != nil && bytes.Equal(p, pgwire.Goodbye) && t.Status() == tracker.Idle && !t.EverCancelled() &&
 		!t.Usage().Sets && !t.Usage().Computed // a custom setting would be empty afterwards, instead of missing
 }
 

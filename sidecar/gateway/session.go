@@ -35,6 +35,7 @@ const (
 type session struct {
 	ctx     context.Context // ends when the sidecar shuts down
 	client  net.Conn
+	socket  net.Conn         // under client; only to be polled
 	host    string           // the client's address
 	key     pgwire.CancelKey // that the client has
 	request routing.Request
@@ -68,8 +69,10 @@ type session struct {
 	why     *refusal.Error     // why the gateway ends the session; nil: it does not
 	// giveUp ends the wait for a commit; nil: there is none.
 	giveUp context.CancelFunc
-	asking *io.PipeWriter   // takes what the server sends; nil: the client does
-	silent *routing.Backend // the one that has ended last
+	asking *io.PipeWriter // takes what the server sends; nil: the client does
+	// catchingUp says that catchUp waits for a server.
+	catchingUp bool
+	silent     *routing.Backend // the one that has ended last
 
 	transit transit
 }
@@ -105,7 +108,21 @@ func (s *session) server() *routing.Backend {
 
 // position returns where the session stands. The caller holds mu.
 func (s *session) position() flow.Position {
-	return flow.Position{Idle: s.track.Idle(), Written: s.track.Transaction() != ""}
+	t := s.track
+	return flow.Position{
+		Idle: t.Idle(), Quiet: t.Quiet(), Written: t.Transaction() != "", Failed: t.Status() == tracker.Failed,
+		Due: t.Due(), Answering: t.Answering(), Partial: t.Partial(), MidMessage: t.MidMessage(),
+		Asking: s.asking != nil, Detached: t.Detached(), Behind: t.Behind(),
+	}
+}
+
+// await waits until a query of flow is true, and reports whether the session goes on. The caller holds mu, which is
+// free meanwhile.
+func (s *session) await(query func(flow.Position) bool) bool {
+	for !query(s.position()) {
+		s.changed.Wait()
+	}
+	return !s.flow.Ended()
 }
 
 // belongs returns where the session belongs.

@@ -1,6 +1,6 @@
-// Package flow decides whether what a client sends may go to its server. It is the state machine of a
-// gateway's session, without a clock, a goroutine or a connection. The session calls the transitions under
-// its lock, and asks MayForward before each piece that it passes on.
+// Package flow is the state machine of a gateway's session, without a clock, a goroutine or a connection. The
+// session calls the transitions (flow.go) under its lock. One that is not allowed changes nothing, and returns
+// false. Each wait of the session asks a query (waits.go), or tries a transition, again after every change.
 //
 // What is always true:
 //
@@ -9,13 +9,30 @@
 //   - Nothing of the client reaches a server that answers a question about the session's state, or one that
 //     is lost.
 //   - A move, a reading and a recovery exclude each other.
-//   - Every reason to wait has a transition that ends it, and nothing waits in a session that has ended.
+//   - A request that is cancelled before a server has any of it is never forwarded. It fails as soon as the
+//     client has the answers to all earlier ones, whatever else the session waits for.
+//   - One goroutine at a time writes to the client.
+//   - Every reason to wait has a transition that ends it. In a session that has ended nothing begins, and nothing
+//     waits but for that goroutine.
 package flow
 
 // Position is where a session stands in its conversation with the server.
 type Position struct {
 	Idle    bool // it is between two transactions, and nothing is in flight
+	Quiet   bool // nothing is in flight, in either direction
 	Written bool // its transaction has written
+	Failed  bool // its transaction has failed
+
+	Due        bool // the server owes an answer, or waits for a Sync
+	Answering  bool // it will give all answers without hearing more of the client
+	Partial    bool // it has a part of a request, and waits for the rest
+	MidMessage bool // the client has a part of a message
+
+	Asking   bool // the server's answers go to a question of the gateway
+	Detached bool // the client will go on with another server, or with none
+	Behind   bool // the client has seen a request fail of which the server does not know yet
+	// Interposed says that the gateway has an exchange with the server before the client's next bytes.
+	Interposed bool
 }
 
 // State is that of one session. The zero value belongs to one that has just logged in.
@@ -28,9 +45,9 @@ type State struct {
 
 	reading reading
 	server  server
+	request request
 
-	waiting    bool // the client has sent something that no server has yet,
-	cancelling bool // and has cancelled it
+	unanswered bool // the server was lost with a request, which the recovery answers
 	delivering bool
 	clearing   bool
 	ended      bool
@@ -54,28 +71,51 @@ const (
 	resending // the next server gets the request that the lost one had not answered
 )
 
-// MayForward reports whether the server may get what the client sends next.
-func (s *State) MayForward(at Position) bool {
-	switch {
-	case s.ended:
-		return true // the caller finds that out
-	case s.server != present, s.reading == running, s.frozen && !at.Written:
-		return false
-	}
-	return !at.Idle || !s.Moving() && !s.parked && !s.dismissed && s.reading == notWanted
-}
+// request is what has become of the bytes that the client has sent and that no server has.
+type request int
+
+const (
+	none request = iota
+	waiting
+	cancelled
+	withdrawing // the gateway answers them
+)
 
 // AskMove notes that the region hands over, before it is known whether that concerns the session.
-func (s *State) AskMove() { s.due++ }
+func (s *State) AskMove() bool {
+	if !s.MayMove() {
+		return false
+	}
+	s.due++
+	return true
+}
 
 // BeginMove answers one AskMove. A session that is concerned is held from now on.
-func (s *State) BeginMove(concerned bool) { s.due, s.holding = s.due-1, s.holding || concerned }
+func (s *State) BeginMove(concerned bool) bool {
+	if s.due == 0 {
+		return false
+	}
+	s.due--
+	return !concerned || s.Hold()
+}
 
 // Hold keeps the client from beginning another transaction, until Release.
-func (s *State) Hold() { s.holding = true }
+func (s *State) Hold() bool {
+	if !s.MayMove() {
+		return false
+	}
+	s.holding = true
+	return true
+}
 
 // Freeze also stops a transaction that has not written. It concerns only a session that moves.
-func (s *State) Freeze() { s.frozen = s.frozen || s.Moving() }
+func (s *State) Freeze() bool {
+	if !s.Moving() {
+		return false
+	}
+	s.frozen = true
+	return true
+}
 
 // Stay says that the region goes on leading. A session that is held waits for Release all the same.
 func (s *State) Stay() { s.frozen, s.parked = false, false }
@@ -95,98 +135,133 @@ func (s *State) Dismiss(is bool) { s.dismissed = is }
 // WantReading holds the client at the end of its transaction, so that BeginReading can succeed.
 func (s *State) WantReading() { s.reading = max(s.reading, wanted) }
 
-// BeginReading reports whether the gateway may now ask the server for the session's state.
+// BeginReading lets the gateway ask the server for the session's state.
 func (s *State) BeginReading(at Position) bool {
-	may := s.reading == wanted && at.Idle && !s.Moving() && s.server == present && !s.delivering && !s.clearing && !s.ended
-	if may {
-		s.reading = running
+	if s.reading != wanted || !s.AtRest(at) || at.Asking || at.Detached || s.Moving() || s.clearing || s.ended {
+		return false
 	}
-	return may
+	s.reading = running
+	return true
 }
 
 // EndReading lets the client go on, whether or not a reading has begun.
 func (s *State) EndReading() { s.reading = notWanted }
 
-// Lose says that the server is gone. It reports whether the session may wait for another one; it may not
-// while the gateway does something else with it.
-func (s *State) Lose() bool {
-	if s.server == present && !s.Moving() && s.reading != running && !s.clearing && !s.ended {
-		s.server = lost
+// Lose has a session whose server is gone wait for another one, unless it does so already. It may not while the
+// gateway does something else with that server.
+func (s *State) Lose(at Position) bool {
+	if s.server == lost {
+		return true
 	}
-	return s.server == lost
+	if s.server != present || s.Moving() || s.reading == running || s.clearing || s.ended {
+		return false
+	}
+	s.server, s.unanswered = lost, at.Due
+	return true
 }
 
-// Recover says that the session has another server, which first gets an earlier request if resends is set.
-func (s *State) Recover(resends bool) {
-	if s.server = present; resends {
+// Recover gives a session that is lost another server, which first gets an earlier request if resends is set.
+func (s *State) Recover(resends bool) bool {
+	if s.server != lost {
+		return false
+	}
+	s.server, s.unanswered = present, false
+	if resends {
 		s.server = resending
 	}
+	return true
 }
 
 // Resent says that the next server has that request.
-func (s *State) Resent() {
-	if s.server == resending {
-		s.server = present
+func (s *State) Resent() bool {
+	if s.server != resending {
+		return false
 	}
+	s.server = present
+	return true
 }
 
-// Wait says whether something that the client has sent has yet to reach a server.
-func (s *State) Wait(is bool) { s.waiting = is }
-
-// CancelWaiting notes that the client has cancelled. It reports whether the caller is to pass that on as
-// soon as a server has the request, and then to call Cancelled.
-func (s *State) CancelWaiting() bool {
-	first := s.Waiting() && !s.cancelling && !s.ended
-	s.cancelling = s.cancelling || first
-	return first
+// Arrive notes that the client has sent something that no server has yet.
+func (s *State) Arrive() bool {
+	if s.request != none || s.ended {
+		return false
+	}
+	s.request = waiting
+	return true
 }
 
-// Cancelled ends CancelWaiting.
-func (s *State) Cancelled() { s.cancelling = false }
+// Cancel notes that the client has given that up.
+func (s *State) Cancel() bool {
+	if s.request != waiting && s.request != cancelled || s.ended {
+		return false
+	}
+	s.request = cancelled
+	return true
+}
 
-// Deliver says whether a goroutine writes to the client. No other one may meanwhile, so the client gets
-// bytes in the order in which the tracker has seen them.
-func (s *State) Deliver(is bool) { s.delivering = is }
+// Verdict is what becomes of bytes that the client has sent.
+type Verdict int
 
-// Clear says that the client has left, and that the server makes the session ready for another one.
-func (s *State) Clear() { s.clearing = true }
+// The verdicts.
+const (
+	// Wait: ask again after the next change.
+	Wait Verdict = iota
+	// Forward: the server may get them.
+	Forward
+	// Withdraw: the gateway fails the requests in them.
+	Withdraw
+	// Abort: end the session. They finish a cancelled request, of which a server that cannot be told has a part.
+	Abort
+	// Drop: the session has ended.
+	Drop
+)
+
+// Admit decides about what the client has sent. After any verdict but Wait the caller may call Done.
+func (s *State) Admit(at Position) Verdict {
+	switch {
+	case s.ended:
+		return Drop
+	case s.request != cancelled:
+	case at.Partial && s.server == present && s.stopped(at):
+		return Abort
+	case at.Partial && s.server == present: // the request is the server's, and so is the cancel
+		s.request = waiting
+	case at.Due || s.unanswered || at.Interposed && !at.Quiet:
+		return Wait
+	default:
+		s.request = withdrawing
+		return Withdraw
+	}
+	if at.Behind || at.Interposed || !s.open(at) {
+		return Wait
+	}
+	return Forward
+}
+
+// Done says that the gateway has nothing of the client any more.
+func (s *State) Done() { s.request = none }
+
+// BeginDelivery lets the caller write to the client, until EndDelivery. No other goroutine may meanwhile, so the
+// client gets bytes in the order in which the tracker has seen them.
+func (s *State) BeginDelivery() bool {
+	if s.delivering {
+		return false
+	}
+	s.delivering = true
+	return true
+}
+
+// EndDelivery ends BeginDelivery.
+func (s *State) EndDelivery() { s.delivering = false }
+
+// Clear has the server of a client that has left make the session ready for another one.
+func (s *State) Clear(at Position) bool {
+	if !at.Quiet || at.Asking || s.holding || s.server != present || s.ended {
+		return false
+	}
+	s.clearing = true
+	return true
+}
 
 // End is final.
 func (s *State) End() { s.ended = true }
-
-// Moving reports whether a move has begun or been asked for.
-func (s *State) Moving() bool { return s.holding || s.due > 0 }
-
-// Holding reports whether a move has begun.
-func (s *State) Holding() bool { return s.holding }
-
-// AtRest reports whether a move may ask the server, or give the session another one.
-func (s *State) AtRest(at Position) bool {
-	return at.Idle && !s.delivering && s.reading != running && s.server == present
-}
-
-// RunsNothing reports whether a request to cancel could only hit something of the gateway's.
-func (s *State) RunsNothing(at Position) bool {
-	return s.Waiting() || s.clearing || s.server == lost || s.reading == running || s.holding && at.Idle
-}
-
-// Frozen reports whether the region has stopped waiting for the session, and has not said since that it stays.
-func (s *State) Frozen() bool { return s.frozen }
-
-// Parked reports what Park has said.
-func (s *State) Parked() bool { return s.parked }
-
-// Lost reports whether the session waits for another server.
-func (s *State) Lost() bool { return s.server == lost }
-
-// Waiting reports whether something that the client has sent has yet to reach a server.
-func (s *State) Waiting() bool { return s.waiting || s.server == resending }
-
-// Delivering reports what Deliver has said.
-func (s *State) Delivering() bool { return s.delivering }
-
-// Clearing reports what Clear has said.
-func (s *State) Clearing() bool { return s.clearing }
-
-// Ended reports what End has said.
-func (s *State) Ended() bool { return s.ended }

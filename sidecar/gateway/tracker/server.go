@@ -102,8 +102,9 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 			instead = t.doom.reword(t.requests.head(), message[:size])
 		}
 		if !drop {
+			hidden := t.catchesUp(kind, body)
 			t.answer(kind, body, whole)
-			drop = t.beginsTurn(kind, body)
+			drop = hidden || t.beginsTurn(kind, body)
 		}
 		if kind == errorResponse && !drop && whole && instead == nil {
 			if instead = t.withReason(message[:size]); instead == nil {

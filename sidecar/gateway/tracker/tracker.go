@@ -101,6 +101,8 @@ type Tracker struct {
 	types    lookUps
 	turn     turn
 
+	withdrawn withdrawn
+
 	// These are used only with Options.Keeps.
 	memory memory
 	open   open

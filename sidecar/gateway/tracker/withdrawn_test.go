@@ -1,0 +1,33 @@
+package tracker
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"quorate/sidecar/pgwire"
+)
+
+// The answer to withdrawn requests does not depend on the pieces in which they arrive, and the goodbye is left.
+func TestWithdrawInPieces(t *testing.T) {
+	message := func(kind byte, body string) []byte { return pgwire.Frame(kind, []byte(body)) }
+	ready := func(status byte) []byte { return pgwire.Frame(readyForQuery, []byte{status}) }
+	run := slices.Concat(message(bind, "\x00\x00\x00\x00\x00\x00\x00\x00"), message(execute, "\x00\x00\x00\x00\x00"), message(flush, ""), message(syncMessage, ""))
+	sent := slices.Concat(message(syncMessage, ""), message(parse, "\x00BEGIN\x00\x00\x00"), run,
+		message(query, "ROLLBACK"+string(bytes.Repeat([]byte{' '}, withdrawnBytes))+"TO s\x00"), message(copyDone, ""), message(query, "COMMIT\x00"), pgwire.Goodbye)
+	want := slices.Concat(ready(Idle), withdrawnError, ready(Failed), withdrawnError, ready(Failed), withdrawnError, ready(Idle))
+	for size := 1; size <= len(sent); size++ {
+		track, b := New(Options{}), sent
+		var got []byte
+		for {
+			n, answer := track.Withdraw(b[:min(size, len(b))])
+			got, b = append(got, answer...), b[n:]
+			if n == 0 {
+				break
+			}
+		}
+		if !bytes.Equal(got, want) || !bytes.Equal(b, pgwire.Goodbye) || track.Withdrawing() || track.Due() {
+			t.Fatalf("in pieces of %d bytes the client gets %q, and %q is left", size, got, b)
+		}
+	}
+}
