@@ -277,7 +277,7 @@ race: versions ## the race detector, on the packages where goroutines meet
 
 step-race-units:
 	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
-		$(addprefix ./sidecar/gateway/,earlycommit localserver lookup notify routing) \
+		$(addprefix ./sidecar/gateway/,earlycommit localserver lookup notify results routing) \
 		$$(go list ./sidecar/... | grep -Ev '/(gateway|restore|role|ledger|placement)(/|$$)')
 step-race-servers:
 	@$(GO_TEST) -race -timeout 10m $(RACE_SKIP) ./sidecar/gateway ./replication/capture

@@ -9,13 +9,19 @@ import (
 	"quorate/replication/entry"
 )
 
-// answerWithin is how long capture waits for an answer. The server has sent it before the commit, so only the
-// goroutine that reads the session has yet to run.
-const answerWithin = 25 * time.Millisecond
+const (
+	// answerWithin is how long capture waits for an answer. The server has sent it before the commit, so only the
+	// goroutine that reads the session has yet to run.
+	answerWithin = 25 * time.Millisecond
+	// impatientFor is how long after a wait in vain capture waits only for sessions that are being read. A reader may
+	// wait for its client, or for an early commit and so for capture itself. All commits would wait with it.
+	impatientFor = time.Second
+)
 
 // Board has the sessions with a tag that this region's server runs. The zero value is ready.
 type Board struct {
 	keepsQueries atomic.Bool
+	inVain       atomic.Pointer[time.Time] // when the last wait has run out; nil: none has
 
 	mu       sync.RWMutex
 	sessions map[entry.Tag]*Conn
@@ -45,6 +51,11 @@ func (b *Board) forget(c *Conn) {
 	}
 }
 
+func (b *Board) patient() bool {
+	last := b.inVain.Load()
+	return last == nil || time.Since(*last) > impatientFor
+}
+
 // Take returns the sealed answer to the request that has made a transaction; nil: there is none. The caller has
 // seen the commit of that transaction.
 func (b *Board) Take(tag entry.Tag, xid uint64) []byte {
@@ -56,8 +67,8 @@ func (b *Board) Take(tag entry.Tag, xid uint64) []byte {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.exchange.expects(xid) {
-		c.await()
+	if c.exchange.expects(xid) && (c.reading.Load() || b.patient()) && !c.await() {
+		b.inVain.Store(new(time.Now()))
 	}
 	answer := c.exchange.answerFor(xid)
 	if answer == nil {

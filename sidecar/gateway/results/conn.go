@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/replication/entry"
@@ -17,7 +18,8 @@ type Conn struct {
 	tag   entry.Tag
 	aead  cipher.AEAD
 
-	unread []byte // for the next Read
+	unread  []byte      // for the next Read
+	reading atomic.Bool // a Read waits for the server
 
 	mu       sync.Mutex
 	exchange exchange
@@ -27,11 +29,14 @@ type Conn struct {
 // Read implements io.Reader.
 func (c *Conn) Read(p []byte) (int, error) {
 	for len(c.unread) == 0 {
+		c.reading.Store(true)
 		n, err := c.Conn.Read(p)
 		if n == 0 {
+			c.reading.Store(false)
 			return 0, err
 		}
 		c.mu.Lock()
+		c.reading.Store(false)
 		c.unread = c.exchange.received(p[:n]) // it is within p only if it fits
 		if c.settled != nil && !c.exchange.request.pending() {
 			close(c.settled)
@@ -59,8 +64,8 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// await waits until Read has settled the open request. The caller holds mu.
-func (c *Conn) await() {
+// await reports whether Read has settled the open request in time. The caller holds mu.
+func (c *Conn) await() bool {
 	if c.settled == nil {
 		c.settled = make(chan struct{})
 	}
@@ -70,7 +75,9 @@ func (c *Conn) await() {
 	defer c.mu.Lock()
 	select {
 	case <-settled:
+		return true
 	case <-late.C:
+		return false
 	}
 }
 

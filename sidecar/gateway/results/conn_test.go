@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -53,6 +55,34 @@ func TestConn(t *testing.T) {
 	}
 	t.Run("conversations", func(t *testing.T) { testConversations(t, server) })
 	t.Run("before the commit", func(t *testing.T) { testBeforeCommit(t, server, admin) })
+}
+
+// Capture waits for an answer that is on its way. A session that nobody reads holds it up only once in a while.
+func TestPatience(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, server := net.Pipe()
+		defer server.Close()
+		go func() { _, _ = io.Copy(io.Discard, server) }()
+		board := &Board{}
+		c := &client{t: t, conn: board.Watch(near, testTag, testKey)}
+		c.send(1<<20, &pgproto3.Query{String: "DELETE FROM t"})
+		began := time.Now()
+		for range 3 {
+			if board.Take(testTag, 5) != nil || time.Since(began) != answerWithin {
+				t.Fatalf("capture has waited %v for a session that nobody reads", time.Since(began))
+			}
+		}
+		go func() { _, _ = io.Copy(io.Discard, c.conn) }()
+		synctest.Wait()
+		tag := pgwire.Frame(commandComplete, []byte("DELETE 1\x00"))
+		time.AfterFunc(answerWithin/2, func() {
+			_, _ = server.Write(slices.Concat(pgwire.Frame(parseComplete, nil), pgwire.Frame(bindComplete, nil), pgwire.Frame(noData, nil),
+				pgwire.Frame(noticeResponse, []byte("C"+sqlnotice.Announcement+"\x00Mregion:5\x00\x00")), tag))
+		})
+		if got := Open(board.Take(testTag, 5), testKey, testTag, 5); !bytes.Equal(got, tag) {
+			t.Errorf("capture gets %q from a session that is being read", got)
+		}
+	})
 }
 
 // client speaks the protocol itself.
