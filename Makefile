@@ -45,7 +45,7 @@ test-chart: setup report ## the Helm chart: drawn values, rendered regions as pr
 step-chart:
 	@$(GO_TEST) -timeout 30m ./test/kubernetes -kubernetes.server
 
-# Three regions in the Kubernetes cluster that kubectl reaches, with postgres:VERSION and quorate:VERSION.
+# Three regions in the Kubernetes cluster that kubectl reaches, from PostgreSQL OLD (15) to VERSION (18); see test/kubernetes/run.sh.
 test-kubernetes: build ## three regions in a Kubernetes cluster
 	@test/kubernetes/run.sh $(VERSION)
 

@@ -89,13 +89,18 @@ metadata:
 spec:
   serviceName: quorate
   replicas: 1 # a region is one server: more regions are more safety
+  podManagementPolicy: Parallel # or a pod that is not ready is never replaced, not even by a rollback
   selector:
     matchLabels: {app: quorate}
   template:
     metadata:
-      labels: {app: quorate}
+      labels:
+        app: quorate
+        quorate/cluster: "main"
       annotations:
         quorate/configuration: 7d6c643afc85b769436cf56ff0c1076fa6e7d9242557213591ccf78e9e0aaad4
+        quorate/postgres-version: "18"
+        quorate/revision: 2758cc1038f67584
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -107,10 +112,25 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       terminationGracePeriodSeconds: 120
+      # The sidecar tells a busy server from a stalled one by its processes. And a postmaster that is process 1 would take the
+      # failure of any orphan for a crash.
+      shareProcessNamespace: true
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - {weight: 100, podAffinityTerm: {"labelSelector":{"matchLabels":{"quorate/cluster":"main"}},"namespaceSelector":{},"topologyKey":"kubernetes.io/hostname"}}
+            - {weight: 50, podAffinityTerm: {"labelSelector":{"matchLabels":{"quorate/cluster":"main"}},"namespaceSelector":{},"topologyKey":"topology.kubernetes.io/zone"}}
       # There is no init container: the sidecar must vote while the server recovers, or cannot start.
       containers:
         - name: quorate
           image: "quorate:18"
+          env:
+            - name: QUORATE_POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: QUORATE_REVISION
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.annotations['quorate/revision']"}
           ports:
             - {name: peer, containerPort: 7460}
             - {name: admin, containerPort: 7461}
@@ -119,6 +139,11 @@ spec:
             - {name: probes, containerPort: 7466}
           readinessProbe:
             httpGet: {path: /healthz, port: probes}
+          startupProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 1800
           livenessProbe:
             httpGet: {path: /healthz, port: probes}
             periodSeconds: 10
@@ -127,15 +152,43 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
-          resources: {}
+          resources: {"requests":{"cpu":"100m","memory":"256Mi"}}
           volumeMounts:
             - {name: configuration, mountPath: /etc/quorate}
             - {name: log, mountPath: /var/lib/quorate}
+            - {name: server, mountPath: /var/lib/postgresql/data, readOnly: true} # at the path that the server reports
             - {name: certificate, mountPath: /etc/quorate-tls, readOnly: true}
         - name: postgres
-          image: "postgres:18"
+          image: "postgres:18-trixie"
           args:
+            - bash
+            - -c
+            - |
+              # Starts the region's server. The arguments are those of postgres.
+              set -e
+              trap 'exit 1' INT TERM
+              if [ ! -s "$PGDATA/PG_VERSION" ]; then
+                # The image never completes a first start that has failed after initdb. So that start runs in another directory, which
+                # becomes the data directory when all is done, and at another address, where the sidecar does not find it.
+                volume=${PGDATA%/*}
+                new=$volume/.first-start
+                rm -rf "$new"
+                PGDATA=$new docker-entrypoint.sh postgres "$@" --listen_addresses=127.0.0.2 &
+                until pg_isready --quiet --host=127.0.0.2 --username=postgres; do
+                  kill -0 $! 2>/dev/null
+                  sleep 0.2
+                done
+                kill -INT $!
+                wait $!
+                mv -T "$new" "$PGDATA"
+                sync "$volume"
+              fi
+              # After a crash, the process id in this file may be one of the sidecar's, and the server would refuse to start.
+              rm -f "$PGDATA/postmaster.pid"
+              exec docker-entrypoint.sh postgres "$@"
+            - bash
             - --wal_level=logical
+            - --listen_addresses=127.0.0.1
             - "--shared_preload_libraries=plpgsql"
           env:
             - {name: POSTGRES_DB, value: "app"}
@@ -150,7 +203,7 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
-          resources: {}
+          resources: {"requests":{"cpu":"250m","memory":"512Mi"}}
           volumeMounts:
             - {name: server, mountPath: /var/lib/postgresql/data}
             - {name: memory, mountPath: /dev/shm}

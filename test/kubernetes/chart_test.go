@@ -109,9 +109,13 @@ var mutants = []struct{ name, rule, file, before, after string }{
 	{"TLS is left out", ruleTLS, "_region.tpl", `{{- $_ := set $file "tls" $tls -}}`, ""},
 	{"each upgrade makes a new password", ruleKeeps, "configmap.yaml", "{{- if $r.gateways }}",
 		"---\n{apiVersion: v1, kind: Secret, metadata: {name: postgres}, stringData: {password: {{ randAlphaNum 24 | quote }}}}\n{{- if $r.gateways }}"},
-	{"liveness asks /readyz", ruleProbes, "_pod.tpl", "path: /healthz", "path: /readyz"},
-	{"create-cluster is written", ruleCreate, "region.yaml", "          readinessProbe:",
-		"          lifecycle: {postStart: {exec: {command: [install, -D, /dev/null, /var/lib/quorate/data/create-cluster]}}}\n          readinessProbe:"},
+	{"liveness asks /readyz", ruleProbes, "_pod.tpl", "livenessProbe:\n  httpGet: {path: /healthz", "livenessProbe:\n  httpGet: {path: /readyz"},
+	{"create-cluster is written", ruleCreate, "_regionpod.tpl", "    readinessProbe:",
+		"    lifecycle: {postStart: {exec: {command: [install, -D, /dev/null, /var/lib/quorate/data/create-cluster]}}}\n    readinessProbe:"},
+	{"the server listens everywhere", ruleTLS, "_pod.tpl", "- --listen_addresses=127.0.0.1", ""},
+	{"the server's processes are hidden", ruleSees, "_regionpod.tpl", "shareProcessNamespace: true", ""},
+	{"a rollback is not awaited", ruleOutcome, "hooks.yaml", ",post-rollback", ""},
+	{"only the own namespace is avoided", ruleDatabase, "_regionpod.tpl", `"namespaceSelector" dict `, ""},
 }
 
 func TestMutants(t *testing.T) {

@@ -66,6 +66,9 @@ func draw(seed uint64) values {
 		v["postgres"] = values{"settings": values{"max_wal_size": 1_000_000, "jit": false}, "resources": values{"requests": values{"memory": "1Gi"}}}
 		v["pod"] = values{"nodeSelector": values{"disk": "ssd"}, "annotations": values{"example.com/note": "a: b"}, "tolerations": []values{{"operator": "Exists"}}}
 	}
+	if d.oneIn(2) {
+		v["antiAffinity"], v["disruptionBudget"] = oneOf(d, "required", "none"), d.oneIn(2)
+	}
 	return v
 }
 

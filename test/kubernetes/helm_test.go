@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path"
@@ -149,10 +150,27 @@ type metadata struct {
 }
 
 type podSpec struct {
-	MountsToken    *bool       `yaml:"automountServiceAccountToken"`
-	InitContainers []container `yaml:"initContainers"`
-	Containers     []container
-	Volumes        []volume
+	MountsToken     *bool       `yaml:"automountServiceAccountToken"`
+	SharesProcesses bool        `yaml:"shareProcessNamespace"`
+	InitContainers  []container `yaml:"initContainers"`
+	Containers      []container
+	Volumes         []volume
+	Affinity        struct {
+		Anti struct {
+			Required  []affinityTerm `yaml:"requiredDuringSchedulingIgnoredDuringExecution"`
+			Preferred []struct {
+				Term affinityTerm `yaml:"podAffinityTerm"`
+			} `yaml:"preferredDuringSchedulingIgnoredDuringExecution"`
+		} `yaml:"podAntiAffinity"`
+	}
+}
+
+type affinityTerm struct {
+	Topology   string    `yaml:"topologyKey"`
+	Namespaces *struct{} `yaml:"namespaceSelector"` // nil: only the pod's own
+	Pods       struct {
+		Labels map[string]string `yaml:"matchLabels"`
+	} `yaml:"labelSelector"`
 }
 
 type volume struct {
@@ -164,11 +182,13 @@ type volume struct {
 	Claim struct {
 		Name string `yaml:"claimName"`
 	} `yaml:"persistentVolumeClaim"`
-	lasting bool // it is made from a claim of the StatefulSet
+	Downward *struct{} `yaml:"downwardAPI"`
+	lasting  bool      // it is made from a claim of the StatefulSet
 }
 
 type container struct {
-	Name          string
+	Name, Image   string
+	Resources     struct{ Requests, Limits map[string]string }
 	Command, Args []string
 	Env           []struct{ Name, Value string }
 	Ports         []struct {
@@ -179,20 +199,36 @@ type container struct {
 	Readiness *probe `yaml:"readinessProbe"`
 	Startup   *probe `yaml:"startupProbe"`
 	Mounts    []struct {
-		Name string
-		Path string `yaml:"mountPath"`
+		Name     string
+		Path     string `yaml:"mountPath"`
+		ReadOnly bool   `yaml:"readOnly"`
 	} `yaml:"volumeMounts"`
 }
 
+// variable returns the value of an environment variable, and whether the container has it.
+func (c container) variable(name string) (string, bool) {
+	for _, e := range c.Env {
+		if e.Name == name {
+			return e.Value, true
+		}
+	}
+	return "", false
+}
+
+// settings returns the arguments that a container's script passes on to postgres.
+func (c container) settings() []string { return c.Args[min(len(c.Args), 4):] }
+
 type probe struct {
-	Get struct{ Path, Port string } `yaml:"httpGet"`
+	Get      struct{ Path, Port string } `yaml:"httpGet"`
+	Period   int                         `yaml:"periodSeconds"`
+	Failures int                         `yaml:"failureThreshold"`
 }
 
 // pod is one that Kubernetes would make.
 type pod struct {
 	metadata
 	podSpec
-	hook string // the event at which Helm runs it; empty for a member
+	hook string // the events at which Helm runs it; empty for a member
 }
 
 func (r release) all(kind string) []object {
@@ -216,19 +252,30 @@ func (r release) pods() (pods []pod) {
 		case "Pod":
 			pods = append(pods, pod{o.Metadata, o.Spec.podSpec, hook})
 		case "Job":
-			pods = append(pods, pod{metadata{Name: o.Metadata.Name, Labels: template.Metadata.Labels}, template.Spec, hook})
+			pods = append(pods, pod{metadata{o.Metadata.Name, template.Metadata.Labels, template.Metadata.Annotations}, template.Spec, hook})
 		case "StatefulSet":
 			for _, claim := range o.Spec.Claims {
 				template.Spec.Volumes = append(template.Spec.Volumes, volume{Name: claim.Metadata.Name, lasting: true})
 			}
 			for i := range o.Spec.Replicas {
 				name := fmt.Sprint(o.Metadata.Name, "-", i)
-				labels := map[string]string{"app": template.Metadata.Labels["app"], "statefulset.kubernetes.io/pod-name": name}
+				labels := maps.Clone(template.Metadata.Labels)
+				labels["statefulset.kubernetes.io/pod-name"] = name
 				pods = append(pods, pod{metadata{name, labels, template.Metadata.Annotations}, template.Spec, ""})
 			}
 		}
 	}
 	return pods
+}
+
+// pod returns the zero pod if there is none of that name.
+func (r release) pod(name string) pod {
+	for _, p := range r.pods() {
+		if p.Name == name {
+			return p
+		}
+	}
+	return pod{}
 }
 
 // endpoints returns the pods that a port of a Service leads to, and their port.
@@ -283,9 +330,12 @@ func (p pod) volumeOf(file string) volume {
 	return volume{}
 }
 
-// file returns the text of a member's region.yaml.
+// file returns the text of the region.yaml that a member runs, or that a hook tries.
 func (r release) file(p pod) string {
 	name := p.flag("config")
+	if p.hook != "" {
+		return p.Annotations["quorate/region.yaml"]
+	}
 	return r.named("ConfigMap", p.volumeOf(name).ConfigMap.Name).Data[path.Base(name)]
 }
 

@@ -26,6 +26,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/site"
 	"quorate/test/child"
 	"quorate/test/cluster"
 )
@@ -50,12 +51,13 @@ func TestRenderedRegions(t *testing.T) {
 	t.Log("create")
 	r1.start()
 	eventually(t, "liveness without a cluster", func() error { return r1.probe(r1.Containers[0].Liveness) })
+	n.awaitHook("r1", await) // it is ready, and waits for the others
 	for _, m := range n.members {
 		if m != r1 {
 			m.start()
 		}
 	}
-	n.awaitHook("r1", "test")
+	n.awaitHook("r1", doctor)
 	eventually(t, "the gateway is ready", func() error { return gateway.probe(gateway.Containers[0].Readiness) })
 	leader, err := r1.paxosctl("leader")
 	must(t, err)
@@ -80,11 +82,11 @@ func TestRenderedRegions(t *testing.T) {
 
 	t.Log("check before an upgrade")
 	for _, region := range []string{"r1", "r2", "r3"} {
-		n.awaitHook(region, "pre-upgrade")
+		n.awaitHook(region, check)
 	}
 	refuses := func(r release, want string) {
 		t.Helper()
-		if err := n.hook("r2", r, "pre-upgrade"); err == nil || !strings.Contains(err.Error(), want) {
+		if err := n.hook("r2", r, check); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the Job: got %v, want %q", err, want)
 		}
 	}
@@ -94,7 +96,13 @@ func TestRenderedRegions(t *testing.T) {
 	refuses(newer, "new major version")
 	newer, err = h.render(v, "r2", fmt.Sprintf("--set=postgres.version=%d,postgres.upgradeFrom=%d", major+1, major))
 	must(t, err)
-	must(t, n.hook("r2", newer, "pre-upgrade"))
+	must(t, n.hook("r2", newer, check))
+
+	t.Log("wait after an upgrade")
+	n.awaitHook("r3", await)
+	if err := n.hook("r2", newer, await, "--timeout=4s"); err == nil || !strings.Contains(err.Error(), "not been replaced") {
+		t.Errorf("while the old pod answers: %v", err)
+	}
 
 	t.Log("the region that created the cluster loses its volumes")
 	r1.destroy()
@@ -107,8 +115,8 @@ func TestRenderedRegions(t *testing.T) {
 		return nil
 	})
 	r1.start()
-	n.awaitHook("r2", "pre-upgrade")
-	n.awaitHook("r1", "test")
+	n.awaitHook("r2", check)
+	n.awaitHook("r1", doctor)
 	var rows int
 	must(t, n.connect("r1", "quorate-read").QueryRow(t.Context(), "SELECT count(*) FROM orders").Scan(&rows))
 	if rows != 3 {
@@ -285,7 +293,7 @@ func (p *process) start() {
 	p.root = t.TempDir()
 	for _, c := range p.Containers[1:] {
 		settings := map[string]string{}
-		for _, arg := range c.Args {
+		for _, arg := range c.settings() {
 			name, value, _ := strings.Cut(strings.TrimPrefix(arg, "--"), "=")
 			settings[name] = value
 		}
@@ -302,6 +310,7 @@ func (p *process) start() {
 	defer log.Close()
 	sidecar := p.command("quorate", p.arguments()...)
 	sidecar.Stderr = log
+	sidecar.Env = append(os.Environ(), site.PodVariable+"="+p.Name, site.RevisionVariable+"="+p.Annotations["quorate/revision"])
 	ended, err := child.Start(sidecar)
 	must(t, err)
 	p.sidecar, p.ended = sidecar, ended
@@ -350,15 +359,15 @@ func (p *process) paxosctl(args ...string) (string, error) {
 }
 
 // hook runs a hook of some release in a region.
-func (n *nodes) hook(region string, r release, event string) error {
+func (n *nodes) hook(region string, r release, name string, more ...string) error {
 	for _, hook := range r.pods() {
-		if hook.hook != event {
+		if hook.Name != name {
 			continue
 		}
 		p := &process{pod: hook, nodes: n, region: region, release: r, root: n.t.TempDir()}
 		p.mount()
 		service, _, _ := net.SplitHostPort(p.flag("addr"))
-		args := p.arguments()
+		args := append(p.arguments(), more...)
 		for i := range args {
 			args[i] = strings.Replace(args[i], p.flag("addr"), n.resolve(region, service, portOf(p.flag("addr"))), 1)
 		}
@@ -368,9 +377,9 @@ func (n *nodes) hook(region string, r release, event string) error {
 	return errors.New("there is no such hook")
 }
 
-func (n *nodes) awaitHook(region, event string) {
+func (n *nodes) awaitHook(region, name string) {
 	n.t.Helper()
-	eventually(n.t, "hook "+event+" in "+region, func() error { return n.hook(region, n.releases[region], event) })
+	eventually(n.t, "hook "+name+" in "+region, func() error { return n.hook(region, n.releases[region], name) })
 }
 
 // connect connects as an application in a region does, with sslmode=verify-full.

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -9,9 +10,10 @@ import (
 
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/site"
 )
 
-// The rules of the chart, as decision 0152 lists them. Each violation begins with one of them.
+// The rules of the chart, as decisions 0152, 0189 and 0190 list them. Each violation begins with one of them.
 const (
 	ruleTLS      = "no port is open without TLS"
 	ruleCreate   = "nothing permits a second cluster"
@@ -20,7 +22,18 @@ const (
 	ruleIdentity = "an upgrade is checked"
 	ruleProbes   = "no probe waits for the server or a quorum"
 	ruleSecrets  = "pods and files hold no needless secret"
+	ruleOutcome  = "a change succeeds only if the region then works"
+	ruleSees     = "the sidecar sees its server"
+	ruleDatabase = "the defaults are those of a database"
 	ruleWired    = "every port and path leads somewhere"
+)
+
+// The names of the hooks.
+const (
+	trial  = "quorate-trial"
+	check  = "quorate-check"
+	await  = "quorate-await"
+	doctor = "quorate-doctor"
 )
 
 // judge collects the violations in the releases of one file of values.
@@ -68,24 +81,31 @@ func (j *judge) release(r release, region string) {
 	j.require(r.named("StatefulSet", "quorate").Spec.Replicas == 1, ruleOnePod, "%s has another number", region)
 	for _, set := range r.all("StatefulSet") {
 		j.require(set.Spec.Retention == nil, ruleKeeps, "%s may delete its claims", set.Metadata.Name)
-		j.require(set.Spec.Replicas == 1 || set.Spec.Policy == "Parallel", ruleProbes, "the pods of %s wait for each other", set.Metadata.Name)
+		j.require(set.Spec.Policy == "Parallel", ruleOutcome, "a pod of %s that is not ready is never replaced", set.Metadata.Name)
 	}
 	for _, s := range r.all("Service") {
 		j.service(r, s)
 	}
-	var hooks []string
+	hooks := map[string]string{}
 	for _, p := range r.pods() {
 		j.require(p.MountsToken != nil && !*p.MountsToken, ruleSecrets, "%s gets a token of the API", p.Name)
-		j.require(len(p.InitContainers) == 0, ruleProbes, "%s has an init container", p.Name)
-		if p.hook == "" {
-			j.member(r, p)
-		} else {
-			j.hook(r, p, region)
-			hooks = append(hooks, p.hook)
+		for _, c := range slices.Concat(p.InitContainers, p.Containers) {
+			j.requests(p, c)
 		}
+		switch {
+		case p.hook == "":
+			j.member(r, p)
+			continue
+		case p.Name == trial:
+			j.trial(r, p)
+		default:
+			j.hook(r, p, region)
+		}
+		hooks[p.Name] = p.hook
 	}
-	slices.Sort(hooks)
-	j.require(slices.Equal(hooks, []string{"pre-upgrade", "test"}), ruleIdentity, "the hooks are %v", hooks)
+	j.require(maps.Equal(hooks, map[string]string{trial: "pre-install,pre-upgrade", check: "pre-upgrade", await: "post-install,post-upgrade,post-rollback", doctor: "test"}),
+		ruleOutcome, "the hooks are %v", hooks)
+	j.apart(r)
 }
 
 func (j *judge) service(r release, s object) {
@@ -116,6 +136,12 @@ func (j *judge) member(r release, p pod) {
 	j.require(p.Annotations["quorate/configuration"] != "", ruleWired, "a new file would not restart %s", cfg.Region)
 	j.require(cfg.Own().HasDatabase() == (len(p.Containers) == 2), ruleWired, "%s has %d containers", cfg.Region, len(p.Containers))
 	j.require(p.volumeOf(cfg.DataDir).lasting, ruleKeeps, "data_dir of %s is in no claim", cfg.Region)
+	j.require(len(p.InitContainers) == 0, ruleProbes, "%s has an init container", p.Name)
+	_, inPod := p.Containers[0].variable(site.PodVariable)
+	j.require(inPod, ruleWired, "the fixes of %s would name systemctl", cfg.Region)
+	if len(p.Containers) == 2 {
+		j.server(p)
+	}
 	j.probes(p, cfg)
 	j.ports(r, p, cfg)
 	j.passedOn(p, cfg)
@@ -138,8 +164,10 @@ func (j *judge) probes(p pod, cfg config.Config) {
 	asks := func(q *probe, path string) bool {
 		return q != nil && q.Get.Path == path && cfg.Listen.Probes == fmt.Sprint("0.0.0.0:", p.port(q.Get.Port))
 	}
-	j.require(asks(sidecar.Liveness, "/healthz") && asks(sidecar.Readiness, ready) && sidecar.Startup == nil,
+	j.require(asks(sidecar.Liveness, "/healthz") && asks(sidecar.Readiness, ready),
 		ruleProbes, "%s has liveness %v and readiness %v", cfg.Region, sidecar.Liveness, sidecar.Readiness)
+	j.require(asks(sidecar.Startup, "/healthz") && sidecar.Startup.Period*sidecar.Startup.Failures >= 1800,
+		ruleDatabase, "%s is killed while it reads a large log: its startup probe is %v", cfg.Region, sidecar.Startup)
 	for _, c := range p.Containers[1:] {
 		j.require(c.Liveness == nil && c.Readiness == nil && c.Startup == nil, ruleProbes, "container %s has a probe", c.Name)
 	}
@@ -194,7 +222,7 @@ func (j *judge) passedOn(p pod, cfg config.Config) {
 func (j *judge) certificate(r release, p pod, file, holder string) {
 	secret := p.volumeOf(file).Secret.Name
 	if own, ok := j.values["tls"].(values)["secret"].(string); ok {
-		suffix := map[string]string{"quorate-0": "", "quorate-check": "-paxosctl", "quorate-doctor": "-paxosctl"}
+		suffix := map[string]string{"quorate-0": "", check: "-paxosctl", await: "-paxosctl", doctor: "-paxosctl"}
 		want, known := suffix[p.Name]
 		if !known {
 			want = strings.TrimPrefix(p.Name, "quorate")
@@ -216,7 +244,13 @@ func (j *judge) hook(r release, p pod, region string) {
 	if !answersPlain(j.values) {
 		j.certificate(r, p, p.flag("cert"), "role/read")
 	}
-	if p.hook == "pre-upgrade" {
+	if p.Name == await {
+		revision := asked[0].Annotations["quorate/revision"]
+		_, told := asked[0].Containers[0].variable(site.RevisionVariable)
+		j.require(told && revision != "" && p.flag("revision") == revision && slices.Contains(p.arguments(), region),
+			ruleOutcome, "the old pod could answer %v", p.arguments())
+	}
+	if p.Name == check {
 		hasServer := len(asked[0].Containers) == 2
 		j.require(p.flag("cluster") == "shop" && slices.Contains(p.arguments(), region) && (p.flag("postgres") == "18") == hasServer, ruleIdentity, "the Job runs %v", p.arguments())
 	}

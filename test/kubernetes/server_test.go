@@ -46,7 +46,7 @@ func (s *server) drawnUpgrades(t *testing.T) {
 			from, to := draw(seed), draw(seed+1)
 			region := fmt.Sprint("r", 1+int(seed)%min(len(regionsOf(from)), len(regionsOf(to))))
 			n := s.namespace(t)
-			must(t, n.helm("install", from, region))
+			must(t, n.helm("install", from, region, "--no-hooks"))
 			kept, before := n.admitted(from, region), n.versions()
 			if err := n.helm("upgrade", to, region, "--no-hooks"); err == nil {
 				upgraded++
@@ -67,7 +67,7 @@ func (s *server) drawnUpgrades(t *testing.T) {
 
 func (s *server) whatCannotChange(t *testing.T) {
 	n := s.namespace(t)
-	must(t, n.helm("install", three(), "r1"))
+	must(t, n.helm("install", three(), "r1", "--no-hooks"))
 	kept, before := n.admitted(three(), "r1"), n.versions()
 	postgres := func(v values) values { return with(values{"postgres": v}) }
 	for _, tc := range []struct {
@@ -97,8 +97,11 @@ func (s *server) whatCannotChange(t *testing.T) {
 	must(t, n.helm("upgrade", newer, "r1", "--no-hooks"))
 
 	// As "Enlarge a volume" in the manual says.
-	must(t, s.call("DELETE", n.path("apps/v1", "statefulsets/quorate?propagationPolicy=Orphan"), nil, nil))
-	eventually(t, "the StatefulSet is deleted", func() error { return none(n.list("apps/v1", "statefulsets")) })
+	n.admitted(newer, "r1")
+	n.orphan()
+	if err := n.helm("upgrade", postgres(values{"version": 19}), "r1", "--no-hooks"); err == nil || !strings.Contains(err.Error(), "postgres.directory") {
+		t.Errorf("another directory, while only the pod exists: %v", err)
+	}
 	larger := postgres(values{"version": 19, "directory": "server-19", "storage": "200Gi"})
 	must(t, n.helm("upgrade", larger, "r1", "--no-hooks"))
 	n.admitted(larger, "r1")
@@ -124,13 +127,17 @@ func (s *server) fromTheManifest(t *testing.T) {
 	kept, services := n.lasting(), n.list("v1", "services")
 
 	v := values{"cluster": "main", "tls": values{"insecure": true}, "regions": regionsOf(three())}
-	takeOver := []string{"--take-ownership"}
+	takeOver := []string{"--take-ownership", "--no-hooks"}
 	if version, _ := s.helm.run(nil, "version", "--short"); !strings.HasPrefix(version, "v3.") {
 		takeOver = append(takeOver, "--force-conflicts")
 	}
 	if err := n.helm("install", v, "r2", takeOver...); err == nil || !strings.Contains(err.Error(), "runs r1") {
 		t.Errorf("as another region: %v", err)
 	}
+	if err := n.helm("install", v, "r1", takeOver...); err == nil || !strings.Contains(err.Error(), "--cascade=orphan") {
+		t.Errorf("with the manifest's StatefulSet: %v", err)
+	}
+	n.orphan()
 	must(t, n.helm("install", v, "r1", takeOver...))
 	n.enforce("restricted")
 	if now := n.admitted(v, "r1"); len(kept) != 3 || !maps.Equal(kept, now) {
@@ -292,6 +299,12 @@ func (n namespace) helm(command string, v values, region string, args ...string)
 	return err
 }
 
+// orphan deletes the region's StatefulSet, and leaves its pod.
+func (n namespace) orphan() {
+	must(n.t, n.server.call("DELETE", n.path("apps/v1", "statefulsets/quorate?propagationPolicy=Orphan"), nil, nil))
+	eventually(n.t, "the StatefulSet is deleted", func() error { return none(n.list("apps/v1", "statefulsets")) })
+}
+
 // stored is an object in the API server.
 type stored struct {
 	Metadata struct {
@@ -353,7 +366,7 @@ func (n namespace) admitted(v values, region string) map[string]string {
 			if _, made := pods[p.Name]; !made && p.hook == "" {
 				return fmt.Errorf("%s is missing; events: %v", p.Name, n.events())
 			}
-			if made := pods[p.Name]; p.hook == "" && made.Metadata.Annotations["quorate/configuration"] != p.Annotations["quorate/configuration"] {
+			if made := pods[p.Name]; p.hook == "" && !maps.Equal(made.Metadata.Annotations, p.Annotations) {
 				_ = n.server.call("DELETE", n.path("v1", "pods/"+p.Name), nil, nil) // the next try shows the result
 				return fmt.Errorf("%s has the earlier configuration", p.Name)
 			}

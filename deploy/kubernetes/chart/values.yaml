@@ -10,7 +10,7 @@ region: ""    # the entry of regions that this release runs
 #     kind: voter                  # or witness, or learner
 #     gateways: 2                  # at fra-gateway-0.example.com:7460 and so on; or a list of host:port
 #
-# An entry may override storageClass, pod, services, sidecar, gateway, and the settings, resources and storage of postgres.
+# An entry may override storageClass, disruptionBudget, pod, services, sidecar, gateway, and the settings, resources and storage of postgres.
 regions: []
 
 # Set exactly one of issuer, secret and insecure.
@@ -35,26 +35,30 @@ config: {}
 
 postgres:
   version: 18          # the major version
-  image: ""            # by default postgres:VERSION
+  image: ""            # by default postgres:VERSION-trixie; name the Debian release in the tag, because its C library sorts your indexes
   database: app
   secret: postgres     # your Secret with the superuser's password in the key "password", the same in all regions
   directory: server    # of the data, in the volume; a new major version needs a new one
   upgradeFrom: 0       # while the regions move to a new major version: the old one
   settings:            # for the server's command line
     shared_preload_libraries: plpgsql
-  resources: {}
+  resources: {}        # without a request or a limit of yours, it requests cpu: 250m and memory: 512Mi
   storage: 100Gi
 
 sidecar:
   image: ""            # by default quorate:VERSION, from make image
-  resources: {}
+  resources: {}        # likewise cpu: 100m and memory: 256Mi
   storage: 10Gi        # for the log
 
 gateway:
-  resources: {}
+  resources: {}        # likewise cpu: 100m and memory: 128Mi
   storage: 6Gi         # for the log, which grows to log.max_bytes at most
 
 storageClass: ""       # empty: the default of the Kubernetes cluster
+
+antiAffinity: preferred    # keep the regions of one Kubernetes cluster on different nodes: preferred, required or none
+disruptionBudget: false    # true: no drain evicts the region's pod, so a person decides when it goes
+awaitSeconds: 240          # how long Helm waits for the region to work; keep Helm's --timeout a minute above it
 
 pod:
   annotations: {}

@@ -22,8 +22,49 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end -}}
 
-{{/* A restart mends no server and no quorum, and would cost a vote. So only a process that does not answer is restarted. */}}
+{{/*
+quorate.resources takes the user's resources and the default requests. A default yields to a limit too: Kubernetes then
+requests as much as the limit, and would refuse a request above it.
+*/}}
+{{- define "quorate.resources" -}}
+{{- $given := first . | default dict -}}
+{{- $requests := deepCopy ($given.requests | default dict) -}}
+{{- range $name, $amount := last . -}}
+  {{- if not (or (hasKey $requests $name) (hasKey ($given.limits | default dict) $name)) -}}
+    {{- $_ := set $requests $name $amount -}}
+  {{- end -}}
+{{- end -}}
+resources: {{ set (deepCopy $given) "requests" $requests | toJson }}
+{{- end -}}
+
+{{/* quorate.serverArguments are those of postgres. Applications reach the server only through the sidecar, which has TLS. */}}
+{{- define "quorate.serverArguments" -}}
+- --wal_level=logical
+- --listen_addresses=127.0.0.1
+{{- range $name, $value := .postgres.settings }}
+- {{ printf "--%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
+{{- end }}
+{{- end -}}
+
+{{/* quorate.script begins the arguments of a container that runs a script. The arguments after these are the script's. */}}
+{{- define "quorate.script" -}}
+- bash
+- -c
+- |
+  {{- trim . | nindent 2 }}
+- bash
+{{- end -}}
+
+{{/*
+A restart mends no server and no quorum, and would cost a vote. So only a process that does not answer is restarted.
+A sidecar reads its whole log before it answers, and gets an hour for that.
+*/}}
 {{- define "quorate.liveness" -}}
+startupProbe:
+  httpGet: {path: /healthz, port: probes}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 1800
 livenessProbe:
   httpGet: {path: /healthz, port: probes}
   periodSeconds: 10
@@ -42,6 +83,13 @@ livenessProbe:
     resources: {requests: {storage: {{ last . }}}}
 {{- end -}}
 
+{{/* quorate.hookContainer is what the containers of hooks have in common. It takes their limits, if they are not the usual ones. */}}
+{{- define "quorate.hookContainer" -}}
+terminationMessagePolicy: FallbackToLogsOnError
+resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {{ hasKey . "limits" | ternary .limits (dict "cpu" "500m" "memory" "256Mi") | toJson }}}
+{{ include "quorate.unprivileged" . }}
+{{- end -}}
+
 {{/*
 quorate.paxosctl is the pod of a hook. It takes the region and the arguments. While tls.allowPlain is set, the running
 sidecar may have no TLS yet, and cert-manager may not have made the Secret.
@@ -56,9 +104,9 @@ containers:
     image: {{ quote $r.sidecar.image }}
     command: [paxosctl]
     args: {{ concat (last .) (list "--addr=quorate-admin:7461") ($certified | ternary (list "--cert=/etc/quorate-tls/tls.crt") list) | toJson }}
-    terminationMessagePolicy: FallbackToLogsOnError
-    resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {cpu: 500m, memory: 256Mi}}
-    {{- include "quorate.unprivileged" . | nindent 4 }}
+    env:
+      - {name: QUORATE_POD, value: quorate-0} # the pod that its fixes concern
+    {{- include "quorate.hookContainer" dict | nindent 4 }}
 {{- if $certified }}
     volumeMounts:
       - {name: certificate, mountPath: /etc/quorate-tls, readOnly: true}

@@ -31,8 +31,11 @@ quorate.region is what every template begins with: the values with this region's
 {{- $_ := set $r "members" (concat $members $allGateways) -}}
 {{- $_ = set $r "database" (ne ($r.own.kind | default "") "witness") -}}
 {{- $_ = set $r "secret" ($r.tls.issuer | empty | ternary $r.tls.secret "quorate-tls") -}}
-{{- $_ = set $r.postgres "image" ($r.postgres.image | default (printf "postgres:%d" (int $r.postgres.version))) -}}
+{{- $_ = set $r.postgres "image" ($r.postgres.image | default (printf "postgres:%d-trixie" (int $r.postgres.version))) -}}
 {{- $_ = set $r.sidecar "image" ($r.sidecar.image | default (printf "quorate:%d" (int $r.postgres.version))) -}}
+{{- /* helm upgrade --reuse-values brings the defaults of the earlier chart, which may lack these. */ -}}
+{{- $_ = set $r "antiAffinity" ($r.antiAffinity | default "preferred") -}}
+{{- $_ = set $r "awaitSeconds" ($r.awaitSeconds | default 240) -}}
 {{- toJson $r -}}
 {{- end -}}
 

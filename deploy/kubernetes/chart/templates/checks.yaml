@@ -100,9 +100,11 @@
     {{- end -}}
   {{- end -}}
 {{- end -}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "quorate" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace "quorate" -}}
+{{- /* While the StatefulSet is being made again, its pod tells what runs. */ -}}
+{{- with $set | default (lookup "v1" "Pod" .Release.Namespace "quorate-0") -}}
   {{- $server := dict -}}
-  {{- range .spec.template.spec.containers -}}
+  {{- range (.spec.template | default .).spec.containers -}}
     {{- if eq .name "postgres" }}{{ $server = . }}{{ end -}}
   {{- end -}}
   {{- if ne $r.database (not (empty $server)) -}}
@@ -123,7 +125,12 @@
       {{- fail (printf "postgres.directory: the data is in %s; another directory needs a new major version" (get $env "PGDATA")) -}}
     {{- end -}}
   {{- end -}}
+{{- end -}}
+{{- with $set -}}
   {{- include "quorate.sameClaims" (list $r . (dict "server" $r.postgres.storage "log" $r.sidecar.storage)) -}}
+  {{- if ne .spec.podManagementPolicy "Parallel" -}}
+    {{- fail (printf "StatefulSet quorate has a podManagementPolicy that Kubernetes cannot change. Delete it without its pod, which keeps running, and repeat this command: kubectl --namespace %s delete statefulset quorate --cascade=orphan" $.Release.Namespace) -}}
+  {{- end -}}
 {{- end -}}
 {{- with and $r.gateways (lookup "apps/v1" "StatefulSet" .Release.Namespace "quorate-gateway") -}}
   {{- include "quorate.sameClaims" (list $r . (dict "log" $r.gateway.storage)) -}}

@@ -37,6 +37,7 @@ spec:
             - name: POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - {name: QUORATE_POD, value: $(POD)}
             {{- if $r.secret }}
             - {name: PAXOSCTL_CERT, value: "/etc/quorate-tls/$(POD)/tls.crt"}
             {{- end }}
@@ -56,7 +57,7 @@ spec:
               exec:
                 command: [sleep, "5"]
           {{- include "quorate.unprivileged" . | nindent 10 }}
-          resources: {{ toJson $r.gateway.resources }}
+          {{- include "quorate.resources" (list $r.gateway.resources (dict "cpu" "100m" "memory" "128Mi")) | nindent 10 }}
           volumeMounts:
             - {name: configuration, mountPath: /etc/quorate}
             - {name: log, mountPath: /var/lib/quorate}
