@@ -72,7 +72,7 @@ CORE := ./test/core
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
 SLOW_CONSENSUS := Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost
 SLOW_UNITS := ^Test($(SLOW_CONSENSUS)|LogOfOverlappingWriters|FlippedByte|Choice|RestoredStateIsTheServers)$$
-SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|ReuseIsNotNoticed|ConversationsAcrossLoss)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
+SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|ReuseIsNotNoticed|ConversationsAcrossLoss|RequestsThatAreGivenUp)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
 # Each of these takes minutes of processor time, so make test runs only their central tests.
 SAMPLED := ./replication/catalog ./replication/replay
 CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|OutcomeOfOwnTransactions|Identity|SecondInstallOnlyReads

@@ -176,7 +176,8 @@ func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (o 
 	}
 	if writes {
 		parameters[awaitSetting] = "on"
-		if o.Shard, o.Place = g.leaders.Seek(parameters); o.Place == (routing.Place{}) && g.local.Apart(parameters) {
+		o.Shard, o.Place = g.leaders.Seek(parameters)
+		if o.Place == (routing.Place{}) && g.local.Apart(parameters) {
 			o.Shard, o.Place = routing.MainShard, routing.Place{Shard: routing.MainShard}
 		}
 		return o, reads, nil

@@ -204,7 +204,8 @@ func (r *recovery) decide(life context.Context, o routing.Request) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.plan = s.track.AfterLoss(r.findings); r.plan.Action == tracker.End {
+	r.plan = s.track.AfterLoss(r.findings)
+	if r.plan.Action == tracker.End {
 		return errors.New(r.plan.Reason)
 	}
 	return nil

@@ -104,4 +104,16 @@ var mutantsOfKeptSessions = []mutant{
 		edits:  []edit{{"sidecar/gateway/localserver/relay.go", "&& c.superseded() {", "&& c.superseded() && !ON {"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/a_region_that_leads_again"},
 	},
+	{
+		name:   "a cancelled request waits on",
+		breaks: "a write that its client has cancelled runs when there is a server again",
+		edits:  []edit{{"sidecar/gateway/flow/flow.go", "\tcase s.request != cancelled:", "\tcase ON || s.request != cancelled:"}},
+		tests:  []string{"sidecar/gateway/flow TestGeneratedOrdersOfNotices"},
+	},
+	{
+		name:   "a request outlives its client",
+		breaks: "a write that waits in the gateway runs although its connection is closed",
+		edits:  []edit{{"sidecar/gateway/proxy.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"}},
+		tests:  []string{"sidecar/gateway TestRequestsThatAreGivenUp/a_failover"},
+	},
 }

@@ -310,7 +310,8 @@ func (h *Server) notReplicated() ([]byte, error) {
 // locate finds out where the session belongs, if there is a choice.
 func (a *localAttempt) locate(b *session) error {
 	o := a.request
-	if b.Place = o.Place; !o.Writes || o.Place != (routing.Place{}) {
+	b.Place = o.Place
+	if !o.Writes || o.Place != (routing.Place{}) {
 		return nil
 	}
 	if a.local.Apart(o.Parameters) {
