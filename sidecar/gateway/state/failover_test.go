@@ -142,6 +142,7 @@ var stories = []struct {
 	{false, simple("SET app.tenant = 'a'", "BEGIN; SET LOCAL app.tenant TO DEFAULT; RESET ALL; COMMIT")},
 	{true, simple("SET DateStyle = 'SQL, DMY'", "SET DateStyle = postgres", "SET DateStyle='ISO';")},
 	{false, simple("BEGIN; SET LOCAL DateStyle = 'YMD'; SET DateStyle = 'SQL'; COMMIT")},
+	{false, simple("INSERT INTO t VALUES (NULL); SET app.n = 1")},
 	{false, pipeline("SET app.tenant = 'a'", "CALL commits_and_fails()")},
 	{false, []request{{&pgproto3.Query{String: "BEGIN"}}, {&pgproto3.Parse{Query: repeatable[3]}, &pgproto3.Bind{DestinationPortal: "p"}, &pgproto3.Sync{}}, {&pgproto3.Query{String: "FETCH p; COMMIT"}}}},
 }
@@ -169,6 +170,9 @@ func generate(r *rand.Rand, number int, failed bool) (messages request) {
 	}
 	for _, text := range texts {
 		name, portal := choose(r, "", "", "a", "b"), choose(r, "", "", "", "p")
+		if name != "" && slices.Contains(control, text) {
+			name = "c" // PostgreSQL can end a session that runs such a statement by EXECUTE
+		}
 		bind := &pgproto3.Bind{DestinationPortal: portal, PreparedStatement: name}
 		if r.IntN(6) == 0 {
 			text, bind.Parameters = choose(r, withParameter...), [][]byte{choose(r, nil, []byte{}, fmt.Append(nil, number), fmt.Append(nil, "é", number))}

@@ -93,14 +93,15 @@ func (t *Tracker) follow(r request, kind byte, body []byte) {
 	case closeComplete:
 		m.deallocate(r.statement)
 	case commandComplete, portalSuspended:
-		steps := m.portal.steps
+		steps := m.runningSteps(r)
 		if r.kind == query {
-			steps = stepsOf(r.steps, m.completed)
 			m.completed++
 		}
 		m.portal = portal{}
 		t.complete(string(bytes.TrimSuffix(body, []byte{0})), steps, r.kind == execute)
 	case errorResponse:
+		// A statement can fail after it has defined a custom setting, as when its commit does.
+		m.changed = m.changed || !m.running.failed && slices.ContainsFunc(m.runningSteps(r), m.mayDefine)
 		m.mayHaveEnded()
 		m.running.failed, m.portal = true, portal{}
 	case readyForQuery:
@@ -112,12 +113,15 @@ func (t *Tracker) follow(r request, kind byte, body []byte) {
 	}
 }
 
-// stepsOf returns the steps of one statement of a query string.
-func stepsOf(all []sqltext.Step, statement int) []sqltext.Step {
+// runningSteps returns the steps of the statement that the server runs for a request.
+func (m *memory) runningSteps(r request) []sqltext.Step {
+	if r.kind != query {
+		return m.portal.steps
+	}
 	byStatement := func(s sqltext.Step, i int) int { return s.Statement - i }
-	from, _ := slices.BinarySearchFunc(all, statement, byStatement)
-	to, _ := slices.BinarySearchFunc(all, statement+1, byStatement)
-	return all[from:to]
+	from, _ := slices.BinarySearchFunc(r.steps, m.completed, byStatement)
+	to, _ := slices.BinarySearchFunc(r.steps, m.completed+1, byStatement)
+	return r.steps[from:to]
 }
 
 // boundSteps returns the steps of the portal that a Bind has made; nil: it has none.
@@ -148,7 +152,7 @@ func (t *Tracker) complete(tag string, steps []sqltext.Step, executed bool) {
 		x.inBlock = true
 	case tag == "COMMIT", tag == "DISCARD ALL", tag == "PREPARE TRANSACTION":
 		m.end(true)
-	case tag == "ROLLBACK" && len(steps) == 0:
+	case tag == "ROLLBACK" && !hasStep(steps, sqltext.RollsBackTo):
 		m.end(false)
 	case tag == "CALL":
 		m.mayHaveEnded()
@@ -173,7 +177,7 @@ func (t *Tracker) take(step sqltext.Step) {
 		m.deallocateNamed(step.Name)
 	case sqltext.Sets:
 		m.changed = m.changed || !t.repeats(step.Setting) || step.Partial && x.ranOthers // its other part may be local
-		m.define(step.Name)
+		m.define(step)
 		m.pend(step)
 	case sqltext.ResetsAll:
 		// It skips a setting that has its default just then, although that may be so only for the transaction.
@@ -209,14 +213,19 @@ func (t *Tracker) repeats(s sqltext.Setting) bool {
 	return (t.usage.Calls.UTF8 || sqltext.IsASCII(s.Command) && sqltext.IsASCII(s.Value)) && (!strings.Contains(s.Name, ".") || Moves(s.Name))
 }
 
-func (m *memory) define(name string) {
+// mayDefine reports whether a step makes a custom setting that may not exist yet.
+func (m *memory) mayDefine(step sqltext.Step) bool {
+	return step.Kind == sqltext.Sets && Moves(step.Name) && !slices.Contains(m.committed.Defined, step.Name)
+}
+
+func (m *memory) define(step sqltext.Step) {
 	c := &m.committed
 	switch {
-	case !Moves(name) || slices.Contains(c.Defined, name):
+	case !m.mayDefine(step):
 	case len(c.Defined) >= changesMax:
 		m.changed = true
 	default:
-		c.Defined = append(c.Defined, name)
+		c.Defined = append(c.Defined, step.Name)
 	}
 }
 
