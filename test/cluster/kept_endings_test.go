@@ -65,8 +65,11 @@ func (f fate) allows(rows int) bool {
 // The sessions of the other endings may end in doubt.
 var (
 	plainBlocks   = []string{"BEGIN with the statements, then COMMIT", "BEGIN with the statements, then END"}
-	plainRequests = []string{"a pipeline without BEGIN", "a query without BEGIN"}
+	plainRequests = []string{answerInLog, "a query without BEGIN"}
 )
+
+// answerInLog is the ending whose answer travels with its entry. That of a query string of several statements does not.
+const answerInLog = "a pipeline without BEGIN"
 
 // keptScene is a cluster whose clients use a member of kind gateway, and whose first region leads.
 type keptScene struct {
@@ -102,7 +105,6 @@ func TestEndingsAcrossFailover(t *testing.T) {
 		// kill sends the commits, and kills the leader when they have come to the step.
 		kill func(s *keptScene)
 		// These are the fates that plainBlocks and plainRequests may have. A request whose answer has begun is not sent again.
-		// The log has no answer to a query string of several statements, and none that capture had to wait too long for.
 		block, request []fate
 	}{
 		{"not_sent", (*keptScene).killBeforeSending, []fate{isRepeatable}, []fate{succeeds}},
@@ -253,6 +255,9 @@ func (s *keptScene) check(block, request []fate) {
 		delete(promised, k.Name)
 		if isPromised && !slices.Contains(want, got) {
 			s.t.Errorf("%s: got %s (%v), want one of %q", k.Name, got, k.answer, want)
+		}
+		if k.Name == answerInLog && got == endsCommitted {
+			s.t.Errorf("%s: the session has ended without its answer: %v", k.Name, k.answer)
 		}
 		if k.after != nil && (got == isRepeatable || got == succeeds && isPromised) {
 			s.t.Errorf("%s: the session does not go on after %s: %v", k.Name, got, k.after)
