@@ -194,7 +194,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	}
 	switch kind {
 	case readyForQuery:
-		t.status, t.answers, out.struck = body[0], t.answers+1, false
+		t.status, out.struck = body[0], false
 		t.types.open = t.types.open && t.Due()
 		if out.discarded {
 			t.discardedAll()

@@ -82,8 +82,7 @@ type Tracker struct {
 	up       inbound
 	down     outbound
 	requests requests
-	status   byte   // of the transaction, as the server said last
-	answers  uint64 // ReadyForQuery that the server has sent
+	status   byte // of the transaction, as the server said last
 
 	gate    gate
 	cancels cancels
@@ -116,9 +115,6 @@ func New(o Options) *Tracker { return &Tracker{options: o, status: Idle} }
 
 // Status returns the state of the transaction, as the server said last.
 func (t *Tracker) Status() byte { return t.status }
-
-// Answers counts the ReadyForQuery of the server.
-func (t *Tracker) Answers() uint64 { return t.answers }
 
 // Due reports whether the server owes an answer, or waits for a Sync to finish something.
 func (t *Tracker) Due() bool { return t.requests.due() }
