@@ -170,12 +170,14 @@ step-short-differential:
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, PostgreSQL 16 to 19, and upgrades from all four released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-stalls step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-differential-mutants step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-stalls step-chaos-mutants)
 
 step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
 step-many-statements:
 	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=10m -differential.kills
+step-differential-mutants:
+	@$(GO_TEST) -timeout 1h -run '^TestMutants$$' ./test/differential -differential.mutants
 step-release:
 	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
 step-tools:
