@@ -92,14 +92,15 @@ if [ "$(id -u)" -eq 0 ] && ! id postgres >/dev/null 2>&1; then
 	complain "as root the servers run as user postgres, which is missing: useradd --system postgres"
 fi
 
-# install_drivers installs psycopg and what builds on it, the JDBC driver with a compiler for
-# Java, ActiveRecord and npm.
+# install_drivers installs psycopg and what builds on it, the JDBC driver with HikariCP and a
+# compiler for Java, ActiveRecord and npm.
 install_drivers() {
 	local missing=()
 	for module in psycopg psycopg2 asyncpg django sqlalchemy; do
 		python3 -c "import $module" 2>/dev/null || /usr/bin/python3 -c "import $module" 2>/dev/null || missing+=("python3-$module")
 	done
 	[ -e /usr/share/java/postgresql.jar ] || missing+=(libpostgresql-jdbc-java)
+	[ -e /usr/share/java/HikariCP.jar ] || missing+=(libhikaricp-java)
 	command -v javac >/dev/null || missing+=(default-jdk-headless)
 	ruby -e 'require "active_record"; require "pg"' 2>/dev/null || missing+=(ruby-activerecord ruby-pg)
 	command -v npm >/dev/null || missing+=(npm)
