@@ -9,9 +9,10 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/sidecar/gateway/state"
+	"quorate/tick"
 )
 
-// routinesEvery is how often this region's database is asked whether a routine has changed.
+// routinesEvery is how often this region's database is asked whether a routine has changed, unless it is idle.
 const routinesEvery = time.Second
 
 // routineSearch surveys the routines of a database again only when one has changed.
@@ -39,11 +40,13 @@ func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
 func (g *Gateway) watchRoutines(ctx context.Context) {
 	var conn *pgx.Conn
 	var search routineSearch
-	for {
-		select {
-		case <-time.After(routinesEvery):
-		case <-ctx.Done():
+	due := g.cfg.Database.Gauge.Due()
+	for period := routinesEvery; ; {
+		if tick.Wait(ctx, period) == nil && conn != nil && !due() {
+			period = tick.Idle // makes up for the time until a change is found in the WAL
+			continue
 		}
+		period = routinesEvery
 		var err error
 		if conn == nil && g.leaders.Joined() != nil {
 			conn, err = g.cfg.Database.Connect(ctx, "notifications")

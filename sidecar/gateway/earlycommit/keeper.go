@@ -64,9 +64,10 @@ type Keeper struct {
 	drainers  atomic.Int32  // calls of Drain
 	attention chan struct{} // holds a token when Run has something to do
 
-	mu      sync.Mutex
-	next    *round                   // nil: nobody waits for one
-	waiting map[uint32]chan struct{} // by process: see Cancel
+	mu       sync.Mutex
+	released chan struct{}            // closed when holding next ends
+	next     *round                   // nil: nobody waits for one
+	waiting  map[uint32]chan struct{} // by process: see Cancel
 }
 
 // New returns the Keeper of a sidecar. It holds answers from the start if an earlier process did to its end.
@@ -76,7 +77,7 @@ func New(dataDir string, registry prometheus.Registerer, log *slog.Logger) *Keep
 	registry.MustRegister(asked)
 	k := &Keeper{
 		marker: filepath.Join(dataDir, markerName), doubt: doubt.New(dataDir), log: log, granted: asked.WithLabelValues("true"), refused: asked.WithLabelValues("false"),
-		born: time.Now(), attention: make(chan struct{}, 1), waiting: map[uint32]chan struct{}{},
+		born: time.Now(), attention: make(chan struct{}, 1), released: make(chan struct{}), waiting: map[uint32]chan struct{}{},
 	}
 	if _, err := os.Stat(k.marker); !errors.Is(err, fs.ErrNotExist) {
 		k.store(holding)
@@ -136,7 +137,11 @@ func (k *Keeper) beginHolding() error {
 }
 
 func (k *Keeper) endHolding() error {
+	k.mu.Lock()
 	k.store(k.load() &^ holding)
+	close(k.released)
+	k.released = make(chan struct{})
+	k.mu.Unlock()
 	if err := os.Remove(k.marker); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -146,23 +151,23 @@ func (k *Keeper) endHolding() error {
 // Drain returns when no early commit can be lost or begin any more. The region calls it before it lets clients write
 // in a log, when LeadsOneLog is false already. It ends transactions that keep a permit for longer than holdersMax.
 func (k *Keeper) Drain(ctx context.Context) error {
+	k.mu.Lock()
+	released := k.released
+	k.mu.Unlock()
 	if !k.holds() {
 		return nil
 	}
 	k.drainers.Add(1)
 	defer k.drainers.Add(-1)
 	k.signal()
-	for begun := time.Now(); k.holds(); {
-		if time.Since(begun) > drainMax {
-			return fmt.Errorf("early commits were not confirmed within %v", drainMax)
-		}
-		select {
-		case <-time.After(drainEvery):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	select {
+	case <-released: // no permit follows, because LeadsOneLog is false
+		return nil
+	case <-time.After(drainMax):
+		return fmt.Errorf("early commits were not confirmed within %v", drainMax)
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return nil
 }
 
 // Run serves until ctx ends. It has a session with the server, from connect, only while it is needed.

@@ -13,6 +13,7 @@ import (
 
 	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/notify/notifypb"
+	"quorate/tick"
 )
 
 // unheardMax is how long a region may be known as a leader without its stream. What is known may be
@@ -103,8 +104,6 @@ func (h *Hub) followSources(ctx context.Context, streaming *sync.WaitGroup) {
 func (h *Hub) Run(ctx context.Context) {
 	var streaming sync.WaitGroup
 	defer streaming.Wait()
-	tick := time.NewTicker(unheardMax / 2)
-	defer tick.Stop()
 	for {
 		h.mu.Lock()
 		leaders := h.leaders()
@@ -113,7 +112,7 @@ func (h *Hub) Run(ctx context.Context) {
 		h.mu.Unlock()
 		select {
 		case <-leaders.Changed:
-		case <-tick.C:
+		case <-tick.After(unheardMax / 2):
 		case <-ctx.Done():
 			return
 		}
