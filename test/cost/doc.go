@@ -6,6 +6,8 @@
 //   - In a sandbox of three regions: the queries that each server gets from its sidecar, the sidecar's
 //     calls of write, and the bytes of WAL. What an idle region does in the same time is subtracted
 //     from the figures of a commit and of a schema change.
+//   - For an idle minute also how often the sidecar's threads wake up. That stands for its processor time,
+//     which is printed with the server's, but depends on the machine and has no limit.
 //   - On the leader's server alone, under valgrind: the instructions of the backend that runs a
 //     statement, as a multiple of those in a database without Quorate. The schema changes are rolled
 //     back, so this figure leaves out what they do at COMMIT.

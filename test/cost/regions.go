@@ -3,9 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -16,13 +16,21 @@ import (
 const (
 	// idleFor is a multiple of the periods of a sidecar's frequent timers.
 	idleFor = 10 * time.Second
-	// calmAfter is how long a sidecar may go on looking more often after the last commit.
-	calmAfter = 4 * time.Second
+	// calmAfter is how long a sidecar may go on looking more often after the last commit. It records its progress
+	// up to two seconds later, which is a change too, and looks more often for three seconds after each change.
+	calmAfter = 7 * time.Second
 
 	// The statements come at a fixed rate, slowly enough for each to be a batch of its own. So the
 	// speed of the machine does not decide how many of the sidecars' periodic queries fall to one.
 	commits, commitEvery = 200, 25 * time.Millisecond
 	tables, tableEvery   = 20, 200 * time.Millisecond
+)
+
+// These counts are reported only for an idle minute. The times depend on the machine, so they have no limit.
+const (
+	sidecarWakeups = "wakeups"
+	sidecarTime    = "sidecar_seconds"
+	serverTime     = "server_seconds"
 )
 
 // work is what a region has done.
@@ -74,7 +82,7 @@ func (c *cluster) count(ctx context.Context, report *report, verbose bool) error
 	if err != nil {
 		return err
 	}
-	// Rare work, such as the comparison of the regions, would count six times in the minute. It falls into one span at most.
+	// Rare work, such as the look at the other databases, would count six times in the minute. It falls into one span at most.
 	idleAgain, err := c.idleSecond(ctx)
 	if err != nil {
 		return err
@@ -87,7 +95,10 @@ func (c *cluster) count(ctx context.Context, report *report, verbose bool) error
 		for name, n := range idle[i].counts {
 			rest.counts[name] = min(rest.counts[name], n)
 		}
-		rest.times(60).report(report, "idle_minute_"+side, verbose)
+		minute := rest.times(60)
+		report.add("idle_minute_"+side+"_"+sidecarWakeups, minute.counts[sidecarWakeups], fmt.Sprintf("processor time %.2f s: sidecar %.2f, server %.2f",
+			minute.counts[sidecarTime]+minute.counts[serverTime], minute.counts[sidecarTime], minute.counts[serverTime]))
+		minute.report(report, "idle_minute_"+side, verbose)
 		committing[i].plus(-committing[i].seconds, rest).times(1.0/commits).report(report, "commit_"+side, verbose)
 		creating[i].plus(-creating[i].seconds, rest).times(1.0/tables).report(report, "create_table_"+side, verbose)
 	}
@@ -95,7 +106,7 @@ func (c *cluster) count(ctx context.Context, report *report, verbose bool) error
 }
 
 func (w work) report(report *report, prefix string, verbose bool) {
-	for _, name := range slices.Sorted(maps.Keys(w.counts)) {
+	for _, name := range []string{"queries", "wal_bytes", "writes"} {
 		report.add(prefix+"_"+name, w.counts[name], "")
 	}
 	if !verbose {
@@ -164,7 +175,7 @@ func (c *cluster) workSince(ctx context.Context, start time.Time) (sides [2]work
 func (r region) counters(ctx context.Context) (work, error) {
 	w := work{counts: map[string]float64{}, statements: map[string]float64{}}
 	var text string
-	var calls, wal, writes float64
+	var calls, wal float64
 	rows, _ := r.observer.Query(ctx, "SELECT query, calls FROM pg_stat_statements")
 	if _, err := pgx.ForEachRow(rows, []any{&text, &calls}, func() error {
 		if !r.Writable || !strings.HasPrefix(text, "INSERT INTO counted") && !strings.HasPrefix(text, "CREATE TABLE counted") {
@@ -178,12 +189,10 @@ func (r region) counters(ctx context.Context) (work, error) {
 	if err := r.observer.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn() - '0/0'").Scan(&wal); err != nil {
 		return w, err
 	}
-	io, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", r.SidecarPID))
-	if err != nil {
-		return w, err
-	}
-	_, after, _ := strings.Cut(string(io), "syscw:")
-	_, err = fmt.Sscan(after, &writes)
+	writes, writesErr := numberAfter(fmt.Sprintf("/proc/%d/io", r.SidecarPID), "syscw:")
+	sidecar, wakeups, sidecarErr := threadsOf(r.SidecarPID)
+	server, serverErr := serverSeconds(int(r.observer.PgConn().PID()))
 	w.counts["wal_bytes"], w.counts["writes"] = wal, writes
-	return w, err
+	w.counts[sidecarWakeups], w.counts[sidecarTime], w.counts[serverTime] = wakeups, sidecar, server
+	return w, errors.Join(writesErr, sidecarErr, serverErr)
 }
