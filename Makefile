@@ -142,6 +142,7 @@ step-core:
 # Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
 # clusters at a time and step-others one; the steps that start none take turns in the third lane.
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
+	@deploy/setup.sh plpgsql_check
 	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools)
 	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
 

@@ -4,8 +4,8 @@
 # Ubuntu the latter are installed, without a server of the system's own (none is
 # made on port 5432). Elsewhere it says what is missing. `setup.sh drivers` adds what the
 # tests of PostgreSQL's drivers need, `setup.sh browser` Chromium, for those of the console,
-# `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks, and `setup.sh valgrind`
-# the tool with which `make cost` counts instructions.
+# `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks, `setup.sh valgrind`
+# the tool with which `make cost` counts instructions, and `setup.sh plpgsql_check` that of test/sqlcheck.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -147,6 +147,29 @@ if [ "${1:-}" = valgrind ] && ! command -v valgrind >/dev/null; then
 	echo "setup: installing valgrind"
 	"${as_root[@]}" apt-get update -q
 	"${as_root[@]}" apt-get install -y -q --no-install-recommends valgrind
+fi
+
+# install_plpgsql_check installs the extension for Debian's server. It never upgrades that server, which may be running.
+install_plpgsql_check() {
+	local servers=(/usr/lib/postgresql/*/bin/postgres) major packages plan
+	if [ ! -x "${servers[-1]}" ] || ! command -v apt-get >/dev/null; then
+		echo "setup: plpgsql_check needs PostgreSQL from Debian's packages, so test/sqlcheck will go without it" >&2
+		return
+	fi
+	major=$(cut -d/ -f5 <<<"${servers[-1]}")
+	packages=(--no-install-recommends --no-upgrade "postgresql-$major" "postgresql-$major-plpgsql-check")
+	become_root plpgsql_check plpgsql_check
+	echo "setup: installing plpgsql_check"
+	"${as_root[@]}" apt-get update -q
+	plan=$(LC_ALL=C apt-get install --simulate "${packages[@]}")
+	if grep -E '^Inst (postgresql|libpq)[^ ]* \[' <<<"$plan" >&2; then
+		complain "postgresql-$major-plpgsql-check would upgrade these packages: stop your servers, and install it yourself"
+	fi
+	"${as_root[@]}" apt-get install -y -q "${packages[@]}"
+}
+
+if [ "${1:-}" = plpgsql_check ] && ! compgen -G '/usr/lib/postgresql/*/lib/plpgsql_check.so' >/dev/null; then
+	install_plpgsql_check
 fi
 
 if [ "${1:-}" = browser ] && ! command -v chromium >/dev/null; then
