@@ -9,8 +9,8 @@
 #   KEEP=1             leaves the namespaces behind after a failure
 #   VOLUMES=DIRECTORY  without a StorageClass, makes the volumes there, on the only node
 #
-# It needs the cluster's DNS and an administrator's rights. The backup store is a directory in /tmp of one node, so all pods
-# run there. That node is cordoned for half a minute, and only the test's pods are evicted from it.
+# It needs Helm 4, the cluster's DNS and an administrator's rights. The backup store is a directory in /tmp of one node, so all
+# pods run there. That node is cordoned for half a minute, and only the test's pods are evicted from it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 steps=(leader processes password volume drain rollback major backup uninstall)
