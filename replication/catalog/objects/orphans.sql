@@ -3,9 +3,13 @@
 
 -- drop_orphans drops the temporary objects that are older than all other sessions of this database. The last checkpoint
 -- relates transaction ids to times, and a recovery ends with one. Its time is cut to whole seconds.
+--
+-- The locks last until the caller commits, so it stops at half of those that the server has room for. Tables come last,
+-- because autovacuum drops the rest of them.
 CREATE OR REPLACE FUNCTION quorate.drop_orphans() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
 DECLARE
+    room     CONSTANT bigint := current_setting('max_locks_per_transaction')::bigint * current_setting('max_connections')::bigint / 2;
     horizon  xid := pg_snapshot_xmin(pg_current_snapshot())::xid;
     eldest   timestamptz;
     silenced jsonb;
@@ -22,7 +26,9 @@ BEGIN
         SELECT d.classid, d.objid FROM pg_namespace n,
                LATERAL (SELECT d.classid, d.objid, d.xmin FROM pg_depend d WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid OFFSET 0) d
          WHERE n.nspname ~ '^pg_temp_' AND pg_is_other_temp_schema(n.oid) AND age(d.xmin) > age(horizon)
+         ORDER BY (SELECT c.relkind IN ('r', 'S') FROM pg_class c WHERE c.tableoid = d.classid AND c.oid = d.objid) IS TRUE
     LOOP
+        EXIT WHEN (SELECT count(*) FROM pg_locks l WHERE l.pid = pg_backend_pid()) > room;
         silenced := coalesce(silenced, quorate.silence_event_triggers());
         BEGIN
             EXECUTE (SELECT format('DROP %s %s CASCADE', CASE o.type WHEN 'statistics object' THEN 'statistics' ELSE o.type END, o.identity)
