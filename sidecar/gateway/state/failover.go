@@ -28,6 +28,7 @@ func (s *State) Remember(t *tracker.Tracker, immovable bool) {
 	})
 	for _, p := range s.prepared {
 		reading.Others = append(reading.Others, p.name)
+		reading.Changer = reading.Changer || p.sql && sqltext.PreparesChange(p.statement)
 	}
 	t.Read(reading)
 	if s.routines != nil {

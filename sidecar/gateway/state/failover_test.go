@@ -81,7 +81,11 @@ func TestRestoredStateIsTheServers(t *testing.T) {
 	for _, story := range stories {
 		s := fresh("a story")
 		for _, request := range story.requests {
-			s.send(request)
+			if request == nil {
+				s.read()
+			} else {
+				s.send(request)
+			}
 		}
 		if s.track.Unread() == story.followed {
 			s.fail("unread is %v", s.track.Unread())
@@ -126,7 +130,7 @@ func pipeline(texts ...string) []request {
 	return []request{append(r, &pgproto3.Sync{})}
 }
 
-// stories are what pools send, and sequences that chance seldom finds.
+// stories are what pools send, and sequences that chance seldom finds. At a nil request the state is read.
 var stories = []struct {
 	followed bool
 	requests []request
@@ -143,6 +147,7 @@ var stories = []struct {
 	{true, simple("SET DateStyle = 'SQL, DMY'", "SET DateStyle = postgres", "SET DateStyle='ISO';")},
 	{false, simple("BEGIN; SET LOCAL DateStyle = 'YMD'; SET DateStyle = 'SQL'; COMMIT")},
 	{false, simple("INSERT INTO t VALUES (NULL); SET app.n = 1")},
+	{false, slices.Concat(simple("DO $$BEGIN PREPARE enter AS SELECT set_config('app.tenant', $1, false); END$$", "EXECUTE enter('a')"), []request{nil}, simple("EXECUTE enter('b')"))},
 	{false, pipeline("SET app.tenant = 'a'", "CALL commits_and_fails()")},
 	{false, []request{{&pgproto3.Query{String: "BEGIN"}}, {&pgproto3.Parse{Query: repeatable[3]}, &pgproto3.Bind{DestinationPortal: "p"}, &pgproto3.Sync{}}, {&pgproto3.Query{String: "FETCH p; COMMIT"}}}},
 }

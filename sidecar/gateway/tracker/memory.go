@@ -168,13 +168,14 @@ type Reading struct {
 	Statements []Statement // of Parse messages
 	Others     []string    // the names of the prepared statements that the gateway keeps itself
 	Holds      bool        // the session has something that no other server can be given, such as a lock
+	Changer    bool        // a statement of PREPARE may change the session; a DO can have made it unseen
 }
 
 // Read says that the gateway has read the state of the session, which is idle.
 func (t *Tracker) Read(r Reading) {
 	m := &t.memory
 	m.changed, m.read, m.holds, m.committed = false, t.learned(), r.Holds, Changes{}
-	m.others, m.changers = map[uint64]string{}, nil
+	m.others, m.changers, m.anyChanger = map[uint64]string{}, nil, m.anyChanger || r.Changer
 	for _, name := range r.Others {
 		m.others[nameDigest([]byte(name))] = name
 	}
