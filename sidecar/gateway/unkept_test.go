@@ -100,8 +100,16 @@ func testKeptCalls(t *testing.T, s *keptScene) {
 		"counts": "EXECUTE 'UPDATE ' || 'written' || ' SET n = 1 WHERE false'"} {
 		define(name, body)
 	}
+	for head, command := range map[string]string{"runs(n int, what text)": "'SELECT ' || what", "numbered(text, OUT n int)": "format('SELECT %s', $1)",
+		"quotes(n int, what text, whole regclass)": "format('SELECT %L FROM %s LIMIT %s', what, whole, n)"} {
+		if !strings.Contains(head, "OUT") {
+			head += " RETURNS void"
+		}
+		postgrestest.Exec(t, s.admin, "CREATE FUNCTION calls."+head+" LANGUAGE plpgsql AS $$BEGIN EXECUTE "+command+"; END$$")
+	}
 	goesOn := map[string]bool{"SELECT 'calls.wrapped()' /* wrapped() */, 1 AS wrapped": true, "SELECT calls.zähle()": true, "SELECT calls.counts()": true,
-		"SELECT calls." + long + "()": false, "SELECT calls.wrapped()": false, "SELECT calls.wähle()": false, "SELECT calls.earlier()": false}
+		"SELECT calls." + long + "()": false, "SELECT calls.wrapped()": false, "SELECT calls.wähle()": false, "SELECT calls.earlier()": false,
+		"SELECT calls.runs(1, 'calls.wrapped()')": false, "SELECT calls.numbered('calls.wrapped()')": false, "SELECT calls.quotes(1, 'calls.wrapped()', 'written')": true}
 	conns := map[string]*pgx.Conn{"replaced later": s.client()}
 	for sql := range goesOn {
 		conns[sql] = s.client(sql)

@@ -110,6 +110,10 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 		f.survey.names = append(f.survey.names, text)
 	case "routine":
 		f.takeRoutine(oid, detail, text)
+	case "executes":
+		if sqltext.RoutineRunsArgument(text) {
+			f.changers, f.weakeners = append(f.changers, oid), append(f.weakeners, oid)
+		}
 	case "compiled":
 		f.compiled = append(f.compiled, oid)
 	case "depends":

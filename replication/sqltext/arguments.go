@@ -1,0 +1,168 @@
+package sqltext
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+)
+
+// RoutineRunsArgument reports whether an argument of a routine in PL/pgSQL may become a part of a command that the routine
+// runs, other than as a quoted value or the quoted name of a table. Its caller can then have it do anything. text has the
+// names of the arguments that can hold SQL, a semicolon, and the body.
+func RoutineRunsArgument(text string) bool {
+	ts := lex(text, false)
+	head := slices.IndexFunc(ts, func(t token) bool { return t.is(";") })
+	if head <= 0 {
+		return false
+	}
+	from := carriers{}
+	for _, t := range ts[:head] {
+		from[t.text] = true
+	}
+	clauses := ts[head+1:].clauses()
+	for known := 0; known < len(from); { // a loop may use a variable above its assignment
+		known = len(from)
+		for _, clause := range clauses {
+			if from.reach(clause.executed()) {
+				return true
+			}
+			if from.reach(clause) {
+				for _, name := range clause.assigned() {
+					from[name] = true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// clauses splits a body into its declarations, its simple statements, and the heads of its conditions and loops.
+func (ts tokens) clauses() (all []tokens) {
+	from, cases := 0, 0 // cases counts the open CASE expressions
+	for i, t := range ts {
+		switch {
+		case t.is(";"), cases == 0 && t.isAny("declare", "begin", "then", "else", "loop"):
+			all, from, cases = append(all, ts[from:i]), i+1, 0
+		case t.is("case") && i > from:
+			cases++
+		case t.is("end") && cases > 0:
+			cases--
+		}
+	}
+	return append(all, ts[from:])
+}
+
+// executed returns the expression whose value a clause runs; nil: it runs none.
+func (ts tokens) executed() tokens {
+	from := slices.IndexFunc(ts, func(t token) bool { return t.is("execute") })
+	if from < 0 || ts[0].isAny("grant", "revoke", "create") {
+		return nil
+	}
+	for i := from; i < len(ts); i++ {
+		if ts[i].is("(") {
+			i = ts.closing(i)
+		} else if ts[i].isAny("into", "using") {
+			return ts[from+1 : i]
+		}
+	}
+	return ts[from+1:]
+}
+
+// closing returns the index of the parenthesis that closes the one at an index, or the last index.
+func (ts tokens) closing(open int) int {
+	for i, depth := open, 0; i < len(ts); i++ {
+		if ts[i].is("(") {
+			depth++
+		} else if ts[i].is(")") {
+			if depth--; depth == 0 {
+				return i
+			}
+		}
+	}
+	return len(ts) - 1
+}
+
+// assigned returns the variables to which a clause may give a value, and some other words.
+func (ts tokens) assigned() (names []string) {
+	listed := !ts.at(0).isAny("select", "with", "execute", "if", "case", "when") // these occur beside commands too
+	for i, t := range ts {
+		if t.identifier() && (listed || ts[0].is("call")) {
+			names = append(names, t.text)
+		}
+		listed = t.isAny("into", "strict", "for", "foreach", "open") || listed && (t.is(",") || ts.at(i+1).is(","))
+	}
+	return names
+}
+
+// carriers are the names of the arguments, and of the variables that may have got a part of one.
+type carriers map[string]bool
+
+// reach reports whether a carrier may become SQL in the value of an expression. Any argument that is given by its
+// number counts.
+func (c carriers) reach(ts tokens) bool {
+	before := "" // the constants so far
+	for i := 0; i < len(ts); i++ {
+		t, call := ts[i], ts.at(i+1).is("(")
+		switch {
+		case t.kind == literal:
+			before += t.text
+		case call && t.isAny("quote_literal", "quote_nullable"):
+			i = ts.closing(i + 1)
+		case call && t.is("quote_ident"):
+			if end := ts.closing(i + 1); !ts.at(end+1).is("|") || !namesRoutine(before, ts.at(end+3).text) {
+				i = end
+			}
+		case call && t.is("format"):
+			if c.reachFormat(ts[i+2:]) {
+				return true
+			}
+			i = ts.closing(i + 1)
+		case t.is("$"), t.identifier() && c[t.text]:
+			return true
+		}
+	}
+	return false
+}
+
+// specifier is one of the function format, with its position and its type.
+var specifier = regexp.MustCompile(`%(?:(\d+)\$)?-?\d*(.)`)
+
+// reachFormat is reach for a call of format, from its first argument on.
+func (c carriers) reachFormat(ts tokens) bool {
+	var arguments []tokens
+	for n := 0; ts.argument(n) != nil; n++ {
+		arguments = append(arguments, ts.argument(n))
+	}
+	pattern, constant := ts.argument(0).constant()
+	if !constant || ts.argument(1).at(0).is("variadic") {
+		return slices.ContainsFunc(arguments, c.reach)
+	}
+	n := 0
+	for _, m := range specifier.FindAllStringSubmatchIndex(pattern, -1) {
+		kind := pattern[m[4]:m[5]]
+		if kind == "%" {
+			continue
+		}
+		if n++; m[2] >= 0 {
+			n, _ = strconv.Atoi(pattern[m[2]:m[3]])
+		}
+		switch {
+		case kind == "*": // a width, which takes an argument too
+			return slices.ContainsFunc(arguments, c.reach)
+		case kind == "L", kind == "I" && !namesRoutine(pattern[:m[0]], pattern[m[1]:]):
+		case n < len(arguments) && c.reach(arguments[n]):
+			return true
+		}
+	}
+	return false
+}
+
+var (
+	opensList   = regexp.MustCompile(`^\s*\(`)
+	beforeTable = regexp.MustCompile(`(?is)\b(into|table|exists|references|copy|view|index\b.*\bon)\s+(\S*\.)?$`)
+)
+
+// namesRoutine reports whether a name between two pieces of SQL may be that of a routine in a call.
+func namesRoutine(before, after string) bool {
+	return opensList.MatchString(after) && !beforeTable.MatchString(before)
+}
