@@ -34,7 +34,8 @@ type keeping struct {
 	willRead  bool
 	refusals  int // of the last readings; after too many the state stays unread
 
-	formerChanger string // a routine that the session has named, and that has changed sessions until it was replaced
+	formerChanger string        // a routine that the session has named, and that has changed sessions until it was replaced
+	greeted       *state.Survey // the routines that changed sessions when the session came to its server
 
 	why     *refusal.Error     // the client gets this if the session ends after all; nil: farewell decides
 	outcome tracker.Plan       // of a recovery that has failed
@@ -54,6 +55,11 @@ func (g *Gateway) judge() *verdict.Judge {
 func (k *keeping) serverChanged(greeting []byte) {
 	k.tagging = localserver.TaggingIn(greeting)
 	k.session.track.Tagged(k.tagging.Reused)
+	now := state.OfChangers(localserver.ChangersIn(greeting))
+	if k.greeted != nil && k.formerChanger == "" {
+		k.formerChanger = k.greeted.ChangersBefore(now).Changer(&k.session.track.Usage().Calls)
+	}
+	k.greeted = now
 }
 
 // obstacle says why the session cannot go on without its server; empty: it may. The caller holds session.mu.

@@ -78,7 +78,10 @@ func (g *Gateway) watchRoutines(ctx context.Context) {
 func (g *Gateway) learnChangers(now *state.Survey) {
 	defer g.routines.Store(now) // until then a recovery asks the last one
 	last := g.routines.Load()
-	if last == nil || last == now {
+	if last == now {
+		return
+	}
+	if g.local.TellChangers(now.WrittenChangers()); last == nil {
 		return
 	}
 	gone := last.ChangersBefore(now)

@@ -55,7 +55,7 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, err error) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	calls := &s.track.Usage().Calls
-	former := r.formerChanger
+	former := cmp.Or(r.formerChanger, r.greeted.ChangersBefore(survey).Changer(calls))
 	if last != nil {
 		former = cmp.Or(former, last.ChangersBefore(survey).Changer(calls))
 	}

@@ -110,7 +110,7 @@ func testKeptCalls(t *testing.T, s *keptScene) {
 	goesOn := map[string]bool{"SELECT 'calls.wrapped()' /* wrapped() */, 1 AS wrapped": true, "SELECT calls.zähle()": true, "SELECT calls.counts()": true,
 		"SELECT calls." + long + "()": false, "SELECT calls.wrapped()": false, "SELECT calls.wähle()": false, "SELECT calls.earlier()": false,
 		"SELECT calls.runs(1, 'calls.wrapped()')": false, "SELECT calls.numbered('calls.wrapped()')": false, "SELECT calls.quotes(1, 'calls.wrapped()', 'written')": true}
-	conns := map[string]*pgx.Conn{"replaced later": s.client()}
+	conns := map[string]*pgx.Conn{"replaced later": s.client(), "a routine that came and went": s.client()}
 	for sql := range goesOn {
 		conns[sql] = s.client(sql)
 	}
@@ -136,8 +136,20 @@ func testKeptCalls(t *testing.T, s *keptScene) {
 	define("later", sets)
 	postgrestest.Exec(t, conns["replaced later"], "later")
 	s.awaitSurvey("earlier", true)
+	define("fleeting", sets)
+	postgrestest.Exec(t, conns["a routine that came and went"], "SELECT calls.fleeting()")
+	s.awaitSurvey("fleeting", true)
+	conns["as without a database"] = s.client("SELECT calls.earlier(), abs(1)")
 	define("earlier", rests)
+	postgrestest.Exec(t, s.admin, "DROP FUNCTION calls.fleeting")
 	s.awaitSurvey("earlier", false)
+	s.awaitSurvey("fleeting", false)
+	s.awaitSessions(func(one *session) bool {
+		if one.track.Usage().Calls.Has("abs") {
+			one.keeping.formerChanger = "" // which only a gateway's own database tells it
+		}
+		return true
+	})
 	conns["after the change"], goesOn["after the change"] = s.client("SELECT calls.earlier()"), true
 	define("brand_new", sets)
 	conns["created just before"] = s.client("SELECT calls.brand_new()")
@@ -149,13 +161,17 @@ func testKeptCalls(t *testing.T, s *keptScene) {
 	}
 }
 
-// awaitSurvey waits until the clients' gateway knows whether a routine changes sessions.
+// awaitSurvey waits until both gateways know whether a routine changes sessions.
 func (s *keptScene) awaitSurvey(routine string, changes bool) {
 	s.t.Helper()
 	var calls sqltext.Calls
 	calls.Add(sqltext.NameOf(routine))
+	knows := func(region string) bool {
+		last := s.gateways[region].routines.Load()
+		return last != nil && (last.Changer(&calls) != "") == changes
+	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		if last := s.gateways[s.follower()].routines.Load(); last != nil && (last.Changer(&calls) != "") == changes {
+		if knows(s.leads) && knows(s.follower()) {
 			return
 		}
 		if time.Now().After(deadline) {

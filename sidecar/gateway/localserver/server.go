@@ -56,6 +56,7 @@ type Server struct {
 
 	earlyCommits *earlycommit.Keeper
 	results      results.Board
+	changers     atomic.Pointer[[]byte]                   // the message of TellChangers; nil: the routines are not known yet
 	slots        atomic.Pointer[replicationslots.Service] // nil: the sidecar has not joined the cluster yet
 
 	clients   leaderClients

@@ -73,6 +73,9 @@ func (a *localAttempt) tellTag(b *session, reused bool) {
 	}
 	if b.tag != 0 {
 		b.Greeting = append(b.Greeting, pgwire.Frame(pgwire.ParameterStatus, fmt.Appendf(nil, "%s%s %t %s\x00", tagMarker, b.tag, reused, a.password.Defaults))...)
+		if changers := a.local.changers.Load(); changers != nil {
+			b.Greeting = append(b.Greeting, *changers...)
+		}
 	}
 }
 

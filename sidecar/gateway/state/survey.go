@@ -24,7 +24,8 @@ type Survey struct {
 	listeners    objects // may run LISTEN or UNLISTEN
 	lockers      objects // may take an advisory lock for the transaction
 
-	seesProtocol bool // see SeesProtocol
+	written      []string // see WrittenChangers
+	seesProtocol bool     // see SeesProtocol
 }
 
 // objects are those that may do something.
@@ -62,6 +63,7 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 		return nil, err
 	}
 	g.addCallers(&s.changers, f.changers, true)
+	s.written = slices.Clone(s.changers.routines)
 	// Most functions in C that other objects depend on belong to types and indexes, so only a name counts.
 	g.addCallers(&s.changers, f.compiled, false)
 	g.addCallers(&s.weakeners, f.weakeners, true)
@@ -203,6 +205,13 @@ func (s *Survey) ChangersOfAll() []string { return s.changers.unasked }
 
 // Listeners returns the names of the routines whose call may change a session's channels.
 func (s *Survey) Listeners() []string { return slices.Clone(s.listeners.routines) }
+
+// WrittenChangers returns the sorted names of the routines that may change a session, except for those that can do so only
+// by a function in C.
+func (s *Survey) WrittenChangers() []string { return s.written }
+
+// OfChangers returns a survey that has only such names.
+func OfChangers(names []string) *Survey { return &Survey{changers: objects{routines: names}} }
 
 // ChangersBefore returns a survey of the routines that may change a session in this one, and do not in a later one.
 func (s *Survey) ChangersBefore(later *Survey) *Survey {

@@ -1,0 +1,47 @@
+package localserver
+
+import (
+	"bytes"
+	"encoding/hex"
+	"strings"
+
+	"quorate/sidecar/pgwire"
+)
+
+// A gateway without a database cannot watch the routines. So the greeting of a session with a tag names those that may
+// change it, and its gateway still knows them when they have been dropped or replaced.
+
+const (
+	changersMarker = "quorate.changers\x00"
+	// changersBytesMax bounds the list, which the client gets too. Further names are left out.
+	changersBytesMax = 8 << 10
+)
+
+// TellChangers takes the names of these routines, as the server's bytes.
+func (h *Server) TellChangers(names []string) {
+	var list, message []byte
+	for _, name := range names {
+		if len(list) < changersBytesMax {
+			list = append(hex.AppendEncode(list, []byte(name)), ' ')
+		}
+	}
+	if len(list) > 0 {
+		message = pgwire.Frame(pgwire.ParameterStatus, []byte(changersMarker+string(list)+"\x00"))
+	}
+	h.changers.Store(&message)
+}
+
+// ChangersIn returns the names in a greeting, in the order in which TellChangers has got them.
+func ChangersIn(greeting []byte) (names []string) {
+	pgwire.KeepMessages(greeting, func(kind byte, body []byte) bool {
+		if list, found := bytes.CutPrefix(body, []byte(changersMarker)); found && kind == pgwire.ParameterStatus {
+			for field := range strings.FieldsSeq(strings.TrimSuffix(string(list), "\x00")) {
+				if name, err := hex.DecodeString(field); err == nil {
+					names = append(names, string(name))
+				}
+			}
+		}
+		return false
+	})
+	return names
+}
