@@ -10,7 +10,8 @@
 //     which is printed with the server's, but depends on the machine and has no limit.
 //   - On the leader's server alone, under valgrind: the instructions of the backend that runs a
 //     statement, as a multiple of those in a database without Quorate. The schema changes are rolled
-//     back, so this figure leaves out what they do at COMMIT.
+//     back, so this figure leaves out what they do at COMMIT. A session with a tag sends its requests
+//     through package results, as the leader's sidecar does.
 //
 // A figure without a limit is a failure, and so is a limit without a figure, a figure of zero or less,
 // or a missing tool.

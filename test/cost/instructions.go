@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -16,6 +17,8 @@ import (
 
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
+	"quorate/replication/entry"
+	"quorate/sidecar/gateway/results"
 )
 
 // gatewaySession has the start-up settings that a gateway gives to a session that it keeps.
@@ -24,23 +27,40 @@ const gatewaySession = "quorate.announced=0&quorate.awaits=on&quorate.unmutes=on
 // countedServer is a server under valgrind, which writes a file for each process that ends.
 type countedServer struct{ postgres.Server }
 
-// script returns the statements of a session that does the counted thing n times.
-type script func(n int) []string
+// script does the counted thing n times in a session.
+type script func(ctx context.Context, conn *pgconn.PgConn, n int) error
 
-func inserts(n int) []string {
-	statements := []string{"PREPARE one AS " + insertRow}
-	for range n {
-		statements = append(statements, "EXECUTE one")
+// queries returns a script that sends simple queries: those before, the counted one n times, and those after.
+func queries(before []string, counted func(i int) string, after ...string) script {
+	return func(ctx context.Context, conn *pgconn.PgConn, n int) error {
+		statements := slices.Clone(before)
+		for i := range n {
+			statements = append(statements, counted(i))
+		}
+		for _, statement := range append(statements, after...) {
+			if err := conn.Exec(ctx, statement).Close(); err != nil {
+				return fmt.Errorf("%s: %w", statement, err)
+			}
+		}
+		return nil
 	}
-	return statements
 }
 
-func newTables(n int) []string {
-	statements := []string{"BEGIN"}
-	for i := range n {
-		statements = append(statements, createAnotherTable(1000+i))
+var (
+	// executedInserts reach the server as they are.
+	executedInserts = queries([]string{"PREPARE one AS " + insertRow}, func(int) string { return "EXECUTE one" })
+	// simpleInserts reach it in the extended protocol if the session has a tag.
+	simpleInserts = queries(nil, func(int) string { return insertRow })
+	newTables     = queries([]string{"BEGIN"}, func(i int) string { return createAnotherTable(1000 + i) }, "ROLLBACK")
+)
+
+// boundInserts get a Flush if the session has a tag.
+func boundInserts(ctx context.Context, conn *pgconn.PgConn, n int) error {
+	_, err := conn.Prepare(ctx, "one", insertRow, nil)
+	for ; n > 0 && err == nil; n-- {
+		_, err = conn.ExecPrepared(ctx, "one", nil, nil, nil).Close()
 	}
-	return append(statements, "ROLLBACK")
+	return err
 }
 
 // countInstructions starts the server of a stopped leader without its sidecar, and opens the fence by hand.
@@ -67,11 +87,11 @@ func countInstructions(ctx context.Context, valgrind, dataDir, database string, 
 	}
 	ours, plain := s.DSN(database)+"?sslmode=disable", s.DSN("plain")+"?sslmode=disable"
 	// These first sessions also write the files from which later ones fill their caches.
-	if _, err := s.session(ctx, ours, []string{"SELECT quorate.open_fence('main', 1000000, 1)", "SELECT quorate.note_opened()",
-		"SELECT quorate.permit_early(3600000)", "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", insertRow}); err != nil {
+	if _, err := s.session(ctx, ours, queries([]string{"SELECT quorate.open_fence('main', 1000000, 1)", "SELECT quorate.note_opened()",
+		"SELECT quorate.permit_early(3600000)", "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", insertRow}, nil), 0); err != nil {
 		return err
 	}
-	if _, err := s.session(ctx, plain, []string{createTable, insertRow}); err != nil {
+	if _, err := s.session(ctx, plain, queries([]string{createTable, insertRow}, nil), 0); err != nil {
 		return err
 	}
 	type way struct{ figure, dsn string }
@@ -80,10 +100,12 @@ func countInstructions(ctx context.Context, valgrind, dataDir, database string, 
 		few, many int
 		ways      []way
 	}{
-		{inserts, 20, 340, []way{
+		{executedInserts, 20, 340, []way{
 			{"insert_direct_instructions", ours},
 			{"insert_gateway_instructions", ours + "&" + gatewaySession},
 			{"insert_early_instructions", ours + "&" + gatewaySession + "&quorate.commit=early"}}},
+		{boundInserts, 20, 340, []way{{"insert_bound_instructions", ours + "&" + gatewaySession}}},
+		{simpleInserts, 20, 340, []way{{"insert_simple_instructions", ours + "&" + gatewaySession}}},
 		{newTables, 8, 18, []way{{"create_table_instructions", ours + "&" + gatewaySession}}},
 	} {
 		base, err := s.each(ctx, plain, kind.script, kind.few, kind.many)
@@ -107,28 +129,44 @@ func (s *countedServer) countsFile(pid string) string {
 
 // each returns the instructions of one more repetition, without those of a session's start and of its first plans.
 func (s *countedServer) each(ctx context.Context, dsn string, script script, few, many int) (float64, error) {
-	short, err := s.session(ctx, dsn, script(few))
+	short, err := s.session(ctx, dsn, script, few)
 	if err != nil {
 		return 0, err
 	}
-	long, err := s.session(ctx, dsn, script(many))
+	long, err := s.session(ctx, dsn, script, many)
 	if err == nil && long <= short {
 		err = fmt.Errorf("%d repetitions took %.0f instructions, and %d took %.0f", few, short, many, long)
 	}
 	return (long - short) / float64(many-few), err
 }
 
-// session runs statements in a new session, and returns the instructions of its backend.
-func (s *countedServer) session(ctx context.Context, dsn string, statements []string) (instructions float64, err error) {
-	conn, err := pgconn.Connect(ctx, dsn)
+// connect opens a session. If that has a tag, the server gets what the leader's sidecar makes of its requests.
+func connect(ctx context.Context, dsn string) (*pgconn.PgConn, error) {
+	cfg, err := pgconn.ParseConfig(dsn)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := pgconn.ConnectConfig(ctx, cfg)
+	if err != nil || cfg.RuntimeParams[entry.TagSetting] == "" {
+		return conn, err
+	}
+	parts, err := conn.Hijack()
+	if err != nil {
+		return nil, errors.Join(err, conn.Close(ctx))
+	}
+	parts.Conn = new(results.Board).Watch(parts.Conn, entry.NewTag(), nil)
+	return pgconn.Construct(parts)
+}
+
+// session runs a script in a new session, and returns the instructions of its backend.
+func (s *countedServer) session(ctx context.Context, dsn string, script script, n int) (instructions float64, err error) {
+	conn, err := connect(ctx, dsn)
 	if err != nil {
 		return 0, err
 	}
 	pid := fmt.Sprint(conn.PID())
-	for _, statement := range statements {
-		if err := conn.Exec(ctx, statement).Close(); err != nil {
-			return 0, errors.Join(fmt.Errorf("%s: %w", statement, err), conn.Close(ctx))
-		}
+	if err := script(ctx, conn, n); err != nil {
+		return 0, errors.Join(err, conn.Close(ctx))
 	}
 	if err := conn.Close(ctx); err != nil {
 		return 0, err
