@@ -143,19 +143,61 @@ func testKeptLost(t *testing.T, s *keptScene) {
 	}
 }
 
-// A simple query reaches the server as it is once a routine could tell the difference.
+// A simple query reaches the server as it is once a routine could tell the difference, or a rule may add rows to it.
 func testKeptProtocol(t *testing.T, s *keptScene) {
-	postgrestest.Exec(t, s.admin, "CREATE FUNCTION is_first() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN now() = statement_timestamp(); END'")
-	defer postgrestest.Exec(t, s.admin, "DROP FUNCTION is_first()")
 	client := newRawClient(t, s.dsn(s.follower(), "client:secret", ""))
 	defer client.conn.Close()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		got, _ := client.ask("INSERT INTO written VALUES (1) RETURNING is_first()")
-		if slices.Contains(got, "D [t]") {
-			return
+	await := func(sql, row string) {
+		t.Helper()
+		for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+			got, _ := client.ask(sql)
+			if slices.Contains(got, row) {
+				return
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%s still gets %q", sql, got)
+			}
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the routine still sees the extended protocol: %q", got)
+	}
+	postgrestest.Exec(t, s.admin, "CREATE FUNCTION is_first() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN now() = statement_timestamp(); END'")
+	await("INSERT INTO written VALUES (1) RETURNING is_first()", "D [t]")
+	postgrestest.Exec(t, s.admin, "DROP FUNCTION is_first()")
+	await("INSERT INTO written VALUES (1) RETURNING EXISTS (SELECT FROM pg_cursors)", "D [t]") // only the portal of a Bind is listed
+	postgrestest.Exec(t, s.admin, "CREATE RULE tell AS ON INSERT TO written DO ALSO SELECT 7")
+	defer postgrestest.Exec(t, s.admin, "DROP RULE tell ON written")
+	await("INSERT INTO written VALUES (1)", "D [7]")
+}
+
+// Clients that share a server session, and so its tag, get only their own answers from the log.
+func TestAnswersInReusedSessions(t *testing.T) {
+	t.Parallel()
+	s := startKept(t, func(c *Config) { c.Region.Gateway.ReuseSessions = time.Hour })
+	insert := func(n string) []pgproto3.FrontendMessage {
+		return []pgproto3.FrontendMessage{&pgproto3.Parse{Query: "INSERT INTO written VALUES (" + n + ") RETURNING n"},
+			&pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Sync{}}
+	}
+	for _, passes := range []int{allButReady, -1} {
+		first := newRawClient(t, s.dsn(s.leads, "client:secret", ""))
+		process, _ := first.ask("SELECT pg_backend_pid()")
+		first.send(insert("1")...)
+		first.answer()
+		first.send(&pgproto3.Terminate{})
+		watchedPool{s.gateways[s.leads].pool}.await(t, 1)
+		first.conn.Close()
+		second := newRawClient(t, s.dsn(s.leads, "client:secret", ""))
+		if got, _ := second.ask("SELECT pg_backend_pid()"); !slices.Equal(got, process) {
+			t.Fatalf("the second client has the process %q, and the first had %q", got, process)
 		}
+		s.awaitRead()
+		reached := s.link.arm(passes)
+		second.send(insert("2")...)
+		<-reached
+		s.failOver(false)
+		got, ended := second.answer()
+		// If the request is lost, the log has only the first client's transaction, which may be taken for a doubtful one.
+		if slices.Contains(got, "D [1]") || !slices.Contains(got, "D [2]") && (passes == allButReady || !ended) {
+			t.Errorf("with %d messages passing, the second client gets %q", passes, got)
+		}
+		second.conn.Close()
 	}
 }

@@ -40,7 +40,7 @@ type keptScene struct {
 	answers map[uint64][]byte // that the last failover has put into the log, by transaction
 }
 
-func startKept(t *testing.T) *keptScene {
+func startKept(t *testing.T, change ...func(*Config)) *keptScene {
 	s := &keptScene{t: t, log: &sceneLog{}, leads: "r1"}
 	var dsn *url.URL
 	s.regions = start(t, func(c *Config) {
@@ -60,6 +60,9 @@ func startKept(t *testing.T) *keptScene {
 		}
 		t.Cleanup(db.Close)
 		c.Database, c.Region.Gateway.KeepSessions = db, config.KeepAlways
+		for _, f := range change {
+			f(c)
+		}
 	})
 	s.admin = postgrestest.Connect(t, s.servers["r1"], "app")
 	postgrestest.Exec(t, s.admin, "CREATE TABLE written (n int, by text DEFAULT current_setting('application_name'), tag text DEFAULT current_setting('quorate.tag', true), id xid8 DEFAULT pg_current_xact_id())",

@@ -39,8 +39,8 @@ func (b *Board) Watch(conn net.Conn, tag entry.Tag, clientKey []byte) *Conn {
 	return c
 }
 
-// KeepQueries says whether simple queries must reach the server as they are, because a routine of the database
-// could tell the difference. Then they have no results in the log.
+// KeepQueries says whether simple queries must reach the server as they are, because a routine or a rule of the
+// database could make a difference. Then they have no results in the log.
 func (b *Board) KeepQueries(keep bool) { b.keepsQueries.Store(keep) }
 
 func (b *Board) forget(c *Conn) {

@@ -72,9 +72,14 @@ func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replace
 	if begins {
 		x.begin()
 	}
-	if kind == parse {
+	switch kind {
+	case query:
+		x.defines = x.defines || mayDefine(body)
+	case parse:
+		_, text, _ := bytes.Cut(body, []byte{0})
+		x.defines = x.defines || mayDefine(text)
 		x.statements.parse(body)
-	} else if kind == closeObject {
+	case closeObject:
 		x.statements.close(body)
 	}
 	followed := r.open && !r.synced
@@ -126,7 +131,7 @@ func (x *exchange) asExtended(body []byte) []byte {
 	text, rest, terminated := bytes.Cut(body, []byte{0})
 	r.runs = statementOf(text)
 	if !x.statements.mayWrite(r.runs) || !terminated || len(rest) > 0 || len(body) > statementBytesMax || x.keepsQueries.Load() ||
-		!sqltext.IsSingle(text) || asksForItsTime(text) {
+		x.defines || !sqltext.IsSingle(text) || asksForItsTime(text) {
 		r.spoilt = true
 		return nil
 	}
@@ -136,6 +141,20 @@ func (x *exchange) asExtended(body []byte) []byte {
 	out := append(make([]byte, 0, pgwire.HeaderBytes+around+len(text)+len(runUnnamed)), parse)
 	out = append(binary.BigEndian.AppendUint32(out, uint32(4+around+len(text))), 0)
 	return append(append(append(out, text...), 0, 0, 0), runUnnamed...)
+}
+
+// mayDefine reports whether a command may create a rule, or a routine that can tell the protocols apart.
+func mayDefine(text []byte) (may bool) {
+	if sqltext.AccessOf(text) != sqltext.NoRows {
+		return false
+	}
+	creates := false
+	sqltext.EachWord(text, func(word []byte, _ int) {
+		is := func(name string) bool { return len(word) == len(name) && bytes.EqualFold(word, []byte(name)) }
+		creates = creates || is("create")
+		may = may || creates && (is("rule") || is("statement_timestamp") || is("current_query"))
+	})
+	return may
 }
 
 // asksForItsTime reports whether a text names statement_timestamp. In a Query that equals now(), and each message of

@@ -311,4 +311,10 @@ func testBeforeCommit(t *testing.T, server *postgres.Server, admin *pgx.Conn) {
 	if _, result := c.answer(); !bytes.Contains(result, []byte("\x00\x01\x00\x00\x00\x01t")) {
 		t.Errorf("the time of a query is not that of its transaction: %q", result)
 	}
+	c.send(1<<20, &pgproto3.Query{String: "CREATE RULE tell AS ON DELETE TO t DO ALSO SELECT 'by the rule'"})
+	c.answer()
+	c.send(1<<20, &pgproto3.Query{String: "DELETE FROM t WHERE n = 1"})
+	if _, result := c.answer(); !bytes.Contains(result, []byte("by the rule")) {
+		t.Errorf("the rows of a rule that the session has just created are missing: %q", result)
+	}
 }

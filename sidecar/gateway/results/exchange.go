@@ -29,6 +29,7 @@ type exchange struct {
 	request      request
 	leftover     leftover
 	keepsQueries *atomic.Bool // see Board.KeepQueries
+	defines      bool         // the session may have created a reason for that, of which the Board hears too late
 }
 
 // leftover is the unnamed statement that a simple query has left because it was sent as Parse. A Query leaves none.

@@ -12,8 +12,12 @@ const userRoutines = `pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oi
 // routine is the number and the name of p.
 const routine = `p.oid::pg_catalog.text, p.proname::pg_catalog.text`
 
-// RoutinesDigest changes with any routine that is not built in.
-const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(oid, ' ', xmin), 0)))
+// hasRules is true if a rule rewrites INSERT, UPDATE or DELETE.
+const hasRules = `EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_type <> '1')`
+
+// RoutinesDigest changes with any routine that is not built in, and with hasRules.
+const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(oid, ' ', xmin), 0)),
+		` + hasRules + `)
 	FROM pg_catalog.pg_proc WHERE oid >= 16384`
 
 // surveyDigest changes with any row of the catalogs that a survey reads.
@@ -70,7 +74,8 @@ const routineRows = `
 	UNION ALL SELECT 'depends', ` + routine + `, '', d.refobjid::pg_catalog.text FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.objid
 		WHERE d.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.refclassid = d.classid`
 
-const askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows
+const askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + `
+	UNION ALL SELECT 'rules', '', '', '', '' WHERE ` + hasRules
 
 // askObjects adds the bodies of standard SQL, one object that uses each routine without being one, the names in SET
 // clauses and in the defaults of roles, and the stored expressions.

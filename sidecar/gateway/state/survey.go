@@ -116,6 +116,8 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 		if sqltext.RoutineRunsArgument(text) {
 			f.changers, f.weakeners = append(f.changers, oid), append(f.weakeners, oid)
 		}
+	case "rules":
+		f.survey.seesProtocol = true
 	case "compiled":
 		f.compiled = append(f.compiled, oid)
 	case "depends":
@@ -193,7 +195,8 @@ func (s *Survey) Changer(calls *sqltext.Calls) string { return s.changers.firstU
 // Locker names a routine by which a session may have taken an advisory lock for a transaction; empty: none.
 func (s *Survey) Locker(calls *sqltext.Calls) string { return s.lockers.firstUsed(calls) }
 
-// SeesProtocol reports whether a routine could tell a simple query from the same statement in the extended protocol.
+// SeesProtocol reports whether a routine could tell a simple query from the same statement in the extended protocol,
+// or a rule could add a SELECT to a write. PostgreSQL sends those rows only for a simple query. Only SurveyRoutines looks for rules.
 func (s *Survey) SeesProtocol() bool { return s.seesProtocol }
 
 // Weakens reports whether a routine may have let a commit of a session return before the log had it, or reach
