@@ -67,6 +67,12 @@ func TestTablesWithoutAKey(t *testing.T) {
 		{"ALTER TABLE parts ATTACH PARTITION part2 FOR VALUES FROM (7) TO (8)", "part2 d"},
 		{"CREATE TABLE copied AS SELECT 1 AS id", "copied f"},
 		{"CREATE TABLE keyed (id int PRIMARY KEY)", "keyed d"},
+		{"CREATE TABLE at_once (id int NOT NULL)", "at_once f"},
+		{"ALTER TABLE at_once ADD PRIMARY KEY (id), REPLICA IDENTITY FULL", "at_once f"},
+		{"CREATE TABLE chosen (id int NOT NULL)", "chosen f"},
+		{"ALTER TABLE chosen REPLICA IDENTITY FULL", "chosen f"},
+		{`CREATE TABLE "the elder" (id int NOT NULL); CREATE TABLE heir () INHERITS ("the elder")`, "heir f, the elder f"},
+		{`ALTER TABLE "the elder" ADD PRIMARY KEY (id) /* replica identity */`, "heir f, the elder d"},
 	} {
 		if step.want == "" {
 			refused(t, client, "42P16", step.sql)
@@ -97,6 +103,11 @@ func TestTablesWithoutAKey(t *testing.T) {
 		if here, elsewhere := query[string](t, own, identities), query[string](t, replay, identities); here != elsewhere || !strings.Contains(here, "kept f") {
 			t.Errorf("here      %s\nelsewhere %s", here, elsewhere)
 		}
+	}
+	// A region that comes to lead gives back only the identities that Quorate gave.
+	postgrestest.Exec(t, replays[0], "ALTER TABLE chosen ADD PRIMARY KEY (id)", "ALTER TABLE heir ADD PRIMARY KEY (id)")
+	if got := query[string](t, replays[0], identities); !strings.Contains(got, "chosen f") || !strings.Contains(got, "heir d") {
+		t.Errorf("in a former follower: %s", got)
 	}
 	// Earlier versions do not say what holds where they lead.
 	postgrestest.Exec(t, replays[0], "CREATE TABLE early (v int NOT NULL)", "ALTER TABLE early ADD PRIMARY KEY (v)")

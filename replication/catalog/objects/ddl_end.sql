@@ -157,7 +157,7 @@ CREATE OR REPLACE FUNCTION quorate.end_replayed_ddl(tag text, tables oid[]) RETU
 LANGUAGE plpgsql AS $$
 BEGIN
     IF tag = 'ALTER TABLE' THEN
-        PERFORM quorate.identified(tables, current_query(), true);
+        PERFORM quorate.identified(tables, quorate.running_query(tag, quorate.outer_context()), true);
     END IF;
     IF current_setting('quorate.made', true) <> '' THEN
         PERFORM quorate.take_names();

@@ -79,6 +79,9 @@ BEGIN
     IF whole = '{}' THEN
         RETURN '';
     END IF;
+    IF replayed THEN -- The commands that this function has added on the leader are not the client's.
+        statement := regexp_replace(statement, E'(?:\n; ALTER TABLE ONLY (?:[^" ]|"[^"]*")+ REPLICA IDENTITY (?:DEFAULT|FULL))+$', '');
+    END IF;
     set_here := quorate.says(statement, '\mreplica\s+identity\M');
     WITH forgotten AS (
         UPDATE pg_trigger t SET tginitdeferred = false
