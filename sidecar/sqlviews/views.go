@@ -43,6 +43,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	leaders := p.Shards.WatchLeaders()
 	defer leaders.Close()
 	for {
+		next := tick.After(time.Second) // taken first, so that a slow publication does not miss its tick and wait for another
 		leaders.Mark()
 		var parts []*shard.Shard
 		for _, se := range p.Shards.Sessions() {
@@ -73,7 +74,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.After(time.Second):
+		case <-next:
 		case <-leaders.Changed():
 		}
 	}
