@@ -17,8 +17,8 @@ DECLARE
 BEGIN
     PERFORM pg_stat_clear_snapshot();
     SELECT min(a.backend_start) INTO eldest FROM pg_stat_activity a
-     WHERE a.datname = current_database() AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid()
-       AND NOT (a.usename = session_user AND a.application_name ~ '^quorate '); -- The sidecar commits no temporary object.
+     WHERE a.datname = current_database() AND a.backend_type NOT IN ('walsender', 'autovacuum worker') AND a.pid <> pg_backend_pid()
+       AND (a.usename = session_user AND a.application_name ~ '^quorate ') IS NOT TRUE; -- The sidecar commits no temporary object.
     IF eldest IS NOT NULL THEN
         SELECT split_part(c.next_xid, ':', 2)::xid INTO horizon FROM pg_control_checkpoint() c WHERE c.checkpoint_time + interval '1 s' <= eldest;
     END IF;
