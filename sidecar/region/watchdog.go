@@ -18,7 +18,7 @@ import (
 // requirements for the guarantees.
 const (
 	watchInterval = tick.Idle
-	checkEvery    = 20 // every 20th time
+	checkEvery    = 10 * time.Second
 	// commitsEvery is how often, while clients commit, it checks only that COMMIT still waits.
 	commitsEvery = 50 * time.Millisecond
 )
@@ -38,7 +38,7 @@ func (c *connection) watchdog(ctx context.Context) error {
 		watching: pgserver.PeriodicCheck{What: "watch the server", Within: pgserver.CheckWithin, Log: c.log},
 		checking: pgserver.PeriodicCheck{What: "check the server's settings", Within: 10 * pgserver.CheckWithin, Log: c.log},
 	}
-	for round := 1; ; round++ {
+	for checked := time.Now(); ; {
 		var seen observation
 		err := c.watchCommits(ctx)
 		if err == nil && ctx.Err() == nil {
@@ -62,7 +62,8 @@ func (c *connection) watchdog(ctx context.Context) error {
 		if fault := cmp.Or(w.checkPublication(seen), w.checkStandbys(seen)); fault != nil {
 			return w.stopWrites(ctx, fault)
 		}
-		if round%checkEvery == 0 {
+		if time.Since(checked) > checkEvery-watchInterval/2 { // Ticks are not exactly apart.
+			checked = time.Now()
 			if err := w.checkSettings(ctx); err != nil {
 				return endOf(ctx, err)
 			}

@@ -84,6 +84,7 @@ func (s *Shard) Propose(ctx context.Context) error {
 		return nil
 	}
 	s.database.Confirm()
+	s.mu.Notify() // The entries may have been learned already, and then nothing else wakes those who wait for the confirmation.
 	return nil
 }
 
