@@ -265,7 +265,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE pg_relation_size(c.oid) > 0
        AND (c.reasons & 1 <> 0 -- SET LOGGED: the rows were never in the log; SET UNLOGGED: they leave it
             OR c.reasons & 4 <> 0 AND (quorate.varying_using(statement) OR quorate.has_time_word(statement) OR quorate.varying_conversions()
-                                       OR statement ~* '\mpg_temp\M') -- also in a constant, which may be cast to regclass
+                                       OR quorate.says(statement, '\mpg_temp\M') OR statement ~* '''"?pg_temp"?\.') -- a constant may be cast to regclass
             -- A column without a default has that of its domain. PostgreSQL 15.20 writes the rows of all
             -- columns when one changes its type, so a new column is also told by its new default, and a
             -- new identity column by the reason for the rewrite.
