@@ -1,0 +1,196 @@
+package applications
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+
+	"quorate/deploy/sandbox"
+	"quorate/test/cluster"
+)
+
+var (
+	wanted  = flag.Bool("applications", false, "install and run the applications")
+	without = flag.String("applications.without", "", "leave out the programs with these roles, such as zabbix,pdns")
+)
+
+// application is a program as its operator and its users see it.
+type application interface {
+	home() *site
+	// install follows the program's guide, and leaves the program running.
+	install(t *testing.T)
+	start(t *testing.T)
+	// request asks the program to keep a number. It returns nil if the program has accepted that.
+	request(ctx context.Context, n int) error
+	// shown returns the numbers that the program has kept, each as often as it shows it.
+	shown(ctx context.Context) ([]string, error)
+	// backUp takes a backup of the stopped program, and then destroys its data.
+	backUp(t *testing.T)
+	restore(t *testing.T)
+}
+
+// everybody has the users of all programs. Those of the database's owner come first.
+type everybody []*users
+
+func TestApplications(t *testing.T) {
+	if !*wanted {
+		t.Skip("NOT RUN: make test-applications runs this test")
+	}
+	programs := fetch(t)
+	c := cluster.Start(t, cluster.Options{Regions: 3})
+	first, second := c.Names[0], c.Names[1]
+	c.HandOver(first)
+	all := admit(t, c, programs, c.Region(c.Names[2]).Addresses["gateway"])
+	all.each(t, "install", func(t *testing.T, u *users) { u.install(t) })
+	c.AwaitEqual()
+
+	all.during(t, "transfer", func() { c.HandOver(second) }, wantNoErrors)
+	all.during(t, "failover", func() { kill(c, second) }, logErrors)
+	rejoin(c, second)
+	c.HandOver(first)
+	all.during(t, "failover within writes", func() {
+		all.blockWrites(t, c, first)
+		kill(c, first)
+	}, logErrors)
+	rejoin(c, first)
+
+	// As on a plain server, the owner can dump the whole database only if it may read every schema. So it is
+	// alone from its backup to its restore.
+	all.each(t, "stop", func(t *testing.T, u *users) { u.home().stop(t) })
+	all[1:].each(t, "back up", func(t *testing.T, u *users) { u.backUp(t) })
+	all[:1].each(t, "back up", func(t *testing.T, u *users) { u.backUp(t) })
+	for i := range all {
+		all[i:i+1].each(t, "restore", func(t *testing.T, u *users) { u.restore(t) })
+	}
+	all.each(t, "start", func(t *testing.T, u *users) { u.start(t) })
+	all.during(t, "restored", func() {}, wantNoErrors)
+	all.each(t, "stop at the end", func(t *testing.T, u *users) { u.home().stop(t) })
+	if err := c.Differences(t.Context(), hangsAfter); err != nil {
+		t.Error(err)
+	}
+}
+
+func fetch(t *testing.T) (programs string) {
+	if _, err := exec.LookPath("npm"); err != nil {
+		t.Skip("NOT RUN: npm is not installed (Debian, Ubuntu: apt-get install npm)")
+	}
+	out, err := exec.Command("./fetch.sh").Output()
+	switch exit, ended := errors.AsType[*exec.ExitError](err); {
+	case ended && exit.ExitCode() == 3:
+		t.Skipf("NOT RUN: %s", exit.Stderr)
+	case ended:
+		t.Fatalf("fetch the applications: %v\n%s", err, exit.Stderr)
+	case err != nil:
+		t.Fatal(err)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// admit gives each program a role, which is all that a superuser does for them.
+func admit(t *testing.T, c *cluster.Cluster, programs, gateway string) (all everybody) {
+	_, port, err := net.SplitHostPort(gateway)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range []application{
+		&gitea{site: site{role: "gitea", table: "public.issue"}},
+		&powerDNS{site: site{role: "pdns", table: "pdns.records"}},
+		&zabbix{site: site{role: "zabbix", table: "zabbix.history_uint"}},
+		&graphile{site: site{role: "graphile_worker", table: "graphile_worker._private_jobs"}},
+	} {
+		s := a.home()
+		if strings.Contains(*without, s.role) {
+			t.Run(s.role, func(t *testing.T) { t.Skip("NOT RUN: it is named in -applications.without") })
+			continue
+		}
+		right := "GRANT CREATE ON DATABASE app TO "
+		if len(all) == 0 {
+			right = "ALTER DATABASE app OWNER TO "
+		}
+		c.Exec(c.Leader(), fmt.Sprintf("CREATE ROLE %s LOGIN PASSWORD '%s'", s.role, password), right+s.role)
+		s.open(t, programs, port)
+		u := &users{application: a}
+		t.Cleanup(u.rest)
+		all = append(all, u)
+	}
+	c.AwaitEqual()
+	return all
+}
+
+// each runs a step for all programs side by side, and ends the test if one fails.
+func (all everybody) each(t *testing.T, name string, step func(*testing.T, *users)) {
+	var running sync.WaitGroup
+	for _, u := range all {
+		running.Go(func() { t.Run(name+"/"+u.home().role, func(t *testing.T) { step(t, u) }) })
+	}
+	running.Wait()
+	if t.Failed() {
+		t.FailNow()
+	}
+}
+
+// during has the users work before, during and after an event. The programs must then show all that they have accepted.
+func (all everybody) during(t *testing.T, name string, event func(), judge func(*testing.T, []error)) {
+	for _, u := range all {
+		u.work(t)
+	}
+	all.each(t, "before "+name, func(t *testing.T, u *users) { u.goOn(t) })
+	event()
+	all.each(t, name, func(t *testing.T, u *users) {
+		u.goOn(t)
+		u.rest()
+		judge(t, u.takeErrors())
+		u.check(t)
+	})
+}
+
+func wantNoErrors(t *testing.T, errs []error) {
+	for _, err := range errs {
+		t.Errorf("a user was told: %v", err)
+	}
+}
+
+func logErrors(t *testing.T, errs []error) {
+	for _, err := range errs {
+		t.Logf("a user was told: %v", err)
+	}
+}
+
+// blockWrites returns when each program waits for a lock in the leader, so that a failover is sure to lose a
+// transaction of each.
+func (all everybody) blockWrites(t *testing.T, c *cluster.Cluster, leader string) {
+	watcher := c.Connect(leader)
+	for _, u := range all {
+		table := u.home().table
+		if _, err := c.Connect(leader).Exec(t.Context(), "BEGIN; LOCK "+table+" IN SHARE MODE"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, u := range all {
+		table := u.home().table
+		c.Eventually(hangsAfter, "a write waits for "+table, func(ctx context.Context) error {
+			return watcher.QueryRow(ctx, "SELECT FROM pg_locks WHERE relation = $1::text::regclass AND mode = 'RowExclusiveLock' AND NOT granted", table).Scan()
+		})
+	}
+}
+
+func kill(c *cluster.Cluster, leader string) {
+	c.KillNow(leader, sandbox.Both)
+	c.Leader(c.Others(leader)...)
+}
+
+func rejoin(c *cluster.Cluster, region string) {
+	c.StartAgain(region)
+	c.Eventually(hangsAfter, region+" follows", func(context.Context) error {
+		if r := c.Region(region); r.State != "following" {
+			return fmt.Errorf("it is %s: %s", r.State, r.Health)
+		}
+		return nil
+	})
+}
