@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-generated test-release test-versions test-clients lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -168,10 +168,10 @@ step-short-consensus:
 step-short-differential:
 	@$(GO_TEST) -timeout 20m ./test/differential
 
-test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, PostgreSQL 16 to 19, and upgrades from all four released commits
+test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all four released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-differential-mutants step-race-units step-race-servers step-release step-chart step-tools step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-stalls step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-differential-mutants step-race-units step-race-servers step-release step-chart step-tools step-pools step-applications step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-stalls step-chaos-mutants)
 
 step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
@@ -182,7 +182,11 @@ step-differential-mutants:
 step-release:
 	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
 step-tools:
-	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 30m -p 1 ./...
+	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 30m -p 1 -skip '^TestPools$$' ./...
+step-pools:
+	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 60m ./pools -pools
+step-applications:
+	@$(GO_TEST) -timeout 60m ./test/applications -applications
 step-clients:
 	@$(GO_TEST) -timeout 30m ./test/clients -clients
 step-upgrades:
@@ -208,6 +212,15 @@ step-versions:
 
 test-clients: versions build ## pgx's own tests through a follower's gateway, beside a plain server
 	go test -count=1 -timeout 30m -v ./test/clients -clients
+
+# For a trial: POOLS='-pools.kills=3 -pools.statements=1000'.
+test-pools: versions build ## eight drivers and pools through 15 failovers, as a table
+	deploy/setup.sh drivers
+	go -C $(TOOLS) test -count=1 -timeout 60m -v ./pools -pools $(POOLS)
+
+# The programs come from conda-forge, Debian and npm; see test/applications/fetch.sh.
+test-applications: versions build ## Gitea, PowerDNS, Zabbix and graphile-worker through failovers, a backup and a restore
+	go test -count=1 -timeout 60m -v ./test/applications -applications
 
 # Counts, which repeat on a busy machine. test/cost/limits.txt has the limits.
 cost: setup build ## the work of a commit, a schema change and an idle minute, against its limits
