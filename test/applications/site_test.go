@@ -163,7 +163,7 @@ func (s *site) backUp(t *testing.T) {
 }
 
 func (s *site) restore(t *testing.T) {
-	s.run(t, "pg_restore", "--clean", "--if-exists", "--single-transaction", "-d", s.url(), "backup.dump")
+	s.run(t, "pg_restore", "--clean", "--if-exists", "-d", s.url(), "backup.dump")
 }
 
 func freePort(t *testing.T) int {
