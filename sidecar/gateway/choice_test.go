@@ -17,12 +17,7 @@ import (
 
 // Each way to choose has an idle session, and one in a transaction.
 func testKeptChoices(t *testing.T, s *keptScene) {
-	byDefault := func(keep config.Keep) {
-		for _, g := range s.gateways {
-			g.cfg.Region.Gateway.KeepSessions = keep
-		}
-	}
-	defer byDefault(config.KeepAlways)
+	defer s.keepByDefault(config.KeepAlways)
 	const reset = "ALTER ROLE client RESET ALL; ALTER DATABASE app RESET quorate.keep_session"
 	defer postgrestest.Exec(t, s.admin, reset)
 	type choice struct {
@@ -42,7 +37,7 @@ func testKeptChoices(t *testing.T, s *keptScene) {
 		{config.KeepAlways, "off", "", []choice{{"", "", config.KeepOff}, {"quorate.keep_session=always", "", config.KeepAlways}}},
 		{config.KeepAlways, "", "maybe", []choice{{"", "", config.KeepOff}}},
 	} {
-		byDefault(round.gateway)
+		s.keepByDefault(round.gateway)
 		postgrestest.Exec(t, s.admin, reset)
 		for of, value := range map[string]string{"DATABASE app": round.database, "ROLE client": round.role} {
 			if value != "" {

@@ -38,6 +38,15 @@ type keptScene struct {
 	logged uint64 // the highest transaction id in the log
 
 	answers map[uint64][]byte // that the last failover has put into the log, by transaction
+
+	directories []*config.Directory // of the gateways
+}
+
+// keepByDefault changes the choice of the sessions that make none, also while the gateways run.
+func (s *keptScene) keepByDefault(keep config.Keep) {
+	for _, d := range s.directories {
+		d.KeepSessionsByDefault(keep)
+	}
 }
 
 func startKept(t *testing.T, change ...func(*Config)) *keptScene {
@@ -59,10 +68,12 @@ func startKept(t *testing.T, change ...func(*Config)) *keptScene {
 			t.Fatal(err)
 		}
 		t.Cleanup(db.Close)
-		c.Database, c.Region.Gateway.KeepSessions = db, config.KeepAlways
+		c.Database = db
 		for _, f := range change {
 			f(c)
 		}
+		s.directories = append(s.directories, config.NewDirectory(c.Region))
+		s.keepByDefault(config.KeepAlways)
 	})
 	s.admin = postgrestest.Connect(t, s.servers["r1"], "app")
 	postgrestest.Exec(t, s.admin, "CREATE TABLE written (n int, by text DEFAULT current_setting('application_name'), tag text DEFAULT current_setting('quorate.tag', true), id xid8 DEFAULT pg_current_xact_id())",
