@@ -118,6 +118,15 @@ func commandsWithinCommands(t *testing.T, level int) {
 	if pg := failsWith(t, p.source, "0A000", "CREATE EXTENSION lo"); !strings.Contains(pg.Hint, "DISABLE") {
 		t.Errorf("the hint is %q", pg.Hint)
 	}
+	// This command would precede the outer one in the log, although it needs its new column.
+	p.agreeAfter(s, p.source, `CREATE TABLE "Half" (id int); CREATE TABLE whole (id int)`,
+		`CREATE FUNCTION meddle() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+			EXECUTE format('COMMENT ON COLUMN %s.drawn IS NULL', pg_event_trigger_table_rewrite_oid()::regclass); END $$`,
+		"CREATE EVENT TRIGGER meddling ON table_rewrite EXECUTE FUNCTION meddle()")
+	for _, table := range []string{`"Half"`, "whole"} {
+		failsWith(t, p.source, "0A000", "ALTER TABLE "+table+" ADD drawn float8 DEFAULT random()")
+	}
+	p.agreeAfter(s, p.source, "DROP EVENT TRIGGER meddling")
 	if level < catalog.LevelUnfinished {
 		return
 	}

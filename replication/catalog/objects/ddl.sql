@@ -330,6 +330,9 @@ DECLARE
 BEGIN
     SELECT EXISTS (SELECT FROM quorate.shard), (SELECT a.rolsuper::text FROM pg_authid a WHERE a.rolname = caller->>'role'),
            EXISTS (SELECT FROM quorate.running_build b WHERE b.index IS NOT NULL) INTO beside, superuser, building;
+    IF current_setting('quorate.outer_notes', true) <> '' THEN
+        PERFORM quorate.refuse_within_rewrite(tag, statement);
+    END IF;
     IF building THEN
         effects := effects || quorate.build_effects(tag, objects);
     END IF;

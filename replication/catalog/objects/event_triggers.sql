@@ -34,6 +34,29 @@ END $$;
 GRANT EXECUTE ON FUNCTION quorate.note_names(), quorate.set_notes_aside() TO PUBLIC;
 REVOKE ALL ON FUNCTION quorate.take_notes_back() FROM PUBLIC;
 
+-- refuse_within_rewrite refuses a command that names a table which a command around it is rewriting, or a parent of that
+-- table. It would precede the outer command in the log, although it has found the table half changed.
+CREATE OR REPLACE FUNCTION quorate.refuse_within_rewrite(tag text, statement text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $$
+DECLARE
+    between_words CONSTANT text := '[\x01-\x23\x25-\x2F\x3A-\x5E\x60\x7B-\x7F]+';
+    named         regclass;
+BEGIN
+    WITH RECURSIVE rewritten (relation) AS (
+        SELECT m[1]::oid FROM jsonb_array_elements(current_setting('quorate.outer_notes')::jsonb) notes,
+               regexp_matches(notes->>'quorate.rewritten', '(\d+) \d+', 'g') m WHERE notes->>'quorate.captured' IS DISTINCT FROM 'on'
+        UNION SELECT h.inhparent FROM rewritten r JOIN pg_inherits h ON h.inhrelid = r.relation)
+    SELECT c.oid INTO named FROM rewritten r JOIN pg_class c ON c.oid = r.relation
+     WHERE strpos(quorate.bare(statement), format('"%s"', replace(c.relname, '"', '""'))) > 0
+        OR c.relname::text = ANY (regexp_split_to_array(lower(quorate.bare(statement) COLLATE "C"), between_words))
+     LIMIT 1;
+    IF FOUND THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s within a command that is rewriting table %s, which it names', tag, named),
+            HINT = 'Run it in an event trigger on ddl_command_end instead of table_rewrite.';
+    END IF;
+END $$;
+REVOKE ALL ON FUNCTION quorate.refuse_within_rewrite(text, text) FROM PUBLIC;
+
 -- These are the functions that the event triggers call. They run as the caller, because
 -- replay needs the caller's role, search_path and settings, and do nothing outside a
 -- cluster. If a client has standard_conforming_strings off, the functions that they
