@@ -48,7 +48,7 @@ func TestApplications(t *testing.T) {
 	c.HandOver(first)
 	all := admit(t, c, programs, c.Region(c.Names[2]).Addresses["gateway"])
 	all.each(t, "install", func(t *testing.T, u *users) { u.install(t) })
-	c.AwaitEqual()
+	awaitReplay(c, first) // The regions are compared at the end, because Zabbix writes for as long as it runs.
 
 	all.during(t, "transfer", func() { c.HandOver(second) }, wantNoErrors)
 	all.during(t, "failover", func() { kill(c, second) }, logErrors)
@@ -190,6 +190,19 @@ func rejoin(c *cluster.Cluster, region string) {
 	c.Eventually(hangsAfter, region+" follows", func(context.Context) error {
 		if r := c.Region(region); r.State != "following" {
 			return fmt.Errorf("it is %s: %s", r.State, r.Health)
+		}
+		return nil
+	})
+}
+
+// awaitReplay returns when all regions have applied what the leader has committed so far.
+func awaitReplay(c *cluster.Cluster, leader string) {
+	chosen := c.Region(leader).Chosen
+	c.Eventually(hangsAfter, "the followers have the installed programs", func(ctx context.Context) error {
+		for _, r := range c.Status(ctx).Regions {
+			if r.Applied < chosen {
+				return fmt.Errorf("%s has applied %d of %d entries", r.Region, r.Applied, chosen)
+			}
 		}
 		return nil
 	})
