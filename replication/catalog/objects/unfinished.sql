@@ -255,7 +255,9 @@ BEGIN
         RETURN;
     END IF;
     GET DIAGNOSTICS context = PG_CONTEXT; -- which quotes a command within a function
-    FOR relation IN SELECT quorate.tables_to_settle(strpos(context || current_query(), '_cc') > 0) LOOP -- a _ccold is not new
+    -- What REINDEX CONCURRENTLY has left need not be among the newest relations, so a command that names it looks at all.
+    FOR relation IN SELECT quorate.tables_to_settle(strpos(context || current_query(), '_ccnew') > 0
+                                                 OR strpos(context || current_query(), '_ccold') > 0) LOOP
         words := coalesce(words, lower(replace(context || current_query(), '""', '"') COLLATE "C"));
         IF EXISTS (SELECT FROM pg_class c WHERE strpos(words, lower(c.relname::text)) > 0 AND c.oid = ANY (ARRAY(
                 SELECT relation UNION SELECT a.relid FROM pg_partition_ancestors(relation) a UNION SELECT x.object FROM quorate.indexes_of(relation) x))) THEN
