@@ -14,7 +14,10 @@ import (
 func TestLoopsWakeTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lasts = time.Minute
-		ctx, cancel := context.WithTimeout(t.Context(), lasts)
+		// The moments count from the start of the process, on the real clock. Beginning at a multiple of every
+		// period makes the test the same in each run. It ends between two moments.
+		<-After(12 * Idle)
+		ctx, cancel := context.WithTimeout(t.Context(), lasts+Idle/2)
 		defer cancel()
 		var mu sync.Mutex
 		moments := map[time.Time]bool{}
