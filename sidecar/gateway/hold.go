@@ -122,13 +122,14 @@ func (s *session) overdue() *refusal.Error {
 var sessionLocks = []string{"pg_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock", "pg_try_advisory_lock_shared"}
 
 // heardFrozen is heard for a session whose region may have handed over. Locks there exclude nobody, so an
-// answer leaves only if its transaction has written, or has ended without leaving a lock. The region ends
-// transactions that have written before it hands over. Any other answer ends the session. The caller holds mu.
+// answer leaves only if its transaction has written, or has ended without leaving a lock before another region
+// is known to lead. The region ends transactions that have written before it hands over. Any other answer ends
+// the session. The caller holds mu.
 func (s *session) heardFrozen(b *routing.Backend, in *readbuffer.Buffer, p []byte) ([]byte, tracker.Event) {
 	t := s.track
 	due, wrote, last, midMessage := t.Due(), t.Transaction() != "", t.LastTransaction(), t.MidMessage()
 	pass, e := s.heard(b, in, p)
-	over := t.Idle() && !slices.ContainsFunc(sessionLocks, t.Usage().Calls.Has)
+	over := s.leader.Ctx.Err() == nil && t.Idle() && !slices.ContainsFunc(sessionLocks, t.Usage().Calls.Has)
 	if len(pass) == 0 || !due || wrote || t.LastTransaction() != last || over {
 		return pass, e
 	}

@@ -140,10 +140,13 @@ func (l *Leaders) followOne(ctx context.Context, shards Shards, shard string, be
 		case region != "" && region != leader.Region:
 			next := Leadership{Shard: shard, Region: region}
 			next.Ctx, next.end = context.WithCancel(ctx)
-			l.set(func() { l.last[shard] = next })
-			if leader.end != nil {
-				leader.end()
-			} else {
+			l.set(func() { // whoever sees the next leader also sees that the last one has ended
+				l.last[shard] = next
+				if leader.end != nil {
+					leader.end()
+				}
+			})
+			if leader.end == nil {
 				begun(shard)
 			}
 		case region != "" && !known:
