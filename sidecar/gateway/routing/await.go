@@ -89,6 +89,9 @@ func (r *Router) AwaitSuccessor(ctx context.Context, lost Leadership, o Request)
 		case <-lost.Ctx.Done():
 		case <-time.After(retryPause):
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return ctx.Err()
+			}
 			return errors.New("no other region took over in time")
 		}
 	}
