@@ -356,10 +356,10 @@ DECLARE
     partition regclass;
 BEGIN
     SELECT i.inhparent, i.inhrelid INTO parent, partition
-      FROM pg_event_trigger_ddl_commands() d
-           LEFT JOIN pg_index x ON d.classid = 'pg_class'::regclass AND x.indexrelid = d.objid
-           LEFT JOIN pg_trigger t ON d.classid = 'pg_trigger'::regclass AND t.oid = d.objid
-           JOIN pg_class c ON c.oid = coalesce(x.indrelid, t.tgrelid, d.objid) AND c.relkind = 'p',
+      FROM pg_event_trigger_ddl_commands() d,
+           LATERAL (SELECT c.oid FROM pg_class c WHERE c.relkind = 'p' AND c.oid = coalesce(
+               (SELECT x.indrelid FROM pg_index x WHERE d.classid = 'pg_class'::regclass AND x.indexrelid = d.objid),
+               (SELECT t.tgrelid FROM pg_trigger t WHERE d.classid = 'pg_trigger'::regclass AND t.oid = d.objid), d.objid) OFFSET 0) c,
            LATERAL pg_partition_tree(c.oid) p JOIN pg_inherits i ON i.inhparent = p.relid AND i.inhdetachpending
      LIMIT 1;
     IF FOUND THEN

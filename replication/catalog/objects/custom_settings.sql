@@ -5,17 +5,17 @@
 
 -- named_in returns the application's functions that a source text may call. It goes by names
 -- alone, so it includes all overloads in all schemas. A view yields its rule, and a domain
--- itself, because a cast to it runs its checks.
+-- itself, because a cast to it runs its checks. The casts keep the planner from reading all of the application's objects by their oids.
 CREATE OR REPLACE FUNCTION quorate.named_in(source text) RETURNS TABLE (class oid, object oid)
 LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
     WITH words AS MATERIALIZED (
         SELECT DISTINCT coalesce(replace(w[1], '""', '"'), lower(w[2]))::name AS word, w[3] IS NOT NULL AS called
           FROM regexp_matches(source, '(?:"((?:[^"\n]|"")+)"|([[:alpha:]_][[:alnum:]_$]*))(\s*(?:\(|/\*|--))?', 'g') w)
-    SELECT 'pg_proc'::regclass::oid, p.oid FROM words w JOIN pg_proc p ON p.proname = w.word WHERE w.called AND p.oid >= 16384
+    SELECT 'pg_proc'::regclass::oid, p.oid FROM words w JOIN pg_proc p ON p.proname = w.word WHERE w.called AND p.oid::bigint >= 16384
     UNION
-    SELECT 'pg_rewrite'::regclass, r.oid FROM words w JOIN pg_class c ON c.relname = w.word JOIN pg_rewrite r ON r.ev_class = c.oid WHERE c.relkind = 'v' AND c.oid >= 16384
+    SELECT 'pg_rewrite'::regclass, r.oid FROM words w JOIN pg_class c ON c.relname = w.word JOIN pg_rewrite r ON r.ev_class = c.oid WHERE c.relkind = 'v' AND c.oid::bigint >= 16384
     UNION
-    SELECT 'pg_type'::regclass, t.oid FROM words w JOIN pg_type t ON t.typname = w.word WHERE t.typtype = 'd' AND t.oid >= 16384
+    SELECT 'pg_type'::regclass, t.oid FROM words w JOIN pg_type t ON t.typname = w.word WHERE t.typtype = 'd' AND t.oid::bigint >= 16384
     UNION
     SELECT 'pg_operator'::regclass, o.oid FROM pg_operator o WHERE o.oid >= 16384 AND strpos(source, o.oprname) > 0
        AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_operator'::regclass AND e.objid = o.oid AND e.deptype = 'e')

@@ -422,7 +422,7 @@ BEGIN
         effects := effects || jsonb_strip_nulls(jsonb_build_object('types', quorate.type_numbers(tag)));
     END IF;
     IF tag = 'ALTER TABLE' AND text_of ~* '\mattach\M' OR tag = 'CREATE INDEX' THEN
-        IF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid AND c.relkind IN ('p', 'I')) THEN
+        IF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() d WHERE (SELECT c.relkind FROM pg_class c WHERE c.oid = d.objid) IN ('p', 'I')) THEN
             effects := effects || coalesce(nullif(jsonb_build_object('parents', quorate.index_parents()), '{"parents": null}'), '{}');
         END IF;
     END IF;

@@ -163,7 +163,10 @@ CREATE OR REPLACE FUNCTION quorate_fence.ddl_end_capture() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on
 -- The server would plan some of the queries again at each call, which takes longer than
 -- they do. It overestimates those that recurse, and would compile them at each call.
-SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+SET plan_cache_mode = force_generic_plan SET jit = off
+-- A plan from when the catalogs were small would read them whole at each command of a session that creates thousands
+-- of tables. Without index-only scans, a query for all rows of a table still reads them in their order.
+SET enable_seqscan = off SET enable_indexonlyscan = off AS $$
 DECLARE
     caller jsonb;
     beside boolean;

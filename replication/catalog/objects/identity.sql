@@ -1,29 +1,33 @@
+-- Schema changes call the first four functions. They are in PL/pgSQL because that keeps its plans.
+
 -- family returns a table and its descendants. It returns an array, so that the server
 -- looks them up in an index: for a recursive query the planner expects many rows and
 -- reads whole catalogs.
 CREATE OR REPLACE FUNCTION quorate.family(relation oid) RETURNS oid[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    WITH RECURSIVE family (relation) AS (
-        SELECT family.relation UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.relation)
-    SELECT array_agg(f.relation) FROM family f
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+    RETURN (WITH RECURSIVE tree (member) AS (SELECT relation UNION SELECT i.inhrelid FROM pg_inherits i JOIN tree t ON i.inhparent = t.member)
+            SELECT array_agg(t.member) FROM tree t);
+END $$;
 
 -- keyed reports whether PostgreSQL can log a row's primary key alone. Before PostgreSQL 18
 -- the log does not contain generated columns, and the rest of the key could match several rows.
 CREATE OR REPLACE FUNCTION quorate.keyed(relation oid) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND i.indimmediate AND NOT EXISTS (
-        SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) AND a.attgenerated <> ''))
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND i.indimmediate AND NOT EXISTS (
+        SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) AND a.attgenerated <> ''));
+END $$;
 
 -- unidentified returns those of some tables that identify has to change, and whether each has the default.
 CREATE OR REPLACE FUNCTION quorate.unidentified(relations oid[]) RETURNS TABLE (relation oid, by_default boolean)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT c.oid, c.relreplident = 'd' FROM pg_class c
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY SELECT c.oid, c.relreplident = 'd' FROM pg_class c
      WHERE c.oid = ANY (relations) AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND CASE c.relreplident WHEN 'd' THEN NOT quorate.keyed(c.oid) WHEN 'i' THEN EXISTS (
            SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
-            WHERE i.indrelid = c.oid AND i.indisreplident AND a.attgenerated <> '') END
-$$;
+            WHERE i.indrelid = c.oid AND i.indisreplident AND a.attgenerated <> '') END;
+END $$;
 
 -- identify gives tables REPLICA IDENTITY FULL if they would identify rows by a key that they
 -- lack, or that has a generated column: without it PostgreSQL refuses UPDATE and DELETE, or the
@@ -31,11 +35,17 @@ $$;
 -- equal. tginitdeferred, which has no meaning for the fence, marks the tables that are to have
 -- the default again once they have a key.
 CREATE OR REPLACE FUNCTION quorate.identify(relations oid[]) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    WITH lacking (oid, returns) AS (SELECT * FROM quorate.unidentified(relations)),
-    marked AS (UPDATE pg_trigger t SET tginitdeferred = true FROM lacking l WHERE l.returns AND t.tgrelid = l.oid AND t.tgname = 'quorate_fence' AND t.tgisinternal)
-    UPDATE pg_class c SET relreplident = 'f' FROM lacking l WHERE c.oid = l.oid
-$$;
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    lacking oid[];
+    marked  oid[];
+BEGIN
+    SELECT array_agg(u.relation), array_agg(u.relation) FILTER (WHERE u.by_default) INTO lacking, marked FROM quorate.unidentified(relations) u;
+    IF lacking IS NOT NULL THEN
+        UPDATE pg_trigger t SET tginitdeferred = true WHERE t.tgrelid = ANY (marked) AND t.tgname = 'quorate_fence' AND t.tgisinternal;
+        UPDATE pg_class c SET relreplident = 'f' WHERE c.oid = ANY (lacking);
+    END IF;
+END $$;
 
 -- note_virtual says at the statement which tables PostgreSQL will refuse to change: it publishes no
 -- UPDATE or DELETE of a table that has virtual generated columns and REPLICA IDENTITY FULL.

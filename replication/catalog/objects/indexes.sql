@@ -139,10 +139,10 @@ DECLARE
     made    regclass;
     invalid regclass;
 BEGIN
-    SELECT c.objid, i.indexrelid INTO made, invalid
+    SELECT c.objid, t.relation INTO made, invalid
       FROM pg_event_trigger_ddl_commands() c, LATERAL (SELECT c.objid UNION SELECT p.relid FROM pg_partition_tree(c.objid) p) t (relation)
-      JOIN pg_index i ON i.indexrelid = t.relation JOIN pg_class r ON r.oid = i.indexrelid
-     WHERE c.object_type = 'index' AND r.relkind = 'i' AND NOT i.indisvalid LIMIT 1;
+     WHERE c.object_type = 'index' AND (SELECT r.relkind FROM pg_class r WHERE r.oid = t.relation) = 'i'
+       AND NOT (SELECT i.indisvalid FROM pg_index i WHERE i.indexrelid = t.relation) LIMIT 1;
     IF made <> invalid AND tag IN ('CREATE INDEX', 'ALTER INDEX') THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s of %s: index %s of a partition is invalid', tag, made, invalid),
             HINT = format('REINDEX INDEX %s repairs it, DROP INDEX removes it.', invalid);
@@ -306,8 +306,8 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.drop_interrupted(name text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    PERFORM quorate.drop_here(c.oid) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-      WHERE i.indexrelid = to_regclass(name) AND NOT i.indisvalid AND c.relkind = 'i' AND NOT c.relispartition;
+    PERFORM quorate.drop_here(c.oid) FROM pg_class c WHERE c.oid = to_regclass(name) AND c.relkind = 'i' AND NOT c.relispartition
+        AND NOT (SELECT i.indisvalid FROM pg_index i WHERE i.indexrelid = c.oid);
 END $$;
 
 REVOKE ALL ON FUNCTION quorate.lock_again(regclass), quorate.was_overtaken(oid), quorate.as_built(jsonb, text), quorate.unfinished_indexes(), quorate.hide_unfinished() FROM PUBLIC;

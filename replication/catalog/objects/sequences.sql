@@ -28,7 +28,7 @@ END $$;
 -- resume_marks needs. RESTART gives a sequence new storage, so that a rollback restores the
 -- mark; setval alone would lose it.
 CREATE OR REPLACE FUNCTION quorate.suspend_marks(states jsonb) RETURNS jsonb
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     leader    record;
     mark      bigint;
@@ -36,8 +36,8 @@ DECLARE
     suspended jsonb := '[]';
 BEGIN
     FOR leader IN SELECT s.seqrelid::regclass AS relation, l.value, l.called, least(greatest(l.value, s.seqmin), s.seqmax) AS nearest
-                    FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean)
-                    JOIN pg_sequence s ON s.seqrelid = to_regclass(l.name) LOOP -- none: the command creates or renames it
+                    FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean),
+                         LATERAL (SELECT * FROM pg_sequence s WHERE s.seqrelid = to_regclass(l.name) OFFSET 0) s LOOP -- none: the command creates or renames it
         EXECUTE format('SELECT last_value, is_called FROM %s', leader.relation) INTO mark, marked;
         EXECUTE format('ALTER SEQUENCE %s RESTART WITH %s', leader.relation, leader.nearest);
         PERFORM setval(leader.relation, leader.nearest, true);
@@ -50,14 +50,14 @@ END $$;
 -- resume_marks sets each sequence to its mark or to the leader's value, whichever is farther.
 -- One that the command has restarted keeps the leader's value.
 CREATE OR REPLACE FUNCTION quorate.resume_marks(suspended jsonb) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     item      record;
     restarted boolean;
 BEGIN
     FOR item IN SELECT m.*, s.seqincrement > 0 AS ascending, least(greatest(m.mark, s.seqmin), s.seqmax) AS nearest
-                  FROM jsonb_to_recordset(suspended) m (relation oid, mark bigint, marked boolean, value bigint, called boolean)
-                  JOIN pg_sequence s ON s.seqrelid = m.relation LOOP
+                  FROM jsonb_to_recordset(suspended) m (relation oid, mark bigint, marked boolean, value bigint, called boolean),
+                       LATERAL (SELECT * FROM pg_sequence s WHERE s.seqrelid = m.relation OFFSET 0) s LOOP
         EXECUTE format('SELECT NOT is_called FROM %s', item.relation::regclass) INTO restarted;
         IF item.marked AND NOT restarted AND (item.nearest = item.value OR (item.nearest > item.value) = item.ascending) THEN
             PERFORM setval(item.relation, item.nearest, true);
@@ -74,7 +74,7 @@ END $$;
 -- No mark shows that until the COMMIT has returned, so such a sequence is moved past its column too.
 -- That is left out where it would mean reading much, or where a function of the table's owner fails.
 CREATE OR REPLACE FUNCTION quorate.follow_sequences(states jsonb) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     owned    record;
     member   regclass;
@@ -83,9 +83,11 @@ BEGIN
     PERFORM quorate.raise_sequence(to_regclass(l.name), l.value) FROM jsonb_to_recordset(states) l (name text, value bigint, called boolean) WHERE l.called;
     FOR owned IN
         SELECT q.seqrelid, a.attrelid::regclass AS relation, a.attnum, a.attname, CASE WHEN q.seqincrement > 0 THEN 'max' ELSE 'min' END AS aggregate
-          FROM jsonb_to_recordset(states) l (name text) JOIN pg_sequence q ON q.seqrelid = to_regclass(l.name)
-          JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = q.seqrelid AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-          JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+          FROM jsonb_to_recordset(states) l (name text), -- With OFFSET each row is looked up by itself.
+               LATERAL (SELECT * FROM pg_sequence q WHERE q.seqrelid = to_regclass(l.name) OFFSET 0) q,
+               LATERAL (SELECT * FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = q.seqrelid OFFSET 0) d,
+               LATERAL (SELECT * FROM pg_attribute a WHERE a.attrelid = d.refobjid AND a.attnum = d.refobjsubid OFFSET 0) a
+         WHERE d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i') AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
     LOOP
         CONTINUE WHEN (SELECT sum(pg_relation_size(m)) FROM unnest(quorate.family(owned.relation)) m) NOT BETWEEN 1 AND CASE WHEN EXISTS (
             SELECT FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am m ON m.oid = x.relam
