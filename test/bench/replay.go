@@ -192,8 +192,8 @@ func between(ctx context.Context, dsn string, marker int) (time.Duration, error)
 	return at[1].Sub(at[0]), nil
 }
 
-// drain holds up replay in the last region by a lock until its log has the load, and
-// returns how long it takes to apply it.
+// drain holds up replay in the last region by a lock until its log has the load and the other
+// regions show it, and returns how long it takes to apply it.
 func (c *quorateCluster) drain(ctx context.Context, load string, marker int) (time.Duration, error) {
 	follower := c.names[len(c.names)-1]
 	lock, err := pgx.Connect(ctx, c.dsns[follower])
@@ -224,6 +224,12 @@ func (c *quorateCluster) drain(ctx context.Context, load string, marker int) (ti
 	})
 	if err != nil {
 		return 0, err
+	}
+	// The peer has one subscriber. Another follower that still applies the load would share the processors.
+	for _, other := range c.names[:len(c.names)-1] {
+		if _, err := between(ctx, c.dsns[other], marker); err != nil {
+			return 0, err
+		}
 	}
 	if _, err := lock.Exec(ctx, "ROLLBACK"); err != nil {
 		return 0, err
