@@ -26,6 +26,8 @@ type guard struct {
 	mu        sync.Mutex
 	unlimited map[incidentKind]bool
 	regions   map[string]*guardedRegion
+
+	losesSchemaChanges bool // See AllowLostSchemaChanges.
 }
 
 // guardedRegion is where a region's evidence is, and what the test has allowed the region.
@@ -106,6 +108,14 @@ func (c *Cluster) AllowCopy(regions ...string) {
 	c.allow(newCopy, regions)
 }
 
+// AllowLostSchemaChanges lets a former leader take a new copy if it had committed a schema change that no majority
+// has. Any other cause of a copy still fails the test.
+func (c *Cluster) AllowLostSchemaChanges() {
+	c.guard.mu.Lock()
+	defer c.guard.mu.Unlock()
+	c.guard.losesSchemaChanges = true
+}
+
 func (c *Cluster) allow(kind incidentKind, regions []string) {
 	c.t.Helper()
 	c.guard.mu.Lock()
@@ -160,7 +170,7 @@ func (g *guard) check() error {
 		// An incident uses the allowance that ends first.
 		unused := slices.SortedStableFunc(slices.Values(r.allowances), func(a, b *allowance) int { return cmp.Compare(a.until, b.until) })
 		for _, found := range incidents {
-			if found.overtaken {
+			if found.overtaken || found.lostSchemaChange && g.losesSchemaChanges {
 				g.t.Logf("former leader %s %s: %.300s", name, found.kind, found.detail)
 				continue
 			}

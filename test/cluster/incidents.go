@@ -33,6 +33,8 @@ type incident struct {
 	// overtaken is true for the copy of a former leader whose lost commits could have been undone, had the
 	// next leader not changed the schema or moved a shard first. Which of the two is earlier is chance.
 	overtaken bool
+	// lostSchemaChange is true for the copy of a former leader whose lost commits include a schema change.
+	lostSchemaChange bool
 }
 
 // The texts by which a sidecar says that it has lost commits, and that an entry of the log keeps it from undoing them.
@@ -40,6 +42,9 @@ var (
 	saysLostCommits = regexp.MustCompile(`committed here had not reached a majority when another region took over`)
 	saysOvertaken   = regexp.MustCompile(`repair to slot \d+: at slot [1-9]\d*: cannot be repaired row by row: (the schema was changed|shards were placed elsewhere)`)
 )
+
+// saysLostSchemaChange is the text by which a sidecar says that one of the lost commits cannot be undone.
+var saysLostSchemaChange = regexp.MustCompile(`repair to slot \d+: transaction \d+: at slot 0: cannot be repaired row by row: the schema was changed`)
 
 // logLine has the fields of a sidecar's log line that describe an incident.
 type logLine struct {
@@ -123,7 +128,9 @@ func (e *evidence) read(line logLine, offset int64, raw string) {
 			found := incident{kind: newCopy, offset: offset, detail: raw}
 			if e.mismatch != nil {
 				found.detail += "\nafter " + e.mismatch.detail
-				found.overtaken = saysLostCommits.MatchString(e.mismatch.detail) && saysOvertaken.MatchString(raw)
+				if saysLostCommits.MatchString(e.mismatch.detail) {
+					found.overtaken, found.lostSchemaChange = saysOvertaken.MatchString(raw), saysLostSchemaChange.MatchString(raw)
+				}
 			}
 			e.copying, e.incidents = true, append(e.incidents, found)
 		}
