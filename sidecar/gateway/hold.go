@@ -129,7 +129,8 @@ func (s *session) heardFrozen(b *routing.Backend, in *readbuffer.Buffer, p []byt
 	t := s.track
 	due, wrote, last, midMessage := t.Due(), t.Transaction() != "", t.LastTransaction(), t.MidMessage()
 	pass, e := s.heard(b, in, p)
-	over := s.leader.Ctx.Err() == nil && t.Idle() && !slices.ContainsFunc(sessionLocks, t.Usage().Calls.Has)
+	s.transit.wrote = s.transit.wrote || wrote // the end of a COMMIT's answer may arrive by itself
+	over := (s.leader.Ctx.Err() == nil || s.transit.wrote) && t.Idle() && !slices.ContainsFunc(sessionLocks, t.Usage().Calls.Has)
 	if len(pass) == 0 || !due || wrote || t.LastTransaction() != last || over {
 		return pass, e
 	}

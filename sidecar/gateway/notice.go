@@ -57,7 +57,7 @@ func (g *Gateway) follow(life context.Context, s *session, n routing.Notice, don
 	}
 	stay := make(chan struct{})
 	if n.Step == routing.StepHold {
-		s.transit.stay = stay
+		s.transit.stay, s.transit.wrote = stay, false
 	}
 	s.movers.Go(func() {
 		s.transit.steps.Lock()

@@ -85,6 +85,7 @@ type transit struct {
 	next   *routing.Backend // the session in the region that will lead; nil: none
 	stay   chan struct{}    // closed when the region does not hand over leadership after all
 	parked *time.Timer      // runs from when a parked client first has to wait; nil: it has not
+	wrote  bool             // a transaction that has written was frozen in this move
 
 	carried    []string  // custom settings that the session has brought from another server
 	renumbered time.Time // when types that the client was told of got other numbers; zero: never
