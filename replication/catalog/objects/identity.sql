@@ -6,7 +6,8 @@
 CREATE OR REPLACE FUNCTION quorate.family(relation oid) RETURNS oid[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
-    RETURN (WITH RECURSIVE tree (member) AS (SELECT relation UNION SELECT i.inhrelid FROM pg_inherits i JOIN tree t ON i.inhparent = t.member)
+    RETURN (WITH RECURSIVE tree (member) AS (
+                SELECT relation UNION SELECT i.inhrelid FROM tree t, LATERAL (SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = t.member OFFSET 0) i)
             SELECT array_agg(t.member) FROM tree t);
 END $$;
 
