@@ -95,12 +95,15 @@ func TestGuardReadsEvidence(t *testing.T) {
 	for _, tc := range []struct {
 		name, log, file, content string
 		allowed                  incidentKind
+		losesSchemaChanges       bool
 		want                     string
 	}{
 		{name: "healthy", log: started},
 		{name: "repaired rows", log: started + mismatch},
 		{name: "former leader overtaken by a schema change", log: lost + byLog + loading + seeded},
 		{name: "former leader with a lost schema change", log: lost + byOwn + loading + seeded, want: "needed a new copy"},
+		{name: "allowed loss of a schema change", log: lost + byOwn + loading + seeded, losesSchemaChanges: true},
+		{name: "another copy beside that allowance", log: mismatch + byOwn + loading + seeded, losesSchemaChanges: true, want: "needed a new copy"},
 		{name: "follower that differs", log: mismatch + byLog + loading + seeded, want: "needed a new copy"},
 		{name: "one stop reported twice", log: started + stopped + started + stopped, allowed: replayStop},
 		{name: "one copy in two attempts", log: loading + loading + seeded, allowed: newCopy},
@@ -118,6 +121,9 @@ func TestGuardReadsEvidence(t *testing.T) {
 			inner := &recorded{TB: t}
 			c := &Cluster{t: inner, Dir: t.TempDir(), Names: []string{"r1"}}
 			c.watch()
+			if tc.losesSchemaChanges {
+				c.AllowLostSchemaChanges()
+			}
 			if tc.allowed != "" {
 				c.allow(tc.allowed, c.Names)
 			}
