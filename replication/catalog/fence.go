@@ -145,7 +145,12 @@ func CloseFence(ctx context.Context, conn *pgx.Conn, shard string, counter, repl
 
 // Which sessions to terminate: each is a condition on a, a row of pg_stat_activity that
 // is not the sidecar's. The first two are for sessions of conn's own database.
-var holdersOfFence = "(" + holdersOf("quorate.open") + " OR " + holdersOf("quorate.opened") + " OR " + holdersOf("quorate.tags_from") + ")"
+//
+// Moving the fence locks its table and all sequences that the table owns.
+const holdersOfFence = `EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND l.granted
+	AND l.relation = ANY (to_regclass('quorate.open')::oid || ARRAY(SELECT d.objid FROM pg_depend d
+		WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = to_regclass('quorate.open') AND d.classid = 'pg_class'::regclass AND d.deptype = 'a'))
+	AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database()))`
 
 // holdersOf are the sessions that have looked into a table and keep their lock on it.
 func holdersOf(table string) string {

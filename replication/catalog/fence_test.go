@@ -324,3 +324,23 @@ func TestFenceAfterRestart(t *testing.T) {
 		})
 	}
 }
+
+// Closing the fence locks every sequence that its table owns. A session that holds only one of them, as an early
+// commit in a shard does, must not keep the fence open for ever.
+func TestFenceClosesBesideHoldersOfItsSequences(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	sequences := query[[]string](t, own, `SELECT array_agg(d.objid::regclass::text) FROM pg_depend d JOIN pg_sequence q ON q.seqrelid = d.objid
+		WHERE d.refobjid = 'quorate.open'::regclass`)
+	if len(sequences) < 3 {
+		t.Fatalf("the fence owns only %v", sequences)
+	}
+	for i, sequence := range sequences {
+		holder := postgrestest.Connect(t, s, "postgres")
+		postgrestest.Exec(t, holder, "BEGIN", "SELECT pg_sequence_last_value('"+sequence+"')")
+		closed(t, own, int64(i+1))
+		if holder.Ping(ctx(t)) == nil {
+			t.Errorf("the session that holds %s goes on", sequence)
+		}
+	}
+}

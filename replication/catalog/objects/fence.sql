@@ -416,7 +416,7 @@ DECLARE
 BEGIN
     LOCK TABLE quorate.open IN ACCESS EXCLUSIVE MODE;
     others := array(SELECT o FROM quorate.open o WHERE o.shard <> empty_fence.shard);
-    TRUNCATE quorate.open RESTART IDENTITY; -- resets quorate.opened and quorate.tags_from
+    TRUNCATE quorate.open RESTART IDENTITY; -- resets quorate.opened, quorate.tags_from and quorate.early_permit
     INSERT INTO quorate.open SELECT * FROM unnest(others);
 END $$;
 
