@@ -85,6 +85,10 @@ type Payload struct {
 	Placement *Placement // Placement
 }
 
+// MayBePartial is the Result of a transaction that may have changed roles or settings. Those follow in another
+// entry, so this one does not prove that the log has the whole transaction. A sealed answer is longer.
+const MayBePartial = "?"
+
 // Mark says that no value of a sequence beyond Value (in the direction of its
 // increment) was handed out at any position confirmed before the next mark.
 type Mark struct {

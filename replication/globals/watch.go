@@ -53,6 +53,9 @@ func NewWatcher(ctx context.Context, conn *pgx.Conn, from uint64) (*Watcher, err
 // count, because DROP TABLE and CREATE TYPE write it as REASSIGN OWNED does. Nor does pg_index.
 func (w *Watcher) OnlyCertain() { w.exact = true }
 
+// PageBytes returns the size of the WAL's pages.
+func (w *Watcher) PageBytes() uint64 { return w.reader.PageBytes() }
+
 // locate looks up the files of catalogs, and suspects all transactions that have begun so far.
 func (w *Watcher) locate(ctx context.Context) error {
 	// A snapshot does not tell the id that comes next, but age counts up to it.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"quorate/replication/entry"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/results"
@@ -206,7 +207,9 @@ func (r *recovery) decide(life context.Context, o routing.Request) error {
 		}
 		r.findings.Last, _ = found.Last(tag)
 		r.findings.Untagged = found.Untagged()
-		r.findings.Answer = results.Open(found.Result(tag, r.findings.Last), s.proof, tag, r.findings.Last)
+		result := found.Result(tag, r.findings.Last)
+		r.findings.Partial = string(result) == entry.MayBePartial
+		r.findings.Answer = results.Open(result, s.proof, tag, r.findings.Last)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

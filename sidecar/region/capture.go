@@ -8,6 +8,7 @@ import (
 	"quorate/replication/capture"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/replication/wal"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/ledger"
 	"quorate/sidecar/shard"
@@ -48,10 +49,16 @@ func (r *Region) noteHoldup(h capture.Holdup) {
 func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
 	s, term, begun := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.ledger.Capturing.Begun
-	level := r.logLevel
+	level, begin, page := r.logLevel, r.ledger.Capturing.LSN, r.carried.walPage
 	r.mu.Unlock()
-	if p.Header.Tag != 0 && level >= catalog.LevelResults && r.result != nil {
-		p.Result = r.result(p.Header.Tag, p.Header.Xid)
+	if p.Header.Tag != 0 && level >= catalog.LevelResults {
+		if r.result != nil {
+			p.Result = r.result(p.Header.Tag, p.Header.Xid)
+		}
+		// The search for commands on roles ends only after this entry has left.
+		if wal.MayInvalidate(uint64(begin), uint64(p.Header.EndLSN), page) {
+			p.Result = []byte(entry.MayBePartial)
+		}
 	}
 	st, err := s.Gather(ctx, term, p, begun)
 	if err != nil {

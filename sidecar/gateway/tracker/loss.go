@@ -24,6 +24,7 @@ type loss struct {
 // Findings is what the logs say when the lost region cannot add to them any more.
 type Findings struct {
 	Last     uint64 // the highest transaction id with the session's tag; 0: there is none
+	Partial  bool   // they may have the rows of that transaction without its changes of roles or settings
 	Untagged bool   // they have a change that any session may have made
 	Crashed  bool   // the server has ended the session by itself, while its sidecar ran
 	Answer   []byte // of the request that has made the transaction Last; nil: its entry has none
@@ -132,6 +133,9 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 
 // inLog is AfterLoss for a request of which a transaction may be in the log.
 func (t *Tracker) inLog(f Findings, commands []sqltext.Command, plainCommit bool) Plan {
+	if f.Partial {
+		return Plan{Reason: "the log has its transaction, but may lack a change of roles or settings in it"}
+	}
 	announced := t.loss.running && f.Last == XidOf(t.loss.announced)
 	if plainCommit && announced {
 		return Plan{Action: Succeed, Committed: true}
