@@ -278,6 +278,8 @@ func TestClusterRecord(t *testing.T) {
 		c.awaitOutput(`(?s)r4 +voter +member +`+successor.Address("peer")+`.*lease_duration +2s`, "cluster", "show", "--addr", r3)
 		c.StartAgain("r1")
 		c.ctl("member", "remove", "r2")
+		// A former leader closes its database until it knows that it needs no repair.
+		c.awaitOutput(`(?m)^r1 .* (following|leading) `, "status", "--addr", r1)
 		writers.Check(t, "r1", "r3", "r4b")
 	})
 }
