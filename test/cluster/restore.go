@@ -30,7 +30,12 @@ func (c *Cluster) FromArchive(ctx context.Context, args ...string) *exec.Cmd {
 
 // Restore runs quorate restore, and returns all that it has printed.
 func (c *Cluster) Restore(into string, flags ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	return c.RestoreLongLog(0, into, flags...)
+}
+
+// RestoreLongLog is Restore for a log that took so long to write. Its replay may take as long again.
+func (c *Cluster) RestoreLongLog(written time.Duration, into string, flags ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute+written)
 	defer cancel()
 	out, err := c.FromArchive(ctx, append([]string{"restore", "--into", into}, flags...)...).CombinedOutput()
 	if err != nil {

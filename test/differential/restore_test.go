@@ -48,7 +48,7 @@ func (w *world) restores() {
 		roles bool
 	}{{w.sampled, []string{"--slot", w.sampled.id}, false}, {last, []string{"--latest", "--roles"}, true}} {
 		dsn := cluster.Spare(t).DSN("app")
-		_, err := w.Restore(dsn, to.flags...)
+		_, err := w.RestoreLongLog(*duration, dsn, to.flags...)
 		if err == nil {
 			err = to.state.Differences(t.Context(), dsn, to.roles)
 		}
