@@ -263,3 +263,25 @@ func TestHandBack(t *testing.T) {
 		}
 	})
 }
+
+// A replica that is told to campaign last does so although the leader fails before its next heartbeat.
+func TestLastCountsAtOnce(t *testing.T) {
+	for seed := range uint64(20) {
+		f := newFlock(t, seed, 3, 1, false, func(*Config) {})
+		if !f.run(8*time.Second, f.led) {
+			t.Fatalf("seed %d: no leader", seed)
+		}
+		f.run(time.Second, nil)
+		lost := f.leader(0)
+		f.crash(lost)
+		f.run(100*time.Millisecond, nil) // in which its last messages arrive
+		last := f.procs[int(lost.id)%len(f.procs)]
+		f.enter(last, last.lives, func() {
+			last.members[0].core.SetPreference(last.clock(f.now), Preference{Last: true})
+			f.settle(last, 0)
+		})
+		if !f.run(8*time.Second, f.led) || f.leader(0) == last {
+			t.Errorf("seed %d: replica %d campaigns last, but the other one does not lead", seed, last.id)
+		}
+	}
+}

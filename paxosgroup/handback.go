@@ -31,6 +31,9 @@ func (r *Replica) SetPreference(now Instant, p Preference) {
 	if h := &r.handBack; p.Region != r.cfg.PreferredRegion || p.HandBack != r.cfg.HandBack {
 		h.failures, h.after, h.fitSince = 0, 0, 0
 	}
+	if p.Last && !r.last { // the leader may fail before its next heartbeat sets the timer again
+		r.electionAt = r.electionAt.Add(r.electionTimeout() + r.patience())
+	}
 	r.cfg.PreferredRegion, r.cfg.HandBack, r.last = p.Region, p.HandBack, p.Last
 }
 
