@@ -140,7 +140,7 @@ func (l *Leaders) followOne(ctx context.Context, shards Shards, shard string, be
 		case region != "" && region != leader.Region:
 			next := Leadership{Shard: shard, Region: region}
 			next.Ctx, next.end = context.WithCancel(ctx)
-			l.set(func() { // whoever sees the next leader also sees that the last one has ended
+			l.set(func() { // The last leadership ends under the same lock, so that no session sees both as current.
 				l.last[shard] = next
 				if leader.end != nil {
 					leader.end()
