@@ -88,6 +88,9 @@ func (k *Keeper) watchOnce(ctx context.Context, region string) error {
 			}
 			k.reports[region] = now
 		}
+		if k.behind() > farBehind && !k.last.far {
+			k.Look() // until a step has seen the gap, this region offers itself as a successor
+		}
 		k.mu.Unlock()
 	}
 }

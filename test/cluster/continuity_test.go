@@ -146,10 +146,11 @@ func TestIDsFarBehind(t *testing.T) {
 		}
 		return nil
 	})
+	// Each follower learns of the gap by itself, so the transfer waits until both have.
+	c.awaitOutput(`(?m)^`+leader+` .* ok, but no other region could lead if `+leader+` failed now: r\d is far behind in transaction ids, r\d is far`, "status")
 	if out, err := c.Paxosctl("leader", "transfer", "--to", behind); err == nil || !strings.Contains(out, "transaction ids") {
 		t.Fatalf("a transfer there: %v, %s", err, out)
 	}
-	c.awaitOutput(`(?m)^`+leader+` .* ok, but no other region could lead if `+leader+` failed now: r\d is far behind in transaction ids, r\d is far`, "status")
 	c.awaitOutput("writes stop if one more region fails: of 3 voting regions, 3 take part and 1 can lead", "doctor")
 	age("(SELECT datfrozenxid FROM pg_database WHERE datname = 'template1')")
 	c.awaitOutput(`(?m)^`+leader+` .*leading .* ok$`, "status")
