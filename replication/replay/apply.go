@@ -498,6 +498,8 @@ func (a *applier) sendRun(t *target) error {
 		return a.sendMixture(r)
 	case p.whole && r.op == entry.Delete:
 		return a.sendWhole(r)
+	case r.op == entry.Update && r.rows >= sortRowsMin:
+		r.sortByKey()
 	}
 	return a.sendPlain(r)
 }

@@ -188,3 +188,19 @@ func TestHotRowsInOneBatch(t *testing.T) {
 		t.Fatalf("%d batches had to be repeated row by row", retries)
 	}
 }
+
+// A long run of updates is sorted by its keys. Each row must keep its own values, and the last ones that it was given.
+func TestSortedUpdates(t *testing.T) {
+	p := newPair(t)
+	p.both(`CREATE TABLE t (v text, name text, n int, id int, PRIMARY KEY (name, id))`)
+	p.do(`INSERT INTO t SELECT 'first', repeat('k', g % 7), g, g - 750 FROM generate_series(1, 1500) g`,
+		`DO $$ BEGIN FOR i IN 1..4000 LOOP
+			UPDATE t SET v = nullif(i % 5, 0) || ' of ' || i, n = n + i WHERE (name, id) = (repeat('k', (i * i % 1499 + 1) % 7), i * i % 1499 - 749);
+		END LOOP; END $$`, `UPDATE t SET n = -n`)
+	s := p.connect()
+	p.apply(s, p.transactions())
+	p.same("t")
+	if retries := s.Stats().Retries; retries != 0 {
+		t.Fatalf("%d batches had to be repeated row by row", retries)
+	}
+}

@@ -2,6 +2,8 @@ package replay
 
 import (
 	"encoding/binary"
+	"maps"
+	"slices"
 
 	"quorate/replication/entry"
 )
@@ -47,6 +49,8 @@ const (
 	// copyRowsMin is the number of rows from which COPY is faster than INSERT … SELECT
 	// FROM unnest.
 	copyRowsMin = 1_000
+	// sortRowsMin is the number of updates from which some are likely to be neighbours in the index.
+	sortRowsMin = 64
 )
 
 func (r *run) full() bool {
@@ -73,6 +77,18 @@ func (r *run) width() int {
 	default:
 		return len(r.plan.key) + len(r.plan.rest)
 	}
+}
+
+// sortByKey orders a run of updates by the length and the text of its keys, which for most keys is near to the
+// order of their index. The server then finds most pages in the processor's cache. The run takes no further row.
+func (r *run) sortByKey() {
+	width := r.width()
+	sorted := make([]entry.Value, 0, len(r.vals))
+	for _, key := range slices.Sorted(maps.Keys(r.index)) {
+		at := r.index[key] * width
+		sorted = append(sorted, r.vals[at:at+width]...)
+	}
+	copy(r.vals, sorted)
 }
 
 // appendKey appends an unambiguous form of a row's key.
