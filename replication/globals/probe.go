@@ -66,5 +66,5 @@ func ProbeWatcher(ctx context.Context, reader, writer *pgx.Conn) error {
 	if !slices.Contains(found, top) || slices.Contains(found, plain) {
 		return errors.New("the WAL does not tell which commits have changed a shared catalog")
 	}
-	return nil
+	return w.reader.ProbeInvalidating(ctx, from, uint32(top), len(below))
 }

@@ -44,7 +44,7 @@ type carriedGlobals struct {
 	loading  bool                    // an image is loaded beside the database, and has brought roles that replay may not have reached
 	sending  bool                    // a state is being sent
 	sentTo   entry.LSN               // behind the last one that was
-	walPage  uint64                  // the size of the WAL's pages; 0: not known yet
+	walPage  uint64                  // the size of the WAL's pages; 0: not known yet, or the WAL is not understood
 	applied  *catalog.AppliedGlobals // the last state that was applied here; nil: not known, or this region leads main
 	problems []globals.Problem
 	stray    strayGlobals
