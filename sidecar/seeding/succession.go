@@ -12,6 +12,9 @@ import (
 // replaystop.UrgentPause and the retries of a refused entry.
 const turnEvery = 30 * time.Second
 
+// goneAfter is how long a voter that does not answer keeps its turn. A busy one misses single questions.
+const goneAfter = 5 * time.Second
+
 // Succession decides which stopped voter is seeded without delay while no region could take over from
 // the leader. That is the first by name. The next one steps in if the first does not begin, for whatever
 // reason. The zero value is ready for use.
@@ -27,7 +30,7 @@ func (s *Succession) Urgent(v admin.ClusterStatus, voter, leader string, now tim
 	var wait time.Duration
 	for _, r := range v.Regions {
 		switch {
-		case r.Name == voter || r.Name == leader || r.Kind != config.KindVoter || !r.Reachable || strings.Contains(r.Health, Unseedable):
+		case r.Name == voter || r.Name == leader || r.Kind != config.KindVoter || gone(r, now) || strings.Contains(r.Health, Unseedable):
 		case r.CouldLead() || r.State == admin.StateSeeding:
 			s.covered = now
 			return false
@@ -36,4 +39,9 @@ func (s *Succession) Urgent(v admin.ClusterStatus, voter, leader string, now tim
 		}
 	}
 	return now.Sub(s.covered) >= wait
+}
+
+// gone reports whether a region has not answered for goneAfter, or for a time that is not known.
+func gone(r admin.RegionStatus, now time.Time) bool {
+	return !r.Reachable && now.Sub(r.SilentSince).Abs() >= goneAfter
 }

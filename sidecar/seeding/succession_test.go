@@ -83,3 +83,15 @@ func TestOneFollowerIsSeededAtOnce(t *testing.T) {
 		}
 	}
 }
+
+// A voter that misses a question keeps its turn, and one that stays silent loses it.
+func TestTurnOfASilentVoter(t *testing.T) {
+	begun := time.Unix(1e9, 0)
+	v := admin.ClusterStatus{Regions: []admin.RegionStatus{{Name: "r1", Kind: config.KindVoter, State: admin.StateStopped, SilentSince: begun}}}
+	var s Succession
+	for _, silent := range []time.Duration{0, goneAfter - time.Second, goneAfter} {
+		if urgent := s.Urgent(v, "r2", "leader", begun.Add(silent)); urgent != (silent == goneAfter) {
+			t.Errorf("after %v of silence, the next voter's seeding is urgent: %v", silent, urgent)
+		}
+	}
+}

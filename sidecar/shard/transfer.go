@@ -36,8 +36,8 @@ const (
 	askEvery   = 250 * time.Millisecond // while clients get ready
 )
 
-// comingWithin is how long a planned transfer waits for a region that does not answer or is
-// starting: an operator may have restarted it a moment ago.
+// comingWithin is how long a planned transfer waits for a region that does not answer, is
+// starting or is demoting: an operator may have restarted it a moment ago, or taken leadership from it.
 const comingWithin = 2 * time.Second
 
 // Transfer implements Serving: it transfers leadership to a region, waits until that
@@ -189,7 +189,7 @@ func awaitNear(ctx context.Context, ask func() admin.RegionStatus, within time.D
 	for begun := time.Now(); ; {
 		r := ask()
 		waited := time.Since(begun) >= within
-		coming := (!r.Reachable || r.State == admin.StateStarting) && time.Since(begun) < min(comingWithin, within)
+		coming := (!r.Reachable || r.State == admin.StateStarting || r.State == admin.StateDemoting) && time.Since(begun) < min(comingWithin, within)
 		switch reason := unready(r); {
 		case coming:
 		case reason != "":

@@ -80,6 +80,12 @@ func TestTransferWaitsForARegionThatStarts(t *testing.T) {
 			}
 			return following
 		}, time.Second, ""},
+		{"it has just handed over", nearWithin, func(passed time.Duration) admin.RegionStatus {
+			if passed < time.Second {
+				return admin.RegionStatus{Reachable: true, Healthy: true, State: admin.StateDemoting}
+			}
+			return following
+		}, time.Second, ""},
 		{"its server decodes", nearWithin, func(passed time.Duration) admin.RegionStatus {
 			r := following
 			r.Decoding = passed < 3*time.Second

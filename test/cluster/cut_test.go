@@ -194,7 +194,8 @@ func TestLogIsCut(t *testing.T) {
 
 	step("joined")
 
-	// So does a witness, in the groups of all shards.
+	// So does a witness, in the groups of all shards. Without the vote of the region that has joined, no quorum would be left.
+	c.awaitVotes()
 	c.Do("wipe r4", func(ctx context.Context) error { return c.Wipe(ctx, "r4") })
 	lost := c.logs()["r4"].Replica
 	c.StartAgain("r4")

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -132,7 +133,17 @@ func TestRolesWhereOnlyAShardIsLed(t *testing.T) {
 		t.Errorf("doctor: %v, %s", err, out)
 	}
 
-	time.Sleep(time.Second) // r2 writes down what it has applied
+	c.Eventually(time.Minute, "r2 to write down what it has applied", func(context.Context) error {
+		var saved struct{ Mark int64 }
+		text, err := os.ReadFile(filepath.Join(c.Dir, "r2", "quorate", "roles.json"))
+		if err := errors.Join(err, json.Unmarshal(text, &saved)); err != nil {
+			return err
+		}
+		if applied := query[int64](c, "r2", "SELECT mark FROM quorate.globals"); saved.Mark != applied {
+			return fmt.Errorf("the file has mark %d, and the database %d", saved.Mark, applied)
+		}
+		return nil
+	})
 	conn := c.Connect("r2")
 	c.KillNow("r2", sandbox.Sidecar)
 	must(t, conn, "SET synchronous_commit = local; ALTER ROLE clerk PASSWORD 'three'")

@@ -250,6 +250,7 @@ func TestClusterRecord(t *testing.T) {
 		members := func() string {
 			return regexp.MustCompile(`(?m)^r4 +\d+ +voter`).FindString(c.ctl("member", "list", "--addr", r1))
 		}
+		c.awaitOutput(`(?m)^r4 +\d+ +voter`, "member", "list", "--addr", r1)
 		before := members()
 		// The old machine has lost its disk too, so it asks for a new replica.
 		if err := os.RemoveAll(filepath.Join(r4.dir, "quorate")); err != nil {

@@ -68,11 +68,8 @@ func TestOutcomeOfACommit(t *testing.T) {
 	outcome(leader, "r9"+undone[2:], "unknown")
 
 	// Another region has led for less than the second after which the state is published.
-	for _, to := range []string{others[0], leader} {
-		if out, err := c.Paxosctl("leader", "transfer", "--to", to); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-	}
+	c.HandOver(others[0])
+	c.HandOver(leader)
 	client = c.Connect(leader)
 	running := begin(4)
 	for range 20 {
