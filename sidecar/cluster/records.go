@@ -249,6 +249,9 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 		}
 	}
 	answersIn := r.askRegions(ctx, groups)
+	if len(p.replaced) > 0 && !slices.ContainsFunc(p.replaced, answersIn(c.main)) { // one late answer does not show that a region is gone
+		answersIn = r.askRegions(ctx, groups)
+	}
 	if i := slices.IndexFunc(p.replaced, answersIn(c.main)); i >= 0 {
 		return fmt.Errorf("region %s still answers: stop its sidecar first. To keep its vote until the new machine has one, add that under another name, and then remove %[1]s", p.replaced[i].Region)
 	}
@@ -261,7 +264,12 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 		if i > 0 {
 			next = Beside(next, g.Group.Status().Membership, func(paxosgroup.ReplicaID) bool { return false })
 		}
-		err := checkQuorums(g.Name, next, func(m paxosgroup.Member) bool { return answered(m) && !slices.Contains(astray, m.Region) }, record.Drained)
+		counts := func(m paxosgroup.Member) bool { return answered(m) && !slices.Contains(astray, m.Region) }
+		err := checkQuorums(g.Name, next, counts, record.Drained)
+		if err != nil { // a busy region misses single questions
+			answered = r.askRegions(ctx, groups)(g)
+			err = checkQuorums(g.Name, next, counts, record.Drained)
+		}
 		if err != nil && len(astray) > 0 {
 			return fmt.Errorf("%w. At the new address there is no sidecar of %s: correct it, or let the sidecar listen there first", err, strings.Join(astray, ", "))
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/entry"
 	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/refusal"
 )
@@ -187,6 +188,16 @@ func TestAnswersInReusedSessions(t *testing.T) {
 		reached := s.link.arm(passes)
 		second.send(insert("2")...)
 		<-reached
+		if passes == allButReady { // capture waits only a moment for the gateway to read the answer
+			var tag entry.Tag
+			var xid uint64
+			s.unlogged(func(g entry.Tag, x uint64) { tag, xid = g, x })
+			for begun := time.Now(); s.gateways[s.leads].local.Results().Take(tag, xid) == nil; time.Sleep(time.Millisecond) {
+				if time.Since(begun) > time.Minute {
+					t.Fatal("the gateway does not read the answer")
+				}
+			}
+		}
 		s.failOver(false)
 		got, ended := second.answer()
 		// If the request is lost, the log has only the first client's transaction, which may be taken for a doubtful one.

@@ -162,7 +162,11 @@ func (c *connection) applyLevel(ctx context.Context, conn *pgx.Conn, content []b
 
 // RequireLevel implements shard.Connection.
 func (c *connection) RequireLevel(ctx context.Context, level int) error {
-	if old := c.readers(ctx).below(level); len(old) > 0 {
+	old := c.readers(ctx).below(level)
+	if len(old) > 0 { // a busy region misses single questions
+		old = c.readers(ctx).below(level)
+	}
+	if len(old) > 0 {
 		return fmt.Errorf("regions %s do not answer, or run a version that knows no shards or not so many: start or upgrade them first", strings.Join(old, ", "))
 	}
 	return nil

@@ -111,6 +111,9 @@ func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Re
 		return handedOver{}, err
 	}
 	last := latest()
+	if last != nil && !last.Reachable { // a busy region misses single questions
+		last = new(ask(ctx))
+	}
 	if reason := unfit(last, near); reason != "" {
 		release(true)
 		return handedOver{}, cannotLead(*last, reason)
@@ -230,10 +233,8 @@ func (s *Shard) askHandOver(ctx context.Context, target paxosgroup.ReplicaID, wh
 	return h, err
 }
 
-const (
-	leaveWithin = 3 * time.Second // how long a sidecar that shuts down tries to hand leadership over
-	closeWithin = time.Second     // and then waits until its server shows that another region leads
-)
+// leaveWithin is how long a sidecar that shuts down has to hand leadership over, and to make its server show that.
+const leaveWithin = 3 * time.Second
 
 // Leave gives up leadership before the sidecar ends: to the region that has applied
 // most or, if that does not take it, to the one that is elected. From then on this
@@ -261,9 +262,7 @@ func (s *Shard) leave(ctx context.Context) {
 		s.group.Resign(ShuttingDown)
 		return
 	}
-	closed, cancel := context.WithTimeout(ctx, closeWithin)
-	defer cancel()
-	if s.mu.Await(closed, func() bool { return s.role.state == admin.StateFollowing && s.set.published == s.set.leaders() }) != nil {
+	if s.mu.Await(ctx, func() bool { return s.role.state == admin.StateFollowing && s.set.published == s.set.leaders() }) != nil {
 		s.log.Warn("the server may still call itself writable, although another region leads: writes are refused there")
 	}
 }

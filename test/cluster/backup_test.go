@@ -6,7 +6,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,17 +15,6 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
 )
-
-// insist repeats a command that is refused while leadership changes.
-func (a *Archived) insist(args ...string) {
-	a.t.Helper()
-	a.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-		if out, err := a.Paxosctl(args...); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
-}
 
 // setBackup changes keys of the section backup in a region's file.
 func (a *Archived) setBackup(region string, keys map[string]any) {

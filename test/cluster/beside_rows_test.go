@@ -83,7 +83,7 @@ func TestWhatTheLeaderDoesBesideRows(t *testing.T) {
 	appendTo("one")
 	c.Exec(first, "REASSIGN OWNED BY clerk TO heir")
 	c.Exec(first, "CREATE TABLE parts (id int) PARTITION BY LIST (id)", "CREATE TABLE part PARTITION OF parts DEFAULT", "INSERT INTO parts VALUES (1), (2)", "ANALYZE parts")
-	c.ctl("leader", "transfer", "--to", second)
+	c.HandOver(second)
 	shows(second, "SELECT count(*)::text FROM pg_stats WHERE tablename = 'parts'", "1")
 	if _, err := scratch.Exec(ctx, "SELECT 1"); err == nil {
 		t.Error("a session with a scratch database has moved to another database of that name")

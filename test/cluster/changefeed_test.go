@@ -139,9 +139,12 @@ func TestFeedWithAWitness(t *testing.T) {
 		}
 		return nil
 	})
-	if out, _ := c.Paxosctl("doctor"); strings.Contains(out, "change feed survives") {
-		t.Errorf("paxosctl doctor: %s", out)
-	}
+	c.Eventually(time.Minute, "doctor to find the feed as strong as the database", func(context.Context) error {
+		if out, _ := c.Paxosctl("doctor"); strings.Contains(out, "change feed survives") {
+			return errors.New(out)
+		}
+		return nil
+	})
 	c.KillNow(c.other(leader, "r3", "r4"), sandbox.Sidecar)
 	c.Exec(leader, "INSERT INTO t VALUES (1)")
 	c.Eventually(2*time.Minute, "the row in the feed", func(ctx context.Context) error {

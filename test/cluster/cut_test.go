@@ -196,8 +196,8 @@ func TestLogIsCut(t *testing.T) {
 
 	// So does a witness, in the groups of all shards. Without the vote of the region that has joined, no quorum would be left.
 	c.awaitVotes()
-	c.Do("wipe r4", func(ctx context.Context) error { return c.Wipe(ctx, "r4") })
 	lost := c.logs()["r4"].Replica
+	c.Do("wipe r4", func(ctx context.Context) error { return c.Wipe(ctx, "r4") })
 	c.StartAgain("r4")
 	c.Eventually(time.Minute, "the witness votes in all shards", func(context.Context) error {
 		for _, shard := range []string{"main", "eu"} {

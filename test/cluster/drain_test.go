@@ -25,7 +25,7 @@ func TestMaintenance(t *testing.T) {
 	appenderIn(c, "r1", "eu")
 	c.awaitOutput("eu", "shard", "create", "eu", "--schema", "eu", "--leader", "r1")
 	c.awaitOutput(`eu .*r1`, "shard", "list")
-	c.ctl("cluster", "adopt")
+	c.insist("cluster", "adopt")
 	appenders := []*Appender{startIn(c, 1, "public"), startIn(c, 1, "eu")}
 	for _, a := range appenders {
 		defer a.Stop()

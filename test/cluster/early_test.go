@@ -146,7 +146,7 @@ func TestEarlyCommitsInShards(t *testing.T) {
 // change roles. These commits must not keep the early ones from being confirmed.
 func (s *earlyScene) takesMainBesideRoleChange(other string) {
 	must(s.t, s.Connect(s.leader), "CREATE ROLE visitor")
-	s.ctl("leader", "transfer", "--to", other)
+	s.HandOver(other)
 	s.AwaitEqual()
 	holder, err := pgx.Connect(s.t.Context(), s.GatewayAt(s.leader, "gateway", "")+"?quorate.commit=early&quorate.shard=eu")
 	if err != nil {

@@ -79,7 +79,7 @@ func TestSessionsFollowTheirShard(t *testing.T) {
 
 	t.Run("drivers", func(t *testing.T) { testShardDrivers(t, c, others) })
 	for _, to := range []string{others[1], main, others[0]} {
-		paxosctl("leader", "transfer", "--shard", "eu", "--to", to)
+		c.insist("leader", "transfer", "--shard", "eu", "--to", to)
 		leads(to)
 		all.progress(t)
 	}

@@ -22,7 +22,7 @@ func TestGatewayMember(t *testing.T) {
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "1MiB"}})
 	g := c.newBareMachine("app1", "peer", "admin", "probes", "gateway")
 	c.Exec(c.Leader(), "CREATE TABLE t (v text)", "CREATE SCHEMA eu", "CREATE TABLE eu.t (v text)")
-	c.ctl("cluster", "adopt")
+	c.insist("cluster", "adopt")
 	r3 := c.desc.Regions[2].Admin
 	dsn := c.GatewayAt(g.Name, "gateway", "")
 	written := 0

@@ -230,10 +230,7 @@ func TestReusedSessions(t *testing.T) {
 	}
 	for range 4 {
 		progress()
-		to := c.Names[(slices.Index(c.Names, c.Leader())+1)%len(c.Names)]
-		if out, err := c.Paxosctl("leader", "transfer", "--to", to); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
+		c.HandOver(c.Names[(slices.Index(c.Names, c.Leader())+1)%len(c.Names)])
 	}
 	progress()
 	close(stop)

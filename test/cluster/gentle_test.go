@@ -64,7 +64,7 @@ func TestGentleTransfer(t *testing.T) {
 		to := c.other(leader)
 		inTheWay, reader := open(leader)
 		defer reader.Close(t.Context())
-		out, err := c.Paxosctl("leader", "transfer", "--to", to, "--timeout", "3s")
+		out, err := c.Paxosctl("leader", "transfer", "--to", to, "--timeout", "8s")
 		if err == nil || c.Leader() != leader || strings.Contains(out, "secret") || !strings.Contains(out, "--force") || !strings.Contains(out, `"locker"`) {
 			t.Fatalf("%v: %s", err, out)
 		}

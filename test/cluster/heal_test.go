@@ -244,9 +244,14 @@ func stopsWithOneDown(t *testing.T, c *Cluster) {
 	c.AllowCopy(stops)
 	c.byHand(stops, fmt.Sprintf("INSERT INTO orders VALUES ('%s', 'by hand')", secretKey))
 	c.KillNow(away, sandbox.Both)
-	writers := StartAppender(c, 4)
+	writers, seeded := StartAppender(c, 4), c.logged(stops, "database seeded")
 	c.Exec(leader, fmt.Sprintf("INSERT INTO orders VALUES ('%s', '%s')", secretKey, secretValue))
-	time.Sleep(time.Second)
+	c.Eventually(3*time.Minute, "the follower to be seeded", func(context.Context) error {
+		if c.logged(stops, "database seeded") == seeded {
+			return errors.New(c.Region(stops).Health)
+		}
+		return nil
+	})
 	c.healed(2*time.Minute, stops)
 	writers.AwaitProgress(t, 50, 30*time.Second)
 	c.StartAgain(away)

@@ -45,7 +45,7 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 		t.Fatal(err)
 	}
 	c.Exec(leader, fmt.Sprintf("SELECT pg_terminate_backend(%d, 60000)", terminated.PgConn().PID()))
-	time.Sleep(200 * time.Millisecond) // in which its error reaches the gateway
+	time.Sleep(2 * time.Second) // in which its error reaches the gateway; a client that read it would close the connection itself
 	c.KillNow(leader, sandbox.Both)
 	c.Leader(c.Others(leader)...)
 

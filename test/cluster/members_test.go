@@ -42,6 +42,17 @@ func (c *Cluster) awaitOutput(pattern string, args ...string) {
 	})
 }
 
+// insist repeats a command that is refused while leadership changes, or while a region answers late.
+func (c *Cluster) insist(args ...string) {
+	c.t.Helper()
+	c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
+		if out, err := c.Paxosctl(args...); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+}
+
 // TestGrowAndShrink adds regions, two at a time, while clients write in two shards. Then it removes
 // as many, among them the leaders of both. The feed, the backups and a subscriber must follow.
 func TestGrowAndShrink(t *testing.T) {
@@ -59,7 +70,7 @@ func TestGrowAndShrink(t *testing.T) {
 	c.AllowSlots("copier", "--tables", "by-name")
 	c.awaitOutput("eu", "shard", "create", "eu", "--schema", "eu", "--leader", "r2")
 	c.awaitOutput(`eu .*r2`, "shard", "list")
-	c.ctl("cluster", "adopt")
+	c.insist("cluster", "adopt")
 	appenders := map[string]*Appender{"main": startIn(c, 2, "public"), "eu": startIn(c, 2, "eu")}
 	subscriber := c.StartSubscriber()
 	subscriber.Exec(appenderTables("public"))
@@ -269,6 +280,7 @@ func TestClusterRecord(t *testing.T) {
 		c.StartAgain("r3")
 		c.awaitSameRows("r1", "r3", "r4b")
 		c.awaitOutput(`(?m)^r3 +[4-9] +voter`, "member", "list", "--addr", r1)
+		c.insist("cluster", "set", "consensus.lease_duration=2s", "--dry-run") // which waits until the old members have no say
 		for _, region := range []string{"r3", "r1", "r2"} {
 			c.KillNow(region, sandbox.Sidecar)
 		}

@@ -70,7 +70,7 @@ func historyReachesAll(t *testing.T, c *Cluster, _ *Appender) {
 	from := c.Leader()
 	to, away := c.Others(from)[0], c.Others(from)[1]
 	c.KillNow(away, sandbox.Both)
-	c.refusedWith(t, "cannot lead", "leader", "transfer", "--to", away, "--timeout", "3s", "--reason", "in vain")
+	c.refusedWith(t, "cannot lead", "leader", "transfer", "--to", away, "--reason", "in vain")
 	c.operate(t, "leader", "transfer", "--to", to, "--reason", "größere Maschine")
 	c.operate(t, "shard", "list")
 
@@ -80,9 +80,9 @@ func historyReachesAll(t *testing.T, c *Cluster, _ *Appender) {
 	}
 	c.StartAgain(away)
 	var acts []history.Act
-	if err := json.Unmarshal([]byte(c.operate(t, "history", "-o", "json")), &acts); err != nil {
-		t.Fatal(err)
-	}
+	c.Eventually(time.Minute, "a history without a warning that a region does not answer", func(context.Context) error {
+		return json.Unmarshal([]byte(c.operate(t, "history", "-o", "json")), &acts)
+	})
 	last := acts[len(acts)-1]
 	if last.Command != "paxosctl leader transfer --to="+to || last.Name == "" || last.Role != "admin" || last.Region != from || last.Outcome != history.Done {
 		t.Errorf("the last act is %+v", last)

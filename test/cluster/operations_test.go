@@ -203,13 +203,13 @@ func copiedWhileRunning(t *testing.T, c *Cluster) {
 	}
 	a.AwaitProgress(t, 50, time.Minute)
 	t.Logf("commits continue %v after all sidecars were killed", time.Since(begun).Round(time.Millisecond))
+	a.Stop()
+	c.AwaitEqual()
 	for region, now := range c.logs() {
 		if now.Replica != was[region].Replica {
 			t.Errorf("%s is replica %d, and was %d", region, now.Replica, was[region].Replica)
 		}
 	}
-	a.Stop()
-	c.AwaitEqual()
 	a.Check(t)
 }
 

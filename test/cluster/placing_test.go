@@ -23,7 +23,7 @@ func TestShardCommands(t *testing.T) {
 	t.Run("two at once", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "steps")
 		run := func() int {
-			_, result, code := c.migrate(t, "sh", "-c", "echo begins >>"+file+"; sleep 2; echo ends >>"+file)
+			_, result, code := c.migrate(t, "sh", "-c", "echo begins >>"+file+"; sleep 2; until [ -e "+file+".refused ]; do sleep 0.1; done; echo ends >>"+file)
 			if code != 0 || result.FoldPauseMS == nil || result.UnfoldPauseMS == nil {
 				t.Errorf("exit code %d, %+v", code, result)
 			}
@@ -37,6 +37,9 @@ func TestShardCommands(t *testing.T) {
 			if out, err := c.Paxosctl("shard", step, "eu"); err == nil || !strings.Contains(out, "has been migrating it for") {
 				t.Errorf("%s during a migration: %v, %s", step, err, out)
 			}
+		}
+		if err := os.WriteFile(file+".refused", nil, 0o644); err != nil {
+			t.Error(err)
 		}
 		both.Wait()
 		if steps, err := os.ReadFile(file); string(steps) != "begins\nends\nbegins\nends\n" {
@@ -101,6 +104,7 @@ func TestShardCommands(t *testing.T) {
 		if out, err := c.Paxosctl("shard", "unfold", "far"); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}
+		c.awaitAnswer(t, "r3", "SELECT quorate.gate('far')", "far") // another region may lead it first
 		c.Exec("r3", `INSERT INTO "Far ""East"""."a table" VALUES (1)`)
 		c.KillNow("r3", sandbox.Both)
 		if out, err := c.Paxosctl("shard", "create", "asia", "--schema", "asia", "--leader", "r3"); err == nil || !strings.Contains(out, "regions r3 do not answer") || !strings.Contains(out, "start or upgrade them first") {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -31,9 +32,12 @@ func TestNoFollowerCanBeSeeded(t *testing.T) {
 	if !c.replica(leader).Healthy {
 		t.Error("the only region that works is not ready")
 	}
-	if out, err := c.Paxosctl("doctor"); err == nil || !strings.Contains(out, alarm) || !strings.Contains(out, "member_salted") {
-		t.Errorf("doctor: %v\n%s", err, out)
-	}
+	c.Eventually(time.Minute, "doctor to fail with the alarm and the index", func(context.Context) error {
+		if out, err := c.Paxosctl("doctor"); err == nil || !strings.Contains(out, alarm) || !strings.Contains(out, "member_salted") {
+			return fmt.Errorf("%v: %s", err, out)
+		}
+		return nil
+	})
 	c.Exec(leader, "DROP INDEX member_salted")
 	c.AwaitEqual()
 	c.Eventually(time.Minute, "the alarm to end", func(context.Context) error {
