@@ -109,8 +109,8 @@ func TestRunbooks(t *testing.T) {
 	// r3 knows only r1 and r2, and catches up because r4 and r5 call it.
 	c.AllowCopy("r3") // their logs begin after its own has ended
 	r3.start()
-	c.awaitSameRows("r4", "r3")
-	c.refuses("r1, which is no member", r3.local("recover", "plan", "--lost", "r1,r2")...)
+	c.awaitSameRows("r4", "r5", "r3")
+	c.awaitOutput("r1, which is no member", r3.local("recover", "plan", "--lost", "r1,r2")...)
 
 	r4.sidecar.kill()
 	r5.sidecar.kill()
