@@ -2,6 +2,7 @@ package replay
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -22,11 +23,13 @@ func TestRowsBeforeUniqueIndexIsDropped(t *testing.T) {
 		_, err := dropper.Exec(t.Context(), `DROP INDEX CONCURRENTLY "guest;email"`)
 		done <- err
 	}()
+	// The command changes the state first, and then chooses the readers to wait for.
+	waits := fmt.Sprintf("cardinality(pg_blocking_pids(%d)) > 0", dropper.PgConn().PID())
 	await := func(state string) {
 		t.Helper()
-		for end := time.Now().Add(20 * time.Second); !one[bool](t, p.source, "SELECT NOT "+state+` FROM pg_index WHERE indexrelid = '"guest;email"'::regclass`); time.Sleep(10 * time.Millisecond) {
+		for end := time.Now().Add(20 * time.Second); !one[bool](t, p.source, "SELECT NOT "+state+" AND "+waits+` FROM pg_index WHERE indexrelid = '"guest;email"'::regclass`); time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("the index is still %s", state)
+				t.Fatalf("the index is still %s, or the command does not wait", state)
 			}
 		}
 	}
