@@ -13,6 +13,7 @@ func TestEntriesThatFitWithOneCompression(t *testing.T) {
 	src, dst := servers(t)
 	db := newDatabase(t, src, "s")
 	client := postgrestest.Connect(t, src, db)
+	postgrestest.SkipWithoutLZ4(t, client)
 	const lz4, pglz = "repeat('abc', 100000)", "(SELECT string_agg(left(md5(g::text), 3) || 'xyz', '') FROM generate_series(1, 730) g)"
 	postgrestest.Exec(t, client, "CREATE DOMAIN word AS text",
 		`CREATE TABLE mixed (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, gone int, "V" varchar(400000) UNIQUE, d word UNIQUE, a varchar(400000)[] UNIQUE,

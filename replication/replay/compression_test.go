@@ -1,6 +1,10 @@
 package replay
 
-import "testing"
+import (
+	"testing"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+)
 
 // The writer of these rows chooses the only method of compression with which they fit into an index.
 func TestEntriesThatFitWithOneCompression(t *testing.T) {
@@ -11,9 +15,7 @@ func TestEntriesThatFitWithOneCompression(t *testing.T) {
 		withPGLZ = "SET default_toast_compression = pglz; "
 	)
 	p, s := installed(t)
-	if !one[bool](t, p.source, "SELECT 'lz4' = ANY (enumvals) FROM pg_settings WHERE name = 'default_toast_compression'") {
-		t.Skip("NOT RUN: the server was built without lz4")
-	}
+	postgrestest.SkipWithoutLZ4(t, p.source)
 	p.carried(s, "CREATE TABLE keyed (id int PRIMARY KEY, v text)", "CREATE INDEX ON keyed (v)", "CREATE TABLE whole (id int, v text)", "CREATE INDEX ON whole (v)",
 		"CREATE FUNCTION loud(v text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN upper(v); END'",
 		"CREATE TABLE owned (id int PRIMARY KEY, v text)", "CREATE INDEX ON owned (loud(v))", "ALTER TABLE owned OWNER TO pg_monitor", "CREATE TABLE other (id int)")

@@ -193,3 +193,15 @@ func Socket(t testing.TB, conn *pgx.Conn) net.Conn {
 	}
 	return conn.PgConn().Conn()
 }
+
+// SkipWithoutLZ4 skips the test if the server was built without that method of compression.
+func SkipWithoutLZ4(t testing.TB, conn *pgx.Conn) {
+	t.Helper()
+	var has bool
+	if err := conn.QueryRow(t.Context(), "SELECT 'lz4' = ANY (enumvals) FROM pg_settings WHERE name = 'default_toast_compression'").Scan(&has); err != nil {
+		t.Fatal(err)
+	}
+	if !has {
+		t.Skip("NOT RUN: the server was built without lz4")
+	}
+}
