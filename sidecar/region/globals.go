@@ -68,9 +68,11 @@ func (c *connection) vet(ctx context.Context) error {
 	if err != nil {
 		return endOf(ctx, err)
 	}
+	var page uint64
 	if watcher != nil {
-		c.mu.Update(func() { c.region.carried.walPage = watcher.PageBytes() })
+		page = watcher.PageBytes()
 	}
+	c.mu.Update(func() { c.region.carried.walPage = page })
 	// A commit from before the replication slot's position may still wait after a repair.
 	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true, refreshDue: c.server.Gauge.Due()}
 	roundDue := c.server.Gauge.Due()

@@ -164,7 +164,8 @@ func (c *connection) applyLevel(ctx context.Context, conn *pgx.Conn, content []b
 func (c *connection) RequireLevel(ctx context.Context, level int) error {
 	old := c.readers(ctx).below(level)
 	if len(old) > 0 { // a busy region misses single questions
-		old = c.readers(ctx).below(level)
+		again := c.readers(ctx).below(level)
+		old = slices.DeleteFunc(old, func(region string) bool { return !slices.Contains(again, region) })
 	}
 	if len(old) > 0 {
 		return fmt.Errorf("regions %s do not answer, or run a version that knows no shards or not so many: start or upgrade them first", strings.Join(old, ", "))
