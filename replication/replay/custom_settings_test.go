@@ -24,7 +24,7 @@ func TestCustomSettingsOfFunctions(t *testing.T) {
 		"CREATE OPERATOR !# (rightarg = text, function = salted)", function("operated", "LANGUAGE sql AS $$ SELECT !# v $$"),
 		function("fixed", "LANGUAGE sql SET app.salt = 'always' AS $$ SELECT public.salted(v) $$"),
 		function("zoned", "LANGUAGE sql AS $$ SELECT v || current_setting('TimeZone') $$"),
-		function("deep", "LANGUAGE plpgsql AS $$ BEGIN IF v <> '' THEN RETURN deep(''); END IF; RETURN v; END $$"), function("plain", "LANGUAGE sql AS $$ SELECT deep(v) $$"),
+		function("deep", "LANGUAGE plpgsql AS $$ BEGIN IF v <> '' THEN RETURN public.deep(''); END IF; RETURN v; END $$"), function("plain", "LANGUAGE sql AS $$ SELECT public.deep(v) $$"),
 		"CREATE DOMAIN unsalted AS text CHECK (VALUE <> current_setting('app.salt'))", "CREATE DOMAIN short AS text", "CREATE INDEX ON person ((mail::short))",
 		"CREATE INDEX ON person (fixed(mail), zoned(mail), plain(mail))")
 	refused := []string{
@@ -42,7 +42,10 @@ func TestCustomSettingsOfFunctions(t *testing.T) {
 		refused = append(refused, "CREATE INDEX ON person ("+name+"(mail))")
 	}
 	for _, sql := range refused {
-		if _, err := p.source.Exec(t.Context(), sql); err == nil || !strings.Contains(err.Error(), "would depend on") {
+		_, err := p.source.Exec(t.Context(), sql)
+		// From PostgreSQL 17 on, the server itself finds no name without a schema while it builds an index.
+		notFound := one[bool](t, p.source, "SELECT current_setting('server_version_num')::int >= 170000") && (isCode(err, "42883") || isCode(err, "42P01"))
+		if !notFound && (err == nil || !strings.Contains(err.Error(), "would depend on")) {
 			t.Errorf("%s: got %v, want a refusal", sql, err)
 		}
 	}

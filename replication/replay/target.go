@@ -85,17 +85,18 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	var partition bool
 	var computes bool // of values: for a generated column, or in an index or statistics
 	t := &target{shown: schema + "." + name, name: pgx.Identifier{schema, name}.Sanitize()}
+	// Without OFFSET 0, PostgreSQL 18 may hash a whole catalog for an EXISTS, although sequential scans are off.
 	err := queryRow(ctx, conn, `
 		SELECT c.oid, c.relkind = 'p', c.relispartition,
 		       EXISTS (SELECT FROM pg_trigger g JOIN pg_proc f ON f.oid = g.tgfoid
 		                WHERE g.tgrelid = ANY (tree.oids) AND NOT g.tgisinternal AND g.tgenabled IN ('A', 'R')
 		                  AND f.pronamespace NOT IN (SELECT oid FROM pg_namespace WHERE nspname IN ($3, $4)))
-		    OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = c.oid AND r.ev_enabled IN ('A', 'R')),
-		       EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
-		    OR EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = c.oid AND s.stxexprs IS NOT NULL)
-		    OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> ''),
+		    OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = c.oid AND r.ev_enabled IN ('A', 'R') OFFSET 0),
+		       EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL) OFFSET 0)
+		    OR EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = c.oid AND s.stxexprs IS NOT NULL OFFSET 0)
+		    OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '' OFFSET 0),
 		       EXISTS (SELECT FROM pg_cast k JOIN pg_type y ON k.casttarget IN (y.oid, y.typbasetype) JOIN pg_attribute a ON a.atttypid = y.oid
-		                WHERE a.attrelid = c.oid AND k.castsource = 'text'::regtype AND k.castfunc >= 16384)
+		                WHERE a.attrelid = c.oid AND k.castsource = 'text'::regtype AND k.castfunc >= 16384 OFFSET 0)
 		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
 		       LATERAL (SELECT array_agg(p.oid) || c.oid AS oids FROM (SELECT relid::oid AS oid FROM pg_partition_tree(c.oid)) p) tree
 		 WHERE n.nspname = $1 AND c.relname = $2 AND c.relkind IN ('r', 'p')`,
@@ -136,7 +137,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k)
 		  FROM pg_index i
 		 WHERE i.indrelid = ANY (ARRAY (SELECT relid::oid FROM pg_partition_tree($1::oid) UNION SELECT $1))
-		   AND (i.indrelid = $1 OR NOT EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = i.indexrelid))
+		   AND (i.indrelid = $1 OR NOT EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = i.indexrelid OFFSET 0))
 		   AND (i.indisunique OR i.indisexclusion) ORDER BY i.indexrelid::int8`, t.oid)
 	if err == nil {
 		t.indexes, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (x targetIndex, err error) {
