@@ -1,8 +1,10 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -43,49 +45,48 @@ func (r catalogReads) during(ctx context.Context, conn *pgx.Conn, work func() er
 	return add(1)
 }
 
+// least returns the lowest count of a catalog. Work of other sessions can empty a session's caches, which adds to one.
+func least(samples []catalogReads, name string) int64 {
+	return slices.MinFunc(samples, func(a, b catalogReads) int { return cmp.Compare(a[name], b[name]) })[name]
+}
+
 // A schema change reads no more of the catalogs after many tables than after a few, although its session
 // has planned its queries while the catalogs were small.
 func TestSchemaChangesReadNoWholeCatalog(t *testing.T) {
-	const first, between = 3, 60
+	const first, between, samples = 3, 60, 3
+	const tables = first + between + samples
 	p, s := installedAt(t, catalog.LevelUnfinished)
-	var leader, follower [2]catalogReads
-	replayed, commands := 0, strings.Split(dumpedTable, ";")
-	measured := func(table int) int { // the place in leader and follower, or -1
-		return map[int]int{first: 1, first + between: 2}[table] - 1
-	}
-	for i := range leader {
+	var leader, follower [tables]catalogReads
+	for i := range tables {
 		leader[i], follower[i] = catalogReads{}, catalogReads{}
 	}
+	replayed, commands := 0, strings.Split(dumpedTable, ";")
 	s.cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
-		work := func() error { return catalog.ReplayDDL(ctx, conn, content) }
+		table := replayed / len(commands)
 		replayed++
-		if at := measured((replayed - 1) / len(commands)); at >= 0 {
-			return follower[at].during(ctx, conn, work)
-		}
-		return work()
+		return follower[table].during(ctx, conn, func() error { return catalog.ReplayDDL(ctx, conn, content) })
 	}
 	p.do("BEGIN") // in which no statistics are gathered
-	for table := range first + between + 1 {
-		create := func() error {
+	for table := range tables {
+		err := leader[table].during(t.Context(), p.source, func() error {
 			for _, sql := range commands {
 				p.do(strings.NewReplacer(" T ", fmt.Sprintf(" t%d ", table), "T_", fmt.Sprintf("t%d_", table), "T.", fmt.Sprintf("t%d.", table)).Replace(sql))
 			}
 			return nil
-		}
-		if at := measured(table); at < 0 {
-			_ = create()
-		} else if err := leader[at].during(t.Context(), p.source, create); err != nil {
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	p.do("COMMIT")
 	p.apply(s, p.transactions())
-	for who, reads := range map[string][2]catalogReads{"leader": leader, "follower": follower} {
-		if reads[0]["pg_class"] == 0 || reads[1]["pg_class"] == 0 {
-			t.Errorf("nothing was counted on the %s: %v", who, reads)
+	for who, reads := range map[string][tables]catalogReads{"leader": leader, "follower": follower} {
+		few, many := reads[first:first+samples], reads[first+between:]
+		if least(few, "pg_class") == 0 || least(many, "pg_class") == 0 {
+			t.Errorf("nothing was counted on the %s: %v, %v", who, few, many)
 		}
-		for name, early := range reads[0] {
-			if late := reads[1][name]; late-early >= between {
+		for name := range few[0] {
+			if early, late := least(few, name), least(many, name); late-early >= between {
 				t.Errorf("the %s reads %d rows of %s for a table, and %d after %d further tables", who, early, name, late, between)
 			}
 		}
