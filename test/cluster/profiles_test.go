@@ -100,6 +100,7 @@ func staleIndexesDoNotLead(t *testing.T, c *Cluster) {
 	c.HandOver("r2")
 	upgraded("r1")
 	c.awaitOutput("its indexes rest on a changed collation", "leader", "transfer", "--to", "r1")
+	c.refusedWith(t, "its indexes rest on a changed collation", "leader", "transfer", "--to", "r1")
 	c.KillNow("r2", sandbox.Sidecar)
 	if leader := c.Leader("r1", "r3"); leader != "r3" {
 		t.Fatalf("%s leads", leader)

@@ -111,6 +111,7 @@ func TestRunbooks(t *testing.T) {
 	r3.start()
 	c.awaitSameRows("r4", "r5", "r3")
 	c.awaitOutput("r1, which is no member", r3.local("recover", "plan", "--lost", "r1,r2")...)
+	c.refuses("r1, which is no member", r3.local("recover", "plan", "--lost", "r1,r2")...)
 
 	r4.sidecar.kill()
 	r5.sidecar.kill()
