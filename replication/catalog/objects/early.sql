@@ -47,14 +47,17 @@ BEGIN
     RETURN current_setting('track_counts') <> 'on';
 END $$;
 
--- After SET CONSTRAINTS has fired the trigger, nothing would notice what the transaction does next.
+-- After SET CONSTRAINTS has fired the trigger, nothing would notice what the transaction does next. A routine may hide
+-- that command from both the context and the query, so within a routine only its COMMIT is trusted.
 CREATE OR REPLACE FUNCTION quorate.wait_after_all() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     context text;
 BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF (concat(context, ' ', current_query()) ~* '\mconstraints\M' OR quorate.may_have_changed_roles()) AND current_setting('synchronous_commit') = 'off' THEN
+    IF (split_part(context, E'\n', 2) !~ '^(PL/pgSQL function .* at COMMIT)?$'
+        OR current_query() ~* '\mconstraints\M' AND quorate.says(current_query(), '\mset\s+constraints\M')
+        OR quorate.may_have_changed_roles()) AND current_setting('synchronous_commit') = 'off' THEN
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
     RETURN NULL;

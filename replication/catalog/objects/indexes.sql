@@ -179,10 +179,7 @@ BEGIN
          WHERE u.state = 'building' AND (x.object = u.object OR x.name = u.name)
     LOOP
         LOCK TABLE quorate.running_build IN SHARE UPDATE EXCLUSIVE MODE; -- as in quorate.retire_hidden
-        PERFORM pg_stat_clear_snapshot();
-        PERFORM pg_terminate_backend(l.pid, 2000) FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
-          WHERE l.relation = item.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
-            AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.query !~* '^\s*(vacuum|analyze)\M';
+        PERFORM pg_terminate_backend(c.pid, 2000) FROM quorate.concurrent_clients(item.relation) c (pid);
         UPDATE pg_index i SET indisvalid = false, indisready = false, indislive = false WHERE i.indexrelid = item.index AND (NOT i.indisvalid OR item.xid IS NULL);
         CONTINUE WHEN NOT FOUND;
         RETURN NEXT item.index::regclass::text;

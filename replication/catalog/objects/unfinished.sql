@@ -174,14 +174,25 @@ BEGIN
     END IF;
 END $$;
 
--- is_in_concurrent_command reports whether another client may be running a concurrent command on a table.
-CREATE OR REPLACE FUNCTION quorate.is_in_concurrent_command(relation oid) RETURNS boolean
+-- concurrent_clients returns the process ids of the other clients that may be running a concurrent command on a table.
+-- They hold the lock of such commands, and not for VACUUM or ANALYZE. OFFSET 0 keeps the lexer from reading the
+-- queries of all other sessions.
+CREATE OR REPLACE FUNCTION quorate.concurrent_clients(relation oid) RETURNS SETOF integer
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM pg_stat_clear_snapshot();
-    RETURN EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
-                    WHERE l.relation = is_in_concurrent_command.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
-                      AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.query !~* '^\s*(vacuum|analyze)\M');
+    RETURN QUERY SELECT h.pid FROM (
+        SELECT a.pid, a.query FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
+         WHERE l.relation = concurrent_clients.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
+           AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() OFFSET 0) h
+      WHERE NOT quorate.says(h.query, '^\s*(vacuum|analy[sz]e)\M');
+END $$;
+
+-- is_in_concurrent_command reports whether a table has such a client.
+CREATE OR REPLACE FUNCTION quorate.is_in_concurrent_command(relation oid) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM quorate.concurrent_clients(relation));
 END $$;
 
 -- settle_table sends a table's state with this transaction. The result is done, also where that is another region's
@@ -359,4 +370,4 @@ REVOKE ALL ON FUNCTION quorate.forget_unfinished(oid[]), quorate.indexes_of(oid)
     quorate.table_state(oid, oid[], boolean), quorate.send_table_state(oid), quorate.sends_unfinished(), quorate.await_first_commit(), quorate.first_commit(),
     quorate.tables_to_settle(boolean), quorate.settle_table(oid, boolean), quorate.send_unfinished(boolean), quorate.settle_before(text),
     quorate.refuse_unsent(text, jsonb, text, oid[], oid[]), quorate.send_validity(xid8[]), quorate.sent_states(),
-    quorate.is_left_by_reindex(name), quorate.is_in_concurrent_command(oid) FROM PUBLIC;
+    quorate.is_left_by_reindex(name), quorate.concurrent_clients(oid), quorate.is_in_concurrent_command(oid) FROM PUBLIC;
