@@ -146,6 +146,7 @@ func TestReuseSessions(t *testing.T) {
 				t.Errorf("%s: process %d serves the second client, %d served the first", change, second, first)
 			}
 			leave(t, conn)
+			backendPool.await(t, 1)
 			backendPool.Clear()
 		}
 		leftOver(t)
