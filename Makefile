@@ -223,7 +223,7 @@ test-applications: versions build ## Gitea, PowerDNS, Zabbix and graphile-worker
 	go test -count=1 -timeout 60m -v ./test/applications -applications
 
 # Counts, which repeat on a busy machine. test/cost/limits.txt has the limits.
-cost: setup build ## the work of a commit, a schema change and an idle minute, against its limits
+cost: versions build ## the work of a commit, a schema change and an idle minute, against its limits
 	deploy/setup.sh valgrind
 	go run ./test/cost
 
@@ -301,11 +301,10 @@ step-race-servers:
 race-all: versions ## the race detector, on all tests of the product's packages
 	go test -race -count=1 -timeout 15m ./deploy/... ./paxosgroup/... ./replication/... ./sidecar/... ./snapshot/... ./tracing/...
 
-# The simulator under seeds drawn anew; what fails prints the seed to replay.
-SEEDS ?= 1000
+# The simulator under SEEDS (1000) seeds drawn anew; what fails prints the seed to replay.
 sim: ## the simulators of consensus and of shards, with new seeds
 	@go test -c -o bin/sim.test ./test/sim
-	@bin/sim.test -test.run '^Test(Safety|Shards)UnderFaults$$' -test.v -test.timeout 600m -sim.seeds=$(SEEDS) -sim.from=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+	@bin/sim.test -test.run '^Test(Safety|Shards)UnderFaults$$' -test.v -test.timeout 600m -sim.seeds=$(or $(SEEDS),1000) -sim.from=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
 
 # Every order of events of a few replicas within small bounds; about three minutes.
 explore: ## every order of events of a few replicas
@@ -336,14 +335,13 @@ fuzz: ## each fuzz test, for FUZZTIME
 	done
 
 # Faults against real processes, also at chosen moments and of disks. SEED (one at random if none is given) draws half of
-# the features and of the faults. It and the next ones, SEEDS in all, each run for DURATION. After a failure, runs with
+# the features and of the faults. It and the next ones, SEEDS (1) in all, each run for DURATION. After a failure, runs with
 # fewer features begin for SHRINK. CHAOS: further flags, such as -chaos.only=partition or -chaos.features=roles,shards.
 DURATION ?= 10m
-SEEDS ?= 1
 SHRINK ?= 1h
 chaos: setup build ## faults against real processes: SEEDS mixes of features, each for DURATION
 	@go test -c -o bin/chaos.test ./test/chaos
-	@cd test/chaos && ../../bin/chaos.test -test.run '^TestChaos$$' -test.v -test.timeout 24h -chaos.points -chaos.disks -chaos.duration=$(DURATION) -chaos.seeds=$(SEEDS) -chaos.shrink=$(SHRINK) \
+	@cd test/chaos && ../../bin/chaos.test -test.run '^TestChaos$$' -test.v -test.timeout 24h -chaos.points -chaos.disks -chaos.duration=$(DURATION) -chaos.seeds=$(or $(SEEDS),1) -chaos.shrink=$(SHRINK) \
 		-chaos.seed=$${SEED:-$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')} $(CHAOS)
 
 # Safeguards switched off one by one, each of which a run must notice; about an hour. CHAOS=-chaos.mutant=fence: some.
