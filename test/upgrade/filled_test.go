@@ -27,7 +27,7 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	r := found(ctx, t, old)
-	r.exec("CREATE ROLE readers", "CREATE TABLE drawn (id serial PRIMARY KEY, body text)", "GRANT SELECT ON drawn TO readers",
+	r.exec("CREATE TABLE drawn (id serial PRIMARY KEY, body text)",
 		"CREATE SCHEMA eu", "CREATE TABLE eu.orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, item text)")
 	if out, err := r.createShard(ctx); err != nil {
 		t.Fatalf("make a shard: %v\n%s", err, out)
@@ -35,11 +35,17 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	cluster.AppenderSchema(r.Cluster, r.Leader())
 	r.writers = cluster.StartAppender(r.Cluster, 1)
 	defer r.writers.Stop()
+	clerks, withRoles := 0, r.confirmsRoles(ctx, commit)
 	change := func(stage string) {
 		t.Helper()
-		r.steps++
-		role := fmt.Sprint("clerk", r.steps)
-		r.exec("CREATE ROLE "+role+" LOGIN PASSWORD 'secret' IN ROLE readers", "INSERT INTO drawn (body) SELECT 'drawn' FROM generate_series(1, 50)")
+		if withRoles {
+			if clerks == 0 {
+				r.exec("CREATE ROLE readers", "GRANT SELECT ON drawn TO readers")
+			}
+			clerks++
+			r.exec(fmt.Sprintf("CREATE ROLE clerk%d LOGIN PASSWORD 'secret' IN ROLE readers", clerks))
+		}
+		r.exec("INSERT INTO drawn (body) SELECT 'drawn' FROM generate_series(1, 50)")
 		r.Eventually(time.Minute, stage+": r3 takes the writes of eu", func(ctx context.Context) error {
 			conn, err := pgx.Connect(ctx, r.DSN("r3"))
 			if err != nil {
@@ -57,9 +63,9 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 			conn := r.Connect(region)
 			r.Eventually(30*time.Second, stage+": the roles in "+region, func(ctx context.Context) error {
 				var n int
-				err := conn.QueryRow(ctx, "SELECT count(*) FROM pg_authid WHERE rolname LIKE 'clerk%' AND rolpassword IS NOT NULL AND pg_has_role(oid, 'readers', 'MEMBER')").Scan(&n)
-				if err == nil && n != r.steps {
-					err = fmt.Errorf("%d of %d", n, r.steps)
+				err := conn.QueryRow(ctx, "SELECT count(*) FROM pg_authid WHERE rolname LIKE 'clerk%' AND rolpassword IS NOT NULL AND pg_has_role(oid, to_regrole('readers'), 'MEMBER')").Scan(&n)
+				if err == nil && n != clerks {
+					err = fmt.Errorf("%d of %d", n, clerks)
 				}
 				return err
 			})
@@ -71,6 +77,7 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 			t.Errorf("before %s was upgraded, a large object was made that it could not know of", region)
 		}
 		r.upgrade(ctx, region)
+		withRoles = withRoles || region == "r2" // which is the last one
 		change(region + " upgraded")
 	}
 	for _, region := range r.Names {
@@ -88,4 +95,20 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)
+}
+
+// confirmsRoles reports whether the programs of a commit can confirm a command on roles with this server. Those of the
+// third release cannot on the minor releases of PostgreSQL that appeared after them: see docs/upgrading.md.
+func (r *rolling) confirmsRoles(ctx context.Context, commit string) bool {
+	r.t.Helper()
+	const newestKnown = 150018
+	var version int
+	if err := r.Connect(r.Leader()).QueryRow(ctx, "SELECT current_setting('server_version_num')::int").Scan(&version); err != nil {
+		r.t.Fatal(err)
+	}
+	if commit == releasedWithRecord && version > newestKnown {
+		r.t.Logf("NOT RUN: commands on roles before the last region is upgraded: this release needs PostgreSQL 15.18 or older for them")
+		return false
+	}
+	return true
 }
