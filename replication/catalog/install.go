@@ -19,7 +19,8 @@ import (
 )
 
 // migrations change what is stored, each once. objects are functions, views and event
-// triggers, which are replaced as a whole when a binary brings others.
+// triggers, which are replaced as a whole when a binary brings others, and the tables of
+// their bookkeeping, which are created where they are missing.
 //
 //go:embed migrations/*.sql objects/*.sql
 var files embed.FS

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// The major versions on which Quorate is tested. Others are refused, because it is
+// The major versions that Quorate is written for. Others are refused, because it is
 // unknown what they replicate. deploy/setup.sh has the same limits.
 const (
 	Oldest = 15
