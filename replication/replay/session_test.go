@@ -331,7 +331,13 @@ func TestAlterBehindCommit(t *testing.T) {
 	p.do(`TRUNCATE t`)
 	batch := p.transactions()
 	go func() { applied <- s.Apply(ctx, batch) }()
-	time.Sleep(5 * cfg.MaxReaderDelay)
+	overdue := func() bool { // replay has looked at the session again after its time was over
+		b := s.Blocker()
+		return b != nil && b.seen.Sub(b.Since) >= 5*cfg.MaxReaderDelay
+	}
+	for !overdue() && s.Stats().Terminated == 0 && ctx.Err() == nil {
+		time.Sleep(5 * time.Millisecond)
+	}
 	if st := s.Stats(); st.Terminated != 0 || st.Retries == 0 {
 		t.Errorf("a session that waits in COMMIT was terminated: %+v", st)
 	}

@@ -116,7 +116,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/ledger/ledger.go", "\tif term.IsZero() || c.LSN < of.Judged() || of.Unproposed {", "\tif term.IsZero() || !ON && c.LSN < of.Judged() || of.Unproposed {"},
 		},
-		faults: "kill all",
+		tests: []string{"sidecar/ledger TestLedgerDecidesOnTransactions"},
 	},
 	{
 		name:   "divergent rows are not hidden",
@@ -282,21 +282,19 @@ var mutantsOfOneLog = []mutant{
 		tests: []string{"replication/feed TestFeed/restart_beyond_the_duplicate_window"},
 	},
 	{
-		name:   "the fence closes by DELETE",
-		breaks: "a transaction whose snapshot is older than the closing of the fence can still write",
-		edits: []edit{
-			{"replication/catalog/install.go", "\t\tdigest.Write([]byte(texts[i]))\n", "\t\tdigest.Write([]byte(texts[i]))\n\t\tif ON {\n\t\t\ttexts[i] = strings.Replace(texts[i], \"TRUNCATE quorate.open;\", \"DELETE FROM quorate.open;\", 1)\n\t\t}\n"},
-		},
-		tests: []string{"replication/catalog TestFence/rr_older_than_lease"},
+		name:    "the fence closes by DELETE",
+		breaks:  "a transaction whose snapshot is older than the closing of the fence can still write",
+		objects: []edit{{"fence", "TRUNCATE quorate.open RESTART IDENTITY;", "DELETE FROM quorate.open;"}},
+		tests:   []string{"replication/catalog TestFence/rr_older_than_lease"},
 	},
 	{
 		name:   "the fence survives a crash",
 		breaks: "a server takes writes after a crash if it did before",
 		edits: []edit{
 			{"replication/catalog/install.go", "\t\tsteps = append(steps, string(b))\n", "\t\tif ON {\n\t\t\tb = []byte(strings.Replace(string(b), \"CREATE UNLOGGED TABLE quorate.open\", \"CREATE TABLE quorate.open\", 1))\n\t\t}\n\t\tsteps = append(steps, string(b))\n"},
-			{"replication/catalog/install.go", "\t\tdigest.Write([]byte(texts[i]))\n", "\t\tdigest.Write([]byte(texts[i]))\n\t\tif ON {\n\t\t\ttexts[i] = strings.Replace(texts[i], \"AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time()\", \"\", 1)\n\t\t}\n"},
 		},
-		tests: []string{"replication/catalog TestFenceAfterRestart/fence_after_crash"},
+		objects: []edit{{"fence", "AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time()", ""}},
+		tests:   []string{"replication/catalog TestFenceAfterRestart/fence_after_crash"},
 	},
 	{
 		name:   "the replica role passes",
@@ -307,12 +305,10 @@ var mutantsOfOneLog = []mutant{
 		tests: []string{"replication/catalog TestFence/replica_role_ddl"},
 	},
 	{
-		name:   "partitions have no fence",
-		breaks: "a write that names a partition does not meet the fence",
-		edits: []edit{
-			{"replication/catalog/install.go", "\t\tdigest.Write([]byte(texts[i]))\n", "\t\tdigest.Write([]byte(texts[i]))\n\t\tif ON {\n\t\t\ttexts[i] = strings.Replace(texts[i], \"c.relpersistence <> 't'\", \"c.relpersistence <> 't' AND NOT c.relispartition\", 1)\n\t\t}\n"},
-		},
-		tests: []string{"replication/catalog TestFence/leaf_write"},
+		name:    "partitions have no fence",
+		breaks:  "a write that names a partition does not meet the fence",
+		objects: []edit{{"fence", "c.relpersistence <> 't'", "c.relpersistence <> 't' AND NOT c.relispartition"}},
+		tests:   []string{"replication/catalog TestFence/leaf_write"},
 	},
 	{
 		name:   "a shut database is opened for all",
@@ -518,6 +514,7 @@ var mutantsOfOneLog = []mutant{
 		breaks: "a transaction goes on with its locks in a region that leads no longer",
 		edits: []edit{
 			{"sidecar/gateway/move.go", "\terr := s.holdWhileLed(ctx, leader, stay)\n", "\tvar err error\n\tif ON {\n\t\terr = s.hold(ctx)\n\t} else {\n\t\terr = s.holdWhileLed(ctx, leader, stay)\n\t}\n"},
+			{"sidecar/gateway/proxy.go", "\t\t\t\thear = s.heardFrozen\n", "\t\t\t\tif !ON {\n\t\t\t\t\thear = s.heardFrozen\n\t\t\t\t}\n"},
 		},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole/open_transactions"},
 	},
