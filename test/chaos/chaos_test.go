@@ -298,6 +298,9 @@ func (r *run) roundWith(seed uint64, inflict func(ctx context.Context, begun tim
 	return r.makeUp(ctx, ^seed) && r.check(ctx)
 }
 
+// noFault begins the report of a round in which no fault came about.
+const noFault = "no fault came about"
+
 // inflictAll does the faults of a plan, each at its time, and reports whether any came about.
 // A round without a fault has shown nothing, and fails.
 func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
@@ -311,7 +314,7 @@ func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
 	if slices.Contains(errs, nil) {
 		return true
 	}
-	r.violate("no fault came about in round %d: %v", r.rounds, errors.Join(errs...))
+	r.violate("%s in round %d: %v", noFault, r.rounds, errors.Join(errs...))
 	return false
 }
 

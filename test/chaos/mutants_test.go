@@ -35,6 +35,9 @@ var (
 	kept   = regexp.MustCompile(`logs are kept in (\S+)|logs in (\S+)\)`)
 )
 
+// attemptsForFaults is how often a run is begun whose faults do not come about, as on a busy machine.
+const attemptsForFaults = 3
+
 // TestMutants builds a daemon with every bug of the table. With each bug switched on,
 // its scenario or its faults must report something; with none, they must report
 // nothing.
@@ -79,7 +82,7 @@ func TestMutants(t *testing.T) {
 	// What tests say without a bug too, save for its figures, is no failure. The line that a
 	// message names does not always tell, because it may be that of a helper's caller.
 	usual := map[way]map[string]bool{}
-	play := func(number int, w way) (noticed string, took time.Duration) {
+	playOnce := func(number int, w way) (noticed string, took time.Duration) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
 		length := 70 * time.Second
@@ -116,6 +119,15 @@ func TestMutants(t *testing.T) {
 		}
 		return fmt.Sprintf("%v: %.300s", err, out), took
 	}
+	// A run whose faults did not come about has shown nothing, with a bug or without.
+	play := func(number int, w way) (noticed string, took time.Duration) {
+		for range attemptsForFaults {
+			if noticed, took = playOnce(number, w); !strings.HasPrefix(noticed, noFault) {
+				break
+			}
+		}
+		return noticed, took
+	}
 	clean := map[way]bool{} // whether nothing is noticed without a bug
 	caught, played := 0, 0
 	for i, m := range mutants {
@@ -137,8 +149,8 @@ func TestMutants(t *testing.T) {
 			}
 			played++
 			noticed, took := play(i+1, w)
-			if noticed == "" {
-				t.Errorf("%s: not noticed by %s within %v: %s", m.name, w, took, m.breaks)
+			if noticed == "" || strings.HasPrefix(noticed, noFault) {
+				t.Errorf("%s: not noticed by %s within %v: %s", m.name, w, took, cmp.Or(noticed, m.breaks))
 				continue
 			}
 			caught++

@@ -85,7 +85,8 @@ func ask[T any](r *run, region, sql string, args ...any) (value T, err error) {
 // or accept anything before it has caught up.
 func promotedWhileBehind(t *testing.T, r *run) {
 	lead := r.Leader()
-	r.Exec(lead, `CREATE TABLE step (id int PRIMARY KEY)`, `INSERT INTO step VALUES (0)`)
+	// A promotion ends the readers at once. The sleep keeps replay behind for some seconds after that.
+	r.Exec(lead, `CREATE TABLE step (id int PRIMARY KEY CHECK (id % 20 <> 0 OR pg_sleep(0.5) IS NOT NULL))`, `INSERT INTO step VALUES (0)`)
 	r.AwaitEqual()
 	const steps = 200
 	var readers []*pgx.Conn
@@ -98,10 +99,9 @@ func promotedWhileBehind(t *testing.T, r *run) {
 	}
 	// Replay waits for readers before it changes a table's definition.
 	r.Exec(lead, `ALTER TABLE step ADD COLUMN more int`)
-	for i := 1; i <= steps; i++ {
-		if i%20 == 0 {
-			r.Exec(lead, fmt.Sprintf(`INSERT INTO step SELECT n FROM generate_series(%d, %d) n`, i-19, i))
-		}
+	for i := 20; i <= steps; i += 20 {
+		// A schema change ends replay's batch, so that the promotion gets a turn between them.
+		r.Exec(lead, fmt.Sprintf(`INSERT INTO step SELECT n FROM generate_series(%d, %d) n`, i-19, i), fmt.Sprintf(`COMMENT ON TABLE step IS '%d rows'`, i))
 	}
 	r.KillNow(lead, sandbox.Both)
 	next := r.Leader(r.without(lead)...)
