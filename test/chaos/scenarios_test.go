@@ -382,9 +382,19 @@ func nextvalOnlyFailover(t *testing.T, r *run) {
 			}
 			return nil
 		})
+		cutOff := round%2 == 1
+		if cutOff {
+			value := r.leapWhileCutOff(lead)
+			mu.Lock()
+			highest = max(highest, value)
+			mu.Unlock()
+		}
 		r.KillNow(lead, sandbox.Both)
 		close(stop)
 		drawing.Wait()
+		if cutOff {
+			r.Do("heal", func(ctx context.Context) error { return r.Heal(ctx, lead) })
+		}
 		next := r.Leader(r.without(lead)...)
 		r.Eventually(time.Minute, "a value of the next leader", func(context.Context) (err error) {
 			lowest, _, err = draw(next, round)
@@ -396,6 +406,20 @@ func nextvalOnlyFailover(t *testing.T, r *run) {
 		r.StartAgain(lead)
 		r.AwaitEqual()
 	}
+}
+
+// leapWhileCutOff cuts the leader off, and at once draws a value that no mark can cover. It returns
+// that value if it was acknowledged, and otherwise 0.
+func (r *run) leapWhileCutOff(lead string) (value int64) {
+	conn := r.Connect(lead)
+	r.Do("partition", func(ctx context.Context) error { return r.Partition(ctx, lead) })
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	// The end of ctx closes the connection, so the success of a cancelled COMMIT is never read.
+	if err := conn.QueryRow(ctx, `SELECT setval('many', nextval('many') + 1000000000)`).Scan(&value); err != nil {
+		return 0
+	}
+	return value
 }
 
 // repairOf cuts the leader off with commits that wait, lets another region write to the
