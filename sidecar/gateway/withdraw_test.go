@@ -128,8 +128,15 @@ func TestRequestsThatAreGivenUp(t *testing.T) {
 	})
 }
 
+// expectNoRows looks when the server has ended the clients' sessions, and so has run all that it was sent.
 func (s *keptScene) expectNoRows() {
 	s.t.Helper()
+	for deadline, open := time.Now().Add(time.Minute), true; open; time.Sleep(5 * time.Millisecond) {
+		err := s.admin.QueryRow(s.t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'client')").Scan(&open)
+		if err != nil || time.Now().After(deadline) {
+			s.t.Fatalf("the server's sessions do not end: %v", err)
+		}
+	}
 	var rows int
 	if err := s.admin.QueryRow(s.t.Context(), "SELECT count(*) FROM written").Scan(&rows); err != nil || rows != 0 {
 		s.t.Errorf("requests that were given up have written %d rows: %v", rows, err)

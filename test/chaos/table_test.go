@@ -513,8 +513,8 @@ var mutantsOfOneLog = []mutant{
 		name:   "open transactions outlive the leader",
 		breaks: "a transaction goes on with its locks in a region that leads no longer",
 		edits: []edit{
-			{"sidecar/gateway/move.go", "\terr := s.holdWhileLed(ctx, leader, stay)\n", "\tvar err error\n\tif ON {\n\t\terr = s.hold(ctx)\n\t} else {\n\t\terr = s.holdWhileLed(ctx, leader, stay)\n\t}\n"},
-			{"sidecar/gateway/proxy.go", "\t\t\t\thear = s.heardFrozen\n", "\t\t\t\tif !ON {\n\t\t\t\t\thear = s.heardFrozen\n\t\t\t\t}\n"},
+			{"sidecar/gateway/hold.go", "\t\t\tcase <-leader.Ctx.Done():\n", "\t\t\tcase <-leader.Ctx.Done():\n\t\t\t\tif ON {\n\t\t\t\t\t<-ctx.Done()\n\t\t\t\t\treturn\n\t\t\t\t}\n"},
+			{"sidecar/gateway/notice.go", "\t\ts.flow.Freeze()\n", "\t\tif !ON {\n\t\t\ts.flow.Freeze()\n\t\t}\n"},
 		},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole/open_transactions"},
 	},
