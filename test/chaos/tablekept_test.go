@@ -114,6 +114,6 @@ var mutantsOfKeptSessions = []mutant{
 		name:   "a request outlives its client",
 		breaks: "a write that waits in the gateway runs although its connection is closed",
 		edits:  []edit{{"sidecar/gateway/proxy.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"}},
-		tests:  []string{"sidecar/gateway TestRequestsThatAreGivenUp/a_transfer"},
+		tests:  []string{"sidecar/gateway TestRequestsThatAreGivenUp/a_fresh_read"},
 	},
 }
