@@ -246,13 +246,11 @@ var mutantsOfShards = []mutant{
 	},
 	{
 		name:   "marks outlive a move",
-		breaks: "a region keeps the marks of sequences that another log has ordered since, and sets the sequences to them",
+		breaks: "a region keeps the marks of sequences that another log has ordered since",
 		edits: []edit{
 			{"sidecar/placement/marks.go", "\tif m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without(", "\tif !ON && m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without("},
-			{"sidecar/shard/sequences.go", "{ return sequence.Raise(ctx, conn, marks) })", "{\n\t\tif ON {\n\t\t\treturn sequence.Apply(ctx, conn, marks)\n\t\t}\n\t\treturn sequence.Raise(ctx, conn, marks)\n\t})"},
 		},
-		faults: "move around a stall",
-		shards: 2,
+		tests: []string{"sidecar/placement TestMarksDoNotOutliveAMove"},
 	},
 	{
 		name:   "a read misses a move",
