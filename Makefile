@@ -168,10 +168,12 @@ step-short-consensus:
 step-short-differential:
 	@$(GO_TEST) -timeout 20m ./test/differential
 
+# WITHOUT names steps to leave out.
+RELEASE_STEPS := generating many-statements differential-mutants race-units race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all four released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
-	+@$(call steps,-j1 --keep-going step-generating step-many-statements step-differential-mutants step-race-units step-race-servers step-release step-chart step-tools step-pools step-applications step-clients step-upgrades step-versions step-many-groups step-speed step-chaos step-stalls step-chaos-mutants)
+	+@$(call steps,-j1 --keep-going $(addprefix step-,$(filter-out $(WITHOUT),$(RELEASE_STEPS))))
 
 step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
@@ -200,7 +202,7 @@ step-chaos:
 step-stalls:
 	@$(GO_TEST) -timeout 1h -run '^TestStalls$$' ./test/chaos -chaos.stalls
 step-chaos-mutants:
-	@$(GO_TEST) -timeout 3h -run '^TestMutants$$' ./test/chaos -chaos.mutants
+	@$(GO_TEST) -timeout 5h -run '^TestMutants$$' ./test/chaos -chaos.mutants
 
 # On the newest minor release of each; see test/versions/fetch.sh. SHORT=1: the set that CI runs.
 VERSIONS ?= 16 17 18 19
@@ -344,10 +346,10 @@ chaos: setup build ## faults against real processes: SEEDS mixes of features, ea
 	@cd test/chaos && ../../bin/chaos.test -test.run '^TestChaos$$' -test.v -test.timeout 24h -chaos.points -chaos.disks -chaos.duration=$(DURATION) -chaos.seeds=$(or $(SEEDS),1) -chaos.shrink=$(SHRINK) \
 		-chaos.seed=$${SEED:-$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')} $(CHAOS)
 
-# Safeguards switched off one by one, each of which a run must notice; about an hour. CHAOS=-chaos.mutant=fence: some.
+# Safeguards switched off one by one, each of which a run must notice; it takes hours. CHAOS=-chaos.mutant=fence: some.
 chaos-mutants: setup build ## safeguards switched off, which the fault suite must notice
 	@go test -c -o bin/chaos.test ./test/chaos
-	@cd test/chaos && ../../bin/chaos.test -test.run '^TestMutants$$' -test.v -test.timeout 3h -chaos.mutants -chaos.record $(CHAOS)
+	@cd test/chaos && ../../bin/chaos.test -test.run '^TestMutants$$' -test.v -test.timeout 5h -chaos.mutants -chaos.record $(CHAOS)
 
 # Generated code lies beside its .proto; this writes it anew. Needs protoc.
 proto: ## regenerate the code of the .proto files

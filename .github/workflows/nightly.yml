@@ -7,6 +7,11 @@ permissions:
   contents: read
 jobs:
   test-release:
+    strategy:
+      fail-fast: false
+      matrix:
+        # A job may take six hours, which is too short for both. No source of packages that the tests use has PostgreSQL 19.
+        target: ["test-release WITHOUT=chaos-mutants VERSIONS='16 17 18'", chaos-mutants]
     runs-on: ubuntu-24.04
     container:
       image: golang:1.26-bookworm
@@ -17,11 +22,10 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/prepare
-      # No source of packages that the tests use has PostgreSQL 19.
-      - run: make test-release VERSIONS='16 17 18'
+      - run: make ${{ matrix.target }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: results
+          name: results-${{ strategy.job-index }}
           path: bin/results
           if-no-files-found: ignore

@@ -10,7 +10,7 @@ import (
 var (
 	// An abbreviated hash has both digits and letters. Longer words are the ids of clusters and keys.
 	commitHash  = regexp.MustCompile(`\b[0-9a-f]{7,12}\b`)
-	pastVersion = regexp.MustCompile(`(?i)\b(older|earlier) (versions?|releases?|sidecars?|programs?)\b`)
+	pastVersion = regexp.MustCompile(`(?i)\b(older|earlier) (versions?|releases?|sidecars?|programs?|builds?)\b`)
 )
 
 // tellsHistory reports whether a file may speak of the project's past. The manual describes the present.
