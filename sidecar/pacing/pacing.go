@@ -1,5 +1,5 @@
 // Package pacing decides how replay divides the log into batches, and when it yields CPU time. It
-// is pure: the caller passes the time and the load. docs/internals/benchmarks.md has what each rule gains.
+// is pure: the caller passes the time and the load. docs/internals/benchmarks.md says how to measure what each rule gains.
 package pacing
 
 import (

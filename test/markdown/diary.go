@@ -39,9 +39,6 @@ func (p *page) checkDiary(block ast.Node) {
 	for _, phrase := range pastVersion.FindAllString(prose.String(), -1) {
 		p.report(start, "%q: describe the present here, and upgrades in docs/upgrading.md", phrase)
 	}
-	if p.name == "docs/internals/benchmarks.md" { // may say which commit it has measured
-		return
-	}
 	for _, word := range commitHash.FindAllString(prose.String(), -1) {
 		if strings.ContainsAny(word, "0123456789") && strings.ContainsAny(word, "abcdef") {
 			p.report(start, "%s looks like a commit: describe the present here, and upgrades in docs/upgrading.md", word)
