@@ -142,9 +142,11 @@ func TestReuseSessions(t *testing.T) {
 			first := leftOver(t)
 			postgrestest.Exec(t, admin, change)
 			conn := connect(t, plain)
-			if second := pid(t, conn); (second == first) != strings.HasPrefix(change, "REVOKE") {
+			second := pid(t, conn)
+			if (second == first) != strings.HasPrefix(change, "REVOKE") {
 				t.Errorf("%s: process %d serves the second client, %d served the first", change, second, first)
 			}
+			backendPool.Clear() // of the first session, which stays there if it no longer fits
 			leave(t, conn)
 			backendPool.await(t, 1)
 			backendPool.Clear()
