@@ -170,7 +170,7 @@ step-short-differential:
 
 # WITHOUT names steps to leave out.
 RELEASE_STEPS := generating many-statements differential-mutants race-units race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
-test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all four released commits
+test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
 	+@$(call steps,-j1 --keep-going $(addprefix step-,$(filter-out $(WITHOUT),$(RELEASE_STEPS))))

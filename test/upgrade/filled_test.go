@@ -16,7 +16,7 @@ import (
 // upgraded region by region. In every mix of old and new, all of them can be changed, and
 // the regions are equal afterwards.
 func TestUpgradeOfAFilledCluster(t *testing.T) {
-	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedNewest} {
+	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedWithTags, releasedNewest} {
 		t.Run(commit[:7], func(t *testing.T) { upgradeFilledCluster(t, commit) })
 	}
 }
@@ -84,9 +84,13 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 		r.levels(region, catalog.LevelMax)
 	}
 	r.exec("SELECT lo_from_bytea(7, 'scan')")
-	// The released program would skip entries of that level.
+	readable := commit == releasedNewest && r.hasReleasedFormats(ctx, "r2")
 	r.goBack(ctx, "r2")
-	r.refuses("r2", "run a binary at least as new")
+	if readable {
+		change("r2 as released again")
+	} else { // The released program would skip entries of that level.
+		r.refuses("r2", "run a binary at least as new")
+	}
 	r.upgrade(ctx, "r2")
 	r.writers.Quietly(func() { r.AwaitEqual() })
 	for _, region := range r.Names {
@@ -95,6 +99,16 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)
+}
+
+// hasReleasedFormats reports whether an upgraded region still has the schema and the log level of the newest release.
+func (r *rolling) hasReleasedFormats(ctx context.Context, region string) bool {
+	r.t.Helper()
+	var schema, level int
+	if err := r.Connect(region).QueryRow(ctx, "SELECT max(version), (SELECT level FROM quorate.level) FROM quorate.version").Scan(&schema, &level); err != nil {
+		r.t.Fatal(err)
+	}
+	return schema == newestSchema && level == newestLevel
 }
 
 // confirmsRoles reports whether the programs of a commit can confirm a command on roles with this server. Those of the
