@@ -1,70 +1,8 @@
 package health
 
 import (
-	"math"
 	"slices"
 	"strings"
-)
-
-// Kind classifies a problem. HEALTH lists problems in the order of these constants.
-type Kind int
-
-// Alarms: the cluster is in danger, although this region works and must go on getting clients.
-const (
-	RegionsDiffer Kind = iota
-	SecondCluster
-	NoFollowerLeft
-
-	// Faults keep the region from working.
-
-	OutOfService
-	ServerDiskFull
-	SetUpBlocked
-	UpgradeBlocked
-	ReplayStopped
-	Divergent
-	SeedingFailed
-	Unseedable
-	OtherShard
-	LogDiskFull
-	Stalled
-	NoLeader
-
-	// Notes: the region works, and an operator should look.
-
-	Stale
-	Machine
-	NoSuccessor
-	StaleIndexes
-	Promoting
-	LostFeatures
-	Programs
-	Schema
-	Drained
-	TransactionIDs
-	Seeding
-	RequestedSeedingFailed
-	Feed
-	Backup
-	ReplicationSlots
-	TruncationBlocked
-	RemoteApply
-	ReplayBlocked
-	ReplayLag
-	Throttled
-	Certificate
-	AsyncCommits
-	OtherDatabases
-	LogLevel
-	StrayRoles
-	RolesNotApplied
-	RegionsMayDiffer
-	ServersDiffer
-	FollowersBehind
-	Membership
-
-	firstFault = OutOfService
-	firstNote  = Stale
 )
 
 // Commands that show more, where no command fixes a problem.
@@ -83,11 +21,12 @@ type Problem struct{ Text, Fix string }
 func Of(text, fix string) Problem { return Problem{Text: text, Fix: fix} }
 
 // Report holds the problems of one moment. The zero value has none.
-type Report struct{ found []finding }
+type Report struct{ found []Finding }
 
-type finding struct {
-	kind    Kind
-	problem Problem
+// Finding is a problem with its kind.
+type Finding struct {
+	Kind Kind
+	Problem
 }
 
 // Add adds a problem.
@@ -95,31 +34,41 @@ func (r *Report) Add(kind Kind, p Problem) {
 	if p.Text == "" {
 		return
 	}
-	i := len(r.found)
-	for i > 0 && r.found[i-1].kind > kind {
+	i, rank := len(r.found), kind.definition().rank
+	for i > 0 && r.found[i-1].Kind.definition().rank > rank {
 		i--
 	}
-	r.found = slices.Insert(r.found, i, finding{kind, p})
+	r.found = slices.Insert(r.found, i, Finding{kind, p})
 }
 
-// between lists the problems of the kinds from first and below end, each text once.
-func (r *Report) between(first, end Kind) (list []Problem) {
+// of lists the problems of some severities, each text once.
+func (r *Report) of(severities ...Severity) (list []Finding) {
 	for _, f := range r.found {
-		if f.kind >= first && f.kind < end && !slices.ContainsFunc(list, func(p Problem) bool { return p.Text == f.problem.Text }) {
-			list = append(list, f.problem)
+		if slices.Contains(severities, f.Kind.Severity()) && !slices.ContainsFunc(list, func(listed Finding) bool { return listed.Text == f.Text }) {
+			list = append(list, f)
 		}
 	}
 	return list
 }
 
 // Errors lists the alarms and faults, the most serious first.
-func (r *Report) Errors() []Problem { return r.between(0, firstNote) }
+func (r *Report) Errors() []Finding { return r.of(Alarm, Fault) }
 
 // Notes lists the other problems.
-func (r *Report) Notes() []Problem { return r.between(firstNote, math.MaxInt) }
+func (r *Report) Notes() []Finding { return r.of(Note) }
 
 // Healthy reports whether the region has no fault.
-func (r *Report) Healthy() bool { return len(r.between(firstFault, firstNote)) == 0 }
+func (r *Report) Healthy() bool { return len(r.of(Fault)) == 0 }
+
+// Kinds lists the kinds of the problems.
+func (r *Report) Kinds() (list Kinds) {
+	for _, f := range r.found {
+		if !list.Has(f.Kind) {
+			list = append(list, f.Kind)
+		}
+	}
+	return list
+}
 
 // String is the HEALTH text.
 func (r *Report) String() string {
@@ -135,7 +84,7 @@ func (r *Report) String() string {
 	return "ok"
 }
 
-func texts(list []Problem) string {
+func texts(list []Finding) string {
 	all := make([]string, len(list))
 	for i := range list {
 		all[i] = list[i].Text

@@ -84,7 +84,7 @@ func TestTwoServers(t *testing.T) {
 				t.Fatalf("found %q, want %q", found[0].Text, text)
 			}
 		}
-		return append(found, health.Problem{})[0]
+		return append(found, health.Finding{})[0].Problem
 	}
 	fix := func(t *testing.T, p health.Problem) {
 		t.Helper()

@@ -38,17 +38,17 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 		var leaderless []string
 		for _, other := range s.set.known[1:] {
 			if h := &other.role.halt; h.Stop != nil {
-				p.Add(health.OtherShard, health.Of(fmt.Sprintf("shard %s: %s", other.name, strings.TrimSuffix(h.Stop.Problem+"; "+h.Aid, "; ")), "paxosctl replay list"))
+				p.Add(health.ShardStopped, health.Of(fmt.Sprintf("shard %s: %s", other.name, strings.TrimSuffix(h.Stop.Problem+"; "+h.Aid, "; ")), "paxosctl replay list"))
 			}
 			if other.neverLed() {
 				leaderless = append(leaderless, other.name)
 			}
 		}
 		if n := len(leaderless); n > leaderlessShown {
-			p.Add(health.OtherShard, health.Of(fmt.Sprintf("shards %s and %s have no leader yet", strings.Join(leaderless[:leaderlessShown], ", "), diagnosis.Counted(n-leaderlessShown, "other")), health.ShowLog))
+			p.Add(health.ShardNeverLed, health.Of(fmt.Sprintf("shards %s and %s have no leader yet", strings.Join(leaderless[:leaderlessShown], ", "), diagnosis.Counted(n-leaderlessShown, "other")), health.ShowLog))
 		} else {
 			for _, name := range leaderless {
-				p.Add(health.OtherShard, health.Of(fmt.Sprintf("shard %s has no leader yet", name), health.ShowLog))
+				p.Add(health.ShardNeverLed, health.Of(fmt.Sprintf("shard %s has no leader yet", name), health.ShowLog))
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 		p.Add(health.RemoteApply, health.Of("remote_apply_regions has no effect beside shards: take it out of region.yaml in every region", health.ShowStatus))
 	}
 	if s.role.held {
-		p.Add(health.ReplayBlocked, health.Of(heldForImage, health.FollowStatus))
+		p.Add(health.ReplayHeld, health.Of(heldForImage, health.FollowStatus))
 	}
 	if s.session != nil {
 		p.Add(health.ReplayBlocked, health.Of(heldUp(s.session.replay.Blocker(), s.cfg.Replay.MaxLag)))

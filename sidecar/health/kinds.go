@@ -1,0 +1,130 @@
+package health
+
+import "slices"
+
+// The kinds of problem. HEALTH lists problems in this order, so a new kind goes among those of its severity.
+// It also needs a row in the runbook, which names its code and links to its section.
+// A released code never changes, and is never given another meaning.
+var (
+	RegionsDiffer  = define("regions_differ", Alarm, "#regions-differ")
+	SecondCluster  = define("second_cluster", Alarm, inTable)
+	NoFollowerLeft = define("no_follower_left", Alarm, "#no-follower-can-be-seeded")
+
+	Unreachable    = define("unreachable", Fault, "#a-region-does-not-answer")
+	NotJoined      = define("not_joined", Fault, inTable)
+	LogDamaged     = define("log_damaged", Fault, "#the-log-is-damaged")
+	Recovery       = define("recovery", Fault, "#the-state-of-the-cluster")
+	LeaseDiffers   = define("lease_differs", Fault, inTable)
+	OutOfService   = define("out_of_service", Fault, "#postgresql-is-down")
+	ServerDiskFull = define("server_disk_full", Fault, "#postgresql-is-down")
+	SetUpBlocked   = define("setup_blocked", Fault, inTable)
+	UpgradeBlocked = define("upgrade_blocked", Fault, inTable)
+	ReplayStopped  = define("replay_stopped", Fault, "#replay-stopped")
+	Divergent      = define("divergent", Fault, "#repairing-or-seeding")
+	SeedingFailed  = define("seeding_failed", Fault, "#repairing-or-seeding")
+	Unseedable     = define("unseedable", Fault, "#no-follower-can-be-seeded")
+	ServerTooOld   = define("server_too_old", Fault, inTable)
+	ShardStopped   = define("shard_stopped", Fault, "#replay-stopped")
+	ShardNeverLed  = define("shard_no_leader", Fault, "#no-leader")
+	LogDiskFull    = define("log_disk_full", Fault, "#the-disk-is-full")
+	Stalled        = define("stalled", Fault, "#a-region-is-stalled")
+	NoLeader       = define("no_leader", Fault, "#no-leader")
+
+	Stale                  = define("stale_membership", Note, inTable)
+	Machine                = define("machine_mismatch", Note, inTable)
+	NoSuccessor            = define("no_successor", Note, inTable)
+	StaleIndexes           = define("stale_indexes", Note, inTable)
+	Promoting              = define("promoting", Note, "#the-new-leader-catches-up")
+	LostFeatures           = define("probe_failed", Note, "#a-probe-fails")
+	Programs               = define("programs_missing", Note, inTable)
+	Schema                 = define("schema_not_copyable", Note, "#no-follower-can-be-seeded")
+	Drained                = define("drained", Note, inTable)
+	TransactionIDs         = define("transaction_ids_behind", Note, "#transaction-ids-are-behind")
+	Seeding                = define("seeding", Note, "#repairing-or-seeding")
+	RequestedSeedingFailed = define("requested_seeding_failed", Note, inTable)
+	Feed                   = define("feed", Note, "#the-change-feed-is-behind")
+	Backup                 = define("backup", Note, "#the-backups-are-behind")
+	ReplicationSlots       = define("replication_slot", Note, "#a-replication-slot-is-at-risk-or-lost")
+	TruncationBlocked      = define("truncation_blocked", Note, "#the-log-cannot-be-truncated")
+	RemoteApply            = define("remote_apply", Note, "#remote_apply-waits")
+	ReplayHeld             = define("replay_waits_for_image", Note, inTable)
+	ReplayBlocked          = define("replay_blocked", Note, "#replay-is-behind")
+	ReplayLag              = define("replay_behind", Note, "#replay-is-behind")
+	Throttled              = define("commits_delayed", Note, "#replay-is-behind")
+	Certificate            = define("certificate", Note, "#a-certificate-expires")
+	AsyncCommits           = define("commits_do_not_wait", Note, "#commits-do-not-wait")
+	OtherDatabases         = define("other_databases", Note, inTable)
+	LogLevel               = define("upgrade_incomplete", Note, inTable)
+	StrayRoles             = define("roles_changed_locally", Note, "#roles-differ")
+	RolesNotApplied        = define("roles_not_applied", Note, "#roles-differ")
+	RegionsMayDiffer       = define("regions_may_differ", Note, "#regions-differ")
+	ServersDiffer          = define("servers_differ", Note, inTable)
+	FollowersBehind        = define("followers_behind", Note, "#a-failover-would-be-slow")
+	Membership             = define("membership_pending", Note, inTable)
+	Unclassified           = define("unclassified", Note, inTable)
+)
+
+// inTable is the section of a kind whose row in the runbook's table has the whole remedy, or links to a guide.
+const inTable = "#in-paxosctl-status"
+
+// Kind classifies a problem. Its value is the code that operators and other regions get. A region of a
+// newer version may send one that is not defined here.
+type Kind string
+
+// Severity says what a kind of problem means for the region.
+type Severity string
+
+const (
+	Alarm Severity = "alarm" // the cluster is in danger, although this region works and must go on getting clients
+	Fault Severity = "fault" // the region does not work
+	Note  Severity = "note"  // the region works, and an operator should look
+)
+
+type definition struct {
+	rank     int
+	severity Severity
+	section  string
+}
+
+var (
+	kinds       []Kind
+	definitions = map[Kind]definition{}
+)
+
+// define runs in the order of the declarations above, which is how Go initializes variables.
+func define(kind Kind, severity Severity, section string) Kind {
+	definitions[kind] = definition{len(kinds), severity, section}
+	kinds = append(kinds, kind)
+	return kind
+}
+
+// All lists the kinds in the order of HEALTH.
+func All() Kinds { return slices.Clone(kinds) }
+
+func (k Kind) definition() definition {
+	if d, ok := definitions[k]; ok {
+		return d
+	}
+	return definition{len(kinds), Note, inTable}
+}
+
+// Severity returns the severity of a kind.
+func (k Kind) Severity() Severity { return k.definition().severity }
+
+// Runbook returns the path of the kind's section of the runbook, from the root of the manual's repository.
+func (k Kind) Runbook() string { return "docs/troubleshooting.md" + k.definition().section }
+
+// Kinds are the kinds of a region's problems, each once, in the order of HEALTH.
+type Kinds []Kind
+
+// Has reports whether a problem is of this kind.
+func (ks Kinds) Has(kind Kind) bool { return slices.Contains(ks, kind) }
+
+// Codes returns the kinds as they are sent and stored. The result is never nil.
+func (ks Kinds) Codes() []string {
+	codes := make([]string, len(ks))
+	for i, k := range ks {
+		codes[i] = string(k)
+	}
+	return codes
+}
