@@ -1,0 +1,54 @@
+// Package skip is the one way to leave a test out. It says NOT RUN, which the summary of each
+// make target repeats. With CI=true the test fails instead, unless allowedInCI has the reason.
+package skip
+
+import (
+	"fmt"
+	"os"
+	"testing"
+)
+
+// Reason is why a test does not run.
+type Reason string
+
+// The reasons. Those that allowedInCI lacks are faults of the machine that runs CI.
+const (
+	NotAsked       Reason = "it runs only on request"
+	OtherVersion   Reason = "it is about another version of PostgreSQL"
+	EarlierFailure Reason = "an earlier test has failed"
+	NoThirdParty   Reason = "an extension from outside PostgreSQL is missing"
+	NoKernelOption Reason = "the kernel does not offer what it needs"
+
+	NoRoot         Reason = "it needs root"
+	NoProgram      Reason = "a program is missing"
+	NoServerOption Reason = "this build of PostgreSQL lacks a part"
+	NoHistory      Reason = "this clone lacks a released commit"
+)
+
+var allowedInCI = map[Reason]bool{
+	NotAsked:       true, // The detail names the target or the flag that runs it.
+	OtherVersion:   true, // The job "versions" has the others.
+	EarlierFailure: true, // The run has failed already.
+	NoThirdParty:   true, // The servers of test/versions/fetch.sh have no pg_cron, PostGIS or pgvector.
+	NoKernelOption: true, // No package brings loop devices or the scheduler's autogroups.
+}
+
+// Because ends the test without a result. The detail says what is missing, or how to run the test.
+func Because(t testing.TB, reason Reason, detail string, args ...any) {
+	t.Helper()
+	why := fmt.Sprintf("%s: %s", reason, fmt.Sprintf(detail, args...))
+	if os.Getenv("CI") == "true" && !allowedInCI[reason] {
+		t.Fatalf("CI must run this test, but %s", why)
+	} else {
+		t.Skipf("NOT RUN: %s", why)
+	}
+}
+
+// IfShort leaves a test out under -short. The summary does not name it, because another target
+// runs the same package in full.
+func IfShort(t testing.TB, why string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skipf("not under -short: %s", why)
+	}
+}
