@@ -17,15 +17,14 @@ import (
 
 	"quorate/deploy/jaeger"
 	"quorate/replication/entry"
+	"quorate/test/skip"
 )
 
 // startJaeger runs a real Jaeger until the test ends. Without one the test fails,
 // after an attempt to build it. `make test-release` runs these tests.
 func startJaeger(t *testing.T) (collector, query string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs Jaeger")
-	}
+	skip.IfShort(t, "needs Jaeger")
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 	defer cancel()
 	binary, err := jaeger.Binary(ctx)

@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 // tempDir is like t.TempDir, but user postgres can enter it.
@@ -522,7 +523,7 @@ func TestQuorumsThatDoNotGoTogether(t *testing.T) {
 func TestSupervisorOfAnotherProcess(t *testing.T) {
 	dir := os.Getenv("QUORATE_SANDBOX_TEST_DIR")
 	if dir == "" {
-		t.Skip("run by TestNothingOutlivesAKilledSupervisor")
+		skip.Because(t, skip.NotAsked, "TestNothingOutlivesAKilledSupervisor runs it as a process")
 	}
 	up(t, options(t, dir, 1, WANNone))
 	time.Sleep(time.Hour)
@@ -619,7 +620,7 @@ func TestADeepDirectory(t *testing.T) {
 
 func TestADirectoryThatPostgresCannotEnter(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root runs the servers as another user")
+		skip.Because(t, skip.NoRoot, "only root runs the servers as another user")
 	}
 	dir := filepath.Join(tempDir(t), "closed")
 	if err := os.Mkdir(dir, 0o700); err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/test/eventually"
 	"quorate/test/memnet"
 )
 
@@ -100,18 +101,18 @@ func TestPeersTellWhatTheyHaveFlushed(t *testing.T) {
 			}
 		})
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 		for n := uint64(1); n <= 1000; n++ {
 			mu.Lock()
 			flushed = n
 			mu.Unlock()
 			a.Send(1, []paxosgroup.Message{message(1, 2, paxosgroup.Slot(n), nil)})
 		}
-		eventually(t, "arrive", time.Minute, func() bool { mu.Lock(); defer mu.Unlock(); return delivered == 1000 })
+		eventually.True(t, time.Minute, "arrive", func() bool { mu.Lock(); defer mu.Unlock(); return delivered == 1000 })
 		mu.Lock()
 		flushed = 2000
 		mu.Unlock()
-		eventually(t, "a link at rest to tell", 2*pingInterval, func() bool { mu.Lock(); defer mu.Unlock(); return heardBeside == 2000 })
+		eventually.True(t, 2*pingInterval, "a link at rest to tell", func() bool { mu.Lock(); defer mu.Unlock(); return heardBeside == 2000 })
 		mu.Lock()
 		defer mu.Unlock()
 		if len(met) == 0 || met[0] != 2 {
@@ -184,7 +185,7 @@ func TestAMachinePutBackWithItsMemoryIsTold(t *testing.T) {
 				}
 			}
 			connect()
-			eventually(t, "connect", time.Minute, func() bool { return a.connected() && b.connected() })
+			eventually.True(t, time.Minute, "connect", func() bool { return a.connected() && b.connected() })
 			tc.less(&flushed, &beside)
 			a.SetPeers(nil)
 			b.SetPeers(nil)

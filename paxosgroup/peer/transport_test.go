@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
+	"quorate/test/eventually"
 	"quorate/test/memnet"
 )
 
@@ -84,16 +85,6 @@ func startNodeOn(t testing.TB, on network, cluster string, self paxosgroup.Repli
 	return n
 }
 
-// eventually waits for a condition that another goroutine brings about.
-func eventually(t testing.TB, what string, limit time.Duration, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(limit); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", limit, what)
-		}
-	}
-}
-
 func (n *node) messages() []GroupMessage {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -115,7 +106,7 @@ func TestMessagesArriveInOrderAndInFewerFrames(t *testing.T) {
 		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
 		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
 		a.SetPeers(map[paxosgroup.ReplicaID]string{1: a.address, 2: b.address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 		const count, together = 20_000, 100
 		for i := 0; i < count; i += together {
 			msgs := make([]paxosgroup.Message, together)
@@ -124,7 +115,7 @@ func TestMessagesArriveInOrderAndInFewerFrames(t *testing.T) {
 			}
 			a.Send(paxosgroup.GroupID(i/together), msgs)
 		}
-		eventually(t, "all arrive", time.Minute, func() bool { return len(b.messages()) == count })
+		eventually.True(t, time.Minute, "all arrive", func() bool { return len(b.messages()) == count })
 		for i, m := range b.messages() {
 			if m.Message.Slot != paxosgroup.Slot(i) || m.Group != paxosgroup.GroupID(i/together) {
 				t.Fatalf("message %d is %+v", i, m)
@@ -142,10 +133,10 @@ func TestMessageLargerThanAFramePasses(t *testing.T) {
 		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
 		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 		payload := make([]byte, 40<<20)
 		a.Send(1, []paxosgroup.Message{message(1, 2, 1, payload), message(1, 2, 2, nil)})
-		eventually(t, "both arrive", time.Minute, func() bool { return len(b.messages()) == 2 })
+		eventually.True(t, time.Minute, "both arrive", func() bool { return len(b.messages()) == 2 })
 		if got := len(b.messages()[0].Message.Entries[0].Entry.Payload); got != len(payload) {
 			t.Fatalf("%d bytes arrived", got)
 		}
@@ -160,7 +151,7 @@ func TestOtherLeasesAreRefusedInEarlierVersions(t *testing.T) {
 	a := startNode(t, "production", 1, "127.0.0.1:0", lease(1500*time.Millisecond))
 	b := startNode(t, "production", 2, "127.0.0.1:0", lease(time.Second))
 	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually(t, "a connection", time.Minute, a.connected)
+	eventually.True(t, time.Minute, "a connection", a.connected)
 	earlier := b.hello(1)
 	earlier.StatesLeases = false
 	if err := a.meet(earlier); err == nil || !strings.Contains(err.Error(), "must be the same in all regions") {
@@ -188,7 +179,7 @@ func TestHelloOfAnotherClusterIsRefused(t *testing.T) {
 			b := startNode(t, tc.cluster, tc.self, "127.0.0.1:0", nil)
 			a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
 			var text string
-			eventually(t, "refusal", time.Minute, func() bool {
+			eventually.True(t, time.Minute, "refusal", func() bool {
 				text = a.Peers()[0].LastError
 				return text != ""
 			})
@@ -214,9 +205,9 @@ func TestForgedSenderEndsTheStream(t *testing.T) {
 		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
 		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 		a.Send(1, []paxosgroup.Message{message(9, 2, 1, nil)})
-		eventually(t, "the stream breaks and is opened again", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "the stream breaks and is opened again", func() bool {
 			return a.Peers()[0].Connected && a.Peers()[0].Sent == 1
 		})
 		a.Send(1, []paxosgroup.Message{message(1, 2, 7, nil)})
@@ -236,13 +227,13 @@ func TestReconnectsWhenThePeerReturns(t *testing.T) {
 		b := startNode(t, "c", 2, "127.0.0.1:0", nil)
 		address = b.address
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 	})
-	eventually(t, "disconnect", time.Minute, func() bool { return !a.connected() })
+	eventually.True(t, time.Minute, "disconnect", func() bool { return !a.connected() })
 	b := startNode(t, "c", 2, address, nil)
-	eventually(t, "reconnect", time.Minute, a.connected)
+	eventually.True(t, time.Minute, "reconnect", a.connected)
 	a.Send(1, []paxosgroup.Message{message(1, 2, 5, nil)})
-	eventually(t, "arrive", time.Minute, func() bool { return len(b.messages()) == 1 })
+	eventually.True(t, time.Minute, "arrive", func() bool { return len(b.messages()) == 1 })
 }
 
 // TestSilentLinkIsGivenUp uses a listener that never answers instead of a network that
@@ -254,11 +245,11 @@ func TestSilentLinkIsGivenUp(t *testing.T) {
 		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
 		proxy := startProxy(t, memory, b.address)
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: proxy.address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 		proxy.swallow.Store(true)
-		eventually(t, "notice", deadAfter+pingInterval, func() bool { return !a.connected() })
+		eventually.True(t, deadAfter+pingInterval, "notice", func() bool { return !a.connected() })
 		proxy.swallow.Store(false)
-		eventually(t, "reconnect after healing", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "reconnect after healing", a.connected)
 	})
 }
 
@@ -275,7 +266,7 @@ func TestSendToABlockedPeerDropsAndDoesNotBlock(t *testing.T) {
 		})
 		t.Cleanup(free) // before b's own cleanup, which waits for Deliver
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 		payload := make([]byte, 256<<10)
 		for i := range 400 {
 			began := time.Now()
@@ -299,15 +290,15 @@ func TestIdleLinkSendsAtOnce(t *testing.T) {
 		a := startNodeOn(t, memory, "c", 1, "127.0.0.1:0", nil)
 		b := startNodeOn(t, memory, "c", 2, "127.0.0.1:0", nil)
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-		eventually(t, "connect", time.Minute, a.connected)
+		eventually.True(t, time.Minute, "connect", a.connected)
 		s := (*a.senders.Load())[2].main
 		for i, size := range []int{1, 1 << 10, 100 << 10, 1 << 20, 1} {
 			a.Send(1, []paxosgroup.Message{message(1, 2, 1, make([]byte, size))})
 			if size < inlineBytesMax && s.state().Queued != 0 {
 				t.Fatalf("message %d waits for another goroutine", i)
 			}
-			eventually(t, "arrive", time.Minute, func() bool { return len(b.messages()) == i+1 })
-			eventually(t, "nothing unwritten", time.Second, func() bool { return s.track.unwritten.Load() == 0 })
+			eventually.True(t, time.Minute, "arrive", func() bool { return len(b.messages()) == i+1 })
+			eventually.True(t, time.Second, "nothing unwritten", func() bool { return s.track.unwritten.Load() == 0 })
 		}
 	})
 }
@@ -336,12 +327,12 @@ func TestBulkTakesAStreamOfItsOwn(t *testing.T) {
 		})
 		t.Cleanup(free)
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-		eventually(t, "connect", time.Minute, func() bool { return a.connected() && a.Peers()[0].Bulk.Connected })
+		eventually.True(t, time.Minute, "connect", func() bool { return a.connected() && a.Peers()[0].Bulk.Connected })
 		for i := range 100 {
 			learn := message(1, 2, 1, make([]byte, 1<<20))
 			learn.Kind = paxosgroup.MsgLearn
 			a.Send(1, []paxosgroup.Message{learn, message(1, 2, 1, nil)})
-			eventually(t, "the Accept arrives", time.Minute, func() bool { return small.Load() == int64(i+1) })
+			eventually.True(t, time.Minute, "the Accept arrives", func() bool { return small.Load() == int64(i+1) })
 			if p := a.Peers()[0]; p.Bulk.QueuedBytes > 4<<20 {
 				t.Fatalf("%d bytes of bulk wait", p.Bulk.QueuedBytes)
 			}
@@ -361,7 +352,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 		n.SetPeers(map[paxosgroup.ReplicaID]string{paxosgroup.ReplicaID(2 - i): nodes[1-i].address})
 	}
 	for _, n := range nodes {
-		eventually(b, "connect", time.Minute, n.connected)
+		eventually.True(b, time.Minute, "connect", n.connected)
 	}
 	payload := make([]byte, 128)
 	b.ReportAllocs()

@@ -15,6 +15,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
 	"quorate/paxosgroup/slotlog"
+	"quorate/test/eventually"
 	"quorate/test/memnet"
 )
 
@@ -203,7 +204,7 @@ func (c *cluster) stop(i int) {
 func (c *cluster) leader(id paxosgroup.GroupID) *Group {
 	c.t.Helper()
 	var leader *Group
-	eventually(c.t, fmt.Sprintf("group %d has a leader", id), time.Minute, func() bool {
+	eventually.True(c.t, time.Minute, fmt.Sprintf("group %d has a leader", id), func() bool {
 		for _, n := range c.nodes {
 			if n != nil {
 				if g := n.runner.Group(id); g.Status().Role == paxosgroup.Leader && g.Status().LeaseUntil > c.clock() {
@@ -268,7 +269,7 @@ func payloads(t testing.TB, g *Group) (out []string, all []paxosgroup.Delivered)
 func (c *cluster) awaitEqual(id paxosgroup.GroupID, count int) {
 	c.t.Helper()
 	var chosen paxosgroup.Slot
-	eventually(c.t, fmt.Sprintf("replicas of group %d agree on what is chosen", id), time.Minute, func() bool {
+	eventually.True(c.t, time.Minute, fmt.Sprintf("replicas of group %d agree on what is chosen", id), func() bool {
 		chosen = 0
 		for _, n := range c.nodes {
 			if n == nil {
@@ -302,15 +303,6 @@ func (c *cluster) awaitEqual(id paxosgroup.GroupID, count int) {
 			if !reflect.DeepEqual(all[i], want[i]) {
 				c.t.Fatalf("group %d slot %d: replica %d has %+v, want %+v", id, all[i].Slot, n.id, all[i], want[i])
 			}
-		}
-	}
-}
-
-func eventually(t testing.TB, what string, limit time.Duration, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(limit); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", limit, what)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
+	"quorate/test/eventually"
 )
 
 // startDivided starts three replicas with a log in two directories each: groups 1
@@ -152,7 +153,7 @@ func TestOneDirectoryFails(t *testing.T) {
 			t.Errorf("failed: %v, %v", err, leader.Status().Role)
 		}
 		// Another replica leads the group, and this one continues to run the other groups.
-		eventually(t, "another leads group 2", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "another leads group 2", func() bool {
 			for _, m := range c.nodes {
 				if m.id != hit && m.runner.Group(2).Status().Role == paxosgroup.Leader {
 					return true
@@ -201,13 +202,13 @@ func TestOneDirectoryFails(t *testing.T) {
 		n = c.nodes[hit-1]
 		disks[hit].broken.Store(ptr("b"))
 		c.proposeMany(2, 20, 1, 1)
-		eventually(t, "group 2 fails", time.Minute, func() bool { return n.runner.Group(2).Failed() != nil })
+		eventually.True(t, time.Minute, "group 2 fails", func() bool { return n.runner.Group(2).Failed() != nil })
 		disks[hit].broken.Store(ptr(fmt.Sprint(hit)))
 		c.proposeMany(1, 30, 1, 1)
-		eventually(t, "all groups fail", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "all groups fail", func() bool {
 			return n.runner.Group(1).Failed() != nil && n.runner.Group(3).Failed() != nil
 		})
-		eventually(t, "the runner stops", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "the runner stops", func() bool {
 			_, _, err := n.runner.Group(1).Propose(t.Context(), nil)
 			return errors.Is(err, ErrStopped)
 		})
@@ -250,7 +251,7 @@ func TestRotStopsTheGroup(t *testing.T) {
 		if !ok {
 			t.Fatalf("the error is %v", err)
 		}
-		eventually(t, "another leads group 2", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "another leads group 2", func() bool {
 			return errors.Is(leader.Failed(), bad) && c.leader(2).Status().ID != hit
 		})
 		c.proposeMany(2, 50, 10, 5)
@@ -276,7 +277,7 @@ func TestOneDirectoryIsFull(t *testing.T) {
 			d.full.Store(ptr("b"))
 		}
 		big := strings.Repeat("x", 64<<10)
-		eventually(t, "group 2 has no room", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "group 2 has no room", func() bool {
 			for _, n := range c.nodes {
 				if _, _, err := n.runner.Group(2).Propose(t.Context(), []byte(big)); errors.Is(err, ErrFull) {
 					return true

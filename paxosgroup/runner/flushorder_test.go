@@ -17,6 +17,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
 	"quorate/paxosgroup/slotlog/simdisk"
+	"quorate/test/eventually"
 )
 
 // flushOrder observes whether the leader's sockets get a payload before its disk has flushed that.
@@ -97,7 +98,7 @@ func TestAcceptLeavesBeforeOwnFlushEnds(t *testing.T) {
 		}
 		c.startAll(replicas)
 		leader := c.nodes[0].runner.Group(1)
-		eventually(t, "the first replica leads", time.Minute, func() bool { return c.leader(1) == leader })
+		eventually.True(t, time.Minute, "the first replica leads", func() bool { return c.leader(1) == leader })
 		time.Sleep(time.Second) // for all links
 
 		late := 0

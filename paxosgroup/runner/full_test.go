@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/test/eventually"
 )
 
 // fullLog is a log whose disk the test fills and empties.
@@ -34,7 +35,7 @@ func TestFullDiskIsWaitedOut(t *testing.T) {
 		full := g.Status().ID
 		logs[full].full.Store(true)
 		// The replica with the full disk gives up leadership, and the others continue.
-		eventually(t, "another leads", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "another leads", func() bool {
 			for _, n := range c.nodes {
 				if n.id != full && n.runner.Group(1).Status().Role == paxosgroup.Leader {
 					return true
@@ -46,7 +47,7 @@ func TestFullDiskIsWaitedOut(t *testing.T) {
 			t.Errorf("proposing to a full log: %v", err)
 		}
 		c.proposeMany(1, 20, 20, 10)
-		eventually(t, "they are chosen", time.Minute, func() bool { // a leader that goes may leave void ones behind
+		eventually.True(t, time.Minute, "they are chosen", func() bool { // a leader that goes may leave void ones behind
 			data, _ := payloads(t, c.leader(1))
 			return len(data) == 40
 		})
@@ -58,14 +59,14 @@ func TestFullDiskIsWaitedOut(t *testing.T) {
 		}
 		// All disks are full: no replica leads. Then there is room again. (Entries that
 		// were not chosen before would not become effective any more.)
-		eventually(t, "the others have chosen what was proposed", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "the others have chosen what was proposed", func() bool {
 			data, _ := payloads(t, c.leader(1))
 			return len(data) >= 40
 		})
 		for _, l := range logs {
 			l.full.Store(true)
 		}
-		eventually(t, "nobody leads", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "nobody leads", func() bool {
 			for _, n := range c.nodes {
 				if n.runner.Group(1).Status().Role == paxosgroup.Leader {
 					return false

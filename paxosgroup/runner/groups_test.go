@@ -22,6 +22,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
 	"quorate/paxosgroup/slotlog"
+	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 var manyGroups = flag.Int("groups", 0, "groups that TestManyGroups runs on five processes; 0 skips it")
@@ -179,7 +181,7 @@ func (p *childProcess) ask(t *testing.T, what string) (leads int, cpu float64, r
 //	go test ./paxosgroup/runner -run TestManyGroups -groups 1000 -v
 func TestManyGroups(t *testing.T) {
 	if *manyGroups == 0 {
-		t.Skip("takes a minute: -groups 1000")
+		skip.Because(t, skip.NotAsked, "give -groups 1000, as make test-release does")
 	}
 	addresses := map[paxosgroup.ReplicaID]string{}
 	for id := paxosgroup.ReplicaID(1); id <= 5; id++ {
@@ -230,10 +232,10 @@ func TestManyGroups(t *testing.T) {
 		return all, first
 	}
 	begun := time.Now()
-	eventually(t, "all groups have a leader", time.Minute, func() bool { n, _ := led(); return n == *manyGroups })
+	eventually.True(t, time.Minute, "all groups have a leader", func() bool { n, _ := led(); return n == *manyGroups })
 	t.Logf("all led after %v", time.Since(begun).Round(time.Millisecond))
 	begun = time.Now()
-	eventually(t, "one process leads all groups", time.Minute, func() bool {
+	eventually.True(t, time.Minute, "one process leads all groups", func() bool {
 		for id := paxosgroup.ReplicaID(2); id <= 5; id++ {
 			processes[id].ask(t, "gather")
 		}
@@ -267,7 +269,7 @@ func TestManyGroups(t *testing.T) {
 	processes[1].cmd.Process.Kill()
 	processes[1] = nil
 	killed := time.Now()
-	eventually(t, "all groups have a leader again", time.Minute, func() bool { n, _ := led(); return n == *manyGroups })
+	eventually.True(t, time.Minute, "all groups have a leader again", func() bool { n, _ := led(); return n == *manyGroups })
 	t.Logf("%d groups lost their leader and had one with a lease after %v", lost, time.Since(killed).Round(time.Millisecond))
 	if took := time.Since(killed); took > 5*time.Second {
 		t.Errorf("failover of %d groups took %v, want 5 s", lost, took)

@@ -11,6 +11,8 @@ import (
 
 	"quorate/deploy/sandbox/relay"
 	"quorate/paxosgroup"
+	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 // linked is a group of five replicas. Replica 1 leads, and the link between it and
@@ -43,7 +45,7 @@ func startLinked(t *testing.T) *linked {
 		l.nodes[way[0]-1].transport.SetPeers(addresses)
 	}
 	l.lead, l.last = l.nodes[0].runner.Group(1), l.nodes[4].runner.Group(1)
-	eventually(t, "replica 1 leads and all are connected", time.Minute, func() bool {
+	eventually.True(t, time.Minute, "replica 1 leads and all are connected", func() bool {
 		for _, n := range l.nodes {
 			for _, p := range n.transport.Peers() {
 				if !p.Connected || !p.Bulk.Connected {
@@ -115,7 +117,7 @@ func (w *load) during(d time.Duration, look func()) (chosen int64, p99 time.Dura
 func (w *load) goesOn(t *testing.T, while string, chosen int64) {
 	t.Helper()
 	wanted := w.chosen.Load() + chosen
-	eventually(t, while+" others are not held up", time.Minute, func() bool { return w.chosen.Load() >= wanted })
+	eventually.True(t, time.Minute, while+" others are not held up", func() bool { return w.chosen.Load() >= wanted })
 }
 
 func (l *linked) follower() paxosgroup.PeerStatus {
@@ -136,9 +138,7 @@ func (l *linked) caughtUp() bool {
 }
 
 func TestSlowLinkHoldsUpNobody(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs for seconds on the real clock")
-	}
+	skip.IfShort(t, "runs for seconds on the real clock")
 	l := startLinked(t)
 	w := l.load(t, 32, 2000)
 	nothing := func() {}
@@ -169,13 +169,13 @@ func TestSlowLinkHoldsUpNobody(t *testing.T) {
 	if queued > window+besides {
 		t.Errorf("%d bytes queued for a window of %d", queued, window)
 	}
-	eventually(t, "the window shrinks to 1 MiB at 250000 bytes a second", 30*time.Second, func() bool { return l.follower().WindowBytes <= 1<<20 })
+	eventually.True(t, 30*time.Second, "the window shrinks to 1 MiB at 250000 bytes a second", func() bool { return l.follower().WindowBytes <= 1<<20 })
 
 	l.wire.SetRate(0)
-	eventually(t, "full rate again", time.Minute, l.caughtUp) // within 5 s: bench-consensus
+	eventually.True(t, time.Minute, "full rate again", l.caughtUp) // within 5 s: bench-consensus
 	w.goesOn(t, "afterwards", before)
 	w.stop()
-	eventually(t, "all are equal", time.Minute, func() bool {
+	eventually.True(t, time.Minute, "all are equal", func() bool {
 		have, _ := l.last.Chosen()
 		want, _ := l.lead.Chosen()
 		return have == want
@@ -183,9 +183,7 @@ func TestSlowLinkHoldsUpNobody(t *testing.T) {
 }
 
 func TestSilentFollowerCostsNoMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs for seconds on the real clock")
-	}
+	skip.IfShort(t, "runs for seconds on the real clock")
 	l := startLinked(t)
 	w := l.load(t, 32, 2000)
 	nothing := func() {}
@@ -209,5 +207,5 @@ func TestSilentFollowerCostsNoMemory(t *testing.T) {
 		t.Errorf("%d bytes queued", most)
 	}
 	l.wire.Mend()
-	eventually(t, "it catches up", time.Minute, l.caughtUp)
+	eventually.True(t, time.Minute, "it catches up", l.caughtUp)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/test/eventually"
 )
 
 func TestReadIndexIsNeverBehindWhatIsAcknowledged(t *testing.T) {
@@ -22,7 +23,7 @@ func TestReadIndexIsNeverBehindWhatIsAcknowledged(t *testing.T) {
 					t.Fatal(err)
 				}
 				l := c.leader(id)
-				eventually(t, "what was proposed is chosen", time.Minute, func() bool {
+				eventually.True(t, time.Minute, "what was proposed is chosen", func() bool {
 					s := l.Status()
 					chosen, _ := l.Chosen()
 					return s.Role != paxosgroup.Leader || chosen == s.LastSlot
@@ -46,7 +47,7 @@ func TestReadIndexIsNeverBehindWhatIsAcknowledged(t *testing.T) {
 			}
 		}
 		g := c.nodes[l-1].runner.Group(1)
-		eventually(t, "the lease is over", time.Minute, func() bool { return g.Status().LeaseUntil < c.clock() })
+		eventually.True(t, time.Minute, "the lease is over", func() bool { return g.Status().LeaseUntil < c.clock() })
 		if s, err := g.ReadIndex(ctx); !errors.Is(err, ErrUnconfirmed) {
 			t.Errorf("alone: slot %d, %v; want that nobody confirms it", s, err)
 		}
@@ -63,7 +64,7 @@ func TestLeasesOfGroupsAtRestStand(t *testing.T) {
 		for _, n := range c.nodes {
 			for g := range c.groups {
 				r := n.runner.Group(paxosgroup.GroupID(g + 1))
-				eventually(t, "followers know what is chosen", time.Minute, func() bool { s, _ := r.Chosen(); r.SetApplied(s); return s > 0 })
+				eventually.True(t, time.Minute, "followers know what is chosen", func() bool { s, _ := r.Chosen(); r.SetApplied(s); return s > 0 })
 			}
 		}
 		time.Sleep(2 * time.Second)

@@ -14,6 +14,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
+	"quorate/test/eventually"
 )
 
 func TestHundredGroupsShareFlushes(t *testing.T) {
@@ -165,7 +166,7 @@ func TestReadBounds(t *testing.T) {
 		c := startCluster(t, 1, 1, nil)
 		g := c.leader(1)
 		c.proposeMany(1, 0, 5, 1000)
-		eventually(t, "chosen", time.Minute, func() bool { s, _ := g.Chosen(); return s >= 6 })
+		eventually.True(t, time.Minute, "chosen", func() bool { s, _ := g.Chosen(); return s >= 6 })
 		last, _ := g.Chosen()
 		if _, err := g.Read(0, 1); !errors.Is(err, ErrCompacted) {
 			t.Errorf("slot 0: error %v", err)
@@ -192,7 +193,7 @@ func TestProposeWhereItCannotBe(t *testing.T) {
 			if g == leader {
 				continue
 			}
-			eventually(t, "followers know the leader", time.Minute, func() bool { return g.Status().Leader == leader.Status().ID })
+			eventually.True(t, time.Minute, "followers know the leader", func() bool { return g.Status().Leader == leader.Status().ID })
 			_, _, err := g.Propose(t.Context(), []byte("x"))
 			nl, ok := errors.AsType[*NotLeaderError](err)
 			if !ok || !errors.Is(err, paxosgroup.ErrNotLeader) || nl.Leader != leader.Status().ID {
@@ -258,7 +259,7 @@ func TestTransfer(t *testing.T) {
 		if err := g.Transfer(t.Context(), to, ""); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the successor leads", time.Minute, func() bool {
+		eventually.True(t, time.Minute, "the successor leads", func() bool {
 			return c.nodes[to-1].runner.Group(1).Status().Role == paxosgroup.Leader
 		})
 		if err := g.Transfer(t.Context(), to, ""); !errors.Is(err, paxosgroup.ErrNotLeader) {
@@ -322,7 +323,7 @@ func TestLearnerJoinsByImage(t *testing.T) {
 		check := func(joined *Group) {
 			t.Helper()
 			last, _ := g.Chosen()
-			eventually(t, "the learner has it all", time.Minute, func() bool { got, _ := joined.Chosen(); return got >= last })
+			eventually.True(t, time.Minute, "the learner has it all", func() bool { got, _ := joined.Chosen(); return got >= last })
 			for slot := s + 1; slot <= last; slot++ {
 				want, err := g.Read(slot, 0)
 				if err != nil {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/paxosgroup"
+	"quorate/test/skip"
 )
 
 // smallExt4 makes an ext4 file system of the given size in a file, mounts it and
@@ -26,11 +27,11 @@ func smallExt4(t *testing.T, size int64) string {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", image).CombinedOutput(); err != nil {
-		t.Skipf("mkfs.ext4: %v\n%s", err, out)
+		skip.Because(t, skip.NoProgram, "mkfs.ext4: %v: %s", err, out)
 	}
 	dir := t.TempDir()
 	if out, err := exec.Command("mount", "-o", "loop", image, dir).CombinedOutput(); err != nil {
-		t.Skipf("mounting a file takes root and a loop device: %v\n%s", err, out)
+		skip.Because(t, skip.NoKernelOption, "mounting a file takes root and a loop device: %v: %s", err, out)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, 0); err != nil {

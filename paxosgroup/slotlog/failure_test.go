@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/paxosgroup"
+	"quorate/test/skip"
 )
 
 func TestNothingIsWrittenAfterAFailedWrite(t *testing.T) {
@@ -43,7 +44,7 @@ func smallDisk(t *testing.T, size string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
-		t.Skipf("mounting a small file system takes root: %v", err)
+		skip.Because(t, skip.NoRoot, "mount a small file system: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, 0); err != nil {

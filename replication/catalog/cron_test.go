@@ -9,6 +9,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/skip"
 )
 
 // The scheduler of pg_cron ignores signals while it waits in COMMIT, and is not started again
@@ -16,7 +17,7 @@ import (
 func TestSchedulerOfCronIsReleased(t *testing.T) {
 	t.Parallel()
 	if conn := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres"); !query[bool](t, conn, "SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pg_cron')") {
-		t.Skip("pg_cron is not installed")
+		skip.Because(t, skip.NoThirdParty, "pg_cron")
 	}
 	s := postgrestest.Start(t, map[string]string{"shared_preload_libraries": "pg_cron"})
 	own := sidecar(t, s)

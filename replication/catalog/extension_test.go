@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 // The commands in the script of an extension are not captured one by one. What comes before
@@ -14,7 +15,7 @@ func TestScriptOfAnExtension(t *testing.T) {
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "app")
 	if query[int](t, own, "SELECT count(*)::int FROM pg_available_extensions WHERE name = 'hstore'") == 0 {
-		t.Skip("the server has no hstore")
+		skip.Because(t, skip.NoProgram, "hstore, of PostgreSQL's contrib")
 	}
 	postgrestest.Exec(t, own, "CREATE ROLE maker SUPERUSER")
 	hstore := "CREATE EXTENSION IF NOT EXISTS hstore SCHEMA public VERSION '1.8'"

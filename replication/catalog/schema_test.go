@@ -12,6 +12,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 // withPrograms skips the test if client programs are missing, as for the servers that
@@ -19,7 +20,7 @@ import (
 func withPrograms(t *testing.T, s *postgres.Server) {
 	t.Helper()
 	if !hasPrograms(s) {
-		t.Skipf("it needs pg_dump, psql and pgbench beside the server, and %s has none", s.BinDir)
+		skip.Because(t, skip.NoProgram, "it needs pg_dump, psql and pgbench in %s", s.BinDir)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"quorate/sidecar/credentials"
+	"quorate/test/eventually"
 )
 
 // TestClientsOfTheFeed reads the feed with each kind of certificate, and tries
@@ -135,14 +136,14 @@ func TestRoutesNeedCertificates(t *testing.T) {
 	known := launch("r2", true, hub.ClusterAddr())
 	// A change of routes does not close a connection that is still being set up.
 	const connections = server.DEFAULT_ROUTE_POOL_SIZE + 1 // and one for the system account
-	eventually(t, "servers with certificates meet", func() bool { return known.server.NumRoutes() == connections && hub.server.NumRoutes() == connections })
+	eventually.True(t, 2*time.Minute, "servers with certificates meet", func() bool { return known.server.NumRoutes() == connections && hub.server.NumRoutes() == connections })
 	if n := stranger.server.NumRemotes(); n != 0 || hub.server.NumRemotes() != 1 {
 		t.Errorf("a server without a certificate has %d routes, the others %d", n, hub.server.NumRemotes())
 	}
 	if err := known.SetRoutes([]string{launch("r4", true, nobody).ClusterAddr(), stranger.ClusterAddr()}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "r2 has left r1 for r4", func() bool { return hub.server.NumRemotes() == 0 && known.server.NumRemotes() == 1 })
+	eventually.True(t, 2*time.Minute, "r2 has left r1 for r4", func() bool { return hub.server.NumRemotes() == 0 && known.server.NumRemotes() == 1 })
 	if n := stranger.server.NumRemotes(); n != 0 {
 		t.Errorf("after a change of routes, a server without a certificate has %d", n)
 	}

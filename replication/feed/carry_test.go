@@ -11,6 +11,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"quorate/test/eventually"
 )
 
 // A stream and its consumer go from a server alone into a cluster, whose other server is then left
@@ -54,7 +56,7 @@ func TestStreamOutlastsItsServers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "the consumer's next message", func() bool {
+		eventually.True(t, 2*time.Minute, "the consumer's next message", func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
 			consumer, err := stream.Consumer(ctx, "reader")
@@ -86,12 +88,12 @@ func TestStreamOutlastsItsServers(t *testing.T) {
 	defer cancel()
 	carried := make(chan error, 1)
 	go func() { carried <- r1.Carry(ctx) }()
-	eventually(t, "r2 holds its publishers back", func() bool { return r2.checkCarried(ctx) != nil })
+	eventually.True(t, 2*time.Minute, "r2 holds its publishers back", func() bool { return r2.checkCarried(ctx) != nil })
 	if err := <-carried; err != nil || r1.carrying.pending() {
 		t.Fatal(err, r1.carryStatus())
 	}
 	step(r1, 2)
-	eventually(t, "the acknowledgement on r2", func() bool {
+	eventually.True(t, 2*time.Minute, "the acknowledgement on r2", func() bool {
 		z, err := r2.server.Jsz(&server.JSzOptions{Accounts: true, Streams: true, Consumer: true})
 		return err == nil && slices.ContainsFunc(z.AccountDetails, func(a *server.AccountDetail) bool {
 			return len(a.Streams) == 1 && slices.ContainsFunc(a.Streams[0].Consumer, func(c *server.ConsumerInfo) bool {
@@ -121,7 +123,7 @@ func interruptRestore(t *testing.T, s *Server) {
 		t.Fatal(err)
 	}
 	restore := server.JSApiStreamRestoreRequest{Config: server.StreamConfig{Name: name, Storage: server.FileStorage, Replicas: 2}}
-	eventually(t, "a restore that has begun", func() bool {
+	eventually.True(t, 2*time.Minute, "a restore that has begun", func() bool {
 		if s.State() != "ready" {
 			return false
 		}

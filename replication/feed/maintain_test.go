@@ -13,18 +13,11 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"quorate/test/eventually"
 )
 
 var externalURL = flag.String("nats.url", "", "an empty NATS server of another version, for the test of streams without metadata")
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out: %s", what)
-		}
-	}
-}
 
 func TestStreamUpkeep(t *testing.T) {
 	db := openDatabase(t)
@@ -63,7 +56,7 @@ func TestStreamUpkeep(t *testing.T) {
 		l.add(db.exec(t, "INSERT INTO t VALUES (2)")...)
 		p, _ = start(t, cfg)
 		waitFor(t, p, 3)
-		eventually(t, "the lower limit applies", func() bool { return held(t, s.URL()) == 1 })
+		eventually.True(t, 2*time.Minute, "the lower limit applies", func() bool { return held(t, s.URL()) == 1 })
 	})
 
 	t.Run("a TRUNCATE of more tables than fit a message", func(t *testing.T) {
@@ -92,7 +85,7 @@ func TestStreamUpkeep(t *testing.T) {
 		l.add(rows.transactions(t, 2, 4)...)
 		p, _ := start(t, cfg)
 		waitFor(t, p, 3)
-		eventually(t, "only the last message is left", func() bool { return held(t, s.URL()) == 1 })
+		eventually.True(t, 2*time.Minute, "only the last message is left", func() bool { return held(t, s.URL()) == 1 })
 	})
 
 	t.Run("an idle publisher notices an outage and its end", func(t *testing.T) {
@@ -110,11 +103,11 @@ func TestStreamUpkeep(t *testing.T) {
 		cfg.URL = s.URL()
 		p, _ := start(t, cfg)
 		working := func() bool { st := p.Status(); return st.Running && st.Err == nil && st.Lag(time.Now()) == 0 }
-		eventually(t, "no lag", working)
+		eventually.True(t, 2*time.Minute, "no lag", working)
 		s.Close()
-		eventually(t, "a lag and its cause", func() bool { st := p.Status(); return st.Err != nil && st.Lag(time.Now()) > 0 })
+		eventually.True(t, 2*time.Minute, "a lag and its cause", func() bool { st := p.Status(); return st.Err != nil && st.Lag(time.Now()) > 0 })
 		launch(strings.TrimPrefix(cfg.URL, "nats://"))
-		eventually(t, "no lag again", working)
+		eventually.True(t, 2*time.Minute, "no lag again", working)
 	})
 
 	// NATS before 2.10 drops metadata, where earlier releases kept the cluster id.
@@ -229,7 +222,7 @@ func TestServersComeAndGo(t *testing.T) {
 	}
 	heldBy := func(names ...string) {
 		t.Helper()
-		eventually(t, fmt.Sprint("current replicas on ", names), func() bool {
+		eventually.True(t, 2*time.Minute, fmt.Sprint("current replicas on ", names), func() bool {
 			info := streamOf(t, r1.URL()).CachedInfo()
 			have := []string{info.Cluster.Leader}
 			for _, peer := range info.Cluster.Replicas {
@@ -249,7 +242,7 @@ func TestServersComeAndGo(t *testing.T) {
 
 	members := []string{"r1", "r3", "r4"}
 	launch("r4", "r1", "r2", "r3")
-	eventually(t, "r4 has a vote", func() bool { ids, _ := r1.peers(); return len(ids) == 4 })
+	eventually.True(t, 2*time.Minute, "r4 has a vote", func() bool { ids, _ := r1.peers(); return len(ids) == 4 })
 	if id, err := r1.RemoveDeparted(t.Context(), members); id != "" || err != nil {
 		t.Fatalf("removed %q although it is connected: %v", id, err)
 	}
@@ -257,7 +250,7 @@ func TestServersComeAndGo(t *testing.T) {
 	if n, err := r1.Survives(members); n != 0 || err != nil {
 		t.Errorf("with the vote of a departed server: survives %d, %v", n, err)
 	}
-	eventually(t, "r2 has no vote", func() bool {
+	eventually.True(t, 2*time.Minute, "r2 has no vote", func() bool {
 		if _, err := r1.RemoveDeparted(t.Context(), members); err != nil {
 			t.Log(err)
 		}

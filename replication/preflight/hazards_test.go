@@ -13,6 +13,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/preflight"
+	"quorate/test/skip"
 )
 
 // runFix runs a fix as it is pasted into psql, which skips the comment, or into the shell. One
@@ -163,7 +164,7 @@ func TestChangedCollation(t *testing.T) {
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	conn := postgrestest.Connect(t, s, "postgres")
 	if _, err := conn.Exec(ctx(t), `CREATE DATABASE "Shop 1" TEMPLATE template0 ENCODING 'UTF8' LOCALE_PROVIDER icu ICU_LOCALE 'en'`); err != nil {
-		t.Skip("needs a server built with ICU:", err)
+		skip.Because(t, skip.NoServerOption, "ICU: %v", err)
 	}
 	postgrestest.Exec(t, conn, "UPDATE pg_database SET datcollversion = '57.1' WHERE datname = 'Shop 1'")
 	own := postgrestest.Connect(t, s, "Shop 1")

@@ -17,6 +17,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/ahead"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 // site is a pair whose follower builds indexes ahead.
@@ -85,11 +86,7 @@ func (x *site) restart() {
 
 func (x *site) eventually(what string, f func() bool) {
 	x.t.Helper()
-	for until := time.Now().Add(20 * time.Second); !f(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(until) {
-			x.t.Fatalf("not in time: %s", what)
-		}
-	}
+	eventually.True(x.t, 20*time.Second, what, f)
 }
 
 func (x *site) await(conn *pgx.Conn, condition string) {

@@ -15,6 +15,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/test/skip"
 )
 
 // installed is a pair with Quorate in both databases and a leader's open fence, and
@@ -255,7 +256,7 @@ func extension(t *testing.T, s *postgres.Server, name string, scripts map[string
 	t.Helper()
 	out, err := exec.Command(filepath.Join(s.BinDir, "pg_config"), "--sharedir").Output()
 	if err != nil {
-		t.Skipf("pg_config: %v", err)
+		skip.Because(t, skip.NoProgram, "pg_config: %v", err)
 	}
 	dir := filepath.Join(strings.TrimSpace(string(out)), "extension")
 	files := map[string]string{name + ".control": "default_version = '1.1'\nrelocatable = true\n"}
@@ -265,7 +266,7 @@ func extension(t *testing.T, s *postgres.Server, name string, scripts map[string
 	for file, text := range files {
 		path := filepath.Join(dir, file)
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Skipf("the server's directory of extensions: %v", err)
+			skip.Because(t, skip.NoRoot, "write into the server's directory of extensions: %v", err)
 		}
 		t.Cleanup(func() { _ = os.Remove(path) })
 	}

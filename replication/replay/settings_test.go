@@ -14,6 +14,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqltext"
+	"quorate/test/skip"
 )
 
 // TestEverySettingOfTextIsPinned checks every setting of a session that concerns
@@ -86,7 +87,7 @@ func TestMoneyAcrossLocales(t *testing.T) {
 		}
 	}
 	if out, err := exec.Command("localedef", "-i", "es_CL", "-f", "UTF-8", filepath.Join(dir, "es_CL.UTF-8")).CombinedOutput(); err != nil {
-		t.Skipf("no locale can be made here (Debian: apt-get install locales): %v %s", err, out)
+		skip.Because(t, skip.NoProgram, "localedef (Debian: apt-get install locales): %v: %s", err, out)
 	}
 	t.Setenv("LOCPATH", dir)
 	p := newPairIn(t, postgrestest.Start(t, nil))

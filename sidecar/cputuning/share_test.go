@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"quorate/test/skip"
 )
 
 // shareWith is what the processes of TestShareWith do.
@@ -29,8 +31,11 @@ func niceOfSession() string {
 }
 
 func TestShareWith(t *testing.T) {
-	if on, err := os.ReadFile("/proc/sys/kernel/sched_autogroup_enabled"); err != nil || strings.TrimSpace(string(on)) != "1" || os.Geteuid() != 0 {
-		t.Skip("needs root, and a kernel that shares the processors between sessions")
+	if on, err := os.ReadFile("/proc/sys/kernel/sched_autogroup_enabled"); err != nil || strings.TrimSpace(string(on)) != "1" {
+		skip.Because(t, skip.NoKernelOption, "kernel.sched_autogroup_enabled is not 1")
+	}
+	if os.Geteuid() != 0 {
+		skip.Because(t, skip.NoRoot, "only root raises the share of a session")
 	}
 	for _, c := range []struct {
 		name   string

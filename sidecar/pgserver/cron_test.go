@@ -7,14 +7,18 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/test/skip"
 )
 
 // The scheduler of pg_cron goes on in the database that replaces its own, whether or not that
 // has the extension.
 func TestSwapKeepsSchedulerOfCron(t *testing.T) {
 	var installed bool
-	if err := postgrestest.Connect(t, servers.Server(t), "postgres").QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pg_cron')").Scan(&installed); err != nil || !installed {
-		t.Skip("pg_cron is not installed", err)
+	if err := postgrestest.Connect(t, servers.Server(t), "postgres").QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pg_cron')").Scan(&installed); err != nil {
+		t.Fatal(err)
+	}
+	if !installed {
+		skip.Because(t, skip.NoThirdParty, "pg_cron")
 	}
 	server := postgrestest.Start(t, map[string]string{"shared_preload_libraries": "pg_cron", "cron.database_name": "app"})
 	admin := postgrestest.Connect(t, server, "postgres")

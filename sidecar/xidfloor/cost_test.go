@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // busy returns the processor time of all threads of some processes.
@@ -54,7 +55,7 @@ func BenchmarkFollow(b *testing.B) {
 		b.Fatal(err)
 	}
 	leader.leads.Store(true)
-	eventually(b, "the leader reports", func() bool { return follower.hears(leader, 0) })
+	eventually.True(b, time.Minute, "the leader reports", func() bool { return follower.hears(leader, 0) })
 	pids := follower.processes(b)
 	began, server, keepers := time.Now(), busy(pids...), busy(os.Getpid())
 	tick := time.NewTicker(time.Second / 4)

@@ -19,6 +19,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/xid"
+	"quorate/test/eventually"
 )
 
 // region is a real server with a Keeper, which answers the others on loopback.
@@ -153,7 +154,7 @@ func (r *region) awaitReports(t testing.TB, leader *region, n int) {
 	}
 	for range n {
 		before := at()
-		eventually(t, "the leader reports again", func() bool { return at().After(before) })
+		eventually.True(t, time.Minute, "the leader reports again", func() bool { return at().After(before) })
 	}
 }
 
@@ -167,19 +168,19 @@ func TestSentinel(t *testing.T) {
 	a.leads.Store(true)
 	random := rand.New(rand.NewPCG(1, 192))
 	for round := range 12 {
-		eventually(t, "the server watches", func() bool { return a.watching(t) })
+		eventually.True(t, time.Minute, "the server watches", func() bool { return a.watching(t) })
 		shown := a.use(t, 1+random.Uint64N(unreportedMax*3/2))
-		eventually(t, "the floor is near the counter", func() bool { return b.Floor()+unreportedMax >= shown })
+		eventually.True(t, time.Minute, "the floor is near the counter", func() bool { return b.Floor()+unreportedMax >= shown })
 		if round == 0 {
 			// An id that is taken and kept writes no WAL, and is in no snapshot's xmax.
 			holder := postgrestest.Connect(t, a.server, "postgres")
 			postgrestest.Exec(t, holder, "BEGIN", strings.Repeat("SAVEPOINT s;", 2*unreportedMax), "CREATE TEMP TABLE held ()")
-			eventually(t, "open transactions count", func() bool { return b.Floor() >= shown+2*unreportedMax })
+			eventually.True(t, time.Minute, "open transactions count", func() bool { return b.Floor() >= shown+2*unreportedMax })
 			postgrestest.Exec(t, holder, "ROLLBACK")
 		}
 	}
 
-	eventually(t, "an idle leader reports without queries", func() bool {
+	eventually.True(t, time.Minute, "an idle leader reports without queries", func() bool {
 		steps := a.steps()
 		b.awaitReports(t, a, 2)
 		return a.steps() == steps
@@ -196,16 +197,7 @@ func TestSentinel(t *testing.T) {
 
 	postgrestest.Exec(t, a.conn, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'DO %pg_sleep%' AND pid <> pg_backend_pid()")
 	shown := a.use(t, 1)
-	eventually(t, "without its sentinel a leader asks for the counter", func() bool { return b.Floor() >= shown })
-}
-
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
+	eventually.True(t, time.Minute, "without its sentinel a leader asks for the counter", func() bool { return b.Floor() >= shown })
 }
 
 func TestKeeper(t *testing.T) {
@@ -228,7 +220,7 @@ func TestKeeper(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 71))
 		a.leads.Store(true)
 		for round := range 8 {
-			eventually(t, "the leader reports", func() bool { return b.hears(a, 0) })
+			eventually.True(t, time.Minute, "the leader reports", func() bool { return b.hears(a, 0) })
 			shown := a.use(t, random.Uint64N(12_000))
 			killed := round%4 == 3
 			if killed { // a commit is in the log, and ids after it are in no report
@@ -248,17 +240,17 @@ func TestKeeper(t *testing.T) {
 	})
 
 	t.Run("a successor that asks late", func(t *testing.T) {
-		eventually(t, "the leader reports", func() bool { return b.hears(a, 0) })
+		eventually.True(t, time.Minute, "the leader reports", func() bool { return b.hears(a, 0) })
 		shown := a.use(t, 3*margin)
 		a.leads.Store(false)
-		eventually(t, "it hears the last id", func() bool { return b.use(t, 0) >= shown })
+		eventually.True(t, time.Minute, "it hears the last id", func() bool { return b.use(t, 0) >= shown })
 	})
 
 	t.Run("two leaders come to rest", func(t *testing.T) {
 		a.leads.Store(true)
 		b.leads.Store(true)
 		want := max(a.use(t, 20_000), b.use(t, 100))
-		eventually(t, "both report", func() bool { return a.hears(b, want) && b.hears(a, want) && b.use(t, 0) >= want })
+		eventually.True(t, time.Minute, "both report", func() bool { return a.hears(b, want) && b.hears(a, want) && b.use(t, 0) >= want })
 		want = max(a.use(t, 0), b.use(t, 0))
 		time.Sleep(5 * interval)
 		if now := max(a.use(t, 0), b.use(t, 0)); now != want {
@@ -273,7 +265,7 @@ func TestKeeper(t *testing.T) {
 		a.Committed(want - 1)
 		a.leads.Store(false)
 		c.start(t, b, true)
-		eventually(t, "it catches up", func() bool { return b.use(t, 0) >= want })
+		eventually.True(t, time.Minute, "it catches up", func() bool { return b.use(t, 0) >= want })
 	})
 
 	t.Run("turned off", func(t *testing.T) {
@@ -292,7 +284,7 @@ func TestKeeper(t *testing.T) {
 		b.stop()
 		_, changed := a.Unfit()
 		a.Committed(1e9)
-		eventually(t, "it notices", func() bool { far, _ := a.Unfit(); return far })
+		eventually.True(t, time.Minute, "it notices", func() bool { far, _ := a.Unfit(); return far })
 		<-changed
 		if text, _ := a.Problem(); !strings.Contains(text, "to go, about") {
 			t.Errorf("HEALTH: %q", text)
@@ -303,7 +295,7 @@ func TestKeeper(t *testing.T) {
 			t.Error("it may take writes")
 		}
 		a.upgrading.Store(true)
-		eventually(t, "it may lead during an upgrade", func() bool { unfit, _ := a.Unfit(); return !unfit })
+		eventually.True(t, time.Minute, "it may lead during an upgrade", func() bool { unfit, _ := a.Unfit(); return !unfit })
 		takeOver(t, a, b)
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/test/cluster"
+	"quorate/test/skip"
 )
 
 var (
@@ -40,7 +41,7 @@ type everybody []*users
 
 func TestApplications(t *testing.T) {
 	if !*wanted {
-		t.Skip("NOT RUN: make test-applications runs this test")
+		skip.Because(t, skip.NotAsked, "make test-applications")
 	}
 	programs := fetch(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3})
@@ -78,12 +79,12 @@ func TestApplications(t *testing.T) {
 
 func fetch(t *testing.T) (programs string) {
 	if _, err := exec.LookPath("npm"); err != nil {
-		t.Skip("NOT RUN: npm is not installed (Debian, Ubuntu: apt-get install npm)")
+		skip.Because(t, skip.NoProgram, "npm (Debian, Ubuntu: apt-get install npm)")
 	}
 	out, err := exec.Command("./fetch.sh").Output()
 	switch exit, ended := errors.AsType[*exec.ExitError](err); {
 	case ended && exit.ExitCode() == 3:
-		t.Skipf("NOT RUN: %s", exit.Stderr)
+		skip.Because(t, skip.NoProgram, "%s", exit.Stderr)
 	case ended:
 		t.Fatalf("fetch the applications: %v\n%s", err, exit.Stderr)
 	case err != nil:
@@ -106,7 +107,7 @@ func admit(t *testing.T, c *cluster.Cluster, programs, gateway string) (all ever
 	} {
 		s := a.home()
 		if strings.Contains(*without, s.role) {
-			t.Run(s.role, func(t *testing.T) { t.Skip("NOT RUN: it is named in -applications.without") })
+			t.Run(s.role, func(t *testing.T) { skip.Because(t, skip.NotAsked, "it is named in -applications.without") })
 			continue
 		}
 		right := "GRANT CREATE ON DATABASE app TO "

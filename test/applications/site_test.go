@@ -18,7 +18,7 @@ import (
 
 	"quorate/deploy/sandbox/ports"
 	"quorate/test/child"
-	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 const (
@@ -217,7 +217,7 @@ func (a api) call(ctx context.Context, method, path string, body, answer any) er
 // await waits until a path can be read.
 func (a api) await(t *testing.T, path string) {
 	t.Helper()
-	cluster.Eventually(t, hangsAfter, path, func(ctx context.Context) error { return a.call(ctx, http.MethodGet, path, nil, nil) })
+	eventually.NoError(t, hangsAfter, path, func(ctx context.Context) error { return a.call(ctx, http.MethodGet, path, nil, nil) })
 }
 
 type object = map[string]any

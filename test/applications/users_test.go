@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // errAccepted is part of the error of a request that the program has accepted before something else went wrong.
@@ -83,7 +83,7 @@ func (u *users) takeErrors() (taken []error) {
 // goOn waits until the program has accepted five more requests.
 func (u *users) goOn(t *testing.T) {
 	want := len(u.acceptedSoFar()) + 5
-	cluster.Eventually(t, hangsAfter, "more requests are accepted", func(context.Context) error {
+	eventually.NoError(t, hangsAfter, "more requests are accepted", func(context.Context) error {
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		if len(u.accepted) < want {
@@ -97,7 +97,7 @@ func (u *users) goOn(t *testing.T) {
 func (u *users) check(t *testing.T) {
 	accepted := u.acceptedSoFar()
 	copies := map[string]int{}
-	cluster.Eventually(t, 2*time.Minute, "all that was accepted is shown", func(ctx context.Context) error {
+	eventually.NoError(t, 2*time.Minute, "all that was accepted is shown", func(ctx context.Context) error {
 		shown, err := u.shown(ctx)
 		if err != nil {
 			return err

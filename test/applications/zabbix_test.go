@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"testing"
 
-	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // zabbix is the server and its frontend. Its users send values to one item, and read them by the frontend's API.
@@ -138,7 +138,7 @@ func (z *zabbix) startFrontend(t *testing.T) {
 // startServer returns when the server takes values. The value 0 belongs to no request.
 func (z *zabbix) startServer(t *testing.T) {
 	z.serve(t, z.debian("usr/sbin/zabbix_server"), "--foreground", "--config", z.file("zabbix_server.conf"))
-	cluster.Eventually(t, hangsAfter, "Zabbix takes values", func(ctx context.Context) error { return z.request(ctx, 0) })
+	eventually.NoError(t, hangsAfter, "Zabbix takes values", func(ctx context.Context) error { return z.request(ctx, 0) })
 }
 
 func (z *zabbix) request(ctx context.Context, n int) error {

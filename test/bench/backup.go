@@ -269,7 +269,7 @@ func (r *backupRun) archive(ctx context.Context, a *archived) (err error) {
 		if err := exec1(ctx, ours.dsn(), fmt.Sprintf("INSERT INTO marker VALUES (%d)", marker)); err != nil {
 			return err
 		}
-		err := eventually(ctx, time.Hour, "the follower", func() error {
+		err := await(ctx, time.Hour, "the follower", func() error {
 			return exec1(ctx, ours.dsns["r2"], fmt.Sprintf("DO $$ BEGIN ASSERT EXISTS (SELECT FROM marker WHERE n = %d); END $$", marker))
 		})
 		return errors.Join(err, now(ctx, "--log-only"))
@@ -425,7 +425,7 @@ func (s *subscription) passed(ctx context.Context) error {
 	if err := conn.QueryRow(ctx, "SELECT pg_current_wal_lsn()::text").Scan(&end); err != nil {
 		return err
 	}
-	return eventually(ctx, time.Hour, "the subscriber", func() error {
+	return await(ctx, time.Hour, "the subscriber", func() error {
 		return conn.QueryRow(ctx, "SELECT FROM pg_replication_slots WHERE confirmed_flush_lsn >= $1::text::pg_lsn", end).Scan()
 	})
 }

@@ -79,7 +79,7 @@ log_disconnections = 0
 	if err := p.cmd.Start(); err != nil {
 		return nil, err
 	}
-	if err := eventually(ctx, 10*time.Second, "PgBouncer to answer", func() error { return exec1(ctx, p.dsn(user), "SELECT 1") }); err != nil {
+	if err := await(ctx, 10*time.Second, "PgBouncer to answer", func() error { return exec1(ctx, p.dsn(user), "SELECT 1") }); err != nil {
 		p.stop()
 		return nil, err
 	}

@@ -71,7 +71,7 @@ func (c *quorateCluster) writeBulk(ctx context.Context, after int) error {
 		return err
 	}
 	defer conn.Close(ctx)
-	err = eventually(ctx, 3*time.Minute, "r1 to show the rows", func() error {
+	err = await(ctx, 3*time.Minute, "r1 to show the rows", func() error {
 		return conn.QueryRow(ctx, "SELECT FROM eu.bulk WHERE id = $1", last).Scan()
 	})
 	if err == nil {

@@ -50,7 +50,7 @@ func (b *bench) copies(ctx context.Context) error {
 		_ = cmd.Wait()
 	}()
 	through := w.at(address, "")
-	if err := eventually(ctx, 10*time.Second, "the copying process to answer", func() error { return exec1(ctx, through, "SELECT 1") }); err != nil {
+	if err := await(ctx, 10*time.Second, "the copying process to answer", func() error { return exec1(ctx, through, "SELECT 1") }); err != nil {
 		return err
 	}
 	w.all = append(w.all, way{"copy", through})

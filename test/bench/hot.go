@@ -160,7 +160,7 @@ func (b *bench) readsBeside(ctx context.Context, c contender, dsns ...string) (m
 		return nil, err
 	}
 	took := make([][]time.Duration, len(conns))
-	err = eventually(ctx, time.Minute, "the clients to queue for the row", func() error {
+	err = await(ctx, time.Minute, "the clients to queue for the row", func() error {
 		return conns[0].QueryRow(ctx, "SELECT FROM pg_locks WHERE NOT granted LIMIT 1").Scan()
 	})
 	for end := time.Now().Add(b.earlyTurns.turn * time.Duration(b.earlyTurns.rounds)); time.Now().Before(end) && err == nil; sleep(ctx, 5*time.Millisecond) {

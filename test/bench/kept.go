@@ -214,7 +214,7 @@ func (b *bench) killUnderClients(ctx context.Context, c failing, s *survival) er
 func killWhenSteady(ctx context.Context, c failing, round int) (at time.Time, err error) {
 	// ask repeats a query of this round until its answer is true.
 	ask := func(within time.Duration, what, sql string, args ...any) error {
-		return eventually(ctx, within, what, func() error {
+		return await(ctx, within, what, func() error {
 			sleep(ctx, keptRest)
 			dsn := c.primary(ctx)
 			if dsn == "" {

@@ -59,7 +59,7 @@ func (b *bench) large(ctx context.Context, c *quorateCluster) error {
 			return fmt.Errorf("decode the large transaction: %w", err)
 		}
 		waits, decodings = append(waits, slices.Max(commits).Seconds()), append(decodings, decoding.Seconds())
-		err = eventually(ctx, 30*time.Second, "the end of the stream", func() error {
+		err = await(ctx, 30*time.Second, "the end of the stream", func() error {
 			return exec1(ctx, c.dsn(), "SELECT pg_drop_replication_slot('"+discarded+"')")
 		})
 		if err != nil {

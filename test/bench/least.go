@@ -116,7 +116,7 @@ func (l *leastLog) settle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return eventually(ctx, time.Minute, "the followers to catch up", func() error {
+	return await(ctx, time.Minute, "the followers to catch up", func() error {
 		for _, s := range l.standbys {
 			n, err := rowsOf(ctx, s.DSN(benchDatabase))
 			if err != nil {

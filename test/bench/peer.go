@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -20,6 +19,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/relay"
+	"quorate/test/eventually"
 )
 
 // serverSettings are the settings of every server of both contenders. They keep
@@ -130,7 +130,7 @@ func (q *quorumCommit) awaitQuorum(ctx context.Context, want int) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	return eventually(ctx, 30*time.Second, "a quorum of standbys", func() error {
+	return await(ctx, 30*time.Second, "a quorum of standbys", func() error {
 		var n int
 		if err := conn.QueryRow(ctx, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming'").Scan(&n); err != nil {
 			return err
@@ -153,7 +153,7 @@ func (q *quorumCommit) settle(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	return eventually(ctx, 2*time.Minute, "the standbys to catch up", func() error {
+	return await(ctx, 2*time.Minute, "the standbys to catch up", func() error {
 		var behind int
 		err := conn.QueryRow(ctx, "WITH at AS MATERIALIZED (SELECT pg_current_wal_lsn() AS lsn) SELECT count(*) FROM pg_stat_replication, at WHERE replay_lsn < at.lsn").Scan(&behind)
 		if err == nil && behind > 0 {
@@ -248,23 +248,11 @@ func exec1(ctx context.Context, dsn, sql string) error {
 	return nil
 }
 
-// eventually returns when f succeeds, or with what kept it from that.
-func eventually(ctx context.Context, within time.Duration, what string, f func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	var last error
-	for {
-		err := f()
-		if err == nil {
-			return nil
-		}
-		if !errors.Is(err, context.DeadlineExceeded) {
-			last = err
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waited %v for %s: %w", within, what, errors.Join(last, ctx.Err()))
-		case <-time.After(20 * time.Millisecond):
-		}
+// await returns when f succeeds, or with what kept it from that.
+func await(ctx context.Context, within time.Duration, what string, f func() error) error {
+	const pause = 20 * time.Millisecond // It is fixed, because some figures are the time of such a wait.
+	if err := eventually.Poll(ctx, within, eventually.Pause{Min: pause, Max: pause}, func(context.Context) error { return f() }); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
+	return nil
 }

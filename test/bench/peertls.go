@@ -25,7 +25,7 @@ func (q *quorumCommit) encrypt(ctx context.Context) error {
 		return err
 	}
 	// A standby connects again, and prefers TLS.
-	err := eventually(ctx, time.Minute, "the standbys to use TLS", func() error {
+	err := await(ctx, time.Minute, "the standbys to use TLS", func() error {
 		return exec1(ctx, q.dsn(), fmt.Sprintf(`DO $$ BEGIN
 			PERFORM pg_terminate_backend(pid) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE NOT ssl;
 			ASSERT (SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl) = %d; END $$`, len(q.standbys)))

@@ -121,7 +121,7 @@ func (r *backupRun) pgBackRest(ctx context.Context) (c backupCosts, incremental 
 			if _, err := server.Start(ctx); err != nil {
 				return err
 			}
-			return eventually(ctx, 2*time.Hour, "the end of recovery", func() error { return exec1(ctx, dsn, "DO $$ BEGIN ASSERT NOT pg_is_in_recovery(); END $$") })
+			return await(ctx, 2*time.Hour, "the end of recovery", func() error { return exec1(ctx, dsn, "DO $$ BEGIN ASSERT NOT pg_is_in_recovery(); END $$") })
 		})
 	}
 	if c.restore, err = restore("--type=immediate", "--target-action=promote"); err != nil {

@@ -91,7 +91,7 @@ func (c *quorateCluster) leader(ctx context.Context) string {
 
 // leadFirst returns when r1 leads, after transferring leadership to it if necessary.
 func (c *quorateCluster) leadFirst(ctx context.Context) error {
-	return eventually(ctx, time.Minute, first+" to lead", func() error {
+	return await(ctx, time.Minute, first+" to lead", func() error {
 		switch at := c.leader(ctx); at {
 		case first:
 			return nil
@@ -125,7 +125,7 @@ func (c *quorateCluster) transfer(ctx context.Context, to string) error {
 
 // settle returns when every region is up and has applied all there is.
 func (c *quorateCluster) settle(ctx context.Context) error {
-	return eventually(ctx, 3*time.Minute, "every region to catch up", func() error {
+	return await(ctx, 3*time.Minute, "every region to catch up", func() error {
 		regions := c.regions(ctx)
 		var chosen uint64
 		for _, r := range regions {
@@ -146,7 +146,7 @@ func (c *quorateCluster) decoded(ctx context.Context) error {
 	if err := c.settle(ctx); err != nil {
 		return err
 	}
-	return eventually(ctx, 3*time.Minute, "every server to decode its log", func() error {
+	return await(ctx, 3*time.Minute, "every server to decode its log", func() error {
 		for _, name := range c.names {
 			if err := exec1(ctx, c.dsns[name], "DO $$ BEGIN ASSERT (SELECT bool_and(sent_lsn > pg_current_wal_lsn() - 1000000::numeric) FROM pg_stat_replication); END $$"); err != nil {
 				return fmt.Errorf("%s: %w", name, err)

@@ -127,7 +127,7 @@ func (b *bench) repairOurs(ctx context.Context, c *quorateCluster, rows int) (ti
 		return 0, err
 	}
 	leader := ""
-	if err := eventually(ctx, time.Minute, "another region to lead", func() error {
+	if err := await(ctx, time.Minute, "another region to lead", func() error {
 		if leader = c.leader(ctx); leader == "" || leader == first {
 			return errors.New("none does")
 		}
@@ -202,7 +202,7 @@ func allWaiting(ctx context.Context, dsn string) error {
 		return err
 	}
 	defer closeNow(conn)
-	return eventually(ctx, time.Minute, "the divergent commits to wait", func() error {
+	return await(ctx, time.Minute, "the divergent commits to wait", func() error {
 		var n int
 		err := conn.QueryRow(ctx, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'WITH updated%'").Scan(&n)
 		if err == nil && n != divergentTransactions {
@@ -280,7 +280,7 @@ func (p *plainPair) settle(ctx context.Context) error {
 		return err
 	}
 	defer closeNow(leader)
-	return eventually(ctx, 3*time.Minute, "the standby to catch up", func() error {
+	return await(ctx, 3*time.Minute, "the standby to catch up", func() error {
 		var behind bool
 		err := leader.QueryRow(ctx, "SELECT coalesce(bool_or(replay_lsn < pg_current_wal_lsn()), true) FROM pg_stat_replication").Scan(&behind)
 		if err == nil && behind {

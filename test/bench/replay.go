@@ -209,7 +209,7 @@ func (c *quorateCluster) drain(ctx context.Context, load string, marker int) (ti
 	if err := write(ctx, c.dsn(), load, marker); err != nil {
 		return 0, err
 	}
-	err = eventually(ctx, time.Minute, "the log of "+follower+" to have everything", func() error {
+	err = await(ctx, time.Minute, "the log of "+follower+" to have everything", func() error {
 		var chosen, has uint64
 		for _, r := range c.Status(ctx).Regions {
 			chosen = max(chosen, r.Chosen)

@@ -73,7 +73,7 @@ func (b *bench) shards(ctx context.Context) error {
 		}
 		for _, to := range []string{near, "r2"} {
 			var pause float64
-			err := eventually(ctx, time.Minute, "the transfer of "+moved+" to "+to, func() (err error) {
+			err := await(ctx, time.Minute, "the transfer of "+moved+" to "+to, func() (err error) {
 				pause, err = c.ctl(ctx, "leader", "transfer", "--shard", moved, "--to", to)
 				return err
 			})

@@ -83,7 +83,7 @@ func (b *bench) slots(ctx context.Context) error {
 			return err
 		}
 	}
-	err = eventually(ctx, time.Minute, "paxosctl slot allow", func() error { // a new cluster has yet to raise its log level
+	err = await(ctx, time.Minute, "paxosctl slot allow", func() error { // a new cluster has yet to raise its log level
 		if out, err := exec.CommandContext(ctx, filepath.Join(b.bin, "paxosctl"), "slot", "allow", "copier", "--tables", "by-name", "--dir", cluster.dir).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -153,7 +153,7 @@ func (b *bench) slotBacklog(ctx context.Context, both [2]publisher) error {
 		return float64(commits) / time.Since(begun).Seconds(), err
 	})
 	for _, p := range both {
-		err = errors.Join(err, eventually(ctx, 30*time.Second, "the end of the stream", func() error { return exec1(ctx, p.consumer, "SELECT pg_drop_replication_slot('backlog')") }))
+		err = errors.Join(err, await(ctx, 30*time.Second, "the end of the stream", func() error { return exec1(ctx, p.consumer, "SELECT pg_drop_replication_slot('backlog')") }))
 	}
 	return err
 }
@@ -232,7 +232,7 @@ func (b *bench) costWith(ctx context.Context, p publisher, consumers int) (float
 		return 0, err
 	}
 	awaitAll := func(commits int) error {
-		return eventually(reading, time.Minute, "the consumers to get all commits", func() error {
+		return await(reading, time.Minute, "the consumers to get all commits", func() error {
 			if n := int(received.Load()); n < consumers*commits {
 				return fmt.Errorf("%d of %d", n, consumers*commits)
 			}
@@ -281,7 +281,7 @@ func (b *bench) slotCopy(ctx context.Context, both [2]publisher, subscriberDSN s
 		if _, err := subscriber.Exec(ctx, "CREATE SUBSCRIPTION accounts CONNECTION '"+p.consumer+"' PUBLICATION accounts"); err != nil {
 			return 0, err
 		}
-		err = eventually(ctx, 10*time.Minute, "the copy", func() error {
+		err = await(ctx, 10*time.Minute, "the copy", func() error {
 			return subscriber.QueryRow(ctx, "SELECT FROM pg_subscription_rel WHERE srsubstate IN ('s', 'r')").Scan()
 		})
 		took := time.Since(begun)

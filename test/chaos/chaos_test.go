@@ -21,6 +21,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/awkward"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 var (
@@ -458,22 +459,12 @@ func (r *run) broken() int {
 // eventually calls f until it succeeds. If it does not in time, it returns the last
 // error, but not that of an interrupted call if there was an earlier one.
 func (r *run) eventually(ctx context.Context, within time.Duration, f func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	var last error
-	for {
-		tryCtx, cancelTry := context.WithTimeout(ctx, 20*time.Second)
-		err := f(tryCtx)
-		cancelTry()
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return cmp.Or(last, err)
-		}
-		last = err
-		sleep(ctx, 50*time.Millisecond)
-	}
+	const pause = 50 * time.Millisecond
+	return eventually.Poll(ctx, within, eventually.Pause{Min: pause, Max: pause}, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		return f(ctx)
+	})
 }
 
 // databases returns the status of the regions that have a database.

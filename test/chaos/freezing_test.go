@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"quorate/test/skip"
 )
 
 // The requests of ioctl(2) that fsfreeze makes.
@@ -34,7 +36,7 @@ func moveToVolume(t *testing.T, dir string) *volume {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command("mount", "-o", "loop,noinit_itable", image, dir).CombinedOutput(); err != nil {
-		t.Skipf("NOT RUN: this machine mounts no loop device: %v: %s", err, out)
+		skip.Because(t, skip.NoKernelOption, "mount a loop device: %v: %s", err, out)
 	}
 	// A process of its own thaws and unmounts when its input ends, so that this happens even if the test is killed.
 	janitor := exec.Command("sh", "-c", `read _; mountpoint -q "$0" && { fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"; } && rm "$1"`, dir, image)

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // TestWorkloadsNotice lets each workload write to a single server, corrupts its tables
@@ -142,7 +142,7 @@ func TestPgbenchIsCounted(t *testing.T) {
 	w.dsn = func(string) string { return server.DSN("postgres") }
 	w.length = "--transactions=200" // however long the first ones wait
 	postgrestest.Exec(t, conn, append(w.schema(), `ALTER SYSTEM SET synchronous_standby_names = 'nobody'`, `SELECT pg_reload_conf()`)...)
-	cluster.Eventually(t, time.Minute, "the setting is read", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "the setting is read", func(ctx context.Context) error {
 		return conn.QueryRow(ctx, `SELECT WHERE current_setting('synchronous_standby_names') = 'nobody'`).Scan()
 	})
 	postgrestest.Exec(t, conn, `CHECKPOINT`) // the checkpointer tells backends of the setting
@@ -154,7 +154,7 @@ func TestPgbenchIsCounted(t *testing.T) {
 	}()
 	var ended string // the first, which may take a moment to notice
 	for _, end := range []string{"pg_cancel_backend", "pg_terminate_backend"} {
-		cluster.Eventually(t, time.Minute, end, func(ctx context.Context) error {
+		eventually.NoError(t, time.Minute, end, func(ctx context.Context) error {
 			return conn.QueryRow(ctx, `WITH w AS MATERIALIZED (SELECT pid, pid || ' ' || xact_start AS name FROM pg_stat_activity WHERE wait_event = 'SyncRep')
 				SELECT name FROM w WHERE name <> $1 AND `+end+`(pid) LIMIT 1`, ended).Scan(&ended)
 		})

@@ -16,6 +16,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/test/cluster"
+	"quorate/test/skip"
 )
 
 // memberKinds are an operator's commands, given while other faults last.
@@ -58,7 +59,7 @@ func pointBefore(file, source, name string) edit {
 // of adding it again, while clients write in two shards.
 func TestKilledAtEachStepOfMemberChange(t *testing.T) {
 	if !*release {
-		t.Skip("NOT RUN: builds a second sidecar; give -chaos.release")
+		skip.Because(t, skip.NotAsked, "it builds a second sidecar; give -chaos.release")
 	}
 	steps := slices.DeleteFunc(slices.Clone(memberPoints), func(p point) bool { return !strings.Contains(p.name, *only) })
 	killAtEachStep(t, 4, steps, (*run).adopt)

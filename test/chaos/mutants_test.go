@@ -16,6 +16,7 @@ import (
 
 	"quorate/test/cluster"
 	"quorate/test/overlay"
+	"quorate/test/skip"
 )
 
 var (
@@ -43,7 +44,7 @@ const attemptsForFaults = 3
 // nothing.
 func TestMutants(t *testing.T) {
 	if !*all {
-		t.Skip("make chaos-mutants")
+		skip.Because(t, skip.NotAsked, "make chaos-mutants")
 	}
 	wanted, err := regexp.Compile(*onlyMutant)
 	if err != nil {
@@ -276,7 +277,7 @@ func TestReadme(t *testing.T) {
 func needRelease(t *testing.T, why string) {
 	t.Helper()
 	if !*release && !*all {
-		t.Skipf("NOT RUN: %s; give -chaos.release", why)
+		skip.Because(t, skip.NotAsked, "%s; give -chaos.release", why)
 	}
 }
 

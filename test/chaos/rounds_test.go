@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 // TestRoundWithoutFaultFails plays faults that do not come about, because another combined fault lasts.
@@ -39,7 +41,7 @@ func TestEveryPlanHasACertainFault(t *testing.T) {
 // TestFixedSeedsKillALeader checks the only round of each short game. A new kind of fault changes these plans.
 func TestFixedSeedsKillALeader(t *testing.T) {
 	if *withPoints || *withDisks {
-		t.Skip("NOT RUN: the fixed seeds are chosen for the kinds of faults that need no flag")
+		skip.Because(t, skip.NotAsked, "the fixed seeds are chosen for a run without -chaos.points and -chaos.disks")
 	}
 	folds := false
 	for _, g := range shortGames {

@@ -16,6 +16,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 var everyStall = flag.Bool("chaos.stalls", false, "TestStalls: stop every process of the server in turn, use the default stall_timeout, and require that writes go on within it")
@@ -79,7 +80,7 @@ func TestStalls(t *testing.T) {
 	t.Parallel()
 	postgrestest.SkipIfShort(t)
 	if os.Getuid() != 0 {
-		t.Skip("NOT RUN: only root can mount and freeze a file system")
+		skip.Because(t, skip.NoRoot, "only root can mount and freeze a file system")
 	}
 	s := &stalls{timeout: 15 * time.Second}
 	o := options()

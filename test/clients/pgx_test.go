@@ -15,11 +15,12 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
+	"quorate/test/skip"
 )
 
 var (
-	wanted = flag.Bool("clients", false, "run the suites of drivers")
-	skip   = flag.String("clients.skip", "", "leave out the tests whose whole names match this expression")
+	wanted  = flag.Bool("clients", false, "run the suites of drivers")
+	leftOut = flag.String("clients.skip", "", "leave out the tests whose whole names match this expression")
 )
 
 const (
@@ -45,7 +46,7 @@ var pgxSetUp = []string{"CREATE EXTENSION hstore", "CREATE EXTENSION ltree", "CR
 
 func TestPgx(t *testing.T) {
 	if !*wanted {
-		t.Skip("run by make test-clients")
+		skip.Because(t, skip.NotAsked, "make test-clients")
 	}
 	suite := buildPgx(t)
 
@@ -145,7 +146,7 @@ var tempDir = regexp.MustCompile(`\d+/\d{3}/`)
 func (s suite) run(t *testing.T, dsn string) outcome {
 	o := outcome{results: map[string]string{}, output: map[string]string{}}
 	for _, p := range s {
-		cmd := exec.CommandContext(t.Context(), p.path, "-test.v", "-test.timeout=10m", "-test.parallel=4", "-test.skip=^("+strings.Join(dialsElsewhere, "|")+"|"+*skip+")$")
+		cmd := exec.CommandContext(t.Context(), p.path, "-test.v", "-test.timeout=10m", "-test.parallel=4", "-test.skip=^("+strings.Join(dialsElsewhere, "|")+"|"+*leftOut+")$")
 		cmd.Dir, cmd.Env = p.dir, []string{"PGX_TEST_DATABASE=" + dsn, "PATH=" + os.Getenv("PATH"), "HOME=" + t.TempDir()}
 		out, err := cmd.CombinedOutput()
 		found := resultLine.FindAllStringSubmatch(string(out), -1)

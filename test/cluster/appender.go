@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/test/eventually"
 )
 
 // Appender is a workload in which every transaction can be identified: clients append
@@ -189,7 +191,7 @@ func (a *Appender) Acked() int {
 func (a *Appender) AwaitProgress(t testing.TB, more int, within time.Duration) {
 	t.Helper()
 	before := a.Acked()
-	Eventually(t, within, fmt.Sprintf("%d more commits", more), func(context.Context) error {
+	eventually.NoError(t, within, fmt.Sprintf("%d more commits", more), func(context.Context) error {
 		if n := a.Acked() - before; n < more {
 			return fmt.Errorf("%d were acknowledged", n)
 		}

@@ -22,6 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 // Invalid settings end the program before it changes anything, and it reports all of
@@ -254,7 +256,7 @@ func (s *site) awaitGuard() {
 
 func awaitGuardOf(t testing.TB, dsn string) {
 	t.Helper()
-	Eventually(t, 30*time.Second, "the guard is in "+dsn, func(ctx context.Context) error {
+	eventually.NoError(t, 30*time.Second, "the guard is in "+dsn, func(ctx context.Context) error {
 		conn, err := pgx.Connect(ctx, dsn)
 		if err != nil {
 			return err
@@ -312,7 +314,7 @@ func TestFeedPortInUse(t *testing.T) {
 	if err := other.Close(); err != nil {
 		t.Fatal(err)
 	}
-	Eventually(t, time.Minute, "the feed's server", func(context.Context) error {
+	eventually.NoError(t, time.Minute, "the feed's server", func(context.Context) error {
 		conn, err := net.DialTimeout("tcp", address, time.Second)
 		if err == nil {
 			conn.Close()
@@ -399,7 +401,7 @@ func TestAnotherClustersSidecarAtAPeersAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer observer.Close(context.Background())
-	Eventually(t, time.Minute, "the COMMIT waits", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "the COMMIT waits", func(ctx context.Context) error {
 		var waits bool
 		err := observer.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE 'INSERT INTO t VALUES (2)%' AND wait_event = 'SyncRep')").Scan(&waits)
 		if err == nil && !waits {
@@ -580,7 +582,7 @@ func TestDamagedLog(t *testing.T) {
 func needMounts(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("mounting a disk that is full or read-only needs root")
+		skip.Because(t, skip.NoRoot, "it mounts a disk that is full or read-only")
 	}
 }
 
@@ -667,7 +669,7 @@ func TestFullDiskAndLostLogOfOneRegion(t *testing.T) {
 	// Still full at the next start, and that breaks nothing.
 	r1.kill()
 	r1.start()
-	Eventually(t, time.Minute, "r1 reports that its disk is full", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "r1 reports that its disk is full", func(ctx context.Context) error {
 		if !r1.runs() {
 			r1.awaitEnd("no room on the disk of the slot log", "free some")
 			return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/eventually"
 )
 
 // jetStream connects to the change feed's server in a region.
@@ -39,7 +40,7 @@ func (a *Appender) checkFeed(t *testing.T, js jetstream.JetStream, shard string)
 	t.Helper()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	Eventually(t, time.Minute, "the changes of "+shard+" in the feed", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "the changes of "+shard+" in the feed", func(ctx context.Context) error {
 		changes, err := changesOf(ctx, js, shard, a.schema, "appended")
 		if err != nil {
 			return err
@@ -73,7 +74,7 @@ func (a *Appender) checkFeed(t *testing.T, js jetstream.JetStream, shard string)
 // without TLS has this id. With create it first makes that consumer.
 func (m *machine) consumes(id int, create bool) {
 	m.t.Helper()
-	Eventually(m.t, time.Minute, fmt.Sprint("row ", id, " in the feed"), func(ctx context.Context) error {
+	eventually.NoError(m.t, time.Minute, fmt.Sprint("row ", id, " in the feed"), func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		nc, err := nats.Connect(m.Address("nats"))

@@ -25,6 +25,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/checkout"
+	"quorate/test/eventually"
 )
 
 // The tests call pg_dump and others by name, and these must be as new as the servers.
@@ -315,7 +316,7 @@ func (c *Cluster) Leader(among ...string) string {
 // Eventually fails the test unless f succeeds within the time given, and at once if a sidecar panics.
 func (c *Cluster) Eventually(within time.Duration, what string, f func(context.Context) error) {
 	c.t.Helper()
-	Eventually(c.t, within, what, func(ctx context.Context) error {
+	eventually.NoError(c.t, within, what, func(ctx context.Context) error {
 		c.t.Helper()
 		err := f(ctx)
 		c.stopAtPanic(what)
@@ -323,29 +324,10 @@ func (c *Cluster) Eventually(within time.Duration, what string, f func(context.C
 	})
 }
 
-// Eventually fails the test unless f succeeds within the given time. It prints f's last
-// error, but not that of an interrupted call if there was an earlier one.
+// Eventually is eventually.NoError.
 func Eventually(t testing.TB, within time.Duration, what string, f func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), within)
-	defer cancel()
-	var last error
-	for {
-		begun := time.Now()
-		err := f(ctx)
-		if err == nil {
-			return
-		}
-		if ctx.Err() == nil {
-			last = err
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: not within %v: %v", what, within, cmp.Or(last, err))
-		// A costly question is asked less often, so that it does not delay what it waits for.
-		case <-time.After(min(max(50*time.Millisecond, 3*time.Since(begun)), 500*time.Millisecond)):
-		}
-	}
+	eventually.NoError(t, within, what, f)
 }
 
 // searchExtensions adds the schemas of extensions to a session's search_path. The planner inlines the functions of a

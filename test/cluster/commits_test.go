@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // TestCommitsThatDoNotWaitYet: every session of the server shows a setting by which
@@ -78,7 +79,7 @@ func waitInCommit(t testing.TB, s *site, statement string) <-chan error {
 		_, err := conn.Exec(ctx, statement)
 		ended <- err
 	}()
-	Eventually(t, 30*time.Second, "the COMMIT waits", func(ctx context.Context) error {
+	eventually.NoError(t, 30*time.Second, "the COMMIT waits", func(ctx context.Context) error {
 		waits, err := queryIn[bool](ctx, s.server.DSN("postgres"), fmt.Sprintf("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = %d AND wait_event = 'SyncRep')", conn.PgConn().PID()))
 		if err == nil && !waits {
 			err = errors.New("it does not")
@@ -127,7 +128,7 @@ func TestSessionsLostInFlight(t *testing.T) {
 	}
 	old := stream()
 	runOn(t, s.server.DSN("postgres"), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'quorate%'")
-	Eventually(t, 30*time.Second, "a new stream", func(context.Context) error {
+	eventually.NoError(t, 30*time.Second, "a new stream", func(context.Context) error {
 		if pid := stream(); pid == 0 || pid == old {
 			return errors.New("there is none")
 		}
@@ -207,7 +208,7 @@ func TestServerTooBusyToAnswer(t *testing.T) {
 	if now := s.backend("control"); now != control {
 		t.Fatalf("the sidecar began another session while clients committed: %d, was %d", now, control)
 	}
-	Eventually(t, 30*time.Second, "the sidecar ends its session", func(context.Context) error {
+	eventually.NoError(t, 30*time.Second, "the sidecar ends its session", func(context.Context) error {
 		if s.backend("control") == control {
 			return errors.New("it has not")
 		}

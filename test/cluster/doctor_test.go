@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/eventually"
 )
 
 // testDoctor breaks a healthy cluster, follows the advice of paxosctl doctor, and
@@ -20,7 +21,7 @@ func testDoctor(t *testing.T, c *Cluster) {
 	type finding struct{ Severity, Region, Check, Problem, Fix string }
 	await := func(want ...string) (findings []finding) {
 		t.Helper()
-		Eventually(t, time.Minute, fmt.Sprintf("the findings %q", want), func(context.Context) error {
+		eventually.NoError(t, time.Minute, fmt.Sprintf("the findings %q", want), func(context.Context) error {
 			out, ended := c.Paxosctl("doctor", "-o", "json")
 			var told struct{ Findings []finding }
 			if err := json.NewDecoder(strings.NewReader(out)).Decode(&told); err != nil { // after it, stderr

@@ -15,6 +15,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/awkward"
+	"quorate/test/eventually"
 )
 
 // Test_existing_database creates a cluster from one region with a database in use and
@@ -61,7 +62,7 @@ func Test_existing_database(t *testing.T) {
 			t.Logf("start: %v", firstLine(err.Error()))
 		}
 		const want = "the databases of regions r1 and r3 both hold tables"
-		Eventually(t, 30*time.Second, "a refusal", func(ctx context.Context) error {
+		eventually.NoError(t, 30*time.Second, "a refusal", func(ctx context.Context) error {
 			b, err := os.ReadFile(filepath.Join(dir, "r1", "log", "quorate.log"))
 			if err == nil && !strings.Contains(string(b), want) {
 				err = os.ErrNotExist

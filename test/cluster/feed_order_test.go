@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/eventually"
 )
 
 // TestFeedInCommitOrder reads a table's changes from JetStream across a change of leader. Each
@@ -32,7 +33,7 @@ func TestFeedInCommitOrder(t *testing.T) {
 	js := c.jetStream(t, next)
 	var got []string
 	var slots []uint64
-	Eventually(t, 60*time.Second, "181 changes in the stream", func(ctx context.Context) error {
+	eventually.NoError(t, 60*time.Second, "181 changes in the stream", func(ctx context.Context) error {
 		got, slots = nil, nil
 		messages, err := readFeed(ctx, js, "quorate_demo_main")
 		if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/eventually"
 )
 
 // A session on the gateway's port follows its shard. Clients write in two shards while one of
@@ -328,7 +329,7 @@ func (all followers) progress(t *testing.T) {
 	for i, f := range all {
 		before[i] = f.written.Load()
 	}
-	Eventually(t, time.Minute, "all clients write", func(context.Context) error {
+	eventually.NoError(t, time.Minute, "all clients write", func(context.Context) error {
 		for i, f := range all {
 			if n := f.written.Load() - before[i]; n < 10 {
 				return fmt.Errorf("%s has written %d", f.name, n)

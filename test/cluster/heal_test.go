@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/eventually"
 )
 
 // byHand changes the database of a region without Quorate noticing it, which a user can
@@ -88,7 +89,7 @@ func (r *readers) awaitAnswers(t *testing.T, regions ...string) {
 	}
 	for _, region := range regions {
 		before := count(region)
-		Eventually(t, 30*time.Second, "10 more reads in "+region, func(context.Context) error {
+		eventually.NoError(t, 30*time.Second, "10 more reads in "+region, func(context.Context) error {
 			if n := count(region) - before; n < 10 {
 				return fmt.Errorf("%d were answered", n)
 			}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/test/eventually"
 )
 
 // newSiteOnTwoDisks starts a region whose log has two directories, and returns them too.
@@ -95,7 +97,7 @@ func TestLogDirectoryPutBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.start()
-	Eventually(t, time.Minute, "the shard is led again", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "the shard is led again", func(ctx context.Context) error {
 		conn, err := pgx.Connect(ctx, s.server.DSN("app"))
 		if err != nil {
 			return err

@@ -20,6 +20,7 @@ import (
 	member "quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/test/child"
+	"quorate/test/eventually"
 )
 
 // program is a command that runs beside a test, with its output in a file.
@@ -65,7 +66,7 @@ func (p *program) output() string {
 // await returns the first group of a pattern as soon as the output has it.
 func (p *program) await(t testing.TB, pattern string) (found string) {
 	t.Helper()
-	Eventually(t, 2*time.Minute, "output "+pattern, func(context.Context) error {
+	eventually.NoError(t, 2*time.Minute, "output "+pattern, func(context.Context) error {
 		match := regexp.MustCompile(pattern).FindStringSubmatch(p.output())
 		if match == nil {
 			return errors.New(p.output())

@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/history"
+	"quorate/test/eventually"
 )
 
 // TestOperating gives an operator's commands to one cluster, while clients write.
@@ -58,7 +59,7 @@ func (c *Cluster) refusedWith(t *testing.T, why string, args ...string) {
 // awaitAnswer waits until a query has a result in a region.
 func (c *Cluster) awaitAnswer(t *testing.T, region, query, want string) {
 	t.Helper()
-	Eventually(t, time.Minute, region+": "+query, func(context.Context) error {
+	eventually.NoError(t, time.Minute, region+": "+query, func(context.Context) error {
 		if got, err := c.Psql(region, "-Atc", query); err != nil || got != want {
 			return fmt.Errorf("got %q, %v; want %q", got, err, want)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres"
+	"quorate/test/eventually"
 )
 
 // TestServerOfAnotherRegion gives a sidecar the address of another region's server: it must leave
@@ -86,7 +87,7 @@ func TestTwoRegionsWithOneServer(t *testing.T) {
 	together(a, b)
 	a.start()
 	b.start()
-	Eventually(t, time.Minute, "one takes writes and the other refuses the server", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "one takes writes and the other refuses the server", func(ctx context.Context) error {
 		one, err := a.status(ctx)
 		other, err2 := b.status(ctx)
 		if err := errors.Join(err, err2); err != nil {

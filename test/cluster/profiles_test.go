@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/skip"
 )
 
 // TestServersThatDiffer: HEALTH names what a failover would show, and stale indexes keep a region from leading.
@@ -67,8 +68,11 @@ func staleIndexesDoNotLead(t *testing.T, c *Cluster) {
 	// An upgrade of ICU leaves the same in the catalogs: in template0 too, from which a copy is made.
 	const upgrade = "UPDATE pg_collation SET collversion = '57.1' WHERE collname = 'de-x-icu'"
 	var icu bool
-	if err := c.Connect("r1").QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_collation WHERE collname = 'de-x-icu')").Scan(&icu); err != nil || !icu {
-		t.Skipf("NOT RUN: the server has no ICU: %v", err)
+	if err := c.Connect("r1").QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_collation WHERE collname = 'de-x-icu')").Scan(&icu); err != nil {
+		t.Fatal(err)
+	}
+	if !icu {
+		skip.Because(t, skip.NoServerOption, "ICU")
 	}
 	c.Exec("r1", `CREATE TABLE words (word text COLLATE "de-x-icu" PRIMARY KEY)`, "INSERT INTO words VALUES ('Apfel'), ('apfel')")
 	c.AwaitEqual()

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"quorate/test/eventually"
 )
 
 // TestReadOnlyByDefault: drivers that need a writable server find the leader by its
@@ -22,7 +24,7 @@ func TestReadOnlyByDefault(t *testing.T) {
 	leads := func(leader, other *site) {
 		t.Helper()
 		for s, want := range map[*site]string{leader: "off", other: elsewhere} {
-			Eventually(t, 30*time.Second, fmt.Sprintf("transactions of %s to be read-only by default: %s", s.name, want), func(ctx context.Context) error {
+			eventually.NoError(t, 30*time.Second, fmt.Sprintf("transactions of %s to be read-only by default: %s", s.name, want), func(ctx context.Context) error {
 				is, err := queryIn[string](ctx, s.server.DSN("app"), "SHOW default_transaction_read_only")
 				if err == nil && is != want {
 					err = fmt.Errorf("it is %s", is)

@@ -3,6 +3,8 @@ package cluster
 import (
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 // in returns the cluster with its failures reported to t, for subtests that share it.
@@ -17,7 +19,7 @@ func (c *Cluster) in(t testing.TB) *Cluster {
 func (c *Cluster) scenario(t *testing.T, name string, run func(t *testing.T, c *Cluster)) {
 	t.Helper()
 	if t.Failed() {
-		t.Run(name, func(t *testing.T) { t.Skip("an earlier scenario failed on this cluster") })
+		t.Run(name, func(t *testing.T) { skip.Because(t, skip.EarlierFailure, "it shares its cluster with this scenario") })
 		return
 	}
 	t.Run(name, func(t *testing.T) {

@@ -20,6 +20,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // site is one region's sidecar, a separate process with a configuration that the test
@@ -89,7 +90,7 @@ func firstLeads(sites ...*site) {
 // leaderOf returns the site that takes writes, once there is one.
 func leaderOf(t testing.TB, sites ...*site) (leader *site) {
 	t.Helper()
-	Eventually(t, time.Minute, "a leader", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "a leader", func(ctx context.Context) error {
 		for _, s := range sites {
 			if st, err := s.status(ctx); err == nil && st.Writable {
 				leader = s
@@ -264,7 +265,7 @@ func (s *site) metrics() string {
 func (s *site) await(what string, as func(standing) bool) standing {
 	s.t.Helper()
 	var st standing
-	Eventually(s.t, time.Minute, s.name+": "+what, func(ctx context.Context) error {
+	eventually.NoError(s.t, time.Minute, s.name+": "+what, func(ctx context.Context) error {
 		if !s.runs() {
 			s.t.Fatalf("%s: %s: the sidecar ended", s.name, what)
 		}
@@ -305,7 +306,7 @@ func holds(text string, words []string) bool {
 // awaitLogged waits until a line of the log since the last start contains all words.
 func (s *site) awaitLogged(words ...string) {
 	s.t.Helper()
-	Eventually(s.t, 30*time.Second, fmt.Sprintf("the log of %s says %q", s.name, words), func(context.Context) error {
+	eventually.NoError(s.t, 30*time.Second, fmt.Sprintf("the log of %s says %q", s.name, words), func(context.Context) error {
 		for line := range strings.Lines(s.said()) {
 			if holds(line, words) {
 				return nil
@@ -385,7 +386,7 @@ func newServer(t testing.TB, settings map[string]string) *postgres.Server {
 // content.
 func awaitSame(t testing.TB, sites ...*site) {
 	t.Helper()
-	Eventually(t, time.Minute, "equal content", func(ctx context.Context) error {
+	eventually.NoError(t, time.Minute, "equal content", func(ctx context.Context) error {
 		var highest uint64
 		for range 2 { // the second round sees the highest of all
 			for _, s := range sites {
@@ -436,7 +437,7 @@ func lead(t testing.TB, to *site, sites ...*site) {
 // transfer hands leadership over as an operator does.
 func transfer(t testing.TB, from, to *site) {
 	t.Helper()
-	Eventually(t, 30*time.Second, "hand over to "+to.name, func(ctx context.Context) error {
+	eventually.NoError(t, 30*time.Second, "hand over to "+to.name, func(ctx context.Context) error {
 		out, err := exec.CommandContext(ctx, filepath.Join(Binaries(t), "paxosctl"), "leader", "transfer", "--to", to.name, "--addr", from.admin).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)

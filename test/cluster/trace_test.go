@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"context"
+
+	"quorate/test/eventually"
 )
 
 // testTrace follows one commit through all regions, however it is named.
@@ -36,7 +38,7 @@ func testTrace(t *testing.T, c *Cluster) {
 		return v, json.Unmarshal([]byte(out), &v)
 	}
 	var first told
-	Eventually(t, 30*time.Second, "the way of a commit through all regions", func(context.Context) (err error) {
+	eventually.NoError(t, 30*time.Second, "the way of a commit through all regions", func(context.Context) (err error) {
 		if first, err = trace("--xid", fmt.Sprint(xid)); err != nil {
 			return err
 		}

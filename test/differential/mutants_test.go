@@ -11,6 +11,7 @@ import (
 
 	"quorate/test/cluster"
 	"quorate/test/overlay"
+	"quorate/test/skip"
 )
 
 var mutating = flag.Bool("differential.mutants", false, "switch each fix of the table off, and expect the short form to fail")
@@ -72,7 +73,7 @@ var (
 // TestMutants runs the short form against a daemon with one fix switched off.
 func TestMutants(t *testing.T) {
 	if !*mutating {
-		t.Skip("-differential.mutants runs this")
+		skip.Because(t, skip.NotAsked, "give -differential.mutants, as make test-release does")
 	}
 	dir := t.TempDir()
 	daemon := filepath.Join(dir, "quorate")

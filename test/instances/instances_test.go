@@ -23,6 +23,7 @@ import (
 	"quorate/sidecar/site"
 	"quorate/test/child"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 const (
@@ -154,7 +155,7 @@ func gateway(peerPort int) string { return "postgres://app:secret@" + at(peerPor
 // await repeats SQL until it succeeds and returns want; empty: no row.
 func await(t *testing.T, want, dsn, sql string) {
 	t.Helper()
-	cluster.Eventually(t, within, sql, func(ctx context.Context) error {
+	eventually.NoError(t, within, sql, func(ctx context.Context) error {
 		conn, err := pgx.Connect(ctx, dsn)
 		if err != nil {
 			return err
@@ -207,7 +208,7 @@ func (m machine) expect(code int, pattern, line string) {
 // await repeats a command until it succeeds and prints something that matches.
 func (m machine) await(pattern, line string) {
 	m.t.Helper()
-	cluster.Eventually(m.t, within, line, func(ctx context.Context) error { return m.try(ctx, 0, pattern, line) })
+	eventually.NoError(m.t, within, line, func(ctx context.Context) error { return m.try(ctx, 0, pattern, line) })
 }
 
 // process is a program in the background.
@@ -248,7 +249,7 @@ func (m machine) start(line string) process {
 // await waits until the output matches, and returns the submatches.
 func (p process) await(pattern string) (match []string) {
 	p.t.Helper()
-	cluster.Eventually(p.t, within, "output that matches "+pattern, func(context.Context) error {
+	eventually.NoError(p.t, within, "output that matches "+pattern, func(context.Context) error {
 		out, err := os.ReadFile(p.log)
 		if match = regexp.MustCompile(pattern).FindStringSubmatch(string(out)); match == nil {
 			return errors.Join(err, errors.New("there is none"))

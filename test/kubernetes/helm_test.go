@@ -16,23 +16,27 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"quorate/test/skip"
 )
 
 const chartDir = "../../deploy/kubernetes/chart"
+
+// hangsAfter ends a wait for a region or for the API server.
+const hangsAfter = 3 * time.Minute
 
 var helmFlag = flag.String("kubernetes.helm", "", "the Helm `program` to test with, instead of that of fetch.sh")
 
 // fetch returns the directory of some programs; see fetch.sh.
 func fetch(t *testing.T, what string) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs Helm")
-	}
+	skip.IfShort(t, "needs Helm")
 	out, err := exec.CommandContext(t.Context(), "./fetch.sh", what).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 3 {
-		t.Skipf("NOT RUN: %s", exit.Stderr)
+		skip.Because(t, skip.NoProgram, "%s", exit.Stderr)
 	} else if ok {
 		t.Fatalf("fetch.sh %s: %s", what, exit.Stderr)
 	} else if err != nil {

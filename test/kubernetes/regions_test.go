@@ -29,6 +29,7 @@ import (
 	"quorate/sidecar/site"
 	"quorate/test/child"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // Two databases, a witness and a gateway run from what the chart renders. One session goes through the gateway all the time.
@@ -50,7 +51,7 @@ func TestRenderedRegions(t *testing.T) {
 
 	t.Log("create")
 	r1.start()
-	eventually(t, "liveness without a cluster", func() error { return r1.probe(r1.Containers[0].Liveness) })
+	eventually.NoError(t, hangsAfter, "liveness without a cluster", func(context.Context) error { return r1.probe(r1.Containers[0].Liveness) })
 	n.awaitHook("r1", await) // it is ready, and waits for the others
 	for _, m := range n.members {
 		if m != r1 {
@@ -58,7 +59,7 @@ func TestRenderedRegions(t *testing.T) {
 		}
 	}
 	n.awaitHook("r1", doctor)
-	eventually(t, "the gateway is ready", func() error { return gateway.probe(gateway.Containers[0].Readiness) })
+	eventually.NoError(t, hangsAfter, "the gateway is ready", func(context.Context) error { return gateway.probe(gateway.Containers[0].Readiness) })
 	leader, err := r1.paxosctl("leader")
 	must(t, err)
 	postgrestest.Exec(t, postgrestest.Connect(t, n.members[strings.TrimSpace(leader)].server, "app"),
@@ -75,7 +76,7 @@ func TestRenderedRegions(t *testing.T) {
 	t.Log("transfer")
 	for _, to := range []string{"r1", "r2"} {
 		if leader, _ = r2.paxosctl("leader"); strings.TrimSpace(leader) != to {
-			eventually(t, "transfer to "+to, func() error { _, err := r2.paxosctl("leader", "transfer", "--to", to); return err })
+			eventually.NoError(t, hangsAfter, "transfer to "+to, func(context.Context) error { _, err := r2.paxosctl("leader", "transfer", "--to", to); return err })
 		}
 	}
 	postgrestest.Exec(t, session, "INSERT INTO orders VALUES (2)")
@@ -108,7 +109,7 @@ func TestRenderedRegions(t *testing.T) {
 	r1.destroy()
 	postgrestest.Exec(t, session, "INSERT INTO orders VALUES (3)")
 	refuses(n.releases["r2"], "writes could stop")
-	eventually(t, "the new certificate is shown", func() error {
+	eventually.NoError(t, hangsAfter, "the new certificate is shown", func(context.Context) error {
 		if r2.certificate().Equal(before) {
 			return errors.New("it is the old one")
 		}
@@ -123,19 +124,6 @@ func TestRenderedRegions(t *testing.T) {
 		t.Errorf("the seeded region has %d of 3 rows", rows)
 	}
 	postgrestest.Exec(t, session, "INSERT INTO orders VALUES (4)")
-}
-
-func eventually(t *testing.T, what string, try func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(300 * time.Millisecond) {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
 }
 
 // nodes stands in for the kubelets, Services and cert-manager of all regions.
@@ -379,7 +367,7 @@ func (n *nodes) hook(region string, r release, name string, more ...string) erro
 
 func (n *nodes) awaitHook(region, name string) {
 	n.t.Helper()
-	eventually(n.t, "hook "+name+" in "+region, func() error { return n.hook(region, n.releases[region], name) })
+	eventually.NoError(n.t, hangsAfter, "hook "+name+" in "+region, func(context.Context) error { return n.hook(region, n.releases[region], name) })
 }
 
 // connect connects as an application in a region does, with sslmode=verify-full.
@@ -393,7 +381,7 @@ func (n *nodes) connectAt(address, name string) (conn *pgx.Conn) {
 	cfg, err := pgx.ParseConfig("postgres://shop:secret@" + address + "/app?sslmode=verify-full&sslrootcert=" + url.QueryEscape(n.ca.CA()))
 	must(n.t, err)
 	cfg.TLSConfig.ServerName = name
-	eventually(n.t, "connect to "+name, func() (err error) { conn, err = pgx.ConnectConfig(n.t.Context(), cfg); return err })
+	eventually.NoError(n.t, hangsAfter, "connect to "+name, func(context.Context) (err error) { conn, err = pgx.ConnectConfig(n.t.Context(), cfg); return err })
 	n.t.Cleanup(func() { conn.Close(context.Background()) })
 	return conn
 }

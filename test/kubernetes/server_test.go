@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -24,13 +25,15 @@ import (
 
 	"quorate/deploy/sandbox/ports"
 	"quorate/test/child"
+	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 var serverFlag = flag.Bool("kubernetes.server", false, "also test with an API server, whose programs take 600 MB")
 
 func TestAPIServer(t *testing.T) {
 	if !*serverFlag && !testing.Short() {
-		t.Skip("NOT RUN: make test-chart and make test-release run it")
+		skip.Because(t, skip.NotAsked, "make test-chart")
 	}
 	s := startServer(t)
 	t.Run("drawn upgrades", s.drawnUpgrades)
@@ -118,7 +121,7 @@ func (s *server) fromTheManifest(t *testing.T) {
 		o["metadata"].(values)["annotations"] = values{"kubectl.kubernetes.io/last-applied-configuration": asJSON(o)}
 		must(t, s.call("POST", n.path(o["apiVersion"].(string), strings.ToLower(o["kind"].(string))+"s?fieldManager=kubectl-client-side-apply"), o, nil))
 	}
-	eventually(t, "the manifest's pod", func() error {
+	eventually.NoError(t, hangsAfter, "the manifest's pod", func(context.Context) error {
 		if len(n.list("v1", "pods")) != 1 {
 			return errors.New("there is none")
 		}
@@ -206,7 +209,7 @@ func startServer(t *testing.T) *server {
 	start("kube-apiserver", "--etcd-servers="+store, "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--secure-port="+free[2],
 		"--endpoint-reconciler-type=none", "--cert-dir="+dir, "--token-auth-file="+write("tokens", s.token+",tester,1,system:masters\n"),
 		"--authorization-mode=RBAC", "--service-account-issuer=test", "--service-account-key-file="+key, "--service-account-signing-key-file="+key)
-	eventually(t, "the API server is ready", func() error {
+	eventually.NoError(t, hangsAfter, "the API server is ready", func(context.Context) error {
 		text, err := os.ReadFile(certificate)
 		if err != nil {
 			return err
@@ -228,7 +231,7 @@ func startServer(t *testing.T) *server {
 			"group": group, "scope": "Namespaced", "names": values{"kind": kind, "plural": plural},
 			"versions": []values{{"name": "v1", "served": true, "storage": true, "schema": values{"openAPIV3Schema": values{"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}},
 		}}, nil))
-		eventually(t, kind, func() error { return s.call("GET", "/apis/"+group+"/v1/"+plural, nil, nil) })
+		eventually.NoError(t, hangsAfter, kind, func(context.Context) error { return s.call("GET", "/apis/"+group+"/v1/"+plural, nil, nil) })
 	}
 	start("kube-controller-manager", "--kubeconfig="+s.helm.kubeconfig, "--secure-port=0", "--leader-elect=false", "--flex-volume-plugin-dir="+dir,
 		"--controllers=statefulset-controller,garbage-collector-controller,serviceaccount-controller,persistentvolumeclaim-protection-controller")
@@ -279,7 +282,7 @@ func (s *server) namespace(t *testing.T) namespace {
 	must(t, s.call("POST", "/api/v1/namespaces", values{"metadata": values{"name": n.name}}, nil))
 	n.enforce("restricted")
 	must(t, s.call("POST", n.path("v1", "secrets"), values{"metadata": values{"name": "postgres"}, "stringData": values{"password": "secret"}}, nil))
-	eventually(t, "the default account", func() error { return s.call("GET", n.path("v1", "serviceaccounts/default"), nil, nil) })
+	eventually.NoError(t, hangsAfter, "the default account", func(context.Context) error { return s.call("GET", n.path("v1", "serviceaccounts/default"), nil, nil) })
 	return n
 }
 
@@ -302,7 +305,7 @@ func (n namespace) helm(command string, v values, region string, args ...string)
 // orphan deletes the region's StatefulSet, and leaves its pod.
 func (n namespace) orphan() {
 	must(n.t, n.server.call("DELETE", n.path("apps/v1", "statefulsets/quorate?propagationPolicy=Orphan"), nil, nil))
-	eventually(n.t, "the StatefulSet is deleted", func() error { return none(n.list("apps/v1", "statefulsets")) })
+	eventually.NoError(n.t, hangsAfter, "the StatefulSet is deleted", func(context.Context) error { return none(n.list("apps/v1", "statefulsets")) })
 }
 
 // stored is an object in the API server.
@@ -360,7 +363,7 @@ func (n namespace) admitted(v values, region string) map[string]string {
 	must(t, err)
 	// A rolling update waits for pods to run, which these never do.
 	must(t, n.server.call("DELETE", n.path("v1", "pods"), nil, nil))
-	eventually(t, "the pods", func() error {
+	eventually.NoError(t, hangsAfter, "the pods", func(context.Context) error {
 		pods := n.list("v1", "pods")
 		for _, p := range r.pods() {
 			if _, made := pods[p.Name]; !made && p.hook == "" {
@@ -399,7 +402,7 @@ func (n namespace) events() any {
 func (n namespace) uninstall(kept map[string]string) {
 	_, err := n.server.helm.run(nil, "uninstall", "quorate", "--namespace="+n.name)
 	must(n.t, err)
-	eventually(n.t, "the pods are deleted", func() error { return none(n.list("v1", "pods")) })
+	eventually.NoError(n.t, hangsAfter, "the pods are deleted", func(context.Context) error { return none(n.list("v1", "pods")) })
 	now := n.lasting()
 	for name, was := range kept {
 		if now[name] != was {

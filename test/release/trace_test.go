@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // TestTraceInJaeger reads the trace of one transaction in three regions from a real Jaeger.
@@ -25,7 +26,7 @@ func TestTraceInJaeger(t *testing.T) {
 	query := c.Status(ctx).JaegerURL
 	var trace jaegerTrace
 	// Spans leave in batches, each region's by itself.
-	cluster.Eventually(t, 30*time.Second, "a whole trace", func(ctx context.Context) (err error) {
+	eventually.NoError(t, 30*time.Second, "a whole trace", func(ctx context.Context) (err error) {
 		trace, err = fetchTrace(ctx, query, traceID)
 		if err == nil && (len(trace.regions("apply")) < 2 || len(trace.regions("accept")) < 3 || len(trace.regions("commit")) < 1) {
 			err = fmt.Errorf("there are %d spans", len(trace.Spans))

@@ -18,6 +18,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/test/checkout"
 	"quorate/test/child"
+	"quorate/test/skip"
 )
 
 // The bucket that a server has, and the only keys that it accepts.
@@ -41,9 +42,7 @@ func (s *Server) Location(address, prefix string) string {
 // Start installs SeaweedFS if that is needed, and returns when its bucket takes objects.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts SeaweedFS")
-	}
+	skip.IfShort(t, "starts SeaweedFS")
 	program, dir := install(t), t.TempDir()
 	s := &Server{CredentialsFile: filepath.Join(dir, "credentials")}
 	identities := filepath.Join(dir, "s3.json")
@@ -100,7 +99,7 @@ func install(t testing.TB) (program string) {
 	out, err := exec.Command(filepath.Join(root, "test/seaweedfs/fetch.sh")).Output()
 	switch exit, ended := errors.AsType[*exec.ExitError](err); {
 	case ended && exit.ExitCode() == 3:
-		t.Skipf("NOT RUN: %s", exit.Stderr)
+		skip.Because(t, skip.NoProgram, "%s", exit.Stderr)
 	case ended:
 		t.Fatalf("install SeaweedFS: %v\n%s", err, exit.Stderr)
 	case err != nil:

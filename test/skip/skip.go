@@ -17,12 +17,12 @@ const (
 	OtherVersion   Reason = "it is about another version of PostgreSQL"
 	EarlierFailure Reason = "an earlier test has failed"
 	NoThirdParty   Reason = "an extension from outside PostgreSQL is missing"
+	NoServerOption Reason = "this PostgreSQL is built without an option"
 	NoKernelOption Reason = "the kernel does not offer what it needs"
 
-	NoRoot         Reason = "it needs root"
-	NoProgram      Reason = "a program is missing"
-	NoServerOption Reason = "this build of PostgreSQL lacks a part"
-	NoHistory      Reason = "this clone lacks a released commit"
+	NoRoot    Reason = "it needs root"
+	NoProgram Reason = "a program is missing"
+	NoHistory Reason = "this clone lacks a released commit"
 )
 
 var allowedInCI = map[Reason]bool{
@@ -30,6 +30,7 @@ var allowedInCI = map[Reason]bool{
 	OtherVersion:   true, // The job "versions" has the others.
 	EarlierFailure: true, // The run has failed already.
 	NoThirdParty:   true, // The servers of test/versions/fetch.sh have no pg_cron, PostGIS or pgvector.
+	NoServerOption: true, // conda-forge builds PostgreSQL 16 without ICU and lz4.
 	NoKernelOption: true, // No package brings loop devices or the scheduler's autogroups.
 }
 

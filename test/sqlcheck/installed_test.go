@@ -13,6 +13,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/catalog/catalogtest"
+	"quorate/test/skip"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write new golden files to testdata")
@@ -54,14 +55,10 @@ func TestInstalledSQL(t *testing.T) {
 		t.Fatal(err)
 	}
 	check := func(t *testing.T, condition string) {
-		switch {
-		case bin != "":
-			requireNoFindings(t, s, condition)
-		case os.Getenv("CI") == "true":
-			t.Fatal("plpgsql_check is missing: run deploy/setup.sh plpgsql_check")
-		default:
-			t.Skip("NOT RUN: plpgsql_check is missing; deploy/setup.sh plpgsql_check installs it")
+		if bin == "" {
+			skip.Because(t, skip.NoProgram, "plpgsql_check; deploy/setup.sh plpgsql_check installs it")
 		}
+		requireNoFindings(t, s, condition)
 	}
 
 	t.Run("fence", func(t *testing.T) { requireGolden(t, own, "fence.sql") })

@@ -16,6 +16,7 @@ import (
 	"github.com/golang-migrate/migrate/v4/source/iofs"
 
 	"quorate/test/cluster"
+	"quorate/test/skip"
 )
 
 //go:embed migrations/*.sql
@@ -99,7 +100,7 @@ func dumpAndRestore(t *testing.T, c *cluster.Cluster) {
 func nodePackages(t *testing.T) string {
 	t.Helper()
 	if _, err := exec.LookPath("npm"); err != nil {
-		t.Skip("NOT RUN: npm is not installed (Debian, Ubuntu: apt-get install npm)")
+		skip.Because(t, skip.NoProgram, "npm (Debian, Ubuntu: apt-get install npm)")
 	}
 	dir, err := filepath.Abs("node")
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/skip"
 )
 
 func TestCases(t *testing.T) {
@@ -135,7 +136,7 @@ func TestExtensionsBeyondContrib(t *testing.T) {
 	for name, value := range map[string]string{"postgis": "'POINT(1 2)'::geometry", "vector": "'[1,2]'::vector"} {
 		t.Run(name, func(t *testing.T) {
 			if len(column(t, postgrestest.Connect(t, s, "postgres"), "SELECT name::text FROM pg_available_extensions WHERE name = $1", name)) == 0 {
-				t.Skipf("NOT RUN: the server has no extension %s", name)
+				skip.Because(t, skip.NoThirdParty, "%s", name)
 			}
 			r := newRegions(t, s, catalog.LevelSameServer)
 			postgrestest.Exec(t, r.leader.Conn, "CREATE EXTENSION "+name, "CREATE VIEW v AS SELECT ARRAY["+value+"] AS a", "CREATE TABLE t AS SELECT a[1], a AS b FROM v")

@@ -16,6 +16,7 @@ import (
 	"quorate/replication/globals"
 	"quorate/replication/pgversion"
 	"quorate/test/checkout"
+	"quorate/test/skip"
 )
 
 // memberships are granted in every way that a version allows: by a personal superuser, by a
@@ -55,14 +56,14 @@ func TestMembershipsAcrossVersions(t *testing.T) {
 		}
 		bin, err := exec.CommandContext(ctx, filepath.Join(root, "test", "versions", "fetch.sh"), fmt.Sprint(next)).Output()
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 3 {
-			t.Skipf("NOT RUN: memberships across versions: %s", exit.Stderr)
+			skip.Because(t, skip.NoProgram, "%s", exit.Stderr)
 		} else if err != nil {
 			t.Fatalf("install PostgreSQL %d: %v", next, err)
 		}
 		servers = append(servers, startServer(t, strings.TrimSpace(string(bin))))
 	}
 	if len(servers) == 1 {
-		t.Skip("NOT RUN: memberships across versions, since no version newer than this machine's is known")
+		skip.Because(t, skip.OtherVersion, "none is known that is newer than this machine's")
 	}
 	for i, older := range servers {
 		for _, newer := range servers[i+1:] {

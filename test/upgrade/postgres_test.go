@@ -23,6 +23,7 @@ import (
 	"quorate/sidecar/pgserver"
 	"quorate/test/checkout"
 	"quorate/test/cluster"
+	"quorate/test/skip"
 )
 
 // newerPostgres returns the directory of the programs of PostgreSQL 17, or 18 if the machine has
@@ -40,7 +41,7 @@ func newerPostgres(ctx context.Context, t *testing.T) (bin string, major int) {
 	}
 	major = max(17, pgversion.Major(strings.TrimPrefix(string(version), "postgres (PostgreSQL) "))+1)
 	if major > 18 {
-		t.Skipf("NOT RUN: the upgrade of PostgreSQL, since no version newer than this machine's is known: %s", version)
+		skip.Because(t, skip.OtherVersion, "none is known that is newer than %s", version)
 	}
 	root, err := checkout.Root()
 	if err != nil {
@@ -51,7 +52,7 @@ func newerPostgres(ctx context.Context, t *testing.T) (bin string, major int) {
 	fetch.Stderr = &complaint
 	dir, err := fetch.Output()
 	if fetch.ProcessState.ExitCode() == 3 {
-		t.Skipf("NOT RUN: the upgrade of PostgreSQL: %s", &complaint)
+		skip.Because(t, skip.NoProgram, "%s", &complaint)
 	} else if err != nil {
 		t.Fatalf("install PostgreSQL %d: %v\n%s", major, err, &complaint)
 	}

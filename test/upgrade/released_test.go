@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"flag"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +11,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/checkout"
+	"quorate/test/skip"
 )
 
 // The released commits, the oldest first. A cluster of each must be upgradeable without a pause, and
@@ -38,7 +38,7 @@ func programsOf(ctx context.Context, t *testing.T, commit string) string {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
 	if commit != releasedFirst && commit != releasedNewest && !*allReleases {
-		t.Skip("run by make test-release")
+		skip.Because(t, skip.NotAsked, "give -upgrade.release, as make test-release does")
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -53,11 +53,7 @@ func programsOf(ctx context.Context, t *testing.T, commit string) string {
 		t.Fatal(err)
 	}
 	if out, err := exec.CommandContext(ctx, "git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		missing := fmt.Sprintf("this clone does not hold commit %s (git fetch --unshallow brings it): %s", commit[:7], strings.TrimSpace(string(out)))
-		if os.Getenv("CI") == "true" {
-			t.Fatal(missing)
-		}
-		t.Skip("NOT RUN: the rolling upgrade, since " + missing)
+		skip.Because(t, skip.NoHistory, "git fetch --unshallow brings %s: %s", commit[:7], strings.TrimSpace(string(out)))
 	}
 	source := t.TempDir()
 	run := func(dir, name string, args ...string) {

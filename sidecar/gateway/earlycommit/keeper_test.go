@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 func TestOnlyWhenAsked(t *testing.T) {
@@ -53,7 +54,7 @@ func TestOnlyWhenAsked(t *testing.T) {
 func TestHoldingEnds(t *testing.T) {
 	l := newLeader(t)
 	holder := l.beginEarly()
-	eventually(t, "the permit to be withdrawn", func() bool { return l.count("SELECT pg_sequence_last_value('quorate.early_permit')") == 1 })
+	eventually.True(t, time.Minute, "the permit to be withdrawn", func() bool { return l.count("SELECT pg_sequence_last_value('quorate.early_permit')") == 1 })
 	time.Sleep(3 * renewEvery)
 	commit := l.commitCutOff(holder)
 	time.Sleep(3 * renewEvery)
@@ -66,7 +67,7 @@ func TestHoldingEnds(t *testing.T) {
 			t.Errorf("with a majority: %s", code)
 		}
 	}
-	eventually(t, "holding to end", func() bool {
+	eventually.True(t, time.Minute, "holding to end", func() bool {
 		_, err := os.Stat(l.keeper.marker)
 		return err != nil
 	})
@@ -115,14 +116,14 @@ func TestAnswerFromBeforeRepair(t *testing.T) {
 	l.cutOff.Store(true)
 	unread := writer.Exec(t.Context(), "COMMIT")
 	session := fmt.Sprintf("FROM pg_stat_get_activity(%d)", writer.PID())
-	eventually(t, "the commit", func() bool { return l.count("SELECT count(*) "+session+" WHERE state = 'idle'") == 1 })
+	eventually.True(t, time.Minute, "the commit", func() bool { return l.count("SELECT count(*) "+session+" WHERE state = 'idle'") == 1 })
 	l.count("SELECT count(pg_terminate_backend(pid, 20000)) " + session)
 	epoch := l.keeper.load()
 	l.deposed.Store(true)
-	eventually(t, "the Keeper to connect again", func() bool { return l.keeper.load() != epoch })
+	eventually.True(t, time.Minute, "the Keeper to connect again", func() bool { return l.keeper.load() != epoch })
 	l.deposed.Store(false)
 	l.cutOff.Store(false)
-	eventually(t, "holding to end", func() bool { return !l.keeper.holds() })
+	eventually.True(t, time.Minute, "holding to end", func() bool { return !l.keeper.holds() })
 	if _, err := unread.ReadAll(); err == nil || !strings.Contains(err.Error(), "08007") {
 		t.Errorf("a COMMIT that may have been undone: %v", err)
 	}
@@ -146,7 +147,7 @@ func TestLostMajority(t *testing.T) {
 	l := newLeader(t)
 	writer := l.beginEarly()
 	commit := l.commitCutOff(writer)
-	eventually(t, "early commits to stop without a majority", func() bool {
+	eventually.True(t, time.Minute, "early commits to stop without a majority", func() bool {
 		c := l.open("early")
 		defer c.conn.Close()
 		return !c.begin()
@@ -168,7 +169,7 @@ func TestSecondLog(t *testing.T) {
 	unanswered(t, "Drain", drained)
 	l.cutOff.Store(false)
 	c := l.open("early")
-	eventually(t, "Drain to end while transactions ask", func() bool {
+	eventually.True(t, time.Minute, "Drain to end while transactions ask", func() bool {
 		c.begin()
 		c.must("ROLLBACK")
 		return len(drained) > 0
@@ -224,10 +225,10 @@ func TestWriteBehindHeldAnswer(t *testing.T) {
 			session := l.open("")
 			l.cutOff.Store(true)
 			answer := session.send(c.sql)
-			eventually(t, "the commits", func() bool { return l.count("SELECT count(*) FROM sink") == int64(c.commits) })
+			eventually.True(t, time.Minute, "the commits", func() bool { return l.count("SELECT count(*) FROM sink") == int64(c.commits) })
 			first := fmt.Sprint(":", l.count("SELECT min(xmin::text::bigint) FROM sink"))
 			if c.code == "08007" { // the gateway may end the session itself
-				eventually(t, "the id", func() bool { id := session.id.Load(); return id != nil && strings.HasSuffix(*id, first) })
+				eventually.True(t, time.Minute, "the id", func() bool { id := session.id.Load(); return id != nil && strings.HasSuffix(*id, first) })
 			}
 			l.deposed.Store(true)
 			if code, detail := answered(t, answer); code != c.code || code == "08007" && !strings.HasSuffix(detail, first) {

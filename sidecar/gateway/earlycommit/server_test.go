@@ -19,6 +19,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/sqlnotice"
 	"quorate/test/endings"
+	"quorate/test/eventually"
 )
 
 var shared postgrestest.Shared
@@ -195,7 +196,7 @@ func (c *client) begin() bool {
 func (l *leader) beginEarly() *client {
 	l.t.Helper()
 	c := l.open("early")
-	eventually(l.t, "a permit", func() bool {
+	eventually.True(l.t, time.Minute, "a permit", func() bool {
 		if c.begin() {
 			return true
 		}
@@ -212,17 +213,8 @@ func (l *leader) commitCutOff(c *client) <-chan error {
 	before := l.count(rows)
 	l.cutOff.Store(true)
 	answer := c.send("COMMIT")
-	eventually(l.t, "the commit to be visible", func() bool { return l.count(rows) > before })
+	eventually.True(l.t, time.Minute, "the commit to be visible", func() bool { return l.count(rows) > before })
 	return answer
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for begun := time.Now(); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(begun) > time.Minute {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
 }
 
 func unanswered(t *testing.T, what string, answer <-chan error) {

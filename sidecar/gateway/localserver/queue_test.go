@@ -12,6 +12,7 @@ import (
 
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
+	"quorate/test/skip"
 )
 
 // TestQueue: clients have their turns in the order in which they came.
@@ -83,9 +84,7 @@ func TestSlowLogin(t *testing.T) {
 // TestSlowDial: a connection that takes long is waited for while the server answers other
 // log-ins, and no longer than dialSilent after that.
 func TestSlowDial(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it waits for more than ten seconds")
-	}
+	skip.IfShort(t, "it waits for more than ten seconds")
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0") // never answers the request for TLS
 	if err != nil {

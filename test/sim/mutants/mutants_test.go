@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"quorate/test/overlay"
+	"quorate/test/skip"
 )
 
 var (
@@ -106,9 +107,7 @@ func TestMutantsApply(t *testing.T) {
 
 // TestMutants checks that the simulator catches every bug of the table.
 func TestMutants(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds a binary and runs it for each of the mutants")
-	}
+	skip.IfShort(t, "builds a binary and runs it for each of the mutants")
 	binary := buildMutants(t, t.TempDir())
 	verdicts := make([]verdict, len(table))
 	var waiting sync.WaitGroup

@@ -19,6 +19,8 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 const (
@@ -85,7 +87,7 @@ func start(t *testing.T, name string, repeats bool, args ...string) *program {
 // await waits until the program has printed all these lines.
 func (p *program) await(t *testing.T, lines ...string) {
 	t.Helper()
-	cluster.Eventually(t, 2*time.Minute, p.name, func(context.Context) error {
+	eventually.NoError(t, 2*time.Minute, p.name, func(context.Context) error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		for _, line := range lines {
@@ -148,7 +150,7 @@ func subscribe(t *testing.T, c *cluster.Cluster) (subscribers []*cluster.Subscri
 		fetch.Stderr = &complaint
 		bin, err := fetch.Output()
 		if fetch.ProcessState.ExitCode() == 3 {
-			t.Run(fmt.Sprint("PostgreSQL ", major), func(t *testing.T) { t.Skip("NOT RUN: " + complaint.String()) })
+			t.Run(fmt.Sprint("PostgreSQL ", major), func(t *testing.T) { skip.Because(t, skip.NoProgram, "%s", &complaint) })
 			continue
 		} else if err != nil {
 			t.Fatalf("%v: %s", err, &complaint)

@@ -20,6 +20,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // run runs a program: to write rows until it is told to stop, or, if doubt, until an error
@@ -158,7 +159,7 @@ func drive(ctx context.Context, t *testing.T, programs []*program, address, opti
 		t.Helper()
 		for _, p := range programs {
 			before, _ := p.reported()
-			cluster.Eventually(t, 2*time.Minute, p.name+" writes "+when, func(context.Context) error {
+			eventually.NoError(t, 2*time.Minute, p.name+" writes "+when, func(context.Context) error {
 				p.mu.Lock()
 				defer p.mu.Unlock()
 				if p.rows < before+5 {

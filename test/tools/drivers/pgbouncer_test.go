@@ -14,6 +14,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // TestPgBouncer has PgBouncer stand before the gateway, with the settings of
@@ -80,7 +81,7 @@ func TestPgBouncer(t *testing.T) {
 				}
 			}()
 			url := fmt.Sprintf("postgres://app:secret@127.0.0.1:%d/shop", port)
-			cluster.Eventually(t, time.Minute, "PgBouncer answers", func(ctx context.Context) error {
+			eventually.NoError(t, time.Minute, "PgBouncer answers", func(ctx context.Context) error {
 				return exec.CommandContext(ctx, "psql", url, "-Xc", "SELECT 1").Run()
 			})
 			script := filepath.Join(dir, "script.sql")

@@ -20,7 +20,7 @@ import (
 
 	"quorate/deploy/sandbox/ports"
 	"quorate/test/child"
-	"quorate/test/cluster"
+	"quorate/test/eventually"
 )
 
 // kind is a driver or a pool.
@@ -186,7 +186,7 @@ pool_mode = transaction
 	cmd.SysProcAttr = child.Unprivileged(t)
 	run(t, cmd)
 	database.Host = fmt.Sprint("127.0.0.1:", port)
-	cluster.Eventually(t, time.Minute, "PgBouncer listens", func(context.Context) error {
+	eventually.NoError(t, time.Minute, "PgBouncer listens", func(context.Context) error {
 		conn, err := net.Dial("tcp", database.Host)
 		if err == nil {
 			conn.Close()

@@ -12,6 +12,8 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 var (
@@ -30,7 +32,7 @@ const createTable = `CREATE TABLE written (
 
 func TestPools(t *testing.T) {
 	if !*wanted {
-		t.Skip("NOT RUN: make test-pools runs this test")
+		skip.Because(t, skip.NotAsked, "make test-pools")
 	}
 	kinds := allKinds(t)
 	c := cluster.Start(t, cluster.Options{Regions: 4, Gateways: []string{"r4"}, WAN: sandbox.WANGlobal})
@@ -118,7 +120,7 @@ func awaitWrites(t *testing.T, clients []*client) {
 
 func await(t *testing.T, cl *client, what string, done func() bool) {
 	t.Helper()
-	cluster.Eventually(t, hangsAfter, cl.name()+" "+what, func(context.Context) error {
+	eventually.NoError(t, hangsAfter, cl.name()+" "+what, func(context.Context) error {
 		if t.Failed() {
 			t.FailNow()
 		}

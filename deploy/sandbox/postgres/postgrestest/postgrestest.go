@@ -19,14 +19,13 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/replication/pgversion"
+	"quorate/test/skip"
 )
 
 // SkipIfShort skips a test that needs PostgreSQL under -short, which runs without it.
 func SkipIfShort(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs PostgreSQL")
-	}
+	skip.IfShort(t, "needs PostgreSQL")
 }
 
 // Start runs a new server with the given extra settings until the test ends.
@@ -156,7 +155,7 @@ func NeedICU(t testing.TB, s *postgres.Server) {
 		t.Fatal(err)
 	}
 	if !has {
-		t.Skip("NOT RUN: this PostgreSQL is built without ICU")
+		skip.Because(t, skip.NoServerOption, "ICU")
 	}
 }
 
@@ -165,7 +164,7 @@ func NeedICU(t testing.TB, s *postgres.Server) {
 func Since(t testing.TB, s *postgres.Server, major int) {
 	t.Helper()
 	if have := pgversion.Major(Connect(t, s, "postgres").PgConn().ParameterStatus("server_version")); have < major {
-		t.Skipf("it is about PostgreSQL %d and newer, this is %d", major, have)
+		skip.Because(t, skip.OtherVersion, "it needs %d or newer, and this is %d", major, have)
 	}
 }
 
@@ -202,6 +201,6 @@ func SkipWithoutLZ4(t testing.TB, conn *pgx.Conn) {
 		t.Fatal(err)
 	}
 	if !has {
-		t.Skip("NOT RUN: the server was built without lz4")
+		skip.Because(t, skip.NoServerOption, "lz4")
 	}
 }
