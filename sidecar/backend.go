@@ -23,6 +23,7 @@ import (
 	"quorate/sidecar/console"
 	"quorate/sidecar/control"
 	"quorate/sidecar/control/controlpb"
+	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/replicationslots"
 	"quorate/sidecar/replicationslots/slotspb"
@@ -119,10 +120,17 @@ func (b *backend) outside() admin.RegionStatus {
 	if b.cfg.Own().IsGateway() { // a region of unknown kind is taken for a voter
 		own.Kind = config.KindGateway
 	}
-	if b.stopped {
-		own.State = admin.StateStopped
-	} else if loading := cmp.Or(b.seeding.Problem(), b.seeding.String()); loading != "" {
-		own.State, own.Health = admin.StateSeeding, loading
+	switch failure, loading := b.seeding.Problem(), b.seeding.String(); {
+	case b.stopped && own.Standing != "":
+		own.State, own.Problems = admin.StateStopped, health.Kinds{health.Recovery}
+	case b.stopped:
+		own.State, own.Problems = admin.StateStopped, health.Kinds{health.LogDamaged}
+	case failure != "":
+		own.State, own.Health, own.Problems = admin.StateSeeding, failure, health.Kinds{health.NotJoined, health.SeedingFailed}
+	case loading != "":
+		own.State, own.Health, own.Problems = admin.StateSeeding, loading, health.Kinds{health.NotJoined, health.Seeding}
+	default:
+		own.Problems = health.Kinds{health.NotJoined}
 	}
 	return own
 }

@@ -41,13 +41,13 @@ func (b *backend) examine(ctx context.Context) *diagnosispb.Report {
 	build := admin.Build()
 	e := &examination{&diagnosispb.Report{Region: b.cfg.Region, Examined: true, Version: build.Version, Commit: build.Commit, LogLevelMax: catalog.LevelMax}}
 	e.Site = diagnosis.DescribeSite(site.Here().WithServer(b.cfg.Postgres.DSN))
-	e.Revision = os.Getenv(site.RevisionVariable)
+	e.Revision, e.Settings = os.Getenv(site.RevisionVariable), b.cfg.Common()
 	var known region.Examined
 	if s, note := b.running(); s != nil {
 		known = s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))
 	} else {
 		e.Silent, e.AwaitsOthers = true, b.member != nil && b.member.AwaitsOthers()
-		known.Findings = []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: e.Region, Check: "health",
+		known.Findings = []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: e.Region, Check: "health", Code: string(b.outside().Problems[0]),
 			Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: "journalctl -u quorate -n 50"}}
 	}
 	e.LogLevel, e.Silent = uint32(known.LogLevel), e.Silent || known.Silent

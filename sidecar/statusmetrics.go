@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"quorate/sidecar/admin"
+	"quorate/sidecar/health"
 )
 
 // statusMetrics exports the state of this region, for alerts.
@@ -14,6 +15,7 @@ type statusMetrics struct{ back *backend }
 var (
 	writableDesc  = prometheus.NewDesc("quorate_writable", "1: this region leads and takes writes.", nil, nil)
 	healthyDesc   = prometheus.NewDesc("quorate_healthy", "0: something is wrong; paxosctl status says what, and what to do.", nil, nil)
+	problemDesc   = prometheus.NewDesc("quorate_health_problem", "1: the HEALTH of this region has a problem with this code, which the runbook explains.", []string{"code", "severity"}, nil)
 	chosenDesc    = prometheus.NewDesc("quorate_chosen_slot", "Highest slot of the log that this region knows to be chosen.", nil, nil)
 	appliedDesc   = prometheus.NewDesc("quorate_applied_slot", "Slot up to which this region's database has the log.", nil, nil)
 	lagDesc       = prometheus.NewDesc("quorate_replay_lag_seconds", "Age of the oldest commit that this region's database lacks.", nil, nil)
@@ -30,7 +32,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (statusMetrics) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{writableDesc, healthyDesc, chosenDesc, appliedDesc, lagDesc, roleDesc, stateDesc, reachableDesc} {
+	for _, d := range []*prometheus.Desc{writableDesc, healthyDesc, problemDesc, chosenDesc, appliedDesc, lagDesc, roleDesc, stateDesc, reachableDesc} {
 		out <- d
 	}
 }
@@ -53,6 +55,9 @@ func (m statusMetrics) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64) { out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v) }
 	flag(writableDesc, own.Writable)
 	flag(healthyDesc, own.Healthy)
+	for _, kind := range health.All() {
+		flag(problemDesc, own.Problems.Has(kind), string(kind), string(kind.Severity()))
+	}
 	gauge(chosenDesc, float64(own.Chosen))
 	gauge(appliedDesc, float64(own.Applied))
 	gauge(lagDesc, own.Lag.Seconds())

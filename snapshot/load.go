@@ -638,7 +638,7 @@ func (l *loader) check(ctx context.Context, conn *pgx.Conn) error {
 	case slots > 0:
 		return errors.New("the database has a logical replication slot, which would decode the load: create it afterwards")
 	case here.serverVersion/10000 < source.serverVersion/10000:
-		return fmt.Errorf("this server has version %d, the source %d: upgrade this one first", here.serverVersion, source.serverVersion)
+		return fmt.Errorf("this server has version %d, the source %d: %w", here.serverVersion, source.serverVersion, ErrOlderServer)
 	}
 	if err := here.fits(source); err != nil {
 		return err

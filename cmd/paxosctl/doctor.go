@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/health"
 )
 
 func doctorCommand(a *addressing) *cobra.Command {
@@ -31,7 +32,8 @@ a command or SQL that fixes it or shows more. Nothing is changed.
 Each sidecar examines the settings of its PostgreSQL server, the rights of its role, free
 disk space, WAL kept by replication slots, open transactions, invalid indexes, its
 certificate, its ports, and everything that HEALTH in paxosctl status lists. Compared are
-versions, log levels and clocks, and how many more regions may fail before writes stop.
+versions, log levels, clocks and the settings that must be equal in all regions. It also
+counts how many more regions may fail before writes stop.
 
 With --schema one region also restores its schema, without rows, into a scratch database
 on its own server, as seeding would, and drops that again. It finds objects that would keep
@@ -105,8 +107,12 @@ func examine(cmd *cobra.Command, a *addressing, schema bool) (admin.DoctorView, 
 		}
 	}
 	for _, f := range diagnosis.Findings(reports, quorum, ofSchema...) {
-		v.Findings = append(v.Findings, admin.FindingView{Severity: f.GetSeverity(), Region: f.GetRegion(), Check: f.GetCheck(), Problem: plain(f.GetProblem()),
-			Fix: fixFrom(cmd, endpoints[0], f.GetFix(), f.GetRegion())})
+		shown := admin.FindingView{Severity: f.GetSeverity(), Region: f.GetRegion(), Check: f.GetCheck(), Code: f.GetCode(), Problem: plain(f.GetProblem()),
+			Fix: fixFrom(cmd, endpoints[0], f.GetFix(), f.GetRegion())}
+		if shown.Code != "" {
+			shown.Runbook = health.Kind(shown.Code).Runbook()
+		}
+		v.Findings = append(v.Findings, shown)
 	}
 	return v, nil
 }

@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/health"
 )
 
 type statusAnswer = answered[admin.ClusterStatus]
@@ -48,7 +49,8 @@ func (a *addressing) viewOf(cmd *cobra.Command, shard string, enough func([]stat
 	var latest paxosgroup.Slot
 	for _, answer := range answers {
 		if answer.err != nil {
-			v.Regions = append(v.Regions, admin.RegionStatus{Name: answer.endpoint.Name, Health: "its sidecar does not answer: " + plain(status.Convert(answer.err).Message())})
+			v.Regions = append(v.Regions, admin.RegionStatus{Name: answer.endpoint.Name, Problems: health.Kinds{health.Unreachable},
+				Health: "its sidecar does not answer: " + plain(status.Convert(answer.err).Message())})
 			continue
 		}
 		s := answer.value

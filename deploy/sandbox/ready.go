@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	problems "quorate/sidecar/health"
 )
 
 // waits lists what is waited for, with the regions of which the same is to be said.
@@ -94,7 +95,7 @@ func (s *Supervisor) AwaitReady(ctx context.Context) error {
 				continue
 			case errs[i] != nil:
 				waiting.add(r.Name, errs[i].Error())
-			case !h.Healthy && leader < 0 && strings.HasPrefix(h.Health, "no leader known"):
+			case !h.Healthy && leader < 0 && slices.Index(h.Problems, problems.NoLeader) == 0:
 				// told below, once for all
 			case !h.Healthy:
 				waiting.add(r.Name, strings.TrimSuffix(h.State+", "+h.Health, ", "))

@@ -32,15 +32,16 @@ type State struct {
 
 // RegionState is what this region knows about one region, itself included.
 type RegionState struct {
-	Region     string     `json:"region"`
-	Kind       string     `json:"kind"` // voter, witness, learner, gateway
-	Role       string     `json:"role"`
-	Chosen     uint64     `json:"chosen"`
-	Applied    uint64     `json:"applied"`
-	LagSlots   uint64     `json:"lag_slots"`
-	LagSeconds float64    `json:"lag_seconds"`
-	Health     string     `json:"health"`
-	LastHeard  *time.Time `json:"last_heard,omitempty"`
+	Region      string     `json:"region"`
+	Kind        string     `json:"kind"` // voter, witness, learner, gateway
+	Role        string     `json:"role"`
+	Chosen      uint64     `json:"chosen"`
+	Applied     uint64     `json:"applied"`
+	LagSlots    uint64     `json:"lag_slots"`
+	LagSeconds  float64    `json:"lag_seconds"`
+	Health      string     `json:"health"`
+	HealthCodes []string   `json:"health_codes,omitempty"`
+	LastHeard   *time.Time `json:"last_heard,omitempty"`
 }
 
 // Publish shows states in the views, in place of the previous ones of their shards. It runs every second, so it is

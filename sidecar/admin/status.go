@@ -8,6 +8,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/health"
 	"quorate/sidecar/liveness"
 )
 
@@ -103,7 +104,8 @@ type RegionStatus struct {
 	Lag         time.Duration          `json:"-"`
 	CaughtUp    bool                   `json:"caught_up"` // has applied everything that was chosen a moment ago
 	Healthy     bool                   `json:"healthy"`
-	Health      string                 `json:"health"` // "ok", or what is wrong and how to fix it
+	Health      string                 `json:"health"`       // "ok", or what is wrong and how to fix it
+	Problems    health.Kinds           `json:"health_codes"` // the kinds of what Health tells
 	Incarnation paxosgroup.Incarnation `json:"-"`
 	Void        uint64                 `json:"void"`                   // void entries delivered since start
 	Kind        string                 `json:"kind"`                   // voter, witness, learner or gateway
@@ -140,6 +142,9 @@ type regionFields RegionStatus
 // Readable returns the status in the form that operators read.
 func (r RegionStatus) Readable() RegionJSON {
 	j := RegionJSON{regionFields: regionFields(r), LeaseLeftMS: r.LeaseLeft.Milliseconds(), LagSeconds: r.Lag.Seconds()}
+	if j.Problems == nil {
+		j.Problems = health.Kinds{}
+	}
 	if r.Reachable || r.Role != "" { // else it has never answered
 		j.Ballot, j.Incarnation = r.Ballot.String(), r.Incarnation.String()
 	}
@@ -167,7 +172,7 @@ func (r RegionStatus) HasDatabase() bool {
 	return !slices.ContainsFunc([]string{r.Kind, r.Role, r.State}, func(is string) bool { return is == RoleWitness || is == RoleGateway })
 }
 
-// UnfitIndexes is the Unfit of a region that is no source of a copy either. Regions and paxosctl compare the text.
+// UnfitIndexes is the Unfit of a region that is no source of a copy either. Versions without the codes of HEALTH compare the text.
 const UnfitIndexes = "its indexes rest on a changed collation: paxosctl doctor has the command that rebuilds them"
 
 // CouldLead reports whether the region leads, or could be elected and take writes now.
@@ -178,7 +183,7 @@ func (r RegionStatus) Obstacle() string {
 	switch {
 	case !r.Reachable:
 		return "does not answer"
-	case r.Unfit == UnfitIndexes && r.Role != RoleLeader: // a former leader stays starting for that reason
+	case r.Problems.Has(health.StaleIndexes) && r.Role != RoleLeader: // a former leader stays starting for that reason
 		return "has indexes that rest on a changed collation"
 	case r.State != StateFollowing && r.State != StatePromoting && r.State != StateLeading && r.State != StateDemoting:
 		return "is " + r.State
@@ -259,6 +264,7 @@ func StatusToProto(s ClusterStatus) *adminpb.StatusResponse {
 			CaughtUp:      r.CaughtUp,
 			Healthy:       r.Healthy,
 			Health:        r.Health,
+			HealthCodes:   r.Problems.Codes(),
 			Incarnation:   uint64(r.Incarnation),
 			VoidEntries:   r.Void,
 			Kind:          r.Kind,
@@ -316,6 +322,7 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			CaughtUp:    r.GetCaughtUp(),
 			Healthy:     r.GetHealthy(),
 			Health:      r.GetHealth(),
+			Problems:    health.Received(r.GetHealthCodes(), r.GetHealth()),
 			Incarnation: paxosgroup.Incarnation(r.GetIncarnation()),
 			Void:        r.GetVoidEntries(),
 			Kind:        r.GetKind(),

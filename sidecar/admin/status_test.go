@@ -84,7 +84,11 @@ func fill(v reflect.Value) {
 			f.SetBool(true)
 		case reflect.Slice:
 			f.Set(reflect.MakeSlice(f.Type(), 1, 1))
-			fill(f.Index(0))
+			if element := f.Index(0); element.Kind() == reflect.String {
+				element.SetString(v.Type().Field(i).Name)
+			} else {
+				fill(element)
+			}
 		case reflect.Struct:
 			if f.Type() == reflect.TypeFor[time.Time]() {
 				f.Set(reflect.ValueOf(time.Unix(60, 7).UTC()))

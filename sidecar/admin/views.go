@@ -247,6 +247,8 @@ type FindingView struct {
 	Severity string `json:"severity"` // error or warning
 	Region   string `json:"region"`   // empty: the whole cluster
 	Check    string `json:"check"`
+	Code     string `json:"code,omitempty"`    // of a problem in HEALTH
+	Runbook  string `json:"runbook,omitempty"` // the section for that code
 	Problem  string `json:"problem"`
 	Fix      string `json:"fix"`
 }

@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/health"
 	"quorate/sidecar/liveness"
 	"quorate/sidecar/sidecarpb"
 )
@@ -115,12 +116,13 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 		s = r.last[region]
 		s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
 		s.IndexBuilds = nil
-		s.Health = "does not answer: " + status.Convert(err).Message()
+		s.Health, s.Problems = "does not answer: "+status.Convert(err).Message(), health.Kinds{health.Unreachable}
 		if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
 			s.SilentSince = time.Now().UTC()
 		}
 		if admin.ReasonOf(err).GetCode() == admin.ReasonJoining {
 			s.Standing, s.SilentSince, s.Health = admin.StandingJoining, time.Time{}, status.Convert(err).Message()
+			s.Problems = health.Kinds{health.NotJoined}
 		}
 		if clusterID == 0 {
 			s.SilentSince = time.Time{}
@@ -132,7 +134,7 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 	s.Name = region
 	if theirs := time.Duration(reply.LeaseDurationNs); s.LogLevelMax < catalog.LevelRecords && theirs != r.cfg.Consensus.LeaseDuration {
 		refused = fmt.Sprintf("consensus.lease_duration is %v there and %v here: it must be the same in all regions until all are upgraded", theirs, r.cfg.Consensus.LeaseDuration)
-		s.Healthy, s.Health = false, refused
+		s.Healthy, s.Health, s.Problems = false, refused, health.Kinds{health.LeaseDiffers}
 	}
 	r.last[region] = s
 	return s
@@ -300,7 +302,7 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		Leader: r.Leader, Writable: r.Writable, WritableFor: time.Duration(r.WritableForNs),
 		Ballot:    paxosgroup.Ballot{Counter: r.BallotCounter, Replica: paxosgroup.ReplicaID(r.BallotReplica)},
 		LeaseLeft: time.Duration(r.LeaseLeftNs), Chosen: paxosgroup.Slot(r.Chosen), Applied: paxosgroup.Slot(r.Applied),
-		Lag: time.Duration(r.LagNs), CaughtUp: r.Applied >= r.Chosen, Healthy: r.Healthy, Health: r.Health,
+		Lag: time.Duration(r.LagNs), CaughtUp: r.Applied >= r.Chosen, Healthy: r.Healthy, Health: r.Health, Problems: health.Received(r.HealthCodes, r.Health),
 		Incarnation: paxosgroup.Incarnation(r.Incarnation), Kind: r.Kind, Base: paxosgroup.Slot(r.Base), Durable: paxosgroup.Slot(r.Durable),
 		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),
@@ -319,7 +321,7 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 		Region: s.Name, ReplicaId: uint32(s.ReplicaID), Incarnation: uint64(s.Incarnation), Role: s.Role, State: s.State,
 		Writable: s.Writable, WritableForNs: int64(s.WritableFor), Leader: s.Leader, BallotCounter: s.Ballot.Counter, BallotReplica: uint32(s.Ballot.Replica),
 		LeaseLeftNs: int64(s.LeaseLeft), Chosen: uint64(s.Chosen), Applied: uint64(s.Applied), LagNs: int64(s.Lag),
-		Healthy: s.Healthy, Health: s.Health, LeaseDurationNs: int64(lease),
+		Healthy: s.Healthy, Health: s.Health, HealthCodes: s.Problems.Codes(), LeaseDurationNs: int64(lease),
 		Kind: s.Kind, Base: uint64(s.Base), Durable: uint64(s.Durable), FeedNext: uint64(s.FeedNext), Discarded: s.Discarded,
 		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax),
 		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill, IndexBuilds: builds,

@@ -29,7 +29,7 @@ func Compare(reports []*diagnosispb.Report) []*diagnosispb.Finding {
 		}
 		return fmt.Sprintf("log level %d", r.GetLogLevel())
 	})...)
-	return slices.Concat(found, databaseNames(reports), servers(reports), clocks(reports), typeNumbers(reports))
+	return slices.Concat(found, databaseNames(reports), servers(reports), settings(reports), clocks(reports), typeNumbers(reports))
 }
 
 // databaseNames finds the regions whose database has another name than most. Of names that are equally common, the first counts.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/health"
 )
 
 // How long regions may take. Who waits for a region that asks others waits longer than
@@ -67,8 +68,8 @@ var hungUp = regexp.MustCompile(`connection reset|broken pipe|\bEOF\b|deadline e
 
 // Unexamined is the report of a region that did not examine itself because of err.
 func Unexamined(region string, err error) *diagnosispb.Report {
-	f := &diagnosispb.Finding{Severity: SeverityError, Region: region, Check: checkReachable, Problem: "the region does not answer",
-		Fix: ShowSidecar}
+	f := &diagnosispb.Finding{Severity: SeverityError, Region: region, Check: checkReachable, Code: string(health.Unreachable),
+		Problem: "the region does not answer", Fix: ShowSidecar}
 	switch s := status.Convert(err); s.Code() {
 	case codes.OK:
 	case codes.Unimplemented:

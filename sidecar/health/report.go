@@ -70,6 +70,8 @@ func (r *Report) Kinds() (list Kinds) {
 	return list
 }
 
+const allWell = "ok"
+
 // String is the HEALTH text.
 func (r *Report) String() string {
 	faults, notes := texts(r.Errors()), texts(r.Notes())
@@ -81,7 +83,7 @@ func (r *Report) String() string {
 	case notes != "":
 		return "ok, but " + notes
 	}
-	return "ok"
+	return allWell
 }
 
 func texts(list []Finding) string {

@@ -310,9 +310,9 @@ func (r *Region) AskSeeding() (string, error) {
 func (r *Region) cannotSeed() (text, fix string) {
 	switch {
 	case r.shards.AnyStopped() && r.database.seedFailed != "":
-		return fmt.Sprintf("%s (%s): %s", seeding.Unseedable, r.database.seedFailed, seeding.WayOutOf(r.database.seedFailed)), "paxosctl replay list"
+		return fmt.Sprintf("%s (%s): %s", health.SaysUnseedable, r.database.seedFailed, seeding.WayOutOf(r.seeding.ServerTooOld())), "paxosctl replay list"
 	case r.seeding.Problem() != "":
-		return seeding.Unseedable + " yet", health.ShowLog // the reason is a fault of its own
+		return health.SaysUnseedable + " yet", health.ShowLog // the reason is a fault of its own
 	}
 	return "", ""
 }

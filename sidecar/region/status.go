@@ -29,22 +29,22 @@ func (r *Region) Examine(warnings ...health.Problem) Examined {
 	if status.Incarnation != 0 {
 		e.ReplicationSlot = pgserver.InstanceName(status.Incarnation)
 	}
-	add := func(severity, text, fix string) {
-		e.Findings = append(e.Findings, &diagnosispb.Finding{Severity: severity, Region: r.cfg.Region, Check: "health", Problem: text, Fix: fix})
+	add := func(severity string, kind health.Kind, text, fix string) {
+		e.Findings = append(e.Findings, &diagnosispb.Finding{Severity: severity, Region: r.cfg.Region, Check: "health", Code: string(kind), Problem: text, Fix: fix})
 	}
 	for _, p := range found.Errors() {
-		add(diagnosis.SeverityError, p.Text, p.Fix)
+		add(diagnosis.SeverityError, p.Kind, p.Text, p.Fix)
 	}
 	for _, p := range found.Notes() {
-		add(diagnosis.SeverityWarning, p.Text, p.Fix)
+		add(diagnosis.SeverityWarning, p.Kind, p.Text, p.Fix)
 	}
 	for _, p := range warnings {
 		if p.Text != "" {
-			add(diagnosis.SeverityWarning, p.Text, p.Fix)
+			add(diagnosis.SeverityWarning, "", p.Text, p.Fix)
 		}
 	}
 	if status.Discarded != "" {
-		add(diagnosis.SeverityWarning, "transactions that had committed there only were discarded: look at the file, run on the leader what still makes sense, and move the file away", "less "+status.Discarded)
+		add(diagnosis.SeverityWarning, "", "transactions that had committed there only were discarded: look at the file, run on the leader what still makes sense, and move the file away", "less "+status.Discarded)
 	}
 	return e
 }
@@ -76,7 +76,10 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	p.Add(health.Divergent, health.Of(r.database.divergent, health.FollowStatus))
 	p.Add(health.SeedingFailed, health.Of(r.seeding.Problem(), health.ShowLog))
 	if name == r.main.Name() {
-		p.Add(health.Unseedable, health.Of(r.cannotSeed()))
+		problem := health.Of(r.cannotSeed())
+		if p.Add(health.Unseedable, problem); r.seeding.ServerTooOld() {
+			p.Add(health.ServerTooOld, problem)
+		}
 	}
 	p.Add(health.Seeding, health.Of(r.seeding.String(), health.FollowStatus))
 	p.Add(health.RequestedSeedingFailed, health.Of(r.askedInVain(), health.ShowLog))

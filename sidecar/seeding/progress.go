@@ -1,6 +1,7 @@
 package seeding
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -23,6 +24,7 @@ type Progress struct {
 	log    replayed
 
 	problem string // why the last attempt to replace the database failed; empty: it did not
+	tooOld  bool   // the last image was of a newer major version than this server
 }
 
 // replayed is how much of the archived log after a stored image is applied.
@@ -45,6 +47,26 @@ func (p *Progress) Problem() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.problem
+}
+
+// noteOutcome records how the load of an image has ended.
+func (p *Progress) noteOutcome(err error) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.tooOld = errors.Is(err, snapshot.ErrOlderServer)
+}
+
+// ServerTooOld reports whether the last image could not be loaded because of this server's major version.
+func (p *Progress) ServerTooOld() bool {
+	if p == nil {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.tooOld
 }
 
 // begin notes that an image is loaded from now on, until the returned function is called.
@@ -177,20 +199,13 @@ func (p *Progress) Collect(out chan<- prometheus.Metric) {
 	gauge(seedLeft, f.left.Seconds())
 }
 
-// Unseedable is in the HEALTH of a region that needs a copy of the database and has failed to
-// load one. The leader looks for these words there.
-const Unseedable = "this region cannot be re-seeded"
-
 // WayOut is what to do if every copy fails. A copy rebuilds the schema and the indexes
 // from the leader's, so that is where the cause has to be removed.
 const WayOut = "on the leader, drop or correct the object that the error names, such as an index or its function; the next attempt then succeeds"
 
-// olderServer is how snapshot.Load refuses the image of a newer major version.
-const olderServer = "upgrade this one first"
-
-// WayOutOf is what to do after a failure to load a copy. An older server refuses every copy, whatever it holds.
-func WayOutOf(failure string) string {
-	if strings.Contains(failure, olderServer) {
+// WayOutOf is what to do after a failure to load a copy. A server that is too old refuses every copy, whatever it holds.
+func WayOutOf(tooOld bool) string {
+	if tooOld {
 		return "upgrade the server that cannot be re-seeded to the leader's major version of PostgreSQL"
 	}
 	return WayOut

@@ -23,6 +23,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/snapshot"
 )
@@ -130,7 +131,7 @@ func rankSources(answers []admin.RegionStatus) []string {
 	var leaders, followers, refusing []string
 	for _, a := range answers {
 		switch {
-		case a.Unfit == admin.UnfitIndexes:
+		case a.Problems.Has(health.StaleIndexes):
 			refusing = append(refusing, a.Name)
 		case a.State == admin.StateLeading:
 			leaders = append(leaders, a.Name)
@@ -153,6 +154,7 @@ func (s *Seeder) Load(ctx context.Context, region string, above paxosgroup.Slot)
 		}
 		return err
 	})
+	s.Progress.noteOutcome(err)
 	return image, err
 }
 

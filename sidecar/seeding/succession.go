@@ -1,11 +1,11 @@
 package seeding
 
 import (
-	"strings"
 	"time"
 
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
+	"quorate/sidecar/health"
 )
 
 // turnEvery is how long a voter leaves the seeding to each voter before it. That is enough for
@@ -30,7 +30,7 @@ func (s *Succession) Urgent(v admin.ClusterStatus, voter, leader string, now tim
 	var wait time.Duration
 	for _, r := range v.Regions {
 		switch {
-		case r.Name == voter || r.Name == leader || r.Kind != config.KindVoter || gone(r, now) || strings.Contains(r.Health, Unseedable):
+		case r.Name == voter || r.Name == leader || r.Kind != config.KindVoter || gone(r, now) || r.Problems.Has(health.Unseedable):
 		case r.CouldLead() || r.State == admin.StateSeeding:
 			s.covered = now
 			return false

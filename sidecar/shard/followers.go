@@ -30,7 +30,7 @@ func replays(r admin.RegionStatus) bool { return r.Reachable && r.State == admin
 // replaying reports whether a replica is at work on the log, however slowly.
 func (f followers) replaying(id paxosgroup.ReplicaID) bool {
 	return slices.ContainsFunc(f, func(r admin.RegionStatus) bool {
-		return r.ReplicaID == id && replays(r) && !strings.Contains(r.Health, heldForImage)
+		return r.ReplicaID == id && replays(r) && !r.Problems.Has(health.ReplayHeld)
 	})
 }
 
@@ -43,20 +43,20 @@ func (f followers) standsStill(id paxosgroup.ReplicaID) bool {
 // "": that is not so.
 func (f followers) stranded() (text, fix string) {
 	var failing []string
-	var failure string
+	tooOld := false
 	for _, r := range f {
 		if replays(r) {
 			return "", ""
 		}
-		if r.Reachable && strings.Contains(r.Health, seeding.Unseedable) {
-			failing, failure = append(failing, r.Name), r.Health
+		if r.Reachable && r.Problems.Has(health.Unseedable) {
+			failing, tooOld = append(failing, r.Name), r.Problems.Has(health.ServerTooOld)
 		}
 	}
 	if failing == nil {
 		return "", ""
 	}
 	return fmt.Sprintf("no other region can take over: no database follows, and re-seeding fails in %s. Keep this region running, and read the error in their HEALTH: %s",
-		strings.Join(failing, ", "), seeding.WayOutOf(failure)), health.ShowStatus
+		strings.Join(failing, ", "), seeding.WayOutOf(tooOld)), health.ShowStatus
 }
 
 // behind names the followers whose replay lags by more than the limit; "": none does, or the

@@ -7,6 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/health"
 	"quorate/sidecar/seeding"
 )
 
@@ -32,7 +33,7 @@ func TestAlarmsAboutFollowers(t *testing.T) {
 	well := admin.RegionStatus{Name: "well", Reachable: true, State: admin.StateFollowing}
 	slow := admin.RegionStatus{Name: "slow", Reachable: true, State: admin.StateFollowing, Lag: time.Minute}
 	loading := admin.RegionStatus{Name: "loading", Reachable: true, State: admin.StateSeeding, Lag: time.Minute}
-	failing := admin.RegionStatus{Name: "failing", Reachable: true, State: admin.StateStopped, Lag: time.Minute, Health: "conflict; " + seeding.Unseedable}
+	failing := admin.RegionStatus{Name: "failing", Reachable: true, State: admin.StateStopped, Lag: time.Minute, Problems: health.Kinds{health.ReplayStopped, health.Unseedable}}
 	away := admin.RegionStatus{Name: "away", State: admin.StateFollowing}
 	for _, tc := range []struct {
 		name             string
@@ -60,7 +61,7 @@ func TestAlarmsAboutFollowers(t *testing.T) {
 // No change of the leader's schema lets an older server load a copy.
 func TestAlarmAboutOlderFollowers(t *testing.T) {
 	older := admin.RegionStatus{Name: "older", Reachable: true, State: admin.StateStopped,
-		Health: seeding.Unseedable + " (this server has version 150018, the source 180001: upgrade this one first)"}
+		Problems: health.Kinds{health.Unseedable, health.ServerTooOld}}
 	if text, _ := (followers{older}).stranded(); !strings.Contains(text, "major version") || strings.Contains(text, seeding.WayOut) {
 		t.Errorf("alarm: %q", text)
 	}

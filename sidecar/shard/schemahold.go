@@ -7,10 +7,11 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/replay"
+	"quorate/sidecar/health"
 )
 
-// heldForImage is in the health of a region whose replay waits for an image. The leader looks for this text.
-const heldForImage = "replay waits at a schema change until this region has sent an image"
+// heldForImage is in the health of a region whose replay waits for an image.
+const heldForImage = health.SaysReplayHeld
 
 // errHeld says that a batch was not begun, because it would void an image.
 var errHeld = errors.New(heldForImage)

@@ -11,6 +11,7 @@ import (
 	"quorate/replication/replay"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
+	"quorate/sidecar/health"
 )
 
 func TestEndOfASchemaHold(t *testing.T) {
@@ -67,7 +68,7 @@ func TestHeldReplaySlowsNoCommit(t *testing.T) {
 	st := paxosgroup.Status{Membership: paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Kind: paxosgroup.Voter}, {ID: 2, Kind: paxosgroup.Voter}, {ID: 3, Kind: paxosgroup.Voter}}}}
 	st.Peers = []paxosgroup.PeerStatus{{ID: 2, Applied: 100}, {ID: 3}}
 	others := followers{
-		{ReplicaID: 2, Reachable: true, State: admin.StateFollowing, Health: "ok, but " + heldForImage + "; replay is 1m0s behind"},
+		{ReplicaID: 2, Reachable: true, State: admin.StateFollowing, Problems: health.Kinds{health.ReplayHeld, health.ReplayLag}},
 		{ReplicaID: 3, Reachable: true, State: admin.StateSeeding},
 	}
 	var p pacer

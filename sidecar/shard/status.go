@@ -84,7 +84,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 		r.Kind, r.Role = config.KindGateway, admin.RoleGateway
 	}
 	found := s.problems(&r, st)
-	r.Healthy, r.Health = found.Healthy(), found.String()
+	r.Healthy, r.Health, r.Problems = found.Healthy(), found.String(), found.Kinds()
 	return r, found
 }
 

@@ -808,7 +808,8 @@ type RegionReply struct {
 	EqualAtNs       int64                  `protobuf:"varint,50,opt,name=equal_at_ns,json=equalAtNs,proto3" json:"equal_at_ns,omitempty"` // this and the next two: see admin.Comparison
 	RegionsDiffer   bool                   `protobuf:"varint,51,opt,name=regions_differ,json=regionsDiffer,proto3" json:"regions_differ,omitempty"`
 	Comparison      string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"`
-	Liveness        string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"` // see liveness.State
+	Liveness        string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // see liveness.State
+	HealthCodes     []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1079,6 +1080,13 @@ func (x *RegionReply) GetLiveness() string {
 		return x.Liveness
 	}
 	return ""
+}
+
+func (x *RegionReply) GetHealthCodes() []string {
+	if x != nil {
+		return x.HealthCodes
+	}
+	return nil
 }
 
 // IndexBuild is an index that a follower builds while the leader does.
@@ -1542,7 +1550,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x93\b\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xb6\b\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1581,7 +1589,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\n" +
 	"comparison\x184 \x01(\tR\n" +
 	"comparison\x12\x1a\n" +
-	"\bliveness\x18F \x01(\tR\bliveness\"~\n" +
+	"\bliveness\x18F \x01(\tR\bliveness\x12!\n" +
+	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\"~\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x14\n" +

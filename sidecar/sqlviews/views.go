@@ -192,7 +192,7 @@ func (p *Publisher) shows(s *shard.Shard, status admin.ClusterStatus) catalog.St
 	for _, r := range status.Regions {
 		region := catalog.RegionState{
 			Region: r.Name, Kind: r.Kind, Role: r.Role, Chosen: uint64(r.Chosen), Applied: uint64(r.Applied),
-			LagSlots: r.LagSlots, LagSeconds: r.Lag.Seconds(), Health: r.Health,
+			LagSlots: r.LagSlots, LagSeconds: r.Lag.Seconds(), Health: r.Health, HealthCodes: r.Problems.Codes(),
 		}
 		if region.Kind == "" { // never heard of
 			c, _ := cluster.Configured(p.Region, r.Name)

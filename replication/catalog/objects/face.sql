@@ -17,7 +17,14 @@ CREATE OR REPLACE VIEW quorate.regions AS
 CREATE OR REPLACE VIEW quorate.lag AS
     SELECT r.shard, r.region, r.lag_slots, r.lag_seconds, r.published_at FROM quorate.regions r;
 
-GRANT SELECT ON quorate.status, quorate.regions, quorate.lag TO PUBLIC;
+-- The codes are no column of the views above: an earlier binary could not put its own definition of a
+-- view with more columns back, and a region may return to it until the log level has risen.
+CREATE OR REPLACE VIEW quorate.problems AS
+    SELECT p.shard, r.region, c.code, p.at AS published_at
+      FROM quorate.published p, LATERAL jsonb_to_recordset(p.state->'regions') AS r(region text, health_codes text[]),
+           LATERAL unnest(r.health_codes) AS c(code);
+
+GRANT SELECT ON quorate.status, quorate.regions, quorate.lag, quorate.problems TO PUBLIC;
 
 -- applied_slot returns the slot up to which everything is visible in this region, as
 -- last published. It does not use the replication origin's progress, which runs ahead

@@ -286,8 +286,9 @@ type RegionStatus struct {
 	IndexBuilds   []*IndexBuild          `protobuf:"bytes,41,rep,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
 	EqualAtNs     int64                  `protobuf:"varint,50,opt,name=equal_at_ns,json=equalAtNs,proto3" json:"equal_at_ns,omitempty"` // since 1970: when the last pass began that found everything equal; 0: none has
 	RegionsDiffer bool                   `protobuf:"varint,51,opt,name=regions_differ,json=regionsDiffer,proto3" json:"regions_differ,omitempty"`
-	Comparison    string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"` // what else there is to say about the comparison of the regions
-	Liveness      string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`     // how promptly it proves what clients need: see liveness.State
+	Comparison    string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"`                      // what else there is to say about the comparison of the regions
+	Liveness      string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // how promptly it proves what clients need: see liveness.State
+	HealthCodes   []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -558,6 +559,13 @@ func (x *RegionStatus) GetLiveness() string {
 		return x.Liveness
 	}
 	return ""
+}
+
+func (x *RegionStatus) GetHealthCodes() []string {
+	if x != nil {
+		return x.HealthCodes
+	}
+	return nil
 }
 
 // IndexBuild is an index that a follower builds while the leader does.
@@ -1510,7 +1518,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\rR\treplicaId\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"\x89\b\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xac\b\n" +
 	"\fRegionStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1550,7 +1558,8 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"comparison\x184 \x01(\tR\n" +
 	"comparison\x12\x1a\n" +
-	"\bliveness\x18F \x01(\tR\bliveness\"h\n" +
+	"\bliveness\x18F \x01(\tR\bliveness\x12!\n" +
+	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\"h\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\tR\x05index\x12\x14\n" +

@@ -89,7 +89,7 @@ func TestPages(t *testing.T) {
 	}
 	want := map[string]any{
 		"cluster": "demo", "region": "r1", "role": "leader", "leader": "r1", "writable": true, "state": "leading",
-		"healthy": true, "health": "ok", "caught_up": true, "ballot": "1.1", "replica_id": 1.0, "incarnation": "0000000000000abc",
+		"healthy": true, "health": "ok", "health_codes": []any{}, "caught_up": true, "ballot": "1.1", "replica_id": 1.0, "incarnation": "0000000000000abc",
 		"name": "r1", "reachable": true, "base": 0.0, "void": 0.0, "kind": "voter", "durable": 0.0, "log_bytes": 0.0,
 		"lease_left_ms": 1200.0, "chosen": 2.0, "applied": 2.0, "lag_slots": 0.0, "lag_seconds": 0.0,
 		"members": []any{"r1", "r2"},

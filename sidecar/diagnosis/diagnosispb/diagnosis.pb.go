@@ -212,6 +212,7 @@ type Report struct {
 	Site          *Site                  `protobuf:"bytes,14,opt,name=site,proto3" json:"site,omitempty"`                                                                                                    // unset: the usual installation
 	Revision      string                 `protobuf:"bytes,15,opt,name=revision,proto3" json:"revision,omitempty"`                                                                                            // what its deployment has put into QUORATE_REVISION
 	AwaitsOthers  bool                   `protobuf:"varint,16,opt,name=awaits_others,json=awaitsOthers,proto3" json:"awaits_others,omitempty"`                                                               // it is ready for a new cluster, and another region is not
+	Settings      map[string]string      `protobuf:"bytes,17,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`                  // that must be equal in all regions, by key
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -358,6 +359,13 @@ func (x *Report) GetAwaitsOthers() bool {
 	return false
 }
 
+func (x *Report) GetSettings() map[string]string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // Site is where a sidecar runs, which decides the commands that fix its problems.
 type Site struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -426,6 +434,7 @@ type Finding struct {
 	Check         string                 `protobuf:"bytes,3,opt,name=check,proto3" json:"check,omitempty"`     // name of the check; stable
 	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"` // one sentence
 	Fix           string                 `protobuf:"bytes,5,opt,name=fix,proto3" json:"fix,omitempty"`         // a command or SQL
+	Code          string                 `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`       // of a problem in HEALTH: see health.Kind
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -491,6 +500,13 @@ func (x *Finding) GetProblem() string {
 func (x *Finding) GetFix() string {
 	if x != nil {
 		return x.Fix
+	}
+	return ""
+}
+
+func (x *Finding) GetCode() string {
+	if x != nil {
+		return x.Code
 	}
 	return ""
 }
@@ -1039,7 +1055,7 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\x12\n" +
 	"\x10TrySchemaRequest\"H\n" +
 	"\x0eTrySchemaReply\x126\n" +
-	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xef\x04\n" +
+	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xf1\x05\n" +
 	"\x06Report\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x126\n" +
 	"\bfindings\x18\x02 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\x12\x1a\n" +
@@ -1057,20 +1073,25 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\bdatabase\x18\r \x01(\tR\bdatabase\x12+\n" +
 	"\x04site\x18\x0e \x01(\v2\x17.quorate.diagnosis.SiteR\x04site\x12\x1a\n" +
 	"\brevision\x18\x0f \x01(\tR\brevision\x12#\n" +
-	"\rawaits_others\x18\x10 \x01(\bR\fawaitsOthers\x1a;\n" +
+	"\rawaits_others\x18\x10 \x01(\bR\fawaitsOthers\x12C\n" +
+	"\bsettings\x18\x11 \x03(\v2'.quorate.diagnosis.Report.SettingsEntryR\bsettings\x1a;\n" +
 	"\rTypeOidsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"Y\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
+	"\rSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Y\n" +
 	"\x04Site\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\tR\binstance\x12#\n" +
 	"\rpostgres_port\x18\x02 \x01(\rR\fpostgresPort\x12\x10\n" +
-	"\x03pod\x18\x03 \x01(\tR\x03pod\"\x7f\n" +
+	"\x03pod\x18\x03 \x01(\tR\x03pod\"\x93\x01\n" +
 	"\aFinding\x12\x1a\n" +
 	"\bseverity\x18\x01 \x01(\tR\bseverity\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
 	"\x05check\x18\x03 \x01(\tR\x05check\x12\x18\n" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x10\n" +
-	"\x03fix\x18\x05 \x01(\tR\x03fix\">\n" +
+	"\x03fix\x18\x05 \x01(\tR\x03fix\x12\x12\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\">\n" +
 	"\x06Offset\x12\x19\n" +
 	"\bahead_ns\x18\x01 \x01(\x12R\aaheadNs\x12\x19\n" +
 	"\berror_ns\x18\x02 \x01(\x03R\aerrorNs\"\x0e\n" +
@@ -1131,7 +1152,7 @@ func file_diagnosis_proto_rawDescGZIP() []byte {
 	return file_diagnosis_proto_rawDescData
 }
 
-var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_diagnosis_proto_goTypes = []any{
 	(*ExamineRequest)(nil),   // 0: quorate.diagnosis.ExamineRequest
 	(*ExamineReply)(nil),     // 1: quorate.diagnosis.ExamineReply
@@ -1149,6 +1170,7 @@ var file_diagnosis_proto_goTypes = []any{
 	(*Passage)(nil),          // 13: quorate.diagnosis.Passage
 	(*Moment)(nil),           // 14: quorate.diagnosis.Moment
 	nil,                      // 15: quorate.diagnosis.Report.TypeOidsEntry
+	nil,                      // 16: quorate.diagnosis.Report.SettingsEntry
 }
 var file_diagnosis_proto_depIdxs = []int32{
 	4,  // 0: quorate.diagnosis.ExamineReply.reports:type_name -> quorate.diagnosis.Report
@@ -1157,23 +1179,24 @@ var file_diagnosis_proto_depIdxs = []int32{
 	7,  // 3: quorate.diagnosis.Report.clock:type_name -> quorate.diagnosis.Offset
 	15, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
 	5,  // 5: quorate.diagnosis.Report.site:type_name -> quorate.diagnosis.Site
-	12, // 6: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
-	13, // 7: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
-	14, // 8: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
-	7,  // 9: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
-	0,  // 10: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
-	8,  // 11: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
-	10, // 12: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
-	2,  // 13: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
-	1,  // 14: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
-	9,  // 15: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
-	11, // 16: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
-	3,  // 17: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
-	14, // [14:18] is the sub-list for method output_type
-	10, // [10:14] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	16, // 6: quorate.diagnosis.Report.settings:type_name -> quorate.diagnosis.Report.SettingsEntry
+	12, // 7: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
+	13, // 8: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
+	14, // 9: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
+	7,  // 10: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
+	0,  // 11: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
+	8,  // 12: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
+	10, // 13: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
+	2,  // 14: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
+	1,  // 15: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
+	9,  // 16: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
+	11, // 17: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
+	3,  // 18: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
+	15, // [15:19] is the sub-list for method output_type
+	11, // [11:15] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_diagnosis_proto_init() }
@@ -1187,7 +1210,7 @@ func file_diagnosis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_diagnosis_proto_rawDesc), len(file_diagnosis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
