@@ -44,8 +44,11 @@ const LevelUnfinished = 11
 // LevelResults is the log level from which on an entry may have the answer to its session's request.
 const LevelResults = 11
 
+// LevelPieces is the log level from which on the log may have pieces of transactions that are still running.
+const LevelPieces = 12
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelUnfinished
+const LevelMax = LevelPieces
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.
