@@ -25,6 +25,7 @@ type Report struct {
 	Lost       []Break   // gaps among them that no region has recorded: the store has lost objects
 	Current    bool      // no break is ahead of the newest image
 	Ranges     []Range
+	Misdated   []string // times that contradict the order of the archive
 }
 
 // Check reads the whole archive, and checks checksums, signatures, continuity and links. If it has the
@@ -56,6 +57,7 @@ func (a *Archive) Check(ctx context.Context) (Report, error) {
 		return r, err
 	}
 	r.Images, r.LogObjects = len(images), len(l.Objects)
+	r.Misdated = append(MisdatedImages(images, a.now()), misdatedCommits(l.Objects)...)
 	r.Abandoned = notes.Abandoned(l)
 	if len(images) == 0 {
 		return r, nil

@@ -19,6 +19,9 @@
 //     a manifest are not an image.
 //   - Nothing is returned that was not checked: a header against its checksum, its name, its cluster
 //     and its signature; a body or part against the SHA-256 in a header.
+//   - Nothing is stored whose header a reader would refuse.
+//   - Positions give the order, and times do not. A time that contradicts the order is reported, and
+//     makes nothing expire: see clocks.go.
 //   - Headers are not encrypted, and hold no user data. So regions need no private key, and neither
 //     do status, expiry and the check of checksums.
 //   - Every release reads all earlier formats: see testdata/format1.

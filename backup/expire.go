@@ -24,6 +24,7 @@ type Expiry struct {
 	Images     []string // their ids
 	LogObjects int
 	Bytes      int64
+	Spared     int // images that only the clock makes old enough: the archive was silent for a part of that time
 
 	manifests []string // deleted first: an image must not be listed while it loses its parts or its log
 	others    []string
@@ -43,7 +44,8 @@ func (e *Expiry) add(o store.Object) {
 
 // PlanExpiry finds what is not needed to restore any moment of the last period keep. The newest
 // image that is older than that stays, with everything after it. So the last image always stays.
-func (a *Archive) PlanExpiry(ctx context.Context, keep time.Duration) (*Expiry, error) {
+// uptime may be zero: then a period in which nothing was archived counts for three hours at most.
+func (a *Archive) PlanExpiry(ctx context.Context, keep time.Duration, uptime Uptime) (*Expiry, error) {
 	now := a.now()
 	images, problems, err := a.Images(ctx)
 	if err != nil {
@@ -52,10 +54,11 @@ func (a *Archive) PlanExpiry(ctx context.Context, keep time.Duration) (*Expiry, 
 	if err := newerFormat(problems); err != nil {
 		return nil, err
 	}
-	older := 0
-	for older < len(images) && !images[older].Time.After(now.Add(-keep)) {
-		older++
+	log, err := a.store.List(ctx, a.clusterID+"/log")
+	if err != nil {
+		return nil, err
 	}
+	older := countOlder(images, horizon(log, now, uptime, keep), now)
 	var kept []Image // nil: no image is old enough, and only abandoned uploads go
 	if older > 0 {
 		kept = images[older-1:]
@@ -68,14 +71,29 @@ func (a *Archive) PlanExpiry(ctx context.Context, keep time.Duration) (*Expiry, 
 			return nil, fmt.Errorf("nothing expires, because the oldest image to keep cannot be restored: %v; make it readable, or give it up by deleting its manifest", bad[0])
 		}
 	}
-	e := &Expiry{}
-	if err := a.expireImages(ctx, e, kept, now); err != nil {
+	e := &Expiry{Spared: max(countOlder(images, now.Add(-keep), now), 1) - max(older, 1)}
+	if err := a.expireImages(ctx, e, images, kept, now); err != nil {
 		return nil, err
 	}
-	if err := a.expireLog(ctx, e, kept, now); err != nil {
+	if err := a.expireLog(ctx, e, log, kept, now); err != nil {
 		return nil, err
 	}
-	return e, a.expireNotes(ctx, e, kept)
+	return e, a.expireNotes(ctx, e, kept, now)
+}
+
+// countOlder returns how many images there are up to the last one that is from before a moment.
+// An image does not count as old while an earlier one is not, so a clock that was behind expires
+// nothing. One that is dated after the present has no say.
+func countOlder(images []Image, moment, now time.Time) (older int) {
+	for i := range images {
+		switch {
+		case !images[i].Time.After(moment):
+			older = i + 1
+		case !Later(images[i].Time, now):
+			return older
+		}
+	}
+	return older
 }
 
 // newerFormat keeps this release from deleting what it does not understand.
@@ -95,7 +113,7 @@ func timeIn(text string) (time.Time, bool) {
 	return t, err == nil
 }
 
-func (a *Archive) expireImages(ctx context.Context, e *Expiry, kept []Image, now time.Time) error {
+func (a *Archive) expireImages(ctx context.Context, e *Expiry, images, kept []Image, now time.Time) error {
 	listed, err := a.store.List(ctx, a.clusterID+"/images")
 	if err != nil {
 		return err
@@ -108,10 +126,17 @@ func (a *Archive) expireImages(ctx context.Context, e *Expiry, kept []Image, now
 			touched[dir] = o.Modified
 		}
 	}
+	precedes := make(map[string]bool, len(images))
+	for i := range images {
+		precedes[images[i].ID] = kept != nil && i < len(images)-len(kept)
+	}
 	for _, o := range listed {
 		dir := path.Dir(o.Name)
 		taken, ours := timeIn(path.Base(dir))
-		superseded := kept != nil && taken.Before(kept[0].Time.Truncate(time.Microsecond))
+		superseded, usable := precedes[path.Base(dir)]
+		if !usable { // it has no position
+			superseded = kept != nil && taken.Before(kept[0].Time.Truncate(time.Microsecond))
+		}
 		abandoned := !finished[dir] && now.Sub(touched[dir]) > abandonedAfter
 		if ours && (superseded || abandoned) {
 			e.add(o)
@@ -126,11 +151,7 @@ func coveredByAll(images []Image, cut Cut) bool {
 	return len(images) > 0 && !slices.ContainsFunc(images, func(img Image) bool { return !img.Cut().Covers(cut) })
 }
 
-func (a *Archive) expireLog(ctx context.Context, e *Expiry, kept []Image, now time.Time) error {
-	listed, err := a.store.List(ctx, a.clusterID+"/log")
-	if err != nil {
-		return err
-	}
+func (a *Archive) expireLog(ctx context.Context, e *Expiry, listed []store.Object, kept []Image, now time.Time) error {
 	var candidates []store.Object
 	for _, o := range listed {
 		digits, rest, _ := strings.Cut(path.Base(o.Name), "-")
@@ -142,7 +163,7 @@ func (a *Archive) expireLog(ctx context.Context, e *Expiry, kept []Image, now ti
 			if now.Sub(o.Modified) > abandonedAfter {
 				e.add(o)
 			}
-		case kept != nil && position <= kept[0].Cut().position() && written.Before(kept[0].Time):
+		case kept != nil && position <= kept[0].Cut().position() && (written.Before(kept[0].Time) || Later(written, now)):
 			candidates = append(candidates, o)
 		}
 	}
@@ -167,14 +188,16 @@ func (a *Archive) expireLog(ctx context.Context, e *Expiry, kept []Image, now ti
 	return nil
 }
 
-func (a *Archive) expireNotes(ctx context.Context, e *Expiry, kept []Image) error {
+func (a *Archive) expireNotes(ctx context.Context, e *Expiry, kept []Image, now time.Time) error {
 	notes, _, err := a.readNotes(ctx)
 	if err != nil || kept == nil {
 		return err
 	}
 	for _, n := range notes {
 		if n.Break != nil && coveredByAll(kept, Cut{n.Break.Group: n.Break.Last}) || n.Parted != nil && n.Written.Before(kept[0].Time) ||
-			n.Verified != nil && slices.ContainsFunc(notes, func(m note) bool { return m.Verified != nil && m.Verified.Time.After(n.Verified.Time) }) {
+			n.Verified != nil && slices.ContainsFunc(notes, func(m note) bool {
+				return m.Verified != nil && m.Verified.Time.After(n.Verified.Time) && !Later(m.Verified.Time, now)
+			}) {
 			e.add(n.Object)
 		}
 	}

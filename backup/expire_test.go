@@ -15,7 +15,7 @@ import (
 )
 
 func (f *fixture) expire(keep time.Duration) error {
-	plan, err := f.PlanExpiry(f.t.Context(), keep)
+	plan, err := f.PlanExpiry(f.t.Context(), keep, Uptime{})
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func TestExpiryKeepsLastImage(t *testing.T) {
 		t.Fatal("an image without confirmation was stored")
 	}
 	f.clock = f.clock.Add(30 * 24 * time.Hour) // of failed images
-	if err := f.expire(24 * time.Hour); err != nil {
+	if err := f.expire(time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	r := must(f.Check(t.Context()))
@@ -109,8 +109,8 @@ func TestExpiryKeepsThePeriod(t *testing.T) {
 			}
 		}
 		images, _, _ := f.Images(t.Context())
-		if slices.ContainsFunc(images[1:], func(img Image) bool { return !img.Time.After(f.clock.Add(-keep)) }) {
-			t.Errorf("seed %d: two images are older than %v", seed, keep)
+		if len(images) > 1 && !slices.ContainsFunc(images[:2], func(img Image) bool { return img.Time.After(f.clock.Add(-keep)) }) {
+			t.Errorf("seed %d: the first two images are older than %v", seed, keep)
 		}
 	}
 }

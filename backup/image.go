@@ -56,6 +56,15 @@ func (i *Image) Cut() Cut {
 	return cut
 }
 
+// Taken returns when the image was taken, by the clock of its source. Time may be later: it is at
+// least that of the last commit.
+func (i *Image) Taken() time.Time {
+	if !i.Finished.IsZero() && i.Finished.Before(i.Time) {
+		return i.Finished
+	}
+	return i.Time
+}
+
 func imageOf(h *header, manifestBytes int64) Image {
 	img := Image{
 		ID: h.Image.ID, Writer: Writer{h.Cluster, h.Region}, Time: h.Image.Time, Finished: h.Written, Logs: h.Image.Logs,
@@ -73,7 +82,8 @@ func (a *Archive) partName(id string, part int) string {
 	return fmt.Sprintf("%s/images/%s/part-%d", a.clusterID, id, part)
 }
 
-// Images returns the images that have all their parts, oldest first, and the manifests that cannot be used.
+// Images returns the images that have all their parts, in the order of their positions, and the
+// manifests that cannot be used.
 func (a *Archive) Images(ctx context.Context) ([]Image, []Problem, error) {
 	listed, err := a.list(ctx, "images")
 	if err != nil {
@@ -104,7 +114,7 @@ func (a *Archive) Images(ctx context.Context) ([]Image, []Problem, error) {
 		}
 		return imageOf(h, o.Bytes), h.Body.check(rest)
 	})
-	slices.SortStableFunc(images, func(a, b Image) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(images, compareImages)
 	return images, problems, err
 }
 

@@ -85,6 +85,9 @@ func (a *Archive) writeImage(ctx context.Context, by Writer, source snapshotpb.S
 	h := &header{Image: &imageHeader{
 		ID: now.Format(nameTime) + "-" + rand.Text()[:8], Time: now, Logs: stands, ServerVersion: m.ServerVersionNum, Recipients: a.keys.fingerprint(),
 	}}
+	if _, err := a.sealReadable(h, by, nil); err != nil { // before hours are spent on the parts
+		return Image{}, err
+	}
 	for part := range len(m.Parts) + 1 {
 		body, err := a.writePart(ctx, a.partName(h.Image.ID, part), stalled, func(ctx context.Context, send func(*snapshotpb.Chunk) error) error {
 			return source.Fetch(&snapshotpb.FetchRequest{Image: m.Image, Part: uint32(part)}, sender[snapshotpb.Chunk]{ctx: ctx, send: send})
@@ -99,11 +102,11 @@ func (a *Archive) writeImage(ctx context.Context, by Writer, source snapshotpb.S
 	}
 	raw, err := proto.Marshal(m)
 	if err != nil {
-		return Image{}, err
+		return Image{ID: h.Image.ID}, err
 	}
-	object, err := a.seal(h, by, raw)
+	object, err := a.sealReadable(h, by, raw)
 	if err != nil {
-		return Image{}, err
+		return Image{ID: h.Image.ID}, err
 	}
 	defer time.AfterFunc(stallMax, stalled).Stop()
 	return imageOf(h, int64(len(object))), a.store.Put(ctx, a.manifestName(h.Image.ID), bytes.NewReader(object))

@@ -120,6 +120,7 @@ func (a *Archive) newLog(objects []LogObject, problems []Problem) *Log {
 		Objects: objects, Problems: problems, archive: a, end: Cut{},
 		spans: map[paxosgroup.GroupID][]span{}, claims: map[paxosgroup.GroupID][]claim{}, shards: map[paxosgroup.GroupID]string{},
 	}
+	overrule(objects, a.now())
 	for i := range objects {
 		for j := range objects[i].Pieces {
 			p := &objects[i].Pieces[j]

@@ -101,12 +101,22 @@ func (a *Archive) WriteLog(ctx context.Context, by Writer, complete time.Time, r
 	for i := range runs {
 		raw = AppendEntries(raw, runs[i].Entries)
 	}
-	object, err := a.seal(h, by, raw)
+	object, err := a.sealReadable(h, by, raw)
 	if err != nil {
 		return LogObject{}, err
 	}
 	o := a.logObjectOf(h, int64(len(object)))
+	if err := o.checkPieces(); err != nil {
+		return LogObject{}, fmt.Errorf("no restore would accept the object: %v", err)
+	}
 	return o, a.put(ctx, o.Name, object)
+}
+
+func (o *LogObject) checkPieces() error {
+	if len(o.End()) != len(o.Pieces) || slices.ContainsFunc(o.Pieces, func(p Piece) bool { return p.Last < p.After }) {
+		return damaged("its pieces contradict each other")
+	}
+	return nil
 }
 
 func (a *Archive) logObjectOf(h *header, bytes int64) LogObject {
@@ -127,13 +137,10 @@ func (a *Archive) readLogHeader(ctx context.Context, listed store.Object) (LogOb
 		return LogObject{}, damaged("it is not a piece of the log")
 	}
 	o := a.logObjectOf(h, listed.Bytes)
-	switch {
-	case o.Name != listed.Name:
+	if o.Name != listed.Name {
 		return o, damaged("it was written as %s", o.Name)
-	case len(o.End()) != len(o.Pieces) || slices.ContainsFunc(o.Pieces, func(p Piece) bool { return p.Last < p.After }):
-		return o, damaged("its pieces contradict each other")
 	}
-	return o, nil
+	return o, o.checkPieces()
 }
 
 // list returns the objects in a directory of the archive, without unfinished ones.

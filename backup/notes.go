@@ -70,7 +70,7 @@ type Parting struct {
 // Notes are what the archive says about itself.
 type Notes struct {
 	Breaks   []Break
-	Verified *Verification // the last one; nil: none
+	Verified *Verification // the last one that is not dated after the present; nil: none
 	Partings []Parting
 }
 
@@ -104,7 +104,7 @@ func (a *Archive) RecordVerification(ctx context.Context, v Verification) error 
 }
 
 func (a *Archive) writeNote(ctx context.Context, by Writer, kind string, h *header) error {
-	object, err := a.seal(h, by, nil)
+	object, err := a.sealReadable(h, by, nil)
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func (a *Archive) Notes(ctx context.Context) (n Notes, _ []Problem, _ error) {
 			n.Breaks = append(n.Breaks, *one.Break)
 		} else if one.Parted != nil {
 			n.Partings = append(n.Partings, *one.Parted)
-		} else if n.Verified == nil || one.Verified.Time.After(n.Verified.Time) {
+		} else if !Later(one.Verified.Time, a.now()) && (n.Verified == nil || one.Verified.Time.After(n.Verified.Time)) {
 			n.Verified = one.Verified
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"quorate/backup/store"
@@ -78,6 +79,23 @@ func (a *Archive) seal(h *header, by Writer, raw []byte) ([]byte, error) {
 	object = appendField(object, signed)
 	sum := sha256.Sum256(object)
 	return append(append(object, sum[:]...), body.Bytes()...), nil
+}
+
+// sealReadable is seal for an object that is to be stored: it fails unless a reader accepts the header.
+func (a *Archive) sealReadable(h *header, by Writer, raw []byte) ([]byte, error) {
+	object, err := a.seal(h, by, raw)
+	if err != nil {
+		return nil, err
+	}
+	reader := *a
+	reader.keys.Former = nil // a restore does not trust them
+	if _, err := reader.readHeader(bytes.NewReader(object)); errors.Is(err, ErrForeign) {
+		return nil, fmt.Errorf("no restore would accept the signature of region %s, so renew its certificate, or set its clock: %s",
+			by.Region, strings.TrimPrefix(err.Error(), ErrForeign.Error()+": "))
+	} else if err != nil {
+		return nil, fmt.Errorf("no restore would accept the object: %v", err)
+	}
+	return object, nil
 }
 
 func appendField(dst, field []byte) []byte {

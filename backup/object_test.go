@@ -143,7 +143,7 @@ func TestForeignSignature(t *testing.T) {
 	}
 	t.Run("the archiver continues after the last object of its own", func(t *testing.T) {
 		own := f.log(0, 5)
-		must(f.with(Keys{}).WriteLog(t.Context(), r1, f.clock, []Run{runOf(MainGroup, 5, 9)}))
+		must(f.with(Keys{Unsigned: true}).WriteLog(t.Context(), r1, f.clock, []Run{runOf(MainGroup, 5, 9)}))
 		if head, problems, err := f.Head(t.Context()); err != nil || head.Name != own.Name || len(problems) != 1 {
 			t.Errorf("head %v, problems %v, %v", head, problems, err)
 		}
@@ -206,7 +206,7 @@ func TestNewerFormat(t *testing.T) {
 	if err := f.use(f.Archive); !errors.Is(err, ErrFormat) {
 		t.Errorf("a restore gets %v", err)
 	}
-	if _, err := f.PlanExpiry(t.Context(), 0); !errors.Is(err, ErrFormat) {
+	if _, err := f.PlanExpiry(t.Context(), 0, Uptime{}); !errors.Is(err, ErrFormat) {
 		t.Errorf("expiry gets %v", err)
 	}
 }

@@ -1,6 +1,9 @@
 package backup
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Range is a period to any moment of which the database can be restored.
 type Range struct {
@@ -8,10 +11,10 @@ type Range struct {
 	To   time.Time `json:"to"`
 }
 
-// Ranges returns the periods that can be restored, oldest first. Each image, of which the oldest
-// comes first, reaches up to the first break ahead of it, or else to the time up to which the
-// log is complete.
+// Ranges returns the periods that can be restored, oldest first. Each image reaches up to the first
+// break ahead of it, or else to the time up to which the log is complete.
 func Ranges(images []Image, breaks []Break, complete time.Time) (ranges []Range) {
+	images = slices.SortedStableFunc(slices.Values(images), func(a, b Image) int { return a.Time.Compare(b.Time) })
 	for i := range images {
 		r, cut := Range{From: images[i].Time, To: complete}, images[i].Cut()
 		for _, b := range breaks {

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"quorate/sidecar/credentials"
 )
 
 func TestSuccessors(t *testing.T) {
@@ -12,6 +14,10 @@ func TestSuccessors(t *testing.T) {
 		f.clock = f.clock.Add(time.Second)
 		other := f.with(f.keys)
 		other.clusterID = id
+		if cluster != "shop" {
+			billing := certify(t, must(credentials.NewAuthority(t.TempDir(), cluster)), credentials.Identity{Region: "r1"})
+			other.keys.Certificate, other.keys.Roots = billing.Certificate, billing.Roots
+		}
 		must(other.WriteImage(t.Context(), Writer{Cluster: cluster, Region: "r1"}, &source{slot: 1}, nil))
 	}
 	imageOf("00000000000000a0", "shop") // its predecessor

@@ -120,7 +120,7 @@ needs no private key. paxosctl backup verify checks every object.
 			return err
 		}
 		var complete time.Time
-		if head != nil {
+		if head != nil && !backup.Later(head.Complete, time.Now()) {
 			complete = head.Complete
 		}
 		v := struct {
@@ -128,7 +128,8 @@ needs no private key. paxosctl backup verify checks every object.
 			Images     []imageView        `json:"images"`
 			Restorable []admin.PeriodView `json:"restorable"`
 			Unusable   []string           `json:"unusable"`
-		}{archive.ClusterID(), []imageView{}, periodsOf(backup.Ranges(images, notes.Breaks, complete)), textsOf(badImages, badLog, badNotes)}
+			Misdated   []string           `json:"misdated,omitempty"`
+		}{archive.ClusterID(), []imageView{}, periodsOf(backup.Ranges(images, notes.Breaks, complete)), textsOf(badImages, badLog, badNotes), backup.MisdatedImages(images, time.Now())}
 		rows := [][]string{{"IMAGE", "TIME", "REGION", "SLOT", "POSTGRES", "SIZE"}}
 		for _, img := range images {
 			one := imageView{ID: img.ID, Time: img.Time, Region: img.Region, Slots: map[string]uint64{}, Postgres: img.ServerVersion / 10000, Bytes: img.Bytes}
@@ -147,6 +148,9 @@ needs no private key. paxosctl backup verify checks every object.
 		}
 		for _, text := range v.Unusable {
 			fmt.Fprintln(out, "UNUSABLE", text)
+		}
+		for _, text := range v.Misdated {
+			fmt.Fprintln(out, "WRONG CLOCK", text)
 		}
 		_, err = fmt.Fprintln(out, restorable(v.Restorable))
 		return err
@@ -179,12 +183,16 @@ right to delete: run this command from another machine. It needs no private key.
 		if err != nil {
 			return err
 		}
-		plan, err := archive.PlanExpiry(cmd.Context(), *keep)
+		plan, err := archive.PlanExpiry(cmd.Context(), *keep, backup.Uptime{})
 		if err == nil && !*dryRun {
 			err = archive.Expire(cmd.Context(), plan)
 		}
 		if err != nil {
 			return err
+		}
+		if plan.Spared > 0 {
+			fmt.Fprintf(cmd.ErrOrStderr(), "kept %s that only this machine's clock makes old enough: nothing was archived for a part of that time. If the clock is right, give a shorter --keep\n",
+				diagnosis.Counted(plan.Spared, "image"))
 		}
 		if *output == formatJSON {
 			return printJSON(cmd.OutOrStdout(), struct {

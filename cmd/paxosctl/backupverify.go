@@ -60,9 +60,10 @@ func printChecked(w io.Writer, f format, r backup.Report, restored *rehearsalVie
 		OtherKeys  int                `json:"for_other_keys"`
 		Unusable   []string           `json:"unusable"`
 		Breaks     []string           `json:"breaks"`
+		Misdated   []string           `json:"misdated,omitempty"`
 		Restorable []admin.PeriodView `json:"restorable"`
 		Restored   *rehearsalView     `json:"restored,omitempty"`
-	}{r.Images, r.LogObjects, r.Bytes, r.Decoded, r.OtherKeys, textsOf(r.Problems), textsOf(r.Breaks), periodsOf(r.Ranges), restored}
+	}{r.Images, r.LogObjects, r.Bytes, r.Decoded, r.OtherKeys, textsOf(r.Problems), textsOf(r.Breaks), r.Misdated, periodsOf(r.Ranges), restored}
 	if f == formatJSON {
 		err = printJSON(w, v)
 	} else {
@@ -75,6 +76,9 @@ func printChecked(w io.Writer, f format, r backup.Report, restored *rehearsalVie
 		}
 		for _, text := range v.Unusable {
 			lines = append(lines, "UNUSABLE "+text)
+		}
+		for _, text := range v.Misdated {
+			lines = append(lines, "WRONG CLOCK "+text)
 		}
 		lines = append(append(lines, v.Breaks...), restorable(v.Restorable))
 		lines = append(lines, restored.lines()...)

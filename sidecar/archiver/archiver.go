@@ -39,6 +39,7 @@ type Archiver struct {
 	archive   *backup.Archive // nil: no backups are configured
 	formerCAs *backup.FormerCAs
 	gaps      prometheus.Counter
+	started   time.Time
 
 	mu    sync.Mutex
 	term  *term // nil unless this region leads
@@ -60,7 +61,7 @@ var errNotConfigured = errors.New("backups are off: region.yaml has no backup.st
 
 // New returns an archiver. It does not touch the store.
 func New(c Config) (*Archiver, error) {
-	a := &Archiver{cfg: c, heard: heard{at: time.Now()}}
+	a := &Archiver{cfg: c, started: time.Now(), heard: heard{at: time.Now()}}
 	if !c.Region.Backup.Enabled() {
 		return a, nil
 	}

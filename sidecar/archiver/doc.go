@@ -14,6 +14,8 @@
 //   - An object claims to be complete up to a time only if it reaches the read index, taken after
 //     that time, of every log that orders commits.
 //   - An image is due while a gap or a hole is ahead of the newest one.
+//   - No wall clock stops images: within a term their interval is measured on the monotonic clock,
+//     and a new term takes one if the last is dated after the present.
 //
 // # Goroutines and locks
 //

@@ -25,9 +25,16 @@ type facts struct {
 
 	regions      map[string]regionFacts // that have answered, and this one
 	imaging      string                 // the region that is storing an image
+	adopted      adoption               // the last image of this term
 	imageErr     error
 	imageFailing time.Time // since when
 	expiryErr    error
+}
+
+// adoption is an image whose age the leader knows without any wall clock.
+type adoption struct {
+	id    string
+	begun time.Time // with a monotonic reading
 }
 
 type regionFacts struct {
@@ -51,7 +58,7 @@ func sameSlots(a, b backup.Break) bool {
 	return a.Group == b.Group && a.After == b.After && a.Last == b.Last
 }
 
-// newest returns the last image; nil if there is none.
+// newest returns the last image by position; nil if there is none.
 func (f *facts) newest() *backup.Image {
 	if len(f.images) == 0 {
 		return nil
@@ -70,10 +77,26 @@ func (f *facts) imageDue(every time.Duration, now time.Time) string {
 		return "the leader has a newer major version of PostgreSQL than the last image"
 	case f.otherKeys:
 		return "backup.recipients has changed"
+	case slices.ContainsFunc(f.images, func(img backup.Image) bool { return img.ID == f.adopted.id && img.ID != "" }):
+		if now.Sub(f.adopted.begun) >= every {
+			return "backup.image_every has passed"
+		}
+	case backup.Later(newest.Time, now):
+		return "the last image is dated after the present"
 	case now.Sub(newest.Time) >= every:
 		return "backup.image_every has passed"
 	}
 	return ""
+}
+
+// lastImageTime returns when the newest image was taken that is not dated after the present; nil if there is none.
+func (f *facts) lastImageTime(now time.Time) (last *time.Time) {
+	for i := range f.images {
+		if taken := f.images[i].Taken(); !backup.Later(taken, now) {
+			last = &taken
+		}
+	}
+	return last
 }
 
 // differs reports whether a region's section backup is known to be unlike the archiver's.

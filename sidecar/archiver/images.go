@@ -130,7 +130,7 @@ func (t *term) takeImage(ctx context.Context, why string, leaderToo bool) (id st
 		begun := time.Now()
 		if id, err = t.askImage(ctx, region, request); err == nil {
 			t.cfg.Logger.Info("image stored", "image", id, "peer_region", region, "reason", why, "took", time.Since(begun))
-			return id, t.adopt(ctx, id, open)
+			return id, t.adopt(ctx, adoption{id, begun}, open)
 		}
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
@@ -141,20 +141,19 @@ func (t *term) takeImage(ctx context.Context, why string, leaderToo bool) (id st
 }
 
 // adopt checks a new image, and has the archive record a time after it, so that it can be restored.
-func (t *term) adopt(ctx context.Context, id string, open []backup.Break) error {
+func (t *term) adopt(ctx context.Context, image adoption, open []backup.Break) error {
 	_ = t.storeLog(ctx, true) // which reports its own failure
 	if err := t.survey(ctx); err != nil {
 		return err
 	}
 	f := t.known()
-	switch newest := f.newest(); {
-	case !slices.ContainsFunc(f.images, func(img backup.Image) bool { return img.ID == id }):
-		return fmt.Errorf("image %s was stored, but the leader cannot use it: all regions need the same sections backup and tls", id)
-	case newest.ID != id:
-		return fmt.Errorf("image %s is dated after the one just taken: check the regions' clocks", newest.ID)
-	case slices.ContainsFunc(open, func(b backup.Break) bool { return b.Ahead(newest.Cut()) }):
-		return fmt.Errorf("image %s is from before a gap or hole", id)
+	switch i := slices.IndexFunc(f.images, func(img backup.Image) bool { return img.ID == image.id }); {
+	case i < 0:
+		return fmt.Errorf("image %s was stored, but the leader cannot use it: all regions need the same sections backup and tls", image.id)
+	case slices.ContainsFunc(open, func(b backup.Break) bool { return b.Ahead(f.images[i].Cut()) }):
+		return fmt.Errorf("image %s is from before a gap or hole", image.id)
 	}
+	t.learn(func(f *facts) { f.adopted = image })
 	return nil
 }
 
@@ -240,7 +239,7 @@ func (t *term) expire(ctx context.Context, keep time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, 6*time.Hour) // it reads an image back
 	defer cancel()
 	archive := t.archiver.archive
-	plan, err := archive.PlanExpiry(ctx, keep)
+	plan, err := archive.PlanExpiry(ctx, keep, backup.UptimeSince(t.archiver.started))
 	if err == nil && plan.Objects() > 0 {
 		if err = archive.Expire(ctx, plan); err == nil {
 			t.cfg.Logger.Info("old backups expired", "images", len(plan.Images), "log_objects", plan.LogObjects, "bytes", plan.Bytes)

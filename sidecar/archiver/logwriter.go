@@ -81,7 +81,7 @@ func (w *logWriter) round(ctx context.Context, force bool) (time.Time, error) {
 		return time.Time{}, err
 	}
 	for {
-		due := incomplete == nil && (force || w.unsettled || w.head == nil || time.Since(w.head.Written) >= idleEvery)
+		due := incomplete == nil && (force || w.unsettled || w.head == nil || time.Since(w.head.Written) >= idleEvery || backup.Later(w.head.Written, time.Now()))
 		if !due && !w.lacks(extents) {
 			break
 		}

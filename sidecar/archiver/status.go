@@ -67,7 +67,11 @@ func (f *facts) describe(cfg config.Backup, now time.Time) admin.BackupView {
 		v.ImageBytes += f.images[i].Bytes
 	}
 	if newest := f.newest(); newest != nil {
-		v.LastImage = &newest.Time
+		v.LastImage = f.lastImageTime(now)
+		// Earlier ones stay in paxosctl backup list: nobody can mend them.
+		for _, text := range backup.MisdatedImages(f.images[max(0, len(f.images)-2):], now) {
+			problem("paxosctl doctor", "a clock is or was wrong, so a restore to a time may be refused: %s", text)
+		}
 		breaks, open := f.breaksAhead(&f.images[0]), f.breaksAhead(newest)
 		for _, b := range breaks {
 			v.Breaks = append(v.Breaks, b.String())

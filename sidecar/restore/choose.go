@@ -97,7 +97,13 @@ func choose(h history, t Target) (*Plan, error) {
 	if why := s.missed(); why != nil {
 		return nil, &UnreachableError{Why: why, Nearest: s.nearest()}
 	}
-	return s.plan(), nil
+	notes, err := s.checkClocks()
+	if err != nil {
+		return nil, err
+	}
+	plan := s.plan()
+	plan.Notes = append(plan.Notes, notes...)
+	return plan, nil
 }
 
 // survey reads the logs side by side, in the order of the archive's objects.
@@ -119,6 +125,7 @@ type surveyed struct {
 	broken error           // why the next slot cannot be read
 	ended  bool            // the target excludes what follows end
 	end    paxosgroup.Slot
+	timed  timedEnd
 	large  shardlog.Spans
 }
 
@@ -260,8 +267,14 @@ func (s *survey) take(group paxosgroup.GroupID, l *surveyed, d paxosgroup.Delive
 		l.large.Begin(d.Slot)
 	case p.Type == entry.TypeTransaction || p.Type == entry.TypeCommit:
 		l.large.Finish(d.Slot)
-		if !l.ended && !named && !s.until.IsZero() && p.Header.CommitTime.After(s.until) {
-			l.ended, l.end = true, d.Slot-1
+		switch at := p.Header.CommitTime; {
+		case l.timed.slot != 0:
+			l.timed.skip(d.Slot, at, s.until)
+		case l.ended || named || s.until.IsZero():
+		case at.After(s.until):
+			l.ended, l.end, l.timed.slot, l.timed.at = true, d.Slot-1, d.Slot, at
+		default:
+			l.timed.lastKept = d.Slot
 		}
 	case p.Type == entry.TypePlacement:
 		s.placements = append(s.placements, Placement{group, d.Slot, *p.Placement})

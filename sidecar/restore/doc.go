@@ -7,7 +7,8 @@
 //     counts at its commit entry, and no cut passes a placement whose After it excludes.
 //   - Honest: the log is read up to the cut before anything is loaded. A target beyond a gap,
 //     damage, a second history, or the time up to which the archive is complete gives an
-//     *UnreachableError, which names a target that can be reached.
+//     *UnreachableError, which names a target that can be reached. So does a time that would leave
+//     out commits which are dated before it.
 //   - Apart: the database has another name until it is complete. Without Config.Roles no existing
 //     role of the server changes, and nothing outside that database does, unless CopyTables is called.
 //   - Resumable: parts and slots are recorded in the transactions that write them. A restore that

@@ -63,7 +63,7 @@ func chooseAvoiding(ctx context.Context, a *backup.Archive, t Target, damaged []
 		if err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(badNotes, func(p backup.Problem) bool { return p.MayBeHoleAfter(image.Time) }); i >= 0 && t.Kind != ImageOnly {
+		if i := slices.IndexFunc(badNotes, func(p backup.Problem) bool { return p.MayBeHoleAfter(image.Taken()) }); i >= 0 && t.Kind != ImageOnly {
 			return nil, &UnreachableError{
 				Why:     fmt.Errorf("%s: it may say that the log after image %s gives a wrong database. To replay all the same, move it out of the store", badNotes[i], image.ID),
 				Nearest: Target{Kind: ImageOnly, Image: image.ID},

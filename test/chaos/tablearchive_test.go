@@ -66,6 +66,18 @@ var mutantsOfTheArchive = []mutant{
 		tests: []string{"backup TestExpiryKeepsLastImage"},
 	},
 	{
+		name:   "a writer does not read its header",
+		breaks: "a region whose certificate has expired stores objects that no restore accepts",
+		edits:  []edit{{"backup/object.go", "\treader := *a\n", "\tif ON {\n\t\treturn object, nil\n\t}\n\treader := *a\n"}},
+		tests:  []string{"backup TestWriterRefusesWhatReadersWould"},
+	},
+	{
+		name:   "expiry believes the clock",
+		breaks: "a clock that jumps beyond backup.keep deletes all images but the last",
+		edits:  []edit{{"backup/clocks.go", "; byClock.Before(witnessed) {", "; ON || byClock.Before(witnessed) {"}},
+		tests:  []string{"backup TestNoClockExpiresImages"},
+	},
+	{
 		name:   "seeding passes a hole",
 		breaks: "a new region replays the archive across an entry after which the regions' databases were replaced",
 		edits:  []edit{{"sidecar/seeding/store.go", "if b.Ahead(p.Image.Cut()) {", "if !ON && b.Ahead(p.Image.Cut()) {"}},

@@ -39,6 +39,12 @@ var mutantsOfRestores = []mutant{
 		tests:  []string{"sidecar/restore TestChoice"},
 	},
 	{
+		name:   "a restore believes the clock",
+		breaks: "a commit that is dated next month ends a restore early, and that reports success",
+		edits:  []edit{{"sidecar/restore/clocks.go", "if e.earliest.IsZero() || e.at.Sub(", "if ON || e.earliest.IsZero() || e.at.Sub("}},
+		tests:  []string{"sidecar/restore TestNoClockEndsARestoreSilently"},
+	},
+	{
 		name:   "marks end with the cut",
 		breaks: "a restored sequence hands out a value that is in use",
 		edits:  []edit{{"sidecar/restore/choose.go", "case p.Type == entry.TypeMarks && l.ended:", "case !ON && p.Type == entry.TypeMarks && l.ended:"}},
