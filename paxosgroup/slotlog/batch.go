@@ -18,6 +18,7 @@ type batch struct {
 	flush     bool          // a callback or message depends on it
 	callbacks []func(error) // called once it is flushed
 	first     uint64        // first segment that is needed once it is flushed; set when it is sealed
+	replaced  []replaced    // see cutAhead
 }
 
 // end returns the offset after the current content of b.

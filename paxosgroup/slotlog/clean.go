@@ -58,7 +58,7 @@ func (l *Log) clean() {
 		b.flush = true
 		l.queued += len(b.buf) - start
 		l.stats.Cleaned += uint64(len(b.buf) - start)
-		l.place(gr, b, owners[i].slot, at, len(b.buf)-start)
+		l.place(gr, b, owners[i], at, len(b.buf)-start)
 	}
 	l.wake()
 }

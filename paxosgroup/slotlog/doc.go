@@ -60,6 +60,10 @@
 // for it and little of the last is left, Full says so: what still comes in, such
 // as a base that frees segments, has that rest. What then finds no segment waits,
 // unacknowledged and readable, and the log looks for room every RetryInterval.
+// A base does not wait behind it: a reserve file, a sixteenth of a segment, becomes
+// the next segment and begins with the newest bases, and what waits is put behind
+// them. The first segment that this frees pays for a new reserve. A start needs no
+// room either.
 // Any other error, and any error of a flush, stops the log for good.
 //
 // A segment that nothing is in use in is kept to be used again (two at most) or
@@ -104,8 +108,8 @@
 //
 // Numbers are little-endian. A directory holds LOCK, segments named by their
 // sequence number (0000000000000001.log, …), segments not used any more
-// (….unused) and at most two being prepared (next.tmp, large.tmp), whose contents
-// mean nothing.
+// (….unused), the reserve (reserve.unused) and at most two being prepared (next.tmp,
+// large.tmp), whose contents mean nothing.
 //
 // A segment is a sequence of sectors of 512 bytes: 508 bytes of data and a stamp.
 // Offsets in what follows, checksums included, count data only.

@@ -107,6 +107,7 @@ type Log struct {
 	stats    Stats
 
 	flushed atomic.Uint64 // see Flushed
+	pooled  atomic.Int64  // len(pool), for other goroutines
 
 	beforeFlush atomic.Pointer[func()] // see BeforeFlush
 
@@ -126,6 +127,7 @@ type Log struct {
 	prepared chan preparedFile // the next segment's file, or the fact that there is none
 	pool     []preparedFile    // files of earlier segments, to be prepared for reuse
 	unused   []*segment        // no longer needed, to be moved to the pool or deleted, oldest first
+	reserved preparedFile      // see cutAhead; without a file while there is no room for it
 	frame    []byte            // a part of a batch as it is written
 }
 
@@ -327,7 +329,7 @@ func (l *Log) put(g paxosgroup.GroupID, r paxosgroup.Record) {
 	switch r.Kind {
 	case paxosgroup.RecordAccept, paxosgroup.RecordLearn:
 		if r.Slot > gr.state.base.Slot {
-			l.place(gr, b, r.Slot, at, len(b.buf)-frame)
+			l.place(gr, b, slotOf{g, r.Slot}, at, len(b.buf)-frame)
 		}
 	case paxosgroup.RecordBase:
 		gr.index.dropThrough(r.Base.Slot, l.release)
@@ -336,8 +338,11 @@ func (l *Log) put(g paxosgroup.GroupID, r paxosgroup.Record) {
 
 // place records that the slot's latest record is at offset at of b. Called with mu
 // held.
-func (l *Log) place(gr *group, b *batch, slot paxosgroup.Slot, at int64, size int) {
-	old := gr.index.set(slot, location{uint32(b.seg.sequence), uint32(at), uint32(size)})
+func (l *Log) place(gr *group, b *batch, of slotOf, at int64, size int) {
+	old := gr.index.set(of.slot, location{uint32(b.seg.sequence), uint32(at), uint32(size)})
+	if old != (location{}) && old.sequence != uint32(b.seg.sequence) {
+		b.replaced = append(b.replaced, replaced{of, old})
+	}
 	b.seg.live += int64(size)
 	l.release(old)
 }
@@ -395,16 +400,24 @@ func (l *Log) reserve(size int) *batch {
 // Called with mu held.
 func (l *Log) begin(size int) *batch {
 	next := &segment{sequence: l.segments[len(l.segments)-1].sequence + 1}
-	stateBytes := 0
-	for _, gr := range l.groups {
-		stateBytes += recordHeaderBytes + stateSize(gr.state)
-	}
-	// The header, the batch and a seal, each with what is left of its sector.
-	sectors := (batchHeaderBytes+stateBytes+size)/sectorData + 3
-	next.size = max(l.cfg.SegmentBytes, int64(sectors)*sectorBytes)
+	next.size = max(l.cfg.SegmentBytes, segmentBytesFor(l.stateBytes()+size))
 	l.segments = append(l.segments, next)
 	l.offset = sectorData
 	return l.putStates()
+}
+
+// stateBytes returns the size of the records that a segment begins with. Called with mu held.
+func (l *Log) stateBytes() (n int) {
+	for _, gr := range l.groups {
+		n += recordHeaderBytes + stateSize(gr.state)
+	}
+	return n
+}
+
+// segmentBytesFor returns the size of a segment that holds one batch with so many bytes of records.
+func segmentBytesFor(records int) int64 {
+	// The header, the batch and a seal, each with what is left of its sector.
+	return int64((batchHeaderBytes+records)/sectorData+3) * sectorBytes
 }
 
 // putStates creates the first batch of a segment. Called with mu held.
@@ -536,9 +549,7 @@ func (l *Log) Close() error {
 			errs = append(errs, l.cfg.FS.Remove(filepath.Join(l.cfg.Dir, p.name)))
 		}
 	}
-	for _, p := range l.pool {
-		errs = append(errs, p.file.Close())
-	}
+	errs = append(errs, l.closeSpares())
 	for _, s := range append(l.unused, l.segments...) {
 		if s.file != nil {
 			errs = append(errs, s.file.Close())
@@ -547,4 +558,14 @@ func (l *Log) Close() error {
 	}
 	errs = append(errs, l.lock.Close())
 	return errors.Join(errs...)
+}
+
+// closeSpares closes the files that are no segments yet. They stay for the next start.
+func (l *Log) closeSpares() (err error) {
+	for _, p := range append(slices.Clip(l.pool), l.reserved) {
+		if p.file != nil {
+			err = errors.Join(err, p.file.Close())
+		}
+	}
+	return err
 }

@@ -55,10 +55,7 @@ func openLocked(cfg Config, lock io.Closer) (*Log, map[paxosgroup.GroupID]paxosg
 				errs = append(errs, s.file.Close())
 			}
 		}
-		for _, p := range l.pool {
-			errs = append(errs, p.file.Close())
-		}
-		return nil, nil, errors.Join(append(errs, lock.Close())...)
+		return nil, nil, errors.Join(append(errs, l.closeSpares(), lock.Close())...)
 	}
 	l.flushed.Store(l.number - 1)
 	l.prepare()
@@ -136,7 +133,15 @@ func segmentsOf(names []string) ([]uint64, error) {
 func (l *Log) takeUnused(names []string) error {
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		path := filepath.Join(l.cfg.Dir, name)
-		if strings.HasSuffix(name, unusedSuffix) && len(l.pool) < poolMax {
+		if name == reserveName {
+			taken, err := l.takeReserve()
+			if err != nil {
+				return err
+			}
+			if taken {
+				continue
+			}
+		} else if strings.HasSuffix(name, unusedSuffix) && len(l.pool) < poolMax {
 			f, err := l.cfg.FS.OpenFile(path, os.O_RDWR, 0)
 			if err != nil {
 				return err

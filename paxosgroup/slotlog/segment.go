@@ -35,6 +35,8 @@ type segment struct {
 	file     File  // nil until the writer has created it
 	live     int64 // bytes of the records to which the index refers
 	written  int64 // the writer's: up to there the file has been written to
+
+	fromReserve bool // its file is the reserve; see cutAhead
 }
 
 func segmentName(sequence uint64) string {

@@ -3,6 +3,8 @@ package slotlog
 import (
 	"sort"
 
+	"golang.org/x/sys/unix"
+
 	"quorate/paxosgroup"
 )
 
@@ -41,6 +43,58 @@ func (l *Log) CutTo(g paxosgroup.GroupID, bytes int64) paxosgroup.Slot {
 		return at == location{} || at.sequence >= first
 	})
 	return base + paxosgroup.Slot(n)
+}
+
+// Kept returns how many bytes the files take that must stay for the group's entries after a slot.
+func (l *Log) Kept(g paxosgroup.GroupID, after paxosgroup.Slot) (kept int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	gr := l.groups[g]
+	if gr == nil || after >= gr.index.last {
+		return 0
+	}
+	at := gr.index.get(max(after, gr.state.base.Slot) + 1)
+	for _, s := range l.segments {
+		if at != (location{}) && s.sequence >= uint64(at.sequence) {
+			kept += s.size
+		}
+	}
+	return kept
+}
+
+// Room is what a disk has for a log.
+type Room struct {
+	Free int64 // by which Space can grow
+	Disk int64 // the size of the file system; 0 if it is not known
+}
+
+// Room returns what the disk has for the log that the group is in.
+func (l *Log) Room(paxosgroup.GroupID) Room {
+	var st unix.Statfs_t
+	if _, real := l.cfg.FS.(osFS); !real || unix.Statfs(l.cfg.Dir, &st) != nil {
+		return Room{}
+	}
+	room := Room{Disk: int64(st.Blocks) * int64(st.Bsize)}
+	if !l.Low() { // otherwise what is free is of no use, or a quota withholds it
+		room.Free = int64(st.Bavail)*int64(st.Bsize) + (1+l.pooled.Load())*l.cfg.SegmentBytes
+	}
+	return room
+}
+
+// Kept is Log.Kept in the directory that the group lives in.
+func (s *Set) Kept(g paxosgroup.GroupID, after paxosgroup.Slot) int64 {
+	if p := s.part(g); p != nil && p.log != nil {
+		return p.log.Kept(g, after)
+	}
+	return 0
+}
+
+// Room is Log.Room of the directory that the group lives in.
+func (s *Set) Room(g paxosgroup.GroupID) Room {
+	if p := s.part(g); p != nil && p.log != nil {
+		return p.log.Room(g)
+	}
+	return Room{}
 }
 
 // Space is Log.Space of the directory that the group lives in.

@@ -70,6 +70,9 @@ func (l *Log) turn() (did, closing bool) {
 		}
 		l.clean()
 	}
+	if done < len(batches) && l.cutAhead() {
+		return true, closing
+	}
 	return done > 0 || done == len(batches) && len(callbacks) > 0, closing
 }
 
@@ -253,6 +256,11 @@ func (l *Log) sync(s *segment) error {
 // create gives s its file and has the next one prepared meanwhile. ErrFull says
 // that nothing has changed.
 func (l *Log) create(s *segment) error {
+	if s.fromReserve {
+		p := l.reserved
+		l.reserved = preparedFile{}
+		return l.publish(p, s)
+	}
 	p := <-l.prepared
 	if s.size != l.cfg.SegmentBytes {
 		// Larger than all others: the prepared one is for the next.
@@ -294,9 +302,11 @@ func (l *Log) publish(p preparedFile, s *segment) error {
 // prepare sees to the next segment's file: one that is not used any more, or else
 // a new one, made in the background. Close, or the next create, waits for it.
 func (l *Log) prepare() {
+	l.renewReserve()
 	if n := len(l.pool); n > 0 {
 		p := l.pool[n-1]
 		l.pool = l.pool[:n-1]
+		l.pooled.Store(int64(n - 1))
 		l.offer(p)
 		return
 	}
@@ -399,7 +409,7 @@ func (l *Log) retire() error {
 		s := l.unused[0]
 		p := preparedFile{s.file, unusedName(s.sequence), s.size}
 		from, to := filepath.Join(l.cfg.Dir, segmentName(s.sequence)), filepath.Join(l.cfg.Dir, p.name)
-		keep := s.size == l.cfg.SegmentBytes && len(l.pool) < poolMax
+		keep := s.size == l.cfg.SegmentBytes && len(l.pool) < poolMax && l.reserved.file != nil
 		var err error
 		if keep {
 			err = l.cfg.FS.Rename(from, to)
@@ -419,9 +429,11 @@ func (l *Log) retire() error {
 			if err := s.file.Close(); err != nil {
 				return err
 			}
+			l.renewReserve()
 			continue
 		}
 		l.pool = append(l.pool, p)
+		l.pooled.Store(int64(len(l.pool)))
 	}
 	l.mu.Lock()
 	spareless := l.spareless
