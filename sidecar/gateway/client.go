@@ -194,7 +194,7 @@ func (c *client) failed(err error) error {
 func (c *client) welcome(s *session) error {
 	_ = c.raw.SetWriteDeadline(time.Now().Add(farewellWithin))
 	greeting, err := (&pgproto3.AuthenticationOk{}).Encode(nil)
-	greeting = append(greeting, s.backend.Greeting...)
+	greeting = append(greeting, s.backend.ClientGreeting()...)
 	s.backend.Greeting = nil
 	if err == nil {
 		greeting, err = (&pgproto3.BackendKeyData{ProcessID: s.key.Process, SecretKey: []byte(s.key.Secret)}).Encode(greeting)

@@ -41,5 +41,6 @@
 //   - One path copies the bytes of all sessions, with or without TLS, local or remote.
 //   - One goroutine at a time writes to a client. What the gateway says itself comes between two
 //     messages of the server, or not at all.
+//   - What sidecars tell each other about a session never reaches its client.
 //   - Neither passwords, keys nor statements are logged.
 package gateway

@@ -127,7 +127,7 @@ func (s *session) enterServer(ctx context.Context, was *state.State) ([]byte, er
 	}
 	defer context.AfterFunc(ctx, func() { next.Conn.Close() })()
 	reported, err := was.Restore(next, knows)
-	return append(next.Greeting, reported...), err
+	return append(next.ClientGreeting(), reported...), err
 }
 
 // changeServer continues the session with the next server, and returns the old one.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"quorate/replication/entry"
@@ -270,7 +271,7 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 		_ = s.tell(answer) // it is true whatever becomes of the session
 		return err
 	}
-	if err := s.tell(append(append(next.Greeting, reported...), answer...)); err != nil {
+	if err := s.tell(slices.Concat(next.ClientGreeting(), reported, answer)); err != nil {
 		return err
 	}
 	return r.resume(leader, now.Deferred)

@@ -13,7 +13,7 @@ import (
 
 const (
 	changersMarker = "quorate.changers\x00"
-	// changersBytesMax bounds the list, which the client gets too. Further names are left out.
+	// changersBytesMax bounds the list, which each log-in carries. Further names are left out.
 	changersBytesMax = 8 << 10
 )
 

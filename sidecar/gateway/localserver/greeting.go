@@ -9,7 +9,8 @@ import (
 )
 
 // The gateway that follows a session may be another region's. It learns what the server's region knows from
-// messages in the session's greeting.
+// parameters in the session's greeting. Their names begin with "quorate.", by which routing.Backend.ClientGreeting
+// keeps them from the client.
 
 // WrappedMarker is in the greeting of a session with the replicated database. A witness's gateway does not
 // know that database's name.

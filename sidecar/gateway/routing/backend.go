@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"bytes"
 	"context"
 	"io"
 
@@ -45,7 +46,7 @@ type Backend struct {
 	Region   string
 	Key      pgwire.CancelKey // by which the server cancels
 	Place    Place            // where the session belongs; of one that writes
-	Greeting []byte           // what the server said of itself: ParameterStatus and notices
+	Greeting []byte           // ParameterStatus and notices, of the server and of its region; see ClientGreeting
 	Freezes  bool             // the region sends StepFreeze before it hands over; older ones do not
 
 	Renumbered bool // types that the client was told of have other numbers here
@@ -57,6 +58,18 @@ type Backend struct {
 	Reuse   func()                           // keeps the session, which is as new, for another client; nil: none may have it
 
 	detach func() // nil: nobody gets notices
+}
+
+// ownPrefix begins the names of the parameters in which a server's region talks to the client's gateway. PostgreSQL
+// reports no custom setting by itself.
+const ownPrefix = "quorate."
+
+// ClientGreeting returns the greeting without these parameters. Poolers store all that they are told, and
+// PgBouncer gives up a connection with a long one.
+func (b *Backend) ClientGreeting() []byte {
+	return pgwire.KeepMessages(b.Greeting, func(kind byte, body []byte) bool {
+		return kind != pgwire.ParameterStatus || !bytes.HasPrefix(body, []byte(ownPrefix))
+	})
 }
 
 // Attach has the notices of the server's region go to follow, until Detach or Close.
