@@ -106,7 +106,7 @@ func (s *sessions) writing() (all []*session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range s.all {
-		if one.reading == nil {
+		if one.request.Writes {
 			all = append(all, one)
 		}
 	}

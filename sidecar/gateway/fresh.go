@@ -3,16 +3,25 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"quorate/sidecar/gateway/lookup"
+	"quorate/sidecar/gateway/notify/notifypb"
 )
 
-// freshWithin bounds how long a read waits until this region's database is new enough.
+// freshWithin bounds how long a read waits until its database is new enough.
 const freshWithin = 10 * time.Second
 
-// freshness knows how new this region's database is: that it shows every commit which was
+// freshPause is the interval at which a region is asked again that cannot be reached.
+const freshPause = 50 * time.Millisecond
+
+// freshness knows how new a region's database is: that it shows every commit which was
 // acknowledged, in any region, before some time. All levels of reading are questions about
 // that time.
 type freshness struct {
@@ -53,4 +62,49 @@ func (f *freshness) run() error {
 	defer f.mu.Unlock()
 	f.asOf = began
 	return nil
+}
+
+// otherRegions has the freshness of each other region that has served a session with a level.
+type otherRegions struct {
+	mu  sync.Mutex
+	all map[string]*freshness
+}
+
+// freshnessOf returns that of any region.
+func (g *Gateway) freshnessOf(region string) *freshness {
+	if region == g.cfg.Region.Region {
+		return g.new
+	}
+	o := &g.others
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.all == nil {
+		o.all = map[string]*freshness{}
+	}
+	if o.all[region] == nil {
+		o.all[region] = &freshness{look: func(ctx context.Context) error { return g.lookAt(ctx, region) }}
+	}
+	return o.all[region]
+}
+
+// lookAt is freshness.look for another region. The call belongs to the service for notifications, where earlier releases
+// answer it too.
+func (g *Gateway) lookAt(ctx context.Context, region string) error {
+	for {
+		conn, err := g.cfg.Peers.Conn(region)
+		if err == nil {
+			_, err = notifypb.NewNotificationsClient(conn).Fresh(ctx, &notifypb.FreshRequest{}, grpc.WaitForReady(true))
+		}
+		if err == nil {
+			return nil
+		}
+		if status.Code(err) == codes.Unavailable { // if the region is gone, the session soon gives its server up
+			select {
+			case <-time.After(freshPause):
+				continue
+			case <-ctx.Done():
+			}
+		}
+		return fmt.Errorf("ask region %s: %s", region, status.Convert(err).Message())
+	}
 }

@@ -56,7 +56,8 @@ type Gateway struct {
 	sessions *sessions
 	metrics  *metrics
 	recent   refusal.Recent
-	new      *freshness
+	new      *freshness // of this region
+	others   otherRegions
 	writers  writers
 	turns    chan struct{} // holds a token for each session that is being moved
 	surveys  state.Surveys
@@ -82,7 +83,8 @@ func New(cfg Config) *Gateway {
 	g := &Gateway{cfg: cfg, leaders: routing.NewLeaders(region), pool: localserver.NewPool(cfg.Region.Gateway.ReuseSessions), turns: make(chan struct{}, movingMax),
 		sessions: newSessions(slices.IndexFunc(cfg.Region.Regions, func(r config.Region) bool { return r.Name == region }), cfg.Region.Gateway)}
 	g.local = localserver.New(localserver.Config{Region: cfg.Region, Database: cfg.Database, Prober: cfg.Prober, Leaders: g.leaders, Pool: g.pool,
-		CancelClient: g.cancelHere, Registry: cfg.Registry, Logger: cfg.Logger})
+		CancelClient: g.cancelHere, Fresh: func(ctx context.Context, since time.Time) error { return g.new.await(ctx, since) },
+		Registry: cfg.Registry, Logger: cfg.Logger})
 	g.router = &routing.Router{Region: region, Leaders: g.leaders, Local: g.local, Dial: cfg.Peers.Conn, HasLeft: cfg.HasLeft,
 		LeaderWait: cmp.Or(cfg.leaderWait, routing.LeaderWait)}
 	g.new = &freshness{look: func(ctx context.Context) error {

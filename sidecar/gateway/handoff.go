@@ -140,6 +140,7 @@ func (s *session) changeServer(leader routing.Leadership) *routing.Backend {
 func (s *session) changeServerLocked(leader routing.Leadership) *routing.Backend {
 	old := s.backend
 	s.backend, s.transit.next, s.leader = s.transit.next, nil, leader
+	s.reading.interrupt()
 	s.track.Moved()
 	s.track.SetLost(localserver.LostIn(s.backend.Greeting))
 	if s.keeping != nil {

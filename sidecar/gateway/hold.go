@@ -172,7 +172,9 @@ func (g *Gateway) resume(s *session) {
 
 func (s *session) releaseLocked() {
 	s.flow.Release()
-	s.asking = nil
+	if s.reading == nil || !s.reading.asks { // that question is not the move's
+		s.asking = nil
+	}
 	s.track.Detach(false)
 	s.unpark()
 }

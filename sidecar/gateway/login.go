@@ -1,9 +1,9 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"strings"
 	"time"
 
@@ -87,7 +87,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	if err := g.checkStartup(c); err != nil {
 		return nil, err
 	}
-	o, reads, err := g.newLoginRequest(c.packet.Parameters, writes)
+	o, err := g.newLoginRequest(c.packet.Parameters, writes)
 	if err != nil {
 		return nil, err
 	}
@@ -110,6 +110,9 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	}
 	s := newSession(ctx, c.conn, b, o, clientKey, leader)
 	options := g.tracking(o)
+	if o.Writes && s.wrapped && !g.local.Apart(o.Parameters) {
+		options.Watched, options.ChangesWatched = routing.ReadSetting, g.setsLevel
+	}
 	options.Warner = oneServer{session: s, ownRole: g.cfg.OwnRole, replicatesRoles: g.cfg.Region.ReplicateRoles}
 	options.Reasons = reasonsIn(b.Greeting)
 	if !g.local.Apart(o.Parameters) {
@@ -125,10 +128,14 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	}
 	s.track.SetLost(localserver.LostIn(s.backend.Greeting))
 	s.host = credentials.HostOf(c.raw)
-	if role := o.Parameters["user"]; writes {
-		s.last = g.writers.of(role)
-	} else {
-		s.reading = &reading{ctx: ctx, level: reads, waited: reads.since != nil, levelOf: func(name string) (level, error) { return g.levelNamed(name, role) }, new: g.new}
+	if writes {
+		s.last = g.writers.of(o.Parameters["user"])
+	}
+	if options.Watched != "" {
+		if err := g.beginReading(s); err != nil {
+			b.Close()
+			return nil, err
+		}
 	}
 	if err := g.sessions.add(s, g.clientProcess(b), min(pgwire.NewestMinor, c.packet.Minor())); err != nil {
 		b.Close()
@@ -166,13 +173,13 @@ func (g *Gateway) checkStartup(c *client) error {
 }
 
 // newLoginRequest adds the gateway's own settings to a client's parameters. For a session that writes it
-// picks the shard to try first; for one that reads it returns the level of freshness.
-func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (o routing.Request, reads level, err error) {
-	o = routing.Request{Parameters: parameters, Writes: writes}
+// picks the shard to try first.
+func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (routing.Request, error) {
+	o := routing.Request{Parameters: parameters, Writes: writes}
 	parameters[announceSetting] = "0" // no transaction yet; where this region leads, a session for reads can write too
 	parameters[unmuteSetting] = "on"
-	if err := g.askForTag(o); err != nil {
-		return o, reads, err
+	if err := cmp.Or(g.askForTag(o), g.askForLevel(parameters)); err != nil {
+		return o, err
 	}
 	if writes {
 		parameters[awaitSetting] = "on"
@@ -180,14 +187,8 @@ func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (o 
 		if o.Place == (routing.Place{}) && g.local.Apart(parameters) {
 			o.Shard, o.Place = routing.MainShard, routing.Place{Shard: routing.MainShard}
 		}
-		return o, reads, nil
 	}
-	if reads, err = g.levelOf(parameters); err != nil {
-		return o, reads, err
-	}
-	maps.DeleteFunc(parameters, func(name, _ string) bool { return strings.EqualFold(name, routing.ReadSetting) })
-	parameters[routing.ReadSetting] = reads.name // so that the server knows it, and RESET leads back to it
-	return o, reads, nil
+	return o, nil
 }
 
 // refused reports a failed login to the client, and counts it. Malformed connections are closed silently.

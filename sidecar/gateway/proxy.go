@@ -94,14 +94,16 @@ func (s *session) admit(p []byte, closed bool) (_ flow.Verdict, waited bool) {
 	if runs {
 		s.flow.Arrive()
 	}
-	for fresh := s.reading == nil; ; {
+	for refreshed := (*routing.Backend)(nil); ; { // whose database is new enough
 		at := s.position()
 		at.Interposed = s.track.Repreparing() || s.track.AwaitsTurn(p)
 		switch verdict := s.flow.Admit(at); {
-		case verdict == flow.Forward && !fresh:
-			var long bool
-			fresh, long = s.refresh(p)
-			waited = waited || long
+		case verdict == flow.Forward && s.reading != nil && refreshed != s.backend:
+			b := s.backend
+			fresh, long := s.refresh(p)
+			if waited = waited || long; fresh {
+				refreshed = b
+			}
 		case verdict == flow.Abort:
 			s.endLocked(cancelledInPart())
 		case verdict != flow.Wait:
@@ -318,6 +320,7 @@ func (s *session) successor(b *routing.Backend, why error) *routing.Backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.silent = b
+	s.changed.Broadcast()
 	if s.asking != nil && s.backend == b {
 		s.asking.CloseWithError(why)
 	}

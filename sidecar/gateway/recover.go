@@ -95,7 +95,11 @@ func (s *session) loseLocked(why *refusal.Error) {
 
 // mayRecover reports whether a session whose server is gone waits for another one. The caller holds mu.
 func (s *session) mayRecover() bool {
-	return s.keeping != nil && s.keeping.obstacle() == "" && s.flow.Lose(s.position())
+	may := s.keeping != nil && s.keeping.obstacle() == "" && s.flow.Lose(s.position())
+	if may {
+		s.reading.interrupt()
+	}
+	return may
 }
 
 // recover continues a session whose server has ended with the next leader, and returns its new server
@@ -244,6 +248,11 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 	s := r.session
 	if err := r.admit(ctx, next, leader); err != nil {
 		return err
+	}
+	if r.plan.Action == tracker.Resend {
+		if err := s.awaitFresh(ctx, next.Region); err != nil {
+			return fmt.Errorf("the next leader cannot show data that is new enough for its request: %w", err)
+		}
 	}
 	s.mu.Lock()
 	answer := s.track.Conclude(r.plan) // which may confirm statements

@@ -44,7 +44,7 @@ type session struct {
 	clusterSlots bool // the replication slots that it creates are the cluster's
 	wrapped      bool // its database has wrappers in place of built-in functions
 
-	reading *reading // nil: the session writes
+	reading *reading // nil: the session writes, and has nothing to do with shards
 	// listening is nil if the session hears only its own server: it is not with the replicated database.
 	listening *listening
 	keeping   *keeping // nil: the session ends with its server
@@ -170,6 +170,7 @@ func (s *session) hurry() {
 // finishLocked wakes all that wait for the session.
 func (s *session) finishLocked() {
 	s.flow.End()
+	s.reading.interrupt()
 	if s.asking != nil {
 		s.asking.CloseWithError(errEnded)
 	}

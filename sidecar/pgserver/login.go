@@ -36,6 +36,8 @@ type Verifier struct {
 	Defaults string
 	// Keep is what they set config.KeepSetting to; empty: nothing.
 	Keep string
+	// Read is what they set quorate.read to; empty: nothing.
+	Read string
 }
 
 const (
@@ -74,7 +76,7 @@ func ParseVerifier(stored string) (Verifier, bool) {
 func (db *Server) Verifier(ctx context.Context, role, secret string, login bool) (v Verifier, why string, err error) {
 	ctx, cancel := forLookup(ctx)
 	defer cancel()
-	var stored, digest, defaults, keep string
+	var stored, digest, defaults, keep, read string
 	var exists, expired bool
 	iterations := iterationsDefault
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
@@ -88,11 +90,9 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 				hashtextextended(concat((SELECT string_agg(c, ',' ORDER BY s.setrole <> 0, s.setdatabase <> 0, c COLLATE "C") FROM pg_db_role_setting s, unnest(s.setconfig) c
 					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
 					AND (c NOT LIKE 'quorate%' OR c ~ '^quorate.(shard|commit)='))), 0)::text, -- the others are marks of one server
-				coalesce((SELECT substr(c, strpos(c, '=') + 1) FROM pg_db_role_setting s, unnest(s.setconfig) c
-					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
-					AND lower(split_part(c, '=', 1)) = $5 ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1), '')
+				`+roleDefault("$5")+`, `+roleDefault("'quorate.read'")+`
 			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName(), config.KeepSetting).
-			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep)
+			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read)
 	})
 	if err != nil {
 		return v, "", fmt.Errorf("read the password's verifier: %w", err)
@@ -100,7 +100,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	v, ok := ParseVerifier(stored)
 	switch {
 	case ok && !expired:
-		v.Login, v.Defaults, v.Keep = digest, defaults, keep
+		v.Login, v.Defaults, v.Keep, v.Read = digest, defaults, keep, read
 		return v, "", nil
 	case !exists:
 	case expired:
@@ -116,6 +116,13 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	_, _ = rand.Read(v.StoredKey) // never fails
 	_, _ = rand.Read(v.ServerKey)
 	return v, why, nil
+}
+
+// roleDefault is the part of Verifier's query that gives the value with which a setting begins, or an empty one.
+func roleDefault(name string) string {
+	return `coalesce((SELECT substr(c, strpos(c, '=') + 1) FROM pg_db_role_setting s, unnest(s.setconfig) c
+		WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
+		AND lower(split_part(c, '=', 1)) = ` + name + ` ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1), '')`
 }
 
 // SettingsOf returns the values of some settings with which a role's sessions with the

@@ -84,7 +84,12 @@ type ToServer struct {
 	//	*ToServer_Login
 	//	*ToServer_Data
 	//	*ToServer_Move
-	Part          isToServer_Part `protobuf_oneof:"part"`
+	Part isToServer_Part `protobuf_oneof:"part"`
+	// With data: the server gets it only when the database shows all that was acknowledged so many
+	// nanoseconds before. Older sidecars ignore this.
+	BehindNs *int64 `protobuf:"varint,5,opt,name=behind_ns,json=behindNs,proto3,oneof" json:"behind_ns,omitempty"`
+	// With data: the session may see early commits that can still be lost.
+	Unconfirmed   bool `protobuf:"varint,6,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -160,6 +165,20 @@ func (x *ToServer) GetMove() *MoveAnswer {
 		}
 	}
 	return nil
+}
+
+func (x *ToServer) GetBehindNs() int64 {
+	if x != nil && x.BehindNs != nil {
+		return *x.BehindNs
+	}
+	return 0
+}
+
+func (x *ToServer) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
 }
 
 type isToServer_Part interface {
@@ -1163,13 +1182,17 @@ var File_gateway_proto protoreflect.FileDescriptor
 
 const file_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\rgateway.proto\x12\x0fquorate.sidecar\"\xbf\x01\n" +
+	"\rgateway.proto\x12\x0fquorate.sidecar\"\x91\x02\n" +
 	"\bToServer\x122\n" +
 	"\x04open\x18\x01 \x01(\v2\x1c.quorate.sidecar.OpenSessionH\x00R\x04open\x12.\n" +
 	"\x05login\x18\x02 \x01(\v2\x16.quorate.sidecar.LoginH\x00R\x05login\x12\x14\n" +
 	"\x04data\x18\x03 \x01(\fH\x00R\x04data\x121\n" +
-	"\x04move\x18\x04 \x01(\v2\x1b.quorate.sidecar.MoveAnswerH\x00R\x04moveB\x06\n" +
-	"\x04part\"\xc2\x02\n" +
+	"\x04move\x18\x04 \x01(\v2\x1b.quorate.sidecar.MoveAnswerH\x00R\x04move\x12 \n" +
+	"\tbehind_ns\x18\x05 \x01(\x03H\x01R\bbehindNs\x88\x01\x01\x12 \n" +
+	"\vunconfirmed\x18\x06 \x01(\bR\vunconfirmedB\x06\n" +
+	"\x04partB\f\n" +
+	"\n" +
+	"_behind_ns\"\xc2\x02\n" +
 	"\n" +
 	"FromServer\x127\n" +
 	"\bverifier\x18\x01 \x01(\v2\x19.quorate.sidecar.VerifierH\x00R\bverifier\x121\n" +

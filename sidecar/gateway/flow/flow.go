@@ -137,7 +137,7 @@ func (s *State) WantReading() { s.reading = max(s.reading, wanted) }
 
 // BeginReading lets the gateway ask the server for the session's state.
 func (s *State) BeginReading(at Position) bool {
-	if s.reading != wanted || !s.AtRest(at) || at.Asking || at.Detached || s.Moving() || s.clearing || s.ended {
+	if s.reading != wanted || !s.AtRest(at) || at.Detached || s.Moving() || s.clearing || s.ended {
 		return false
 	}
 	s.reading = running

@@ -133,6 +133,8 @@ func (a *actors) broken() string {
 		return "a recovery runs beside a move, a reading or a clearing"
 	case a.AtRest(a.at) && (a.reads || a.lost || a.resend):
 		return "a move may ask a server that is busy or lost"
+	case may != a.MayAsk(a.at) && !a.cancelled && !a.at.Behind:
+		return "a request is forwarded without the gateway's question, or waits for it in vain"
 	case a.writers > 1:
 		return "two goroutines write to the client"
 	case a.cancelled && !a.waits:
@@ -195,7 +197,7 @@ func TestGeneratedOrdersOfNotices(t *testing.T) {
 // isOver reports whether nothing waits at a position, and nothing begins even in an idle session.
 func (s *State) isOver(at Position) bool {
 	idle := Position{Idle: true, Quiet: true}
-	return s.Admit(at) == Drop && s.MayHear() && s.MayTell(at) && s.MayAsk(at) && s.LevelIsSettled(at) && s.MayUseTurn(at) && s.MayCatchUp(at) &&
+	return s.Admit(at) == Drop && s.MayHear() && s.MayTell(at) && !s.MayAsk(idle) && s.LevelIsSettled(at) && s.MayUseTurn(at) && s.MayCatchUp(at) &&
 		s.FateIsKnown(at, false) && s.HasOutlasted(false) &&
 		!s.BeginReading(idle) && !s.AskMove() && !s.Hold() && !s.Arrive() && !s.Cancel() && !s.Clear(idle)
 }

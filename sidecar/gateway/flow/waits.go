@@ -20,9 +20,6 @@ func (s *State) MayHear() bool { return !s.delivering }
 // MayTell reports whether the gateway can say something of its own to the client now, or never will.
 func (s *State) MayTell(at Position) bool { return !s.delivering && (!at.MidMessage || s.ended) }
 
-// MayAsk reports whether the gateway can ask the server a question on behalf of the client's next request.
-func (s *State) MayAsk(at Position) bool { return s.ended || at.Quiet }
-
 // LevelIsSettled reports whether no request that may change the level of reading still runs, as far as waiting helps.
 func (s *State) LevelIsSettled(at Position) bool {
 	return s.ended || !at.Answering && !s.delivering && (at.Failed || at.Due || at.Quiet)
@@ -49,8 +46,12 @@ func (s *State) HasOutlasted(replaced bool) bool { return s.ended || replaced }
 
 // AtRest reports whether a move may ask the server, or give the session another one.
 func (s *State) AtRest(at Position) bool {
-	return at.Idle && !s.delivering && s.reading != running && s.server == present
+	return at.Idle && !at.Asking && !s.delivering && s.reading != running && s.server == present
 }
+
+// MayAsk reports whether the gateway may still ask the server on behalf of a request that Admit has forwarded. If it
+// may not, Admit no longer forwards the request.
+func (s *State) MayAsk(at Position) bool { return !s.ended && s.open(at) }
 
 // MayMove reports whether the session takes part in a transfer.
 func (s *State) MayMove() bool { return !s.ended && s.server != lost }

@@ -344,10 +344,12 @@ func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, err
 		parameters = a.slots.Parameters
 	}
 	parameters, tag := a.tagged(parameters)
+	parameters, level := a.leveled(parameters)
 	if err := send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: parameters}); err != nil {
 		return nil, err
 	}
 	b := a.local.newSession(conn, tag)
+	b.Greeting = level
 	proof := pgwire.NewSCRAMClient(clientKey, a.password.Verifier)
 	asked := false // the server has said how it authenticates
 	for range greetingsMax {

@@ -22,6 +22,7 @@ type relay struct {
 	conn   routing.Conn
 
 	commits *commitWatch
+	fresh   func(context.Context, time.Time) error // see Config.Fresh
 	// superseded reports whether what arrives now may have been judged as lost; nil: the session has no tag.
 	superseded func() bool
 	left       atomic.Bool // the other gateway has ended the session
@@ -92,7 +93,7 @@ func (c *relay) answered(of routing.Step) {
 func (c *relay) run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, c.abandon)()
 	defer c.finish()
-	go c.up() // ends soon after the caller, whose return ends the stream
+	go c.up(ctx) // ends soon after the caller, whose return ends the stream
 	var in readbuffer.Buffer
 	defer in.Release()
 	for {
@@ -138,7 +139,7 @@ func (c *relay) release() {
 }
 
 // up takes what the other gateway sends.
-func (c *relay) up() {
+func (c *relay) up(ctx context.Context) {
 	for {
 		m, err := c.stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -149,11 +150,16 @@ func (c *relay) up() {
 			c.answered(answer.Step)
 			continue
 		}
+		if err == nil && m.BehindNs != nil && c.fresh(ctx, time.Now().Add(-max(0, time.Duration(m.GetBehindNs())))) != nil {
+			c.conn.Close() // this region is cut off, and the other gateway looks for the next leader
+			return
+		}
 		if err == nil && c.superseded != nil && c.superseded() {
 			c.conn.Close()
 			return
 		}
 		if err == nil {
+			routing.ReadUnconfirmed(c.conn, m.GetUnconfirmed())
 			c.left.Store(bytes.Equal(m.GetData(), pgwire.Goodbye))
 			_, err = c.conn.Write(m.GetData())
 		}

@@ -36,8 +36,10 @@ type Config struct {
 	// CancelClient takes a client's request to cancel that has arrived in another region. It reports whether
 	// this region's gateway has the session.
 	CancelClient func(context.Context, pgwire.CancelKey) (found bool)
-	Registry     prometheus.Registerer
-	Logger       *slog.Logger
+	// Fresh returns when the database shows every commit that was acknowledged before a time.
+	Fresh    func(ctx context.Context, since time.Time) error
+	Registry prometheus.Registerer
+	Logger   *slog.Logger
 }
 
 // Server opens clients' sessions with this region's own server, for the gateways of all regions. It
@@ -52,6 +54,7 @@ type Server struct {
 	recent  refusal.Recent // why a role that exists cannot log in, or nobody can
 
 	cancelClient func(context.Context, pgwire.CancelKey) bool
+	fresh        func(context.Context, time.Time) error
 	carried      prometheus.Gauge
 
 	earlyCommits *earlycommit.Keeper
@@ -73,7 +76,7 @@ type Server struct {
 // New returns a Server without sessions.
 func New(cfg Config) *Server {
 	h := &Server{db: cfg.Database, region: cfg.Region.Region, leaders: cfg.Leaders, prober: cfg.Prober, log: cfg.Logger,
-		cancelClient: cfg.CancelClient, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
+		cancelClient: cfg.CancelClient, fresh: cfg.Fresh, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
 		clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}},
 		inDoubt: newInDoubtTransactions(), logins: make(queue, loginsMax), pool: cfg.Pool}
 	h.results.KeepQueries(true) // until the routines are known

@@ -62,7 +62,7 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	}
 	s.local.carried.Inc()
 	defer s.local.carried.Dec()
-	c := &relay{stream: stream, conn: b.Conn, commits: b.commits, done: map[routing.Step]func(){}}
+	c := &relay{stream: stream, conn: b.Conn, commits: b.commits, fresh: s.local.fresh, done: map[routing.Step]func(){}}
 	if b.tag != 0 {
 		c.superseded = s.local.leaders.Supersession(b.Place)
 	}

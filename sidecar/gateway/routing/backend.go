@@ -4,15 +4,18 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"time"
 
 	"quorate/sidecar/pgwire"
 )
 
 const (
-	// ReadSetting is the setting with which a session on listen.postgres_read says how new
-	// the data must be that it reads. The server keeps it, with all that SET, ROLLBACK and RESET
-	// do to it, and is asked before each request once the client has sent one that may change it.
+	// ReadSetting is the setting with which a session says how new the data must be that it reads.
+	// The server keeps it, with all that SET, ROLLBACK and RESET do to it, and is asked before a
+	// request if an earlier one may have changed it.
 	ReadSetting = "quorate.read"
+	// LocalLevel is the level of ReadSetting that asks for nothing.
+	LocalLevel = "local"
 	// UnconfirmedLevel is the level of ReadSetting that does not wait for other sessions' early commits.
 	UnconfirmedLevel = "unconfirmed"
 )
@@ -86,11 +89,21 @@ func (b *Backend) Detach() {
 // Unconfirmed reports whether p, which was just read, may tell of a commit that no majority has.
 func (b *Backend) Unconfirmed(p []byte) bool { return b.Commits != nil && b.Commits(p) }
 
-// ReadUnconfirmed says whether a session with this region's server may see early commits that can still be lost.
-func (b *Backend) ReadUnconfirmed(may bool) {
-	if conn, ok := b.Conn.(interface{ ReadUnconfirmed(bool) }); ok {
+// ReadUnconfirmed says whether a session may see early commits that can still be lost.
+func ReadUnconfirmed(conn Conn, may bool) {
+	if conn, ok := conn.(interface{ ReadUnconfirmed(bool) }); ok {
 		conn.ReadUnconfirmed(may)
 	}
+}
+
+// Demand has another region keep the next bytes from its server until its database shows all that was acknowledged before
+// a time. That wait cannot be cancelled. Demand returns false for this region's server.
+func (b *Backend) Demand(since time.Time) bool {
+	conn, remote := b.Conn.(*remoteConn)
+	if remote {
+		conn.since.Store(&since)
+	}
+	return remote
 }
 
 // Close ends the session with the server.

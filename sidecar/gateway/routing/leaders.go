@@ -220,6 +220,18 @@ func (l *Leaders) Supersession(at Place) func() bool {
 	}
 }
 
+// LeadsAll reports whether a region leads every shard, as far as this one knows.
+func (l *Leaders) LeadsAll(region string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, leader := range l.last {
+		if leader.unknown || leader.Region != region {
+			return false
+		}
+	}
+	return true
+}
+
 // Regions lists the regions that lead a shard, or did so last, and counts those shards. The channel is closed when
 // that may have changed.
 func (l *Leaders) Regions() (regions []string, shards int, changed <-chan struct{}) {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -111,6 +113,9 @@ type remoteConn struct {
 
 	unconfirmed bool // of the last data; see Backend.Unconfirmed
 
+	since            atomic.Pointer[time.Time] // for the next Write, see Backend.Demand; nil: nothing is demanded
+	readsUnconfirmed atomic.Bool
+
 	mu sync.Mutex // one message is sent at a time
 }
 
@@ -175,11 +180,18 @@ func (s *notices) take(n Notice, done func()) {
 
 // Write implements io.Writer.
 func (c *remoteConn) Write(b []byte) (int, error) {
-	if err := c.send(&sidecarpb.ToServer{Part: &sidecarpb.ToServer_Data{Data: b}}); err != nil {
+	m := &sidecarpb.ToServer{Part: &sidecarpb.ToServer_Data{Data: b}, Unconfirmed: c.readsUnconfirmed.Load()}
+	if since := c.since.Swap(nil); since != nil {
+		m.BehindNs = new(int64(time.Since(*since))) // the time on the way makes the demand stricter
+	}
+	if err := c.send(m); err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
+
+// ReadUnconfirmed applies from the next Write on.
+func (c *remoteConn) ReadUnconfirmed(may bool) { c.readsUnconfirmed.Store(may) }
 
 func (c *remoteConn) send(m *sidecarpb.ToServer) error {
 	c.mu.Lock()

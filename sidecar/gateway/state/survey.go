@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -23,6 +24,7 @@ type Survey struct {
 	localSetters objects // may make one that ends with the transaction
 	listeners    objects // may run LISTEN or UNLISTEN
 	lockers      objects // may take an advisory lock for the transaction
+	levelSetters objects // may change routing.ReadSetting
 
 	written      []string // see WrittenChangers
 	seesProtocol bool     // see SeesProtocol
@@ -70,6 +72,7 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	g.addCallers(&s.setters, f.setters, true)
 	g.addCallers(&s.localSetters, f.localSetters, false)
 	g.addCallers(&s.listeners, f.listeners, false)
+	g.addCallers(&s.levelSetters, f.levelSetters, false)
 	g.addCallers(&s.lockers, f.lockers, false) // a client relies on no lock that it has not asked for
 	return new(*s), nil                        // without the rest of the findings
 }
@@ -97,7 +100,7 @@ type findings struct {
 	survey   Survey
 	routines *callGraph
 
-	changers, compiled, weakeners, setters, localSetters, listeners, lockers []string
+	changers, compiled, weakeners, setters, localSetters, listeners, levelSetters, lockers []string
 }
 
 // take reads a row of askObjects.
@@ -143,6 +146,7 @@ func (f *findings) takeRoutine(oid, language, body string) {
 	note(&f.weakeners, weakens || e.Lasting)
 	note(&f.setters, e.Lasting)
 	note(&f.localSetters, e.Computed && !e.Lasting)
+	note(&f.levelSetters, slices.Contains(e.Names, routing.ReadSetting) || strings.Contains(sqltext.Lower(body), routing.ReadSetting))
 	note(&f.listeners, namesListen(body))
 	text := []byte(body)
 	note(&f.lockers, sqltext.Mentions(text, "_advisory_xact_"))
@@ -194,6 +198,9 @@ func (s *Survey) Changer(calls *sqltext.Calls) string { return s.changers.firstU
 
 // Locker names a routine by which a session may have taken an advisory lock for a transaction; empty: none.
 func (s *Survey) Locker(calls *sqltext.Calls) string { return s.lockers.firstUsed(calls) }
+
+// SetsLevel reports whether a routine may have changed the level of a session's reads.
+func (s *Survey) SetsLevel(calls *sqltext.Calls) bool { return s.levelSetters.firstUsed(calls) != "" }
 
 // SeesProtocol reports whether a routine could tell a simple query from the same statement in the extended protocol,
 // or a rule could add a SELECT to a write. PostgreSQL sends those rows only for a simple query. Only SurveyRoutines looks for rules.

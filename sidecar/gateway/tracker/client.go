@@ -104,6 +104,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 		name, _, whole := bytes.Cut(rest, []byte{0})
 		unnamed = whole && len(name) == 0
 		t.types.bind(name, whole)
+		t.watch.bind(t.options.Watched, body, unnamed, t.usage.Computed)
 		t.turn.Channels = t.turn.Channels || t.turn.prepared[string(name)]
 		if t.usage.Computed {
 			t.usage.bound(body, cut)
@@ -143,7 +144,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 		u.parse, u.number = append(u.parse[:0], body...), t.requests.sent
 	}
 	t.usage.setters.sameBatch = !endsRequest(kind) && (t.usage.setters.sameBatch || kind == parse && unnamed)
-	t.up.stale = t.up.stale || endsRequest(kind) && t.usage.mayChangeWatched && t.options.Watched != ""
+	t.up.stale = t.up.stale || endsRequest(kind) && t.mayHaveChanged()
 }
 
 // statement takes one that is prepared under a name, unless that is nil.
@@ -154,22 +155,19 @@ func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 	if t.options.Listeners != nil {
 		words.routines = t.options.Listeners()
 	}
-	if t.usage.statement(text, cut, name, t.options.Watched, &words) {
+	var watched watchWords
+	watched.parts[0], watched.parts[1], _ = strings.Cut(t.options.Watched, ".")
+	alters, names := t.usage.statement(text, cut, name, t.options.Watched, &words, &watched)
+	if alters {
 		t.altered(text)
 	}
+	t.watch.statement(&watched, names, name)
 	t.listening(&words, name)
 }
-
-// Stale reports whether b, which the client sends next, begins a request, and Options.Watched may
-// have changed since the last call of Refreshed.
-func (t *Tracker) Stale(b []byte) bool { return t.up.stale && t.beginsRequest(b) }
 
 func (t *Tracker) beginsRequest(b []byte) bool {
 	return t.up.between() && len(b) > 0 && strings.IndexByte("QFPBDEC", b[0]) >= 0
 }
-
-// Refreshed says that the gateway has dealt with what Stale reports.
-func (t *Tracker) Refreshed() { t.up.stale = false }
 
 // Runs reports whether b, which the client sends next, may make the server run something.
 func (t *Tracker) Runs(b []byte) bool { return len(b) > 0 && (!t.up.between() || b[0] != terminate) }

@@ -59,6 +59,8 @@ type Options struct {
 	// Watched names a setting that the gateway obeys. Sent stops before a request if it may have
 	// changed.
 	Watched string
+	// ChangesWatched reports whether a session that writes may have changed that setting by one of these calls. It may be nil.
+	ChangesWatched func(*sqltext.Calls) bool
 	// Hints are added to errors of the server that have none, by SQLSTATE. One under the name of the
 	// function of PostgreSQL that raises the error also replaces the server's.
 	Hints map[string]string
@@ -99,6 +101,7 @@ type Tracker struct {
 	defaults defaults
 	types    lookUps
 	turn     turn
+	watch    watch
 
 	withdrawn withdrawn
 

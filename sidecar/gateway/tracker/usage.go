@@ -51,15 +51,12 @@ type Usage struct {
 // Usage returns what the client's statements may have done so far. It changes with the next call of Sent.
 func (t *Tracker) Usage() *Usage { return &t.usage }
 
-// MayChangeWatched reports whether any request from now on may change Options.Watched.
-func (u *Usage) MayChangeWatched() bool { return u.mayChangeWatched }
-
 // wordMax is longer than the words that are looked for.
 const wordMax = 40
 
 // statement takes the text of a statement, which may be cut off, or be prepared under a name unless that is nil.
-// It reports whether the text has the word ALTER.
-func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, listens *listenWords) (alters bool) {
+// It reports whether the text has the word ALTER, and whether it may name the setting watched.
+func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, listens *listenWords, watches *watchWords) (alters, names bool) {
 	named := len(name) > 0
 	mutes, prepares := false, false
 	sets, namesDefault := false, false
@@ -74,6 +71,7 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 			}
 		}
 		listens.see(folded[:n], word, text[:end-len(word)], call)
+		watches.see(folded[:n])
 		switch string(folded[:n]) {
 		case "set", "set_config":
 			reads, sets = true, true
@@ -123,7 +121,7 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 		u.parsed(name, e.Parameters)
 	}
 	u.mayChangeWatched = u.mayChangeWatched || watched != "" && (calls || u.Computed || reads && slices.Contains(u.Names, watched))
-	return alters
+	return alters, cut || slices.Contains(e.Names, watched)
 }
 
 // bound takes what a Bind runs: its parameters, or the text of the unnamed statement.

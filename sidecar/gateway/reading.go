@@ -1,0 +1,191 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/flow"
+	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/script"
+	"quorate/sidecar/pgwire"
+)
+
+// A request reaches its server only when that region's database is as new as the session's level demands. On
+// listen.postgres the database may be behind in the shards that other regions lead. See decision 0217.
+
+// reading is how new the data must be that a session sees. session.mu guards the last four fields.
+type reading struct {
+	gateway *Gateway
+	ctx     context.Context
+
+	level  level
+	waited bool               // the session has had another level than local
+	asks   bool               // the server is being asked for the level
+	stop   context.CancelFunc // ends the wait for newer data; nil: there is none
+}
+
+// askForLevel has the server know the setting, so that it can be asked for and RESET leads back to it. Without a value
+// of the client, the server's region chooses one.
+func (g *Gateway) askForLevel(parameters map[string]string) error {
+	asked, named := pgwire.Setting(parameters, routing.ReadSetting)
+	if named {
+		if _, err := g.levelOf(parameters); err != nil {
+			return err
+		}
+	}
+	maps.DeleteFunc(parameters, func(name, _ string) bool { return strings.EqualFold(name, routing.ReadSetting) })
+	parameters[routing.ReadSetting] = asked
+	return nil
+}
+
+// beginReading gives a new session its level. Its later servers begin with the same, whatever becomes of the defaults.
+func (g *Gateway) beginReading(s *session) error {
+	parameters := maps.Clone(s.request.Parameters)
+	parameters[routing.ReadSetting] = cmp.Or(parameters[routing.ReadSetting], localserver.LevelIn(s.backend.Greeting), routing.LocalLevel)
+	level, err := g.levelOf(parameters)
+	s.request.Parameters, s.reading = parameters, &reading{gateway: g, ctx: s.ctx, level: level, waited: level.since != nil}
+	return err
+}
+
+// setsLevel is tracker.Options.ChangesWatched.
+func (g *Gateway) setsLevel(calls *sqltext.Calls) bool {
+	routines := g.routines.Load()
+	return routines != nil && routines.SetsLevel(calls)
+}
+
+// interrupt ends the wait for newer data, if there is one. The caller holds session.mu.
+func (r *reading) interrupt() {
+	if r != nil && r.stop != nil {
+		r.stop()
+		r.stop = nil
+	}
+}
+
+// refresh reports whether the database of the session's server is new enough for what the client sends: PostgreSQL takes the
+// snapshot of a statement afterwards. It waits for that until the client cancels or the server is given up, and ends the
+// session if it waits in vain. The caller holds mu, which is free meanwhile.
+func (s *session) refresh(p []byte) (fresh, waited bool) {
+	r, b := s.reading, s.backend
+	if s.track.Stale(p) && !s.learnLevel() || s.backend != b {
+		return false, false
+	}
+	r.waited = r.waited || r.level.since != nil || r.level.name == routing.UnconfirmedLevel
+	routing.ReadUnconfirmed(b.Conn, r.level.name == routing.UnconfirmedLevel)
+	if r.level.since == nil || !s.track.Runs(p) || s.request.Writes && !s.track.MayRead(p) {
+		return true, false
+	}
+	// A region that leads all shards only has to look at its leases. It must do so itself: this one may not know of an election yet.
+	since := r.level.since()
+	if s.request.Writes && r.gateway.leaders.LeadsAll(b.Region) && b.Demand(since) {
+		return true, false
+	}
+	database := r.gateway.freshnessOf(b.Region)
+	if database.shows(since) {
+		return true, false
+	}
+	if !s.flow.Waiting() || !s.flow.MayAsk(s.position()) { // it has cancelled meanwhile, or lost its server
+		return false, false
+	}
+	ctx, stop := context.WithCancel(r.ctx)
+	defer r.interrupt()
+	r.stop = stop
+	s.mu.Unlock()
+	err := database.await(ctx, since)
+	s.mu.Lock()
+	if err != nil && r.stop != nil {
+		s.endLocked(tooOld(b.Region, r.level, err))
+	}
+	return err == nil, true
+}
+
+// tooOld ends a session whose request has waited in vain.
+func tooOld(region string, asked level, err error) *refusal.Error {
+	why := refusal.New(refusal.CodeCannotConnectNow, "terminating connection because region %s cannot show data that is new enough for %s = %s", region, routing.ReadSetting, asked.name)
+	why.Detail, why.Hint = err.Error(), "Connect again later or to another region, or read with a larger bound."
+	return why
+}
+
+// awaitFresh is refresh for a request that the next leader is to get again.
+func (s *session) awaitFresh(ctx context.Context, region string) error {
+	if s.reading == nil {
+		return nil
+	}
+	s.mu.Lock()
+	since := s.reading.level.since
+	s.mu.Unlock()
+	if since == nil {
+		return nil
+	}
+	return s.reading.gateway.freshnessOf(region).await(ctx, since())
+}
+
+// learnLevel finds the level of a session that may have changed it, and reports whether it has. If it has not, the request
+// must be admitted again. The caller holds mu, which is free meanwhile.
+func (s *session) learnLevel() bool {
+	r := s.reading
+	if s.await(s.flow.LevelIsSettled); !s.flow.MayAsk(s.position()) {
+		return false
+	}
+	name, used := r.level.name, s.track.Usage()
+	switch {
+	case s.track.Settled():
+		var known bool
+		if name, known = s.showLevel(); !known {
+			return false
+		}
+	case r.waited || used.Computed || slices.Contains(used.Names, routing.ReadSetting): // perhaps in the request that has failed
+		name = "linearizable" // a failed transaction answers no question, and its end may bring any level back
+	}
+	if name != r.level.name {
+		level, err := r.gateway.levelNamed(name, s.request.Parameters["user"])
+		if why, refused := errors.AsType[*refusal.Error](err); refused {
+			s.endLocked(why)
+			return false
+		}
+		r.level = level
+	}
+	s.track.Refreshed()
+	return true
+}
+
+// showLevel asks the server. What the client has prepared stays, and its transaction gets no snapshot yet. Without an answer
+// it returns when the session has ended, or has another server. The caller holds mu, which is free meanwhile.
+func (s *session) showLevel() (name string, known bool) {
+	b, q := s.backend, s.askLocked(s.ctx)
+	s.reading.asks = true
+	s.mu.Unlock()
+	var request script.Script
+	request.Run("SHOW " + routing.ReadSetting)
+	rows, reported, err := request.Send(q)
+	if err == nil {
+		err = s.tell(reported)
+	}
+	known = err == nil && len(rows) == 1 && len(rows[0]) == 1
+	gone := s.keeping != nil && err != nil && !script.IsSQLState(err)
+	if gone {
+		b.Conn.Close() // down then recovers
+		s.mu.Lock()
+		s.await(func(flow.Position) bool { return s.flow.Ended() || s.silent == b })
+		s.mu.Unlock()
+	}
+	q.end(known || gone)
+	s.mu.Lock()
+	s.reading.asks = false
+	s.wake()
+	switch {
+	case known:
+		return cmp.Or(rows[0][0], routing.LocalLevel), true // the region of an earlier release leaves it empty
+	case gone:
+		s.await(func(flow.Position) bool { return s.flow.HasOutlasted(s.backend != b) })
+	default:
+		s.endLocked(nil)
+	}
+	return "", false
+}
