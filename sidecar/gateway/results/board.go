@@ -67,7 +67,7 @@ func (b *Board) Take(tag entry.Tag, xid uint64) []byte {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.exchange.expects(xid) && (c.reading.Load() || b.patient()) && !c.await() {
+	if c.exchange.expects(xid) && (c.reading.Load() || b.patient()) && !c.await(xid) {
 		b.inVain.Store(new(time.Now()))
 	}
 	answer := c.exchange.answerFor(xid)

@@ -66,11 +66,15 @@ func (x *exchange) sent(b []byte) []byte {
 
 // fromClient takes a message, and returns what the server gets before it or instead.
 func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replaces bool) {
-	kind, body, r := message[0], message[pgwire.HeaderBytes:], &x.request
+	kind, body := message[0], message[pgwire.HeaderBytes:]
 	extended := kind == parse || kind == bind || kind == describe || kind == execute || kind == closeObject
-	begins := (extended || kind == query) && x.asked == x.answered && !x.unsynced && x.status == idle
-	if begins {
-		x.begin()
+	first := !x.requests.Due() // the server has nothing else to do
+	begins := (extended || kind == query) && !x.unsynced && x.status == idle
+	switch one := (request{open: true, first: x.requests.Next()}); {
+	case begins && first:
+		x.begin(one)
+	case begins && extended && !x.next.early && !x.requests.Unmatched(): // an early answer needs its request to be held
+		x.next = one
 	}
 	switch kind {
 	case query:
@@ -82,38 +86,44 @@ func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replace
 	case closeObject:
 		x.statements.close(body)
 	}
+	r := x.sending()
 	followed := r.open && !r.synced
 	switch {
 	case extended:
 		if x.unsynced = true; followed {
-			x.extend(kind, body)
+			x.extend(r, kind, body)
 		}
 		if x.leftover.exists { // the last message has ended a request, so the server does not skip this one
-			x.leftover = leftover{closing: true, after: x.asked}
-			return closeUnnamed, false
+			x.leftover, added = leftover{closing: x.requests.Next()}, closeUnnamed
+			x.requests.Sent(closeObject)
 		}
 	case kind == flush && followed:
 		r.flushed = r.sent
 	case kind == syncMessage, kind == query, kind == functionCall:
-		x.asked, x.unsynced, r.synced = x.asked+1, false, true
+		x.unsynced, r.synced = false, true
 		if kind == query {
 			x.leftover.exists = false
 		}
-		if kind == query && begins && whole {
-			return x.asExtended(body), true
+		if kind == query && begins && first && whole {
+			if instead := x.asExtended(body); instead != nil {
+				for _, kind := range []byte{parse, bind, describe, execute, syncMessage} {
+					x.requests.Sent(kind)
+				}
+				return instead, true
+			}
 		}
 		if kind == syncMessage && followed && r.executes && x.statements.mayWrite(r.runs) {
 			if r.early = true; r.flushed < r.sent {
-				return flushMessage, false
+				added = flushMessage
 			}
 		}
 	}
-	return nil, false
+	x.requests.Sent(kind)
+	return added, false
 }
 
-// extend adds a message of the extended protocol to the open request.
-func (x *exchange) extend(kind byte, body []byte) {
-	r := &x.request
+// extend adds a message of the extended protocol to a request.
+func (x *exchange) extend(r *request, kind byte, body []byte) {
 	r.sent, r.executes = r.sent+1, r.executes || kind == execute
 	if kind != bind {
 		return

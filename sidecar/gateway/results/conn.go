@@ -23,7 +23,8 @@ type Conn struct {
 
 	mu       sync.Mutex
 	exchange exchange
-	settled  chan struct{} // closed when the open request's answer is whole or will never be; nil: nobody waits
+	settled  chan struct{} // closed when the answer for a transaction is whole or will never be; nil: nobody waits
+	awaited  uint64        // that transaction
 }
 
 // Read implements io.Reader.
@@ -38,7 +39,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 		c.mu.Lock()
 		c.reading.Store(false)
 		c.unread = c.exchange.received(p[:n]) // it is within p only if it fits
-		if c.settled != nil && !c.exchange.request.pending() {
+		if c.settled != nil && !c.exchange.expects(c.awaited) {
 			close(c.settled)
 			c.settled = nil
 		}
@@ -64,9 +65,9 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// await reports whether Read has settled the open request in time. The caller holds mu.
-func (c *Conn) await() bool {
-	if c.settled == nil {
+// await reports whether Read has settled the answer for a transaction in time. The caller holds mu.
+func (c *Conn) await(xid uint64) bool {
+	if c.awaited = xid; c.settled == nil {
 		c.settled = make(chan struct{})
 	}
 	settled, late := c.settled, time.NewTimer(answerWithin)

@@ -54,6 +54,7 @@ func TestConn(t *testing.T) {
 		postgrestest.Exec(t, admin, "CREATE SCHEMA "+name, "SET search_path = "+name, schema)
 	}
 	t.Run("conversations", func(t *testing.T) { testConversations(t, server) })
+	t.Run("after other requests", func(t *testing.T) { testAfterOthers(t, server) })
 	t.Run("before the commit", func(t *testing.T) { testBeforeCommit(t, server, admin) })
 }
 
@@ -168,7 +169,8 @@ var smallWrites = []string{
 var otherStatements = []string{
 	"INSERT INTO t VALUES (9, 'prompt error') RETURNING n", "INSERT INTO t VALUES (9, 'late error') RETURNING n", "INSERT INTO t VALUES (9, 'late error')",
 	"INSERT INTO t VALUES (1/0)", "INSERT INTO none VALUES (1)", "INSERT INTO", "INSERT INTO t VALUES ($1)", "INSERT INTO t VALUES (1); SELECT 2", `INSERT INTO t VALUES (1, '\'); SELECT ('')`,
-	"INSERT INTO t VALUES (1) RETURNING repeat('x', 30000)", "INSERT INTO t SELECT generate_series(10, 900) RETURNING n", "INSERT INTO t VALUES (1, '" + strings.Repeat("y", 70000) + "')",
+	"INSERT INTO t VALUES (1) RETURNING repeat('x', 30000)", "INSERT INTO t VALUES (1, 'late notice') RETURNING repeat('x', 9000)",
+	"SELECT take(n), repeat('x', 5000), 1 / (4 - n) FROM generate_series(1, 4) n", "INSERT INTO t SELECT generate_series(10, 900) RETURNING n", "INSERT INTO t VALUES (1, '" + strings.Repeat("y", 70000) + "')",
 	"SELECT take(3)", "SELECT take(4)", "SELECT take(n) / (2 - n) FROM generate_series(1, 3) n", "SELECT 1", "", "CALL twice()", "COPY (VALUES (1)) TO STDOUT",
 	"BEGIN", "COMMIT", "ROLLBACK", "ROLLBACK", "SELECT count(*), sum(n) FROM t",
 }

@@ -10,13 +10,13 @@
 //
 //   - The reader of a Conn gets the messages that the server would have sent without it. Only the notices for the
 //     gateway, and those that end the session, may come earlier than before.
-//   - An answer waits for its commit as it would have in the server's buffer. So does its beginning, which lets a
+//   - An answer waits for its commit as it would have in the server's buffer, whether or not it fits the log. So does its beginning, which lets a
 //     gateway send the request again.
 //   - An answer is given out only when it is whole and has no error, and only for the one transaction that its request
 //     has announced.
 //   - An answer may show what no table has. In the log it is sealed with a key that needs the role's password, and it
 //     opens only for its tag and its transaction.
-//   - A Conn keeps at most answerBytesMax of an answer, and capture waits at most answerWithin for one.
+//   - A Conn records at most answerBytesMax of an answer and holds at most bufferBytes. Capture waits at most answerWithin for one.
 //
 // Assumed: the session has logged in and is idle when Board.Watch is called. The client may send anything.
 package results

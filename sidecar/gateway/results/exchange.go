@@ -1,10 +1,16 @@
 package results
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"quorate/sidecar/gateway/tracker"
+)
 
 const (
 	// answerBytesMax bounds an answer with its descriptions. It leaves a row about 1 kB beside those of 30 columns.
 	answerBytesMax = 2 << 10
+	// bufferBytes is the size of the buffer in which PostgreSQL keeps an answer. It sends the buffer when more is to go in.
+	bufferBytes = 8 << 10
 	// statementBytesMax is as much of a statement as is awaited. A longer simple query reaches the server as it is.
 	statementBytesMax = 64 << 10
 	// headBytes has the names in a Bind, and the severity, the code and a transaction's id in a notice.
@@ -18,15 +24,14 @@ const idle = 'I'
 type exchange struct {
 	up, down stream
 
-	// If the server ignores a message that it would have answered with ReadyForQuery, as it does with a Sync within
-	// COPY, the session never counts as idle again. Its requests then pass as they are.
-	asked, answered uint64
-	unsynced        bool // the client has sent a part of another request
-	status          byte
+	requests tracker.Requests // as the server gets them
+	unsynced bool             // the client has sent a part of a request
+	status   byte
 
 	announced    uint64 // the highest id of a transaction of the session
 	statements   statements
-	request      request
+	request      request // the last one that the server has begun, of those that are followed
+	next         request // one that the client has sent behind others, as a pool does behind its reset
 	leftover     leftover
 	keepsQueries *atomic.Bool // see Board.KeepQueries
 	defines      bool         // the session may have created a reason for that, of which the Board hears too late
@@ -36,14 +41,14 @@ type exchange struct {
 // So it is closed before the client could use it.
 type leftover struct {
 	exists  bool
-	closing bool   // the server has yet to confirm that,
-	after   uint64 // after so many ReadyForQuery
+	closing uint64 // the number of the message that closes it; 0: none is under way
 }
 
-// request is the last one that began while the session was idle.
+// request is one that began while the session was not known to be in a transaction block.
 type request struct {
-	open   bool // ReadyForQuery has yet to answer it
-	synced bool // the client has sent all of it
+	open   bool   // ReadyForQuery has yet to answer it
+	synced bool   // the client has sent all of it
+	first  uint64 // the number of its first message
 
 	// These count its messages that have an answer: all, those before the client's last Flush, and the finished ones.
 	sent, flushed, done int
@@ -59,21 +64,46 @@ type request struct {
 	spoilt  bool // the answer is of no use: it is too long, or has an error or several transactions
 	hasRows bool
 
-	held []byte // what the server would still have in its buffer
-	tag  []byte // the CommandComplete of a simple query, which the server would send only after the commit
+	held    []byte // what the server would still have in its buffer
+	cut     bool   // that may begin within a message
+	holding bool   // the message that arrives goes there
+	tag     []byte // the CommandComplete of a simple query, which the server would send only after the commit
 }
 
-// begin follows a new request.
-func (x *exchange) begin() {
-	r := &x.request
-	*r = request{open: true, before: x.announced, answer: r.answer[:0], held: r.held[:0], tag: r.tag[:0]}
+// begin follows the answer to a request.
+func (x *exchange) begin(r request) {
+	last := &x.request
+	r.before, r.answer, r.held, r.tag = x.announced, last.answer[:0], last.held[:0], last.tag[:0]
+	x.request = r
+}
+
+// sending returns the newest request that is followed.
+func (x *exchange) sending() *request {
+	if x.next.open {
+		return &x.next
+	}
+	return &x.request
+}
+
+// advance takes a ReadyForQuery, after which the server may begin the next request.
+func (x *exchange) advance() {
+	switch head := x.requests.Head(); {
+	case !x.next.open, head != 0 && head < x.next.first && !x.requests.Unmatched():
+		return
+	case head == x.next.first:
+		x.next.spoilt = x.status != idle // an earlier request has opened a block
+		x.begin(x.next)
+	}
+	x.next = request{}
 }
 
 // pending reports whether the server is about to send the rest of an answer that may go into the log.
 func (r *request) pending() bool { return r.open && r.early && !r.spoilt && r.done < r.sent }
 
 // expects reports whether the answer for a transaction that has committed is still on its way.
-func (x *exchange) expects(xid uint64) bool { return x.request.pending() && xid > x.request.before }
+func (x *exchange) expects(xid uint64) bool {
+	return x.request.pending() && xid > x.request.before || x.next.pending() && xid > x.announced
+}
 
 // answerFor returns the answer of the request that has made a transaction, without ReadyForQuery; nil: it is not known.
 func (x *exchange) answerFor(xid uint64) []byte {

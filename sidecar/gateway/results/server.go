@@ -39,7 +39,12 @@ func (x *exchange) received(b []byte) []byte {
 	out := b[:0] // it stays behind what is yet to be read, until release moves it
 	for {
 		n := x.down.body(b)
-		if out, b = append(out, b[:n]...), b[n:]; len(b) == 0 {
+		if r := &x.request; r.holding {
+			out, r.holding = r.hold(out, b[:n]), x.down.left > 0
+		} else {
+			out = append(out, b[:n]...)
+		}
+		if b = b[n:]; len(b) == 0 {
 			return out
 		}
 		head, whole := x.down.next(b, x.wantedOfServer)
@@ -53,16 +58,20 @@ func (x *exchange) received(b []byte) []byte {
 // fromServer takes a message, and appends to out what the client gets now.
 func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
 	kind, body, r := message[0], message[pgwire.HeaderBytes:], &x.request
+	done := x.requests.Received(kind)
 	switch kind {
 	case pgwire.ReadyForQuery:
-		x.answered, x.status = x.answered+1, 0
-		if len(body) > 0 {
+		if x.status = 0; len(body) > 0 {
 			x.status = body[0]
+		}
+		if r.open && done < r.first && !x.requests.Unmatched() { // of a Sync within a COPY that has failed
+			break
 		}
 		if r.open && r.xid != 0 {
 			x.statements.wrote(r.runs)
 		}
 		out, r.open = r.releaseAll(out), false
+		x.advance()
 	case pgwire.Notification, pgwire.ParameterStatus: // the server sends them between two transactions
 		out = r.releaseAll(out)
 	case noticeResponse:
@@ -73,13 +82,13 @@ func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
 		if string(pgwire.Field(body, 'V')) != "ERROR" { // the session ends, and what is held may have been committed
 			break
 		}
-		if r.undescribed() {
+		if r.undescribed() && !r.cut {
 			r.held = r.held[:0]
 		}
 		out, r.tag, r.spoilt = r.release(out), r.tag[:0], r.spoilt || r.open
 	case closeComplete:
-		if l := &x.leftover; l.closing && l.after == x.answered {
-			l.closing = false
+		if l := &x.leftover; done != 0 && done == l.closing {
+			l.closing = 0
 			return out
 		}
 		fallthrough
@@ -87,6 +96,9 @@ func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
 		if r.open {
 			return r.take(out, message, whole)
 		}
+	}
+	if r.cut { // nothing can overtake within a message
+		out = r.release(out)
 	}
 	return append(out, message...)
 }
@@ -113,7 +125,7 @@ func (r *request) undescribed() bool {
 // take is fromServer for a part of the open request's answer.
 func (r *request) take(out, message []byte, whole bool) []byte {
 	kind, asked := message[0], r.done < r.flushed
-	holds := r.early && !asked && whole
+	holds := r.early && !asked
 	switch kind {
 	case parseComplete, bindComplete, closeComplete, noData, pgwire.RowDescription, commandComplete, emptyQuery, portalSuspended:
 		r.done++
@@ -133,19 +145,26 @@ func (r *request) take(out, message []byte, whole bool) []byte {
 	case r.simple && kind == commandComplete:
 		r.tag = append(r.tag, message...)
 		return out
-	case !holds, r.spoilt && kind == pgwire.DataRow, len(message) > answerBytesMax:
+	case !holds:
 		return append(r.release(out), message...)
-	case len(r.held)+len(message) > answerBytesMax:
-		out = r.release(out)
 	}
-	r.held = append(r.held, message...)
+	r.holding = !whole
+	return r.hold(out, message)
+}
+
+// hold adds to what is held, and appends to a copy of out what the server would have sent because its buffer is full.
+func (r *request) hold(out, b []byte) []byte {
+	r.held = append(r.held, b...)
+	if full := (len(r.held) - 1) / bufferBytes * bufferBytes; full > 0 {
+		out, r.held, r.cut = slices.Concat(out, r.held[:full]), slices.Clone(r.held[full:]), true
+	}
 	return out
 }
 
 // release appends what is held to a copy of out.
 func (r *request) release(out []byte) []byte {
 	if len(r.held) > 0 {
-		out, r.held = slices.Concat(out, r.held), r.held[:0]
+		out, r.held, r.cut = slices.Concat(out, r.held), r.held[:0], false
 	}
 	return out
 }

@@ -187,3 +187,25 @@ func (q *requests) ready() request {
 
 // due reports whether the server owes an answer, or waits for a Sync to finish something.
 func (q *requests) due() bool { return q.head().kind != 0 || q.executed || q.skipping || q.lost }
+
+// Requests matches answers with messages as a Tracker does, for those who need nothing else of a session. Messages that the
+// server answers have numbers, from 1 on. The zero value is that of a session which has just logged in.
+type Requests struct{ q requests }
+
+// Next returns the number of the next such message.
+func (r *Requests) Next() uint64 { return r.q.sent + 1 }
+
+// Sent takes the type of a message that the server gets.
+func (r *Requests) Sent(kind byte) { r.q.push(kind, false) }
+
+// Received takes the type of a message of the server, and returns the number of the one that it has finished or failed; 0: none.
+func (r *Requests) Received(kind byte) uint64 { return r.q.answer(kind).number }
+
+// Head returns the number of the message that the server works on; 0: there is none.
+func (r *Requests) Head() uint64 { return r.q.head().number }
+
+// Due reports whether the server owes an answer, or waits for a Sync to finish something.
+func (r *Requests) Due() bool { return r.q.due() }
+
+// Unmatched reports whether an answer has fitted no message. Then none is matched any more.
+func (r *Requests) Unmatched() bool { return r.q.lost }
