@@ -16,6 +16,8 @@ const (
 	// NonASCII accompanies each identifier with other characters than ASCII. Its bytes are those of the
 	// catalog only if client and server both use UTF-8.
 	NonASCII
+	// AnyTarget stands for a write to a table that the text does not name.
+	AnyTarget
 )
 
 // NameOf returns the digest of a name as the catalog has it.
@@ -50,6 +52,7 @@ func asciiPrefix(text string) (n int) {
 
 // EachCall calls f with each name by which a client's text may call a routine: the identifiers before a parenthesis,
 // and those after a dot, because row.f calls f. String constants count only if the text runs them, as DO does.
+// A write may call a trigger, so f also gets TargetOf each table that the text may write to.
 func EachCall(text string, f func(Name)) {
 	eachCall(text, false, false, 0, f)
 	if strings.Contains(text, `\`) {
@@ -71,9 +74,11 @@ func EachCallInRoutine(language, body string, f func(Name)) {
 
 func eachCall(text string, backslashes, procedural bool, depth int, f func(Name)) {
 	var before token
+	var writes targets
 	runs := false
 	for t := nextToken(text, 0, backslashes); t.kind != none; {
 		next := nextToken(text, t.end, backslashes)
+		writes.see(t, next, f)
 		if t.identifier() {
 			t.emit(next.is("(") || before.is("."), f)
 			runs = runs || t.runsConstants(next, procedural)
@@ -131,6 +136,9 @@ func eachMention(text string, depth int, f func(Name)) {
 	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return r < utf8.RuneSelf && !isStart(byte(r)) && !isDigit(byte(r)) }) {
 		token{kind: keyword, text: word}.emit(true, f)
 		token{kind: quoted, text: word}.emit(true, f)
+		if BeginsWrite(word) { // the table's name may come from anywhere
+			f(AnyTarget)
+		}
 	}
 	for _, t := range lex(text, false) {
 		if t.identifier() {
@@ -172,6 +180,13 @@ func (c *Calls) Has(name string) bool {
 	if c.UTF8 || IsASCII(name) {
 		key = NameOf(name)
 	}
+	return c.has(key)
+}
+
+// Writes reports whether the set has a write to a table of the catalog.
+func (c *Calls) Writes(table string) bool { return c.has(TargetOf(table, c.UTF8)) || c.has(AnyTarget) }
+
+func (c *Calls) has(key Name) bool {
 	_, has := c.names[key]
 	return has || c.all
 }
@@ -183,7 +198,7 @@ func (c *Calls) Len() int { return len(c.names) }
 func (c *Calls) Retain(other *Calls) {
 	kept := map[Name]struct{}{} // a map does not shrink
 	for name := range maps.Keys(c.names) {
-		if _, has := other.names[name]; has || other.all || name == NonASCII {
+		if _, has := other.names[name]; has || other.all || name == NonASCII || name == AnyTarget {
 			kept[name] = struct{}{}
 		}
 	}

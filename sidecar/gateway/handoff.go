@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,8 @@ const hearOutWithin = 5 * time.Second
 
 // leaveServer asks the server of a session that is held for its state. From then on only
 // notifications of the server reach the client. Without a complete answer the session ends.
-func (s *session) leaveServer(ctx context.Context, surveys *state.Surveys) (*state.State, error) {
+func (s *session) leaveServer(ctx context.Context, g *Gateway) (*state.State, error) {
+	surveys, routines := &g.surveys, g.routines.Load() // before formerSetter, which is set before this changes
 	s.mu.Lock()
 	if err := s.holdLocked(ctx); err != nil {
 		s.mu.Unlock()
@@ -52,7 +54,10 @@ func (s *session) leaveServer(ctx context.Context, surveys *state.Surveys) (*sta
 		s.track.Defer(was.Deferred)
 	}
 	s.transit.carried = state.CustomNames(s.transit.carried, was.CustomNames())
-	lasting, setter := s.track.Usage().Lasting, q.Survey.Setter(&s.track.Usage().Calls)
+	lasting, setter := s.track.Usage().Lasting, cmp.Or(q.Survey.Setter(&s.track.Usage().Calls), s.transit.formerSetter)
+	if setter == "" && routines != nil && s.wrapped {
+		setter = routines.ChangersBefore(q.Survey).Setter(&s.track.Usage().Calls)
+	}
 	s.mu.Unlock()
 	conn.end(true)
 	switch {

@@ -126,17 +126,11 @@ func testKeptRefused(t *testing.T, s *keptScene) {
 }
 
 func testKeptChangers(t *testing.T, s *keptScene) {
-	postgrestest.Exec(t, s.admin, "CREATE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN SET app.wrote = 'yes'; RETURN NULL; END$$")
-	for create, drop := range map[string]string{
-		"CREATE TRIGGER mark AFTER INSERT ON written EXECUTE FUNCTION mark()": "DROP TRIGGER mark ON written",
-		"CREATE VIEW locking AS SELECT pg_try_advisory_lock(1, 2)":            "DROP VIEW locking",
-	} {
-		postgrestest.Exec(t, s.admin, create)
-		conn := s.client("SELECT 1")
-		if s.failOver(false); !hasEnded(t, conn) {
-			t.Errorf("a session goes on after %s", create)
-		}
-		postgrestest.Exec(t, s.admin, drop)
+	postgrestest.Exec(t, s.admin, "CREATE VIEW locking AS SELECT pg_try_advisory_lock(1, 2)")
+	defer postgrestest.Exec(t, s.admin, "DROP VIEW locking")
+	conn := s.client("SELECT 1")
+	if s.failOver(false); !hasEnded(t, conn) {
+		t.Error("a session goes on although a view may have taken a lock")
 	}
 }
 

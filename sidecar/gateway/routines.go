@@ -74,7 +74,7 @@ func (g *Gateway) watchRoutines(ctx context.Context) {
 }
 
 // learnChangers takes a survey of this region's routines. The next leader knows nothing of a routine that has been
-// dropped or replaced, so the sessions that may have been changed by one are marked now.
+// dropped or replaced, nor of the former name of a table, so the sessions that may have been changed by one are marked now.
 func (g *Gateway) learnChangers(now *state.Survey) {
 	defer g.routines.Store(now) // until then a recovery asks the last one
 	last := g.routines.Load()
@@ -89,6 +89,9 @@ func (g *Gateway) learnChangers(now *state.Survey) {
 		s.mu.Lock()
 		if k := s.keeping; k != nil && k.formerChanger == "" {
 			k.formerChanger = gone.Changer(&s.track.Usage().Calls)
+		}
+		if s.transit.formerSetter == "" {
+			s.transit.formerSetter = gone.Setter(&s.track.Usage().Calls)
 		}
 		s.mu.Unlock()
 	}

@@ -87,8 +87,9 @@ type transit struct {
 	parked *time.Timer      // runs from when a parked client first has to wait; nil: it has not
 	wrote  bool             // a transaction that has written was frozen in this move
 
-	carried    []string  // custom settings that the session has brought from another server
-	renumbered time.Time // when types that the client was told of got other numbers; zero: never
+	carried      []string  // custom settings that the session has brought from another server
+	formerSetter string    // a trigger that may have made others, and whose table has been renamed or dropped since
+	renumbered   time.Time // when types that the client was told of got other numbers; zero: never
 }
 
 func newSession(ctx context.Context, client net.Conn, b *routing.Backend, o routing.Request, proof []byte, leader routing.Leadership) *session {

@@ -1,7 +1,7 @@
 package state
 
-// These are the questions of a survey. Each row has a kind, the number and the name of a routine if it is about one, a
-// text and a detail.
+// These are the questions of a survey. Each row has a kind, the number and the name of a routine or a table if it is about
+// one, a text and a detail.
 
 // notOwn is true of a routine p that belongs neither to PostgreSQL nor to Quorate.
 const notOwn = `p.oid >= 16384 AND p.pronamespace <> ALL (ARRAY(SELECT oid FROM pg_catalog.pg_namespace WHERE nspname IN ('quorate', 'quorate_fence')))`
@@ -15,10 +15,16 @@ const routine = `p.oid::pg_catalog.text, p.proname::pg_catalog.text`
 // hasRules is true if a rule rewrites INSERT, UPDATE or DELETE.
 const hasRules = `EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_type <> '1')`
 
-// RoutinesDigest changes with any routine that is not built in, and with hasRules.
-const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(oid, ' ', xmin), 0)),
-		` + hasRules + `)
-	FROM pg_catalog.pg_proc WHERE oid >= 16384`
+// writable is true of the rows in pg_class that a client can write to.
+const writable = `oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')`
+
+// hasTriggers is true if the database has a trigger that belongs neither to a foreign key nor to Quorate's fence.
+const hasTriggers = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE NOT tgisinternal)`
+
+// RoutinesDigest changes with any routine that is not built in, with any trigger and the name of its table, and with hasRules.
+const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(o, 0)), ` + hasRules + `)
+	FROM (SELECT pg_catalog.concat(oid, ' ', xmin) FROM pg_catalog.pg_proc WHERE oid >= 16384
+		UNION ALL SELECT pg_catalog.concat(oid, ' ', xmin, ' ', tgrelid::pg_catalog.regclass) FROM pg_catalog.pg_trigger WHERE NOT tgisinternal) r (o)`
 
 // surveyDigest changes with any row of the catalogs that a survey reads.
 const surveyDigest = `SELECT pg_catalog.concat(pg_catalog.current_database(), ' ', pg_catalog.current_setting('client_encoding'), ' ', pg_catalog.count(*), ' ',
@@ -28,7 +34,9 @@ const surveyDigest = `SELECT pg_catalog.concat(pg_catalog.current_database(), ' 
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_policy
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_attrdef
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_type WHERE typdefaultbin IS NOT NULL
-		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_constraint WHERE contype = 'c'
+		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_constraint WHERE contype IN ('c', 'f')
+		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_class WHERE ` + writable + ` AND relpersistence <> 't' AND ` + hasTriggers + `
+		UNION ALL SELECT inhrelid, xmin FROM pg_catalog.pg_inherits WHERE ` + hasTriggers + `
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_trigger WHERE NOT tgisinternal
 		UNION ALL SELECT oid, xmin FROM pg_catalog.pg_event_trigger
 		UNION ALL SELECT setrole, xmin FROM pg_catalog.pg_db_role_setting) o (oid, version)`
@@ -74,16 +82,33 @@ const routineRows = `
 	UNION ALL SELECT 'depends', ` + routine + `, '', d.refobjid::pg_catalog.text FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.objid
 		WHERE d.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.refclassid = d.classid`
 
-const askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + `
+// tableRows lists the tables where a write may fire a trigger. The detail is a routine of the table's own trigger, or another
+// such table that the write may reach: a partition or a child, a table whose foreign key has an action, or one in a view or
+// a rule. A table's number begins with tablePrefix.
+const tableRows = `
+	UNION ALL SELECT 'table', pg_catalog.concat('` + tablePrefix + `', c.oid), c.relname::pg_catalog.text, '', f.runs FROM (
+		WITH RECURSIVE passes (written, reached) AS MATERIALIZED (
+			SELECT inhparent, inhrelid FROM pg_catalog.pg_inherits
+			UNION SELECT confrelid, conrelid FROM pg_catalog.pg_constraint WHERE contype = 'f' AND (confupdtype NOT IN ('a', 'r') OR confdeltype NOT IN ('a', 'r'))
+			UNION SELECT w.ev_class, d.refobjid FROM pg_catalog.pg_rewrite w JOIN pg_catalog.pg_depend d ON d.classid = 'pg_catalog.pg_rewrite'::pg_catalog.regclass AND d.objid = w.oid
+				WHERE w.oid >= 16384 AND d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass),
+		fires (written, runs) AS (
+			SELECT t.tgrelid, d.refobjid::pg_catalog.text FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_depend d ON d.classid = 'pg_catalog.pg_trigger'::pg_catalog.regclass AND d.objid = t.oid
+				WHERE NOT t.tgisinternal AND d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass
+			UNION SELECT p.written, pg_catalog.concat('` + tablePrefix + `', p.reached) FROM fires f JOIN passes p ON p.reached = f.written)
+		TABLE fires) f JOIN pg_catalog.pg_class c ON c.oid = f.written`
+
+const askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + `
 	UNION ALL SELECT 'rules', '', '', '', '' WHERE ` + hasRules
 
-// askObjects adds the bodies of standard SQL, one object that uses each routine without being one, the names in SET
-// clauses and in the defaults of roles, and the stored expressions.
-var askObjects = `SELECT 'digest', '', '', (` + surveyDigest + `), ` + encoding + routineRows + `
+// askObjects adds the bodies of standard SQL, one object that uses each routine and is neither a routine nor a trigger,
+// the names in SET clauses and in the defaults of roles, and the stored expressions.
+var askObjects = `SELECT 'digest', '', '', (` + surveyDigest + `), ` + encoding + routineRows + tableRows + `
 	UNION ALL SELECT 'routine', ` + routine + `, pg_catalog.pg_get_function_sqlbody(p.oid), 'sql' FROM pg_catalog.pg_proc p WHERE p.prosqlbody IS NOT NULL AND ` + notOwn + `
 	UNION ALL SELECT 'used', ` + routine + `, pg_catalog.concat(pg_catalog.pg_describe_object(u.classid, u.objid, 0)), '' FROM pg_catalog.pg_proc p, LATERAL (
 		SELECT d.classid, d.objid FROM pg_catalog.pg_depend d
-		WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.refobjid = p.oid AND d.classid <> d.refclassid LIMIT 1) u WHERE ` + notOwn + `
+		WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.refobjid = p.oid AND d.classid <> d.refclassid
+			AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE d.classid = 'pg_catalog.pg_trigger'::pg_catalog.regclass AND t.oid = d.objid AND NOT t.tgisinternal) LIMIT 1) u WHERE ` + notOwn + `
 	UNION ALL SELECT DISTINCT 'name', '', '', pg_catalog.split_part(c, '=', 1), '' FROM ` + userRoutines + `, pg_catalog.unnest(p.proconfig) c
 	UNION ALL SELECT 'name', '', '', pg_catalog.split_part(c, '=', 1), '' FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c` +
 	expressions("pg_rewrite", "CASE WHEN oid >= 16384 THEN pg_catalog.concat(ev_qual, ev_action) END", "pg_catalog.pg_get_ruledef(oid)",

@@ -69,8 +69,9 @@ const ownTimeout = `SELECT pg_catalog.current_setting('statement_timeout'), pg_c
 // ownJIT returns the value of jit if the client has set one, and turns it off.
 const ownJIT = `SELECT pg_catalog.concat((SELECT setting FROM pg_catalog.pg_settings WHERE name = 'jit' AND source = 'session')), ` + withoutJIT
 
-// routineNames lists the names of all routines.
-const routineNames = `SELECT DISTINCT proname, 0, 0 FROM pg_catalog.pg_proc`
+// routineNames lists the names of all routines, and those of the tables that can be written.
+const routineNames = `SELECT DISTINCT proname, 'routine', 0 FROM pg_catalog.pg_proc
+	UNION ALL SELECT DISTINCT relname, 'table', 0 FROM pg_catalog.pg_class WHERE ` + writable
 
 // Question is what the gateway knows of a session before it asks the server.
 type Question struct {
@@ -160,6 +161,8 @@ func (s *State) ask(conn io.ReadWriter, q *Question, names []string) (rows [][]s
 			rows = append(rows, row)
 		case len(row) == 1:
 			digest = row[0]
+		case len(row) == 3 && q.Prunes && row[1] == "table":
+			s.routines.Add(sqltext.TargetOf(row[0], true))
 		case len(row) == 3 && q.Prunes:
 			s.routines.Add(sqltext.NameOf(row[0]))
 		default:

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -33,13 +34,19 @@ type Survey struct {
 // objects are those that may do something.
 type objects struct {
 	routines []string // with all that may call them, sorted
-	unasked  []string // descriptions of those that run without being named, as a trigger or a view does
+	tables   []table  // sorted by their names
+	unasked  []string // descriptions of those that run without being named, as a view or a default does
 }
+
+// table is one where a write may fire a trigger that runs a routine.
+type table struct{ name, routine string }
+
+func (t table) compare(other table) int { return strings.Compare(t.name, other.name) }
 
 // TakeSurvey reads the catalogs of a database.
 func TakeSurvey(ask Asker) (*Survey, error) { return takeSurvey(ask, askObjects) }
 
-// SurveyRoutines reads only the routines, and locks no table. It does not see what a body of standard SQL does
+// SurveyRoutines reads only the routines and triggers, and locks no table. It does not see what a body of standard SQL does
 // (BEGIN ATOMIC), but only which routines that calls.
 func SurveyRoutines(ask Asker) (*Survey, error) { return takeSurvey(ask, askRoutines) }
 
@@ -118,12 +125,13 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 	case "executes":
 		if sqltext.RoutineRunsArgument(text) {
 			f.changers, f.weakeners = append(f.changers, oid), append(f.weakeners, oid)
+			f.routines.callers[sqltext.AnyTarget] = append(f.routines.callers[sqltext.AnyTarget], oid)
 		}
 	case "rules":
 		f.survey.seesProtocol = true
 	case "compiled":
 		f.compiled = append(f.compiled, oid)
-	case "depends":
+	case "depends", "table":
 		f.routines.dependents[detail] = append(f.routines.dependents[detail], oid)
 	case "used":
 		f.routines.users[oid] = text
@@ -187,6 +195,9 @@ func (o objects) firstUsed(calls *sqltext.Calls) string {
 	if i := slices.IndexFunc(o.routines, calls.Has); i >= 0 {
 		return "routine " + o.routines[i]
 	}
+	if i := slices.IndexFunc(o.tables, func(t table) bool { return calls.Writes(t.name) }); i >= 0 {
+		return fmt.Sprintf("routine %s (of a trigger that a write to %s can fire)", o.tables[i].routine, o.tables[i].name)
+	}
 	return cmp.Or(o.unasked...)
 }
 
@@ -223,11 +234,19 @@ func (s *Survey) WrittenChangers() []string { return s.written }
 // OfChangers returns a survey that has only such names.
 func OfChangers(names []string) *Survey { return &Survey{changers: objects{routines: names}} }
 
-// ChangersBefore returns a survey of the routines that may change a session in this one, and do not in a later one.
+// ChangersBefore returns a survey of the routines and tables that may change a session in this one, and do not in a later one.
+// Its Setter names only tables.
 func (s *Survey) ChangersBefore(later *Survey) *Survey {
 	gone := slices.DeleteFunc(slices.Clone(s.changers.routines), func(name string) bool {
 		_, still := slices.BinarySearch(later.changers.routines, name)
 		return still
 	})
-	return &Survey{changers: objects{routines: gone}}
+	return &Survey{changers: objects{routines: gone, tables: s.changers.tablesBefore(later.changers)}, setters: objects{tables: s.setters.tablesBefore(later.setters)}}
+}
+
+func (o objects) tablesBefore(later objects) []table {
+	return slices.DeleteFunc(slices.Clone(o.tables), func(t table) bool {
+		_, still := slices.BinarySearchFunc(later.tables, t, table.compare)
+		return still
+	})
 }

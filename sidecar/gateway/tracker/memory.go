@@ -189,7 +189,7 @@ func (t *Tracker) Read(r Reading) {
 func (t *Tracker) Crowded() bool { return t.usage.Calls.Len() > t.memory.calls+newCallsMax }
 
 // Prune removes from Usage.Calls the names by which the session cannot have called anything, because they are not
-// among those of the database's routines. It keeps those in Statements, which may run again when there is such a routine.
+// among those of the database's routines and tables. It keeps those in Statements, which may run again when there is such a routine.
 func (t *Tracker) Prune(routines *sqltext.Calls) {
 	sqltext.EachCall(t.textOf(0), routines.Add)
 	for _, s := range t.memory.journal.statements {

@@ -35,7 +35,7 @@ func Moves(name string) bool {
 type Usage struct {
 	// Effects are those of all statements together.
 	sqltext.Effects
-	// Calls are the names by which the client may have called a routine.
+	// Calls are the names by which the client may have called a routine, or fired a trigger.
 	Calls sqltext.Calls
 	// NamesListen says that a statement has had the word LISTEN.
 	NamesListen bool
@@ -59,7 +59,7 @@ const wordMax = 40
 func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, listens *listenWords, watches *watchWords) (alters, names bool) {
 	named := len(name) > 0
 	mutes, prepares := false, false
-	sets, namesDefault := false, false
+	sets, namesDefault, writes := false, false, false
 	reads, calls := false, false // the text has to be read as SQL; it may call a routine of the database
 	sqltext.EachWord(text, func(word []byte, end int) {
 		call := mayBeCall(text[end:])
@@ -72,6 +72,7 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 		}
 		listens.see(folded[:n], word, text[:end-len(word)], call)
 		watches.see(folded[:n])
+		writes = writes || sqltext.BeginsWrite(string(folded[:n]))
 		switch string(folded[:n]) {
 		case "set", "set_config":
 			reads, sets = true, true
@@ -104,7 +105,7 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 	})
 	u.mayMute, u.mutesAgain = u.mayMute || mutes, u.mutesAgain || mutes && (prepares || named)
 	u.setsDefault = u.setsDefault || namesDefault && sets
-	if bytes.ContainsAny(text, "(.") {
+	if writes || reads || bytes.ContainsAny(text, "(.") {
 		sqltext.EachCall(string(text), u.Calls.Add)
 	}
 	var e sqltext.Effects
