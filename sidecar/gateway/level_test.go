@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
 )
 
 // countLooks has each region's database count the questions whether it is new enough.
@@ -27,16 +28,6 @@ func countLooks(all *regions) map[string]*atomic.Int32 {
 		}
 	}
 	return counts
-}
-
-// awaitState waits until something is true of a gateway.
-func awaitState(t *testing.T, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the gateway does not get there")
-		}
-	}
 }
 
 // The level of a session on listen.postgres concerns the database of its server, in whichever region that is.
@@ -54,11 +45,11 @@ func TestLevelsOfWriters(t *testing.T) {
 	}
 	postgrestest.Exec(t, s.admin, "CREATE FUNCTION read_as(text) RETURNS text LANGUAGE sql AS $$SELECT set_config('quorate.read', $1, false)$$")
 	for _, g := range s.gateways {
-		awaitState(t, func() bool { r := g.routines.Load(); return r != nil && len(r.WrittenChangers()) > 0 })
+		eventually.True(t, time.Minute, "the routines are surveyed", func() bool { r := g.routines.Load(); return r != nil && len(r.WrittenChangers()) > 0 })
 	}
 	for _, other := range []string{"", "r2"} { // leads another shard
 		s.place("beside", "beside", other)
-		awaitState(t, func() bool { return s.gateways["r2"].leaders.LeadsAll("r1") == (other == "") })
+		eventually.True(t, time.Minute, "the gateway knows the leaders", func() bool { return s.gateways["r2"].leaders.LeadsAll("r1") == (other == "") })
 		for _, through := range s.names {
 			conn := connect(t, s.dsn(through, "client:secret", ""))
 			for _, name := range []string{"quorate.read", "quorate.tagged", "quorate.changers", "quorate.wrapped"} {
@@ -133,7 +124,7 @@ func TestLevelsOfWriters(t *testing.T) {
 	// A wait can be cancelled.
 	s.place("beside", "beside", s.follower())
 	g := s.gateways[s.follower()]
-	awaitState(t, func() bool { return !g.leaders.LeadsAll(s.leads) })
+	eventually.True(t, time.Minute, "the gateway knows the leaders", func() bool { return !g.leaders.LeadsAll(s.leads) })
 	conn = connect(t, s.dsn(s.follower(), "client:secret", "quorate.read=linearizable"))
 	s.behind.Store(true)
 	defer s.behind.Store(false)

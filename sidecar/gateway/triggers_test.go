@@ -2,11 +2,13 @@ package gateway
 
 import (
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqltext"
+	"quorate/test/eventually"
 )
 
 // A trigger ends the sessions that may have fired it, and no others.
@@ -33,7 +35,7 @@ func TestTriggersCountForTheirWriters(t *testing.T) {
 		var calls sqltext.Calls
 		calls.Add(sqltext.TargetOf(table, true))
 		for _, g := range s.gateways {
-			awaitState(t, func() bool { r := g.routines.Load(); return r != nil && r.Setter(&calls) != "" })
+			eventually.True(t, time.Minute, "the trigger is surveyed", func() bool { r := g.routines.Load(); return r != nil && r.Setter(&calls) != "" })
 		}
 	}
 	direct := map[string]bool{
