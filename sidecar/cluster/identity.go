@@ -109,5 +109,5 @@ func (id *Identity) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteBytes(filepath.Join(dir, IdentityFile), append(b, '\n'))
+	return durable.WriteReserved(filepath.Join(dir, IdentityFile), append(b, '\n'))
 }

@@ -110,7 +110,7 @@ func (l *Lives) write(from paxosgroup.ReplicaID, p peer.Point) error {
 	}
 	b, err := json.MarshalIndent(next, "", "  ")
 	if err == nil {
-		err = durable.WriteBytes(l.path, append(b, '\n'))
+		err = durable.WriteReserved(l.path, append(b, '\n'))
 	}
 	if err != nil {
 		l.mu.Lock()

@@ -18,7 +18,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -29,7 +28,8 @@ import (
 	"quorate/replication/durable"
 )
 
-const markerName = "has-led"
+// Marker returns the path of the file that a promotion creates. See durable.Reserve.
+func Marker(dataDir string) string { return filepath.Join(dataDir, "has-led") }
 
 // ErrDiscarded says that a session may have seen commits which the region discards.
 var ErrDiscarded = errors.New("the region discards commits that no majority has")
@@ -52,7 +52,7 @@ type State struct {
 
 // New returns the State of a sidecar that starts.
 func New(dataDir string) *State {
-	s := &State{marker: filepath.Join(dataDir, markerName), changed: make(chan struct{})}
+	s := &State{marker: Marker(dataDir), changed: make(chan struct{})}
 	_, err := os.Stat(s.marker)
 	s.marked.Store(!errors.Is(err, fs.ErrNotExist))
 	s.active.Store(s.marked.Load())
@@ -69,10 +69,7 @@ func (s *State) NoteLeading() error {
 	if s.marked.Load() {
 		return nil
 	}
-	err := durable.WriteFile(s.marker, func(w io.Writer) error {
-		_, err := io.WriteString(w, "This region has taken writes that may not be effective yet. The sidecar removes this file.\n")
-		return err
-	})
+	err := durable.WriteReserved(s.marker, []byte("This region has taken writes that may not be effective yet. The sidecar removes this file.\n"))
 	if err != nil {
 		return fmt.Errorf("note in data_dir that this region takes writes: %w", err)
 	}
@@ -87,7 +84,7 @@ func (s *State) NoteFollowing(follows func() bool) error {
 	if !s.marked.Load() || !follows() {
 		return nil
 	}
-	if err := os.Remove(s.marker); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.RemoveReserved(s.marker); err != nil {
 		return fmt.Errorf("note in data_dir that this region takes no writes: %w", err)
 	}
 	s.marked.Store(false)

@@ -8,18 +8,20 @@ import (
 // Proof is one thing that a region proves again and again.
 type Proof int
 
-// The proofs. A client's COMMIT needs the last three.
+// The proofs. A client's COMMIT needs Flush, Confirmation and LogDisk.
 const (
 	Login        Proof = iota // the server takes a new connection
 	Flush                     // the server flushes its WAL
 	Confirmation              // the stream brings new WAL, the log takes its commits, and the sidecar confirms it
 	LogDisk                   // the disks of the log and of data_dir complete a flush
+	Promotion                 // data_dir takes the file that a promotion writes
+	Tablespaces               // the server completes a write in each tablespace of the database
 	Proofs                    // their number
 )
 
 // String returns the name that the proof has in metrics and logs.
 func (p Proof) String() string {
-	return [Proofs]string{"login", "flush", "confirmation", "log_disk"}[p]
+	return [Proofs]string{"login", "flush", "confirmation", "log_disk", "promotion", "tablespaces"}[p]
 }
 
 // Evidence is what became known about a proof since the last observation. A higher value outweighs a lower one.

@@ -32,6 +32,7 @@ const (
 	Flusher  Worker = iota // the session that commits for the proof
 	Sender                 // the walsender of the sidecar's stream
 	Checkers               // the sessions that look at sequences and roles before a commit is confirmed
+	Storer                 // the session of a Storage
 )
 
 // Activity tells a server that is busy from one that hangs. PostgreSQL says what a process waits for, and only the
@@ -97,6 +98,8 @@ func (db *Server) isWorker(s sessionWait, w Worker) bool {
 		return s.name == db.SessionName(Proof)
 	case Sender:
 		return s.name == db.app
+	case Storer:
+		return s.name == db.SessionName(storageSession)
 	}
 	return s.name == db.SessionName("sequences") || s.name == db.SessionName("draws") || strings.HasPrefix(s.name, db.SessionName(Vetting))
 }

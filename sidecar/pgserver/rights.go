@@ -34,6 +34,7 @@ var superuserFor = map[string]string{
 	Vetting:                "read the files of the WAL, write that of a snapshot, end superusers' sessions",
 	Vetting + " snapshot":  "read password verifiers",
 	Probing:                "read and write the server's files and catalogs, to try what PostgreSQL does not promise",
+	storageSession:         "write temporary files in all tablespaces, and keep them out of the server's log",
 	"logins":               "read password verifiers",
 	"set-up":               "create event triggers and a publication for all tables",
 	"upgrade":              "end superusers' sessions",

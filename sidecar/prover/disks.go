@@ -12,14 +12,16 @@ import (
 type disks struct {
 	prover  *Prover
 	flushed uint64 // of the log, at the last attempt
+	begun   bool
 }
 
 // prove makes one attempt. An error is an answer too: the log reports a disk that is full or has failed.
 func (d *disks) prove() {
 	p := d.prover
-	if !p.due(liveness.LogDisk) {
+	if d.begun && !p.due(liveness.LogDisk) {
 		return
 	}
+	d.begun = true
 	logDirs, before := p.cfg.Region.Log.Directories(), d.flushed
 	d.flushed = p.cfg.LogFlushed()
 	answered := make(map[uint64]bool) // by device
@@ -33,6 +35,7 @@ func (d *disks) prove() {
 			touch(dir)
 		}
 	}
+	p.proveDataDir()
 	p.Note(liveness.LogDisk, liveness.Passed)
 }
 

@@ -73,6 +73,9 @@ func (w *watcher) look() {
 	if outstanding(liveness.Login) && w.activity.LoginBusy() {
 		p.Note(liveness.Login, liveness.Busy)
 	}
+	if p.olderThan(liveness.Tablespaces, 2*p.limits.Tick) && w.activity.Busy(pgserver.Storer, false) {
+		p.Note(liveness.Tablespaces, liveness.Busy)
+	}
 	due := p.due(liveness.Login)
 	if due && !w.loggingIn {
 		w.activity.BeforeLogin()

@@ -40,6 +40,7 @@ type Prover struct {
 	limits liveness.Limits
 
 	connected atomic.Bool // see Pipeline.Connected
+	writing   atomic.Bool // the server was asked to write in its tablespaces, and has not answered
 
 	// Each holds a token when its goroutine has something to do.
 	look, login, secondLogin, flush, touch, tell chan struct{}
@@ -68,12 +69,14 @@ func (p *Prover) Run(ctx context.Context, db *pgserver.Server) error {
 	defer attempts.Wait()
 	start := func(token <-chan struct{}, do func()) { attempts.Go(func() { each(ctx, token, do) }) }
 	start(p.touch, (&disks{prover: p}).prove)
+	wake(p.touch) // data_dir gets its reserve at once
 	start(p.tell, (&teller{prover: p}).logChanges)
 	if db != nil {
 		start(p.look, (&watcher{prover: p, activity: db.NewActivity()}).look)
 		// The process of one attempt may be the only one that hangs, so a second attempt begins when the first is late.
 		start(p.login, func() { p.proveLogin(ctx, db) })
 		start(p.secondLogin, func() { p.proveLogin(ctx, db) })
+		attempts.Go(func() { p.proveTablespaces(ctx, db) })
 	}
 	abstains := false
 	for last := time.Now(); ; {
@@ -145,6 +148,9 @@ func (p *Prover) observe(elapsed time.Duration, leads bool) {
 		for _, proof := range []liveness.Proof{liveness.Login, liveness.Flush, liveness.Confirmation} {
 			p.Note(proof, liveness.Needless)
 		}
+	}
+	if !p.writing.Load() {
+		p.Note(liveness.Tablespaces, liveness.Needless)
 	}
 	p.mu.Lock()
 	before := p.monitor.State()

@@ -16,6 +16,8 @@ var symptoms = [liveness.Proofs]string{
 	liveness.Flush:        "its PostgreSQL has flushed no commit",
 	liveness.Confirmation: "no commit has got from its PostgreSQL to a confirmation",
 	liveness.LogDisk:      "the disk of its log or data_dir has completed no flush",
+	liveness.Promotion:    "its data_dir has taken no file",
+	liveness.Tablespaces:  "a tablespace of its PostgreSQL has completed no write",
 }
 
 // showStuck lists the processes that are stopped or wait for a disk.
@@ -23,7 +25,7 @@ const showStuck = "ps -eLo stat,pid,wchan:32,args | grep '^[DT]'; dmesg | tail"
 
 // overdue lists the proofs that are, causes before their consequences. The caller holds mu.
 func (p *Prover) overdue() (proofs []liveness.Proof) {
-	for _, proof := range []liveness.Proof{liveness.LogDisk, liveness.Flush, liveness.Login, liveness.Confirmation} {
+	for _, proof := range []liveness.Proof{liveness.LogDisk, liveness.Promotion, liveness.Flush, liveness.Login, liveness.Tablespaces, liveness.Confirmation} {
 		if p.monitor.Overdue(proof) {
 			proofs = append(proofs, proof)
 		}
@@ -36,7 +38,7 @@ func (p *Prover) reportHealth(_ string, _ time.Time, r *health.Report) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, proof := range p.overdue() {
-		if i == 0 || proof != liveness.Confirmation {
+		if consequence := proof == liveness.Confirmation || proof == liveness.Promotion; i == 0 || !consequence {
 			r.Add(health.Stalled, health.Of("the region is stalled: "+symptoms[proof]+" for "+p.monitor.Age(proof).Round(time.Second).String(), showStuck))
 		}
 	}
@@ -69,7 +71,7 @@ func (p *Prover) exportMetrics() {
 		}
 		promauto.With(p.cfg.Registry).NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "quorate_proof_age_seconds", ConstLabels: prometheus.Labels{"proof": proof.String()},
-			Help: "Time since this region last proved a step that clients need: login, flush, confirmation or log_disk.",
+			Help: "Time since this region last proved a step that clients need: login, flush, confirmation, log_disk, promotion or tablespaces.",
 		}, func() float64 {
 			p.mu.Lock()
 			defer p.mu.Unlock()

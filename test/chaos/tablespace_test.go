@@ -1,0 +1,61 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/cluster"
+	"quorate/test/skip"
+)
+
+// The leader's WAL and data directory work, and the disk of one tablespace hangs.
+func TestHangingTablespace(t *testing.T) {
+	t.Parallel()
+	postgrestest.SkipIfShort(t)
+	if os.Getuid() != 0 {
+		skip.Because(t, skip.NoRoot, "only root can mount and freeze a file system")
+	}
+	c := cluster.Start(t, cluster.Options{Regions: 3, Settings: map[string]string{"stall_timeout": "4500ms"}})
+	old := c.Leader()
+	var others []string
+	for _, name := range c.Names {
+		if name != old {
+			others = append(others, name)
+		}
+	}
+	data := c.Region(old).DataDirs["postgres"]
+	dir := data + "-tablespace"
+	var owner unix.Stat_t
+	if err := errors.Join(unix.Stat(data, &owner), os.Mkdir(dir, 0o700), os.Chown(dir, int(owner.Uid), int(owner.Gid))); err != nil {
+		t.Fatal(err)
+	}
+	disk := moveToVolume(t, dir)
+	c.Exec(old, "CREATE TABLESPACE apart LOCATION '"+dir+"'", "CREATE TABLE t (id int PRIMARY KEY) TABLESPACE apart", "INSERT INTO t VALUES (1)")
+
+	thaw, err := disk.freeze()
+	if err != nil {
+		t.Fatal(err)
+	}
+	says := func(stalled bool) func(context.Context) error {
+		return func(context.Context) error {
+			if r := c.Region(old); r.Healthy == stalled || strings.Contains(r.Health, "a tablespace of its PostgreSQL has completed no write") != stalled {
+				return fmt.Errorf("%s says: %s", old, r.Health)
+			}
+			return nil
+		}
+	}
+	c.Eventually(time.Minute, "HEALTH names the tablespace", says(true))
+	c.Exec(c.Leader(others...), "INSERT INTO t VALUES (2)")
+	if err := thaw(); err != nil {
+		t.Fatal(err)
+	}
+	c.Eventually(time.Minute, "the region is well again", says(false))
+}
