@@ -53,7 +53,8 @@
 //
 // {"op":"gap","from":5,"to":90} says that slots 5 to 90 were cut from the log
 // before they were published: a consumer with a copy must reload it. It comes
-// first in a stream that was created when the log did not begin at slot 1.
+// first in a stream that was created when the log did not begin at slot 1. With
+// "consumers", it says that those have lost messages of these slots to the stream's limits.
 //
 // # Each once, in order
 //
@@ -78,6 +79,9 @@
 //   - The last message is never deleted by age: the stream has no maximal age.
 //     The publisher purges what is older, and never the last message, so that
 //     the position survives any pause.
+//   - The publisher also makes room before the stream reaches its size (retention.go). Before it
+//     deletes a message that a consumer needs, it records that in the stream's metadata, and a gap
+//     message follows when the consumer reads again (overtaken.go).
 //
 // # Losses
 //
@@ -86,6 +90,8 @@
 // five; replicas are added as servers appear (maintain.go), and servers that have
 // left for good are removed (peers.go). A server keeps its streams and their
 // consumers when it gets a cluster (carry.go), and when it is left alone (store.go).
+// A server whose JetStream has given up, or whose replica stands still, is started again, and
+// then gets a new copy of the stream (watch.go).
 //
 // The feed reads the log behind everyone else and never delays a commit. How
 // far it got is in Status, for the truncation of the log.

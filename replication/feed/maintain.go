@@ -14,7 +14,8 @@ const expireEvery = time.Minute
 
 // maintain looks after the stream while the session lasts, whether or not there is anything
 // to publish: it notices that the stream no longer answers, adds replicas when there are
-// servers for them, and deletes old messages. Only the first of these ends the session.
+// servers for them, deletes old messages, and notices consumers that are owed a gap message.
+// Only the first of these ends the session.
 func (r *run) maintain(ctx context.Context, js jetstream.JetStream) error {
 	expiry := min(expireEvery, r.publisher.cfg.MaxAge/4)
 	tick := time.NewTicker(max(time.Millisecond, min(r.publisher.cfg.AckTimeout, expiry)))
@@ -22,14 +23,24 @@ func (r *run) maintain(ctx context.Context, js jetstream.JetStream) error {
 	var expired time.Time
 	logged := ""
 	for {
+		r.upkeep.Lock()
 		info, err := r.probe(ctx)
 		if err != nil {
+			r.upkeep.Unlock()
 			return err
 		}
-		_, err = r.publisher.updateStream(ctx, js, r.stream)
+		if int64(info.State.Bytes) > r.publisher.cfg.MaxBytes { // the limit was lowered
+			_, err = r.makeRoom(ctx, 0)
+		}
+		_, refused := r.publisher.updateStream(ctx, js, r.stream)
 		if time.Since(expired) >= expiry {
 			expired = time.Now()
 			err = errors.Join(err, r.expire(ctx, info.State))
+		}
+		err = errors.Join(err, refused, r.reviewDebts(ctx))
+		r.upkeep.Unlock()
+		if wake := r.wake.Load(); wake != nil && r.gapDue.Load() {
+			(*wake)()
 		}
 		if err != nil && ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
@@ -94,10 +105,8 @@ func (r *run) expire(ctx context.Context, state jetstream.StreamState) error {
 			high = middle
 		}
 	}
-	ctx, cancel := r.publisher.call(ctx)
-	defer cancel()
-	if err := r.stream.Purge(ctx, jetstream.WithPurgeSequence(high)); err != nil {
-		return fmt.Errorf("delete messages before %d, older than %v: %w", high, r.publisher.cfg.MaxAge, err)
+	if err := r.deleteBefore(ctx, high, byAge); err != nil {
+		return fmt.Errorf("expire what is older than %v: %w", r.publisher.cfg.MaxAge, err)
 	}
 	return nil
 }

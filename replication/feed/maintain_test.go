@@ -180,7 +180,12 @@ func TestExpiryHasADeadlineForEachRequest(t *testing.T) {
 	stop()
 	p.cfg.MaxAge, p.cfg.AckTimeout = time.Nanosecond, time.Minute
 	stream := watchedStream{streamOf(t, s.URL()), map[time.Time]bool{}}
-	if err := (&run{publisher: p, stream: stream}).expire(t.Context(), stream.CachedInfo().State); err != nil {
+	nc, err := s.connect()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	if err := (&run{publisher: p, conn: nc, stream: stream}).expire(t.Context(), stream.CachedInfo().State); err != nil {
 		t.Fatal(err)
 	}
 	if n := held(t, s.URL()); n != 1 || len(stream.deadlines) < 5 {

@@ -118,12 +118,13 @@ type Status struct {
 	Published uint64 // messages acknowledged since the start, without those whose outcome a restart left open
 	Refused   uint64 // times another publisher was found to have written
 	Restarts  uint64 // times it resumed from the stream's last message, for whatever reason
-	Gaps      uint64 // parts of the log that were truncated before they were published
+	Gaps      uint64 // parts of the log that were truncated before they were published, and gap messages for consumers
 	Err       error  // error behind the last restart; nil once it publishes again
 
 	Interrupted time.Time // since when it has been connecting or failing; zero while it publishes
 	Oldest      time.Time // commit time of the oldest transaction read and not yet acknowledged; zero: none
 	Replicas    int       // servers that hold the stream; 0: not known
+	Overtaken   string    // the consumers that have lost messages, and have not been told yet
 }
 
 // Lag returns for how long changes have waited to be published, or would have if there
@@ -255,11 +256,13 @@ func (p *Publisher) session(ctx context.Context) error {
 	p.update(func(s *Status) { s.State, s.Slot = "publishing", tail.next })
 	r := &run{
 		publisher: p,
+		conn:      nc,
 		stream:    stream,
 		window:    window{js: js, last: tail.sequence, max: p.cfg.PendingMax},
 		at:        tail.at,
 		renderer:  newRenderer(p.subjects, bodyBytesMax(nc.MaxPayload(), p.cfg.MaxBytes, stream.CachedInfo().Config)),
 	}
+	r.setDebts(debtsOf(stream.CachedInfo().Config))
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return r.publish(ctx, tail.next) })
 	g.Go(func() error { return r.maintain(ctx, js) })
@@ -289,20 +292,43 @@ func (p *Publisher) connect() (*nats.Conn, error) {
 // run publishes during one session.
 type run struct {
 	publisher *Publisher
-	stream    jetstream.Stream // only maintain uses it
+	conn      *nats.Conn
 	window    window
 	renderer  *renderer
 
 	at   position    // of the last message published
+	room int64       // bytes that the stream can take at least
 	idle atomic.Bool // publish waits for the log
+
+	gapDue atomic.Bool                        // one of debts is
+	wake   atomic.Pointer[context.CancelFunc] // ends publish's wait for the log
+
+	upkeep sync.Mutex // held while messages are deleted, or the stream is changed
+	stream jetstream.Stream
+	debts  debts
+}
+
+// read waits for the log from a slot on. A gap message that is due ends the wait.
+func (r *run) read(ctx context.Context, next uint64) (_ Batch, woken bool, _ error) {
+	reading, wake := context.WithCancel(ctx)
+	defer wake()
+	r.wake.Store(&wake)
+	r.idle.Store(true)
+	defer r.idle.Store(false)
+	batch, err := r.publisher.cfg.Source.Read(reading, next)
+	return batch, err != nil && reading.Err() != nil && ctx.Err() == nil, err
 }
 
 // publish publishes the log from slot next on.
 func (r *run) publish(ctx context.Context, next uint64) error {
 	for {
-		r.idle.Store(true)
-		batch, err := r.publisher.cfg.Source.Read(ctx, next)
-		r.idle.Store(false)
+		if err := r.payDebts(ctx, next); err != nil {
+			return err
+		}
+		batch, woken, err := r.read(ctx, next)
+		if woken {
+			continue
+		}
 		if cut, ok := errors.AsType[*CutError](err); ok {
 			if next, err = r.reportGap(ctx, next, cut.Base); err != nil {
 				return err
@@ -425,6 +451,9 @@ func (r *run) reportGap(ctx context.Context, from, base uint64) (next uint64, er
 func (r *run) send(ctx context.Context, m message) error {
 	if m.at.Slot < r.at.Slot || m.at.Slot == r.at.Slot && m.at.Ordinal <= r.at.Ordinal && r.at != (position{}) {
 		panic(fmt.Sprintf("feed: message %v after %v", m.at, r.at))
+	}
+	if err := r.reserve(ctx, m); err != nil {
+		return err
 	}
 	if err := r.window.publish(ctx, r.publisher.cfg.Group, m); err != nil {
 		return err

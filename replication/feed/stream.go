@@ -91,6 +91,12 @@ func (p *Publisher) createStream(ctx context.Context, js jetstream.JetStream) (j
 func (p *Publisher) updateStream(ctx context.Context, js jetstream.JetStream, stream jetstream.Stream) (jetstream.Stream, error) {
 	info, want := stream.CachedInfo(), p.streamConfig()
 	have := info.Config
+	if owed := have.Metadata[metadataOvertaken]; owed != "" {
+		want.Metadata[metadataOvertaken] = owed
+	}
+	if int64(info.State.Bytes) > want.MaxBytes { // JetStream would delete what consumers need: see makeRoom
+		want.MaxBytes = have.MaxBytes
+	}
 	if want.MaxBytes < have.MaxBytes && info.State.Msgs > 0 {
 		// A limit that the last message does not fit into would delete it, and with it
 		// the position.

@@ -41,6 +41,7 @@ type Feed struct {
 	shards    Shards
 	log       *slog.Logger
 	store     storeProbe
+	watch     feed.Watch // of the embedded server
 
 	mu         sync.Mutex // a leaf
 	server     serverState
@@ -252,6 +253,9 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 			routes = f.routes()
 			server.ClusterName, server.ClusterListen, server.Routes = f.cfg.Cluster, f.cfg.Listen.NATSCluster, routes
 		}
+		if err := f.watch.Prepare(f.storeDir()); err != nil {
+			return err
+		}
 		started, err := feed.StartServer(server)
 		if err != nil {
 			return err
@@ -263,6 +267,7 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if cfg.Server != nil {
 		g.Go(func() error { return cfg.Server.Carry(ctx) })
+		g.Go(func() error { return f.watch.Run(ctx, cfg.Server) })
 		g.Go(func() error { return f.removeDepartedServers(ctx, cfg.Server) })
 	}
 	if routes != nil {

@@ -3,6 +3,7 @@ package changefeed
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -36,13 +37,29 @@ func (f *Feed) ReportHealth(shard string, now time.Time, r *health.Report) {
 		r.Add(health.Feed, health.Of("the change feed does not run in this region: "+server.err.Error(), showFeedLog))
 		return
 	}
+	if trouble := f.trouble(server); trouble != "" {
+		r.Add(health.Feed, health.Of("the NATS server of this region takes no part in the change feed: "+trouble, showFeedLog))
+	}
 	var worst feed.Status
-	for name, status := range statuses {
+	for _, name := range slices.Sorted(maps.Keys(statuses)) {
+		status := statuses[name]
+		if status.Overtaken != "" {
+			stream := feed.StreamName(f.cfg.Cluster, name)
+			r.Add(health.Feed, health.Of(fmt.Sprintf("consumers of stream %s have lost changes to feed.max_bytes or feed.max_age: %s", stream, status.Overtaken), "nats consumer report "+stream))
+		}
 		if status.Lag(now) > worst.Lag(now) {
 			worst, shard = status, name
 		}
 	}
 	r.Add(health.Feed, health.Of(describeLag(shard, worst, now), showFeedLog))
+}
+
+// trouble returns what the embedded server has failed to prove; empty if nothing depends on it.
+func (f *Feed) trouble(server serverState) string {
+	if server.running == nil || f.leaves(f.cfg.Own()) {
+		return ""
+	}
+	return f.watch.Trouble()
 }
 
 // describeLag returns HEALTH's text for a publisher; empty if it keeps up.

@@ -21,10 +21,10 @@ func (f *Feed) exportMetrics(reg prometheus.Registerer) {
 			return value
 		}
 	}
-	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_feed_interrupted", Help: "1: this region cannot publish the change feed of a shard that it leads, or its NATS server does not start."},
+	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_feed_interrupted", Help: "1: this region cannot publish the change feed of a shard that it leads, or its NATS server does not start or takes no part."},
 		func() float64 {
 			server, statuses := f.state()
-			interrupted := server.err != nil
+			interrupted := server.err != nil || f.trouble(server) != ""
 			for _, status := range statuses {
 				interrupted = interrupted || !status.Interrupted.IsZero()
 			}
@@ -35,7 +35,7 @@ func (f *Feed) exportMetrics(reg prometheus.Registerer) {
 		})
 	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_feed_lag_seconds", Help: "Age of the oldest commit that this region has yet to publish, or the duration of the feed's interruption."},
 		fold(func(lag float64, s feed.Status) float64 { return max(lag, s.Lag(time.Now()).Seconds()) }))
-	auto.NewCounterFunc(prometheus.CounterOpts{Name: "quorate_feed_gaps_total", Help: "Stretches of the log that were cut before the change feed had published them."},
+	auto.NewCounterFunc(prometheus.CounterOpts{Name: "quorate_feed_gaps_total", Help: "Stretches of the log that were cut before the change feed had published them, or deleted before a consumer had read them."},
 		fold(func(sum float64, s feed.Status) float64 { return sum + float64(s.Gaps) }))
 	auto.NewCounterFunc(prometheus.CounterOpts{Name: "quorate_feed_published_total", Help: "Messages of the change feed that NATS has acknowledged."},
 		fold(func(sum float64, s feed.Status) float64 { return sum + float64(s.Published) }))
