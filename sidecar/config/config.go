@@ -170,8 +170,7 @@ type Gateway struct {
 	// fails](../guides/connecting.md#when-the-leader-fails), unless its role, its database or the session
 	// sets quorate.keep_session. With safe it goes on with the next leader, unless it has lost a
 	// transaction. With always or true it goes on then too, after the error 40001. With off or false it
-	// ends. [An upgraded cluster](../upgrading.md#upgrade-from-1e8eb32c) keeps the default that it had,
-	// and one that was restored from a backup has off.
+	// ends. [An upgraded cluster](../upgrading.md#upgrade-from-1e8eb32c) keeps the default that it had.
 	KeepSessions Keep `yaml:"keep_sessions,omitempty"`
 }
 
