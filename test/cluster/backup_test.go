@@ -72,9 +72,9 @@ func TestBackupsGoOn(t *testing.T) {
 		a.AwaitProgress()
 		a.Backup(true)
 		a.StartAgain(killed)
-		a.insist("shard", "fold", "eu")
+		a.Command("shard", "fold", "eu")
 		a.AwaitProgress()
-		a.insist("shard", "unfold", "eu")
+		a.Command("shard", "unfold", "eu")
 		a.HandOver(killed)
 		a.AwaitProgress()
 		a.RequireRestorable(first)
@@ -118,7 +118,7 @@ func TestBackupsGoOn(t *testing.T) {
 			_, gone := os.Stat(firstLog)
 			return gone != nil && len(v.Problems) == 0 && len(v.Restorable) == 1 && v.Restorable[0].From.After(old[len(old)-1].Time)
 		})
-		a.insist("backup", "verify")
+		a.Command("backup", "verify")
 	})
 }
 
@@ -147,10 +147,10 @@ func testSeedFromStore(t *testing.T, a *Archived) {
 	a.Exec(leader, "DROP ROLE dropped", "ALTER ROLE renamed RENAME TO clerk", "CREATE ROLE newcomer LOGIN PASSWORD 'secret'",
 		"CREATE TYPE mood AS ENUM ('fine')", "CREATE TABLE moods (id serial PRIMARY KEY, m mood)", "INSERT INTO moods (m) VALUES ('fine')",
 		"CREATE SCHEMA us", "CREATE TABLE us.t (id int PRIMARY KEY)")
-	a.insist("shard", "create", "us", "--schema", "us", "--leader", leader)
-	a.insist("shard", "fold", "eu")
+	a.Command("shard", "create", "us", "--schema", "us", "--leader", leader)
+	a.Command("shard", "fold", "eu")
 	a.AwaitProgress()
-	a.insist("shard", "unfold", "eu")
+	a.Command("shard", "unfold", "eu")
 	a.Exec(leader, "CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION audit()", "ALTER EVENT TRIGGER audit ENABLE ALWAYS")
 	served := a.imagesServed(a.Others(region)...)
 	if served == 0 {
@@ -177,7 +177,7 @@ func testSeedFromStore(t *testing.T, a *Archived) {
 		t.Errorf("a type has OID %d, and %d on the leader", got, want)
 	}
 	a.HandOver(region)
-	a.insist("shard", "set", "us", "--leader", region)
+	a.Command("shard", "set", "us", "--leader", region)
 	a.Exec(region, "INSERT INTO moods (m) VALUES ('fine')")
 	a.Eventually(time.Minute, "a write in the shard that the image lacked", func(ctx context.Context) error {
 		_, err := queryIn[int](ctx, a.DSN(region), "INSERT INTO us.t VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 1 RETURNING id")

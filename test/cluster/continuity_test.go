@@ -21,15 +21,6 @@ func TestIDsAndNotificationsGoOn(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	c, writes := startWithShard(t)
 	writes(t)
-	must := func(args ...string) {
-		t.Helper()
-		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			if out, err := c.Paxosctl(args...); err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-	}
 	id := func(region string) (id uint64) {
 		t.Helper()
 		conn := c.Connect(region)
@@ -83,12 +74,12 @@ func TestIDsAndNotificationsGoOn(t *testing.T) {
 
 	heard("r2")
 	shown := show("r2", 30_000)
-	must("shard", "fold", "eu")
+	c.Command("shard", "fold", "eu")
 	above("a fold", "r1", shown)
 	heard("r1")
 
 	shown = show("r1", 30_000)
-	must("shard", "unfold", "eu")
+	c.Command("shard", "unfold", "eu")
 	above("an unfold", "r2", shown)
 	heard("r2")
 

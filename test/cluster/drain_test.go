@@ -23,9 +23,9 @@ func TestMaintenance(t *testing.T) {
 	c.Exec("r1", "CREATE SCHEMA eu", "CREATE TABLE counted (id bigint PRIMARY KEY)", "GRANT ALL ON counted TO PUBLIC")
 	appenderIn(c, "r1", "public")
 	appenderIn(c, "r1", "eu")
-	c.awaitOutput("eu", "shard", "create", "eu", "--schema", "eu", "--leader", "r1")
+	c.Command("shard", "create", "eu", "--schema", "eu", "--leader", "r1")
 	c.awaitOutput(`eu .*r1`, "shard", "list")
-	c.insist("cluster", "adopt")
+	c.Command("cluster", "adopt")
 	appenders := []*Appender{startIn(c, 1, "public"), startIn(c, 1, "eu")}
 	for _, a := range appenders {
 		defer a.Stop()

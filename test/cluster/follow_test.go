@@ -80,7 +80,7 @@ func TestSessionsFollowTheirShard(t *testing.T) {
 
 	t.Run("drivers", func(t *testing.T) { testShardDrivers(t, c, others) })
 	for _, to := range []string{others[1], main, others[0]} {
-		c.insist("leader", "transfer", "--shard", "eu", "--to", to)
+		c.HandOverShard("eu", to)
 		leads(to)
 		all.progress(t)
 	}

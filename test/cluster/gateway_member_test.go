@@ -22,7 +22,7 @@ func TestGatewayMember(t *testing.T) {
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "1MiB"}})
 	g := c.newBareMachine("app1", "peer", "admin", "probes", "gateway")
 	c.Exec(c.Leader(), "CREATE TABLE t (v text)", "CREATE SCHEMA eu", "CREATE TABLE eu.t (v text)")
-	c.insist("cluster", "adopt")
+	c.Command("cluster", "adopt")
 	r3 := c.desc.Regions[2].Admin
 	dsn := c.GatewayAt(g.Name, "gateway", "")
 	written := 0
@@ -100,7 +100,8 @@ func TestGatewayMember(t *testing.T) {
 	c.awaitOutput(`(?m)^app1 +5 +gateway +ok`, "member", "list", "--addr", r3)
 
 	g.sidecar.kill()
-	c.awaitOutput("delete its data_dir", "member", "remove", g.Name)
+	c.AwaitAccepted("member", "remove", g.Name)
+	mustHold(t, "paxosctl member remove", c.Command("member", "remove", g.Name), "delete its data_dir")
 	c.AwaitEqual()
 }
 

@@ -42,17 +42,6 @@ func (c *Cluster) awaitOutput(pattern string, args ...string) {
 	})
 }
 
-// insist repeats a command that is refused while leadership changes, or while a region answers late.
-func (c *Cluster) insist(args ...string) {
-	c.t.Helper()
-	c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-		if out, err := c.Paxosctl(args...); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
-}
-
 // TestGrowAndShrink adds regions, two at a time, while clients write in two shards. Then it removes
 // as many, among them the leaders of both. The feed, the backups and a subscriber must follow.
 func TestGrowAndShrink(t *testing.T) {
@@ -68,9 +57,9 @@ func TestGrowAndShrink(t *testing.T) {
 	appenderIn(c, leader, "eu")
 	c.Exec(leader, "CREATE PUBLICATION shop FOR TABLES IN SCHEMA public")
 	c.AllowSlots("copier", "--tables", "by-name")
-	c.awaitOutput("eu", "shard", "create", "eu", "--schema", "eu", "--leader", "r2")
+	c.Command("shard", "create", "eu", "--schema", "eu", "--leader", "r2")
 	c.awaitOutput(`eu .*r2`, "shard", "list")
-	c.insist("cluster", "adopt")
+	c.Command("cluster", "adopt")
 	appenders := map[string]*Appender{"main": startIn(c, 2, "public"), "eu": startIn(c, 2, "eu")}
 	subscriber := c.StartSubscriber()
 	subscriber.Exec(appenderTables("public"))
@@ -122,7 +111,7 @@ func TestGrowAndShrink(t *testing.T) {
 	}
 	c.awaitOutput("this region was removed", "status", "--addr", c.desc.Regions[0].Admin)
 	step("switching them off", func() {
-		c.awaitOutput("r4", "leader", "transfer", "--to", "r4", "--addr", c.desc.Regions[2].Admin)
+		c.HandOver("r4", "--addr", c.desc.Regions[2].Admin)
 		c.awaitOutput("^r4$", "leader", "--addr", c.desc.Regions[2].Admin)
 		c.KillNow("r1", sandbox.Both)
 		c.KillNow("r2", sandbox.Both)
@@ -243,7 +232,7 @@ func TestClusterRecord(t *testing.T) {
 	run("away_while_a_region_joined", func(t *testing.T, c *Cluster) {
 		writers.Stop()
 		c.awaitOutput("(?m)^r4 .* ok$", "status", "--addr", r1)
-		c.awaitOutput("r4", "leader", "transfer", "--to", "r4", "--addr", r1)
+		c.HandOver("r4", "--addr", r1)
 		c.awaitOutput("^r4$", "leader", "--addr", r1)
 		c.Exec("r4", "CREATE TABLE after_joining AS SELECT 1 AS id")
 		c.StartAgain("r3")
@@ -280,7 +269,7 @@ func TestClusterRecord(t *testing.T) {
 		c.StartAgain("r3")
 		c.awaitSameRows("r1", "r3", "r4b")
 		c.awaitOutput(`(?m)^r3 +[4-9] +voter`, "member", "list", "--addr", r1)
-		c.insist("cluster", "set", "consensus.lease_duration=2s", "--dry-run") // which waits until the old members have no say
+		c.AwaitAccepted("cluster", "set", "consensus.lease_duration=2s") // which waits until the old members have no say
 		for _, region := range []string{"r3", "r1", "r2"} {
 			c.KillNow(region, sandbox.Sidecar)
 		}

@@ -1,15 +1,23 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/sidecar/admin"
+	"quorate/test/eventually"
 )
 
 // Paxosctl runs the command on this sandbox and returns its output.
@@ -31,23 +39,99 @@ func (c *Cluster) ctl(args ...string) string {
 	return out
 }
 
-// HandOver transfers leadership to a region, trying again while that region is not
-// ready for it, and returns the output of paxosctl.
-func (c *Cluster) HandOver(to string, flags ...string) string {
+// Command waits until every shard has a leader, runs a command of paxosctl that must succeed, and returns its output.
+func (c *Cluster) Command(args ...string) string {
 	c.t.Helper()
-	var said string
-	c.Eventually(time.Minute, "leadership for "+to, func(ctx context.Context) error {
-		out, err := c.Paxosctl(append([]string{"leader", "transfer", "--to", to}, flags...)...)
-		if err != nil {
+	return c.once(c.awaitLeaders, args)
+}
+
+// AwaitAccepted waits until the dry run of a command succeeds.
+func (c *Cluster) AwaitAccepted(args ...string) {
+	c.t.Helper()
+	args = slices.Concat(args, []string{"--dry-run"})
+	c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
+		if out, err := c.Paxosctl(args...); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
-		}
-		said = out
-		if leader := c.Leader(); leader != to {
-			return fmt.Errorf("%s leads", leader)
 		}
 		return nil
 	})
-	return said
+}
+
+// HandOver waits until a region is ready to lead, transfers leadership to it, and returns the output of paxosctl.
+func (c *Cluster) HandOver(to string, flags ...string) string {
+	c.t.Helper()
+	return c.HandOverShard(admin.MainShard, to, flags...)
+}
+
+// HandOverShard is HandOver for any shard with a log of its own.
+func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
+	c.t.Helper()
+	args := append([]string{"leader", "transfer", "--to", to}, flags...)
+	if shard != admin.MainShard {
+		args = append(args, "--shard", shard)
+	}
+	out := c.once(func() { c.t.Helper(); c.awaitSuccessor(shard, to) }, args)
+	// The command does not wait for a region that was elected just before it.
+	c.Eventually(time.Minute, to+" takes the writes of "+shard, func(ctx context.Context) error {
+		leader, err := c.views(ctx, shard).ofLeader()
+		if err == nil && leader.Region != to {
+			c.t.Fatalf("%s leads, although paxosctl said: %s", leader.Region, out)
+		}
+		return err
+	})
+	return out
+}
+
+// answeredLate matches the refusal of a command, before it has changed anything, because a region that runs took
+// longer to answer than the leader waits. Several clusters that share two processors cause that.
+var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()context deadline exceeded`)
+
+// repeatsMax bounds how often once repeats a command.
+const repeatsMax = 2
+
+// once runs a command after its precondition. A failure fails the test, as it would stop an operator, unless
+// one of the two reasons below explains it. No precondition can rule these out.
+func (c *Cluster) once(precondition func(), args []string) string {
+	c.t.Helper()
+	for repeats := 0; ; repeats++ {
+		precondition()
+		before := c.handBacks()
+		out, err := c.Paxosctl(args...)
+		if err == nil {
+			return out
+		}
+		failure := fmt.Sprintf("paxosctl %s: %v: %s", strings.Join(args, " "), err, out)
+		switch {
+		case repeats == repeatsMax:
+			c.t.Fatal(failure)
+		case answeredLate.MatchString(out):
+			c.t.Logf("repeated, because a region answered late: %s", failure)
+		case c.handsBackAfter(before):
+			c.t.Logf("repeated, because a shard went back to its preferred region meanwhile: %s", failure)
+		default:
+			c.t.Fatal(failure)
+		}
+	}
+}
+
+// handBacks counts the transfers that the sidecars have made by themselves, to a preferred region.
+func (c *Cluster) handBacks() (n int) {
+	for _, r := range c.desc.Regions {
+		log, _ := os.ReadFile(filepath.Join(c.Dir, r.Name, "log", "quorate.log")) // A machine that has joined logs elsewhere.
+		n += bytes.Count(log, []byte("leadership handed back to the preferred region"))
+	}
+	return n
+}
+
+// handsBackAfter reports whether such a transfer was made since they were counted, or ends within a moment.
+func (c *Cluster) handsBackAfter(counted int) bool {
+	const moment, pause = 2 * time.Second, 100 * time.Millisecond
+	return eventually.Poll(context.Background(), moment, eventually.Pause{Min: pause, Max: pause}, func(context.Context) error {
+		if c.handBacks() <= counted {
+			return errors.New("none")
+		}
+		return nil
+	}) == nil
 }
 
 // MetricsAt returns the answer that Prometheus would get at an address.

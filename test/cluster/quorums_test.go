@@ -123,10 +123,8 @@ func quorumsBecome(t *testing.T, c *Cluster, phase1, phase2, losses int) {
 	if out := c.ctl("status"); !strings.Contains(out, "region.yaml differs from the cluster's membership") {
 		t.Errorf("status does not show that the file asks for something else:\n%s", out)
 	}
+	c.Command("member", "apply")
 	c.Eventually(30*time.Second, "the change", func(context.Context) error {
-		if out, err := c.Paxosctl("member", "apply"); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
 		want := fmt.Sprintf("phase 1 (electing a leader) %d, phase 2 (committing) %d; %d may be lost", phase1, phase2, losses)
 		if out := c.ctl("member", "list"); !strings.Contains(out, want) {
 			return errors.New(out)
@@ -339,14 +337,7 @@ func (c *Cluster) configure(edit func(region map[string]any) bool, leftOut ...st
 // report these changes.
 func (c *Cluster) applyMembers(changes ...string) {
 	c.t.Helper()
-	c.Eventually(30*time.Second, "the change of members", func(context.Context) error {
-		out, err := c.Paxosctl("member", "apply")
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		mustHold(c.t, "paxosctl member apply", out, changes...)
-		return nil
-	})
+	mustHold(c.t, "paxosctl member apply", c.Command("member", "apply"), changes...)
 	c.Eventually(30*time.Second, "nothing more to change", func(context.Context) error {
 		if out := c.ctl("member", "apply", "--dry-run"); !strings.Contains(out, "nothing to change") {
 			return errors.New(out)

@@ -62,10 +62,10 @@ func destroyThree(t *testing.T, seed uint64) (took time.Duration, kept, lost int
 	appenderIn(c, leader, "public")
 	appenderIn(c, leader, "eu")
 	prefers := fmt.Sprint("r", 1+rng.IntN(4))
-	c.awaitOutput("eu", "shard", "create", "eu", "--schema", "eu", "--leader", prefers)
+	c.Command("shard", "create", "eu", "--schema", "eu", "--leader", prefers)
 	c.awaitOutput("eu .*"+prefers, "shard", "list")
 	if seed%4 >= 2 {
-		c.awaitOutput("is recorded", "cluster", "adopt")
+		c.Command("cluster", "adopt")
 	}
 	appenders := []*Appender{startIn(c, 4, "public"), startIn(c, 4, "eu")}
 	for _, a := range appenders {
@@ -146,6 +146,7 @@ func destroyThree(t *testing.T, seed uint64) (took time.Duration, kept, lost int
 	if seeded {
 		c.StartAgain(databases[1])
 	}
+	// The regions were destroyed at any step of a move, which the survivors may still be completing.
 	c.Eventually(time.Minute, "a fold", func(context.Context) error {
 		if out, err := c.Paxosctl("shard", "fold", "eu"); err != nil && !strings.Contains(out, "folded already") {
 			return errors.New(out)

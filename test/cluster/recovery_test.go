@@ -200,7 +200,7 @@ func TestRecoveryInterrupted(t *testing.T) {
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, Phase1: 3, Phase2: 1, Durability: new(0), Backup: true, OrdinaryRole: true})
 	survivors := []string{"r2", "r3"}
-	c.awaitOutput("is recorded", "cluster", "adopt")
+	c.Command("cluster", "adopt")
 	c.HandOver("r1")
 	c.Exec("r1", "CREATE TABLE orders (id serial PRIMARY KEY, note text)", "INSERT INTO orders (note) VALUES ('everywhere')")
 	c.AwaitEqual()

@@ -365,19 +365,10 @@ func undoesMassDelete(t *testing.T, r restoring) {
 }
 
 func restoresAcrossFolds(t *testing.T, r restoring) {
-	shard := func(args ...string) {
-		t.Helper()
-		r.Eventually(time.Minute, fmt.Sprint("shard ", args), func(context.Context) error {
-			if out, err := r.Paxosctl(append([]string{"shard"}, args...)...); err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-	}
 	leader := r.Leader()
 	other := r.other(leader)
 	r.Exec(leader, "INSERT INTO eu.visits (n) VALUES (1), (2)")
-	shard("create", "eu", "--schema", "eu", "--leader", other)
+	r.Command("shard", "create", "eu", "--schema", "eu", "--leader", other)
 	r.Eventually(time.Minute, other+" leads eu", func(ctx context.Context) error {
 		conn := r.Connect(other)
 		defer conn.Close(ctx)
@@ -396,7 +387,7 @@ func restoresAcrossFolds(t *testing.T, r restoring) {
 	if out, err := r.Psql(other, "-f", r.undo(mistake.id)); err != nil {
 		t.Fatalf("undo in a shard: %v: %s", err, out)
 	}
-	shard("fold", "eu")
+	r.Command("shard", "fold", "eu")
 	folded := r.commit(r.Leader(), "UPDATE eu.visits SET n = n + 1", "ALTER TABLE eu.visits ADD note text")
 	if n := query[int](r.Cluster, r.Leader(), "SELECT sum(n) FROM eu.visits"); n != 11+21+4 {
 		t.Errorf("the sum after the undo is %d", n)

@@ -358,12 +358,7 @@ func foldedBeforeTheRepair(t *testing.T, c *Cluster) {
 	await("replay of main behind the commit", "SELECT count(*)::int FROM behind")
 	c.KillNow(region, sandbox.Sidecar)
 	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
-	c.Eventually(time.Minute, "the fold", func(context.Context) error {
-		if out, err := c.Paxosctl("shard", "fold", "asia"); err != nil && !strings.Contains(out, "already") {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	c.Command("shard", "fold", "asia")
 	c.StartAgain(region)
 	c.AwaitEqual()
 	if c.logged(region, "applied on top") > 0 {
@@ -419,22 +414,11 @@ func (o *cutOff) watch(sql string) (stop func() int) {
 // redeliveredFromBeforeUnfold kills a leader whose server sends commits again that were made
 // while a shard was folded, and starts it when that has a log of its own.
 func redeliveredFromBeforeUnfold(t *testing.T, c *Cluster) {
-	run := func(args ...string) {
-		t.Helper()
-		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			out, err := c.Paxosctl(args...)
-			if err != nil && !strings.Contains(out, "already") { // an attempt whose answer was lost
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-	}
-	run("shard", "fold", "eu")
-	leader := c.Leader()
+	leader := c.Leader() // repairAmongReplays has left eu folded.
 	before := c.replica(leader).Incarnation
 	c.Exec(leader, "CREATE TABLE eu.copied AS SELECT * FROM shared", "BEGIN; INSERT INTO eu.orders VALUES (300, 'both'); INSERT INTO shared VALUES (300, 'both'); COMMIT")
 	c.KillNow(leader, sandbox.Both)
-	run("shard", "unfold", "eu")
+	c.Command("shard", "unfold", "eu")
 	c.StartAgain(leader)
 	c.AwaitEqual()
 	if now := c.replica(leader).Incarnation; now != before {

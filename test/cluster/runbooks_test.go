@@ -75,7 +75,8 @@ func TestRunbooks(t *testing.T) {
 	r2.invites(ca, r4, r5)
 
 	// The first machine fails while it leads. Whatever set it up runs again at its address, and creates no second cluster.
-	c.awaitOutput("r1", r4.local("leader", "transfer", "--to", "r1")...)
+	c.awaitOutput("(?m)^r1 .*(following|leading) .* ok", r4.local("status")...)
+	c.ctl(r4.local("leader", "transfer", "--to", "r1")...)
 	c.awaitOutput("(?m)^r1 .*leading +yes", r4.local("status")...)
 	r1.sidecar.kill()
 	c.awaitOutput(`2 of 5 regions are down \(r1 since .*; r[245] leads`, r2.local("status")...)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"google.golang.org/grpc"
 
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/admin/adminpb"
@@ -74,11 +73,7 @@ func (c *Cluster) admin(region string, call func(ctx context.Context, client adm
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	how, err := c.desc.Transport(c.Dir)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	conn, err := grpc.NewClient(r.Address("admin"), grpc.WithTransportCredentials(how), grpc.WithNoProxy())
+	conn, err := c.dialAdmin(r)
 	if err != nil {
 		c.t.Fatal(err)
 	}

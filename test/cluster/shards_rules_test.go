@@ -184,12 +184,7 @@ func divergentBesideBusyShard(t *testing.T, c *Cluster) {
 // seededBesideBusyShard has replay of main stop in the region that leads eu. That region must
 // hand eu over, to replace its database.
 func seededBesideBusyShard(t *testing.T, c *Cluster) {
-	c.Eventually(time.Minute, "r2 leads eu", func(context.Context) error {
-		if out, err := c.Paxosctl("leader", "transfer", "--shard", "eu", "--to", "r2"); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	c.HandOverShard("eu", "r2")
 	before := c.replica("r2").Incarnation
 	c.AllowStop("r2")
 	c.AllowCopy("r2")

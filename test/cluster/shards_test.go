@@ -32,16 +32,6 @@ func TestShards(t *testing.T) {
 			appenders[schema].AwaitProgress(t, 20, time.Minute)
 		}
 	}
-	run := func(t *testing.T, args ...string) {
-		t.Helper()
-		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			out, err := c.Paxosctl(args...)
-			if err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-	}
 	ledBy := func(t *testing.T, shard, region string) {
 		t.Helper()
 		c.Eventually(time.Minute, region+" leads "+shard, func(context.Context) error {
@@ -69,8 +59,8 @@ func TestShards(t *testing.T) {
 		})
 	}
 	scenario("set apart under load", func(t *testing.T) {
-		run(t, "shard", "create", "eu", "--schema", "eu", "--leader", others[0])
-		run(t, "shard", "create", "us", "--schema", "us", "--leader", others[1])
+		c.in(t).Command("shard", "create", "eu", "--schema", "eu", "--leader", others[0])
+		c.in(t).Command("shard", "create", "us", "--schema", "us", "--leader", others[1])
 		ledBy(t, "eu", others[0])
 		ledBy(t, "us", others[1])
 	})
@@ -126,7 +116,7 @@ func TestShards(t *testing.T) {
 		progress(t)
 		c.StartAgain(others[0])
 		// The region has now lost eu twice soon after it began to lead, so a hand-back may be put off for 64 leases.
-		run(t, "leader", "transfer", "--shard", "eu", "--to", others[0])
+		c.in(t).HandOverShard("eu", others[0])
 		ledBy(t, "eu", others[0])
 	})
 	scenario("the region that leads main is killed", func(t *testing.T) {
@@ -136,14 +126,14 @@ func TestShards(t *testing.T) {
 		c.StartAgain(leader)
 	})
 	scenario("folded and unfolded", func(t *testing.T) {
-		run(t, "shard", "fold", "eu")
+		c.in(t).Command("shard", "fold", "eu")
 		c.Exec(c.Leader(), "ALTER TABLE eu.appended ADD COLUMN note text")
 		// One table with partitions in two shards.
 		c.Exec(c.Leader(), "CREATE TABLE parcels (id int, region text, PRIMARY KEY (region, id)) PARTITION BY LIST (region)",
 			"CREATE TABLE eu.parcels PARTITION OF parcels FOR VALUES IN ('eu')", "CREATE TABLE parcels_elsewhere PARTITION OF parcels DEFAULT",
 			"CREATE MATERIALIZED VIEW eu.summary AS SELECT count(*) AS parcels FROM eu.parcels")
 		progress(t)
-		run(t, "shard", "unfold", "eu")
+		c.in(t).Command("shard", "unfold", "eu")
 		c.Exec(others[0], "INSERT INTO parcels SELECT n, 'eu' FROM generate_series(1, 1000) n", "UPDATE parcels SET id = -id WHERE region = 'eu' AND id > 500")
 		c.Exec(c.Leader(), "INSERT INTO parcels SELECT n, 'jp' FROM generate_series(1, 1000) n")
 	})
@@ -179,11 +169,11 @@ func TestShards(t *testing.T) {
 	})
 	scenario("folded and unfolded while a region is down", func(t *testing.T) {
 		// It leads nothing, or it might have to be seeded and would not replay this.
-		run(t, "leader", "transfer", "--to", leader)
-		run(t, "shard", "fold", "us")
+		c.in(t).HandOver(leader)
+		c.in(t).Command("shard", "fold", "us")
 		c.KillNow(others[1], sandbox.Both)
-		run(t, "shard", "fold", "eu")
-		run(t, "shard", "unfold", "eu")
+		c.in(t).Command("shard", "fold", "eu")
+		c.in(t).Command("shard", "unfold", "eu")
 		unfolded := c.Region(c.Leader()).Chosen
 		c.StartAgain(others[1])
 		c.Eventually(time.Minute, others[1]+" applies both", func(context.Context) error {
@@ -192,10 +182,10 @@ func TestShards(t *testing.T) {
 			}
 			return nil
 		})
-		run(t, "shard", "unfold", "us")
+		c.in(t).Command("shard", "unfold", "us")
 	})
 	scenario("handed over", func(t *testing.T) {
-		run(t, "leader", "transfer", "--shard", "us", "--to", leader)
+		c.in(t).HandOverShard("us", leader)
 	})
 	scenario("a region loses its disk", func(t *testing.T) {
 		c.Do("wipe "+others[1], func(ctx context.Context) error { return c.Wipe(ctx, others[1]) })

@@ -20,6 +20,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/admin"
 	"quorate/test/eventually"
 )
 
@@ -437,12 +438,23 @@ func lead(t testing.TB, to *site, sites ...*site) {
 // transfer hands leadership over as an operator does.
 func transfer(t testing.TB, from, to *site) {
 	t.Helper()
-	eventually.NoError(t, 30*time.Second, "hand over to "+to.name, func(ctx context.Context) error {
-		out, err := exec.CommandContext(ctx, filepath.Join(Binaries(t), "paxosctl"), "leader", "transfer", "--to", to.name, "--addr", from.admin).CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
+	paxosctl := func(ctx context.Context, args ...string) *exec.Cmd {
+		return exec.CommandContext(ctx, filepath.Join(Binaries(t), "paxosctl"), append(args, "--addr", from.admin)...)
+	}
+	successor := Successor{Region: to.name}
+	eventually.NoError(t, 30*time.Second, to.name+" is ready to lead", func(ctx context.Context) error {
+		var view admin.ClusterStatus
+		out, err := paxosctl(ctx, "status", "-o", "json").Output()
+		if err == nil {
+			err = json.Unmarshal(out, &view)
 		}
-		return nil
+		if err != nil {
+			return err
+		}
+		return successor.Unready(view.Leader, view)
 	})
+	if out, err := paxosctl(t.Context(), "leader", "transfer", "--to", to.name).CombinedOutput(); err != nil {
+		t.Fatalf("hand over to %s: %v: %s", to.name, err, out)
+	}
 	to.awaitWritable()
 }

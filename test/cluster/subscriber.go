@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -23,13 +21,7 @@ import (
 func (c *Cluster) AllowSlots(role string, flags ...string) {
 	c.t.Helper()
 	c.Exec(c.Leader(), fmt.Sprintf("CREATE ROLE %s LOGIN PASSWORD '%[1]s' IN ROLE pg_read_all_data", role))
-	c.Eventually(time.Minute, "allow "+role, func(ctx context.Context) error { // a new cluster has yet to raise its log level
-		args := append([]string{"slot", "allow", role, "--dir", c.Dir}, flags...)
-		if out, err := exec.CommandContext(ctx, filepath.Join(Binaries(c.t), "paxosctl"), args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	c.Command(append([]string{"slot", "allow", role}, flags...)...)
 }
 
 // ConsumerDSN returns the URL with which a role of AllowSlots connects to the gateways of some regions; without any, of all.

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -14,16 +13,7 @@ import (
 func TestSlotsFollowTheMembers(t *testing.T) {
 	t.Parallel()
 	c := Start(t, Options{Regions: 4, Learners: []string{"r4"}})
-	insist := func(args ...string) {
-		t.Helper()
-		c.Eventually(time.Minute, fmt.Sprint(args), func(context.Context) error {
-			if out, err := c.Paxosctl(args...); err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-	}
-	insist("cluster", "adopt")
+	c.Command("cluster", "adopt")
 	added := c.newMachine("r5")
 	first := c.Leader()
 	const table = "CREATE TABLE t (v text)"
@@ -61,10 +51,11 @@ func TestSlotsFollowTheMembers(t *testing.T) {
 
 	c.add(added)
 	r1 := c.desc.Regions[0].Admin // the sandbox does not know r5
-	insist("leader", "transfer", "--to", "r5", "--addr", r1)
+	c.HandOver("r5", "--addr", r1)
 	s.Exec("ALTER SUBSCRIPTION shop ENABLE")
 	s.awaitCount("the row that it has missed", "SELECT count(*) FROM t", 1)
-	insist("member", "remove", "r4", "--addr", r1) // once its position is recorded
+	c.AwaitAccepted("member", "remove", "r4", "--addr", r1) // once its position is recorded
+	c.Command("member", "remove", "r4", "--addr", r1)
 	c.Exec("r5", "INSERT INTO t VALUES ('from the new region')")
 	c.Eventually(time.Minute, "a subscriber that equals the cluster", func(ctx context.Context) error { return s.Differs(ctx, "r5") })
 }

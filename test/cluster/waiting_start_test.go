@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,14 +23,8 @@ func TestStartBesideWaitingCommit(t *testing.T) {
 	c := Start(t, Options{Regions: 3, OrdinaryRole: true})
 	c.Exec(c.Leader(), "CREATE ROLE reader LOGIN", "CREATE SCHEMA eu", "CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'",
 		"CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION audit()", "ALTER EVENT TRIGGER audit ENABLE ALWAYS")
-	for _, args := range [][]string{{"shard", "create", "eu", "--schema", "eu", "--leader", c.Leader()}, {"shard", "fold", "eu"}} {
-		c.Eventually(time.Minute, strings.Join(args, " "), func(context.Context) error {
-			if out, err := c.Paxosctl(args...); err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-	}
+	c.Command("shard", "create", "eu", "--schema", "eu", "--leader", c.Leader())
+	c.Command("shard", "fold", "eu")
 	for _, upgrades := range []bool{false, true} {
 		name := map[bool]string{false: "unchanged", true: "upgraded"}[upgrades]
 		c.scenario(t, name+", and leads again", func(t *testing.T, c *Cluster) { startsAndLeads(t, c, name, upgrades) })

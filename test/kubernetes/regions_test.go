@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -24,6 +25,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/site"
@@ -75,9 +77,25 @@ func TestRenderedRegions(t *testing.T) {
 
 	t.Log("transfer")
 	for _, to := range []string{"r1", "r2"} {
-		if leader, _ = r2.paxosctl("leader"); strings.TrimSpace(leader) != to {
-			eventually.NoError(t, hangsAfter, "transfer to "+to, func(context.Context) error { _, err := r2.paxosctl("leader", "transfer", "--to", to); return err })
-		}
+		successor := cluster.Successor{Region: to}
+		eventually.NoError(t, hangsAfter, to+" is ready to lead", func(context.Context) error {
+			leader, err := r2.paxosctl("leader")
+			if err != nil {
+				return err
+			}
+			leader = strings.TrimSpace(leader)
+			var view admin.ClusterStatus
+			out, err := n.members[leader].paxosctl("status", "-o", "json")
+			if err == nil {
+				err = json.Unmarshal([]byte(out), &view)
+			}
+			if err != nil {
+				return err
+			}
+			return successor.Unready(leader, view)
+		})
+		_, err := r2.paxosctl("leader", "transfer", "--to", to)
+		must(t, err)
 	}
 	postgrestest.Exec(t, session, "INSERT INTO orders VALUES (2)")
 

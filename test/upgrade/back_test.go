@@ -56,12 +56,7 @@ func TestDowngradeAndBack(t *testing.T) {
 		r.levels(region, catalog.LevelMax)
 	}
 
-	r.Eventually(30*time.Second, "a shard", func(ctx context.Context) error {
-		if out, err := r.createShard(ctx); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	r.Command("shard", "create", "eu", "--schema", "eu", "--leader", "r3")
 	r.Exec("r3", "INSERT INTO eu.orders SELECT n, 'before' FROM generate_series(1, 100) n")
 	r.goBack(ctx, "r2")
 	r.refuses("r2", "run a binary at least as new")

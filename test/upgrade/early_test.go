@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"errors"
-	"os/exec"
 	"syscall"
 	"testing"
 	"time"
@@ -29,9 +28,7 @@ func TestEarlyCommitThroughOlderGateway(t *testing.T) {
 	defer r.writers.Stop()
 	r.upgrade(ctx, "r2")
 	r.writers.Stop()
-	r.Eventually(time.Minute, "r2 to lead", func(ctx context.Context) error {
-		return exec.CommandContext(ctx, r.paxosctl, "leader", "transfer", "--to", "r2", "--dir", r.Dir).Run()
-	})
+	r.HandOver("r2")
 	open := func(commit string) *pgx.Conn {
 		cfg, err := pgx.ParseConfig(r.GatewayAt("r1", "gateway", "") + "?quorate.commit=" + commit)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -38,17 +39,26 @@ func TestOldFilesStillRule(t *testing.T) {
 	r.says("cluster adopt", "member", "remove", "r3")
 	r.says("cluster adopt", "member", "drain", "r3")
 	r.says("run paxosctl member apply", "cluster", "adopt")
-	r.says("voter to learner", "member", "apply")
+	r.changes("voter to learner", "member", "apply")
 	r.says(`(?m)^r3 +3 +learner`, "member", "list")
 
-	r.says("r3 is recorded as a learner", "cluster", "adopt")
-	r.says("r3", "member", "set", "r3", "--kind", "voter")
+	r.changes("r3 is recorded as a learner", "cluster", "adopt")
+	r.changes("r3", "member", "set", "r3", "--kind", "voter")
 	r.restart(ctx, "r3") // with a file that no longer counts
 	r.says(`(?m)^r3 +3 +voter`, "member", "list")
 	r.says("paxosctl cluster apply", "member", "apply")
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)
+}
+
+// changes runs a command as soon as its dry run is accepted. It must print a text.
+func (r *rolling) changes(text string, args ...string) {
+	r.t.Helper()
+	r.AwaitAccepted(args...)
+	if out := r.Command(args...); !strings.Contains(out, text) {
+		r.t.Fatalf("paxosctl %v does not print %q: %s", args, text, out)
+	}
 }
 
 // says repeats a command of this tree's paxosctl until it prints something that matches a pattern.

@@ -18,12 +18,12 @@ func TestUpgradeWithRecordAndBackups(t *testing.T) {
 	cluster.AppenderSchema(r.Cluster, r.Leader())
 	r.writers = cluster.StartAppender(r.Cluster, 1)
 	defer r.writers.Stop()
-	r.says("r3 is recorded", "cluster", "adopt")
+	r.changes("r3 is recorded", "cluster", "adopt")
 	r.says("stored image", "backup", "now")
 	for _, region := range []string{"r3", "r1", "r2"} {
 		r.upgrade(ctx, region)
-		r.says("voter to learner", "member", "set", region, "--kind", "learner", "--reason", "after the upgrade of "+region)
-		r.says("learner to voter", "member", "set", region, "--kind", "voter")
+		r.changes("voter to learner", "member", "set", region, "--kind", "learner", "--reason", "after the upgrade of "+region)
+		r.changes("learner to voter", "member", "set", region, "--kind", "voter")
 		r.says(`(?m)^`+region+` +\d +voter`, "member", "list")
 	}
 	r.says("after the upgrade of r3", "history")
