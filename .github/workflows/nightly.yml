@@ -6,12 +6,26 @@ on:
 permissions:
   contents: read
 jobs:
-  test-release:
+  check:
+    name: ${{ matrix.target }}
     strategy:
       fail-fast: false
       matrix:
-        # A job may take six hours, which is too short for both. No source of packages that the tests use has PostgreSQL 19.
-        target: ["test-release WITHOUT=chaos-mutants VERSIONS='16 17 18'", chaos-mutants]
+        include:
+          # A job may take six hours, which is too short for both. No source of packages that the tests use has PostgreSQL 19.
+          - target: test-release WITHOUT=chaos-mutants VERSIONS='16 17 18'
+          - target: chaos-mutants
+          - target: explore
+          # These four draw new seeds each night.
+          - target: sim
+          - target: chaos
+          - target: soak
+          - target: fuzz
+          - target: vulncheck
+          - target: test-package
+            packages: debootstrap
+          - target: test-alerts
+            packages: prometheus
     runs-on: ubuntu-24.04
     container:
       image: golang:1.26-bookworm
@@ -22,6 +36,8 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/prepare
+      - if: matrix.packages
+        run: apt-get update -q && apt-get install -y -q --no-install-recommends ${{ matrix.packages }}
       - run: make ${{ matrix.target }}
       - if: failure()
         uses: actions/upload-artifact@v4
