@@ -441,54 +441,6 @@ func (g *Group) ProposeAndWait(ctx context.Context, payload []byte) (paxosgroup.
 	return slot, nil
 }
 
-// ProposeOnce is ProposeAndWait for an entry that may have been proposed before:
-// here, or at another replica that led. However often it is called with a
-// session and sequence number, one entry of them becomes effective at most; if
-// that has happened, it is a success, whose slot is 0 if it is too long ago to
-// say. A session is named by a number that no other has, and not 0. It has one
-// proposal outstanding at a time, and each one after has a higher number: see
-// paxosgroup.Session. If leadership is lost and won again meanwhile, the entry is
-// proposed again; if another replica leads, the error names it, and the entry
-// may be proposed there with the same numbers. Errors are those of ProposeAndWait:
-// ErrUnknownOutcome covers every attempt of this call, not those of earlier ones.
-func (g *Group) ProposeOnce(ctx context.Context, session, sequence uint64, payload []byte) (paxosgroup.Slot, error) {
-	if session == 0 || sequence == 0 {
-		return 0, fmt.Errorf("propose to group %d: session %d, sequence number %d: must not be 0", g.id, session, sequence)
-	}
-	var unknown *UnknownOutcomeError // from an earlier attempt
-	for {
-		changed := g.StatusChanged()
-		p := g.runner.newProposal()
-		p.Payload, p.Wait, p.Session, p.Sequence = payload, true, session, sequence
-		err := g.await(ctx, p)
-		if err == nil {
-			slot := p.Slot
-			g.runner.recycle(p)
-			return slot, nil
-		}
-		nl, notLeader := errors.AsType[*NotLeaderError](err)
-		u, lost := errors.AsType[*UnknownOutcomeError](err)
-		switch {
-		case lost:
-			unknown = u
-		case unknown == nil:
-			return 0, err
-		// As long as an earlier attempt may still be chosen, no refusal is certain.
-		case !notLeader:
-			return 0, fmt.Errorf("%w: %w", unknown, err)
-		case nl.Leader != 0:
-			return 0, fmt.Errorf("propose to group %d: %w", g.id, &UnknownOutcomeError{Term: unknown.Term, Leader: nl.Leader})
-		default:
-			select {
-			case <-changed:
-			case <-time.After(g.LeaseDuration()): // after the runner has stopped, nothing changes any more
-			case <-ctx.Done():
-				return 0, fmt.Errorf("propose to group %d: %w: %w", g.id, ErrUnknownOutcome, context.Cause(ctx))
-			}
-		}
-	}
-}
-
 // await queues p and waits for its answer. After an error, p must not be reused.
 func (g *Group) await(ctx context.Context, p *proposal) error {
 	p.state.Store(proposalQueued)
@@ -514,7 +466,7 @@ func (g *Group) await(ctx context.Context, p *proposal) error {
 
 // recycle resets an answered proposal for reuse.
 func (r *Runner) recycle(p *proposal) {
-	p.Payload, p.Only, p.After, p.Session, p.Sequence, p.Wait = nil, paxosgroup.Ballot{}, nil, 0, 0, false
+	p.Payload, p.Only, p.After, p.Wait = nil, paxosgroup.Ballot{}, nil, false
 	p.Slot, p.Err = 0, nil
 	r.proposals.Put(p)
 }
