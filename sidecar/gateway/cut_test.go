@@ -1,11 +1,15 @@
 package gateway
 
 import (
+	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
 )
 
 // slowly reads nothing until resume is closed.
@@ -27,6 +31,10 @@ func testCutOff(t *testing.T, all *regions) {
 	for _, from := range all.names {
 		all.elect("r1")
 		conn := connect(t, all.dsn(from, "client:secret", ""))
+		var pid int
+		if err := conn.QueryRow(t.Context(), "SELECT pg_backend_pid()").Scan(&pid); err != nil {
+			t.Fatal(err)
+		}
 		resume := make(chan struct{})
 		reader := &slowly{on: make(chan struct{}), resume: resume}
 		ended := make(chan error, 1)
@@ -35,7 +43,15 @@ func testCutOff(t *testing.T, all *regions) {
 			ended <- err
 		}()
 		<-reader.on
-		time.Sleep(500 * time.Millisecond) // until all buffers on the way are full
+		admin, sent := postgrestest.Connect(t, all.servers["r1"], "app"), int64(-1)
+		eventually.NoError(t, time.Minute, "all buffers on the way are full", func(ctx context.Context) error {
+			before := sent
+			err := admin.QueryRow(ctx, "SELECT bytes_processed FROM pg_stat_progress_copy JOIN pg_stat_activity USING (pid) WHERE pid = $1 AND wait_event = 'ClientWrite'", pid).Scan(&sent)
+			if err == nil && sent != before {
+				err = errors.New("the server still sends")
+			}
+			return err
+		})
 		all.elect("r2")
 		time.Sleep(farewellWithin + 500*time.Millisecond)
 		close(resume)

@@ -299,7 +299,7 @@ func testLateAnswer(t *testing.T, all *regions) {
 			}
 		}
 		postgrestest.Exec(t, locker, "ROLLBACK")
-		time.Sleep(100 * time.Millisecond)
+		awaitRow(t, locker, "SELECT WHERE NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name LIKE 'late%' AND state = 'active')")
 		var got int
 		if err := conn.QueryRow(t.Context(), "SELECT 7", pgx.QueryExecModeSimpleProtocol).Scan(&got); code(err) != want || want == "" && got != 7 {
 			t.Errorf("with lock_timeout %s the client reads %d, %v", timeout, got, err)

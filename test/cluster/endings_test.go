@@ -118,6 +118,7 @@ func TestRoutineMutesCancelledCommit(t *testing.T) {
 		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
 		defer c.Do("resume "+region, func(ctx context.Context) error { return c.Resume(ctx, region, sandbox.Sidecar) })
 	}
+	records := c.metric(leader, logRecords)
 	var running sync.WaitGroup
 	for i, sql := range statements {
 		running.Go(func() {
@@ -133,7 +134,7 @@ func TestRoutineMutesCancelledCommit(t *testing.T) {
 		}
 		return fmt.Errorf("%d do", n)
 	})
-	time.Sleep(time.Second) // in which the sidecar reads them
+	c.awaitLogged(leader, leader, records, len(conns))
 	for _, conn := range conns {
 		must(t, admin, fmt.Sprintf("SELECT pg_cancel_backend(%d)", conn.PgConn().PID()))
 	}

@@ -112,7 +112,7 @@ func TestGentleTransfer(t *testing.T) {
 				_, err := conn.Exec(t.Context(), statements[1])
 				done <- err
 			}()
-			time.Sleep(200 * time.Millisecond)
+			c.awaitCountIn(leader, 1, "pg_stat_activity WHERE application_name = 'job' AND (query LIKE 'DO %' AND state = 'active' OR state LIKE '%(aborted)')")
 			out := c.ctl("leader", "transfer", "--to", c.other(leader))
 			err := <-done
 			if err == nil {

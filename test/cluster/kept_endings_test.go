@@ -218,9 +218,11 @@ func (s *keptScene) killBeforeChosen() {
 	for _, region := range s.Others(s.leader) {
 		s.silence(region, s.leader)
 	}
+	voter := s.other(s.leader)
+	records := s.metric(voter, logRecords)
 	s.commit()
 	s.awaitWaiting("SyncRep")
-	time.Sleep(200 * time.Millisecond) // in which most of them are proposed
+	s.awaitLogged(s.leader, voter, records, len(s.commits)/2)
 	s.KillNow(s.leader, sandbox.Both)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/eventually"
 )
 
 // idleSessionsAcrossFailover kills the leader while sessions rest. A session goes on with all that it had, or it ends.
@@ -44,8 +45,10 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	sessions := c.metric(keptGateway, "quorate_gateway_sessions")
 	c.Exec(leader, fmt.Sprintf("SELECT pg_terminate_backend(%d, 60000)", terminated.PgConn().PID()))
-	time.Sleep(2 * time.Second) // in which its error reaches the gateway; a client that read it would close the connection itself
+	// A client that read the error would close the connection itself.
+	eventually.True(t, time.Minute, "the gateway ends that session", func() bool { return c.metric(keptGateway, "quorate_gateway_sessions") < sessions })
 	c.KillNow(leader, sandbox.Both)
 	c.Leader(c.Others(leader)...)
 

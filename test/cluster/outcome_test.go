@@ -84,13 +84,18 @@ func TestOutcomeOfACommit(t *testing.T) {
 	for _, region := range others {
 		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
 	}
-	lost := begin(3)
+	lost, watcher := begin(3), c.Connect(leader)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := client.Exec(context.Background(), "COMMIT")
 		ended <- err
 	}()
-	time.Sleep(300 * time.Millisecond) // it is in the server's WAL
+	c.Eventually(time.Minute, "the commit is in the server's WAL", func(ctx context.Context) error {
+		if len(ended) > 0 { // The lease has run out first.
+			return nil
+		}
+		return watcher.QueryRow(ctx, "SELECT FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'SyncRep'", client.PgConn().PID()).Scan()
+	})
 	c.KillNow(leader, sandbox.Both)
 	if err := <-ended; err == nil {
 		t.Fatal("COMMIT returned without other regions")

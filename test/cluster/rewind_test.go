@@ -16,6 +16,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // TestRewind cuts off a leader with commits that wait, lets another region lead and
@@ -40,6 +41,7 @@ type cutOff struct {
 	incarnation uint64
 	next        string // the region that leads meanwhile
 	told        atomic.Int32
+	watched     atomic.Int32 // how often watch has connected or asked
 	ended       sync.WaitGroup
 }
 
@@ -399,11 +401,13 @@ func (o *cutOff) watch(sql string) (stop func() int) {
 				if err = conn.QueryRow(ctx, sql).Scan(&n); n != 0 {
 					found++
 				}
+				o.watched.Add(1)
 				time.Sleep(time.Millisecond)
 			}
 			if conn != nil {
 				conn.Close(context.Background())
 			}
+			o.watched.Add(1)
 			time.Sleep(time.Millisecond)
 		}
 		seen <- found
@@ -467,7 +471,8 @@ func TestCommitOfShardWithoutLeader(t *testing.T) {
 	c.Leader(others...)
 	// It is healthy only for the two seconds in which it hears the others, which a slow promotion can use up.
 	c.awaitHealth(leader, "following", "", true)
-	time.Sleep(time.Second) // for the watcher
+	watched := o.watched.Load()
+	eventually.True(t, time.Minute, "the watcher has tried since", func() bool { return o.watched.Load() > watched+50 })
 	for _, region := range others {
 		c.byHand(region, "DELETE FROM eu.orders WHERE id = 1")
 	}

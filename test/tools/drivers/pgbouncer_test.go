@@ -91,10 +91,18 @@ func TestPgBouncer(t *testing.T) {
 			load := exec.CommandContext(t.Context(), "pgbench", "--no-vacuum", "--client=8", "--time=10", "--rate=50", "--file="+script, url)
 			var out strings.Builder
 			load.Stdout, load.Stderr = &out, &out
+			watcher := c.Connect(c.Leader())
+			rows := func() (n int) {
+				if err := watcher.QueryRow(t.Context(), "SELECT count(*) FROM pooled").Scan(&n); err != nil {
+					t.Fatal(err)
+				}
+				return n
+			}
+			before := rows()
 			if err := load.Start(); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(3 * time.Second) // within which its clients have connected; the transfer is to fall into the load
+			eventually.True(t, time.Minute, "the load has begun", func() bool { return rows() >= before+100 })
 			from := c.Leader()
 			to := c.Names[0]
 			if from == to {
