@@ -12,7 +12,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/internals"
-	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/pgwire"
 )
 
 // proveWithin bounds the attempts to see a test commit wait.
@@ -87,7 +87,7 @@ func (c *connection) proveOnce(ctx context.Context) (waited bool, err error) {
 		}
 		if err = <-released; err == nil && !recognised {
 			c.region.prober.Add(internals.Failure{Probe: internals.CancelWarning, Feature: internals.CancelWarnings,
-				Err: errors.New("a cancelled COMMIT does not warn from " + tracker.WaitingRoutine)})
+				Err: errors.New("a cancelled COMMIT does not warn from " + pgwire.WaitingRoutine)})
 		}
 		return true, err
 	}
@@ -107,7 +107,7 @@ func commitProof(ctx context.Context, conn *pgconn.PgConn) (warned bool, err err
 		}
 		switch m := message.(type) {
 		case *pgproto3.NoticeResponse:
-			warned = warned || m.Code == "01000" && m.Routine == tracker.WaitingRoutine
+			warned = warned || m.Code == "01000" && m.Routine == pgwire.WaitingRoutine
 		case *pgproto3.ErrorResponse:
 			failed = pgconn.ErrorResponseToPgError(m)
 		case *pgproto3.ReadyForQuery:

@@ -1,13 +1,14 @@
 package tracker
 
-import "bytes"
+import (
+	"bytes"
+
+	"quorate/sidecar/pgwire"
+)
 
 // waitCancelled is in the warning with which PostgreSQL ends a wait in COMMIT that was cancelled: the
 // function that warns, in every language. After it PostgreSQL reports success.
-var waitCancelled = []byte("\x00R" + WaitingRoutine + "\x00")
-
-// WaitingRoutine is that function. The sidecar's test commit tries that the server names it.
-const WaitingRoutine = "SyncRepWaitForLSN"
+var waitCancelled = []byte("\x00R" + pgwire.WaitingRoutine + "\x00")
 
 // Wait is what the gateway must wait for before a message may leave.
 type Wait struct {

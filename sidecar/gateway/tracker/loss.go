@@ -247,12 +247,12 @@ func (t *Tracker) withholds(kind byte, message []byte) bool {
 	}
 	body := message[headerBytes:]
 	code, routine := string(field(body, 'C')), string(field(body, 'R'))
-	if fatal := string(field(body, 'V')) == "FATAL"; routine != "quickdie" && (code != "57P01" || !fatal && routine != WaitingRoutine) {
+	if fatal := string(field(body, 'V')) == "FATAL"; routine != "quickdie" && (code != "57P01" || !fatal && routine != pgwire.WaitingRoutine) {
 		return false
 	}
 	t.loss.withheld = append(t.loss.withheld, message...)
 	// The postmaster's death has the same code. What comes from an unknown routine counts as that.
-	t.loss.terminated = code == "57P01" && (routine == "ProcessInterrupts" || routine == WaitingRoutine)
+	t.loss.terminated = code == "57P01" && (routine == "ProcessInterrupts" || routine == pgwire.WaitingRoutine)
 	t.loss.fatal = kind == errorResponse
 	return true
 }
