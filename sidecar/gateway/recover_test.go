@@ -4,7 +4,6 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -166,7 +165,7 @@ func testKeptTermination(t *testing.T, s *keptScene) {
 	client := open()
 	postgrestest.Exec(t, s.admin, all)
 	s.awaitSessions(func(one *session) bool { return one.flow.Lost() })
-	time.Sleep(time.Second) // in which the gateway asks the region, and gives up
+	s.awaitSessions(func(*session) bool { return false }) // The gateway asks the region, and gives up.
 	s.failOver(false)
 	if got, _ := client.answer(); len(got) != 1 || got[0] != "FATAL 57P01 terminating connection due to administrator command" {
 		t.Errorf("a session that was terminated gets %q", got)
