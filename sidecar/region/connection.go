@@ -162,6 +162,7 @@ func (c *connection) run(ctx context.Context) error {
 // serve runs the connection's goroutines until the first fails. names are the shards that the
 // database had at the slot applied of main's log.
 func (c *connection) serve(ctx context.Context, names []string, applied paxosgroup.Slot) error {
+	c.mu.Update(func() { c.region.carried.sentTo, c.region.carried.walPage = 0, 0 }) // the server may be another one
 	g, together := errgroup.WithContext(ctx)
 	c.controls.CancelOn(together.Done())
 	views := &sqlviews.Publisher{

@@ -60,7 +60,6 @@ type vetter struct {
 
 // vet runs until ctx ends, or the server cannot be asked.
 func (c *connection) vet(ctx context.Context) error {
-	c.mu.Update(func() { c.region.carried.sentTo = 0 }) // the server may be another one
 	if err := catalog.LeaveRolesOut(ctx, c.committed.Exporter, !c.cfg.ReplicateRoles); err != nil {
 		return endOf(ctx, err)
 	}
