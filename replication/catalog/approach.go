@@ -74,7 +74,7 @@ func unfenced(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 const letPass = `DROP FUNCTION IF EXISTS quorate.pass(text, oid);
 CREATE OR REPLACE FUNCTION quorate_fence.fence() RETURNS trigger LANGUAGE plpgsql AS $fence$
 BEGIN
-    PERFORM FROM quorate.open;
+    PERFORM FROM quorate.open_view;
     IF pg_catalog.to_regprocedure('quorate.pass(text, oid)') IS NOT NULL THEN
         PERFORM quorate.refuse(quorate.shard(), TG_OP);
     END IF;

@@ -86,8 +86,12 @@ func Authentic(key, content []byte) bool {
 // named returns those objects for which the server may have chosen a name, and whether
 // another region may make others: LIKE copies the indexes that it finds.
 func (d *DDL) named() ([]DDLObject, bool) {
-	if d.Tag != "CREATE TABLE" && d.Tag != "CREATE INDEX" || d.Settings == nil || len(d.Objects) == 0 {
+	if d.Settings == nil || len(d.Objects) == 0 {
 		return nil, false
+	}
+	if d.Tag != "CREATE TABLE" && d.Tag != "CREATE INDEX" {
+		made := slices.DeleteFunc(slices.Clone(d.Objects), func(o DDLObject) bool { return o.Type != "constraint" })
+		return made, len(made) > 0
 	}
 	made := slices.DeleteFunc(slices.Clone(d.Objects), func(o DDLObject) bool { return o.Type != "index" && o.Type != "sequence" && o.Type != "constraint" })
 	return made, len(made) > 0 || strings.Contains(strings.ToLower(d.Statement), "like")

@@ -29,6 +29,8 @@ var files embed.FS
 var objectFiles = []string{
 	"level",
 	"dumps",
+	"grants",
+	"truncation",
 	"lost",
 	"fence",
 	"early",
@@ -40,6 +42,7 @@ var objectFiles = []string{
 	"statement",
 	"overlap",
 	"footprint",
+	"renaming",
 	"chosen_names",
 	"privileges",
 	"reach",
@@ -81,6 +84,7 @@ var objectFiles = []string{
 	"enums",
 	"publications",
 	"collations",
+	"trial",
 	"event_triggers",
 }
 
@@ -190,7 +194,13 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		if _, err := tx.Exec(ctx, "SELECT quorate.attend_all(), quorate.identify_all()"); err != nil {
 			return fmt.Errorf("complete the fences: %w", err)
 		}
-		return hideFromDumps(ctx, tx)
+		if _, err := tx.Exec(ctx, "SELECT quorate.keep_fact_term()"); err != nil {
+			return fmt.Errorf("restore what a crash has emptied: %w", err)
+		}
+		if err := hideFromDumps(ctx, tx); err != nil {
+			return err
+		}
+		return tryFence(ctx, tx)
 	})
 }
 
@@ -250,7 +260,10 @@ func Prepare(ctx context.Context, conn *pgx.Conn) error {
 		if err := showToDumps(ctx, tx); err != nil { // Approach drops a function
 			return err
 		}
-		return dropEventTriggers(ctx, tx) // what is loaded must not be captured as DDL
+		if err := dropEventTriggers(ctx, tx); err != nil { // what is loaded must not be captured as DDL
+			return err
+		}
+		return setPrivileges(ctx, tx)
 	})
 }
 

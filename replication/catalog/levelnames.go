@@ -15,6 +15,8 @@ var levelNames = map[string]int{
 	"LevelGateways":     LevelGateways,
 	"LevelTags":         LevelTags,
 	"LevelUnfinished":   LevelUnfinished,
+
+	"LevelPrivateTables": LevelPrivateTables,
 }
 
 // FillLevels replaces each comment /* catalog.LevelNAME */ in SQL with the number of that log level. An unknown

@@ -11,12 +11,12 @@ import (
 // sessions. Then session_user is the former and current_user the latter.
 
 // entrust makes the role that logs in the owner of the schema, by which replication of
-// roles recognises it, and lets it write what the views show. It stays able to connect
+// roles recognises it, and by which objects/grants.sql gives it its privileges. It stays able to connect
 // when an operator revokes that from PUBLIC. Functions that run with
 // their owner's rights must be a superuser's: an earlier installation may have left them
 // to a role that is none any more.
 func entrust(ctx context.Context, tx pgx.Tx) error {
-	_, err := tx.Exec(ctx, `DO $$ DECLARE f regprocedure; t regclass; BEGIN
+	_, err := tx.Exec(ctx, `DO $$ DECLARE f regprocedure; BEGIN
 		IF (SELECT pg_get_userbyid(nspowner) <> session_user FROM pg_namespace WHERE nspname = 'quorate') THEN
 			EXECUTE format('ALTER SCHEMA quorate OWNER TO %I', session_user);
 		END IF;
@@ -25,14 +25,6 @@ func entrust(ctx context.Context, tx pgx.Tx) error {
 			EXECUTE format('ALTER FUNCTION %s OWNER TO CURRENT_USER', f);
 		END LOOP;
 		IF session_user <> current_user THEN
-			FOR t IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY ('{quorate.published,quorate.log_batch,quorate.log_columns,quorate.act}'::regclass[])
-					AND NOT ARRAY(SELECT a.privilege_type FROM aclexplode(c.relacl) a WHERE pg_get_userbyid(a.grantee) = session_user) @> '{SELECT,INSERT,UPDATE,DELETE}' LOOP
-				EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %I', t, session_user);
-			END LOOP;
-			FOR f IN SELECT p.oid FROM pg_proc p WHERE p.oid IN ('quorate.prune_log(interval, bigint)'::regprocedure, 'quorate.note_reached(bigint)'::regprocedure)
-					AND NOT EXISTS (SELECT FROM aclexplode(p.proacl) a WHERE pg_get_userbyid(a.grantee) = session_user) LOOP
-				EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %I', f, session_user);
-			END LOOP;
 			IF NOT EXISTS (SELECT FROM pg_database d, aclexplode(d.datacl) a JOIN pg_roles r ON r.oid = a.grantee
 					WHERE d.datname = current_database() AND r.rolname = session_user AND a.privilege_type = 'CONNECT') THEN
 				EXECUTE format('GRANT CONNECT ON DATABASE %I TO %I', current_database(), session_user);
@@ -42,4 +34,40 @@ func entrust(ctx context.Context, tx pgx.Tx) error {
 		return fmt.Errorf("give the sidecar's role its rights in schema %s: %w", Schema, err)
 	}
 	return nil
+}
+
+// LevelPrivateTables is the log level from which on clients may read none of Quorate's tables. Until then a
+// region may return to a version whose fence reads them with the client's rights.
+const LevelPrivateTables = LevelPieces
+
+// setPrivileges gives Quorate's objects exactly the privileges of objects/grants.sql.
+func setPrivileges(ctx context.Context, tx pgx.Tx) error {
+	if _, err := tx.Exec(ctx, "SELECT quorate.set_privileges()"); err != nil {
+		return fmt.Errorf("set the privileges in schema %s: %w", Schema, err)
+	}
+	return nil
+}
+
+// tryFence lets an ordinary role pass the fence, and rolls that back. A transaction that only reads has found all
+// as it was at the last trial, and makes none.
+func tryFence(ctx context.Context, tx pgx.Tx) error {
+	if _, err := tx.Exec(ctx, "SELECT quorate.try_fence() WHERE current_setting('transaction_read_only') = 'off'"); err != nil {
+		return fmt.Errorf("let a role without privileges write past the fence: %w", err)
+	}
+	return nil
+}
+
+// WrongPrivileges describes at most some of the privileges on Quorate's objects that are missing or in excess, the
+// former first, and counts all. conn is a superuser's. A database without this version of the schema has none.
+func WrongPrivileges(ctx context.Context, conn *pgx.Conn, some int) (described []string, missing, excess int, err error) {
+	var installed bool
+	if err = conn.QueryRow(ctx, "SELECT to_regprocedure('quorate.wrong_privileges()') IS NOT NULL").Scan(&installed); err == nil && installed {
+		err = conn.QueryRow(ctx, `SELECT (array_agg(format('%s %s %s on %s', grantee, CASE WHEN missing THEN 'lacks' ELSE 'has' END, privilege, object)
+				ORDER BY missing DESC, object, grantee, privilege))[:$1], count(*) FILTER (WHERE missing), count(*) FILTER (WHERE NOT missing)
+			FROM quorate.wrong_privileges()`, some).Scan(&described, &missing, &excess)
+	}
+	if err != nil {
+		return nil, 0, 0, fmt.Errorf("compare the privileges in schema %s: %w", Schema, err)
+	}
+	return described, missing, excess, nil
 }

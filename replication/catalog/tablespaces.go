@@ -42,7 +42,9 @@ func (d *DDL) inUsableTablespaces(ctx context.Context, db Executor, replay func(
 		if err == nil {
 			break
 		}
-		if name := refusedTablespace(err); name == "" || attempt == tablespacesMax || !d.leaveTablespace(name, usual) {
+		if refusesDefault(err) && d.Settings["default_tablespace"] != "" {
+			d.Settings["default_tablespace"] = ""
+		} else if name := refusedTablespace(err); name == "" || attempt >= tablespacesMax || !d.leaveTablespace(name, usual) {
 			return err
 		}
 		if _, err := db.Exec(ctx, "ROLLBACK TO tablespaces"); err != nil {
@@ -51,6 +53,14 @@ func (d *DDL) inUsableTablespaces(ctx context.Context, db Executor, replay func(
 	}
 	_, err = db.Exec(ctx, "RELEASE tablespaces")
 	return err
+}
+
+// refusesDefault reports whether an error says that the relation cannot lie in that tablespace at all. Then the leader
+// has not used default_tablespace: its partition has inherited a tablespace that the parent lacks here.
+func refusesDefault(err error) bool {
+	refusal, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (refusal.Message == "only shared relations can be placed in pg_global tablespace" ||
+		refusal.Message == "cannot specify default tablespace for partitioned relations")
 }
 
 // refusedTablespace returns the tablespace that an error is about; empty if it is about none.

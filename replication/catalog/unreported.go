@@ -13,14 +13,14 @@ import (
 // SendUnreported writes to the log the schema changes for which PostgreSQL fires no event
 // trigger, and reports whether nothing is left for later. Unless thorough, it only looks for
 // what is new among relations and indexes. A positive within bounds it: then a concurrent command that
-// still runs does not count as left for later.
+// still runs does not count as left for later. It also deletes what serializable schema changes have left of their checks.
 func SendUnreported(ctx context.Context, conn *pgx.Conn, thorough bool, within time.Duration) (complete bool, err error) {
 	b := &pgx.Batch{} // one round trip
 	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")
 	b.Queue("SELECT set_config('synchronous_commit', 'local', true), set_config('statement_timeout', $1, true)", strconv.FormatInt(within.Milliseconds(), 10))
 	b.Queue("SELECT quorate.send_unreported($1)", thorough).QueryRow(func(row pgx.Row) error { return row.Scan(&complete) })
 	var tables []string // the results of quorate.settle_table
-	b.Queue("SELECT quorate.send_unfinished($1)", thorough).QueryRow(func(row pgx.Row) error { return row.Scan(&tables) })
+	b.Queue("SELECT quorate.send_unfinished($1) FROM quorate.tidy_claims()", thorough).QueryRow(func(row pgx.Row) error { return row.Scan(&tables) })
 	b.Queue("COMMIT")
 	if err := conn.SendBatch(ctx, b).Close(); err != nil {
 		_, _ = conn.Exec(ctx, "ROLLBACK") // if it fails, so does the next use of the connection

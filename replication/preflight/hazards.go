@@ -39,6 +39,7 @@ func Hazards(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 		{"indexes", invalidIndexes},
 		{"collations", ChangedCollations},
 		{"the fence", gapsInFence},
+		{"privileges", wrongPrivileges},
 	} {
 		found, err := look.find(ctx, conn)
 		if err != nil {

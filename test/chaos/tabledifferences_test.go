@@ -145,6 +145,30 @@ var mutantsOfDifferences = []mutant{
 		tests:   []string{"replication/catalog TestOverlappingTransactions/known_pairs"},
 	},
 	{
+		name:    "sent rows have no footprint",
+		breaks:  "a label is renamed before the commit of a REFRESH that has sent it, and followers stop",
+		objects: []edit{{"renaming", "IF reads IS NOT NULL THEN", "IF false THEN"}},
+		tests:   []string{"replication/catalog TestIndependentWork/sent_rows"},
+	},
+	{
+		name:    "a renaming awaits no writer of a regclass",
+		breaks:  "a row reaches the log with the former name of a table, and followers stop",
+		objects: []edit{{"renaming", "quorate.tables_with(types || naming)", "quorate.tables_with(types)"}},
+		tests:   []string{"replication/catalog TestIndependentWork/writers"},
+	},
+	{
+		name:    "followers choose the names of constraints",
+		breaks:  "two overlapping commands give constraints other names in followers",
+		objects: []edit{{"chosen_names", "PERFORM quorate.take_constraint_names(told);", "NULL;"}},
+		tests:   []string{"replication/catalog TestIndependentWork/names_of_constraints"},
+	},
+	{
+		name:    "Quorate's tables can be truncated",
+		breaks:  "a script that empties all tables takes a region's identity",
+		objects: []edit{{"dumps", "PERFORM quorate.guard_tables(), ", "PERFORM "}},
+		tests:   []string{"replication/catalog TestPrivilegesAreQuoratesOwn"},
+	},
+	{
 		name:    "visible schema changes are not compared",
 		breaks:  "a command commits although another one has overtaken it, and followers stop or differ",
 		objects: []edit{{"overlap", "AND w.keys && read)", "AND false)"}},

@@ -1,13 +1,56 @@
+-- new_constraints lists the constraints without an index that this transaction has given the tables and domains of the command.
+-- The server chooses a name that no constraint in the schema has, so that depends on which other transactions it sees.
+CREATE OR REPLACE FUNCTION quorate.new_constraints() RETURNS TABLE (id oid, holder text, name text, definition text)
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY
+    SELECT k.oid, CASE k.contypid WHEN 0 THEN 'TABLE ' || k.conrelid::regclass ELSE 'DOMAIN ' || k.contypid::regtype END, k.conname::text, pg_get_constraintdef(k.oid)
+      FROM (SELECT DISTINCT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('table', 'type')) c, LATERAL (
+            SELECT k.*, k.xmin FROM pg_constraint k WHERE c.classid = 'pg_class'::regclass AND k.conrelid = c.objid
+            UNION ALL SELECT k.*, k.xmin FROM pg_constraint k WHERE c.classid = 'pg_type'::regclass AND k.contypid = c.objid OFFSET 0) k
+     WHERE k.contype IN ('c', 'f', 'n') AND k.coninhcount = 0 AND age(k.xmin) <= 0;
+END $$;
+
+-- take_constraint_names gives these constraints the names that the leader has told. One may need the name that another has.
+CREATE OR REPLACE FUNCTION quorate.take_constraint_names(told jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    commands text[];
+    command  text;
+BEGIN
+    WITH wanted AS (SELECT e->>'identity' AS name, e->>'definition' AS definition FROM jsonb_array_elements(told) e WHERE e->>'type' = 'constraint'),
+         made AS (SELECT * FROM quorate.new_constraints()),
+         unused AS (SELECT w.*, row_number() OVER (PARTITION BY w.definition ORDER BY w.name) AS n FROM wanted w
+                     WHERE NOT EXISTS (SELECT FROM made m WHERE (m.name, m.definition) = (w.name, w.definition))),
+         misnamed AS (SELECT m.*, row_number() OVER (PARTITION BY m.definition ORDER BY m.name) AS n FROM made m
+                       WHERE NOT EXISTS (SELECT FROM wanted w WHERE (m.name, m.definition) = (w.name, w.definition))),
+         pair AS (SELECT m.id, m.holder, m.name, u.name AS due FROM misnamed m JOIN unused u USING (definition, n))
+    SELECT array_agg(format('ALTER %s RENAME CONSTRAINT %I TO %I', p.holder, p.name, 'quorate_renamed_' || p.id))
+        || array_agg(format('ALTER %s RENAME CONSTRAINT %I TO %I', p.holder, 'quorate_renamed_' || p.id, p.due)) INTO commands
+      FROM pair p WHERE NOT EXISTS (SELECT FROM pg_constraint own JOIN pg_constraint k USING (conrelid, contypid)
+                                     WHERE own.oid = p.id AND k.conname = p.due::name AND k.oid NOT IN (SELECT o.id FROM pair o));
+    FOREACH command IN ARRAY coalesce(commands, '{}') LOOP
+        EXECUTE command;
+    END LOOP;
+END $$;
+
 -- take_names makes the indexes and sequences of a command that replay has just run, and the names
 -- of constraints, what they are on the leader, as quorate.made tells. The server chose names that
 -- were free there, and LIKE copied the indexes that the other table had.
-CREATE OR REPLACE FUNCTION quorate.take_names() RETURNS void
+DROP FUNCTION IF EXISTS quorate.take_names();
+CREATE OR REPLACE FUNCTION quorate.take_names(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     told jsonb := current_setting('quorate.made');
     item record;
 BEGIN
     PERFORM set_config('quorate.made', '', true); -- further commands may follow this one
+    IF told @> '[{"type": "constraint"}]' THEN
+        PERFORM quorate.take_constraint_names(told);
+    END IF;
+    IF tag NOT IN ('CREATE TABLE', 'CREATE INDEX') THEN
+        RETURN;
+    END IF;
     FOR item IN
         WITH told AS (
             SELECT t.type, t.identity, row_number() OVER (PARTITION BY t.type ORDER BY t.place) AS n, count(*) OVER (PARTITION BY t.type) AS size
@@ -26,24 +69,7 @@ BEGIN
             EXECUTE format('ALTER %s %s RENAME TO %I', item.type, item.relation, (parse_ident(item.identity))[2]);
         END IF;
     END LOOP;
-    FOR item IN
-        -- The highest number first, because the next lower one may take its name.
-        WITH told AS (
-            SELECT e->>'identity' AS identity, e->>'definition' AS definition, row_number() OVER (PARTITION BY e->>'definition' ORDER BY length(e->>'identity') DESC, e->>'identity' DESC) AS n
-              FROM jsonb_array_elements(told) e WHERE e->>'type' = 'constraint'),
-        made AS (
-            SELECT k.conrelid, k.conname, pg_get_constraintdef(k.oid) AS definition, row_number() OVER (PARTITION BY pg_get_constraintdef(k.oid) ORDER BY length(k.conname) DESC, k.conname DESC) AS n
-              FROM pg_constraint k WHERE k.contype IN ('c', 'f', 'n') AND k.coninhcount = 0
-               AND k.conrelid IN (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'table'))
-        SELECT m.conrelid, m.conname, t.identity FROM made m JOIN told t USING (definition, n)
-         WHERE m.conname <> t.identity ORDER BY length(t.identity) DESC, t.identity DESC
-    LOOP
-        IF NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = item.conrelid AND k.conname = item.identity) THEN
-            EXECUTE format('ALTER TABLE %s RENAME CONSTRAINT %I TO %I', item.conrelid::regclass, item.conname, item.identity);
-        END IF;
-    END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION quorate.take_names() FROM PUBLIC;
 
 -- copied_shape describes an index by all that a copy takes from it.
 CREATE OR REPLACE FUNCTION quorate.copied_shape(index oid) RETURNS text

@@ -172,7 +172,7 @@ BEGIN
 END $$;
 
 -- ddl_drop records for ddl_end whether the command dropped permanent objects ('l'),
--- temporary ones ('t') or Quorate's own ('q').
+-- temporary ones ('t') or Quorate's own ('q'), and whether a permanent function was among them ('f').
 CREATE OR REPLACE FUNCTION quorate.ddl_drop() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
 DECLARE
@@ -201,7 +201,8 @@ BEGIN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot drop the fence of a table of a Quorate database',
             HINT = 'quorate uninstall removes everything that Quorate installed.';
     END IF;
-    PERFORM set_config('quorate.dropped', coalesce(current_setting('quorate.dropped', true), '') || coalesce(kinds, ''), true),
+    PERFORM set_config('quorate.dropped', concat(current_setting('quorate.dropped', true), kinds,
+                (SELECT 'f' FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_proc'::regclass AND NOT d.is_temporary LIMIT 1)), true),
             set_config('quorate.dropped_names', names, true);
     PERFORM quorate.forget_dropped(), quorate.note_dropped_keys();
     IF EXISTS (SELECT FROM quorate.unfinished) AND NOT quorate.is_bookkeeping() THEN -- the log has this command
@@ -331,7 +332,7 @@ BEGIN
     SELECT EXISTS (SELECT FROM quorate.shard), (SELECT a.rolsuper::text FROM pg_authid a WHERE a.rolname = caller->>'role'),
            EXISTS (SELECT FROM quorate.running_build b WHERE b.index IS NOT NULL) INTO beside, superuser, building;
     IF current_setting('quorate.outer_notes', true) <> '' THEN
-        PERFORM quorate.refuse_within_rewrite(tag, statement);
+        PERFORM quorate.refuse_within_rewrite(tag, statement), quorate.refuse_if_restricted(tag);
     END IF;
     IF building THEN
         effects := effects || quorate.build_effects(tag, objects);

@@ -160,7 +160,7 @@ BEGIN
         PERFORM quorate.identified(tables, quorate.running_query(tag, quorate.outer_context()), true);
     END IF;
     IF current_setting('quorate.made', true) <> '' THEN
-        PERFORM quorate.take_names();
+        PERFORM quorate.take_names(tag);
     END IF;
 END $$;
 
@@ -183,6 +183,7 @@ BEGIN
         tag = 'REFRESH MATERIALIZED VIEW' AND concat(context, ' ', current_query()) ~* '\mconcurrently\M'
         AND quorate.says(quorate.running_query(tag, context), '\mrefresh\s+materialized\s+view\s+concurrently\M'))
       FROM pg_event_trigger_ddl_commands() c;
+    PERFORM quorate.record_values(tag, ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c));
 END $$;
 
 -- lasting_statement returns the text of the command, or null if no other region has to run it.
@@ -409,11 +410,10 @@ BEGIN
     IF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' THEN
         text_of := quorate.without_concurrently(tag, text_of);
     END IF;
-    IF tag = 'CREATE TABLE' AND (text_of ~* '\m(check|references)\M' OR current_setting('server_version_num')::integer >= 180000) THEN
-        -- The server adds a number if another table has the usual name; from 18 on NOT NULL has names, too.
-        SELECT objects || coalesce(string_agg(', ' || json_build_object('type', 'constraint', 'identity', k.conname, 'definition', pg_get_constraintdef(k.oid)), ''), '') INTO objects
-          FROM pg_constraint k
-         WHERE k.conrelid = ANY (tables) AND k.contype IN ('c', 'f', 'n') AND k.coninhcount = 0 AND k.conname ~ '[0-9]$';
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE DOMAIN', 'ALTER DOMAIN')
+       AND (text_of ~* '\m(check|references)\M' OR current_setting('server_version_num')::integer >= 180000) THEN -- from 18 on NOT NULL has names, too
+        SELECT objects || coalesce(string_agg(', ' || json_build_object('type', 'constraint', 'identity', k.name, 'definition', k.definition), ''), '') INTO objects
+          FROM quorate.new_constraints() k;
     END IF;
     IF tag = 'ALTER EXTENSION' OR tag LIKE 'ALTER %' AND strpos(objects, '"sequence"') > 0 THEN
         effects := effects || jsonb_strip_nulls(jsonb_build_object('sequences', quorate.altered_sequences(tag)));
@@ -434,7 +434,7 @@ BEGIN
     END IF;
     PERFORM quorate.send_ddl(tag, caller, text_of, objects, effects);
     FOREACH relation IN ARRAY coalesce(refills, '{}') LOOP
-        PERFORM quorate.send_contents(relation);
+        PERFORM quorate.send_contents(relation), quorate.record_values(tag, ARRAY[relation]);
     END LOOP;
 END $$;
 
@@ -538,6 +538,8 @@ BEGIN
 
     IF tag LIKE 'DROP %' AND tag <> 'DROP OWNED' THEN
         text_of := quorate.exact_drop(tag, text_of, names, made.temps);
+    ELSIF tag LIKE 'ALTER %' AND text_of ~* '\m(?:rename|schema|attribute)\M' THEN
+        PERFORM quorate.await_writers(tag, text_of);
     END IF;
     IF tag = 'CREATE INDEX' AND current_setting('quorate.overtaken', true) = 'true' THEN
         PERFORM set_config('quorate.overtaken', '', true);

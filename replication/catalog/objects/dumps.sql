@@ -6,10 +6,13 @@
 -- refuse the database.
 
 -- own_objects lists these objects, each with the kind of dependency that hides it. It leaves out the tables that a restore
--- and quorate undo create for a while.
+-- and quorate undo create for a while. A sequence is listed twice: as a part, information_schema takes it for that of an identity
+-- column, and does not show it.
 CREATE OR REPLACE VIEW quorate.own_objects AS
     WITH schemas AS (SELECT n.tableoid, n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname IN ('quorate', 'quorate_fence'))
-    SELECT o.classid, o.objid, CASE o.classid WHEN 'pg_catalog.pg_proc'::pg_catalog.regclass THEN 'i' ELSE 'e' END::"char" AS deptype
+    SELECT o.classid, o.objid, pg_catalog.unnest(CASE WHEN o.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass THEN '{i}'
+               WHEN o.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND (SELECT true FROM pg_catalog.pg_sequence q WHERE q.seqrelid = o.objid) THEN '{e,i}'
+               ELSE '{e}' END::"char"[]) AS deptype
       FROM (TABLE schemas
             UNION ALL
             SELECT d.classid, d.objid FROM schemas s JOIN pg_catalog.pg_depend d ON d.refclassid = s.tableoid AND d.refobjid = s.oid
@@ -36,7 +39,7 @@ CREATE OR REPLACE VIEW quorate.dumped_privileges AS
             UNION ALL
             SELECT c.tableoid, c.oid, g.number, g.acl FROM quorate.anchor x
               JOIN pg_catalog.pg_depend d ON d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = x.plpgsql
-                                         AND d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass,
+                                         AND d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.deptype = 'e',
                    LATERAL (SELECT c.tableoid, c.oid, c.relacl FROM pg_catalog.pg_class c WHERE c.oid = d.objid OFFSET 0) c, -- by the index
                    LATERAL (SELECT 0, c.relacl UNION ALL
                             SELECT a.attnum, a.attacl FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid) g (number, acl)
@@ -67,7 +70,7 @@ BEGIN
 END $$;
 
 -- hide_new_objects hides what was created since hide_from_dumps. That includes a function that was replaced, which loses its
--- dependencies. It only reads if there is no such object.
+-- dependencies. New objects also get their privileges, and tables their guard. It only reads if there is no such object.
 CREATE OR REPLACE FUNCTION quorate.hide_new_objects() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -78,7 +81,7 @@ BEGIN
     IF cardinality(shown) > 0 THEN
         INSERT INTO pg_depend SELECT * FROM unnest(shown);
     END IF;
-    PERFORM quorate.hide_privileges();
+    PERFORM quorate.guard_tables(), quorate.set_privileges(), quorate.hide_privileges();
 END $$;
 
 -- hide_from_dumps hides all objects, if the log has the level for that. It only reads if they are hidden already.

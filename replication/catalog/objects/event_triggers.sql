@@ -34,6 +34,19 @@ END $$;
 GRANT EXECUTE ON FUNCTION quorate.note_names(), quorate.set_notes_aside() TO PUBLIC;
 REVOKE ALL ON FUNCTION quorate.take_notes_back() FROM PUBLIC;
 
+-- refuse_if_restricted refuses a command within a security-restricted operation, such as the query of a materialized view. The
+-- server queues no deferred trigger there, so COMMIT could not check the command. Nor does it allow UNLISTEN.
+CREATE OR REPLACE FUNCTION quorate.refuse_if_restricted(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    UNLISTEN quorate_nothing;
+    RAISE SQLSTATE 'QR001'; -- which takes it back
+EXCEPTION WHEN SQLSTATE 'QR001' THEN
+WHEN insufficient_privilege THEN
+    RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s within a security-restricted operation, such as the query of a materialized view', tag),
+        HINT = 'Run the command before that one, and take it out of the function.';
+END $$;
+
 -- refuse_within_rewrite refuses a command that names a table which a command around it is rewriting, or a parent of that
 -- table. It would precede the outer command in the log, although it has found the table half changed.
 CREATE OR REPLACE FUNCTION quorate.refuse_within_rewrite(tag text, statement text) RETURNS void
@@ -183,10 +196,7 @@ BEGIN
         IF current_setting('quorate.loose', true) <> '' THEN
             PERFORM quorate.fasten();
         END IF;
-    ELSIF TG_TAG IN ('ALTER TYPE', 'ALTER DOMAIN', 'ALTER SCHEMA', 'ALTER EXTENSION') THEN
-        PERFORM quorate.await_writers(TG_TAG);
-    END IF;
-    IF TG_TAG = 'CREATE INDEX' THEN
+    ELSIF TG_TAG = 'CREATE INDEX' THEN
         PERFORM quorate.index_ends(TG_TAG); -- before send_globals, which would send it as a repaired one
     END IF;
     beside := EXISTS (SELECT FROM quorate.shard);
@@ -205,7 +215,7 @@ BEGIN
         IF current_setting('quorate.wrote', true) = quorate.shard() AND NOT quorate.has_sent(quorate.globals_mark()) THEN
             PERFORM quorate.send_globals();
         END IF;
-    ELSIF TG_TAG = 'DROP INDEX' THEN
+    ELSIF TG_TAG = 'DROP INDEX' OR strpos(current_setting('quorate.dropped', true), 'f') > 0 THEN -- an event trigger goes with its function, unreported
         PERFORM quorate.send_globals();
     END IF;
     PERFORM quorate.ddl_end(TG_TAG, caller);

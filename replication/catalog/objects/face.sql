@@ -30,7 +30,7 @@ GRANT SELECT ON quorate.status, quorate.regions, quorate.lag, quorate.problems T
 -- last published. It does not use the replication origin's progress, which runs ahead
 -- of visibility, does not count no-ops, and stands still on the leader.
 CREATE OR REPLACE FUNCTION quorate.applied_slot(shard text DEFAULT 'main') RETURNS bigint
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
 $$ SELECT (p.state->>'applied')::bigint FROM quorate.published p WHERE p.shard = applied_slot.shard $$;
 
 -- trace makes a W3C trace context the parent of the running transaction's trace.

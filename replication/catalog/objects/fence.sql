@@ -12,6 +12,13 @@ CREATE TABLE IF NOT EXISTS quorate.shard (
 REVOKE ALL ON quorate.shard FROM PUBLIC;
 GRANT SELECT ON quorate.shard TO PUBLIC;
 
+-- open_view shows quorate.open to the fence, which runs with the client's rights. To replace it would wait for writers.
+DO $$ BEGIN
+    IF pg_catalog.to_regclass('quorate.open_view') IS NULL THEN
+        CREATE VIEW quorate.open_view AS SELECT o.shard, o.postmaster_start FROM quorate.open o;
+    END IF;
+END $$;
+
 -- shard names the shard of this database.
 CREATE OR REPLACE FUNCTION quorate.shard() RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
@@ -108,7 +115,7 @@ BEGIN
     END IF;
 END
 $pass$ $create$, quorate.shard(), look, CASE WHEN beside THEN format(
-    $beside$ELSIF pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM %1$L THEN
+    $beside$ELSIF (pg_catalog.current_setting('quorate.wrote', true) OPERATOR(pg_catalog.=) %1$L) IS NOT TRUE THEN
         PERFORM quorate.enter(%1$L, command, relation);
     $beside$, quorate.shard()) END));
     PERFORM quorate.ensure_function('quorate_fence.fence()', format($create$
@@ -134,7 +141,7 @@ BEGIN%4$s
     END IF;
     RETURN NEW;
 END
-$fence$ $create$, quorate.shard(), look, CASE WHEN beside THEN 'true' ELSE
+$fence$ $create$, quorate.shard(), replace(look, 'quorate.open ', 'quorate.open_view '), CASE WHEN beside THEN 'true' ELSE
         $if$pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) ''$if$ END, short));
     -- The function names the sequence, so it and its triggers are to go with that.
     IF NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_proc'::regclass AND d.objid = 'quorate_fence.fence()'::regprocedure
@@ -163,7 +170,7 @@ REVOKE ALL ON FUNCTION quorate.note_opened() FROM PUBLIC;
 
 -- leader names the region that takes the writes of a shard, null if none is known.
 CREATE OR REPLACE FUNCTION quorate.leader(shard text DEFAULT 'main') RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
 $$ SELECT nullif(p.state->>'leader', '') FROM quorate.published p
     WHERE p.shard = CASE WHEN EXISTS (SELECT FROM quorate.shard s WHERE s.name = leader.shard AND NOT s.apart) THEN quorate.shard() ELSE leader.shard END $$;
 
@@ -335,7 +342,7 @@ DECLARE
     context text;
 BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
-    RETURN CASE WHEN context ~ ' quorate\.(open_fence|empty_fence|move_gate)\(' THEN NEW END;
+    RETURN CASE WHEN context ~ ' quorate\.(open_fence|empty_fence|move_gate|try_fence)\(' THEN NEW END;
 END $$;
 
 -- guard_by gives a table such a trigger, guard_rows that one.

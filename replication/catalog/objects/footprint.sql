@@ -13,9 +13,11 @@
 --   the privileges on X            REVOKE, grant options, a new owner          column grants
 --   the column privileges on X     column grants                               REVOKE, grant options, a new owner
 --   the default privileges of R.S  ALTER DEFAULT PRIVILEGES, DROP OWNED        what role R creates in schema S
---   the access to S (GRANT)        GRANT on the schema; likewise REVOKE        commands with S in search_path
+--   the access to S (GRANT)        GRANT USAGE to PUBLIC; likewise REVOKE      commands with S in search_path
+--   the access to S (GRANT) of R   the same for role R, or a group of R        those of role R
+--   the names in values of type T  a renaming, for T such as regclass          what sends rows with such values
 --   the free names like X          what frees a name that the server chooses   what has got such a name with a number
---   all lookups                    what needs no name, such as a cast          every command
+--   all lookups                    what needs no name: see cast_keys           every command
 --   the schema                     every command                               ALTER EXTENSION, whose script may do anything
 --
 -- Two grants on the same row of a catalog need no key, because the server refuses one of them.
@@ -50,6 +52,22 @@ BEGIN
     END IF;
     RETURN ARRAY(SELECT m[1] FROM regexp_matches(statement, word || '(?:[ \t\n\r\f]*\.[ \t\n\r\f]*' || word || ')*|[(),%]', 'g') m);
 END $tokens$;
+
+-- view_tokens returns those tokens of a view for which its dependencies do not answer. The server records all that a view uses, except
+-- its own objects, the functions that it has not chosen, and the type of a cast that changes nothing. Other words may be names of columns
+-- or of WITH queries. Where the search_path names pg_catalog, any of them may be hidden.
+CREATE OR REPLACE FUNCTION quorate.view_tokens(statement text, search_path text) RETURNS text[]
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    tokens CONSTANT text[] := quorate.tokens_of(replace(quorate.bare(statement), '::', ' % '));
+BEGIN
+    IF search_path ~* ',.*pg_catalog' OR array_to_string(tokens, ',') ~ ' % ' THEN -- or a name in quotes has two colons
+        RETURN quorate.tokens_of(statement);
+    END IF;
+    RETURN ARRAY(SELECT t.token FROM (
+        SELECT u.token, lower(lag(u.token) OVER w) AS before, lower(lead(u.token) OVER w) AS after FROM unnest(tokens) WITH ORDINALITY u (token, place) WINDOW w AS (ORDER BY u.place)) t
+         WHERE t.token NOT IN ('(', ')', ',', '%') AND (t.after = '(' OR t.before = '%' OR t.before = 'as' AND t.after IN (')', 'array')));
+END $$;
 
 -- place_after returns the position after the first occurrence of a phrase among words in lower case, or null.
 CREATE OR REPLACE FUNCTION quorate.place_after(words text[], VARIADIC phrase text[]) RETURNS integer
@@ -242,6 +260,31 @@ BEGIN
                    SELECT d.objid FROM pg_depend d WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = object)))) n);
 END $$;
 
+-- cast_keys returns the keys of a new cast. It can change only commands that meet one of its types, and these name a schema that has
+-- the type, or something that is built on it. Only this transaction can see all of that if it keeps its snapshot.
+CREATE OR REPLACE FUNCTION quorate.cast_keys(made oid, OUT reads text[], OUT writes text[])
+LANGUAGE plpgsql AS $$
+DECLARE
+    type CONSTANT oid := (SELECT greatest(c.castsource, c.casttarget) FROM pg_cast c WHERE c.oid = made);
+BEGIN
+    IF type < 16384 OR quorate.keeps_snapshot() AND NOT EXISTS (
+            SELECT FROM pg_type t JOIN pg_depend d ON d.classid = t.tableoid AND d.objid = t.typarray AND d.deptype = 'i' -- which is as old as the type
+             WHERE t.oid = type AND CASE WHEN age(d.xmin) <= 0 THEN quorate.is_own(d.xmin) END) THEN
+        writes := '{all lookups}';
+        RETURN;
+    END IF;
+    WITH RECURSIVE users (class, id) AS (
+        SELECT 'pg_type'::regclass::oid, unnest(ARRAY[t.oid, nullif(t.typelem, 0)]) FROM pg_type t WHERE t.oid = type
+        UNION
+        SELECT n.class, n.id FROM users u, LATERAL (
+            SELECT d.classid, d.objid FROM pg_depend d WHERE d.refclassid = u.class AND d.refobjid = u.id
+               AND d.classid IN ('pg_type'::regclass, 'pg_class'::regclass, 'pg_proc'::regclass, 'pg_operator'::regclass)
+            UNION ALL SELECT 'pg_type'::regclass::oid, c.reltype FROM pg_class c WHERE u.class = 'pg_class'::regclass AND c.oid = u.id AND c.reltype <> 0 OFFSET 0) n (class, id))
+    SELECT array_agg(DISTINCT 'the uses of type ' || array_to_string(n.name, '.')) FILTER (WHERE a.type = 'type'),
+           array_agg(DISTINCT CASE WHEN n.name[1] = 'pg_catalog' THEN 'all lookups' ELSE n.name[1] END) FILTER (WHERE n.name[1] <> 'pg_toast')
+      INTO reads, writes FROM users u, pg_identify_object_as_address(u.class, u.id, 0) a, quorate.object_name(a.type, a.object_names) n (name);
+END $$;
+
 -- object_keys returns the keys of the objects that a command has created or changed.
 CREATE OR REPLACE FUNCTION quorate.object_keys(tag text, tokens text[], words text[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
@@ -280,7 +323,9 @@ BEGIN
         IF creates AND item.kind IN ('relation', 'other') OR alters AND (item.kind = 'other' OR cardinality(names) > 1) THEN
             writes := writes || names || CASE item.type WHEN 'operator' THEN item.name[1] END;
         END IF;
-        IF (creates OR alters) AND NOT item.is_member AND (item.kind = 'nameless' OR item.name[1] = 'pg_catalog') THEN
+        IF tag = 'CREATE CAST' THEN
+            SELECT object_keys.reads || k.reads, object_keys.writes || k.writes INTO reads, writes FROM quorate.cast_keys(item.objid) k;
+        ELSIF (creates OR alters) AND NOT item.is_member AND (item.kind = 'nameless' OR item.name[1] = 'pg_catalog') THEN
             writes := writes || 'all lookups'::text;
         END IF;
         IF creates AND item.type <> 'index' OR tag = 'ALTER TABLE' AND item.type = 'sequence' THEN
@@ -317,6 +362,21 @@ BEGIN
     END LOOP;
 END $$;
 
+-- access_keys returns the keys of a GRANT or REVOKE of USAGE on schemas: one for each role whose search_path it may have changed.
+-- grantees is null if the command may concern any role.
+CREATE OR REPLACE FUNCTION quorate.access_keys(tag text, schemas text[], grantees text[]) RETURNS text[]
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    IF coalesce(grantees, '{}') = '{}' OR EXISTS (SELECT FROM unnest(grantees) g
+            WHERE g IN ('current_role', 'current_user', 'session_user', 'group') OR to_regrole(quote_ident(g)) IS NULL) THEN
+        RETURN ARRAY(SELECT format('the access to %s (%s)', s, tag) FROM unnest(schemas) s);
+    END IF;
+    RETURN ARRAY(
+        SELECT format('the access to %s (%s) of %s', s, tag, r.rolname) FROM pg_roles r, unnest(schemas) s
+         WHERE NOT r.rolsuper AND EXISTS (SELECT FROM unnest(grantees) g WHERE pg_has_role(r.oid, to_regrole(quote_ident(g))::oid, 'MEMBER'))
+           AND (tag = 'GRANT' OR NOT has_schema_privilege(r.oid, to_regnamespace(quote_ident(s))::oid, 'USAGE')));
+END $$;
+
 -- grant_keys returns the keys of a GRANT or REVOKE, for which the server reports no object.
 CREATE OR REPLACE FUNCTION quorate.grant_keys(tag text, role text, tokens text[], words text[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql STABLE AS $$
@@ -328,8 +388,10 @@ DECLARE
     scopes     text[]; -- those and what contains them
     columns    text[];
 BEGIN
-    IF words[first] = 'schema' AND first < last THEN
-        writes := ARRAY(SELECT format('the access to %s (%s)', s, tag) FROM unnest(quorate.list_at(tokens, first + 1)) s);
+    IF words[first] = 'schema' AND first < last AND privileges ~ '\m(?:usage|all|name)\M' THEN
+        -- An old snapshot may not show all roles.
+        writes := quorate.access_keys(tag, quorate.list_at(tokens, first + 1),
+            CASE WHEN NOT quorate.keeps_snapshot() AND 'cascade' <> ALL (words) THEN quorate.list_at(tokens, last + 2) END);
     END IF;
     IF words[first] = 'all' THEN
         targets := quorate.list_at(tokens, quorate.place_after(words, 'in', 'schema'));
@@ -395,7 +457,7 @@ DECLARE
     began   CONSTANT pg_snapshot := coalesce(nullif(current_setting('quorate.began', true), ''), ended::text);
     dropped CONSTANT jsonb := nullif(current_setting('quorate.dropped_keys', true), '');
     role    CONSTANT text := caller->>'role';
-    tokens  CONSTANT text[] := quorate.tokens_of(statement);
+    tokens  CONSTANT text[] := CASE tag WHEN 'CREATE VIEW' THEN quorate.view_tokens(statement, caller->>'search_path') ELSE quorate.tokens_of(statement) END;
     words   CONSTANT text[] := lower(tokens::text COLLATE "C");
     path    text[];
     named   text[];
@@ -405,11 +467,11 @@ DECLARE
     made    record;
     used    record;
 BEGIN
-    SELECT array_agg(s.name), array_agg(s.name) || array_agg(format('the access to %s (%s)', s.name,
-               CASE WHEN has_schema_privilege(role, to_regnamespace(quote_ident(s.name)), 'USAGE') THEN 'REVOKE' ELSE 'GRANT' END))
+    SELECT array_agg(s.name), array_agg(s.name) || array_agg(a.key) || array_agg(a.key || ' of ' || role)
       INTO path, reads
       FROM regexp_matches(caller->>'search_path', '"((?:[^"]|"")*)"|([^\s,]+)', 'g') m,
-           coalesce(nullif(coalesce(replace(m[1], '""', '"'), lower(m[2] COLLATE "C")), '$user'), role) n, LATERAL (SELECT n::name::text) s (name);
+           coalesce(nullif(coalesce(replace(m[1], '""', '"'), lower(m[2] COLLATE "C")), '$user'), role) n, LATERAL (SELECT n::name::text) s (name),
+           format('the access to %s (%s)', s.name, CASE WHEN has_schema_privilege(role, to_regnamespace(quote_ident(s.name)), 'USAGE') THEN 'REVOKE' ELSE 'GRANT' END) a (key);
     named := quorate.lookups(tokens, path);
     IF tag IN ('GRANT', 'REVOKE') THEN
         made := quorate.grant_keys(tag, role, tokens, words, path);

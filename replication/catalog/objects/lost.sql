@@ -15,7 +15,12 @@ BEGIN
     PERFORM quorate.hide_new_objects();
 END $$;
 REVOKE ALL ON FUNCTION quorate.make_lost_features(jsonb) FROM PUBLIC;
-SELECT quorate.make_lost_features('{}') WHERE pg_catalog.to_regprocedure('quorate.lost_features()') IS NULL;
+
+DO $$ BEGIN
+    IF pg_catalog.to_regprocedure('quorate.lost_features()') IS NULL THEN
+        CREATE FUNCTION quorate.lost_features() RETURNS jsonb LANGUAGE sql STABLE RETURN '{}'::jsonb;
+    END IF;
+END $$;
 
 -- require refuses to go on if a feature is lost.
 CREATE OR REPLACE FUNCTION quorate.require(feature text) RETURNS void

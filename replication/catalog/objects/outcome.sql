@@ -145,7 +145,7 @@ $$;
 -- committed_in returns the log and the slot of a transaction, null if this region's quorate.log
 -- does not have it.
 CREATE OR REPLACE FUNCTION quorate.committed_in(id text, OUT log text, OUT slot bigint)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT n.log, n.slot FROM quorate.namesakes(id) n WHERE n.same LIMIT 1
 $$;
 

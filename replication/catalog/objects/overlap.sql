@@ -71,12 +71,19 @@ BEGIN
 END $$;
 
 -- keep_footprint has the keys of a command checked at COMMIT. Its lock tells forget_claims which claims are needed until then.
+--
+-- A serializable transaction that reads an index conflicts with all that write to it. So it notes where its rows are. A row that
+-- the note has lost is checked when its own trigger fires.
 CREATE OR REPLACE FUNCTION quorate.keep_footprint(tag text, since pg_snapshot, reads text[], writes text[]) RETURNS void
 LANGUAGE plpgsql AS $$
+DECLARE
+    noted text;
 BEGIN
     SET CONSTRAINTS quorate.check_overlap DEFERRED;
     INSERT INTO quorate.footprint SELECT pg_current_xact_id(), tag, since, reads, writes
-      FROM pg_advisory_xact_lock_shared('quorate.claim'::regclass::oid::integer, (pg_snapshot_xmin(since)::text::bigint << 32 >> 32)::integer);
+      FROM pg_advisory_xact_lock_shared('quorate.claim'::regclass::oid::integer, (pg_snapshot_xmin(since)::text::bigint << 32 >> 32)::integer)
+    RETURNING CASE WHEN current_setting('transaction_isolation') = 'serializable'
+                   THEN set_config('quorate.footprints', concat(current_setting('quorate.footprints', true), ' ', ctid), true) END INTO noted;
 END $$;
 
 -- forget_claims deletes claims that every snapshot shows for which a command may still be checked. A running command has its
@@ -97,6 +104,15 @@ EXCEPTION WHEN serialization_failure THEN
     NULL; -- another session has deleted them since this transaction's snapshot
 END $$;
 
+-- tidy_claims is how the sidecar deletes the claims that serializable transactions leave: these would conflict over reading them.
+CREATE OR REPLACE FUNCTION quorate.tidy_claims() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM quorate.claim OFFSET 256) THEN
+        PERFORM quorate.forget_claims();
+    END IF;
+END $$;
+
 -- check_overlap runs before COMMIT, and checks all commands at its first call. If SET CONSTRAINTS fires it earlier, the claims hold
 -- from then on: a transaction that conflicts with them waits in its COMMIT.
 CREATE OR REPLACE FUNCTION quorate.check_overlap() RETURNS trigger
@@ -114,9 +130,18 @@ DECLARE
 BEGIN
     IF NOT EXISTS (SELECT FROM quorate.footprint f WHERE f.ctid = NEW.ctid) THEN
         RETURN NULL;
+    ELSIF current_setting('transaction_read_only') = 'on' THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s: its transaction has become read-only since', NEW.tag),
+            HINT = 'Run SET CONSTRAINTS ALL IMMEDIATE before SET TRANSACTION READ ONLY, or commit first.';
     END IF;
     own := int8multirange(int8range(NEW.xid::text::bigint, NEW.xid::text::bigint, '[]'));
-    WITH taken AS (DELETE FROM quorate.footprint f WHERE f.xid = NEW.xid RETURNING f) SELECT array_agg(t.f) INTO commands FROM taken t;
+    IF current_setting('transaction_isolation') = 'serializable' THEN
+        WITH taken AS (DELETE FROM quorate.footprint f
+                        WHERE f.ctid = ANY (string_to_array(ltrim(current_setting('quorate.footprints', true)), ' ')::tid[] || NEW.ctid) RETURNING f)
+        SELECT array_agg(t.f) INTO commands FROM taken t;
+    ELSE
+        WITH taken AS (DELETE FROM quorate.footprint f WHERE f.xid = NEW.xid RETURNING f) SELECT array_agg(t.f) INTO commands FROM taken t;
+    END IF;
     missed := (SELECT range_agg(quorate.unseen(c.since, own)) FROM unnest(commands) c);
     others := CASE WHEN quorate.keeps_snapshot() THEN missed ELSE quorate.unseen(pg_current_snapshot(), own) END;
 
@@ -150,7 +175,7 @@ BEGIN
     EXCEPTION WHEN deadlock_detected THEN -- each has read what the other has written, and both commit at this moment
         PERFORM quorate.refuse_overlapping(NEW.tag, 'the schema');
     END;
-    IF hashint8(NEW.xid::text::bigint) % 32 = 0 THEN
+    IF hashint8(NEW.xid::text::bigint) % 32 = 0 AND current_setting('transaction_isolation') <> 'serializable' THEN -- see tidy_claims
         PERFORM quorate.forget_claims();
     END IF;
     RETURN NULL;

@@ -16,9 +16,18 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.sent_fact (
 -- fact_term has one row. It names the term in which sent_fact was filled, which replay does not
 -- maintain. Commands on publications update the row, so that older snapshots notice them.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.fact_term (term text, single boolean PRIMARY KEY DEFAULT true);
-INSERT INTO quorate.fact_term VALUES (NULL) ON CONFLICT DO NOTHING;
 REVOKE ALL ON quorate.sent_fact, quorate.fact_term FROM PUBLIC;
 SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.sent_fact,quorate.fact_term}'::regclass[]) t;
+
+-- keep_fact_term inserts the row, at the installation and after a crash. Otherwise the first transactions that keep their
+-- snapshot would each insert it, and all but one fail: see share_fact_term. It only reads if the row is there.
+CREATE OR REPLACE FUNCTION quorate.keep_fact_term() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM quorate.fact_term) THEN
+        INSERT INTO quorate.fact_term VALUES (NULL) ON CONFLICT DO NOTHING;
+    END IF;
+END $$;
 
 -- has_publications reports whether there is a publication other than Quorate's own.
 CREATE OR REPLACE FUNCTION quorate.has_publications() RETURNS boolean

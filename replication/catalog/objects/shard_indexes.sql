@@ -150,7 +150,7 @@ END $$;
 
 -- drop_own is enter_own for DROP INDEX.
 CREATE OR REPLACE FUNCTION quorate.drop_own(tag text) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     borrowing CONSTANT text[] := string_to_array(current_setting('quorate.borrowing', true), ' ');
     ours  quorate.shard;

@@ -5,14 +5,14 @@
 
 -- log_of names the shard whose log orders the commits of a shard.
 CREATE OR REPLACE FUNCTION quorate.log_of(shard text) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN coalesce((SELECT s.name FROM quorate.shard s WHERE s.name = log_of.shard AND s.apart), quorate.shard());
 END $$;
 
 -- shard_of names the shard that a table belongs to.
 CREATE OR REPLACE FUNCTION quorate.shard_of(relation regclass) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT s.name FROM quorate.shard s JOIN pg_class c ON c.oid = relation
                        JOIN pg_namespace n ON n.oid = c.relnamespace AND n.nspname = ANY (s.schemas)), quorate.shard())
 $$;
@@ -96,9 +96,11 @@ CREATE UNLOGGED TABLE quorate.gate_%1$s (
     counter          bigint NOT NULL,
     replica          bigint NOT NULL,
     postmaster_start timestamptz NOT NULL
-);
-REVOKE ALL ON quorate.gate_%1$s FROM PUBLIC;
-GRANT SELECT ON quorate.gate_%1$s TO PUBLIC $create$, number);
+) $create$, number);
+    END IF;
+    IF to_regclass(format('quorate.gate_%s_view', number)) IS NULL THEN -- see open_view
+        EXECUTE format('CREATE VIEW quorate.gate_%1$s_view AS SELECT g.log, g.postmaster_start FROM quorate.gate_%1$s g', number);
+        PERFORM quorate.hide_new_objects();
     END IF;
     PERFORM quorate.guard_rows(format('quorate.gate_%s', number)::regclass);
     PERFORM quorate.ensure_function(format('quorate_fence.fence_%s()', number), format($create$
@@ -107,7 +109,7 @@ BEGIN
     IF pg_catalog.to_regclass('quorate.gate_%2$s') IS NULL THEN
         RETURN NULL; -- restored outside a cluster
     END IF;
-    PERFORM FROM quorate.gate_%2$s o
+    PERFORM FROM quorate.gate_%2$s_view o
       WHERE o.log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true)
         AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
     IF NOT FOUND THEN
@@ -126,7 +128,7 @@ $fence$ $create$, shard, number));
 CREATE OR REPLACE FUNCTION quorate_fence.row_%2$s() RETURNS trigger LANGUAGE plpgsql AS $row$
 BEGIN
     IF pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM %1$L AND pg_catalog.to_regclass('quorate.gate_%2$s') IS NOT NULL THEN
-        PERFORM FROM quorate.gate_%2$s o
+        PERFORM FROM quorate.gate_%2$s_view o
           WHERE o.log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true)
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
         IF NOT FOUND THEN
@@ -472,7 +474,7 @@ END $$;
 
 -- refuse_drop is refuse_reach for what a command drops, with CASCADE too.
 CREATE OR REPLACE FUNCTION quorate.refuse_drop(tag text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     reached record;
 BEGIN

@@ -438,44 +438,5 @@ BEGIN
     RETURN regexp_replace((quorate.end_of_statement(statement)).bare, '(?:u&)?(?:"[^"]*")+(?:\s*uescape)?', ' name ', 'gi')
         ~* '^\s*alter\s+extension\s+\S+\s+update\M';
 END $$;
-
--- When a type, a label of an enum or a schema is renamed, await_writers waits until no
--- transaction has uncommitted rows that refer to it, and blocks new ones. The server
--- itself does not wait for them, because its rows refer to types by number. The log
--- contains names: rows that commit after the renaming would reach the other regions
--- under a name that no longer exists there. lock_timeout limits the wait, as for any
--- lock.
-CREATE OR REPLACE FUNCTION quorate.await_writers(tag text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    context  text;
-    relation regclass;
-BEGIN
-    GET DIAGNOSTICS context = PG_CONTEXT;
-    IF quorate.is_replay() OR quorate.is_bookkeeping() OR concat_ws(' ', context, current_query()) !~* '\m(?:rename|schema)\M' THEN
-        RETURN;
-    END IF;
-    FOR relation IN
-        WITH RECURSIVE users(class, id) AS (
-            SELECT d.classid, d.objid FROM pg_event_trigger_ddl_commands() d
-            UNION
-            -- A type concerns its arrays, the domains over it, and composite types and
-            -- tables that contain it.
-            SELECT d.classid, d.objid FROM users u JOIN pg_depend d ON d.refclassid = u.class AND d.refobjid = u.id
-             WHERE u.class <> 'pg_namespace'::regclass AND d.classid IN ('pg_type'::regclass, 'pg_class'::regclass))
-        SELECT c.oid FROM pg_class c
-         WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p'
-           AND (c.oid IN (SELECT u.id FROM users u WHERE u.class = 'pg_class'::regclass)
-                OR c.relnamespace IN (SELECT u.id FROM users u WHERE u.class = 'pg_namespace'::regclass))
-         ORDER BY c.oid
-    LOOP
-        EXECUTE format('LOCK TABLE ONLY %s IN SHARE MODE', relation);
-        IF tag = 'ALTER SCHEMA' THEN
-            -- Logical decoding caches the names of tables, with their schemas, until it
-            -- sees a change of one of these tables.
-            UPDATE pg_class c SET relhastriggers = true WHERE c.oid = relation;
-        END IF;
-    END LOOP;
-END $$;
-REVOKE ALL ON FUNCTION quorate.await_writers(text), quorate.path_of(jsonb), quorate.named_relation(text, text), quorate.named_type(text, text),
+REVOKE ALL ON FUNCTION quorate.path_of(jsonb), quorate.named_relation(text, text), quorate.named_type(text, text),
     quorate.copied_tables(text, text), quorate.lasting_grant(text, text) FROM PUBLIC;

@@ -302,6 +302,13 @@ BEGIN
     ELSE
         involved := ARRAY(SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = ANY (indexes) AND NOT i.indisvalid);
     END IF;
+    IF tag = 'CREATE INDEX' OR tag = 'ALTER TABLE' AND tables IS NOT NULL THEN
+        -- Only the tables count in which the transaction has made or attached an index. But a new index with a number
+        -- in its name may have given way to that of another table.
+        SELECT CASE WHEN bool_or(c.relname ~ '[0-9]$' AND age(i.xmin) <= 0) THEN involved ELSE coalesce(array_agg(DISTINCT i.indrelid), '{}') END INTO involved
+          FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+         WHERE i.indrelid = ANY (involved) AND CASE WHEN age(c.xmin) <= 0 THEN quorate.is_own(c.xmin) END;
+    END IF;
     FOREACH relation IN ARRAY involved LOOP
         SELECT c.oid INTO unsent FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
          WHERE i.indrelid = relation AND NOT i.indisvalid AND c.relkind = 'i' AND c.relpersistence <> 't' AND c.relname !~ '^quorate_ahead_[0-9a-f]{32}$'

@@ -52,7 +52,7 @@ BEGIN
         ELSIF pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
             PERFORM quorate.pass(TG_OP, TG_RELID);
         ELSE
-            PERFORM FROM quorate.open o
+            PERFORM FROM quorate.open_view o
           WHERE o.shard OPERATOR(pg_catalog.=) 'main'
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
             IF NOT FOUND THEN

@@ -10,7 +10,7 @@ BEGIN
     IF NOT FOUND THEN
         PERFORM quorate.refuse('main', command);
         RETURN;
-    ELSIF pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM 'main' THEN
+    ELSIF (pg_catalog.current_setting('quorate.wrote', true) OPERATOR(pg_catalog.=) 'main') IS NOT TRUE THEN
         PERFORM quorate.enter('main', command, relation);
     END IF;
     IF pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
@@ -45,7 +45,7 @@ BEGIN
         ELSIF true THEN
             PERFORM quorate.pass(TG_OP, TG_RELID);
         ELSE
-            PERFORM FROM quorate.open o
+            PERFORM FROM quorate.open_view o
           WHERE o.shard OPERATOR(pg_catalog.=) 'main'
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
             IF NOT FOUND THEN
@@ -71,7 +71,7 @@ BEGIN
     IF pg_catalog.to_regclass('quorate.gate_2') IS NULL THEN
         RETURN NULL; -- restored outside a cluster
     END IF;
-    PERFORM FROM quorate.gate_2 o
+    PERFORM FROM quorate.gate_2_view o
       WHERE o.log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true)
         AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
     IF NOT FOUND THEN
@@ -93,7 +93,7 @@ CREATE OR REPLACE FUNCTION quorate_fence.row_2()
 AS $function$
 BEGIN
     IF pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM 'eu' AND pg_catalog.to_regclass('quorate.gate_2') IS NOT NULL THEN
-        PERFORM FROM quorate.gate_2 o
+        PERFORM FROM quorate.gate_2_view o
           WHERE o.log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true)
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
         IF NOT FOUND THEN

@@ -1,0 +1,92 @@
+-- Who may use Quorate's objects is decided here, and nowhere else. PostgreSQL gives a new object what the default privileges
+-- of the database say, so each installation, and each function that creates an object later, ends with set_privileges.
+-- See decision 0222.
+
+-- public_functions names the functions of schema quorate that every role may call. A function needs that if the manual has
+-- it, or if the fence, an event trigger or a wrapper calls it with the client's rights. Earlier versions rely on the others.
+CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sql IMMUTABLE RETURN '{
+    applied_slot, leader, outcome, read_after, shard_of, trace, transaction_id,
+    committed_in, log_complete, log_named, log_of, namesakes, parse_transaction_id, shard,
+    announce, announces, commit_early, enter, gate, mark_truncated, pass, quick_tag, refuse, refuse_second, send_tag, started, tell_id, tell_session, unmute,
+    begin_own, ddl_drop, ddl_start, drop_own, is_bookkeeping, is_open, is_replay, loosen, may_be_own, note_dropped_owned, note_names, note_rewrite,
+    refuse_apart, refuse_drop, set_notes_aside, target,
+    lost_features, require, require_before_ddl, require_for_ddl, require_level,
+    bare, end_of_statement, has_tag, nested_query, next_statement, running_query, says, split,
+    check_loose_message, enter_large_objects, keep_messages, large_object_created, large_object_goes, large_object_of, large_object_opened,
+    large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap,
+    answer, has_consumers, slot_answer,
+    can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word, fixed_bounds, fixed_checks, fixed_defaults,
+    foreign_options, has_time_word, index_starts, missing_values, named_in, new_columns, next_in_batch, next_in_execute, only_statement, options,
+    outer_context, own_log, path_within, reached, refills, refuse_copies, refuse_ddl, refuse_early, refuse_half_detached, refuse_on_temporary, refuse_ours,
+    refuse_reach, refuse_subscription, scripted, send_globals, sent_settings, settings_of_calls, settings_read, source_of, this_statement, type_family,
+    updates_extension, varying, varying_conversions, varying_text, varying_using, with_session_user, with_temporary_functions, without_concurrently
+}'::pg_catalog.name[];
+
+-- due_privileges lists the privileges on an object, other than those of its owner. Grantee 0 is PUBLIC. The sidecar logs in as
+-- the owner of schema quorate, which need not be a superuser.
+--
+-- information_schema shows a table to each role that may read it, and tools take it for the application's. So clients read
+-- only views and sequences, once no region can return to a version whose functions read the tables with the client's rights.
+CREATE OR REPLACE FUNCTION quorate.due_privileges(kind text, schema name, name name, sidecar oid, level integer) RETURNS TABLE (grantee oid, privilege text)
+LANGUAGE sql STABLE AS $$
+    SELECT p.grantee, pg_catalog.unnest(p.privileges::text[]) FROM (VALUES
+        (0::oid, '{USAGE}', kind = 'SCHEMA'),
+        (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema = 'quorate_fence' OR name = ANY (quorate.public_functions()))),
+        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(lag|log|log_mark|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
+        (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('opened', 'reached')),
+        (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('move_by', 'move_from', 'move_to', 'tags_from') AND level < /* catalog.LevelPrivateTables */),
+        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|log_batch|log_columns|open|published|shard|slot_state|version|gate_[0-9]+)$' AND level < /* catalog.LevelPrivateTables */),
+        ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),
+        (sidecar, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|open|shard|slot_state|version|gate_[0-9]+)$'),
+        (sidecar, '{SELECT,INSERT,UPDATE,DELETE}', kind = 'TABLE' AND name IN ('act', 'log_batch', 'log_columns', 'published')),
+        (sidecar, '{EXECUTE}', kind = 'FUNCTION' AND name IN ('note_reached', 'prune_log'))) p (grantee, privileges, applies)
+     WHERE p.applies
+$$;
+
+-- wrong_privileges lists the privileges that are missing, and those that a role has beyond them. It passes over superusers, and
+-- over a role that was allowed to read quorate.history, unless default privileges may have done that.
+CREATE OR REPLACE FUNCTION quorate.wrong_privileges() RETURNS TABLE (kind text, object text, grantee text, privilege text, missing boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    sidecar CONSTANT oid := (SELECT n.nspowner FROM pg_namespace n WHERE n.nspname = 'quorate');
+    level   CONSTANT integer := (SELECT l.level FROM quorate.level l);
+BEGIN
+    RETURN QUERY
+    SELECT x.kind, (pg_identify_object(o.classid, o.objid, 0)).identity, CASE w.grantee WHEN 0 THEN 'PUBLIC' ELSE w.grantee::regrole::text END, w.privilege, w.missing
+      FROM (SELECT DISTINCT o.classid, o.objid FROM quorate.own_objects o) o, LATERAL (
+            SELECT 'SCHEMA', n.nspname, n.nspname, n.nspowner, coalesce(n.nspacl, acldefault('n', n.nspowner))
+              FROM pg_namespace n WHERE o.classid = 'pg_namespace'::regclass AND n.oid = o.objid
+            UNION ALL
+            SELECT 'FUNCTION', p.pronamespace::regnamespace::name, p.proname, p.proowner, coalesce(p.proacl, acldefault('f', p.proowner))
+              FROM pg_proc p WHERE o.classid = 'pg_proc'::regclass AND p.oid = o.objid
+            UNION ALL
+            SELECT CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, 'quorate', c.relname, c.relowner, c.relacl
+              FROM pg_class c WHERE o.classid = 'pg_class'::regclass AND c.oid = o.objid OFFSET 0) x (kind, schema, name, owner, acl), LATERAL (
+            SELECT a.grantee, a.privilege, bool_and(a.is_due) FROM (
+                SELECT d.grantee, d.privilege, true FROM quorate.due_privileges(x.kind, x.schema, x.name, sidecar, level) d
+                UNION ALL
+                SELECT h.grantee, h.privilege_type, false FROM aclexplode(CASE WHEN cardinality(x.acl) > 0 THEN x.acl END) h) a (grantee, privilege, is_due)
+             WHERE a.grantee <> x.owner GROUP BY a.grantee, a.privilege HAVING bool_and(a.is_due) = bool_or(a.is_due)) w (grantee, privilege, missing)
+     WHERE w.missing OR NOT EXISTS (SELECT FROM pg_roles r WHERE r.oid = w.grantee AND (r.rolsuper OR x.name = 'history' AND w.privilege = 'SELECT'
+               AND NOT EXISTS (SELECT FROM pg_default_acl d, aclexplode(CASE WHEN cardinality(d.defaclacl) > 0 THEN d.defaclacl END) g WHERE d.defaclrole = x.owner AND g.grantee = r.oid)));
+END $$;
+
+-- set_privileges corrects them, in this region alone.
+CREATE OR REPLACE FUNCTION quorate.set_privileges() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
+DECLARE
+    commands CONSTANT text[] := ARRAY(
+        SELECT format(CASE WHEN w.missing THEN 'GRANT %s ON %s %s TO %s' ELSE 'REVOKE %s ON %s %s FROM %s CASCADE' END, w.privilege, w.kind, string_agg(w.object, ', '), w.grantee)
+          FROM quorate.wrong_privileges() w GROUP BY w.missing, w.kind, w.grantee, w.privilege ORDER BY w.missing);
+    command  text;
+    silenced jsonb;
+BEGIN
+    IF commands = '{}' THEN
+        RETURN;
+    END IF;
+    silenced := quorate.silence_event_triggers();
+    FOREACH command IN ARRAY commands LOOP
+        EXECUTE command;
+    END LOOP;
+    PERFORM quorate.wake_event_triggers(silenced), quorate.hide_privileges();
+END $$;

@@ -1,0 +1,95 @@
+-- Rows refer to types, labels and other objects by number, so the server lets a command rename them while transactions have
+-- uncommitted rows. The log has names: such rows would reach the other regions under a name that no longer exists there.
+-- So a renaming waits for the writers of tables, and rows that travel with a command are part of its footprint.
+
+-- naming_types returns the types whose values change their text when an object of a catalog gets another name or schema.
+CREATE OR REPLACE FUNCTION quorate.naming_types(catalog oid) RETURNS oid[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ARRAY(SELECT n.type::regtype::oid FROM (VALUES
+            ('regclass', '{pg_class,pg_constraint}'), -- which shares its name with an index
+            ('regtype', '{pg_class,pg_type}'), ('regproc', '{pg_proc}'), ('regprocedure', '{pg_class,pg_type,pg_proc}'),
+            ('regoper', '{pg_operator}'), ('regoperator', '{pg_class,pg_type,pg_operator}'),
+            ('regcollation', '{pg_collation}'), ('regconfig', '{pg_ts_config}'), ('regdictionary', '{pg_ts_dict}'), ('regnamespace', '{}')) n (type, catalogs)
+         WHERE catalog = ANY (n.catalogs::regclass[] || '{pg_namespace,pg_extension}'))
+$$;
+
+-- tables_with lists the logged tables that have values of some types, also within arrays, domains, ranges and composite types.
+CREATE OR REPLACE FUNCTION quorate.tables_with(types oid[]) RETURNS SETOF oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    -- The server records no dependency on its own types.
+    builtin CONSTANT oid[] := ARRAY(SELECT unnest(ARRAY[t.oid, t.typarray]) FROM pg_type t WHERE t.oid = ANY (types) AND t.oid < 10000);
+BEGIN
+    RETURN QUERY WITH RECURSIVE users (class, id) AS (
+        SELECT 'pg_type'::regclass::oid, unnest(types)
+        UNION SELECT 'pg_class'::regclass::oid, a.attrelid FROM pg_attribute a WHERE builtin <> '{}' AND a.atttypid = ANY (builtin) AND a.attrelid >= 16384
+        UNION SELECT 'pg_type'::regclass::oid, t.oid FROM pg_type t WHERE builtin <> '{}' AND t.typbasetype = ANY (builtin)
+        UNION SELECT 'pg_type'::regclass::oid, r.rngtypid FROM pg_range r WHERE r.rngsubtype = ANY (builtin)
+        UNION
+        SELECT n.class, n.id FROM users u, LATERAL (
+            SELECT d.classid, d.objid FROM pg_depend d
+             WHERE u.class = 'pg_type'::regclass AND d.refclassid = u.class AND d.refobjid = u.id AND d.classid IN ('pg_type'::regclass, 'pg_class'::regclass)
+            UNION ALL SELECT 'pg_type'::regclass::oid, c.reltype FROM pg_class c WHERE u.class = 'pg_class'::regclass AND c.oid = u.id AND c.reltype <> 0 OFFSET 0) n (class, id))
+    SELECT u.id FROM users u WHERE u.class = 'pg_class'::regclass
+       AND (SELECT c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.relnamespace <> 'quorate'::regnamespace FROM pg_class c WHERE c.oid = u.id LIMIT 1);
+END $$;
+
+-- await_writers runs after an ALTER command. If that has changed the text of values, or the schema of tables, it waits until no
+-- transaction has uncommitted rows that are concerned, and blocks new ones. lock_timeout limits the wait, as for any lock.
+DROP FUNCTION IF EXISTS quorate.await_writers(text);
+CREATE OR REPLACE FUNCTION quorate.await_writers(tag text, statement text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    renames  CONSTANT boolean := quorate.says(statement, '\mrename\s+(?:to|constraint)\M|\mset\s+schema\M');
+    naming   oid[];
+    types    oid[];
+    moved    oid[]; -- the tables of a renamed schema
+    relation regclass;
+BEGIN
+    IF NOT renames AND NOT (tag = 'ALTER TYPE' AND quorate.says(statement, '\mrename\s+value\M|\m(?:add|drop|rename)\s+attribute\M')) THEN
+        RETURN;
+    END IF;
+    IF renames THEN
+        naming := ARRAY(SELECT DISTINCT unnest(quorate.naming_types(c.classid)) FROM pg_event_trigger_ddl_commands() c);
+        PERFORM quorate.keep_footprint(tag, quorate.catalog_snapshot(), '{}', quorate.keys_of('the names in values of type', naming::regtype[]::text[]));
+    END IF;
+    WITH altered (class, id) AS (
+        SELECT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c
+        UNION SELECT d.classid, d.objid FROM pg_event_trigger_ddl_commands() c JOIN pg_depend d ON d.refclassid = c.classid AND d.refobjid = c.objid
+         WHERE tag IN ('ALTER EXTENSION', 'ALTER SCHEMA'))
+    SELECT array_agg(a.id) FILTER (WHERE a.class = 'pg_type'::regclass) || array_agg(c.reltype) FILTER (WHERE c.relkind = 'c'),
+           array_agg(c.oid) FILTER (WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND tag IN ('ALTER EXTENSION', 'ALTER SCHEMA'))
+      INTO types, moved FROM altered a LEFT JOIN pg_class c ON a.class = 'pg_class'::regclass AND c.oid = a.id;
+    FOR relation IN SELECT quorate.tables_with(types || naming) UNION SELECT unnest(moved) ORDER BY 1 LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN SHARE MODE', relation);
+    END LOOP;
+    IF tag = 'ALTER SCHEMA' THEN
+        -- Logical decoding caches the names of tables, with their schemas, until it sees a change of one of these tables.
+        UPDATE pg_class c SET relhastriggers = true WHERE c.oid = ANY (moved);
+    END IF;
+END $$;
+
+-- record_values adds to the footprint of a command what the text of the rows depends on that it has sent of some relations.
+CREATE OR REPLACE FUNCTION quorate.record_values(tag text, relations oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    naming CONSTANT oid[] := quorate.naming_types('pg_namespace'::regclass);
+    reads  text[];
+BEGIN
+    WITH RECURSIVE used (type) AS (
+        SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = ANY (relations) AND a.attnum > 0 AND NOT a.attisdropped
+        UNION
+        SELECT i.oid FROM used u JOIN pg_type y ON y.oid = u.type, LATERAL (
+            SELECT unnest(ARRAY[y.typbasetype, y.typelem]) AS oid
+            UNION ALL SELECT g.rngsubtype FROM pg_range g WHERE y.typtype IN ('r', 'm') AND y.oid IN (g.rngtypid, g.rngmultitypid)
+            UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = y.typrelid AND a.attnum > 0 AND NOT a.attisdropped) i
+         WHERE i.oid <> 0)
+    SELECT array_agg(k.key) INTO reads
+      FROM used u, pg_identify_object_as_address('pg_type'::regclass, u.type, 0) a, array_to_string(quorate.object_name(a.type, a.object_names), '.') n (name),
+           LATERAL (VALUES (n.name, u.type >= 16384), ('the columns of ' || n.name, u.type >= 16384),
+                           ('the names in values of type ' || u.type::regtype, u.type = ANY (naming))) k (key, applies)
+     WHERE k.applies AND k.key IS NOT NULL AND (u.type >= 16384 OR u.type = ANY (naming));
+    IF reads IS NOT NULL THEN
+        PERFORM quorate.keep_footprint(tag, coalesce(nullif(current_setting('quorate.began', true), '')::pg_snapshot, quorate.catalog_snapshot()), reads, '{}');
+    END IF;
+END $$;
