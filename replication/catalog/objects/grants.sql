@@ -7,7 +7,7 @@
 CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sql IMMUTABLE RETURN '{
     applied_slot, leader, outcome, read_after, shard_of, trace, transaction_id,
     committed_in, log_complete, log_named, log_of, namesakes, parse_transaction_id, shard,
-    announce, announces, commit_early, enter, gate, mark_truncated, pass, quick_tag, refuse, refuse_second, send_tag, started, tell_id, tell_session, unmute,
+    announce, announces, commit_early, enter, gate, mark_truncated, pass, pause, quick_tag, refuse, refuse_second, send_tag, started, tell_id, tell_session, unmute,
     begin_own, ddl_drop, ddl_start, drop_own, is_bookkeeping, is_open, is_replay, loosen, may_be_own, note_dropped_owned, note_names, note_rewrite,
     refuse_apart, refuse_drop, set_notes_aside, target,
     lost_features, require, require_before_ddl, require_for_ddl, require_level,
@@ -33,7 +33,7 @@ LANGUAGE sql STABLE AS $$
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
         (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema = 'quorate_fence' OR name = ANY (quorate.public_functions()))),
         (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(lag|log|log_mark|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
-        (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('opened', 'reached')),
+        (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'reached')),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('move_by', 'move_from', 'move_to', 'tags_from') AND level < /* catalog.LevelPrivateTables */),
         (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|log_batch|log_columns|open|published|shard|slot_state|version|gate_[0-9]+)$' AND level < /* catalog.LevelPrivateTables */),
         ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),
