@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 func TestJetStreamThatIsOffAsksForARestart(t *testing.T) {
@@ -71,9 +72,7 @@ func TestVerdictsOnAReplica(t *testing.T) {
 // All servers lose power, and two of them forget the last messages. The third has then applied
 // entries of a Raft log that the others fill anew.
 func TestReplicaAfterALossOfPower(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for elections of NATS")
-	}
+	skip.IfShort(t, "waits for elections of NATS")
 	t.Parallel()
 	dir, names, l := t.TempDir(), []string{"r1", "r2", "r3"}, newLog()
 	addrs, servers := map[string]string{}, map[string]*Server{}
