@@ -37,6 +37,11 @@ type Config struct {
 	// more, by the read loop or by Stream.Confirm; nil: nobody wants to know.
 	HeldUp func(Holdup)
 
+	// Pieces receives large transactions while they run, and Session serves to ask the server about them.
+	// Nil: the server sends each transaction when it has committed.
+	Pieces  Pieces
+	Session Session
+
 	// OneLog reports whether changes in two schemas belong in one log. A transaction with
 	// others has passed the fence by force: it is announced to Torn, and then its Digest
 	// follows. Nil: all belong in one.
@@ -62,6 +67,7 @@ type Config struct {
 const (
 	fragmentBytesMaxDefault = 1 << 20
 	fragmentBytesMaxLimit   = 32 << 20
+	blockBytesMax           = 1 << 20 // other commits wait while a block is sent
 	statusIntervalDefault   = time.Second
 	receiveTimeoutDefault   = time.Minute
 	connectTimeout          = 10 * time.Second
@@ -97,6 +103,9 @@ func (c *Config) complete() error {
 	if c.Handler == nil {
 		errs = append(errs, errors.New("setting Handler is missing"))
 	}
+	if c.Pieces != nil && c.Session == nil {
+		errs = append(errs, errors.New("setting Session is missing, which Pieces needs"))
+	}
 	if c.FragmentBytesMax < 1 || c.FragmentBytesMax > fragmentBytesMaxLimit {
 		errs = append(errs, fmt.Errorf("setting FragmentBytesMax is %d, not in 1 to %d", c.FragmentBytesMax, fragmentBytesMaxLimit))
 	}
@@ -124,6 +133,10 @@ func (c *Config) connConfig() (*pgconn.Config, error) {
 	// takes the memory only for as long as it decodes one. With its default of 64 MB a new leader
 	// takes twice as long to get past a large transaction that replay has just written.
 	cc.RuntimeParams["logical_decoding_work_mem"] = "256MB"
+	if c.Pieces != nil {
+		// Here the server sends the largest running transaction instead. 64 kB is the least that it accepts.
+		cc.RuntimeParams["logical_decoding_work_mem"] = fmt.Sprintf("%dkB", min(max(c.FragmentBytesMax, 64<<10), blockBytesMax)>>10)
+	}
 	cc.RuntimeParams["application_name"] = c.ApplicationName
 	return cc, nil
 }

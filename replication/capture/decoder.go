@@ -32,7 +32,7 @@ type decoder struct {
 	local            map[uint32]bool   // relations of Quorate's own schema
 	positions        uint32            // of these, the one that replay of a shard moves with every batch
 	schemas          map[uint32]string // of the other relations
-	attempt          uint64            // of the last transaction in fragments
+	attempt          uint64            // of the last transaction in fragments or pieces
 	handed           entry.LSN         // everything up to here was passed to the Handler
 	proposed         entry.LSN         // the end of the last commit passed to Handler.Entry
 	authentic        func(xid uint64, content []byte) bool
@@ -42,6 +42,7 @@ type decoder struct {
 	torn             func(b Begin, other string)
 	foreign          func(schema string, secondary bool) // called for transactions that replay wrote here; may be nil
 	holdups          holdups
+	blocks           blocks
 
 	tx transaction
 }
@@ -59,26 +60,38 @@ type transaction struct {
 	mark        *messageMark // the last one; nil: messages of applications are dropped
 	relation    uint32       // of the last change
 	torn        bool
+	tornBy      string // the schema of a second log
 	unawaited   bool
 	trace       entry.Trace
 	tag         entry.Tag
 	fragments   uint32
+	attempt     uint64 // of these
 }
 
 func newDecoder(h Handler, fragmentBytesMax int, newestXid, attempt uint64) *decoder {
+	builder := entry.NewBuilder()
 	return &decoder{
 		handler: h, fragmentBytesMax: fragmentBytesMax,
 		xids: xidExtender{newest: newestXid}, attempt: attempt,
-		builder: entry.NewBuilder(), local: make(map[uint32]bool), schemas: make(map[uint32]string),
+		builder: builder, local: make(map[uint32]bool), schemas: make(map[uint32]string),
 		holdups: holdups{names: make(map[uint32]string), received: time.Now()},
+		blocks:  blocks{running: make(map[uint32]*running), whole: builder, begun: make(chan struct{}, 1)},
 	}
 }
 
-// message processes one pgoutput message.
+// message processes one pgoutput message, and may change its bytes.
 func (d *decoder) message(ctx context.Context, m []byte) error {
 	if len(m) == 0 {
 		return errors.New("empty message")
 	}
+	if d.blocks.current != nil && m[0] != 'O' && m[0] != 'E' {
+		return d.inBlock(ctx, m)
+	}
+	return d.dispatch(ctx, m)
+}
+
+// dispatch processes a message in the form of protocol version 1, or one that frames a running transaction.
+func (d *decoder) dispatch(ctx context.Context, m []byte) error {
 	var err error
 	switch m[0] {
 	case 'B':
@@ -93,9 +106,20 @@ func (d *decoder) message(ctx context.Context, m []byte) error {
 		err = d.onLogicalMessage(ctx, m)
 	case 'C':
 		err = d.onCommit(ctx, m)
+	case 'S':
+		err = d.onBlockStart(m)
+	case 'E':
+		err = d.onBlockStop(ctx)
+	case 'A':
+		err = d.onAbort(ctx, m)
+	case 'c':
+		err = d.onRunningCommit(ctx, m)
 	case 'Y': // type names stay out of bodies, see package entry
 	default:
-		return fmt.Errorf("message of type %q is not of protocol version 1", m[0])
+		return fmt.Errorf("message of type %q is not of protocol version 1 or 2", m[0])
+	}
+	if errors.Is(err, ErrAtCommit) {
+		return err
 	}
 	if err != nil {
 		return fmt.Errorf("message %q in transaction %d: %w", m[0], d.tx.begin.Xid, err)
@@ -215,12 +239,18 @@ func (d *decoder) isIn(schema string) {
 	if d.oneLog == nil || d.tx.torn || schema == d.tx.begin.Schema || d.oneLog(d.tx.begin.Schema, schema) {
 		return
 	}
-	d.tx.torn, d.tx.disposition = true, Digest
-	d.torn(d.tx.begin, schema)
+	d.tx.torn, d.tx.tornBy, d.tx.disposition = true, schema, Digest
+	if d.blocks.current == nil { // otherwise only if it commits
+		d.torn(d.tx.begin, schema)
+	}
 }
 
-// begin asks the Handler what to do with the transaction.
+// begin asks the Handler what to do with the transaction. For a running one that is put off until its commit.
 func (d *decoder) begin() {
+	if d.blocks.current != nil {
+		d.tx.disposition = Propose
+		return
+	}
 	d.tx.disposition = d.handler.Begin(d.tx.begin)
 	if d.tx.disposition != Propose && d.tx.disposition != Digest {
 		panic(fmt.Sprintf("capture: disposition %d", d.tx.disposition))
@@ -348,6 +378,9 @@ func (d *decoder) keep(ctx context.Context, m []byte) error {
 
 // split passes on fragments until the rest of the body fits into an entry.
 func (d *decoder) split(ctx context.Context) error {
+	if r := d.blocks.current; r != nil {
+		return d.sendPieces(ctx, r)
+	}
 	for len(d.builder.Body()) > d.fragmentBytesMax {
 		if err := d.fragment(ctx, d.builder.Body()[:d.fragmentBytesMax]); err != nil {
 			return err
@@ -358,17 +391,18 @@ func (d *decoder) split(ctx context.Context) error {
 }
 
 func (d *decoder) fragment(ctx context.Context, body []byte) error {
-	if d.tx.disposition == Digest {
+	if d.tx.disposition == Digest || len(body) == 0 {
 		return nil
 	}
 	if d.tx.fragments == 0 {
 		d.attempt++
+		d.tx.attempt = d.attempt
 	}
 	d.tx.fragments++
 	return d.handler.Entry(ctx, entry.Payload{
 		Type:     entry.TypeFragment,
 		Header:   entry.Header{Xid: d.tx.begin.Xid, Checksum: entry.Checksum(0, body), BodyBytes: uint64(len(body))},
-		Attempt:  d.attempt,
+		Attempt:  d.tx.attempt,
 		Fragment: d.tx.fragments,
 		Body:     body,
 	})
@@ -378,18 +412,17 @@ func (d *decoder) onCommit(ctx context.Context, m []byte) error {
 	if !d.tx.open || len(m) != 26 {
 		return errShort
 	}
-	end := entry.LSN(binary.BigEndian.Uint64(m[10:]))
+	return d.commit(ctx, entry.LSN(binary.BigEndian.Uint64(m[10:])))
+}
+
+// commit passes on the transaction, whose commit record ends at a position.
+func (d *decoder) commit(ctx context.Context, end entry.LSN) error {
 	if end <= d.handed {
 		// This commit may be confirmed already: to continue would let it pass without
 		// being logged.
 		return fmt.Errorf("commit ends at %s, but the server said that everything up to %s was sent", end, d.handed)
 	}
-	if d.tx.disposition == 0 && d.tx.mark != nil && d.tx.mark.Schema != nil {
-		d.isIn(*d.tx.mark.Schema)
-	}
-	if d.tx.disposition == 0 && d.tx.settings {
-		d.begin()
-	}
+	d.decide()
 	if d.tx.disposition != 0 && d.tx.mark != nil {
 		if err := d.split(ctx); err != nil {
 			return err
@@ -407,6 +440,7 @@ func (d *decoder) onCommit(ctx context.Context, m []byte) error {
 		Checksum: d.builder.Checksum(), Changes: d.builder.Changes(), BodyBytes: d.builder.Bytes(),
 	}
 	if tx.disposition == Digest {
+		h.HasMessages = d.builder.HasMessages()
 		return d.handler.Digest(ctx, h)
 	}
 	if tx.unawaited && d.unawaited != nil {
@@ -424,7 +458,17 @@ func (d *decoder) onCommit(ctx context.Context, m []byte) error {
 	if err != nil {
 		return err
 	}
-	return d.handler.Entry(ctx, entry.Payload{Type: entry.TypeCommit, Header: h, Attempt: d.attempt, Fragment: count})
+	return d.handler.Entry(ctx, entry.Payload{Type: entry.TypeCommit, Header: h, Attempt: tx.attempt, Fragment: count})
+}
+
+// decide finds the log of a transaction that ends with nothing but messages.
+func (d *decoder) decide() {
+	if d.tx.disposition == 0 && d.tx.mark != nil && d.tx.mark.Schema != nil {
+		d.isIn(*d.tx.mark.Schema)
+	}
+	if d.tx.disposition == 0 && d.tx.settings {
+		d.begin()
+	}
 }
 
 // reportReplayed tells Peek's caller where a replayed transaction has written. In main's log, a change of

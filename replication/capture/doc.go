@@ -22,15 +22,19 @@
 //     A transaction with nothing else is only a position.
 //   - The first message with entry.TagPrefix, or signed with entry.SignedTagPrefix, gives a
 //     commit its tag. It is in no body, and makes no entry by itself.
-//   - Memory is bounded by FragmentBytesMax and the largest single row change, whatever
-//     the size of a transaction. Beside shards, up to 16 MiB of applications' messages
+//   - With Config.Pieces, a large transaction is passed on while it runs. A piece is no commit. At
+//     the commit the transaction has exactly the body that it would have had without pieces, or
+//     the stream ends with ErrAtCommit.
+//   - Memory is bounded by FragmentBytesMax for each running transaction, and by the largest single
+//     row change, whatever the size of a transaction. A running one also takes some bytes for each
+//     piece and each subtransaction. Beside shards, up to 16 MiB of applications' messages
 //     wait for the first row.
 //
 // Assumed: the publication existed before the replication slot was created, and the
 // plugin is pgoutput. That of PostgreSQL 15 does not notice a renamed schema, and
 // describes tables under the old name until the table or the publication changes. So a
 // transaction that renames a schema must also touch its tables, which package catalog
-// does. Transactions arrive when they commit (protocol version 1). Left out: two-phase
+// does. Left out: two-phase
 // commit, because an idle position would release a PREPARE that is not in the log. The
 // server must have max_prepared_transactions = 0.
 package capture

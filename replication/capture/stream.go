@@ -87,13 +87,13 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 	if err != nil {
 		return nil, err
 	}
+	protocol := []string{"proto_version '1'"}
+	if cfg.Pieces != nil {
+		protocol = []string{"proto_version '2'", "streaming 'on'"}
+	}
 	err = pglogrepl.StartReplication(ctx, conn, cfg.ReplicationSlot, 0, pglogrepl.StartReplicationOptions{
-		Mode: pglogrepl.LogicalReplication,
-		PluginArgs: []string{
-			"proto_version '1'",
-			"publication_names " + quoteLiteral(quoteIdentifier(cfg.Publication)),
-			"messages 'true'",
-		},
+		Mode:       pglogrepl.LogicalReplication,
+		PluginArgs: append(protocol, "publication_names "+quoteLiteral(quoteIdentifier(cfg.Publication)), "messages 'true'"),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start replication from %s: %w", cfg.ReplicationSlot, err)
@@ -109,6 +109,7 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 	decoder.authentic, decoder.unawaited, decoder.oneLog, decoder.torn = cfg.Authentic, cfg.Unawaited, cfg.OneLog, cfg.Torn
 	decoder.tagsAllowed = cfg.TagsAllowed
 	decoder.holdups.report = cfg.HeldUp
+	decoder.blocks.pieces, decoder.blocks.inspector = cfg.Pieces, &inspector{session: cfg.Session}
 	return &Stream{
 		cfg: cfg, conn: hijacked.Conn, socket: sock, frontend: hijacked.Frontend,
 		decoder: decoder, rounds: rounds{done: make(chan struct{}, 1)},
@@ -181,6 +182,18 @@ func (s *Stream) awaitPostponed(ctx context.Context) {
 	for s.relaxed.Load() && int64(time.Since(s.opened)) < s.postponed.Load() && ctx.Err() == nil {
 		time.Sleep(relaxedRead)
 	}
+}
+
+// Blocks holds a token when the server has begun to send a further block of a running transaction.
+func (s *Stream) Blocks() <-chan struct{} { return s.decoder.blocks.begun }
+
+// SilentInBlock returns for how long the server has sent nothing in the middle of such a block; 0 if that is not so.
+func (s *Stream) SilentInBlock() time.Duration {
+	since := s.reading.Load()
+	if since == 0 || !s.decoder.blocks.within.Load() {
+		return 0
+	}
+	return time.Since(s.opened) - time.Duration(since)
 }
 
 // Confirmed returns the highest position given to Confirm.
@@ -304,11 +317,12 @@ func (s *Stream) receive(ctx context.Context, data []byte) error {
 		return errors.New("empty replication message")
 	}
 	switch data[0] {
-	case 'w': // start and end of WAL, time: what matters of them is also in the messages
+	case 'w': // position, end of WAL, time
 		const headerBytes = 25
 		if len(data) < headerBytes {
 			return errShort
 		}
+		s.decoder.blocks.at = entry.LSN(binary.BigEndian.Uint64(data[1:]))
 		return s.decoder.message(ctx, data[headerBytes:])
 	case 'k':
 		if len(data) != 18 {

@@ -21,9 +21,12 @@ type Builder struct {
 	relations map[uint32]*definition
 	writes    uint64 // transactions begun, to tell in which of them a definition was written
 	body      []byte
-	sum       uint32 // checksum of what Take has removed
+	sum       uint32 // checksum of what Take has removed, and of body[:summed]
+	summed    int
 	taken     uint64
 	changes   uint32
+	messages  bool    // a logical one was added since Begin
+	branch    *branch // nil unless Branch has made this builder
 }
 
 type definition struct {
@@ -37,7 +40,7 @@ func NewBuilder() *Builder { return &Builder{relations: make(map[uint32]*definit
 // Begin starts the body of a new transaction, and discards the last one.
 func (b *Builder) Begin() {
 	b.writes++
-	b.body, b.sum, b.taken, b.changes = b.body[:0], 0, 0, 0
+	b.body, b.sum, b.summed, b.taken, b.changes, b.messages = b.body[:0], 0, 0, 0, 0, false
 }
 
 // Define remembers a Relation message. If the publisher repeats one unchanged, the body
@@ -91,6 +94,7 @@ func (b *Builder) Announce(raw []byte) error {
 		if err != nil {
 			return err
 		}
+		b.messages = true
 		if bytes.HasPrefix(m.Prefix, []byte(DDLPrefix)) {
 			b.changes++
 		}
@@ -109,11 +113,17 @@ func (b *Builder) use(id uint32) error {
 	if def == nil {
 		return corrupt("change of relation %d, which was not described", id)
 	}
-	if def.writtenIn != b.writes {
+	if b.branch != nil {
+		if !b.branch.needs(id, def) {
+			return nil
+		}
+	} else if def.writtenIn == b.writes {
+		return nil
+	} else {
 		def.writtenIn = b.writes
-		b.length(def.raw)
-		b.Write(def.raw)
 	}
+	b.length(def.raw)
+	b.Write(def.raw)
 	return nil
 }
 
@@ -131,16 +141,23 @@ func (b *Builder) Body() []byte { return b.body }
 // Take removes the first n bytes of Body, which the caller has used. The checksum still
 // includes them.
 func (b *Builder) Take(n int) {
-	b.sum = Checksum(b.sum, b.body[:n])
+	b.Checksum()
 	b.taken += uint64(n)
 	b.body = b.body[:copy(b.body, b.body[n:])]
+	b.summed = len(b.body)
 }
 
 // Checksum returns the CRC-32C of all that was added since Begin.
-func (b *Builder) Checksum() uint32 { return Checksum(b.sum, b.body) }
+func (b *Builder) Checksum() uint32 {
+	b.sum, b.summed = Checksum(b.sum, b.body[b.summed:]), len(b.body)
+	return b.sum
+}
 
 // Bytes returns how much was added since Begin, taken or not.
 func (b *Builder) Bytes() uint64 { return b.taken + uint64(len(b.body)) }
+
+// HasMessages reports whether a logical message was added since Begin.
+func (b *Builder) HasMessages() bool { return b.messages }
 
 // Changes returns how many changes, as Header counts them, were added since Begin.
 func (b *Builder) Changes() uint32 { return b.changes }

@@ -28,7 +28,9 @@ const (
 	sumOffset   = 4
 	headOffset  = 8
 
-	versionWithResult = 2
+	versionWithResult    = 2
+	versionWithReference = 3
+	referenceBytes       = 12
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -50,6 +52,9 @@ func headerChecksum(h []byte) uint32 {
 // EncodedBytes returns how many bytes Append will add.
 func (p *Payload) EncodedBytes() int {
 	n := headerBytes + len(p.Body) + len(p.Result)
+	if p.Reference != (Reference{}) {
+		n += referenceBytes
+	}
 	if p.Type == TypePlacement {
 		n += len(p.Placement.append(nil))
 	}
@@ -78,6 +83,9 @@ func (p *Payload) Append(dst []byte) []byte {
 	case TypePlacement:
 		dst = p.Placement.append(dst)
 	}
+	if p.Reference != (Reference{}) {
+		dst = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(dst, p.Reference.Number), p.Reference.Bytes)
+	}
 	body := dst[start+headerBytes:]
 	sum, length := Checksum(0, body), uint64(len(body))
 	if p.Type == TypeCommit {
@@ -91,10 +99,16 @@ func (p *Payload) Append(dst []byte) []byte {
 	if len(p.Result) > 0 {
 		b[0] = versionWithResult
 	}
+	if p.Reference != (Reference{}) {
+		b[0] = versionWithReference
+	}
 	be := binary.BigEndian
 	be.PutUint16(b[2:], uint16(p.Header.Tag>>24))
 	be.PutUint64(b[8:], p.Header.Xid)
 	be.PutUint64(b[16:], uint64(p.Header.EndLSN))
+	if p.Type == TypePiece {
+		be.PutUint64(b[16:], p.Offset)
+	}
 	be.PutUint64(b[24:], uint64(p.Header.CommitTime.UnixMicro()))
 	copy(b[32:], p.Header.Trace.TraceID[:])
 	copy(b[48:], p.Header.Trace.SpanID[:])
@@ -121,12 +135,19 @@ func (p *Payload) check(bodyBytes int) error {
 	if n := len(p.Result); n > ResultBytesMax || n > 0 && p.Header.Tag == 0 {
 		return corrupt("result of %d bytes in a payload with tag %s", n, p.Header.Tag)
 	}
+	if r := p.Reference; r != (Reference{}) && (p.Type != TypeFragment || bodyBytes != referenceBytes || r.Number == 0 || r.Bytes == 0) {
+		return corrupt("reference to %d bytes of entry %d in a payload of type %d", r.Bytes, r.Number, p.Type)
+	}
 	switch t := p.Type; {
+	case t == TypeGivenUp:
+		if p.Fragment != 0 || bodyBytes != 0 {
+			return corrupt("an attempt is given up with fragment %d and %d bytes", p.Fragment, bodyBytes)
+		}
 	case t == TypeTransaction, t == TypeMarks, t == TypePlacement, t.IsRecord():
 		if p.Attempt != 0 || p.Fragment != 0 {
 			return corrupt("attempt %d, fragment %d in a payload of type %d", p.Attempt, p.Fragment, p.Type)
 		}
-	case t == TypeFragment:
+	case t == TypeFragment, t == TypePiece:
 		if p.Fragment == 0 || bodyBytes == 0 {
 			return corrupt("fragment number %d with %d bytes", p.Fragment, bodyBytes)
 		}
@@ -171,6 +192,15 @@ func Decode(b []byte) (Payload, error) {
 		Result:   result,
 	}
 	body := b[headerBytes:len(b):len(b)]
+	if b[0] == versionWithReference {
+		if len(body) != referenceBytes || be.Uint64(body) == 0 {
+			return Payload{}, corrupt("reference of %d bytes, or to no entry", len(body))
+		}
+		p.Reference = Reference{Number: be.Uint64(body), Bytes: be.Uint32(body[8:])}
+	}
+	if p.Type == TypePiece {
+		p.Offset, p.Header.EndLSN = uint64(p.Header.EndLSN), 0
+	}
 	if err := p.check(len(body)); err != nil {
 		return Payload{}, err
 	}
@@ -191,17 +221,19 @@ func Decode(b []byte) (Payload, error) {
 		p.Placement, err = decodePlacement(body)
 		return p, err
 	}
-	p.Body = body
+	if p.Reference == (Reference{}) {
+		p.Body = body
+	}
 	return p, nil
 }
 
 // cutResult checks the version of a payload that has a whole header, and returns its result apart from the rest.
 func cutResult(b []byte) (rest, result []byte, err error) {
-	if b[0] == version {
+	if b[0] == version || b[0] == versionWithReference {
 		return b, nil, nil
 	}
 	if b[0] != versionWithResult {
-		return nil, nil, corrupt("version %d, this program reads %d and %d", b[0], version, versionWithResult)
+		return nil, nil, corrupt("version %d, this program reads %d to %d", b[0], version, versionWithReference)
 	}
 	bodyBytes := binary.BigEndian.Uint64(b[80:])
 	if Type(b[1]) == TypeCommit {

@@ -1,5 +1,5 @@
 // Package entry is the payload of a data slot: one PostgreSQL transaction, a
-// fragment of a large one, its end, or a set of sequence marks.
+// fragment of a large one, its end, a piece of one that still runs, or a set of sequence marks.
 //
 // Invariants:
 //
@@ -23,12 +23,13 @@
 // Integers are big-endian. A payload is a header of 88 bytes and a body.
 //
 //	offset size
-//	     0    1  version: 1, or 2 with a result
-//	     1    1  type: 1 transaction, 2 fragment, 3 commit, 4 marks, 5 placement, 6 replication slot
+//	     0    1  version: 1, 2 with a result, 3 with a reference
+//	     1    1  type: 1 transaction, 2 fragment, 3 commit, 4 marks, 5 placement, 6 replication slot,
+//	             7 piece, 8 given up
 //	     2    2  tag: its upper 16 bits
 //	     4    4  CRC-32C of the header without these four bytes
 //	     8    8  xid, extended by epoch
-//	    16    8  end LSN of the commit
+//	    16    8  end LSN of the commit; of a piece: its offset in the transaction's body
 //	    24    8  commit time, microseconds since 1970-01-01 UTC, signed
 //	    32   16  trace id
 //	    48    8  span id
@@ -36,8 +37,8 @@
 //	    57    3  tag: its lower 24 bits
 //	    60    4  changes
 //	    64    4  CRC-32C: of this payload's body; of a commit: of all the bodies
-//	    68    4  fragment: its number from 1; of a commit: their count
-//	    72    8  attempt: fragment and commit, else zero
+//	    68    4  fragment and piece: its number from 1; of a commit: their count
+//	    72    8  attempt: fragment, commit, piece and given up, else zero
 //	    80    8  length: of this payload's body, at most 64 MiB; of a commit: of all the bodies
 //	    88       body
 //
@@ -46,6 +47,11 @@
 //
 // From log level 11 on, a payload with a tag may have version 2. Then a result of 1 to 4096
 // bytes follows the body, and the checksum of the header goes on over the result.
+//
+// From log level 12 on, a transaction may be sent in pieces while it runs, between the entries of others.
+// If it commits, its fragments follow each other as always, but the first ones have version 3. Their
+// body is a reference: the number of a piece's entry in the same term, 8 bytes, and how many bytes of
+// that piece count, 4 bytes. An attempt ends with its commit, with an entry that gives it up, or with its term.
 //
 // The body of a transaction is a sequence of messages, each a length (unsigned
 // varint, shortest form, at most 1 GiB + 64 KiB) and then that many bytes as the

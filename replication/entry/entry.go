@@ -16,13 +16,24 @@ type Type uint8
 // The types of payloads.
 const (
 	TypeTransaction Type = 1 // a whole transaction
-	TypeFragment    Type = 2 // a piece of a large transaction's body
+	TypeFragment    Type = 2 // a part of a large transaction's body, which has committed in its own region
 	TypeCommit      Type = 3 // the end of a transaction whose body went before in fragments
 	TypeMarks       Type = 4 // sequence marks
 	TypePlacement   Type = 5 // where the commits of a shard are ordered; from log level 3 on
 
 	TypeReplicationSlot Type = 6 // a change of the cluster's replication slots; from log level 7 on
+
+	// From log level 12 on:
+	TypePiece   Type = 7 // a part of the body of a transaction that is still running, and may never commit
+	TypeGivenUp Type = 8 // no fragment will refer to the pieces of an attempt
 )
+
+// IsCommit reports whether a payload of the type is the commit of a transaction.
+func (t Type) IsCommit() bool { return t == TypeTransaction || t == TypeCommit }
+
+// IsRunning reports whether payloads of the type are about a transaction that has not committed. They change
+// nothing, and matter only to those who keep the log or work ahead. A fragment may refer to a piece later.
+func (t Type) IsRunning() bool { return t == TypePiece || t == TypeGivenUp }
 
 // IsRecord reports whether payloads of the type are records of the sidecars. A record is no transaction and
 // changes no database, and only the package that wrote its Body reads it.
@@ -30,7 +41,7 @@ func (t Type) IsRecord() bool { return t == TypeReplicationSlot }
 
 // TypeOf returns the type of an encoded payload without decoding it; 0 if it is none.
 func TypeOf(payload []byte) Type {
-	if len(payload) < headerBytes || payload[0] != version && payload[0] != versionWithResult {
+	if len(payload) < headerBytes || payload[0] < version || payload[0] > versionWithReference {
 		return 0
 	}
 	return Type(payload[1])
@@ -56,13 +67,16 @@ type Header struct {
 	Checksum   uint32
 	Changes    uint32 // inserts, updates, deletes, truncates and DDL in the body
 	BodyBytes  uint64
+	// HasMessages is set for a commit with logical messages that is only received again, and is in no entry. PostgreSQL
+	// sends a message and the next row in either order if they are of two subtransactions, so its Checksum may differ.
+	HasMessages bool
 }
 
 // Same reports whether g is the commit h, received again: everything must be equal
 // except the trace, the tag and the position, which a publisher may set differently.
 func (h Header) Same(g Header) bool {
 	return h.Xid == g.Xid && h.CommitTime.Equal(g.CommitTime) &&
-		h.Checksum == g.Checksum && h.BodyBytes == g.BodyBytes && h.Changes == g.Changes
+		(h.Checksum == g.Checksum || h.HasMessages || g.HasMessages) && h.BodyBytes == g.BodyBytes && h.Changes == g.Changes
 }
 
 // Payload is a decoded data entry. Body shares memory with the encoded bytes.
@@ -73,16 +87,27 @@ func (h Header) Same(g Header) bool {
 // transaction can be decoded from its own bodies alone.
 type Payload struct {
 	Type     Type
-	Header   Header // Transaction and Commit; of Fragment Xid, Checksum and BodyBytes
-	Attempt  uint64 // Fragment and Commit: number of the attempt to send this transaction
-	Fragment uint32 // Fragment: its number, 1, 2, 3, …; Commit: the number of fragments
-	Body     []byte // Transaction, Fragment and records
+	Header   Header // Transaction and Commit; of Fragment Xid, Checksum and BodyBytes; of Piece also Changes; of GivenUp Xid
+	Attempt  uint64 // Fragment, Commit, Piece and GivenUp: number of the attempt to send this transaction
+	Fragment uint32 // Fragment and Piece: its number, 1, 2, 3, …; Commit: the number of fragments
+	Body     []byte // Transaction, Fragment, Piece and records
 	Marks    []Mark // Marks
+	// Offset is where a Piece stands in the transaction's body. If that is before the end of the previous piece,
+	// a rollback to a savepoint has taken back what lies between.
+	Offset uint64
+	// Reference takes the place of a Fragment's Body, unless it is zero.
+	Reference Reference
 	// Result is the sealed answer to the request that has made a transaction with a tag; see package results of the
 	// gateway. It is no part of the transaction: a commit that is received again may lack it.
 	Result []byte
 
 	Placement *Placement // Placement
+}
+
+// Reference says that the body of a fragment is the beginning of an earlier piece of the same attempt and term.
+type Reference struct {
+	Number uint64 // of the piece's entry in that term
+	Bytes  uint32 // how much of it counts
 }
 
 // MayBePartial is the Result of a transaction that may have changed roles or settings. Those follow in another

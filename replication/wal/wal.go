@@ -163,9 +163,7 @@ func (w *Reader) ReadFor(ctx context.Context, need Need, bytesMax uint64, v Visi
 func (w *Reader) read(ctx context.Context, from uint64) (flushed uint64, b []byte, err error) {
 	for {
 		at := from + uint64(len(b))
-		number, offset := at/w.segment, at%w.segment
-		perID := (uint64(1) << 32) / w.segment
-		name := fmt.Sprintf("%08X%08X%08X", w.timeline, number/perID, number%perID)
+		name, offset := w.fileOf(at), at%w.segment
 		length := min(w.segment-offset, readBytesMax)
 		text := func(n uint64) []byte { return strconv.AppendUint(nil, n, 10) }
 		r := w.conn.ExecPrepared(ctx, readStatement, [][]byte{[]byte(name), text(offset), text(at), text(length)}, nil, []int16{0, 1}).Read()
