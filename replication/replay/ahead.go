@@ -31,6 +31,7 @@ func (*unfinishedBuild) Error() string { return "the index is still being built"
 // awaitBuild waits between two attempts.
 func (s *Session) awaitBuild(ctx context.Context, token string) error {
 	defer s.beginStep()()
+	s.AbandonRunning("replay waits for an index, which may wait for it")
 	return s.cfg.Builder.Await(ctx, token)
 }
 
@@ -46,6 +47,7 @@ func (s *Session) beginBuilds(ctx context.Context) error {
 	if s.announced == nil {
 		return nil
 	}
+	s.AbandonRunning("the leader builds an index concurrently") // the build waits for it, and its plans do not know the index
 	s.cfg.Builder.Announce(ctx, s.announced)
 	s.announced = nil
 	return s.forgetPlans(ctx)

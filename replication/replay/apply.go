@@ -20,6 +20,10 @@ type Transaction struct {
 	// Fragments yields the bodies that preceded a Commit, in order. It may be called
 	// more than once, and the body passed to yield may be reused after yield returns.
 	Fragments func(yield func(body []byte) error) error
+	// Begun has been given the first of those bodies, and Rest are the others; nil: no session has. Such a
+	// transaction is the only one of its batch.
+	Begun *Running
+	Rest  []Body
 }
 
 // Apply applies the batch as one PostgreSQL transaction, and returns when that is
@@ -53,6 +57,20 @@ func (s *Session) apply(ctx context.Context, batch []Transaction, force bool) (e
 			panic(fmt.Sprintf("replay: slot %d handed over after slot %d", batch[i].Slot, at))
 		}
 		at = batch[i].Slot
+	}
+	if !batch[0].Begun.Ended() {
+		committed, err := s.adopt(ctx, &batch[0])
+		if err != nil {
+			return fmt.Errorf("replay slot %d: %w", at, err)
+		}
+		if committed {
+			s.progress.Store(at)
+			s.applied.Store(at)
+			return nil
+		}
+	}
+	if batch[0].Payload.MayHaveCommands() { // such a transaction has a batch of its own
+		defer s.running.schema.Add(1)
 	}
 	stopWatching := s.watchBlockers(ctx)
 	defer stopWatching()
@@ -117,6 +135,11 @@ func (s *Session) reconnect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return s.standsWhereItWas(progress)
+}
+
+// standsWhereItWas checks the progress that a new connection has read, and closes that if it is another.
+func (s *Session) standsWhereItWas(progress uint64) error {
 	// From PostgreSQL 16 on a rollback moves the origin to the position that the session has last set.
 	// That is a slot which was applied and wrote nothing.
 	if progress > s.progress.Load() && progress <= s.applied.Load() {
@@ -214,24 +237,29 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 			return false, err
 		}
 	}
-	if err := a.sendRuns(); err != nil {
+	if err := a.finish(); err != nil {
 		return false, err
+	}
+	return s.commit(ctx, &batch[len(batch)-1], force)
+}
+
+// finish does all that precedes the position and the COMMIT.
+func (a *applier) finish() error {
+	if err := a.sendRuns(); err != nil {
+		return err
 	}
 	if err := a.sendMarks(); err != nil {
-		return false, err
+		return err
 	}
 	if err := a.putBack(); err != nil {
-		return false, err
+		return err
 	}
 	// Set the position only after all answers have arrived and are as expected, because
 	// it is a session variable.
 	if err := a.pl.drain(); err != nil {
-		return false, err
+		return err
 	}
-	if err := a.publishAgain(); err != nil {
-		return false, err
-	}
-	return s.commit(ctx, &batch[len(batch)-1], force)
+	return a.publishAgain()
 }
 
 func (s *Session) commit(ctx context.Context, last *Transaction, force bool) (bool, error) {
@@ -320,6 +348,7 @@ type applier struct {
 	touched  *touched // of a Repair; nil in ordinary replay
 
 	unpublishing unpublishing
+	admit        func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
 
 	tx      *Transaction
 	bodies  int           // number of bodies of tx begun so far
@@ -334,7 +363,7 @@ func (a *applier) transaction(t *Transaction) error {
 	a.tx, a.bodies, a.begun, a.awaited = t, 0, nil, awaited{}
 	r := a.s.reader
 	r.Reset()
-	if t.Payload.Type.IsRecord() {
+	if t.Payload.Type.IsRecord() || t.Payload.Type.IsRunning() {
 		return nil
 	}
 	switch t.Payload.Type {
@@ -417,6 +446,11 @@ func (a *applier) body(body []byte) error {
 			return nil
 		}
 		a.changes++
+		if a.admit != nil && c.Relation == nil {
+			if err := a.admit(&c); err != nil {
+				return err
+			}
+		}
 		if err := a.change(&c); err != nil {
 			return err
 		}

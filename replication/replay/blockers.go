@@ -70,6 +70,7 @@ func (s *Session) watchBlockers(ctx context.Context) (stop func()) {
 				}
 				blocker.Since = since
 				s.blocker.Store(blocker)
+				s.yieldTo(blocker)
 			}
 			if !blocked && err == nil {
 				if err := s.noteRunning(ctx, time.Since(looked)); err != nil && ctx.Err() == nil {

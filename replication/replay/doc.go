@@ -26,6 +26,9 @@
 //     See lookup.go, and search.go for tables without a key.
 //   - Publication: a large batch keeps its own rows out of Config.Publication, and those
 //     of no other transaction. It commits the publication as it found it.
+//   - Ahead: a transaction that is applied while it still runs on the leader is invisible, and holds
+//     up no batch for long. It commits only in its own slot, with the origin's progress, and only if it has
+//     exactly the bytes that its commit names. See running.go.
 //   - Announced late: Applied advances when COMMIT has returned. PostgreSQL advances the
 //     progress that other sessions read before the rows become visible, and before they
 //     are on disk; only Flushed says what a crash cannot undo.

@@ -126,6 +126,7 @@ type Session struct {
 
 	notesMoves bool // the database can note the moves of the origin: see rollback.go
 
+	running   runningSet
 	fallbacks fallbackState
 	announced []byte      // the batch's list of index builds; nil: it has none
 	follows   atomic.Bool // a batch of another region was applied since the last term began
@@ -242,6 +243,7 @@ func (c *Config) open(ctx context.Context, suffix string, settings map[string]st
 	maps.Copy(pc.RuntimeParams, settings)
 	pc.RuntimeParams["application_name"] = c.ApplicationName + suffix
 	pc.RuntimeParams["quorate.wrote"] = c.Shard // saves a call for each row of a table that is partitioned over shards
+	pc.RuntimeParams["quorate.brake"] = "off"   // the leader of one shard may be waiting for this replay of another
 	pc.RuntimeParams["lc_messages"] = "C"
 	pgsession.DisableTimeouts(&pc.Config)
 	// No statement cache: our own statements have names, and others, such as schema
@@ -417,6 +419,8 @@ func (s *Session) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true
+	s.AbandonRunning("")
+	s.AwaitRunning()
 	if s.cfg.Shared != nil {
 		return // its connections are those of the others, too
 	}

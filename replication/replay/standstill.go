@@ -1,6 +1,9 @@
 package replay
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // standstillAfter is how long replay may spend on one step before it stands still.
 const standstillAfter = time.Second
@@ -11,7 +14,7 @@ func (s *Session) StandsStill() bool {
 	if b := s.Blocker(); b != nil && time.Since(b.Since) >= standstillAfter {
 		return true
 	}
-	begun := s.stepBegun.Load()
+	begun := cmp.Or(s.running.awaited.Load(), s).stepBegun.Load()
 	return begun != nil && time.Since(*begun) >= standstillAfter
 }
 

@@ -1,0 +1,334 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"quorate/replication/entry"
+)
+
+// A Running applies one transaction while that still runs on the leader, in a session and an open transaction of
+// its own. The leader holds the same locks meanwhile, so the entries in between rarely want them. It only saves
+// time: at any doubt it rolls back, and nothing of it is visible unless Apply commits it in the transaction's slot.
+
+const (
+	// runningMax bounds the sessions of that kind.
+	runningMax = 4
+	// originsSpare is how many replication origins they leave to shards and to seeding.
+	originsSpare = 4
+	// paceStep is how long KeepPace waits for one schema change.
+	paceStep = 200 * time.Millisecond
+	// endWithin bounds the wait for the end of such a session.
+	endWithin = 5 * time.Second
+)
+
+// Body returns the next part of a transaction's body. It may be called again, and from another goroutine.
+type Body func() ([]byte, error)
+
+// Running is such a session. One goroutine calls its methods; those that ask or abandon accept nil.
+type Running struct {
+	parent          *Session
+	session         *Session // only work uses it, until it has closed finished
+	number          int      // of its origin
+	mayChangeSchema func() bool
+	cancel          context.CancelCauseFunc
+	stopped         <-chan struct{} // closed when it is abandoned, has failed or has committed
+	failed          atomic.Bool     // another try would meet the same error
+
+	mu     sync.Mutex
+	bodies []Body
+	done   int          // how many of them are applied
+	commit *Transaction // no further body follows
+	added  chan struct{}
+	moved  chan struct{}
+
+	finished chan struct{} // closed when only the position and the COMMIT are missing
+}
+
+// runningSet is the part of a Session that knows its Runnings.
+type runningSet struct {
+	// committing is held while Apply uses the session of one that has finished its work, and while that is ended.
+	committing sync.Mutex
+
+	mu      sync.Mutex
+	all     []*Running // until their sessions have ended
+	ending  sync.WaitGroup
+	schema  atomic.Uint64           // counts the batches that may have changed definitions
+	awaited atomic.Pointer[Session] // that Apply waits for
+}
+
+// RunAhead begins to apply a transaction. It returns nil if there are enough such sessions, or with Config.Shared.
+// A change of the schema ends it unless mayChangeSchema agrees at that moment.
+func (s *Session) RunAhead(ctx context.Context, mayChangeSchema func() bool) *Running {
+	set := &s.running
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if s.cfg.Shared != nil || len(set.all) >= runningMax {
+		return nil
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	r := &Running{
+		parent: s, number: 1, mayChangeSchema: mayChangeSchema, cancel: cancel, stopped: ctx.Done(),
+		added: make(chan struct{}, 1), moved: make(chan struct{}, 1), finished: make(chan struct{}),
+	}
+	for slices.ContainsFunc(set.all, func(other *Running) bool { return other.number == r.number }) {
+		r.number++
+	}
+	cfg := s.cfg
+	cfg.Origin, cfg.ApplicationName, cfg.Builder = cfg.Origin+"_ahead"+strconv.Itoa(r.number), cfg.ApplicationName+" ahead", nil
+	relations := entry.NewRelationCache()
+	r.session = &Session{cfg: cfg, relations: relations, reader: entry.NewReader(relations), admin: s.admin}
+	set.all = append(set.all, r)
+	set.ending.Go(func() { r.run(ctx) })
+	return r
+}
+
+// Add appends a part of the body. All entries before that part's own must have been applied.
+func (r *Running) Add(body Body) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.bodies = append(r.bodies, body)
+	signal(r.added)
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// KeepPace waits until all parts are applied, or two further ones, so that a session that is behind catches up.
+// It does not wait for a long schema change.
+func (r *Running) KeepPace(ctx context.Context) {
+	r.mu.Lock()
+	until := min(len(r.bodies), r.done+2)
+	r.mu.Unlock()
+	for {
+		r.mu.Lock()
+		reached := r.done >= until
+		r.mu.Unlock()
+		if begun := r.session.stepBegun.Load(); reached || begun != nil && time.Since(*begun) >= paceStep {
+			return
+		}
+		select {
+		case <-r.moved:
+		case <-time.After(paceStep):
+		case <-r.stopped:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// abandoned is the cause with which a Running is ended from outside.
+type abandoned string
+
+func (a abandoned) Error() string { return string(a) }
+
+// Abandon rolls the transaction back, in the background. why is logged, unless it is empty.
+func (r *Running) Abandon(why string) {
+	if r != nil {
+		r.cancel(abandoned(why))
+	}
+}
+
+// Ended reports whether nothing more is applied.
+func (r *Running) Ended() bool {
+	if r == nil {
+		return true
+	}
+	select {
+	case <-r.stopped:
+		return true
+	default:
+		return false
+	}
+}
+
+// Failed reports whether it has ended for a reason of its own.
+func (r *Running) Failed() bool { return r != nil && r.failed.Load() }
+
+// AbandonRunning abandons all transactions that are applied ahead. It may be called at any time.
+func (s *Session) AbandonRunning(why string) {
+	s.running.mu.Lock()
+	defer s.running.mu.Unlock()
+	for _, r := range s.running.all {
+		r.Abandon(why)
+	}
+}
+
+// AwaitRunning waits until the sessions that were abandoned have ended, or could not be ended in time. The
+// goroutine that calls RunAhead calls it.
+func (s *Session) AwaitRunning() { s.running.ending.Wait() }
+
+// yieldTo abandons them if a session that blocks replay is one of them, or has blocked it for so long that it
+// may be waiting for one of them.
+func (s *Session) yieldTo(b *Blocker) {
+	if b.Application == s.cfg.ApplicationName+" ahead" || time.Since(b.Since) >= standstillAfter {
+		s.AbandonRunning("replay waits for a lock")
+	}
+}
+
+func (r *Running) run(ctx context.Context) {
+	err := r.work(ctx)
+	if err == nil {
+		close(r.finished)
+		<-ctx.Done() // Apply has the session until then
+		r.parent.running.committing.Lock()
+		defer r.parent.running.committing.Unlock()
+	} else if ctx.Err() == nil {
+		r.failed.Store(!isLockConflict(err))
+		r.cancel(err)
+	}
+	if why := context.Cause(ctx); why.Error() != "" && !errors.Is(why, context.Canceled) {
+		r.parent.cfg.Logger.Info("a large transaction is no longer applied while it runs", "reason", shown(why))
+	}
+	if err := r.end(ctx); err != nil {
+		r.parent.cfg.Logger.Warn("cannot end the session that has applied a running transaction", "origin", r.session.cfg.Origin, "err", err)
+	}
+	set := &r.parent.running
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.all = slices.DeleteFunc(set.all, func(other *Running) bool { return other == r })
+}
+
+// work applies the parts as they are added, and all that precedes the commit.
+func (r *Running) work(ctx context.Context) error {
+	if err := r.connect(ctx); err != nil {
+		return err
+	}
+	s := r.session
+	s.fallbacks.beginBatch()
+	a := &applier{s: s, ctx: ctx, volatile: true, admit: r.admit, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}}
+	defer a.pl.copied() // after an error
+	a.unpublishing.wanted = s.cfg.Publication != "" && s.cfg.MayUnpublish()
+	a.tx = &Transaction{Payload: entry.Payload{Type: entry.TypeCommit}, Fragments: r.again}
+	if err := a.pl.query("BEGIN", nil, expectation{anyRows: true}); err != nil {
+		return err
+	}
+	var sum uint32
+	var size uint64
+	for schema := r.parent.running.schema.Load(); ; {
+		next, commit, err := r.next(ctx)
+		if err != nil {
+			return err
+		}
+		if commit != nil {
+			if h := commit.Payload.Header; sum != h.Checksum || size != h.BodyBytes {
+				return fmt.Errorf("it has %d bytes with checksum %08x, and its commit names %d with %08x", size, sum, h.BodyBytes, h.Checksum)
+			}
+			a.slot = commit.Slot
+			return a.finishRunning()
+		}
+		if now := r.parent.running.schema.Load(); now != schema {
+			if schema, err = now, a.replan(); err != nil {
+				return err
+			}
+		}
+		body, err := next()
+		if err != nil {
+			return err
+		}
+		sum, size = entry.Checksum(sum, body), size+uint64(len(body))
+		if err := a.body(body); err != nil {
+			return err
+		}
+		if err := a.sendRuns(); err != nil {
+			return err
+		}
+		if err := a.pl.drain(); err != nil {
+			return err
+		}
+		r.mu.Lock()
+		r.done++
+		r.mu.Unlock()
+		signal(r.moved)
+	}
+}
+
+// next waits for the next part, or for the commit.
+func (r *Running) next(ctx context.Context) (body Body, commit *Transaction, err error) {
+	for {
+		r.mu.Lock()
+		if r.done < len(r.bodies) {
+			body = r.bodies[r.done]
+		} else {
+			commit = r.commit
+		}
+		r.mu.Unlock()
+		if body != nil || commit != nil {
+			return body, commit, nil
+		}
+		select {
+		case <-r.added:
+		case <-ctx.Done():
+			return nil, nil, ctx.Err()
+		}
+	}
+}
+
+// again is Transaction.Fragments for the parts so far.
+func (r *Running) again(yield func([]byte) error) error {
+	r.mu.Lock()
+	bodies := slices.Clip(r.bodies)
+	r.mu.Unlock()
+	for _, next := range bodies {
+		body, err := next()
+		if err == nil {
+			err = yield(body)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// admit refuses the changes that have an effect beyond the session's transaction, or that need what only replay
+// itself knows.
+func (r *Running) admit(c *entry.Change) error {
+	switch {
+	case c.Op == entry.Truncate || c.Op == entry.DDL || c.Prefix == entry.ContentsPrefix:
+		if p := r.parent; p.cfg.Builder.HasIndexes() || !p.follows.Load() || !r.mayChangeSchema() {
+			return errors.New("it changes the schema while an index is built or an image is taken, or first in a term")
+		}
+	case c.Prefix == entry.SessionPrefix || c.Prefix == entry.LargeObjectPrefix || c.Prefix == entry.AnalyzePrefix || c.Prefix == entry.TruncatedPrefix || c.Prefix == entry.PublishedPrefix:
+	case strings.HasPrefix(c.Prefix, entry.ReservedPrefix):
+		return fmt.Errorf("it has a message %s", c.Prefix)
+	}
+	return nil
+}
+
+// replan forgets the tables' definitions between two parts.
+func (a *applier) replan() error {
+	if err := a.putBack(); err != nil {
+		return err
+	}
+	if err := a.pl.drain(); err != nil {
+		return err
+	}
+	if err := a.s.forgetPlans(a.ctx); err != nil {
+		return err
+	}
+	a.pl.plans = a.s.plans
+	return a.restoreSession()
+}
+
+func (a *applier) finishRunning() error {
+	if err := a.s.reader.Finish(); err != nil {
+		return err
+	}
+	if err := a.unmet(); err != nil {
+		return err
+	}
+	return a.finish()
+}
