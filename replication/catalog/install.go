@@ -33,6 +33,7 @@ var objectFiles = []string{
 	"truncation",
 	"lost",
 	"fence",
+	"brake",
 	"early",
 	"shards",
 	"position",

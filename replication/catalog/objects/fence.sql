@@ -257,6 +257,7 @@ DECLARE
     whole boolean;
 BEGIN
     SELECT t.tgfoid, t.tgenabled = 'A' AND t.tgisinternal INTO fence, whole FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'quorate_fence';
+    PERFORM quorate.fit_brake(relation, fence IS NULL);
     IF fence IS NULL THEN -- only an unreported table appears in a shard that has a log of its own
         function := coalesce((SELECT s.fence FROM quorate.shard s JOIN pg_namespace n ON n.nspname = ANY (s.schemas) JOIN pg_class c ON c.relnamespace = n.oid
                                WHERE s.apart AND c.oid = relation), function);
@@ -297,7 +298,7 @@ CREATE OR REPLACE FUNCTION quorate.loosen(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     UPDATE pg_trigger t SET tgisinternal = false
-     WHERE t.tgrelid = relation AND t.tgname IN ('quorate_fence', 'quorate_row') AND t.tgisinternal;
+     WHERE t.tgrelid = relation AND t.tgname IN ('quorate_fence', 'quorate_row', 'quorate_brake') AND t.tgisinternal;
     IF FOUND THEN
         PERFORM set_config('quorate.loose', concat(current_setting('quorate.loose', true), ' ', relation::oid), true);
     END IF;

@@ -1,0 +1,72 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// brakeTables is how many tables one transaction gives their brake. It holds a lock on each.
+const brakeTables = 200
+
+// BrakeState is what SteerBrake has found and done.
+type BrakeState struct {
+	On        bool
+	Unflushed int64 // bytes of WAL
+}
+
+// SteerBrake applies the brake for a second if hold is true, or if the decoder of a replication slot has more than
+// some bytes of WAL to read. Otherwise it releases the brake.
+func SteerBrake(ctx context.Context, conn *pgx.Conn, slot string, undecodedBytesMax int64, hold bool) (state BrakeState, err error) {
+	const query = `SELECT b.applied, (pg_current_wal_insert_lsn() - pg_current_wal_flush_lsn())::int8,
+			setval('quorate.brake', (1e6 * extract(epoch FROM clock_timestamp() + interval '1 s'))::int8, b.applied)
+		FROM (SELECT $3 OR EXISTS (SELECT FROM pg_get_replication_slots() r JOIN pg_stat_get_wal_senders() s ON s.pid = r.active_pid
+			WHERE r.slot_name = $1 AND pg_current_wal_insert_lsn() - s.sent_lsn > $2::int8) OFFSET 0) b (applied)`
+	if err := conn.QueryRow(ctx, query, slot, undecodedBytesMax, hold).Scan(&state.On, &state.Unflushed, nil); err != nil {
+		return BrakeState{}, fmt.Errorf("set the brake: %w", err)
+	}
+	return state, nil
+}
+
+// ReleaseBrake lets all writers go on.
+func ReleaseBrake(ctx context.Context, conn *pgx.Conn) error {
+	_, err := conn.Exec(ctx, "SELECT setval('quorate.brake', 1, false)")
+	return err
+}
+
+// FitBrakes gives the tables the brake's trigger, or takes it away. It takes no lock that stops a reader or a writer, and
+// leaves out the tables that are locked. It reports whether the database had the other setting, and how many tables are left.
+func FitBrakes(ctx context.Context, conn *pgx.Conn, on bool) (switched bool, left int, err error) {
+	const switchTemplate = `UPDATE pg_trigger SET tgenabled = CASE WHEN $1 THEN 'A' ELSE 'D' END::"char"
+		WHERE tgrelid = 'quorate.brake_template'::regclass AND (tgenabled = 'A') <> $1`
+	tag, err := conn.Exec(ctx, switchTemplate, on)
+	if err != nil {
+		return false, 0, fmt.Errorf("switch the brake: %w", err)
+	}
+	tables, err := misfitted(ctx, conn)
+	if err != nil || len(tables) == 0 {
+		return tag.RowsAffected() > 0, 0, err
+	}
+	for some := range slices.Chunk(tables, brakeTables) {
+		if _, err := conn.Exec(ctx, "SELECT quorate.fit_brakes($1::text::oid[])", "{"+strings.Join(some, ",")+"}"); err != nil {
+			return false, 0, fmt.Errorf("fit the brake: %w", err)
+		}
+	}
+	tables, err = misfitted(ctx, conn)
+	return tag.RowsAffected() > 0, len(tables), err
+}
+
+// misfitted returns the oids of the fenced tables that lack the brake, or should not have it.
+func misfitted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
+	rows, _ := conn.Query(ctx, `SELECT c.oid::text FROM pg_class c JOIN pg_trigger fence ON fence.tgrelid = c.oid AND fence.tgname = 'quorate_fence'
+		WHERE c.relkind = 'r' AND EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'quorate_brake')
+			<> (c.relpersistence = 'p' AND (SELECT t.tgenabled = 'A' FROM pg_trigger t WHERE t.tgrelid = 'quorate.brake_template'::regclass))`)
+	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return nil, fmt.Errorf("list the tables whose brake does not fit: %w", err)
+	}
+	return tables, nil
+}

@@ -1,0 +1,94 @@
+package catalog_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/test/eventually"
+)
+
+func TestBrake(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
+		t.Fatal(err)
+	}
+	open(t, own, 1)
+	app := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, app, "CREATE ROLE app", "GRANT CREATE ON SCHEMA public TO app", "SET ROLE app", "CREATE TABLE early (id int)", "CREATE UNLOGGED TABLE cache (id int)")
+	fit := func(on bool, want string) {
+		t.Helper()
+		if _, left, err := catalog.FitBrakes(ctx(t), own, on); err != nil || left != 0 {
+			t.Fatalf("%d tables are left: %v", left, err)
+		}
+		const braked = "SELECT coalesce(string_agg(tgrelid::regclass::text, ' ' ORDER BY tgrelid), '') FROM pg_trigger WHERE tgname = 'quorate_brake' AND tgenabled = 'A' AND tgisinternal"
+		if got := query[string](t, app, braked); got != want {
+			t.Fatalf("the tables with a brake are %q, want %q", got, want)
+		}
+	}
+	fit(true, "early")
+	postgrestest.Exec(t, app, "CREATE TABLE t (id int)", "ALTER TABLE t DISABLE TRIGGER ALL", "ALTER TABLE early DISABLE TRIGGER ALL", "ALTER TABLE early ENABLE TRIGGER ALL",
+		"CREATE MATERIALIZED VIEW m AS SELECT repeat('x', 100) FROM generate_series(1, 10000) WITH NO DATA")
+	fit(true, "early t")
+
+	// A statement that waits for this brake ends only when the test releases it.
+	apply := func() {
+		postgrestest.Exec(t, own, "SELECT setval('quorate.brake', (1e6 * extract(epoch FROM now() + interval '1 h'))::int8)")
+	}
+	const large = "INSERT INTO t SELECT generate_series(1, 1000)"
+	waiting := func(t *testing.T, conn *pgx.Conn, statement string) (done chan error) {
+		done = make(chan error, 1)
+		go func() {
+			_, err := conn.Exec(context.Background(), statement)
+			done <- err
+		}()
+		eventually.True(t, time.Minute, statement+" to wait", func() bool {
+			return query[bool](t, own, "SELECT wait_event IS NOT DISTINCT FROM 'PgSleep' FROM pg_stat_activity WHERE pid = $1", int32(conn.PgConn().PID()))
+		})
+		return done
+	}
+	t.Run("large statements wait until it is released", func(t *testing.T) {
+		for _, statement := range []string{large, "UPDATE t SET id = -id", "DELETE FROM t", "REFRESH MATERIALIZED VIEW m"} {
+			apply()
+			done := waiting(t, app, statement)
+			if err := catalog.ReleaseBrake(ctx(t), own); err != nil {
+				t.Fatal(err)
+			}
+			if err := <-done; err != nil {
+				t.Errorf("%s: %v", statement, err)
+			}
+		}
+	})
+	t.Run("others do not wait", func(t *testing.T) {
+		apply()
+		postgrestest.Exec(t, app, "INSERT INTO t SELECT generate_series(1, 150)", "INSERT INTO t SELECT generate_series(1, 150)", "INSERT INTO cache SELECT generate_series(1, 1000)")
+		postgrestest.Exec(t, app, "SET quorate.brake = off", large, "RESET quorate.brake")
+	})
+	t.Run("it lets go before a timeout", func(t *testing.T) {
+		apply()
+		postgrestest.Exec(t, app, "SET statement_timeout = '8s'", large, "RESET statement_timeout")
+	})
+	t.Run("a cancel ends the wait", func(t *testing.T) {
+		apply()
+		done := waiting(t, app, large)
+		postgrestest.Exec(t, own, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query = '"+large+"'")
+		if err := <-done; err == nil {
+			t.Error("the statement has succeeded")
+		}
+	})
+	t.Run("it lets go when nobody renews it", func(t *testing.T) {
+		if state, err := catalog.SteerBrake(ctx(t), own, "none", 0, true); err != nil || !state.On {
+			t.Fatalf("%+v, %v", state, err)
+		}
+		postgrestest.Exec(t, app, large)
+	})
+	postgrestest.Exec(t, app, "DROP TABLE early")
+	fit(false, "")
+	postgrestest.Exec(t, app, "CREATE TABLE late (id int)")
+	fit(false, "")
+}

@@ -1,0 +1,120 @@
+-- The brake slows the writer of a large transaction to the pace of the regions, so that no other commit waits behind
+-- its rows. PostgreSQL evaluates the WHEN clause of a row trigger as it writes each row. That of the trigger
+-- quorate_brake may sleep, and is never true, so nothing is queued and the trigger's function never runs.
+
+-- brake is null unless the sidecar applies the brake. Then it says until when, in microseconds.
+CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.brake;
+GRANT SELECT ON quorate.brake TO PUBLIC;
+
+-- slow_down is called for some rows that were written while the brake is applied. A transaction's first rows pass,
+-- so that small ones never wait. It lets go for the rest of the transaction long before a timeout would end it.
+CREATE OR REPLACE FUNCTION quorate.slow_down(rows integer) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    passed  CONSTANT bigint := coalesce(substring(current_setting('quorate.braked_rows', true), '^\d{1,9}$')::bigint, 0);
+    latest  CONSTANT timestamptz := clock_timestamp() + interval '1 s';
+    let_go  timestamptz;
+BEGIN
+    IF current_setting('quorate.brake', true) = 'off' THEN
+        RETURN;
+    ELSIF passed < 200 THEN
+        PERFORM set_config('quorate.braked_rows', (passed + rows)::text, true);
+        RETURN;
+    END IF;
+    let_go := least(statement_timestamp() + nullif(current_setting('statement_timeout'), '0')::interval / 4,
+                    transaction_timestamp() + nullif(current_setting('transaction_timeout', true), '0')::interval / 4);
+    WHILE pg_sequence_last_value('quorate.brake') > 1e6::float8 * date_part('epoch', clock_timestamp()) AND clock_timestamp() < latest LOOP
+        IF clock_timestamp() >= let_go THEN
+            PERFORM set_config('quorate.brake', 'off', true);
+            RETURN;
+        END IF;
+        PERFORM pg_sleep(0.005);
+    END LOOP;
+END $$;
+REVOKE ALL ON FUNCTION quorate.slow_down(integer) FROM PUBLIC;
+
+-- pause is the WHEN clause. Each writing statement prepares it, which costs least for one strict function that runs as
+-- its owner. It is not called while the brake is null. It has no search_path of its own, because a session that is not
+-- slowed calls it for each row all the same.
+CREATE OR REPLACE FUNCTION quorate.pause(until bigint) RETURNS boolean
+LANGUAGE plpgsql STRICT SECURITY DEFINER AS $$
+BEGIN
+    IF pg_catalog.current_setting('quorate.brake', true) OPERATOR(pg_catalog.=) 'off'
+       OR until::pg_catalog.float8 OPERATOR(pg_catalog.<) (1e6::pg_catalog.float8 OPERATOR(pg_catalog.*) pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())) THEN
+        RETURN false;
+    END IF;
+    PERFORM quorate.slow_down(1);
+    RETURN false;
+END $$;
+GRANT EXECUTE ON FUNCTION quorate.pause(bigint) TO PUBLIC;
+
+-- The triggers depend on this function, and it depends on what their clause names. So they go when that does.
+CREATE OR REPLACE FUNCTION quorate_fence.brake() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+INSERT INTO pg_catalog.pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype) VALUES
+    ('pg_catalog.pg_proc'::pg_catalog.regclass, 'quorate_fence.brake()'::pg_catalog.regprocedure, 0, 'pg_catalog.pg_class'::pg_catalog.regclass, 'quorate.brake'::pg_catalog.regclass, 0, 'n'),
+    ('pg_catalog.pg_proc'::pg_catalog.regclass, 'quorate_fence.brake()'::pg_catalog.regprocedure, 0, 'pg_catalog.pg_proc'::pg_catalog.regclass, 'quorate.pause(bigint)'::pg_catalog.regprocedure, 0, 'n');
+
+-- Only CREATE TRIGGER can parse a clause, so the tables get copies of this trigger. It is enabled while they are to have one.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.brake_template ();
+REVOKE ALL ON quorate.brake_template FROM PUBLIC;
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = 'quorate.brake_template'::pg_catalog.regclass AND tgname = 'template') THEN
+        CREATE TRIGGER template AFTER INSERT OR UPDATE OR DELETE ON quorate.brake_template FOR EACH ROW
+            WHEN (quorate.pause(pg_catalog.pg_sequence_last_value('quorate.brake'))) EXECUTE FUNCTION quorate_fence.brake();
+        ALTER TABLE quorate.brake_template DISABLE TRIGGER template;
+    END IF;
+END $$;
+
+-- fit_brake gives a table its trigger, removes it, or mends it after DISABLE TRIGGER ALL. Like the fence it is marked
+-- internal, so that no dump or tool sees it. The caller's lock keeps out other changes of the table's definition.
+-- Unless the table is new, sessions are made to read its triggers again.
+CREATE OR REPLACE FUNCTION quorate.fit_brake(relation oid, new_table boolean) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    wanted boolean;
+    brake  oid;
+    whole  boolean;
+BEGIN
+    SELECT c.relkind = 'r' AND c.relpersistence = 'p' AND m.tgenabled = 'A', t.oid, t.tgenabled = 'A' AND t.tgisinternal INTO wanted, brake, whole
+      FROM pg_class c JOIN pg_trigger m ON m.tgrelid = 'quorate.brake_template'::regclass AND m.tgname = 'template'
+      LEFT JOIN pg_trigger t ON t.tgrelid = relation AND t.tgname = 'quorate_brake' WHERE c.oid = relation;
+    IF wanted IS NULL OR wanted AND whole OR NOT wanted AND brake IS NULL THEN
+        RETURN;
+    ELSIF NOT new_table AND whole IS NOT FALSE AND current_setting('transaction_isolation') <> 'read committed' THEN
+        RETURN; -- the sidecar may have done it since this transaction's snapshot
+    ELSIF brake IS NULL THEN
+        brake := pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index');
+        INSERT INTO pg_trigger (oid, tgrelid, tgparentid, tgname, tgfoid, tgtype, tgenabled, tgisinternal, tgconstrrelid,
+                                tgconstrindid, tgconstraint, tgdeferrable, tginitdeferred, tgnargs, tgattr, tgargs, tgqual)
+        SELECT brake, relation, 0, 'quorate_brake', m.tgfoid, m.tgtype, 'A', true, 0, 0, 0, false, false, 0, '', '', m.tgqual
+          FROM pg_trigger m WHERE m.tgrelid = 'quorate.brake_template'::regclass AND m.tgname = 'template';
+        INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+        VALUES ('pg_trigger'::regclass, brake, 0, 'pg_class'::regclass, relation, 0, 'a'),
+               ('pg_trigger'::regclass, brake, 0, 'pg_proc'::regclass, 'quorate_fence.brake()'::regprocedure, 0, 'n');
+    ELSIF wanted THEN
+        UPDATE pg_trigger t SET tgenabled = 'A', tgisinternal = true WHERE t.oid = brake;
+    ELSE
+        DELETE FROM pg_depend d WHERE d.classid = 'pg_trigger'::regclass AND d.objid = brake;
+        DELETE FROM pg_trigger t WHERE t.oid = brake;
+    END IF;
+    IF NOT new_table THEN
+        UPDATE pg_class c SET relhastriggers = c.relhastriggers WHERE c.oid = relation;
+    END IF;
+END $$;
+
+-- fit_brakes does so for those of some tables whose lock it gets at once. That lock stops no reader and no writer.
+CREATE OR REPLACE FUNCTION quorate.fit_brakes(relations oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '50ms' AS $$
+DECLARE
+    relation regclass;
+BEGIN
+    FOR relation IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (relations) LOOP
+        BEGIN
+            EXECUTE format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE NOWAIT', relation);
+            PERFORM quorate.fit_brake(relation, false);
+        EXCEPTION WHEN lock_not_available OR undefined_table OR syntax_error THEN -- a dropped table shows as a number
+            NULL;
+        END;
+    END LOOP;
+END $$;
+REVOKE ALL ON FUNCTION quorate.fit_brake(oid, boolean), quorate.fit_brakes(oid[]) FROM PUBLIC;
