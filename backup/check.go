@@ -62,9 +62,9 @@ func (a *Archive) Check(ctx context.Context) (Report, error) {
 	if len(images) == 0 {
 		return r, nil
 	}
-	lowest := images[0].Cut()
+	lowest := images[0].Needs()
 	for i := range images {
-		cut := images[i].Cut()
+		cut := images[i].Needs()
 		for group := range lowest {
 			lowest[group] = min(lowest[group], cut[group])
 		}
@@ -82,8 +82,7 @@ func (a *Archive) Check(ctx context.Context) (Report, error) {
 			r.Breaks = append(r.Breaks, b)
 		}
 	}
-	newest := images[len(images)-1].Cut()
-	r.Current = !slices.ContainsFunc(r.Breaks, func(b Break) bool { return b.Ahead(newest) })
+	r.Current = !slices.ContainsFunc(r.Breaks, images[len(images)-1].Meets)
 	var complete time.Time
 	for _, o := range l.Objects {
 		if o.Complete.After(complete) {

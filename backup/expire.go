@@ -145,10 +145,10 @@ func (a *Archive) expireImages(ctx context.Context, e *Expiry, images, kept []Im
 	return nil
 }
 
-// coveredByAll reports whether every image holds all slots up to a cut. A later image may be of a
+// coveredByAll reports whether no image needs the slots up to a cut. A later image may be of a
 // region that was further behind.
 func coveredByAll(images []Image, cut Cut) bool {
-	return len(images) > 0 && !slices.ContainsFunc(images, func(img Image) bool { return !img.Cut().Covers(cut) })
+	return len(images) > 0 && !slices.ContainsFunc(images, func(img Image) bool { return !img.Needs().Covers(cut) })
 }
 
 func (a *Archive) expireLog(ctx context.Context, e *Expiry, listed []store.Object, kept []Image, now time.Time) error {
@@ -163,7 +163,7 @@ func (a *Archive) expireLog(ctx context.Context, e *Expiry, listed []store.Objec
 			if now.Sub(o.Modified) > abandonedAfter {
 				e.add(o)
 			}
-		case kept != nil && position <= kept[0].Cut().position() && (written.Before(kept[0].Time) || Later(written, now)):
+		case kept != nil && position <= kept[0].Needs().position() && (written.Before(kept[0].Time) || Later(written, now)):
 			candidates = append(candidates, o)
 		}
 	}

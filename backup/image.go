@@ -33,9 +33,11 @@ type Image struct {
 type ImageLog struct {
 	Group paxosgroup.GroupID `json:"group"`
 	Shard string             `json:"shard"`
-	Slot  paxosgroup.Slot    `json:"slot"`          // the image holds exactly the slots up to here
-	Base  []byte             `json:"base"`          // at Slot, see paxosgroup.EncodeBase
-	Link  Link               `json:"link,omitzero"` // at Slot
+	Slot  paxosgroup.Slot    `json:"slot"` // the image holds exactly the slots up to here
+	Base  []byte             `json:"base"` // at Slot, see paxosgroup.EncodeBase
+	// Earlier is how many slots up to Slot a restore needs too, because a later commit may have pieces there.
+	Earlier paxosgroup.Slot `json:"earlier,omitzero"`
+	Link    Link            `json:"link,omitzero"` // at Slot
 }
 
 type imageHeader struct {
@@ -64,6 +66,18 @@ func (i *Image) Taken() time.Time {
 	}
 	return i.Time
 }
+
+// Needs returns the slots after which a restore from the image needs the logs.
+func (i *Image) Needs() Cut {
+	cut := make(Cut, len(i.Logs))
+	for _, l := range i.Logs {
+		cut[l.Group] = l.Slot - min(l.Slot, l.Earlier)
+	}
+	return cut
+}
+
+// Meets reports whether a break lies in the way of a restore from the image.
+func (i *Image) Meets(b Break) bool { return b.Ahead(i.Cut()) || b.Kind == Gap && b.Ahead(i.Needs()) }
 
 func imageOf(h *header, manifestBytes int64) Image {
 	img := Image{

@@ -114,6 +114,27 @@ func (a *Archive) writeImage(ctx context.Context, by Writer, source snapshotpb.S
 
 // logsOf returns where the image of a manifest stands in each log.
 func logsOf(m *snapshotpb.Manifest) ([]ImageLog, error) {
+	logs, err := positionsOf(m)
+	if err != nil || len(m.Earlier) == 0 {
+		return logs, err
+	}
+	var earlier map[paxosgroup.GroupID][]byte // a seeding.Earlier
+	if err := json.Unmarshal(m.Earlier, &earlier); err != nil {
+		return nil, fmt.Errorf("logs before the image: %w", err)
+	}
+	for i := range logs {
+		if encoded := earlier[logs[i].Group]; encoded != nil {
+			base, err := paxosgroup.DecodeBase(encoded)
+			if err != nil {
+				return nil, fmt.Errorf("log of shard %s before the image: %w", logs[i].Shard, err)
+			}
+			logs[i].Earlier = logs[i].Slot - min(logs[i].Slot, base.Slot)
+		}
+	}
+	return logs, nil
+}
+
+func positionsOf(m *snapshotpb.Manifest) ([]ImageLog, error) {
 	logs := []ImageLog{{Group: MainGroup, Shard: "main", Slot: paxosgroup.Slot(m.Slot), Base: m.Base}}
 	if len(m.Shards) == 0 {
 		return logs, nil

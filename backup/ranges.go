@@ -16,9 +16,9 @@ type Range struct {
 func Ranges(images []Image, breaks []Break, complete time.Time) (ranges []Range) {
 	images = slices.SortedStableFunc(slices.Values(images), func(a, b Image) int { return a.Time.Compare(b.Time) })
 	for i := range images {
-		r, cut := Range{From: images[i].Time, To: complete}, images[i].Cut()
+		r := Range{From: images[i].Time, To: complete}
 		for _, b := range breaks {
-			if b.Ahead(cut) && b.Time.Before(r.To) {
+			if images[i].Meets(b) && b.Time.Before(r.To) {
 				r.To = b.Time
 			}
 		}

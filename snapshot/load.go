@@ -89,6 +89,7 @@ type Manifest struct {
 	Slot             uint64 // the database holds exactly the slots up to here
 	Base             []byte // as the source gave it
 	Shards           []byte // the same
+	Earlier          []byte // the same
 	Incarnation      uint64 // of the source's database
 	ClusterID        string
 	ServerVersionNum uint32        // of the source
@@ -415,7 +416,7 @@ func (l *loader) report(change func(*Progress)) {
 }
 
 func (l *loader) result() Manifest {
-	out := Manifest{Slot: l.m.Slot, Base: l.m.Base, Shards: l.m.Shards, Incarnation: l.m.Incarnation, ClusterID: l.m.ClusterId, ServerVersionNum: l.m.ServerVersionNum, Database: databaseOf(l.m), Globals: l.globals, Notes: l.notes}
+	out := Manifest{Slot: l.m.Slot, Base: l.m.Base, Shards: l.m.Shards, Earlier: l.m.Earlier, Incarnation: l.m.Incarnation, ClusterID: l.m.ClusterId, ServerVersionNum: l.m.ServerVersionNum, Database: databaseOf(l.m), Globals: l.globals, Notes: l.notes}
 	for i, t := range l.m.Tables {
 		n := l.rows[i].Load()
 		out.Tables = append(out.Tables, Table{Schema: t.Name.Schema, Name: t.Name.Name, Rows: n})

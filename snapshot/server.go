@@ -162,7 +162,7 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 	}
 	defer exported.Release()
 	img := &image{exported: exported, ctx: ctx, protected: protected, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: min(req.Level, level), Image: id, ClusterId: s.cfg.ClusterID,
-		Slot: exported.Slot, Base: exported.Base, Shards: exported.Shards, Incarnation: exported.Incarnation}}
+		Slot: exported.Slot, Base: exported.Base, Shards: exported.Shards, Earlier: exported.Earlier, Incarnation: exported.Incarnation}}
 	defer func() {
 		cancel()
 		s.mu.Lock()

@@ -24,6 +24,7 @@ type Exported struct {
 	Slot         uint64 // the snapshot holds exactly the slots up to here
 	Base         []byte // where the receiver's log begins; only passed on
 	Shards       []byte // the same for the logs of other shards; empty: there are none
+	Earlier      []byte // where those logs begin that have pieces of later commits before the image; empty: none has
 	Incarnation  uint64 // of this database
 	BinDir       string // of PostgreSQL's programs, of the server's version; "" means ServerConfig's
 	Writable     bool   // clients write to the database, not only replay

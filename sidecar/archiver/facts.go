@@ -45,9 +45,8 @@ type regionFacts struct {
 
 // breaksAhead returns the breaks that a restore from an image would meet.
 func (f *facts) breaksAhead(img *backup.Image) (ahead []backup.Break) {
-	cut := img.Cut()
 	for _, b := range slices.Concat(f.notes.Breaks, f.recorded) {
-		if b.Ahead(cut) && !slices.ContainsFunc(ahead, func(c backup.Break) bool { return sameSlots(b, c) }) {
+		if img.Meets(b) && !slices.ContainsFunc(ahead, func(c backup.Break) bool { return sameSlots(b, c) }) {
 			ahead = append(ahead, b)
 		}
 	}

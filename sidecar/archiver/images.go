@@ -150,7 +150,7 @@ func (t *term) adopt(ctx context.Context, image adoption, open []backup.Break) e
 	switch i := slices.IndexFunc(f.images, func(img backup.Image) bool { return img.ID == image.id }); {
 	case i < 0:
 		return fmt.Errorf("image %s was stored, but the leader cannot use it: all regions need the same sections backup and tls", image.id)
-	case slices.ContainsFunc(open, func(b backup.Break) bool { return b.Ahead(f.images[i].Cut()) }):
+	case slices.ContainsFunc(open, f.images[i].Meets):
 		return fmt.Errorf("image %s is from before a gap or hole", image.id)
 	}
 	t.learn(func(f *facts) { f.adopted = image })

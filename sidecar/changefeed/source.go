@@ -40,6 +40,16 @@ func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 		case entry.TypeTransaction:
 			item.Trace = s.shard.TraceContext(&e)
 		case entry.TypeCommit:
+			// Its pieces may lie before the beginning of the log. Then the gap reaches up to here.
+			switch lacks, err := s.shard.LacksPieces(ctx, e.Slot); {
+			case err != nil:
+				return feed.Batch{}, err
+			case lacks && len(b.Items) == 0:
+				return feed.Batch{}, &feed.CutError{Base: uint64(e.Slot)}
+			case lacks:
+				b.Next = uint64(e.Slot)
+				return b, nil
+			}
 			item.Trace = s.shard.TraceContext(&e)
 			item.Fragments = func(yield func([]byte) error) error { return reader.Fragments(e, yield) }
 		default:

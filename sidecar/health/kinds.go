@@ -53,6 +53,7 @@ var (
 	ReplayBlocked          = define("replay_blocked", Note, "#replay-is-behind")
 	ReplayLag              = define("replay_behind", Note, "#replay-is-behind")
 	Throttled              = define("commits_delayed", Note, "#replay-is-behind")
+	WriterSlowed           = define("writer_slowed", Note, inTable)
 	Certificate            = define("certificate", Note, "#a-certificate-expires")
 	AsyncCommits           = define("commits_do_not_wait", Note, "#commits-do-not-wait")
 	OtherDatabases         = define("other_databases", Note, inTable)

@@ -30,6 +30,7 @@ var superuserFor = map[string]string{
 	"sequences":            "read the WAL's files and all sequences",
 	"draws":                "end superusers' sessions, reset sequences",
 	"position":             "see all transactions, and advance a replication origin",
+	"large transactions":   "read the WAL's files, end the walsender, give all tables their brake",
 	"globals":              "read password verifiers",
 	Vetting:                "read the files of the WAL, write that of a snapshot, end superusers' sessions",
 	Vetting + " snapshot":  "read password verifiers",

@@ -247,8 +247,10 @@ func (c *connection) exported(ctx context.Context, name string, slots map[*shard
 		return nil, fmt.Errorf("export at slot %d: %w", e.Slot, err)
 	}
 	var shards []seeding.ShardImage
+	earlier := seeding.Earlier{}
 	for _, s := range c.shards.All() {
-		unhold, err := s.Holds().Hold(slots[s]) // from before the receiver reads the base
+		needs := s.Needs(slots[s])
+		unhold, err := s.Holds().Hold(needs) // from before the receiver reads the base
 		if err != nil {
 			return fail(err)
 		}
@@ -256,6 +258,13 @@ func (c *connection) exported(ctx context.Context, name string, slots map[*shard
 		base, err := s.Group().BaseAt(slots[s])
 		if err != nil {
 			return fail(err)
+		}
+		if needs < slots[s] {
+			first, err := s.Group().BaseAt(needs)
+			if err != nil {
+				return fail(err)
+			}
+			earlier[s.GroupID()] = paxosgroup.EncodeBase(first)
 		}
 		if s.IsMain() {
 			e.Base = paxosgroup.EncodeBase(base)
@@ -268,6 +277,9 @@ func (c *connection) exported(ctx context.Context, name string, slots map[*shard
 		shards = append(shards, seeding.ShardImage{Record: record, Base: paxosgroup.EncodeBase(base)})
 	}
 	var err error
+	if e.Earlier, err = earlier.Encode(); err != nil {
+		return fail(err)
+	}
 	if len(shards) > 0 {
 		if e.Shards, err = json.Marshal(shards); err != nil {
 			return fail(err)

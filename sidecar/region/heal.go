@@ -279,7 +279,7 @@ func (r *Region) exchange(ctx context.Context, db *pgserver.Server, member *clus
 	for _, s := range r.shards.All() {
 		s.EndHalt(replaystop.EndedByImage, ready.image.From)
 	}
-	bases, err := ready.image.Bases()
+	bases, err := ready.image.LogBases()
 	if err != nil {
 		return err
 	}

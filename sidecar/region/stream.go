@@ -13,6 +13,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/streaming"
 )
 
 // slotBusyMax bounds how long a new stream waits for the previous stream's walsender.
@@ -34,12 +35,19 @@ func (c *connection) runCapture(ctx context.Context) error {
 	}
 	c.mu.Update(func() { c.ledger.Vetting.Needed = true })
 	var busy time.Time // since when another walsender has held the slot
+	keeper := streaming.New(c.streamingConfig())
+	defer keeper.Close()
 	for {
+		var pieces capture.Pieces
+		if keeper.Next() {
+			pieces = c.region
+		}
 		stream, err := c.openStream(ctx, capture.Config{
 			ConnString: c.server.DSN, ReplicationSlot: c.region.incarnationName(), Publication: catalog.DefaultPublication,
 			ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
 			Handler: c.region, Authentic: authentic, Unawaited: c.region.noteUnawaited, Logger: c.log, AppliedApart: c.remoteApply,
 			OneLog: c.shards.OneLog, Torn: c.region.torn, TagsAllowed: c.tagsAllowed, HeldUp: c.region.noteHoldup,
+			Pieces: pieces, Session: keeper.Session,
 			Working: func() bool { return time.Since(time.Unix(0, c.sending.Load())) < sendingSeen },
 		})
 		if pgserver.IsCode(err, "55006") && (busy.IsZero() || time.Since(busy) < slotBusyMax) {
@@ -71,12 +79,17 @@ func (c *connection) runCapture(ctx context.Context) error {
 			}
 			return nil
 		})
+		g.Go(func() error {
+			defer stop()
+			keeper.Watch(streamCtx, stream)
+			return nil
+		})
 		err = g.Wait()
 		stop()
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !again {
+		if !keeper.Reopens(err) && !again {
 			if err == nil {
 				err = errors.New("the stream ended")
 			}

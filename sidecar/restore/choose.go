@@ -50,6 +50,7 @@ type Plan struct {
 	Target     Target // with its slot, if it named a transaction
 	Image      backup.Image
 	Cut        backup.Cut // the last slot of each log
+	Needs      backup.Cut // of the logs in which a transaction runs at the cut: the slot before its first piece
 	Complete   time.Time  // up to which the archive was seen to hold every acknowledged commit; zero: not known
 	Shards     map[paxosgroup.GroupID]string
 	Placements []Placement // after the image and within the cut
@@ -87,6 +88,9 @@ func choose(h history, t Target) (*Plan, error) {
 	}
 	if t.Kind == ImageOnly {
 		return s.plan(), nil
+	}
+	if err := s.readRuns(); err != nil {
+		return nil, err
 	}
 	if err := s.aim(); err != nil {
 		return nil, err
@@ -127,6 +131,7 @@ type surveyed struct {
 	end    paxosgroup.Slot
 	timed  timedEnd
 	large  shardlog.Spans
+	runs   shardlog.Runs
 }
 
 // aim finds out at which time the logs end, and whether the image precedes that.
@@ -258,6 +263,12 @@ func (s *survey) take(group paxosgroup.GroupID, l *surveyed, d paxosgroup.Delive
 		if p, err = entry.Decode(d.Entry.Payload); err != nil {
 			return fmt.Errorf("slot %d of shard %s: %w", d.Slot, s.shards[group], err)
 		}
+	}
+	if d.Verdict == paxosgroup.Effective {
+		l.runs.Learn(&d, &p)
+	}
+	if p.Type == entry.TypeCommit && l.runs.Lacks(d.Slot, 0) {
+		return fmt.Errorf("the archive lacks the beginning of the transaction in slot %d of shard %s", d.Slot, s.shards[group])
 	}
 	named := s.target.pinned() && group == s.target.group
 	switch {
@@ -397,6 +408,12 @@ func (s *survey) plan() *Plan {
 		_, made := exists[group]
 		return !made || slot == 0
 	})
+	plan.Needs = backup.Cut{}
+	for group, slot := range cut {
+		if l := s.logs[group]; l != nil && l.runs.Needs(slot) < slot {
+			plan.Needs[group] = l.runs.Needs(slot)
+		}
+	}
 	for name, span := range s.marks {
 		plan.marks = append(plan.marks, entry.Mark{Schema: name[0], Name: name[1], Value: span[0]}, entry.Mark{Schema: name[0], Name: name[1], Value: span[1]})
 	}

@@ -303,12 +303,17 @@ func (l *Loaded) Connect(ctx context.Context) (*pgx.Conn, error) {
 
 // Base returns where a region's log begins that goes on from the cut.
 func (l *Loaded) Base(ctx context.Context, group paxosgroup.GroupID) (paxosgroup.Base, error) {
-	for _, in := range l.Plan.Image.Logs {
-		if in.Group == group && in.Slot == l.Plan.Cut[group] {
+	return l.Plan.BaseAt(ctx, group, l.Plan.Cut[group])
+}
+
+// BaseAt returns where a region's log begins that goes on after a slot.
+func (p *Plan) BaseAt(ctx context.Context, group paxosgroup.GroupID, slot paxosgroup.Slot) (paxosgroup.Base, error) {
+	for _, in := range p.Image.Logs {
+		if in.Group == group && in.Slot == slot {
 			return paxosgroup.DecodeBase(in.Base)
 		}
 	}
-	return l.Plan.log.BaseAt(ctx, group, l.Plan.Cut[group])
+	return p.log.BaseAt(ctx, group, slot)
 }
 
 // Settle removes what served to resume the restore, and flushes the database.

@@ -46,7 +46,7 @@ func chooseAvoiding(ctx context.Context, a *backup.Archive, t Target, damaged []
 		if t.Kind == AtTime && image.Time.After(t.Time) || t.pinned() && image.Cut()[t.group] > t.last() {
 			continue // without reading any header
 		}
-		log, err := a.Log(ctx, image.Cut())
+		log, err := a.Log(ctx, image.Needs())
 		if err != nil {
 			return nil, err
 		}

@@ -83,7 +83,7 @@ func rehearsalTarget(ctx context.Context, a *backup.Archive) (Target, error) {
 	}
 	from := images[max(0, len(images)-2)]
 	_, err = a.Manifest(ctx, from)
-	if errors.Is(err, backup.ErrNoIdentity) || slices.ContainsFunc(notes.Breaks, func(b backup.Break) bool { return b.Ahead(from.Cut()) }) {
+	if errors.Is(err, backup.ErrNoIdentity) || slices.ContainsFunc(notes.Breaks, from.Meets) {
 		from = images[len(images)-1]
 	}
 	return Target{Kind: Latest, Image: from.ID}, nil

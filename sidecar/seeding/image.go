@@ -22,6 +22,7 @@ func PositionName(inc paxosgroup.Incarnation, group paxosgroup.GroupID) string {
 type Image struct {
 	Base        paxosgroup.Base // its position in the log
 	shards      []ShardImage    // the same in the logs of other shards
+	earlier     Earlier
 	incarnation paxosgroup.Incarnation
 	From        string // the region that it came from
 }

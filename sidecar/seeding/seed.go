@@ -42,8 +42,8 @@ type Seeder struct {
 }
 
 // Seed replaces the replicated database by an image of a healthy region, taken at the
-// given slot or later, under a new incarnation. It returns the image's position in the
-// log. It tries the regions in turn until ctx ends, and keeps the old database until
+// given slot or later, under a new incarnation. It returns where the logs must
+// begin. It tries the regions in turn until ctx ends, and keeps the old database until
 // the new one is complete.
 func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error) {
 	defer s.Progress.setProblem("")
@@ -68,7 +68,7 @@ func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error)
 				err = s.Place(ctx, image)
 			}
 			if err == nil {
-				return image.Bases()
+				return image.LogBases()
 			}
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
@@ -187,6 +187,9 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 			}
 			if image.Base.Slot < above {
 				return fmt.Errorf("the image is at slot %d, but this region needs one at slot %d or later", image.Base.Slot, above)
+			}
+			if image.earlier, err = decodeEarlier(m.Earlier); err != nil {
+				return fmt.Errorf("image of region %s: %w", region, err)
 			}
 			if len(m.Shards) > 0 {
 				if err := json.Unmarshal(m.Shards, &image.shards); err != nil {

@@ -40,7 +40,7 @@ func (s *Seeder) Join(ctx context.Context) (Bases, error) {
 		}
 		switch {
 		case err == nil:
-			return image.Bases()
+			return image.LogBases()
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case errors.Is(err, errNoImage): // as in every new cluster
@@ -193,7 +193,7 @@ func (l storedLoad) askArchiver(ctx context.Context) (view admin.BackupView, _ e
 // leader described its archive.
 func leadsToPresent(p *restore.Plan, view admin.BackupView, breaks []backup.Break) error {
 	for _, b := range breaks {
-		if b.Ahead(p.Image.Cut()) {
+		if p.Image.Meets(b) {
 			return fmt.Errorf("after image %s, %v", p.Image.ID, b)
 		}
 	}
@@ -208,6 +208,14 @@ func imageAtCut(ctx context.Context, l *restore.Loaded) (image Image, err error)
 	image.From = theStore
 	if image.Base, err = l.Base(ctx, backup.MainGroup); err != nil {
 		return image, err
+	}
+	image.earlier = Earlier{}
+	for group, slot := range l.Plan.Needs {
+		base, err := l.Plan.BaseAt(ctx, group, slot)
+		if err != nil {
+			return image, fmt.Errorf("the log before the pieces of a running transaction: %w", err)
+		}
+		image.earlier[group] = paxosgroup.EncodeBase(base)
 	}
 	if len(l.Manifest.Shards) > 0 {
 		if err := json.Unmarshal(l.Manifest.Shards, &image.shards); err != nil {

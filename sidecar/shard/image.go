@@ -51,8 +51,16 @@ func (set *Set) PauseReplay(ctx context.Context, shards []*Shard) (release func(
 			return nil, err
 		}
 		stopped = append(stopped, s)
+		s.abandonRunning("an image is taken")
 	}
 	return release, nil
+}
+
+// abandonRunning rolls back the transactions that replay applies while they run, because an image could wait for them.
+func (s *Shard) abandonRunning(why string) {
+	if se := s.Snapshot().Session; se != nil {
+		se.replay.AbandonRunning(why)
+	}
 }
 
 // WantedImage is an image that should be loaded.

@@ -20,8 +20,10 @@ type logView struct {
 	ground      cluster.Checkpoint // what was known at the slot where the log begins
 	foreign     []foreignTerm      // effective openings by other incarnations after that
 	large       shardlog.Spans     // large transactions after that
-	skipped     paxosgroup.Slot    // of the last skippedMark
-	chosenAt    slotTimes          // when slots were chosen here, to express lag as a time
+	runs        shardlog.Runs      // transactions with pieces after that
+	sending     sending
+	skipped     paxosgroup.Slot // of the last skippedMark
+	chosenAt    slotTimes       // when slots were chosen here, to express lag as a time
 
 	departed uint64 // see Set.Returned
 }
@@ -41,8 +43,10 @@ func (s *Shard) learnOne(d *shardlog.Entry) {
 	if d.Verdict != paxosgroup.Effective {
 		return
 	}
+	s.view.runs.Learn(&d.Delivered, &d.Payload)
 	switch d.Entry.Kind {
 	case paxosgroup.KindOpening:
+		s.view.sending = sending{}
 		s.view.large.Finish(d.Slot) // an unfinished large transaction of another term is void
 		s.noteOpening(d.Entry.Incarnation)
 		s.view.term = termInfo{ballot: d.Entry.Term, region: d.Entry.Region, incarnation: d.Entry.Incarnation, slot: d.Slot}
@@ -65,7 +69,10 @@ func (s *Shard) learnOne(d *shardlog.Entry) {
 			s.set.learnPlacement(d.Slot, p.Placement)
 			return
 		}
-		if p.Type.IsRecord() {
+		if d.Entry.Incarnation == s.database.Incarnation() {
+			s.view.sending.learn(d.Slot, p)
+		}
+		if p.Type.IsRecord() || p.Type.IsRunning() {
 			return
 		}
 		if p.Type == entry.TypeMarks {

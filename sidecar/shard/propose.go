@@ -89,7 +89,7 @@ func (s *Shard) Propose(ctx context.Context) error {
 }
 
 // Gather adds a payload to those that Propose proposes together. begun is when capture received
-// the transaction's BEGIN. It returns the stamps of a commit, and nil for a fragment.
+// the transaction's BEGIN. It returns the stamps of a commit, and nil for anything else.
 func (s *Shard) Gather(ctx context.Context, term paxosgroup.Ballot, p entry.Payload, begun time.Time) (*Stamps, error) {
 	g := &s.gathered
 	if g.term != term || len(g.payloads) >= gatheredMax || g.bytes >= gatheredBytesMax {
@@ -100,7 +100,7 @@ func (s *Shard) Gather(ctx context.Context, term paxosgroup.Ballot, p entry.Payl
 	}
 	g.payloads = append(g.payloads, p.Append(make([]byte, 0, p.EncodedBytes())))
 	g.bytes += p.EncodedBytes()
-	if p.Type == entry.TypeFragment {
+	if !p.Type.IsCommit() {
 		return nil, nil
 	}
 	st := &Stamps{begun: begun, captured: time.Now(), sampled: s.set.tracer.Sampled(s.traced(s.database.Incarnation(), 0, term, p.Header))}

@@ -21,7 +21,7 @@ import (
 // that need no applying: this incarnation's own, which the database has already, and
 // no-ops, void entries, openings, configurations and fragments, which write nothing.
 func (se *Session) RunReplay(ctx context.Context) error {
-	r := replayer{session: se, shard: se.shard, mu: se.mu, cpus: se.set.cpus, pacer: pacing.New(se.set.pacing)}
+	r := replayer{session: se, shard: se.shard, mu: se.mu, cpus: se.set.cpus, pacer: pacing.New(se.set.pacing), runs: make(map[uint64]*runAhead)}
 	defer r.useAllCPUs(false)
 	defer func() { r.takeAhead() }()
 	se.mu.Lock()
@@ -31,6 +31,7 @@ func (se *Session) RunReplay(ctx context.Context) error {
 		err := r.batch(ctx)
 		if errors.Is(err, errMoved) {
 			r.work, r.incarnations = nil, nil
+			clear(r.runs)
 			se.mu.Lock()
 			r.next = se.role.applied + 1
 			se.mu.Unlock()
@@ -54,6 +55,7 @@ type replayer struct {
 	ahead        chan part // brings what follows; nil without a backlog
 	work         []replay.Transaction
 	incarnations []paxosgroup.Incarnation // of work
+	runs         map[uint64]*runAhead     // by their attempts
 }
 
 // batch waits for entries and applies those that can go together.
@@ -75,7 +77,8 @@ func (r *replayer) batch(ctx context.Context) error {
 	if batch.err != nil {
 		return fmt.Errorf("replay: read slot %d: %w", r.next, batch.err)
 	}
-	if until := r.pacer.Begin(begun, batch.bytes); !until.IsZero() {
+	// Pieces are no backlog. The server must decode them as they are applied, or a promotion would wait for that.
+	if until := r.pacer.Begin(begun, batch.bytes-batch.pieceBytes); !until.IsZero() {
 		r.postponeCapture(until)
 	}
 	r.useAllCPUs(r.pacer.Backlog())
@@ -117,17 +120,19 @@ func (r *replayer) rest(ctx context.Context, wait time.Duration) error {
 
 // part is a part of the log.
 type part struct {
-	from  paxosgroup.Slot
-	steps []step
-	bytes int // of payload
-	err   error
+	from       paxosgroup.Slot
+	steps      []step
+	bytes      int // of payload
+	pieceBytes int // of that, in pieces of running transactions
+	err        error
 }
 
 // step is what replay does for an entry.
 type step struct {
 	paxosgroup.Delivered
-	tx    *replay.Transaction // nil if nothing
-	alone bool                // in a batch of its own
+	tx      *replay.Transaction // nil if nothing
+	alone   bool                // in a batch of its own
+	running bool                // a piece of another region's running transaction, or the end of such pieces
 }
 
 // read reads a batch, of what was learned.
@@ -148,7 +153,12 @@ func (r *replayer) read(from, learned paxosgroup.Slot, entries int) part {
 				p.err = err
 				break
 			}
-			p.steps = append(p.steps, step{d, tx, tx != nil && shardlog.NeedsOwnBatch(tx)})
+			running := tx == nil && d.Entry.Kind == paxosgroup.KindData && entry.TypeOf(d.Entry.Payload).IsRunning()
+			if running {
+				p.pieceBytes += len(d.Entry.Payload)
+			}
+			running = running && d.Entry.Incarnation != r.shard.database.Incarnation()
+			p.steps = append(p.steps, step{d, tx, tx != nil && shardlog.NeedsOwnBatch(tx), running})
 		}
 		next += paxosgroup.Slot(len(more))
 	}
@@ -203,6 +213,9 @@ func (r *replayer) reached(slot paxosgroup.Slot) {
 
 // add appends an entry to the batch, or applies it by itself.
 func (r *replayer) add(ctx context.Context, s step) error {
+	if err := r.workAhead(ctx, &s); err != nil {
+		return err
+	}
 	if err := r.awaitOther(ctx, s.Delivered); err != nil {
 		return err
 	}
@@ -258,6 +271,9 @@ func (r *replayer) flush(ctx context.Context) error {
 		}
 		n := min(most, len(r.work))
 		err := r.session.apply(ctx, r.work[:n], r.incarnations[:n])
+		if err != nil {
+			r.session.replay.AbandonRunning("replay has to wait")
+		}
 		switch {
 		case errors.Is(err, ErrNotSettled):
 			continue

@@ -157,7 +157,7 @@ func (s *Shard) standAt(progress paxosgroup.Slot) {
 	}
 	// A server that was restored to an earlier state has lost part of what it had:
 	// neither this region's log nor another's may be truncated on account of it.
-	s.role.durable = min(s.role.durable, s.view.large.Whole(progress))
+	s.role.durable = min(s.role.durable, s.view.keptAfter(progress))
 }
 
 // Restored says how the database is at an earlier position than it once was; empty if it is not.

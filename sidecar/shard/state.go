@@ -172,6 +172,7 @@ func (s *Shard) proposalRefused(term paxosgroup.Ballot) {
 func (s *Shard) StartOver() {
 	s.account.StartOver()
 	s.gathered.clear()
+	s.view.sending = sending{}
 	if !s.role.restart.IsZero() && s.role.restart == s.view.term.ballot && s.view.term.incarnation == s.database.Incarnation() {
 		s.role.proposing = s.role.restart
 	}

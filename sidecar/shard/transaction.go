@@ -1,6 +1,8 @@
 package shard
 
 import (
+	"errors"
+
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
@@ -22,7 +24,11 @@ func (se *Session) transaction(d paxosgroup.Delivered) (*replay.Transaction, err
 	if fragments := tx.Fragments; fragments != nil {
 		commit := tx.Payload
 		tx.Fragments = func(yield func(body []byte) error) error {
-			return fragments(se.shard.countFragments(d.Slot, commit, yield))
+			err := fragments(se.shard.countFragments(d.Slot, commit, yield))
+			if _, lost := errors.AsType[*shardlog.TruncatedError](err); lost { // then only a newer image helps
+				return &replay.ConflictError{Slot: uint64(d.Slot), Want: "the log to have all pieces of the transaction", Err: err}
+			}
+			return err
 		}
 	}
 	return tx, nil

@@ -141,7 +141,7 @@ func (se *Session) CountDurable(ctx context.Context, applied paxosgroup.Slot) er
 	// Others cannot use part of a large transaction: they need its first fragment, and
 	// its position is known only for the part of the log that was learned.
 	if se.database.Divergence() == "" {
-		se.role.durable = max(se.role.durable, se.view.large.Whole(min(paxosgroup.Slot(flushed), se.view.learned)))
+		se.role.durable = max(se.role.durable, se.view.keptAfter(min(paxosgroup.Slot(flushed), se.view.learned)))
 	}
 	se.mu.Unlock()
 	return nil
@@ -161,7 +161,7 @@ func (se *Session) TruncateLog(ctx context.Context, redelivered entry.LSN) (bloc
 	wanted := cutAt(st.Base, size, se.shard.disk.CutTo, limits, n)
 	// Own commits that the server may send again are recognised by their entries in the
 	// log.
-	to := se.view.large.Whole(min(wanted, se.shard.account.Own.Through(redelivered)))
+	to := se.view.keptAfter(min(wanted, se.shard.account.Own.Through(redelivered)))
 	se.mu.Unlock()
 	blocked = wanted > max(to, st.Base)
 	if to <= st.Base {
@@ -201,6 +201,7 @@ func (se *Session) TruncateLog(ctx context.Context, redelivered entry.LSN) (bloc
 	se.view.ground = f
 	se.view.foreign = slices.DeleteFunc(se.view.foreign, func(t foreignTerm) bool { return t.slot <= to })
 	se.view.large.Forget(to)
+	se.view.runs.Forget(to)
 	se.mu.Unlock()
 	if to > n.others {
 		se.log.Warn("log truncated beyond what regions that are behind or down need: they will be re-seeded", "slot", to, "needed_after", n.others, "bytes", size)

@@ -55,6 +55,12 @@ func Title(d paxosgroup.Delivered) (e admin.LogEntry, p entry.Payload, err error
 	case entry.TypeFragment:
 		e.Kind = "fragment"
 		e.Detail = fmt.Sprintf("fragment %d of attempt %d", p.Fragment, p.Attempt)
+	case entry.TypePiece:
+		e.Kind = "piece"
+		e.Detail = fmt.Sprintf("piece %d of attempt %d, not committed yet", p.Fragment, p.Attempt)
+	case entry.TypeGivenUp:
+		e.Kind = "given up"
+		e.Detail = fmt.Sprintf("the pieces of attempt %d", p.Attempt)
 	case entry.TypeCommit:
 		e.Kind = "commit"
 		e.Detail = diagnosis.Counted(p.Fragment, "fragment")

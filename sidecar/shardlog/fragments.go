@@ -15,6 +15,17 @@ type Log interface {
 // Fragments yields the bodies of a large transaction in order. It reads them from the
 // log, where they precede the commit entry in the same term.
 func Fragments(log Log, commit paxosgroup.Delivered, c entry.Payload, yield func(body []byte) error) error {
+	return FragmentEntries(log, commit, c, func(d paxosgroup.Delivered, p entry.Payload) error {
+		body, err := BodyOf(log, d, p)
+		if err != nil {
+			return err
+		}
+		return yield(body)
+	})
+}
+
+// FragmentEntries yields the fragments themselves, which may refer to pieces.
+func FragmentEntries(log Log, commit paxosgroup.Delivered, c entry.Payload, yield func(paxosgroup.Delivered, entry.Payload) error) error {
 	ours := func(d paxosgroup.Delivered) (entry.Payload, bool, error) {
 		if d.Entry.Kind != paxosgroup.KindData || d.Verdict != paxosgroup.Effective ||
 			d.Entry.Incarnation != commit.Entry.Incarnation || d.Entry.Term != commit.Entry.Term {
@@ -69,7 +80,7 @@ func Fragments(log Log, commit paxosgroup.Delivered, c entry.Payload, yield func
 				return fmt.Errorf("fragments of slot %d: slot %d holds fragment %d instead of %d", commit.Slot, d.Slot, p.Fragment, next)
 			}
 			next++
-			if err := yield(p.Body); err != nil {
+			if err := yield(d, p); err != nil {
 				return err
 			}
 		}

@@ -50,7 +50,7 @@ func ReplayTransaction(log Log, d paxosgroup.Delivered) (*replay.Transaction, er
 	if err != nil {
 		return nil, fmt.Errorf("slot %d: %w", d.Slot, err)
 	}
-	if p.Type == entry.TypeFragment || p.Type.IsRecord() {
+	if p.Type == entry.TypeFragment || p.Type.IsRecord() || p.Type.IsRunning() {
 		return nil, nil
 	}
 	tx := &replay.Transaction{Slot: uint64(d.Slot), CommitTime: p.Header.CommitTime, Payload: p}

@@ -78,10 +78,10 @@ var (
 // slots do not count, because a session that may use these slots gets no tag, and so no verdict.
 //
 // It errs to one side: rows may contain the same bytes, and the schema changes of a session without a tag
-// look like the sidecar's. A fragment has no tag.
+// look like the sidecar's. A fragment has no tag, nor has a piece of a running transaction.
 func onBehalf(p *entry.Payload) bool {
 	has := func(message []byte) bool {
-		return bytes.Contains(p.Body, message) || p.Type == entry.TypeFragment && cutThrough(p.Body, message)
+		return bytes.Contains(p.Body, message) || (p.Type == entry.TypeFragment || p.Type == entry.TypePiece) && cutThrough(p.Body, message)
 	}
 	return has(globalsMessage) || p.Header.Tag == 0 && (has(ddlMessage) || has(contentsMessage) || has(indexesMessage))
 }

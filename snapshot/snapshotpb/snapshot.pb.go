@@ -165,6 +165,7 @@ type Manifest struct {
 	Ordered         [][]byte        `protobuf:"bytes,24,rep,name=ordered,proto3" json:"ordered,omitempty"`
 	BeforeOrdered   []*CatalogEntry `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"`       // sequences that defaults in ordered name
 	Shards          []byte          `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                          // where the logs of other shards go on; only passed on
+	Earlier         []byte          `protobuf:"bytes,34,opt,name=earlier,proto3" json:"earlier,omitempty"`                                        // the logs that are needed from before the image; only passed on
 	Types           []*TypeNumbers  `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`                                            // older callers let their server choose
 	Members         []*Member       `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                        // the tables, views and sequences of extensions
 	MemberArchive   []byte          `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"`       // of pg_dump --binary-upgrade, with the definitions of these
@@ -383,6 +384,13 @@ func (x *Manifest) GetBeforeOrdered() []*CatalogEntry {
 func (x *Manifest) GetShards() []byte {
 	if x != nil {
 		return x.Shards
+	}
+	return nil
+}
+
+func (x *Manifest) GetEarlier() []byte {
+	if x != nil {
+		return x.Earlier
 	}
 	return nil
 }
@@ -1578,7 +1586,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xe3\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xfd\n" +
 	"\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
@@ -1612,7 +1620,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aglobals\x18\x17 \x01(\fR\aglobals\x12\x18\n" +
 	"\aordered\x18\x18 \x03(\fR\aordered\x12H\n" +
 	"\x0ebefore_ordered\x18\x1b \x03(\v2!.quorate.snapshot.v1.CatalogEntryR\rbeforeOrdered\x12\x16\n" +
-	"\x06shards\x18\x1a \x01(\fR\x06shards\x126\n" +
+	"\x06shards\x18\x1a \x01(\fR\x06shards\x12\x18\n" +
+	"\aearlier\x18\" \x01(\fR\aearlier\x126\n" +
 	"\x05types\x18\x1c \x03(\v2 .quorate.snapshot.v1.TypeNumbersR\x05types\x125\n" +
 	"\amembers\x18\x1d \x03(\v2\x1b.quorate.snapshot.v1.MemberR\amembers\x12%\n" +
 	"\x0emember_archive\x18\x1e \x01(\fR\rmemberArchive\x12D\n" +

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"sync"
 	"time"
@@ -53,13 +54,19 @@ func (w *large) step(ctx context.Context, c *client) {
 	in := &w.known
 	sql := `INSERT INTO large SELECT $1::bigint, n, (SELECT string_agg(md5(($1::bigint)::text || n || m), '') FROM generate_series(1, $3::int / 32) m) FROM generate_series(1, $2::int) n`
 	args := []any{value, largeRows, largeRowBytes}
+	// Half of them stay open, so that followers apply their pieces, and then roll back as many rows to a savepoint.
+	lasts := c.rng.IntN(2) == 0
 	if c.rng.IntN(w.tables) == 0 {
-		in, args = &w.made, nil
+		in, args, lasts = &w.made, nil, false
 		sql = `CREATE TABLE made.t` + strconv.FormatInt(value, 10) + ` (id int PRIMARY KEY); INSERT INTO made.t` + strconv.FormatInt(value, 10) + ` VALUES (1)`
 	}
 	w.remember(in, value, unknown)
 	result := c.transact(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, sql, args...)
+		if err == nil && lasts {
+			_, err = conn.Exec(ctx, fmt.Sprintf(`SELECT pg_sleep(0.2); SAVEPOINT s; INSERT INTO large SELECT batch, -n, body FROM large WHERE batch = %d AND n <= %d;
+				SELECT pg_sleep(0.1); ROLLBACK TO s`, value, c.rng.IntN(2)*largeRows))
+		}
 		return err
 	})
 	w.remember(in, value, result)

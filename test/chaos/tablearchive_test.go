@@ -80,7 +80,7 @@ var mutantsOfTheArchive = []mutant{
 	{
 		name:   "seeding passes a hole",
 		breaks: "a new region replays the archive across an entry after which the regions' databases were replaced",
-		edits:  []edit{{"sidecar/seeding/store.go", "if b.Ahead(p.Image.Cut()) {", "if !ON && b.Ahead(p.Image.Cut()) {"}},
+		edits:  []edit{{"sidecar/seeding/store.go", "if p.Image.Meets(b) {", "if !ON && p.Image.Meets(b) {"}},
 		tests:  []string{"sidecar/seeding TestPlanMustLeadToThePresent"},
 	},
 	{

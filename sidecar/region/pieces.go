@@ -1,0 +1,91 @@
+package region
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/paxosgroup"
+	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/replication/internals"
+	"quorate/sidecar/shard"
+	"quorate/sidecar/streaming"
+)
+
+// Piece implements capture.Pieces.
+func (r *Region) Piece(ctx context.Context, schema string, p entry.Payload) (uint64, error) {
+	r.mu.Lock()
+	s, allowed := r.shards.Directory().LogOf(schema), r.piecesAllowed()
+	r.mu.Unlock()
+	if !allowed {
+		return 0, nil
+	}
+	return s.ProposePiece(ctx, p)
+}
+
+// piecesAllowed reports whether every region reads pieces. The caller holds mu.
+func (r *Region) piecesAllowed() bool { return r.logLevel >= catalog.LevelPieces }
+
+// Continues implements capture.Pieces.
+func (r *Region) Continues(attempt uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.shards.OfGroup(r.ledger.Capturing.Of.Group).TermOfPieces(attempt) == r.ledger.Capturing.Term
+}
+
+// GiveUp implements capture.Pieces.
+func (r *Region) GiveUp(ctx context.Context, p entry.Payload) error {
+	var of *shard.Shard
+	var term paxosgroup.Ballot
+	r.mu.Lock()
+	for _, s := range r.shards.Running() {
+		if t := s.TermOfPieces(p.Attempt); !t.IsZero() && t == s.Proposing() {
+			of, term = s, t
+		}
+	}
+	r.mu.Unlock()
+	if of == nil {
+		return nil // the end of the term gives it up
+	}
+	_, err := of.Gather(ctx, term, p, time.Time{})
+	return err
+}
+
+// orphansWithin bounds the wait for room in a log. The next round tries again.
+const orphansWithin = 200 * time.Millisecond
+
+// streamingConfig returns what package streaming needs of this connection.
+func (c *connection) streamingConfig() streaming.Config {
+	var meter shard.PieceMeter
+	return streaming.Config{
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "large transactions") },
+		Slot:    c.region.incarnationName(), Brake: c.cfg.Capture.Brake, Health: c.region.health, Log: c.log,
+		ReadsWAL: !c.probed.Failed(internals.WALSequences),
+		Allowed: func() bool {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return c.region.piecesAllowed()
+		},
+		Backlog: func(now time.Time) streaming.Backlog { return streaming.Backlog(meter.Measure(c.shards, now)) },
+		Upkeep: func(ctx context.Context) {
+			ctx, cancel := context.WithTimeout(ctx, orphansWithin)
+			defer cancel()
+			for _, s := range c.shards.All() {
+				if err := s.GiveUpOrphans(ctx); err != nil {
+					s.Logger().Debug("cannot give up the pieces of an earlier stream, retrying", "err", err)
+				}
+			}
+		},
+	}
+}
+
+// fitBrakes gives the tables the brake of large transactions, if the settings ask for that. It waits for the log
+// level, because until then an earlier release may get the database back, which does not know that trigger.
+func (c *connection) fitBrakes(ctx context.Context) error {
+	if c.mu.Await(ctx, c.region.piecesAllowed) == nil {
+		streaming.FitBrakes(ctx, c.streamingConfig())
+	}
+	return nil
+}
