@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -243,6 +243,10 @@ bench-failover: setup build ## failover, transfer and repair times
 # How fast a follower applies a backlog, beside native logical replication.
 bench-replay: setup build ## replay beside native logical replication; migrations beside a physical standby
 	go run ./test/bench -only '^(replay|migration)$$'
+
+# Bulk statements with 6 million rows, without and with delays between the regions. SHORT=1: 600 000 rows, without delays.
+bench-jobs: setup build ## what bulk statements cost other commits, beside a physical standby
+	go run ./test/bench -only '^$(if $(filter 1,$(SHORT)),,(wan)?)jobs$$'
 
 # Backups and restores of 1 GB and 10 GB beside pgBackRest; an hour, and 50 GB of disk. SHORT=1: small ones, in four minutes.
 # Other sizes: BENCH='-backup-scales 67 -backup-transactions 200000'.

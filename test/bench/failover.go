@@ -91,6 +91,11 @@ func (b *bench) kill(ctx context.Context, c *quorateCluster) (time.Duration, err
 	if err := c.leadFirst(ctx); err != nil {
 		return 0, err
 	}
+	return b.killNow(ctx, c)
+}
+
+// killNow is kill for a cluster whose first region leads. It does not wait for the followers first.
+func (b *bench) killNow(ctx context.Context, c *quorateCluster) (time.Duration, error) {
 	beats := startBeats(ctx, c, beatInterval, c.names...)
 	defer beats.stop()
 	if _, err := beats.next(ctx, time.Now(), func(region string) bool { return region == first }); err != nil {

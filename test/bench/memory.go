@@ -85,11 +85,16 @@ func (c *quorateCluster) largest(ctx context.Context, field string) (most float6
 			return 0, err
 		}
 		most = max(most, mebibytes)
-		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", r.SidecarPID), []byte("5"), 0); err != nil {
+		if err := resetPeak(r.SidecarPID); err != nil {
 			return 0, fmt.Errorf("reset the peak of %s: %w", r.Region, err)
 		}
 	}
 	return most, nil
+}
+
+// resetPeak makes the peak of a process's memory its present size.
+func resetPeak(pid int) error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 }
 
 // Fields of /proc/PID/status.
