@@ -3,6 +3,7 @@ package sidecar
 import (
 	"quorate/sidecar/archiver"
 	"quorate/sidecar/cputuning"
+	"quorate/sidecar/shardlog"
 	"quorate/snapshot"
 )
 
@@ -10,11 +11,11 @@ import (
 func (p *process) addArchiver(parts *parts, images *snapshot.Server) (err error) {
 	r := parts.region
 	parts.archiver, err = archiver.New(archiver.Config{
-		Region: p.cfg, ClusterID: parts.clusterID, Shards: r.Shards(), Images: images, Busy: cputuning.Busy, Stoppages: r.Stoppages(),
+		Region: p.cfg, ClusterID: parts.clusterID, Shards: r.Shards(), Images: images.ForBackups(), Busy: cputuning.Busy, Stoppages: r.Stoppages(),
 		ServerVersion: p.db.ServerVersion, Registry: p.registry, Logger: p.log,
 	})
 	if err == nil && p.cfg.Backup.Enabled() {
-		r.Shards().AddConsumer(parts.archiver.Consumed)
+		r.Shards().AddConsumer(shardlog.Reading(shardlog.Archive, parts.archiver.Consumed))
 		r.Health().AddSource(parts.archiver.ReportHealth)
 	}
 	return err

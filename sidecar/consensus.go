@@ -34,7 +34,12 @@ func (c *consensus) diskOf(group paxosgroup.GroupID) shard.Disk {
 	return shard.Disk{
 		Bytes: func() int64 { return slots.Space(group) },
 		CutTo: func(bytes int64) paxosgroup.Slot { return slots.CutTo(group, bytes) },
-		Room:  func() (full, low bool) { return roomOf(slots, group) },
+		Kept:  func(after paxosgroup.Slot) int64 { return slots.Kept(group, after) },
+		Free: func() (free, disk int64) {
+			room := slots.Room(group)
+			return room.Free, room.Disk
+		},
+		Room: func() (full, low bool) { return roomOf(slots, group) },
 	}
 }
 

@@ -22,6 +22,8 @@ type durableLog interface {
 	Flushed(g paxosgroup.GroupID) uint64
 	Space(paxosgroup.GroupID) int64
 	CutTo(g paxosgroup.GroupID, bytes int64) paxosgroup.Slot
+	Kept(g paxosgroup.GroupID, after paxosgroup.Slot) int64
+	Room(paxosgroup.GroupID) slotlog.Room
 	Stored() (map[paxosgroup.GroupID]paxosgroup.Restored, error)
 	Close() error
 }

@@ -51,7 +51,7 @@ func (p *process) newParts(c shard.Config) *parts {
 	shards := r.Shards()
 	feed := changefeed.New(p.cfg, c.ClusterID, shards, p.registry)
 	if p.cfg.Feed.Enabled {
-		shards.AddConsumer(feed.Consumed)
+		shards.AddConsumer(shardlog.Reading(shardlog.Feed, feed.Consumed))
 		shards.AddToStatus(feed.AddToStatus)
 		r.Health().AddSource(feed.ReportHealth)
 	}

@@ -190,8 +190,12 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 	if err := stream.Send(img.manifest); err != nil {
 		return err
 	}
-	<-ctx.Done()
-	return nil
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-exported.Outgrown:
+		return status.Errorf(codes.Aborted, "image %d is void: the log that follows it would have filled the source's disk", id)
+	}
 }
 
 // survey fills in the manifest of an image.

@@ -33,6 +33,10 @@ type Exported struct {
 	// use it. An error makes the image void: an image of a leader contains transactions
 	// that may turn out not to be effective.
 	Verify func(ctx context.Context) error
+	// Outgrown, if set, is closed when the source can no longer keep its log from Slot on. The image is then void.
+	Outgrown <-chan struct{}
+	// FreeLog, if set, tells the source that the receiver does not need that log. It may be called again.
+	FreeLog func()
 	// Release ends the snapshot. Call it once.
 	Release func()
 }

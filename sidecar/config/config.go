@@ -260,9 +260,13 @@ type Log struct {
 	// disk.
 	KeepBytes ByteSize `yaml:"keep_bytes"`
 	// MaxBytes is the size above which the log is truncated even if regions that are
-	// behind or down still need it; they are then re-seeded. Entries that this region's
-	// own database does not have on disk always stay.
+	// behind or down still need it; they are then re-seeded. On a disk that has no room
+	// for it, a lower size applies. This region's own database, an image and an open
+	// transaction [can keep more](../troubleshooting.md#the-log-cannot-be-truncated), until the disk is nearly full.
 	MaxBytes ByteSize `yaml:"max_bytes"`
+	// SpareTransactions is whether a transaction may stay open although the log that is
+	// kept for it fills the disk. If false, the sidecar ends its session as a last resort.
+	SpareTransactions bool `yaml:"spare_transactions,omitempty"`
 }
 
 // Directories returns the paths of the log's directories.

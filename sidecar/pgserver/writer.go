@@ -7,11 +7,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
 )
 
 // Writer is a client's session with an open transaction that has written.
 type Writer struct {
 	PID         int32
+	xid         string // of its transaction
 	User        string
 	Application string
 	State       string
@@ -41,12 +44,12 @@ func OldestWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration) (*W
 	k := &Writer{}
 	var open, query float64
 	var committed bool
-	err := conn.QueryRow(ctx, `SELECT pid, coalesce(usename, ''), application_name, coalesce(state, ''),
+	err := conn.QueryRow(ctx, `SELECT pid, backend_xid::text, coalesce(usename, ''), application_name, coalesce(state, ''),
 			extract(epoch FROM clock_timestamp() - xact_start)::float8, extract(epoch FROM clock_timestamp() - query_start)::float8,
 			wait_event IS NOT DISTINCT FROM 'SyncRep'
 		FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND backend_type = 'client backend' AND application_name NOT LIKE 'quorate%'
 			AND xact_start < clock_timestamp() - $1::float8 * interval '1 second'
-		ORDER BY age(backend_xid) DESC LIMIT 1`, longer.Seconds()).Scan(&k.PID, &k.User, &k.Application, &k.State, &open, &query, &committed)
+		ORDER BY age(backend_xid) DESC LIMIT 1`, longer.Seconds()).Scan(&k.PID, &k.xid, &k.User, &k.Application, &k.State, &open, &query, &committed)
 	if errors.Is(err, pgx.ErrNoRows) || err == nil && committed {
 		return nil, nil
 	}
@@ -55,4 +58,21 @@ func OldestWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration) (*W
 	}
 	k.Open, k.Query = time.Duration(open*float64(time.Second)), time.Duration(query*float64(time.Second))
 	return k, nil
+}
+
+// End terminates the session, unless its transaction has ended or waits in COMMIT.
+func (k *Writer) End(ctx context.Context, conn *pgx.Conn) (ended bool, err error) {
+	done := pgsession.Interrupt(ctx) // it may begin to commit at any moment
+	var session string
+	err = conn.QueryRow(ctx, `SELECT `+pgsession.Name+`, pg_terminate_backend(t.pid) FROM pg_stat_get_activity($1) t
+		WHERE t.backend_xid::text = $2 AND t.wait_event IS DISTINCT FROM 'SyncRep'`, k.PID, k.xid).Scan(&session, &ended)
+	if !ended {
+		done(nil)
+	} else {
+		done([]string{session})
+	}
+	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+		return false, fmt.Errorf("end session %d, whose transaction keeps the log from being truncated: %w", k.PID, err)
+	}
+	return ended, nil
 }

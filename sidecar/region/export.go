@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -21,6 +22,7 @@ import (
 	"quorate/sidecar/placement"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shardlog"
 	"quorate/snapshot"
 )
 
@@ -246,15 +248,23 @@ func (c *connection) exported(ctx context.Context, name string, slots map[*shard
 		e.Release()
 		return nil, fmt.Errorf("export at slot %d: %w", e.Slot, err)
 	}
+	outgrown := make(chan struct{})
+	yielded := sync.OnceFunc(func() { close(outgrown) })
+	var claims []*shardlog.Claim
+	e.Outgrown, e.FreeLog = outgrown, func() {
+		for _, claim := range claims {
+			claim.Drop()
+		}
+	}
 	var shards []seeding.ShardImage
 	earlier := seeding.Earlier{}
 	for _, s := range c.shards.All() {
 		needs := s.Needs(slots[s])
-		unhold, err := s.Holds().Hold(needs) // from before the receiver reads the base
+		claim, err := s.Holds().Claim(shardlog.Image, needs, yielded) // from before the receiver reads the base
 		if err != nil {
 			return fail(err)
 		}
-		held = append(held, unhold)
+		claims, held = append(claims, claim), append(held, claim.Release)
 		base, err := s.Group().BaseAt(slots[s])
 		if err != nil {
 			return fail(err)

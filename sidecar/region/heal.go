@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shardlog"
 	"quorate/tick"
 )
 
@@ -200,22 +201,22 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cl
 			release()
 		}
 	}()
+	loading, cancel := context.WithCancel(ctx)
+	defer cancel()
 	// After the image, replay continues from this region's own logs.
 	for _, s := range r.shards.All() {
 		from := s.Group().Status().Base
 		if s.IsMain() {
 			from = wanted.InMain()
 		}
-		unhold, err := s.Holds().Hold(from)
+		claim, err := s.Holds().Claim(shardlog.Seeding, from, cancel)
 		if err != nil {
 			return nil, err
 		}
-		defer unhold()
+		defer claim.Release()
 	}
 	// Stop loading if replay resumes in the meantime, for instance because someone
 	// fixed the cause.
-	loading, cancel := context.WithCancel(ctx)
-	defer cancel()
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	defer cancel()

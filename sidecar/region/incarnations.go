@@ -1,6 +1,7 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,9 +49,7 @@ func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, membe
 			err = r.exchange(ctx, db, member, ready)
 		}
 		if errors.Is(err, pgserver.ErrReplace) {
-			if err = r.reseed(ctx, db, member); err == nil {
-				err = member.MarkReplace("")
-			}
+			err = r.reseed(ctx, db, member)
 		}
 		if err != nil && ctx.Err() == nil {
 			r.fail(err)
@@ -120,17 +119,24 @@ func (r *Region) reseed(ctx context.Context, db *pgserver.Server, member *cluste
 		r.main.ForgetDurable()
 		r.health.Clear(health.OutOfService)
 	})
-	st := r.main.Group().Status()
-	above := st.Base
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	above, drop := r.shards.ClaimForSeeding(member, func() { cancel(errSeedingOutgrown) })
+	defer drop()
 	if r.main.Group().NeedsSnapshot() {
-		above = st.Chosen + 1
+		above = r.main.Group().Status().Chosen + 1
 	}
 	bases, err := r.seeder(db, member).Seed(ctx, above)
-	if err != nil {
-		return err
+	if err == nil {
+		err = r.shards.RestartAll(ctx, member, bases)
 	}
-	return r.shards.RestartAll(ctx, member, bases)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return member.MarkReplace("")
 }
+
+var errSeedingOutgrown = errors.New("seeding is begun again, because the log that follows the image would have filled the disk: if that repeats, give the log a larger disk")
 
 // watchBehind ends an incarnation when the other regions have truncated entries that
 // this one still needs.
@@ -205,6 +211,12 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 		return s.Learn(ctx)
 	})
 	g.Go(func() error { return r.watchBehind(ctx) })
+	g.Go(func() error {
+		if r.shards.WatchBudget(ctx, member) {
+			return r.discard(ctx, db, member, errors.New(shard.Outgrown))
+		}
+		return nil
+	})
 	var ready *replacement
 	g.Go(func() error {
 		if ready = r.heal(ctx, db, member); ready != nil {

@@ -14,24 +14,23 @@ import (
 	"quorate/tick"
 )
 
-// A transaction that has written and stays open keeps the replication slot's
-// restart_lsn at its beginning, and therefore the log of everything committed here
-// since. PostgreSQL advances that position only every 15 s or so, so a transaction
-// younger than blockerAge is not worth reporting.
-const blockerAge = 30 * time.Second
-
-// reportTruncationBlocker records which session keeps the log from being truncated. kept says that
-// the log is kept only for commits that the server could still send again. logged is the session
-// that was logged last.
+// reportTruncationBlocker records which session keeps the log from being truncated: a transaction that
+// has written and stays open keeps the replication slot's restart_lsn at its beginning, and therefore the
+// log of everything committed here since. kept says that a log is kept for such commits. logged is the
+// session that was logged last.
 func (c *connection) reportTruncationBlocker(ctx context.Context, kept bool, logged *int32) error {
+	if err := c.endDoomed(ctx); err != nil {
+		return err
+	}
 	var k *pgserver.Writer
 	if kept {
 		var err error
-		if k, err = pgserver.OldestWriter(ctx, c.position, blockerAge); err != nil {
+		if k, err = pgserver.OldestWriter(ctx, c.position, time.Second); err != nil {
 			return err
 		}
 	}
-	if k == nil {
+	c.shards.NoteWriter(k)
+	if k == nil || k.Open < shard.LongHold {
 		*logged = 0
 		c.region.health.Clear(health.TruncationBlocked)
 		return nil
@@ -45,6 +44,21 @@ func (c *connection) reportTruncationBlocker(ctx context.Context, kept bool, log
 	return nil
 }
 
+// endDoomed ends the session whose transaction is about to fill the log's disk, if there is one.
+func (c *connection) endDoomed(ctx context.Context) error {
+	k := c.shards.Doomed()
+	if k == nil {
+		return nil
+	}
+	ended, err := k.End(ctx, c.position)
+	if ended {
+		c.shards.NoteEnded(k)
+		c.log.Error("ended a session, because the log that is kept for its open transaction is about to fill the disk; log.spare_transactions turns that off",
+			"pid", k.PID, "user", k.User, "application", k.Application, "state", k.State, "transaction_open", k.Open.Round(time.Second))
+	}
+	return err
+}
+
 // truncateLogs records what the database has on disk and truncates the log, until ctx ends.
 func (c *connection) truncateLogs(ctx context.Context) error {
 	var told string
@@ -52,6 +66,8 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 	var redelivered entry.LSN // from the previous check: by now it is certainly on the server's disk
 	var landmark entry.LSN
 	reading := pgserver.PeriodicCheck{What: "read up to where PostgreSQL has flushed", Log: c.log}
+	var pressed bool // a log exceeds its budget, and is kept for commits that the server could send again
+	defer c.shards.NoteWriter(nil)
 	turn, resumptionDue := 0, c.server.Gauge.Due()
 	for tick.Wait(ctx, shard.TruncateEvery) == nil {
 		parts, due := c.shards.DueForTruncation(turn)
@@ -65,8 +81,8 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 			err = errors.Join(err, part.CountDurable(ctx, applied))
 		}
 		at := redelivered
-		if err == nil && resumptionDue() {
-			at, err = c.resumption(ctx, &landmark)
+		if err == nil && (resumptionDue() || pressed) {
+			at, err = c.resumption(ctx, &landmark, pressed)
 		}
 		if ended := reading.Outcome(c.position, err); ended != nil {
 			return endOf(ctx, ended)
@@ -76,16 +92,21 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 		}
 		if redelivered > 0 {
 			// A log that cannot be truncated now does no harm yet.
-			for _, part := range parts {
-				blocked, err := part.TruncateLog(ctx, redelivered)
-				if blocked || part == c.session {
-					err = errors.Join(err, c.reportTruncationBlocker(ctx, blocked, &blocker))
-				}
+			warn := func(s *shard.Shard, err error) {
 				if err != nil && ctx.Err() == nil && err.Error() != told {
 					told = err.Error()
-					part.Shard().Logger().Warn("cannot truncate the log, retrying", "err", err)
+					s.Logger().Warn("cannot truncate the log, retrying", "err", err)
 				}
 			}
+			kept := false
+			pressed = false
+			for _, part := range parts {
+				blocked, err := part.TruncateLog(ctx, redelivered)
+				warn(part.Shard(), err)
+				r := part.Shard().Retention()
+				kept, pressed = kept || blocked, pressed || blocked && r.Bytes > r.Budget.Bytes
+			}
+			warn(c.main, c.reportTruncationBlocker(ctx, kept, &blocker))
 		}
 		redelivered = max(redelivered, at)
 	}
@@ -100,8 +121,8 @@ const resumedBytesMax = 64 << 20
 // After a bulk load that position stays far behind until the server has written a
 // landmark and a later position is confirmed. So a landmark is requested, the last time
 // at *asked. With an open transaction that would not help: decoding waits for it, and
-// restarts where it began.
-func (c *connection) resumption(ctx context.Context, asked *entry.LSN) (entry.LSN, error) {
+// restarts where it began. pressed says that the log's budget cannot wait for the server either.
+func (c *connection) resumption(ctx context.Context, asked *entry.LSN, pressed bool) (entry.LSN, error) {
 	var at, confirmed, now entry.LSN
 	var writers bool
 	if err := c.position.QueryRow(ctx, `SELECT coalesce(restart_lsn, '0/0')::text, coalesce(confirmed_flush_lsn, '0/0')::text, pg_current_wal_insert_lsn()::text,
@@ -109,7 +130,7 @@ func (c *connection) resumption(ctx context.Context, asked *entry.LSN) (entry.LS
 		FROM pg_replication_slots WHERE slot_name = $1`, c.region.incarnationName()).Scan(&at, &confirmed, &now, &writers); err != nil {
 		return 0, err
 	}
-	if writers || confirmed < at+resumedBytesMax || confirmed < *asked {
+	if writers || confirmed < at+resumedBytesMax && !pressed || confirmed < *asked {
 		return at, nil
 	}
 	*asked = now

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/health"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shardlog"
 )
 
 // The states of a slot.
@@ -53,9 +53,8 @@ func (s *Service) needsOf(r *registry, slot *Slot) (needs []need) {
 }
 
 // consumed is a shardlog.Consumer. It goes by the recorded positions, from which the next leader continues.
-func (s *Service) consumed(log string) paxosgroup.Slot {
+func (s *Service) consumed(log string) (holds shardlog.List) {
 	r := s.journal.cached()
-	lowest := unbounded
 	for _, u := range s.uses.list(r) {
 		slot := u.slot
 		if recorded, ok := r.find(slot.id()); ok && !u.temporary {
@@ -64,12 +63,12 @@ func (s *Service) consumed(log string) paxosgroup.Slot {
 		switch main, _ := r.Shards[slot.Shard].needs(slot.Confirmed); {
 		case u.creating || s.lost(&slot): // the snapshot holds the logs
 		case log == admin.MainShard:
-			lowest = min(lowest, main)
+			holds = append(holds, shardlog.Hold{Kind: shardlog.ReplicationSlot, Name: slot.Name, After: main})
 		case log == slot.Shard: // also while it is folded, because it goes on from there
-			lowest = min(lowest, slot.Confirmed.Own)
+			holds = append(holds, shardlog.Hold{Kind: shardlog.ReplicationSlot, Name: slot.Name, After: slot.Confirmed.Own})
 		}
 	}
-	return lowest
+	return holds
 }
 
 // endOf returns the position after all that this region's database has of a shard; zero while the shard moves.
@@ -92,13 +91,6 @@ func (s *Service) endOf(shardName string) (position, error) {
 	}
 }
 
-// keptBytes returns how much of a log must stay for the entries after a slot. The log loses whole files only.
-func keptBytes(disk shard.Disk, after paxosgroup.Slot) int64 {
-	const unit = 64 << 10
-	size := disk.Bytes()
-	return min(size, unit*int64(sort.Search(int(size/unit)+1, func(i int) bool { return disk.CutTo(int64(i)*unit) <= after })))
-}
-
 // reports describes all slots. Only the leader knows their consumers.
 func (s *Service) reports(r *registry) (reports []report) {
 	for _, u := range s.uses.list(r) {
@@ -116,7 +108,7 @@ func (s *Service) reports(r *registry) (reports []report) {
 				one.state = stateWaiting
 			}
 			for _, n := range s.needsOf(r, slot) {
-				kept := keptBytes(n.log.Disk(), n.after)
+				kept := n.log.Disk().Kept(n.after)
 				if one.kept += kept; kept > int64(s.cfg.Region.Log.MaxBytes)/2 {
 					one.state = stateAtRisk
 				}

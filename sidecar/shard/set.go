@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pacing"
+	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/replaystop"
 	"quorate/sidecar/seeding"
@@ -47,7 +48,7 @@ type Set struct {
 	pacing     pacing.Rules
 	tracer     *tracing.Tracer
 	metrics    replayMetrics
-	consumers  shardlog.Consumers
+	consumers  []shardlog.Consumer
 	annotators []func(shard string, r *admin.RegionStatus)
 
 	clusterID uint64
@@ -70,6 +71,12 @@ type Set struct {
 	judge      verdict.Judge
 	departures atomic.Uint64
 	witnessed  witnessed // only in a region without a database
+
+	// About the budget of the logs.
+	incarnated atomic.Bool                     // see WatchBudget
+	writer     atomic.Pointer[pgserver.Writer] // see NoteWriter
+	doomed     atomic.Pointer[pgserver.Writer] // see Doomed
+	ended      atomic.Pointer[endedTransaction]
 
 	schemaHolds int // see HoldSchemaChanges
 
@@ -128,6 +135,10 @@ func NewSet(c Config, shared Shared) *Set {
 	for _, record := range c.Shards {
 		set.include(record)
 	}
+	set.health.AddSource(set.reportHolds)
+	if c.Registry != nil {
+		c.Registry.MustRegister(holdMetrics{set})
+	}
 	return set
 }
 
@@ -138,6 +149,7 @@ func (set *Set) Run(ctx context.Context, member *cluster.Member) error {
 	g.Go(func() error { return set.makeSpans(ctx) })
 	g.Go(func() error { return set.assemble(ctx, member) })
 	g.Go(func() error { return set.advanceMarks(ctx) })
+	g.Go(func() error { return set.keepBudget(ctx, member) })
 	set.ForEach(ctx, g, func(ctx context.Context, s *Shard) error {
 		g.Go(func() error { return s.logLeaders(ctx) })
 		g.Go(func() error { return s.followPreference(ctx) })

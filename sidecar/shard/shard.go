@@ -2,7 +2,9 @@ package shard
 
 import (
 	"log/slog"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
@@ -32,7 +34,12 @@ type Shard struct {
 	relations *entry.RelationCache // for descriptions of entries
 	recent    *recent.Commits      // when the newest commits passed their stages here
 	disk      Disk
-	holds     shardlog.Holds
+
+	holds       shardlog.Holds
+	retention   retention
+	truncating  sync.Mutex // held during a truncation; take it before mu
+	stall       stall      // see stuck
+	connectedAt time.Time  // the same
 
 	placed   cluster.ShardRecord // of a secondary shard: where its commits are ordered
 	recorded paxosgroup.Slot     // the decision about that which the database has recorded
@@ -90,8 +97,10 @@ func (s *Shard) Holds() *shardlog.Holds { return &s.holds }
 
 // Disk is the disk space of the shard's log.
 type Disk struct {
-	Bytes func() int64                     // size of the log
-	CutTo func(left int64) paxosgroup.Slot // see slotlog.Log.CutTo
+	Bytes func() int64                      // size of the log
+	CutTo func(left int64) paxosgroup.Slot  // see slotlog.Log.CutTo
+	Kept  func(after paxosgroup.Slot) int64 // see slotlog.Log.Kept
+	Free  func() (free, disk int64)         // see slotlog.Room
 	Room  func() (full, low bool)
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/ledger"
@@ -21,22 +22,23 @@ type State string
 // roleState is the part that one incarnation of the database plays in the shard. The zero
 // value stands for a database that no session has checked yet.
 type roleState struct {
-	state     State
-	applied   paxosgroup.Slot
-	asked     paxosgroup.Slot   // up to here something waits, or has waited, for replay
-	durable   paxosgroup.Slot   // everything up to here is on disk in this database, with no large transaction cut in two
-	progress  uint64            // replay's progress when the last session ended; applied is valid for that
-	open      bool              // the fence is open
-	openSince time.Time         // when this process opened the fence
-	opened    opening           // when the fence was last opened after another region's term
-	proposing paxosgroup.Ballot // term in which captured commits are proposed; zero: none
-	restart   paxosgroup.Ballot // the stream must start over, and propose in this term
-	settled   bool              // no local transaction is left that could still commit or be divergent
-	conflict  string            // the entry that does not fit the database and has stopped replay; empty: none
-	held      bool              // replay waits for an image
-	halt      Halt              // where replay has stopped
-	portion   portion           // of the large transaction that replay applied last
-	readsBack time.Time         // since when a promotion has waited for the server to send what replay wrote; zero: it does not
+	state       State
+	applied     paxosgroup.Slot
+	asked       paxosgroup.Slot   // up to here something waits, or has waited, for replay
+	durable     paxosgroup.Slot   // everything up to here is on disk in this database, with no large transaction cut in two
+	redelivered entry.LSN         // the server sends no commit again that ends below it
+	progress    uint64            // replay's progress when the last session ended; applied is valid for that
+	open        bool              // the fence is open
+	openSince   time.Time         // when this process opened the fence
+	opened      opening           // when the fence was last opened after another region's term
+	proposing   paxosgroup.Ballot // term in which captured commits are proposed; zero: none
+	restart     paxosgroup.Ballot // the stream must start over, and propose in this term
+	settled     bool              // no local transaction is left that could still commit or be divergent
+	conflict    string            // the entry that does not fit the database and has stopped replay; empty: none
+	held        bool              // replay waits for an image
+	halt        Halt              // where replay has stopped
+	portion     portion           // of the large transaction that replay applied last
+	readsBack   time.Time         // since when a promotion has waited for the server to send what replay wrote; zero: it does not
 }
 
 // opening is when the fence was opened after another region's term, or for the first

@@ -13,13 +13,14 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/seeding"
+	"quorate/sidecar/shardlog"
 )
 
 // Each region truncates its own log, in two steps. Above log.keep_bytes it drops what
-// no region needs any more; above log.max_bytes also what regions that are behind or
+// no region needs any more; above its budget also what regions that are behind or
 // down would need, which are then re-seeded. Neither step passes what this region's own
 // database has on disk: that database, and not the log, is the copy of a truncated
-// entry that counts.
+// entry that counts. See keepBudget for what happens if the disk fills all the same.
 
 const (
 	// TruncateEvery is the interval between truncation checks.
@@ -50,27 +51,21 @@ func cutAt(base paxosgroup.Slot, size int64, leaving func(bytes int64) paxosgrou
 	return to
 }
 
-// neededByOthers returns the slot up to which no other region needs this region's log,
-// as far as is known. A region that was never heard of needs all of it. A region with a
-// database may have to continue from what it has on disk, a witness from what it knows
-// to be chosen. A gateway needs nothing: it begins again wherever a log begins.
-func (s *Shard) neededByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID) paxosgroup.Slot {
-	lowest := paxosgroup.Slot(math.MaxUint64)
-	for _, member := range m.Members {
-		if member.ID == self || member.Region == s.cfg.Region || cluster.IsGateway(s.cfg, member) {
-			continue
-		}
-		r := s.others.Heard(member.Region)
-		switch {
-		case r.ReplicaID != member.ID:
-			lowest = 0 // only its successor was heard of, or nothing
-		case member.Kind == paxosgroup.Witness:
-			lowest = min(lowest, r.Chosen)
-		default:
-			lowest = min(lowest, r.Durable)
-		}
+// needsOf returns the limits that holds set.
+func needsOf(holds shardlog.List) needs {
+	return needs{
+		own:    holds.Only(func(k shardlog.Kind) bool { return !k.YieldsAtBudget() }).Limit(),
+		others: holds.Only(shardlog.Kind.YieldsAtBudget).Limit(),
 	}
-	return min(lowest, s.set.consumers.Limit(s.name))
+}
+
+// limitsAt returns the limits of a log of some size, on its disk.
+func (s *Shard) limitsAt(size int64) config.Log {
+	limits := s.logLimits()
+	if size > int64(limits.KeepBytes) {
+		limits.MaxBytes = max(limits.KeepBytes, config.ByteSize(s.budget(size).Bytes))
+	}
+	return limits
 }
 
 // countedMax is how many shards' databases one check looks at. When a region is lost, all
@@ -148,65 +143,74 @@ func (se *Session) CountDurable(ctx context.Context, applied paxosgroup.Slot) er
 }
 
 // TruncateLog truncates the log if that is due. The server sends no commit again that ends
-// below redelivered. blocked reports that the log is kept only for commits that the server could send again.
+// below redelivered. blocked reports that the log is kept for commits that the server could send again.
 func (se *Session) TruncateLog(ctx context.Context, redelivered entry.LSN) (blocked bool, err error) {
-	st := se.group.Status()
-	size, limits := se.shard.disk.Bytes(), se.shard.logLimits()
+	se.mu.Lock()
+	se.role.redelivered = redelivered
+	se.mu.Unlock()
+	return se.shard.truncate(ctx, se.member, math.MaxUint64)
+}
+
+// truncate is TruncateLog that stops at a slot. It needs no session, but an incarnation that runs.
+func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost paxosgroup.Slot) (blocked bool, err error) {
+	s.truncating.Lock()
+	defer s.truncating.Unlock()
+	size := s.disk.Bytes()
+	limits := s.limitsAt(size)
 	if size <= int64(limits.KeepBytes) {
 		return false, nil
 	}
-	n := needs{others: se.shard.neededByOthers(st.Membership, st.ID)}
-	se.mu.Lock()
-	n.own = min(se.role.durable, se.view.learned, se.shard.holds.Limit(time.Now()))
-	wanted := cutAt(st.Base, size, se.shard.disk.CutTo, limits, n)
-	// Own commits that the server may send again are recognised by their entries in the
-	// log.
-	to := se.view.keptAfter(min(wanted, se.shard.account.Own.Through(redelivered)))
-	se.mu.Unlock()
-	blocked = wanted > max(to, st.Base)
-	if to <= st.Base {
+	st := s.group.Status()
+	holds := s.heldBy(st, knownDatabase)
+	n := needsOf(holds)
+	resent := holds.Of(shardlog.RecentCommits).Limit()
+	blocked = max(resent, st.Base) < s.disk.CutTo(int64(float64(limits.KeepBytes)*cutTo))
+	to := min(cutAt(st.Base, size, s.disk.CutTo, limits, n), atMost)
+	s.mu.Lock()
+	redelivered := s.role.redelivered
+	if to = s.view.keptAfter(to); to <= st.Base || s.incarnation != s.database.Incarnation() {
+		s.mu.Unlock()
 		return blocked, nil
 	}
-	se.mu.Lock()
-	if se.set.saved < se.set.placings || !se.shard.holds.BeginTruncation(to, time.Now()) {
-		se.mu.Unlock()
+	if s.set.saved < s.set.placings || !s.holds.BeginTruncation(to, time.Now()) {
+		s.mu.Unlock()
 		return blocked, nil // needed by an image that was begun in the meantime, or not noted elsewhere yet
 	}
-	f := cluster.Checkpoint{Incarnation: se.database.Incarnation(), Slot: to, LastForeign: se.view.ground.LastForeign, EffectiveLSN: se.view.ground.EffectiveLSN, Redelivered: max(redelivered, se.view.ground.Redelivered)}
-	for _, t := range se.view.foreign {
+	f := cluster.Checkpoint{Incarnation: s.database.Incarnation(), Slot: to, LastForeign: s.view.ground.LastForeign, EffectiveLSN: s.view.ground.EffectiveLSN, Redelivered: max(redelivered, s.view.ground.Redelivered)}
+	for _, t := range s.view.foreign {
 		if t.slot <= to {
 			f.LastForeign = t.term
 		}
 	}
-	if lsn, ok := se.shard.account.Own.LastAt(to); ok {
+	if lsn, ok := s.account.Own.LastAt(to); ok {
 		f.EffectiveLSN = lsn
 	}
-	se.mu.Unlock()
-	err = se.member.Mark(func(id *cluster.Identity) {
-		if se.shard.IsMain() {
+	s.mu.Unlock()
+	err = member.Mark(func(id *cluster.Identity) {
+		if s.IsMain() {
 			id.Cut, id.Checkpoints = true, cluster.AfterCut(id.Checkpoints, st.Base, f)
 			return
 		}
-		id.ChangeShard(se.shard.name, func(r *cluster.ShardRecord) {
+		id.ChangeShard(s.name, func(r *cluster.ShardRecord) {
 			r.Cut, r.Checkpoints = true, cluster.AfterCut(r.Checkpoints, st.Base, f)
 		})
 	})
 	if err != nil {
 		return blocked, err
 	}
-	if err := se.group.Truncate(ctx, to); err != nil {
+	if err := s.group.Truncate(ctx, to); err != nil {
 		return blocked, fmt.Errorf("truncate the log up to slot %d: %w", to, err)
 	}
-	se.mu.Lock()
-	se.view.ground = f
-	se.view.foreign = slices.DeleteFunc(se.view.foreign, func(t foreignTerm) bool { return t.slot <= to })
-	se.view.large.Forget(to)
-	se.view.runs.Forget(to)
-	se.mu.Unlock()
+	s.mu.Lock()
+	s.view.ground = f
+	s.view.foreign = slices.DeleteFunc(s.view.foreign, func(t foreignTerm) bool { return t.slot <= to })
+	s.view.large.Forget(to)
+	s.view.runs.Forget(to)
+	s.mu.Unlock()
 	if to > n.others {
-		se.log.Warn("log truncated beyond what regions that are behind or down need: they will be re-seeded", "slot", to, "needed_after", n.others, "bytes", size)
+		s.log.Warn("log truncated beyond what regions that are behind or down need: they will be re-seeded", "slot", to, "needed_after", n.others, "bytes", size)
 	} else {
-		se.log.Debug("log truncated", "slot", to, "bytes", size)
+		s.log.Debug("log truncated", "slot", to, "bytes", size)
 	}
 	return blocked, nil
 }
@@ -214,16 +218,23 @@ func (se *Session) TruncateLog(ctx context.Context, redelivered entry.LSN) (bloc
 // trimWitness truncates the log of a region without a database, up to where enough
 // databases have everything on disk that this log is not needed.
 func (s *Shard) trimWitness(ctx context.Context) error {
+	return s.trimWithoutDatabase(ctx, func(paxosgroup.Slot) (bool, error) { return true, nil })
+}
+
+// trimWithoutDatabase is trimWitness that asks begin before it truncates.
+func (s *Shard) trimWithoutDatabase(ctx context.Context, begin func(to paxosgroup.Slot) (bool, error)) error {
 	s.Status(ctx, true) // updates what is known of the other regions
-	st := s.group.Status()
-	size, limits := s.disk.Bytes(), s.logLimits()
+	st, size := s.group.Status(), s.disk.Bytes()
+	limits := s.limitsAt(size)
 	if size <= int64(limits.KeepBytes) {
 		return nil
 	}
-	n := needs{own: s.dispensable(st), others: s.neededByOthers(st.Membership, st.ID)}
-	to := cutAt(st.Base, size, s.disk.CutTo, limits, n)
+	to := cutAt(st.Base, size, s.disk.CutTo, limits, needsOf(s.heldBy(st, noDatabase)))
 	if to <= st.Base {
 		return nil
+	}
+	if begun, err := begin(to); !begun || err != nil {
+		return err
 	}
 	if err := s.group.Truncate(ctx, to); err != nil {
 		return fmt.Errorf("truncate the log up to slot %d: %w", to, err)
@@ -238,9 +249,15 @@ func (s *Shard) dispensable(st paxosgroup.Status) paxosgroup.Slot {
 	if cluster.OwnIsGateway(s.cfg, st.Membership) {
 		return st.Chosen
 	}
+	return min(s.durableElsewhere(st), st.Chosen)
+}
+
+// durableElsewhere returns the slot up to which so many other regions have everything in their databases
+// that no commit depends on this one.
+func (s *Shard) durableElsewhere(st paxosgroup.Status) paxosgroup.Slot {
 	var durable []paxosgroup.Slot
 	for _, member := range st.Membership.Members {
-		if member.Kind != paxosgroup.Voter {
+		if member.Kind != paxosgroup.Voter || member.Region == s.cfg.Region {
 			continue
 		}
 		if r := s.others.Heard(member.Region); r.ReplicaID == member.ID {
@@ -253,5 +270,5 @@ func (s *Shard) dispensable(st paxosgroup.Status) paxosgroup.Slot {
 	if len(durable) < needed {
 		return 0
 	}
-	return min(durable[needed-1], st.Chosen)
+	return durable[needed-1]
 }

@@ -95,7 +95,7 @@ func TestGatewayHoldsNoLog(t *testing.T) {
 	m := paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "other", Kind: paxosgroup.Learner}}}
 	for kind, want := range map[string]paxosgroup.Slot{config.KindLearner: 0, config.KindGateway: math.MaxUint64} {
 		regions := []config.Region{{Name: "r1", Kind: config.KindVoter}, {Name: "other", Kind: kind}}
-		if got := newMain(&config.Config{Region: "r1", Regions: regions}).neededByOthers(m, 1); got != want {
+		if got := newMain(&config.Config{Region: "r1", Regions: regions}).heldByOthers(m, 1).Limit(); got != want {
 			t.Errorf("beside a %s the log can be truncated up to slot %d, want %d", kind, got, want)
 		}
 	}

@@ -1,6 +1,6 @@
 // Package shardlog reads the log of a shard, and keeps track of what must stay in it. Whatever
 // consumes transactions, such as the change feed, follows a log with a Reader and registers
-// with Consumers, so that truncation need not know it.
+// as a Consumer, so that truncation need not know it.
 //
 // replaying.go joins a log and package replay: it says which entries change a database, which may
 // share a batch, and what the messages in them mean. Regions and restores both go through it, so

@@ -86,7 +86,7 @@ var mutantsOfTheArchive = []mutant{
 	{
 		name:   "the log does not wait for the archive",
 		breaks: "a store that is slow for a minute gets a gap",
-		edits:  []edit{{"sidecar/backups.go", "\t\tr.Shards().AddConsumer(parts.archiver.Consumed)\n", "\t\tif !ON {\n\t\t\tr.Shards().AddConsumer(parts.archiver.Consumed)\n\t\t}\n"}},
+		edits:  []edit{{"sidecar/backups.go", "\t\tr.Shards().AddConsumer(shardlog.Reading(shardlog.Archive, parts.archiver.Consumed))\n", "\t\tif !ON {\n\t\t\tr.Shards().AddConsumer(shardlog.Reading(shardlog.Archive, parts.archiver.Consumed))\n\t\t}\n"}},
 		tests:  []string{"test/release TestBackupStoreFails"},
 	},
 	{

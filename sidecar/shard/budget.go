@@ -1,0 +1,224 @@
+package shard
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/cluster"
+	"quorate/sidecar/pgserver"
+	"quorate/sidecar/shardlog"
+	"quorate/tick"
+)
+
+// Outgrown is the reason, in cluster.Identity.Replace, of a database that was given up for the sake of the
+// log's disk. Until it is replaced, the region keeps its logs as a witness does.
+const Outgrown = "it was so far behind that the log which it needed would have filled the disk"
+
+const (
+	// stuckFor is how long the log's disk must have been full, without any progress of a database that
+	// is connected, before that is given up. As long as it goes on, it frees the disk by itself.
+	stuckFor = 20 * time.Second
+	// endedShownFor is how long HEALTH tells of a transaction that was ended.
+	endedShownFor = time.Minute
+)
+
+// reach is how far a database has got with a shard's log.
+type reach struct {
+	durable, resent paxosgroup.Slot
+	fragments       uint32
+}
+
+// stall tells since when a database has got nowhere with a log whose disk is full.
+type stall struct {
+	at    reach
+	since time.Time
+}
+
+// keepBudget measures the holds on all logs, and has them yield before the disk is full, until ctx ends.
+func (set *Set) keepBudget(ctx context.Context, member *cluster.Member) error {
+	var told string
+	for tick.Wait(ctx, TruncateEvery) == nil {
+		var doomed *pgserver.Writer
+		for _, s := range set.All() {
+			writer := set.writer.Load()
+			yield, err := s.checkBudget(ctx, member, time.Now())
+			if yield.Transaction && writer == set.writer.Load() {
+				doomed = writer
+			}
+			if err != nil && ctx.Err() == nil && err.Error() != told {
+				told = err.Error()
+				s.log.Warn("cannot truncate the log, retrying", "err", err)
+			}
+		}
+		set.doomed.Store(doomed)
+	}
+	return nil
+}
+
+// standing returns what the region has beside its logs.
+func (set *Set) standing(member *cluster.Member) standing {
+	switch id, _ := member.Current(); {
+	case !set.cfg.Own().HasDatabase() || id.Replace == Outgrown:
+		return noDatabase
+	case set.incarnated.Load():
+		return knownDatabase
+	}
+	return unknownDatabase
+}
+
+// checkBudget is one check of one log.
+func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now time.Time) (shardlog.Yield, error) {
+	is := s.set.standing(member)
+	r := s.measure(is, now)
+	if r.Bytes == 0 || !s.cfg.Own().HasDatabase() {
+		return shardlog.Yield{}, nil
+	}
+	if is == noDatabase {
+		if err := s.trimOutgrown(ctx, member); err != nil {
+			return shardlog.Yield{}, err
+		}
+	}
+	stuck := s.stuck(r.Holds, now)
+	if r.Bytes <= r.Budget.Brink {
+		return shardlog.Yield{}, nil
+	}
+	can := shardlog.Means{Reseed: is != noDatabase && stuck && s.replaceable(ctx, r.Budget)}
+	if w := s.set.writer.Load(); w != nil {
+		can.EndTransaction = !s.cfg.Log.SpareTransactions && w.Open >= LongHold
+	}
+	yield := r.Budget.Yielding(r.Holds, can)
+	if yield.Database {
+		if err := member.MarkReplace(Outgrown); err != nil {
+			return shardlog.Yield{}, fmt.Errorf("give up the database, for which the log fills its disk: %w", err)
+		}
+		s.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes, "hold", describeHold(r.Holds[0]))
+	}
+	if yield.Images {
+		s.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk", "bytes", r.Bytes)
+		s.holds.Yield(s.disk.CutTo(r.Budget.Brink))
+	}
+	return yield, nil
+}
+
+// stuck reports whether the database will not free the disk by itself soon: it is not connected, its
+// replay has stopped, or it has got nowhere for some time although the disk is full.
+func (s *Shard) stuck(holds shardlog.List, now time.Time) bool {
+	_, low := s.disk.Room()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at := reach{s.role.durable, holds.Of(shardlog.RecentCommits).Limit(), s.role.portion.done}
+	if !low || at != s.stall.at || now.Sub(s.set.begun) < stuckFor {
+		s.stall = stall{at, now}
+	}
+	switch {
+	case s.set.AnyStopped():
+		return s.cfg.Replay.Heal
+	case s.session == nil: // a start, a restart or a repair may be under way
+		return now.Sub(s.set.begun) >= stuckFor && now.Sub(s.connectedAt) >= stuckFor
+	}
+	s.connectedAt = now
+	return now.Sub(s.stall.since) >= stuckFor
+}
+
+// replaceable reports whether the database may be given up, and whether that would free the disk.
+func (s *Shard) replaceable(ctx context.Context, b shardlog.Budget) bool {
+	for _, x := range s.set.All() {
+		st := x.group.Status()
+		if st.Role == paxosgroup.Leader {
+			return false
+		}
+		x.Status(ctx, true) // updates what is known of the other regions
+		if x.durableElsewhere(st) < st.Base {
+			return false // it may be the only copy of what this log has lost
+		}
+	}
+	st := s.group.Status()
+	s.mu.Lock()
+	durable := s.role.durable
+	s.mu.Unlock()
+	// The database must not be one of the copies that anything rests on.
+	elsewhere := s.durableElsewhere(st)
+	return elsewhere >= max(durable, st.Base+1) && s.disk.Kept(min(elsewhere, st.Chosen)) <= b.Bytes
+}
+
+// trimOutgrown truncates the log of a region that has given its database up.
+func (s *Shard) trimOutgrown(ctx context.Context, member *cluster.Member) error {
+	if s.set.incarnated.Load() { // it is about to end
+		return nil
+	}
+	s.mu.Update(s.ForgetDurable)
+	return s.trimWithoutDatabase(ctx, func(to paxosgroup.Slot) (bool, error) {
+		// A seeding that has ended since keeps its claim until the mark is gone.
+		if s.set.standing(member) != noDatabase || !s.holds.BeginTruncation(to, time.Now()) {
+			return false, nil
+		}
+		// From now on only a database that came with an image at or after the base can use this log.
+		return true, member.Mark(func(id *cluster.Identity) {
+			if s.IsMain() {
+				id.Cut = true
+				return
+			}
+			id.ChangeShard(s.name, func(r *cluster.ShardRecord) { r.Cut = true })
+		})
+	})
+}
+
+// WatchBudget runs beside an incarnation of the database. It truncates logs that exceed their budget while
+// PostgreSQL is not connected. It returns true when the database has been given up, and false when ctx ends.
+func (set *Set) WatchBudget(ctx context.Context, member *cluster.Member) (outgrown bool) {
+	set.incarnated.Store(true)
+	defer set.incarnated.Store(false)
+	for tick.Wait(ctx, TruncateEvery) == nil {
+		if set.standing(member) == noDatabase {
+			return true
+		}
+		for _, s := range set.All() {
+			if r := s.Retention(); r.Bytes <= r.Budget.Bytes || s.Snapshot().Session != nil {
+				continue
+			}
+			// Nobody knows whether the server still has its disk, so other databases must have the entries too.
+			s.Status(ctx, true)
+			if _, err := s.truncate(ctx, member, s.dispensable(s.group.Status())); err != nil && ctx.Err() == nil {
+				s.log.Warn("cannot truncate the log, retrying", "err", err)
+			}
+		}
+	}
+	return false
+}
+
+// ClaimForSeeding keeps the logs for an image that is about to be loaded, and returns the slot of main's log
+// that the image must include. If the claims have to yield, yielded is called.
+func (set *Set) ClaimForSeeding(member *cluster.Member, yielded func()) (above paxosgroup.Slot, drop func()) {
+	var claims []*shardlog.Claim
+	for _, s := range set.All() {
+		st := s.group.Status()
+		from := st.Base
+		if set.standing(member) == noDatabase { // the disk is nearly full, so keep no more than is needed
+			from = max(from, s.dispensable(st))
+		}
+		claims = append(claims, s.holds.ClaimRest(shardlog.Seeding, from, yielded))
+	}
+	return claims[0].After, func() {
+		for _, c := range claims {
+			c.Drop()
+		}
+	}
+}
+
+// endedTransaction is what HEALTH says about the last transaction that was ended.
+type endedTransaction struct {
+	text string
+	at   time.Time
+}
+
+// Doomed returns the session whose transaction is to be ended now, or nil. It returns each once.
+func (set *Set) Doomed() *pgserver.Writer { return set.doomed.Swap(nil) }
+
+// NoteEnded records that the transaction of a session was ended.
+func (set *Set) NoteEnded(w *pgserver.Writer) {
+	set.ended.Store(&endedTransaction{at: time.Now(), text: fmt.Sprintf(
+		"session %d of user %s (application %q) was ended, because its transaction had been open for %v, and the log that was kept for it was about to fill the disk",
+		w.PID, w.User, w.Application, w.Open.Round(time.Second))})
+}

@@ -1,0 +1,175 @@
+package shard
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/cluster"
+	"quorate/sidecar/health"
+	"quorate/sidecar/pgserver"
+	"quorate/sidecar/seeding"
+	"quorate/sidecar/shardlog"
+)
+
+// Everything that keeps a shard's log from being truncated is in one list, which heldBy returns.
+// Truncation goes by it, holds yield by it, and operators see it.
+
+// standing is what a region has beside its log.
+type standing int
+
+const (
+	noDatabase      standing = iota // it is a witness or a gateway, or has given its database up
+	unknownDatabase                 // no incarnation runs, so the database may need the whole log
+	knownDatabase
+)
+
+// heldBy lists the holds on the log.
+func (s *Shard) heldBy(st paxosgroup.Status, is standing) shardlog.List {
+	holds := s.heldByOthers(st.Membership, st.ID)
+	if s.cfg.Own().HasDatabase() {
+		holds = append(holds, s.holds.List(time.Now())...)
+	}
+	switch is {
+	case noDatabase:
+		return append(holds, shardlog.Hold{Kind: shardlog.Copies, After: s.dispensable(st)})
+	case unknownDatabase:
+		return append(holds, shardlog.Hold{Kind: shardlog.Database, After: st.Base})
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	durable, whole := min(s.role.durable, s.view.learned), s.view.keptAfter(s.view.learned)
+	if whole < s.view.learned {
+		holds = append(holds, shardlog.Hold{Kind: shardlog.Pieces, After: whole})
+	}
+	if durable < whole || whole == s.view.learned { // otherwise the database has all that it can have
+		holds = append(holds, shardlog.Hold{Kind: shardlog.Database, After: durable})
+	}
+	// Own commits that the server may send again are recognised by their entries in the log.
+	return append(holds, shardlog.Hold{Kind: shardlog.RecentCommits, After: s.account.Own.Through(s.role.redelivered)})
+}
+
+// heldByOthers lists what other regions and consumers need of this region's log,
+// as far as is known. A region that was never heard of needs all of it. A region with a
+// database may have to continue from what it has on disk, a witness from what it knows
+// to be chosen. A gateway needs nothing: it begins again wherever a log begins.
+func (s *Shard) heldByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID) (holds shardlog.List) {
+	for _, member := range m.Members {
+		if member.ID == self || member.Region == s.cfg.Region || cluster.IsGateway(s.cfg, member) {
+			continue
+		}
+		hold := shardlog.Hold{Kind: shardlog.Region, Name: member.Region}
+		switch r := s.others.Heard(member.Region); {
+		case r.ReplicaID != member.ID: // only its successor was heard of, or nothing
+		case member.Kind == paxosgroup.Witness:
+			hold.After = r.Chosen
+		default:
+			hold.After = r.Durable
+		}
+		holds = append(holds, hold)
+	}
+	for _, consumer := range s.set.consumers {
+		holds = append(holds, consumer(s.name)...)
+	}
+	return holds
+}
+
+// Retention is why a log is as large as it is. It is zero while the log is within log.keep_bytes.
+type Retention struct {
+	Bytes  int64
+	Budget shardlog.Budget
+	Holds  shardlog.List // those that keep it from being truncated to log.keep_bytes, the largest first
+}
+
+// retention is what the last check of the budget has found. Its lock is a leaf.
+type retention struct {
+	mu     sync.Mutex
+	latest Retention
+
+	chosenAt slotTimes // only the check uses it; the learner's is there only while an incarnation runs
+}
+
+// Retention returns what the last check has found.
+func (s *Shard) Retention() Retention {
+	s.retention.mu.Lock()
+	defer s.retention.mu.Unlock()
+	return s.retention.latest
+}
+
+// budget returns that of the log, if it has some size.
+func (s *Shard) budget(size int64) shardlog.Budget {
+	free, disk := s.disk.Free()
+	return shardlog.BudgetOf(int64(s.cfg.Log.MaxBytes), size, free, disk)
+}
+
+// measure renews and returns the Retention.
+func (s *Shard) measure(is standing, now time.Time) (r Retention) {
+	chosen, _ := s.group.Chosen()
+	times := &s.retention.chosenAt
+	if n := len(times.slots); n == 0 || times.slots[n-1] < chosen {
+		times.add(chosen, now)
+	}
+	if size := s.disk.Bytes(); size > int64(s.cfg.Log.KeepBytes) {
+		st := s.group.Status()
+		r = Retention{Bytes: size, Budget: s.budget(size)}
+		wanted := s.disk.CutTo(int64(float64(s.cfg.Log.KeepBytes) * cutTo))
+		for _, h := range s.heldBy(st, is) {
+			if h.After = max(h.After, st.Base); h.After >= wanted {
+				continue
+			}
+			h.Bytes, h.Age = s.disk.Kept(h.After), times.lag(h.After, chosen, now)
+			// Recent commits are kept for a transaction if that is about as old as they are.
+			if w := s.set.writer.Load(); h.Kind == shardlog.RecentCommits && w != nil && w.Open >= h.Age/2 {
+				h.Kind, h.Name = shardlog.Transaction, fmt.Sprintf("session %d of user %s", w.PID, w.User)
+			}
+			r.Holds = append(r.Holds, h)
+		}
+		slices.SortStableFunc(r.Holds, func(a, b shardlog.Hold) int { return cmp.Compare(a.After, b.After) })
+	}
+	s.retention.mu.Lock()
+	defer s.retention.mu.Unlock()
+	s.retention.latest = r
+	return r
+}
+
+// NoteWriter records the session with the oldest transaction that has written; nil if there is none, or
+// if it does not matter.
+func (set *Set) NoteWriter(w *pgserver.Writer) { set.writer.Store(w) }
+
+// LongHold is how old a hold must be before HEALTH names it, and a transaction before it is ended.
+// PostgreSQL advances the position from which it would send commits again only every 15 s or so.
+const LongHold = 30 * time.Second
+
+// holdsShown is how many holds HEALTH names.
+const holdsShown = 3
+
+// reportHolds is a health.Source. It names the holds that keep a log beyond its budget.
+func (set *Set) reportHolds(shard string, now time.Time, report *health.Report) {
+	if ended := set.ended.Load(); ended != nil && now.Sub(ended.at) < endedShownFor {
+		report.Add(health.TruncationBlocked, health.Of(ended.text, health.ShowLog))
+	}
+	s := set.named(shard)
+	if s == nil {
+		return
+	}
+	r := s.Retention()
+	var named []string
+	for _, h := range r.Holds {
+		if !h.Kind.YieldsAtBudget() && h.Bytes > r.Budget.Bytes && h.Age >= LongHold && len(named) < holdsShown {
+			named = append(named, describeHold(h))
+		}
+	}
+	if len(named) > 0 {
+		report.Add(health.TruncationBlocked, health.Of(fmt.Sprintf("the log exceeds its budget of %s, and is held by %s",
+			seeding.Mebibytes(float64(r.Budget.Bytes)), strings.Join(named, " and ")), health.ShowStatus))
+	}
+}
+
+func describeHold(h shardlog.Hold) string {
+	what := strings.TrimSpace(string(h.Kind) + " " + h.Name)
+	return fmt.Sprintf("%q (%s, for %v)", what, seeding.Mebibytes(float64(h.Bytes)), h.Age.Round(time.Second))
+}
