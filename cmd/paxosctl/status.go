@@ -183,6 +183,9 @@ func printStatus(w io.Writer, v admin.ClusterStatus, pasteable func(string) stri
 		if r.Discarded != "" {
 			fmt.Fprintf(w, "%s: transactions that had committed there only when another region took over were discarded: %s\n", r.Name, r.Discarded)
 		}
+		for _, h := range r.LogHolds {
+			fmt.Fprintf(w, "%s: %s\n", r.Name, printable(oneLine.Replace(h.String())))
+		}
 		for _, b := range r.IndexBuilds {
 			fmt.Fprintf(w, "%s: %s\n", r.Name, b)
 		}

@@ -42,6 +42,16 @@ type RegionState struct {
 	Health      string     `json:"health"`
 	HealthCodes []string   `json:"health_codes,omitempty"`
 	LastHeard   *time.Time `json:"last_heard,omitempty"`
+	LogHolds    []LogHold  `json:"log_holds,omitempty"`
+}
+
+// LogHold is something that keeps a region's log from being truncated.
+type LogHold struct {
+	Kind       string `json:"kind"`
+	Name       string `json:"name,omitempty"`
+	After      uint64 `json:"after_slot"`
+	Bytes      uint64 `json:"bytes"`
+	AgeSeconds uint64 `json:"age_seconds"`
 }
 
 // Publish shows states in the views, in place of the previous ones of their shards. It runs every second, so it is

@@ -112,6 +112,7 @@ type RegionStatus struct {
 	Durable     paxosgroup.Slot        `json:"durable"`                // the database has everything up to here on disk; 0: none, or not known
 	FeedNext    paxosgroup.Slot        `json:"-"`                      // the leader's feed has published everything below; 0: not known
 	LogBytes    uint64                 `json:"log_bytes"`              // size of the log on disk
+	LogHolds    []LogHold              `json:"log_holds,omitempty"`    // the largest first
 	Discarded   string                 `json:"discarded,omitempty"`    // path, on that machine, of the newest file of discarded transactions; empty: none
 	LogLevel    int                    `json:"log_level,omitempty"`    // the log level that this database knows; 0: not known
 	LogLevelMax int                    `json:"-"`                      // the highest log level that this region supports; 0: not known
@@ -277,6 +278,7 @@ func StatusToProto(s ClusterStatus) *adminpb.StatusResponse {
 			Standing:      r.Standing,
 			Liveness:      string(r.Liveness),
 			IndexBuilds:   indexBuildsToProto(r.IndexBuilds),
+			LogHolds:      logHoldsToProto(r.LogHolds),
 			EqualAtNs:     r.Comparison.EqualAtNanoseconds(),
 			RegionsDiffer: r.Comparison.Differ,
 			Comparison:    r.Comparison.Note,
@@ -335,6 +337,7 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			Standing:    r.GetStanding(),
 			Liveness:    liveness.State(r.GetLiveness()),
 			IndexBuilds: indexBuildsFromProto(r.GetIndexBuilds()),
+			LogHolds:    logHoldsFromProto(r.GetLogHolds()),
 			Comparison:  ComparisonOf(r),
 		})
 		if since := r.GetSilentSinceNs(); since != 0 {

@@ -115,7 +115,7 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 	if err != nil {
 		s = r.last[region]
 		s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
-		s.IndexBuilds = nil
+		s.IndexBuilds, s.LogHolds = nil, nil
 		s.Health, s.Problems = "does not answer: "+status.Convert(err).Message(), health.Kinds{health.Unreachable}
 		if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
 			s.SilentSince = time.Now().UTC()
@@ -297,6 +297,10 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 	for _, b := range r.IndexBuilds {
 		builds = append(builds, admin.IndexBuild{Token: b.Token, Index: b.Index, State: b.State, Phase: b.Phase, Percent: int(b.Percent)})
 	}
+	var holds []admin.LogHold
+	for _, h := range r.LogHolds {
+		holds = append(holds, admin.LogHold{Kind: h.Kind, Name: h.Name, After: paxosgroup.Slot(h.After), Bytes: h.Bytes, AgeSeconds: h.AgeSeconds})
+	}
 	return admin.RegionStatus{
 		Name: r.Region, Reachable: true, ReplicaID: paxosgroup.ReplicaID(r.ReplicaId), Role: r.Role, State: r.State,
 		Leader: r.Leader, Writable: r.Writable, WritableFor: time.Duration(r.WritableForNs),
@@ -306,7 +310,7 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		Incarnation: paxosgroup.Incarnation(r.Incarnation), Kind: r.Kind, Base: paxosgroup.Slot(r.Base), Durable: paxosgroup.Slot(r.Durable),
 		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),
-		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill, IndexBuilds: builds,
+		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill, IndexBuilds: builds, LogHolds: holds,
 		Comparison: admin.ComparisonOf(r), Liveness: liveness.State(r.Liveness),
 	}
 }
@@ -317,6 +321,10 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 	for _, b := range s.IndexBuilds {
 		builds = append(builds, &sidecarpb.IndexBuild{Token: b.Token, Index: b.Index, State: b.State, Phase: b.Phase, Percent: uint32(b.Percent)})
 	}
+	var holds []*sidecarpb.LogHold
+	for _, h := range s.LogHolds {
+		holds = append(holds, &sidecarpb.LogHold{Kind: h.Kind, Name: h.Name, After: uint64(h.After), Bytes: h.Bytes, AgeSeconds: h.AgeSeconds})
+	}
 	return &sidecarpb.RegionReply{
 		Region: s.Name, ReplicaId: uint32(s.ReplicaID), Incarnation: uint64(s.Incarnation), Role: s.Role, State: s.State,
 		Writable: s.Writable, WritableForNs: int64(s.WritableFor), Leader: s.Leader, BallotCounter: s.Ballot.Counter, BallotReplica: uint32(s.Ballot.Replica),
@@ -324,7 +332,7 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 		Healthy: s.Healthy, Health: s.Health, HealthCodes: s.Problems.Codes(), LeaseDurationNs: int64(lease),
 		Kind: s.Kind, Base: uint64(s.Base), Durable: uint64(s.Durable), FeedNext: uint64(s.FeedNext), Discarded: s.Discarded,
 		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax),
-		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill, IndexBuilds: builds,
+		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill, IndexBuilds: builds, LogHolds: holds,
 		EqualAtNs: s.Comparison.EqualAtNanoseconds(), RegionsDiffer: s.Comparison.Differ, Comparison: s.Comparison.Note, Liveness: string(s.Liveness),
 	}
 }

@@ -50,7 +50,8 @@ type Region struct {
 	examiner  Examiner
 	doubt     *doubt.State
 	proofs    *prover.Prover
-	result    func(entry.Tag, uint64) []byte // see Config.Result
+	result    func(entry.Tag, uint64) []byte   // see Config.Result
+	explain   func(process uint32, why string) // see Config.Explain
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -95,6 +96,8 @@ type Config struct {
 	Doubt           *doubt.State      // that the gateway obeys; nil: there is no gateway
 	// Result returns entry.Payload.Result for a transaction, and may wait for a moment; nil: there is no gateway.
 	Result func(tag entry.Tag, xid uint64) []byte
+	// Explain tells a gateway's client why its session is about to be terminated; nil: there is no gateway.
+	Explain func(process uint32, why string)
 }
 
 // New returns a region whose shard main still needs its consensus group: see shard.Shard.Join.
@@ -104,7 +107,7 @@ func New(c Config) *Region {
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: replaystop.Load(s.Region.DataDir, s.Logger),
 		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, examiner: c.Examiner, ledger: &shard.Ledger{}, doubt: c.Doubt,
-		result: c.Result,
+		result: c.Result, explain: c.Explain,
 	}
 	if r.doubt == nil {
 		r.doubt = doubt.New(s.Region.DataDir)

@@ -50,6 +50,9 @@ func (c *connection) endDoomed(ctx context.Context) error {
 	if k == nil {
 		return nil
 	}
+	if explain := c.region.explain; explain != nil {
+		explain(uint32(k.PID), fmt.Sprintf("its transaction has been open for %v, and the log that region %s keeps for it is about to fill the disk", k.Open.Round(time.Second), c.cfg.Region))
+	}
 	ended, err := k.End(ctx, c.position)
 	if ended {
 		c.shards.NoteEnded(k)

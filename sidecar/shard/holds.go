@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
@@ -98,6 +99,18 @@ func (s *Shard) Retention() Retention {
 	s.retention.mu.Lock()
 	defer s.retention.mu.Unlock()
 	return s.retention.latest
+}
+
+// holdsListed is how many holds a status lists: there may be many replication slots.
+const holdsListed = 16
+
+// logHolds returns the largest holds, for a status.
+func (s *Shard) logHolds() (list []admin.LogHold) {
+	holds := s.Retention().Holds
+	for _, h := range holds[:min(len(holds), holdsListed)] {
+		list = append(list, admin.LogHold{Kind: string(h.Kind), Name: h.Name, After: h.After, Bytes: uint64(h.Bytes), AgeSeconds: uint64(h.Age.Seconds())})
+	}
+	return list
 }
 
 // budget returns that of the log, if it has some size.

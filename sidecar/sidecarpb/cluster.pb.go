@@ -810,6 +810,7 @@ type RegionReply struct {
 	Comparison      string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	Liveness        string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // see liveness.State
 	HealthCodes     []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
+	LogHolds        []*LogHold             `protobuf:"bytes,90,rep,name=log_holds,json=logHolds,proto3" json:"log_holds,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1089,6 +1090,90 @@ func (x *RegionReply) GetHealthCodes() []string {
 	return nil
 }
 
+func (x *RegionReply) GetLogHolds() []*LogHold {
+	if x != nil {
+		return x.LogHolds
+	}
+	return nil
+}
+
+// LogHold is something that keeps a region's log from being truncated: see admin.LogHold.
+type LogHold struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	AgeSeconds    uint64                 `protobuf:"varint,5,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogHold) Reset() {
+	*x = LogHold{}
+	mi := &file_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogHold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogHold) ProtoMessage() {}
+
+func (x *LogHold) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogHold.ProtoReflect.Descriptor instead.
+func (*LogHold) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LogHold) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *LogHold) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LogHold) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *LogHold) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *LogHold) GetAgeSeconds() uint64 {
+	if x != nil {
+		return x.AgeSeconds
+	}
+	return 0
+}
+
 // IndexBuild is an index that a follower builds while the leader does.
 type IndexBuild struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1103,7 +1188,7 @@ type IndexBuild struct {
 
 func (x *IndexBuild) Reset() {
 	*x = IndexBuild{}
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1200,7 @@ func (x *IndexBuild) String() string {
 func (*IndexBuild) ProtoMessage() {}
 
 func (x *IndexBuild) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[11]
+	mi := &file_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1213,7 @@ func (x *IndexBuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexBuild.ProtoReflect.Descriptor instead.
 func (*IndexBuild) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{11}
+	return file_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *IndexBuild) GetToken() string {
@@ -1178,7 +1263,7 @@ type TransferRequest struct {
 
 func (x *TransferRequest) Reset() {
 	*x = TransferRequest{}
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1275,7 @@ func (x *TransferRequest) String() string {
 func (*TransferRequest) ProtoMessage() {}
 
 func (x *TransferRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[12]
+	mi := &file_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1288,7 @@ func (x *TransferRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRequest.ProtoReflect.Descriptor instead.
 func (*TransferRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{12}
+	return file_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TransferRequest) GetClusterId() uint64 {
@@ -1245,7 +1330,7 @@ type TransferReply struct {
 
 func (x *TransferReply) Reset() {
 	*x = TransferReply{}
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1342,7 @@ func (x *TransferReply) String() string {
 func (*TransferReply) ProtoMessage() {}
 
 func (x *TransferReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[13]
+	mi := &file_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1355,7 @@ func (x *TransferReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferReply.ProtoReflect.Descriptor instead.
 func (*TransferReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{13}
+	return file_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TransferReply) GetPauseNs() int64 {
@@ -1303,7 +1388,7 @@ type BaseRequest struct {
 
 func (x *BaseRequest) Reset() {
 	*x = BaseRequest{}
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1400,7 @@ func (x *BaseRequest) String() string {
 func (*BaseRequest) ProtoMessage() {}
 
 func (x *BaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[14]
+	mi := &file_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1413,7 @@ func (x *BaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseRequest.ProtoReflect.Descriptor instead.
 func (*BaseRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{14}
+	return file_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BaseRequest) GetClusterId() uint64 {
@@ -1347,7 +1432,7 @@ type BaseReply struct {
 
 func (x *BaseReply) Reset() {
 	*x = BaseReply{}
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1444,7 @@ func (x *BaseReply) String() string {
 func (*BaseReply) ProtoMessage() {}
 
 func (x *BaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[15]
+	mi := &file_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1457,7 @@ func (x *BaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseReply.ProtoReflect.Descriptor instead.
 func (*BaseReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{15}
+	return file_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BaseReply) GetBase() []byte {
@@ -1392,7 +1477,7 @@ type ApplyMembersRequest struct {
 
 func (x *ApplyMembersRequest) Reset() {
 	*x = ApplyMembersRequest{}
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1489,7 @@ func (x *ApplyMembersRequest) String() string {
 func (*ApplyMembersRequest) ProtoMessage() {}
 
 func (x *ApplyMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[16]
+	mi := &file_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1502,7 @@ func (x *ApplyMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyMembersRequest.ProtoReflect.Descriptor instead.
 func (*ApplyMembersRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{16}
+	return file_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ApplyMembersRequest) GetClusterId() uint64 {
@@ -1443,7 +1528,7 @@ type ApplyMembersReply struct {
 
 func (x *ApplyMembersReply) Reset() {
 	*x = ApplyMembersReply{}
-	mi := &file_cluster_proto_msgTypes[17]
+	mi := &file_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1455,7 +1540,7 @@ func (x *ApplyMembersReply) String() string {
 func (*ApplyMembersReply) ProtoMessage() {}
 
 func (x *ApplyMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[17]
+	mi := &file_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1468,7 +1553,7 @@ func (x *ApplyMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyMembersReply.ProtoReflect.Descriptor instead.
 func (*ApplyMembersReply) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{17}
+	return file_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ApplyMembersReply) GetChanges() []string {
@@ -1550,7 +1635,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xb6\b\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xed\b\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1590,7 +1675,15 @@ const file_cluster_proto_rawDesc = "" +
 	"comparison\x184 \x01(\tR\n" +
 	"comparison\x12\x1a\n" +
 	"\bliveness\x18F \x01(\tR\bliveness\x12!\n" +
-	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\"~\n" +
+	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\x125\n" +
+	"\tlog_holds\x18Z \x03(\v2\x18.quorate.sidecar.LogHoldR\blogHolds\"~\n" +
+	"\aLogHold\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x1f\n" +
+	"\vage_seconds\x18\x05 \x01(\x04R\n" +
+	"ageSeconds\"~\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x14\n" +
@@ -1649,7 +1742,7 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_cluster_proto_goTypes = []any{
 	(Life)(0),                   // 0: quorate.sidecar.Life
 	(*ProbeRequest)(nil),        // 1: quorate.sidecar.ProbeRequest
@@ -1663,39 +1756,41 @@ var file_cluster_proto_goTypes = []any{
 	(*Predecessor)(nil),         // 9: quorate.sidecar.Predecessor
 	(*RegionRequest)(nil),       // 10: quorate.sidecar.RegionRequest
 	(*RegionReply)(nil),         // 11: quorate.sidecar.RegionReply
-	(*IndexBuild)(nil),          // 12: quorate.sidecar.IndexBuild
-	(*TransferRequest)(nil),     // 13: quorate.sidecar.TransferRequest
-	(*TransferReply)(nil),       // 14: quorate.sidecar.TransferReply
-	(*BaseRequest)(nil),         // 15: quorate.sidecar.BaseRequest
-	(*BaseReply)(nil),           // 16: quorate.sidecar.BaseReply
-	(*ApplyMembersRequest)(nil), // 17: quorate.sidecar.ApplyMembersRequest
-	(*ApplyMembersReply)(nil),   // 18: quorate.sidecar.ApplyMembersReply
+	(*LogHold)(nil),             // 12: quorate.sidecar.LogHold
+	(*IndexBuild)(nil),          // 13: quorate.sidecar.IndexBuild
+	(*TransferRequest)(nil),     // 14: quorate.sidecar.TransferRequest
+	(*TransferReply)(nil),       // 15: quorate.sidecar.TransferReply
+	(*BaseRequest)(nil),         // 16: quorate.sidecar.BaseRequest
+	(*BaseReply)(nil),           // 17: quorate.sidecar.BaseReply
+	(*ApplyMembersRequest)(nil), // 18: quorate.sidecar.ApplyMembersRequest
+	(*ApplyMembersReply)(nil),   // 19: quorate.sidecar.ApplyMembersReply
 }
 var file_cluster_proto_depIdxs = []int32{
 	0,  // 0: quorate.sidecar.ProbeReply.life:type_name -> quorate.sidecar.Life
 	9,  // 1: quorate.sidecar.JoinReply.predecessors:type_name -> quorate.sidecar.Predecessor
-	12, // 2: quorate.sidecar.RegionReply.index_builds:type_name -> quorate.sidecar.IndexBuild
-	1,  // 3: quorate.sidecar.Cluster.Probe:input_type -> quorate.sidecar.ProbeRequest
-	3,  // 4: quorate.sidecar.Cluster.Prepare:input_type -> quorate.sidecar.PrepareRequest
-	5,  // 5: quorate.sidecar.Cluster.Activate:input_type -> quorate.sidecar.ActivateRequest
-	7,  // 6: quorate.sidecar.Cluster.Join:input_type -> quorate.sidecar.JoinRequest
-	10, // 7: quorate.sidecar.Cluster.Region:input_type -> quorate.sidecar.RegionRequest
-	13, // 8: quorate.sidecar.Cluster.Transfer:input_type -> quorate.sidecar.TransferRequest
-	15, // 9: quorate.sidecar.Cluster.Base:input_type -> quorate.sidecar.BaseRequest
-	17, // 10: quorate.sidecar.Cluster.ApplyMembers:input_type -> quorate.sidecar.ApplyMembersRequest
-	2,  // 11: quorate.sidecar.Cluster.Probe:output_type -> quorate.sidecar.ProbeReply
-	4,  // 12: quorate.sidecar.Cluster.Prepare:output_type -> quorate.sidecar.PrepareReply
-	6,  // 13: quorate.sidecar.Cluster.Activate:output_type -> quorate.sidecar.ActivateReply
-	8,  // 14: quorate.sidecar.Cluster.Join:output_type -> quorate.sidecar.JoinReply
-	11, // 15: quorate.sidecar.Cluster.Region:output_type -> quorate.sidecar.RegionReply
-	14, // 16: quorate.sidecar.Cluster.Transfer:output_type -> quorate.sidecar.TransferReply
-	16, // 17: quorate.sidecar.Cluster.Base:output_type -> quorate.sidecar.BaseReply
-	18, // 18: quorate.sidecar.Cluster.ApplyMembers:output_type -> quorate.sidecar.ApplyMembersReply
-	11, // [11:19] is the sub-list for method output_type
-	3,  // [3:11] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	13, // 2: quorate.sidecar.RegionReply.index_builds:type_name -> quorate.sidecar.IndexBuild
+	12, // 3: quorate.sidecar.RegionReply.log_holds:type_name -> quorate.sidecar.LogHold
+	1,  // 4: quorate.sidecar.Cluster.Probe:input_type -> quorate.sidecar.ProbeRequest
+	3,  // 5: quorate.sidecar.Cluster.Prepare:input_type -> quorate.sidecar.PrepareRequest
+	5,  // 6: quorate.sidecar.Cluster.Activate:input_type -> quorate.sidecar.ActivateRequest
+	7,  // 7: quorate.sidecar.Cluster.Join:input_type -> quorate.sidecar.JoinRequest
+	10, // 8: quorate.sidecar.Cluster.Region:input_type -> quorate.sidecar.RegionRequest
+	14, // 9: quorate.sidecar.Cluster.Transfer:input_type -> quorate.sidecar.TransferRequest
+	16, // 10: quorate.sidecar.Cluster.Base:input_type -> quorate.sidecar.BaseRequest
+	18, // 11: quorate.sidecar.Cluster.ApplyMembers:input_type -> quorate.sidecar.ApplyMembersRequest
+	2,  // 12: quorate.sidecar.Cluster.Probe:output_type -> quorate.sidecar.ProbeReply
+	4,  // 13: quorate.sidecar.Cluster.Prepare:output_type -> quorate.sidecar.PrepareReply
+	6,  // 14: quorate.sidecar.Cluster.Activate:output_type -> quorate.sidecar.ActivateReply
+	8,  // 15: quorate.sidecar.Cluster.Join:output_type -> quorate.sidecar.JoinReply
+	11, // 16: quorate.sidecar.Cluster.Region:output_type -> quorate.sidecar.RegionReply
+	15, // 17: quorate.sidecar.Cluster.Transfer:output_type -> quorate.sidecar.TransferReply
+	17, // 18: quorate.sidecar.Cluster.Base:output_type -> quorate.sidecar.BaseReply
+	19, // 19: quorate.sidecar.Cluster.ApplyMembers:output_type -> quorate.sidecar.ApplyMembersReply
+	12, // [12:20] is the sub-list for method output_type
+	4,  // [4:12] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -1709,7 +1804,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -174,7 +174,7 @@ func lastingOf(s catalog.State) string {
 		if r.LastHeard == nil {
 			r.Health = "does not answer" // the error differs each time, by the port
 		}
-		r.LastHeard = nil
+		r.LastHeard, r.LogHolds = nil, nil
 	}
 	return fmt.Sprint(s)
 }
@@ -193,6 +193,9 @@ func (p *Publisher) shows(s *shard.Shard, status admin.ClusterStatus) catalog.St
 		region := catalog.RegionState{
 			Region: r.Name, Kind: r.Kind, Role: r.Role, Chosen: uint64(r.Chosen), Applied: uint64(r.Applied),
 			LagSlots: r.LagSlots, LagSeconds: r.Lag.Seconds(), Health: r.Health, HealthCodes: r.Problems.Codes(),
+		}
+		for _, h := range r.LogHolds {
+			region.LogHolds = append(region.LogHolds, catalog.LogHold{Kind: h.Kind, Name: h.Name, After: uint64(h.After), Bytes: h.Bytes, AgeSeconds: h.AgeSeconds})
 		}
 		if region.Kind == "" { // never heard of
 			c, _ := cluster.Configured(p.Region, r.Name)

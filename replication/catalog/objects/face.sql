@@ -24,7 +24,12 @@ CREATE OR REPLACE VIEW quorate.problems AS
       FROM quorate.published p, LATERAL jsonb_to_recordset(p.state->'regions') AS r(region text, health_codes text[]),
            LATERAL unnest(r.health_codes) AS c(code);
 
-GRANT SELECT ON quorate.status, quorate.regions, quorate.lag, quorate.problems TO PUBLIC;
+CREATE OR REPLACE VIEW quorate.log_holds AS
+    SELECT p.shard, r.region, h.kind, h.name, h.after_slot, h.bytes, h.age_seconds, p.at AS published_at
+      FROM quorate.published p, LATERAL jsonb_to_recordset(p.state->'regions') AS r(region text, log_holds jsonb),
+           LATERAL jsonb_to_recordset(r.log_holds) AS h(kind text, name text, after_slot bigint, bytes bigint, age_seconds bigint);
+
+GRANT SELECT ON quorate.status, quorate.regions, quorate.lag, quorate.problems, quorate.log_holds TO PUBLIC;
 
 -- applied_slot returns the slot up to which everything is visible in this region, as
 -- last published. It does not use the replication origin's progress, which runs ahead

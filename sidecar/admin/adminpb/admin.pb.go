@@ -289,6 +289,7 @@ type RegionStatus struct {
 	Comparison    string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"`                      // what else there is to say about the comparison of the regions
 	Liveness      string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // how promptly it proves what clients need: see liveness.State
 	HealthCodes   []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
+	LogHolds      []*LogHold             `protobuf:"bytes,90,rep,name=log_holds,json=logHolds,proto3" json:"log_holds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -568,6 +569,90 @@ func (x *RegionStatus) GetHealthCodes() []string {
 	return nil
 }
 
+func (x *RegionStatus) GetLogHolds() []*LogHold {
+	if x != nil {
+		return x.LogHolds
+	}
+	return nil
+}
+
+// LogHold is something that keeps a region's log from being truncated: see admin.LogHold.
+type LogHold struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	AgeSeconds    uint64                 `protobuf:"varint,5,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogHold) Reset() {
+	*x = LogHold{}
+	mi := &file_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogHold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogHold) ProtoMessage() {}
+
+func (x *LogHold) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogHold.ProtoReflect.Descriptor instead.
+func (*LogHold) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LogHold) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *LogHold) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LogHold) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *LogHold) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *LogHold) GetAgeSeconds() uint64 {
+	if x != nil {
+		return x.AgeSeconds
+	}
+	return 0
+}
+
 // IndexBuild is an index that a follower builds while the leader does.
 type IndexBuild struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -581,7 +666,7 @@ type IndexBuild struct {
 
 func (x *IndexBuild) Reset() {
 	*x = IndexBuild{}
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +678,7 @@ func (x *IndexBuild) String() string {
 func (*IndexBuild) ProtoMessage() {}
 
 func (x *IndexBuild) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +691,7 @@ func (x *IndexBuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexBuild.ProtoReflect.Descriptor instead.
 func (*IndexBuild) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{4}
+	return file_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *IndexBuild) GetIndex() string {
@@ -649,7 +734,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +746,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +759,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{5}
+	return file_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Reason) GetCode() string {
@@ -706,7 +791,7 @@ type LeaderRequest struct {
 
 func (x *LeaderRequest) Reset() {
 	*x = LeaderRequest{}
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -718,7 +803,7 @@ func (x *LeaderRequest) String() string {
 func (*LeaderRequest) ProtoMessage() {}
 
 func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -731,7 +816,7 @@ func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderRequest.ProtoReflect.Descriptor instead.
 func (*LeaderRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{6}
+	return file_admin_proto_rawDescGZIP(), []int{7}
 }
 
 type LeaderResponse struct {
@@ -744,7 +829,7 @@ type LeaderResponse struct {
 
 func (x *LeaderResponse) Reset() {
 	*x = LeaderResponse{}
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -756,7 +841,7 @@ func (x *LeaderResponse) String() string {
 func (*LeaderResponse) ProtoMessage() {}
 
 func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -769,7 +854,7 @@ func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderResponse.ProtoReflect.Descriptor instead.
 func (*LeaderResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{7}
+	return file_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LeaderResponse) GetRegion() string {
@@ -796,7 +881,7 @@ type TransferRequest struct {
 
 func (x *TransferRequest) Reset() {
 	*x = TransferRequest{}
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -808,7 +893,7 @@ func (x *TransferRequest) String() string {
 func (*TransferRequest) ProtoMessage() {}
 
 func (x *TransferRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[8]
+	mi := &file_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -821,7 +906,7 @@ func (x *TransferRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferRequest.ProtoReflect.Descriptor instead.
 func (*TransferRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{8}
+	return file_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TransferRequest) GetTo() string {
@@ -851,7 +936,7 @@ type TransferResponse struct {
 
 func (x *TransferResponse) Reset() {
 	*x = TransferResponse{}
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +948,7 @@ func (x *TransferResponse) String() string {
 func (*TransferResponse) ProtoMessage() {}
 
 func (x *TransferResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[9]
+	mi := &file_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +961,7 @@ func (x *TransferResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferResponse.ProtoReflect.Descriptor instead.
 func (*TransferResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{9}
+	return file_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TransferResponse) GetFrom() string {
@@ -927,7 +1012,7 @@ type LogReadRequest struct {
 
 func (x *LogReadRequest) Reset() {
 	*x = LogReadRequest{}
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +1024,7 @@ func (x *LogReadRequest) String() string {
 func (*LogReadRequest) ProtoMessage() {}
 
 func (x *LogReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[10]
+	mi := &file_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1037,7 @@ func (x *LogReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogReadRequest.ProtoReflect.Descriptor instead.
 func (*LogReadRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{10}
+	return file_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LogReadRequest) GetFrom() uint64 {
@@ -1014,7 +1099,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1026,7 +1111,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[11]
+	mi := &file_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1039,7 +1124,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{11}
+	return file_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LogEntry) GetSlot() uint64 {
@@ -1164,7 +1249,7 @@ type TableRows struct {
 
 func (x *TableRows) Reset() {
 	*x = TableRows{}
-	mi := &file_admin_proto_msgTypes[12]
+	mi := &file_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1176,7 +1261,7 @@ func (x *TableRows) String() string {
 func (*TableRows) ProtoMessage() {}
 
 func (x *TableRows) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[12]
+	mi := &file_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1274,7 @@ func (x *TableRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableRows.ProtoReflect.Descriptor instead.
 func (*TableRows) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{12}
+	return file_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TableRows) GetTable() string {
@@ -1215,7 +1300,7 @@ type MemberApplyRequest struct {
 
 func (x *MemberApplyRequest) Reset() {
 	*x = MemberApplyRequest{}
-	mi := &file_admin_proto_msgTypes[13]
+	mi := &file_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1227,7 +1312,7 @@ func (x *MemberApplyRequest) String() string {
 func (*MemberApplyRequest) ProtoMessage() {}
 
 func (x *MemberApplyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[13]
+	mi := &file_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1240,7 +1325,7 @@ func (x *MemberApplyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberApplyRequest.ProtoReflect.Descriptor instead.
 func (*MemberApplyRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{13}
+	return file_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MemberApplyRequest) GetDryRun() bool {
@@ -1259,7 +1344,7 @@ type MemberApplyResponse struct {
 
 func (x *MemberApplyResponse) Reset() {
 	*x = MemberApplyResponse{}
-	mi := &file_admin_proto_msgTypes[14]
+	mi := &file_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1271,7 +1356,7 @@ func (x *MemberApplyResponse) String() string {
 func (*MemberApplyResponse) ProtoMessage() {}
 
 func (x *MemberApplyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[14]
+	mi := &file_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1284,7 +1369,7 @@ func (x *MemberApplyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberApplyResponse.ProtoReflect.Descriptor instead.
 func (*MemberApplyResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{14}
+	return file_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MemberApplyResponse) GetChanges() []string {
@@ -1302,7 +1387,7 @@ type VersionRequest struct {
 
 func (x *VersionRequest) Reset() {
 	*x = VersionRequest{}
-	mi := &file_admin_proto_msgTypes[15]
+	mi := &file_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1399,7 @@ func (x *VersionRequest) String() string {
 func (*VersionRequest) ProtoMessage() {}
 
 func (x *VersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[15]
+	mi := &file_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1412,7 @@ func (x *VersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionRequest.ProtoReflect.Descriptor instead.
 func (*VersionRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{15}
+	return file_admin_proto_rawDescGZIP(), []int{16}
 }
 
 type VersionResponse struct {
@@ -1343,7 +1428,7 @@ type VersionResponse struct {
 
 func (x *VersionResponse) Reset() {
 	*x = VersionResponse{}
-	mi := &file_admin_proto_msgTypes[16]
+	mi := &file_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1355,7 +1440,7 @@ func (x *VersionResponse) String() string {
 func (*VersionResponse) ProtoMessage() {}
 
 func (x *VersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[16]
+	mi := &file_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1368,7 +1453,7 @@ func (x *VersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionResponse.ProtoReflect.Descriptor instead.
 func (*VersionResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{16}
+	return file_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VersionResponse) GetVersion() string {
@@ -1414,7 +1499,7 @@ type GatewayRequest struct {
 
 func (x *GatewayRequest) Reset() {
 	*x = GatewayRequest{}
-	mi := &file_admin_proto_msgTypes[17]
+	mi := &file_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1511,7 @@ func (x *GatewayRequest) String() string {
 func (*GatewayRequest) ProtoMessage() {}
 
 func (x *GatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[17]
+	mi := &file_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1524,7 @@ func (x *GatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayRequest.ProtoReflect.Descriptor instead.
 func (*GatewayRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{17}
+	return file_admin_proto_rawDescGZIP(), []int{18}
 }
 
 type GatewayResponse struct {
@@ -1452,7 +1537,7 @@ type GatewayResponse struct {
 
 func (x *GatewayResponse) Reset() {
 	*x = GatewayResponse{}
-	mi := &file_admin_proto_msgTypes[18]
+	mi := &file_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1464,7 +1549,7 @@ func (x *GatewayResponse) String() string {
 func (*GatewayResponse) ProtoMessage() {}
 
 func (x *GatewayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[18]
+	mi := &file_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1477,7 +1562,7 @@ func (x *GatewayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayResponse.ProtoReflect.Descriptor instead.
 func (*GatewayResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{18}
+	return file_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GatewayResponse) GetAddress() string {
@@ -1518,7 +1603,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\rR\treplicaId\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xac\b\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xe4\b\n" +
 	"\fRegionStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1559,7 +1644,15 @@ const file_admin_proto_rawDesc = "" +
 	"comparison\x184 \x01(\tR\n" +
 	"comparison\x12\x1a\n" +
 	"\bliveness\x18F \x01(\tR\bliveness\x12!\n" +
-	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\"h\n" +
+	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\x126\n" +
+	"\tlog_holds\x18Z \x03(\v2\x19.quorate.admin.v1.LogHoldR\blogHolds\"~\n" +
+	"\aLogHold\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x1f\n" +
+	"\vage_seconds\x18\x05 \x01(\x04R\n" +
+	"ageSeconds\"h\n" +
 	"\n" +
 	"IndexBuild\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\tR\x05index\x12\x14\n" +
@@ -1647,54 +1740,56 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_admin_proto_goTypes = []any{
 	(*StatusRequest)(nil),         // 0: quorate.admin.v1.StatusRequest
 	(*StatusResponse)(nil),        // 1: quorate.admin.v1.StatusResponse
 	(*Member)(nil),                // 2: quorate.admin.v1.Member
 	(*RegionStatus)(nil),          // 3: quorate.admin.v1.RegionStatus
-	(*IndexBuild)(nil),            // 4: quorate.admin.v1.IndexBuild
-	(*Reason)(nil),                // 5: quorate.admin.v1.Reason
-	(*LeaderRequest)(nil),         // 6: quorate.admin.v1.LeaderRequest
-	(*LeaderResponse)(nil),        // 7: quorate.admin.v1.LeaderResponse
-	(*TransferRequest)(nil),       // 8: quorate.admin.v1.TransferRequest
-	(*TransferResponse)(nil),      // 9: quorate.admin.v1.TransferResponse
-	(*LogReadRequest)(nil),        // 10: quorate.admin.v1.LogReadRequest
-	(*LogEntry)(nil),              // 11: quorate.admin.v1.LogEntry
-	(*TableRows)(nil),             // 12: quorate.admin.v1.TableRows
-	(*MemberApplyRequest)(nil),    // 13: quorate.admin.v1.MemberApplyRequest
-	(*MemberApplyResponse)(nil),   // 14: quorate.admin.v1.MemberApplyResponse
-	(*VersionRequest)(nil),        // 15: quorate.admin.v1.VersionRequest
-	(*VersionResponse)(nil),       // 16: quorate.admin.v1.VersionResponse
-	(*GatewayRequest)(nil),        // 17: quorate.admin.v1.GatewayRequest
-	(*GatewayResponse)(nil),       // 18: quorate.admin.v1.GatewayResponse
-	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
+	(*LogHold)(nil),               // 4: quorate.admin.v1.LogHold
+	(*IndexBuild)(nil),            // 5: quorate.admin.v1.IndexBuild
+	(*Reason)(nil),                // 6: quorate.admin.v1.Reason
+	(*LeaderRequest)(nil),         // 7: quorate.admin.v1.LeaderRequest
+	(*LeaderResponse)(nil),        // 8: quorate.admin.v1.LeaderResponse
+	(*TransferRequest)(nil),       // 9: quorate.admin.v1.TransferRequest
+	(*TransferResponse)(nil),      // 10: quorate.admin.v1.TransferResponse
+	(*LogReadRequest)(nil),        // 11: quorate.admin.v1.LogReadRequest
+	(*LogEntry)(nil),              // 12: quorate.admin.v1.LogEntry
+	(*TableRows)(nil),             // 13: quorate.admin.v1.TableRows
+	(*MemberApplyRequest)(nil),    // 14: quorate.admin.v1.MemberApplyRequest
+	(*MemberApplyResponse)(nil),   // 15: quorate.admin.v1.MemberApplyResponse
+	(*VersionRequest)(nil),        // 16: quorate.admin.v1.VersionRequest
+	(*VersionResponse)(nil),       // 17: quorate.admin.v1.VersionResponse
+	(*GatewayRequest)(nil),        // 18: quorate.admin.v1.GatewayRequest
+	(*GatewayResponse)(nil),       // 19: quorate.admin.v1.GatewayResponse
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
 }
 var file_admin_proto_depIdxs = []int32{
 	3,  // 0: quorate.admin.v1.StatusResponse.regions:type_name -> quorate.admin.v1.RegionStatus
 	2,  // 1: quorate.admin.v1.StatusResponse.members:type_name -> quorate.admin.v1.Member
-	4,  // 2: quorate.admin.v1.RegionStatus.index_builds:type_name -> quorate.admin.v1.IndexBuild
-	19, // 3: quorate.admin.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	12, // 4: quorate.admin.v1.LogEntry.tables:type_name -> quorate.admin.v1.TableRows
-	0,  // 5: quorate.admin.v1.Admin.Status:input_type -> quorate.admin.v1.StatusRequest
-	6,  // 6: quorate.admin.v1.Admin.Leader:input_type -> quorate.admin.v1.LeaderRequest
-	8,  // 7: quorate.admin.v1.Admin.Transfer:input_type -> quorate.admin.v1.TransferRequest
-	10, // 8: quorate.admin.v1.Admin.LogRead:input_type -> quorate.admin.v1.LogReadRequest
-	13, // 9: quorate.admin.v1.Admin.MemberApply:input_type -> quorate.admin.v1.MemberApplyRequest
-	15, // 10: quorate.admin.v1.Admin.Version:input_type -> quorate.admin.v1.VersionRequest
-	17, // 11: quorate.admin.v1.Admin.Gateway:input_type -> quorate.admin.v1.GatewayRequest
-	1,  // 12: quorate.admin.v1.Admin.Status:output_type -> quorate.admin.v1.StatusResponse
-	7,  // 13: quorate.admin.v1.Admin.Leader:output_type -> quorate.admin.v1.LeaderResponse
-	9,  // 14: quorate.admin.v1.Admin.Transfer:output_type -> quorate.admin.v1.TransferResponse
-	11, // 15: quorate.admin.v1.Admin.LogRead:output_type -> quorate.admin.v1.LogEntry
-	14, // 16: quorate.admin.v1.Admin.MemberApply:output_type -> quorate.admin.v1.MemberApplyResponse
-	16, // 17: quorate.admin.v1.Admin.Version:output_type -> quorate.admin.v1.VersionResponse
-	18, // 18: quorate.admin.v1.Admin.Gateway:output_type -> quorate.admin.v1.GatewayResponse
-	12, // [12:19] is the sub-list for method output_type
-	5,  // [5:12] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	5,  // 2: quorate.admin.v1.RegionStatus.index_builds:type_name -> quorate.admin.v1.IndexBuild
+	4,  // 3: quorate.admin.v1.RegionStatus.log_holds:type_name -> quorate.admin.v1.LogHold
+	20, // 4: quorate.admin.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	13, // 5: quorate.admin.v1.LogEntry.tables:type_name -> quorate.admin.v1.TableRows
+	0,  // 6: quorate.admin.v1.Admin.Status:input_type -> quorate.admin.v1.StatusRequest
+	7,  // 7: quorate.admin.v1.Admin.Leader:input_type -> quorate.admin.v1.LeaderRequest
+	9,  // 8: quorate.admin.v1.Admin.Transfer:input_type -> quorate.admin.v1.TransferRequest
+	11, // 9: quorate.admin.v1.Admin.LogRead:input_type -> quorate.admin.v1.LogReadRequest
+	14, // 10: quorate.admin.v1.Admin.MemberApply:input_type -> quorate.admin.v1.MemberApplyRequest
+	16, // 11: quorate.admin.v1.Admin.Version:input_type -> quorate.admin.v1.VersionRequest
+	18, // 12: quorate.admin.v1.Admin.Gateway:input_type -> quorate.admin.v1.GatewayRequest
+	1,  // 13: quorate.admin.v1.Admin.Status:output_type -> quorate.admin.v1.StatusResponse
+	8,  // 14: quorate.admin.v1.Admin.Leader:output_type -> quorate.admin.v1.LeaderResponse
+	10, // 15: quorate.admin.v1.Admin.Transfer:output_type -> quorate.admin.v1.TransferResponse
+	12, // 16: quorate.admin.v1.Admin.LogRead:output_type -> quorate.admin.v1.LogEntry
+	15, // 17: quorate.admin.v1.Admin.MemberApply:output_type -> quorate.admin.v1.MemberApplyResponse
+	17, // 18: quorate.admin.v1.Admin.Version:output_type -> quorate.admin.v1.VersionResponse
+	19, // 19: quorate.admin.v1.Admin.Gateway:output_type -> quorate.admin.v1.GatewayResponse
+	13, // [13:20] is the sub-list for method output_type
+	6,  // [6:13] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_admin_proto_init() }
@@ -1708,7 +1803,7 @@ func file_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

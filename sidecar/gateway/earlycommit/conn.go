@@ -25,6 +25,8 @@ type Conn struct {
 	closed      context.Context
 	close       context.CancelFunc
 
+	explained []byte // see readServer
+
 	gate   gate
 	buffer []byte // nil while nothing is held
 	passed []byte // for the client
@@ -62,7 +64,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 			continue
 		}
 		c.buffer, c.passed, c.rest = nil, nil, nil
-		n, err := c.Conn.Read(p)
+		n, err := c.readServer(p)
 		if n == 0 {
 			return 0, err
 		}
@@ -82,7 +84,7 @@ func (c *Conn) readAhead() error {
 		c.buffer = make([]byte, heldBytesMax)
 	}
 	kept := copy(c.buffer, c.rest) // less than fits
-	n, err := c.Conn.Read(c.buffer[kept:])
+	n, err := c.readServer(c.buffer[kept:])
 	if c.rest = c.buffer[:kept+n]; n > 0 {
 		return nil // the next read has the error again
 	}

@@ -59,10 +59,11 @@ type Keeper struct {
 	granted   prometheus.Counter
 	refused   prometheus.Counter
 	born      time.Time
-	state     atomic.Uint64 // only Run changes it
-	askedAt   atomic.Int64  // when a transaction last asked, after born; 0: never
-	drainers  atomic.Int32  // calls of Drain
-	attention chan struct{} // holds a token when Run has something to do
+	state     atomic.Uint64          // only Run changes it
+	askedAt   atomic.Int64           // when a transaction last asked, after born; 0: never
+	drainers  atomic.Int32           // calls of Drain
+	attention chan struct{}          // holds a token when Run has something to do
+	reason    atomic.Pointer[reason] // see Explain
 
 	mu       sync.Mutex
 	released chan struct{}            // closed when holding next ends
