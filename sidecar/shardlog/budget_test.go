@@ -56,23 +56,16 @@ func TestYielding(t *testing.T) {
 	}
 }
 
-func TestClaims(t *testing.T) {
+func TestOnlyOldClaimsYield(t *testing.T) {
 	var h Holds
 	now, yielded := time.Now(), 0
-	old, _ := h.Claim(Image, 10, func() { yielded++ })
+	_, _ = h.Claim(Image, 10, func() { yielded++ })
 	backup, _ := h.Claim(Image, 5, func() { t.Error("a dropped claim yields") })
-	newer, _ := h.Claim(Image, 30, func() { t.Error("a claim yields that keeps little") })
+	_, _ = h.Claim(Image, 30, func() { t.Error("a claim yields that keeps little") })
 	if backup.Drop(); h.BeginTruncation(11, now) || !h.BeginTruncation(10, now) {
 		t.Errorf("holds %v", h.List(now))
 	}
 	if h.Yield(20); yielded != 1 || !h.BeginTruncation(30, now) {
 		t.Errorf("%d claims have yielded, and %v are left", yielded, h.List(now))
-	}
-	old.Release()
-	if _, err := h.Claim(Image, 29, nil); err == nil {
-		t.Error("a claim on what is being truncated is granted")
-	}
-	if newer.Release(); len(h.List(now)) != 1 || len(h.List(now.Add(time.Hour))) != 0 {
-		t.Error("a released claim must stay for a while, and no longer")
 	}
 }

@@ -15,24 +15,24 @@ func TestNoImageIsBegunBelowACut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s Holds
 		s.BeginTruncation(100, time.Now())
-		if _, err := s.Hold(99); err == nil {
+		if _, err := s.Claim(Image, 99, nil); err == nil {
 			t.Error("an image below a cut that is under way holds the log")
 		}
-		release, err := s.Hold(100)
+		claim, err := s.Claim(Image, 100, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.Limit(time.Now()); got != 100 {
+		if got := s.List(time.Now()).Limit(); got != 100 {
 			t.Errorf("the log may be cut at %d", got)
 		}
 		if s.BeginTruncation(101, time.Now()) {
 			t.Error("the log is truncated past a hold")
 		}
-		release()
-		if got := s.Limit(time.Now().Add(heldAfterRelease - time.Second)); got != 100 {
+		claim.Release()
+		if got := s.List(time.Now().Add(heldAfterRelease - time.Second)).Limit(); got != 100 {
 			t.Errorf("the receiver has had no time: cut at %d", got)
 		}
-		if got := s.Limit(time.Now().Add(heldAfterRelease + time.Second)); got != math.MaxUint64 {
+		if got := s.List(time.Now().Add(heldAfterRelease + time.Second)).Limit(); got != math.MaxUint64 {
 			t.Errorf("cut at %d only", got)
 		}
 	})
