@@ -23,7 +23,8 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
 }'::pg_catalog.name[];
 
 -- due_privileges lists the privileges on an object, other than those of its owner. Grantee 0 is PUBLIC. The sidecar logs in as
--- the owner of schema quorate, which need not be a superuser.
+-- the owner of schema quorate, which need not be a superuser. The functions of triggers lie in other schemas, and keep PostgreSQL's
+-- default: every dump would have the difference for the one in pg_catalog.
 --
 -- information_schema shows a table to each role that may read it, and tools take it for the application's. So clients read
 -- only views and sequences, once no region can return to a version whose functions read the tables with the client's rights.
@@ -31,7 +32,7 @@ CREATE OR REPLACE FUNCTION quorate.due_privileges(kind text, schema name, name n
 LANGUAGE sql STABLE AS $$
     SELECT p.grantee, pg_catalog.unnest(p.privileges::text[]) FROM (VALUES
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
-        (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema = 'quorate_fence' OR name = ANY (quorate.public_functions()))),
+        (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema <> 'quorate' OR name = ANY (quorate.public_functions()))),
         (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(lag|log|log_mark|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'reached')),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('move_by', 'move_from', 'move_to', 'tags_from') AND level < /* catalog.LevelPrivateTables */),
