@@ -66,9 +66,11 @@ func buildServers(t *testing.T) string {
 	return dir
 }
 
+// clockKinds are the faults of time.
 var clockKinds = []kind{
 	{"wall clock set back", 4, both, setClock(-1)},
 	{"wall clock set ahead", 3, both, setClock(1)},
+	{"certificate expires", 2, both, expireCertificate},
 }
 
 func (r *run) clock(region string) string { return filepath.Join(r.Dir, region, "clock") }
