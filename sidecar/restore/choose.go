@@ -121,6 +121,8 @@ type survey struct {
 	placements []Placement
 	marks      map[[2]string][2]int64
 	complete   time.Time // every commit that was acknowledged before has been read
+
+	datedLater paxosgroup.Slot // a commit that precedes the one which the target names, and is dated after it
 }
 
 // surveyed is one log in a survey.
@@ -281,7 +283,11 @@ func (s *survey) take(group paxosgroup.GroupID, l *surveyed, d paxosgroup.Delive
 		switch at := p.Header.CommitTime; {
 		case l.timed.slot != 0:
 			l.timed.skip(d.Slot, at, s.until)
-		case l.ended || named || s.until.IsZero():
+		case l.ended || s.until.IsZero():
+		case named:
+			if backup.Later(at, s.until) {
+				s.datedLater = d.Slot
+			}
 		case at.After(s.until):
 			l.ended, l.end, l.timed.slot, l.timed.at = true, d.Slot-1, d.Slot, at
 		default:

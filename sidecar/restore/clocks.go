@@ -39,6 +39,10 @@ func (e *timedEnd) skip(last paxosgroup.Slot, earliest, until time.Time) {
 // was wrong, and nothing tells whether before or after the end. A target that is a time is then
 // refused. One that names a slot gets a note, or else no target could reach such a state.
 func (s *survey) checkClocks() (notes []string, _ error) {
+	if s.datedLater != 0 {
+		notes = append(notes, fmt.Sprintf("a clock was wrong: the other shards end at %s, the time of slot %d, although slot %d before it is dated later",
+			backup.FormatTime(s.until), s.target.Slot, s.datedLater))
+	}
 	for _, o := range s.h.objects { // the survey has stopped reading soon after the target
 		for _, p := range o.Pieces {
 			if l := s.logs[p.Group]; l.timed.slot != 0 && p.After >= l.timed.slot && p.Last > l.reach {

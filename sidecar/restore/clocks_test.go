@@ -60,3 +60,14 @@ func TestNoClockEndsARestoreSilently(t *testing.T) {
 		}
 	}
 }
+
+func TestShardsThatEndByAWrongClock(t *testing.T) {
+	h := dated(time.Unix(1_800_000_000, 0).UTC(), 10, 700, 20)
+	h.image.Logs = append(h.image.Logs, backup.ImageLog{Group: 2, Shard: "eu"})
+	for at, notes := range map[slot]int{2: 0, 3: 1} {
+		plan, err := choose(h, Target{Kind: AtSlot, Slot: at, group: mainLog})
+		if err != nil || len(plan.Notes) != notes {
+			t.Errorf("to slot %d: %+v, %v", at, plan, err)
+		}
+	}
+}
