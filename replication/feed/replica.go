@@ -94,7 +94,8 @@ func (s *Server) replicaOf(info *server.StreamInfo) (_ Replica, holds bool) {
 }
 
 // Discard deletes a copy from the store of a server that does not run. At its next start the server
-// gets the messages from the stream's leader. Consumers that only this server holds stay.
+// gets the messages from the stream's leader. Consumers that only this server holds stay, and
+// JetStream sets them back to the stream's beginning.
 func (r Replica) Discard(storeDir string) error {
 	for _, name := range []string{r.Stream, r.raftGroup} {
 		if !filepath.IsLocal(name) || name != filepath.Base(name) || name == "." || name == metaGroup {

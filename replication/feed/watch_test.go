@@ -3,11 +3,14 @@ package feed
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"quorate/test/eventually"
 	"quorate/test/skip"
@@ -70,7 +73,8 @@ func TestVerdictsOnAReplica(t *testing.T) {
 }
 
 // All servers lose power, and two of them forget the last messages. The third has then applied
-// entries of a Raft log that the others fill anew.
+// entries of a Raft log that the others fill anew. Its consumer outlasts the repair, and is told when
+// the stream overflows.
 func TestReplicaAfterALossOfPower(t *testing.T) {
 	skip.IfShort(t, "waits for elections of NATS")
 	t.Parallel()
@@ -111,6 +115,34 @@ func TestReplicaAfterALossOfPower(t *testing.T) {
 	}
 	launch(names...)
 	publish(5)
+	// next returns the sequence number that a consumer gets next; 0 if it does not answer.
+	next := func(stream jetstream.Stream, name string) uint64 {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		c, err := stream.Consumer(ctx, name)
+		if err != nil {
+			return 0
+		}
+		msg, err := c.Next(jetstream.FetchMaxWait(2 * time.Second))
+		if err != nil || msg.DoubleAck(ctx) != nil {
+			return 0
+		}
+		meta, _ := msg.Metadata() // it has been acknowledged, so it is of JetStream
+		return meta.Sequence.Stream
+	}
+	stream, onlyInR3 := streamOf(t, servers["r1"].URL()), ""
+	for i := 0; onlyInR3 == ""; i++ { // JetStream chooses the server
+		c, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: fmt.Sprint("c", i), Replicas: 1, AckWait: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if info := c.CachedInfo(); info.Cluster.Leader == "r3" {
+			onlyInR3 = info.Name
+		} else if err := stream.DeleteConsumer(t.Context(), info.Name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	eventually.True(t, 2*time.Minute, "the consumer reads", func() bool { return next(stream, onlyInR3) > 0 })
 	eventually.True(t, 2*time.Minute, "all have the stream", func() bool { return current("r1") && current("r2") && current("r3") })
 	for _, name := range names[:2] {
 		eventually.True(t, 2*time.Minute, "a copy of the files of "+name, func() bool {
@@ -152,4 +184,17 @@ func TestReplicaAfterALossOfPower(t *testing.T) {
 	}
 	publish(5)
 	eventually.True(t, 2*time.Minute, "r3 follows", func() bool { return current("r3") })
+	stream = streamOf(t, servers["r1"].URL())
+	var got uint64
+	eventually.True(t, 2*time.Minute, "the consumer reads again", func() bool { got = next(stream, onlyInR3); return got > 0 })
+	if got > 2 {
+		t.Errorf("the consumer skips to message %d", got)
+	}
+
+	cfg := configOf(servers["r1"], l)
+	cfg.Replicas, cfg.MaxBytes = 3, 32<<10
+	p, _ := start(t, cfg)
+	l.void(300 * 2 * markEvery)
+	waitFor(t, p, l.next)
+	eventually.True(t, 2*time.Minute, "a gap message for the consumer", func() bool { next(stream, onlyInR3); return p.Status().Gaps > 0 })
 }
