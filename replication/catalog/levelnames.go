@@ -15,6 +15,7 @@ var levelNames = map[string]int{
 	"LevelGateways":     LevelGateways,
 	"LevelTags":         LevelTags,
 	"LevelUnfinished":   LevelUnfinished,
+	"LevelPieces":       LevelPieces,
 
 	"LevelPrivateTables": LevelPrivateTables,
 }

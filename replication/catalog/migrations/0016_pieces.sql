@@ -1,0 +1,1 @@
+-- Version 16 stores nothing. It is to log level 12 what version 10 is to level 6.
