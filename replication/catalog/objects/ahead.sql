@@ -11,7 +11,6 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.running_build (
     index    oid, -- null until the build is announced
     told     jsonb -- what was announced
 );
-REVOKE ALL ON quorate.running_build FROM PUBLIC;
 SELECT quorate.guard_by('quorate.running_build', 'quorate.admit_ours()');
 
 -- index_shape describes an index without its name, in the same words in every session.
@@ -226,6 +225,3 @@ BEGIN
     LOCK TABLE quorate.running_build IN SHARE UPDATE EXCLUSIVE MODE;
     PERFORM quorate.drop_here(h.indexrelid) FROM quorate.hidden_indexes(kept) h;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.index_shape(oid), quorate.note_build(), quorate.running_builds(), quorate.announce_builds(interval), quorate.release_build(oid), quorate.hold_build(),
-    quorate.build_effects(text, text), quorate.hidden_indexes(text[]), quorate.prepare_build(jsonb), quorate.adopt_index(jsonb), quorate.retire_hidden(text[]), quorate.drop_hidden(text[]) FROM PUBLIC;

@@ -35,7 +35,6 @@ BEGIN
     RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = quorate.running_id();
     RETURN NULL;
 END $$;
-REVOKE ALL ON FUNCTION quorate.announce_at_commit(), quorate.announce_again() FROM PUBLIC;
 
 DO $$
 BEGIN
@@ -57,7 +56,6 @@ BEGIN
     END IF;
     RETURN '';
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.unmute() TO PUBLIC;
 
 -- told_id returns the SQL of the message: the transaction's id. It reads no table unless there
 -- are several shards: region and incarnation are literals. A session with a tag also adds that to the
@@ -126,7 +124,6 @@ BEGIN
         RAISE INFO USING ERRCODE = /* sqlnotice.LeftWaiting */, MESSAGE = wait;
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.leave_wait(text) FROM PUBLIC;
 
 -- Earlier versions had a trigger of its own for this on every table. Writing the row of a
 -- table in pg_class makes every session reload its triggers.

@@ -4,7 +4,6 @@
 
 -- brake is null unless the sidecar applies the brake. Then it says until when, in microseconds.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.brake;
-GRANT SELECT ON quorate.brake TO PUBLIC;
 
 -- slow_down is called for some rows that were written while the brake is applied. A transaction's first rows pass,
 -- so that small ones never wait. It lets go for the rest of the transaction long before a timeout would end it.
@@ -31,7 +30,6 @@ BEGIN
         PERFORM pg_sleep(0.005);
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION quorate.slow_down(integer) FROM PUBLIC;
 
 -- pause is the WHEN clause. Each writing statement prepares it, which costs least for one strict function that runs as
 -- its owner. It is not called while the brake is null. It has no search_path of its own, because a session that is not
@@ -46,7 +44,6 @@ BEGIN
     PERFORM quorate.slow_down(1);
     RETURN false;
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.pause(bigint) TO PUBLIC;
 
 -- The triggers depend on this function, and it depends on what their clause names. So they go when that does.
 CREATE OR REPLACE FUNCTION quorate_fence.brake() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
@@ -56,7 +53,6 @@ INSERT INTO pg_catalog.pg_depend (classid, objid, objsubid, refclassid, refobjid
 
 -- Only CREATE TRIGGER can parse a clause, so the tables get copies of this trigger. It is enabled while they are to have one.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.brake_template ();
-REVOKE ALL ON quorate.brake_template FROM PUBLIC;
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = 'quorate.brake_template'::pg_catalog.regclass AND tgname = 'template') THEN
         CREATE TRIGGER template AFTER INSERT OR UPDATE OR DELETE ON quorate.brake_template FOR EACH ROW
@@ -117,4 +113,3 @@ BEGIN
         END;
     END LOOP;
 END $$;
-REVOKE ALL ON FUNCTION quorate.fit_brake(oid, boolean), quorate.fit_brakes(oid[]) FROM PUBLIC;

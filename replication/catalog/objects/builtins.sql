@@ -154,8 +154,6 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.allow_large_objects() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT quorate.unwrap_builtins() $$;
 
-REVOKE ALL ON FUNCTION quorate.wrappers(), quorate.callers_of(oid[]), quorate.move_privileges(oid, oid), quorate.align_wrapped(), quorate.wrap_builtins(),
-    quorate.unwrap_builtins(), quorate.allow_large_objects() FROM PUBLIC;
 DROP FUNCTION IF EXISTS quorate.refuse_large_objects(), quorate.large_object_functions();
 
 -- Also in a database that is about to be loaded: its defaults and views are to call the wrappers.

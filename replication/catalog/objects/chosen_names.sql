@@ -121,4 +121,3 @@ BEGIN
     END LOOP;
     PERFORM quorate.wake_event_triggers(silenced);
 END $$;
-REVOKE ALL ON FUNCTION quorate.copied_shape(oid), quorate.numbered_indexes(oid[]), quorate.take_numbers(jsonb) FROM PUBLIC;

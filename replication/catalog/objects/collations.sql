@@ -6,5 +6,3 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET quorate.book
 BEGIN
     EXECUTE format('ALTER COLLATION %s REFRESH VERSION', name);
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.refresh_collation(regcollation) FROM PUBLIC;

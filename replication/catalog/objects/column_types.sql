@@ -34,4 +34,3 @@ BEGIN
             HINT = format('Use %s or text.', CASE culprit.type WHEN 'regproc'::regtype THEN 'regprocedure' ELSE 'regoperator' END);
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.refuse_ambiguous_types(text, text) FROM PUBLIC;

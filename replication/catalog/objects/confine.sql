@@ -9,7 +9,6 @@
 --     expressions of an index in this way when it summarizes a BRIN index, and the
 --     expression of confinement_runs is a function that runs the statement.
 CREATE TABLE IF NOT EXISTS quorate.confinement (id integer NOT NULL) WITH (autovacuum_enabled = off);
-REVOKE ALL ON quorate.confinement FROM PUBLIC;
 INSERT INTO quorate.confinement SELECT 1 WHERE NOT EXISTS (SELECT FROM quorate.confinement);
 SELECT quorate.guard_by('quorate.confinement', 'quorate.admit_ours()'); -- a statement would run once a row
 
@@ -62,7 +61,5 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE pg_proc r SET proowner = c.proowner FROM pg_proc c
      WHERE r.oid = 'quorate.run_confined()'::regprocedure AND c.oid = 'quorate.confined(integer)'::regprocedure AND r.proowner <> c.proowner
 $$;
-
-REVOKE ALL ON FUNCTION quorate.confine(oid, text, text, bigint), quorate.end_confinement(), quorate.run_confined(), quorate.confined(integer) FROM PUBLIC;
 
 CREATE INDEX IF NOT EXISTS confinement_runs ON quorate.confinement USING brin (quorate.confined(id));

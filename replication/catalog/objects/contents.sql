@@ -392,5 +392,3 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
        AND (pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) + pg_stat_get_xact_tuples_deleted(c.oid) > 0
             OR NOT current_setting('track_counts')::boolean)
 $$;
-
-REVOKE ALL ON FUNCTION quorate.is_own(xid), quorate.send_contents(oid, boolean), quorate.detached_partition(text, text), quorate.send_result(text, jsonb, oid, text, boolean) FROM PUBLIC;

@@ -121,5 +121,3 @@ BEGIN
               FROM quorate.named_in(statement) n, quorate.settings_read(n.class, n.object, '{}') s
              WHERE s.setting NOT LIKE 'quorate.%' AND s.setting NOT IN (SELECT g.name FROM pg_settings g));
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.refuse_custom_settings(text), quorate.refuse_concurrent_build(text) FROM PUBLIC;

@@ -246,7 +246,6 @@ BEGIN
     PERFORM pg_logical_emit_message(true, prefix, '{"mac": "'
         || encode(sha256(key || sha256(key || convert_to(content, 'UTF8'))), 'hex') || '", ' || substr(content, 2));
 END $$;
-REVOKE ALL ON FUNCTION quorate.send(text, text) FROM PUBLIC;
 
 -- with_session_user names the role that has logged in where a command says SESSION_USER
 -- for a role, because another region runs the command in a session of the sidecar. It
@@ -344,4 +343,3 @@ BEGIN
         caller->'role', superuser, tag, to_json(statement), quorate.sent_settings(caller, statement), objects,
         CASE WHEN effects <> '{}' THEN ', ' || substr(effects::text, 2, length(effects::text) - 2) END));
 END $$;
-REVOKE ALL ON FUNCTION quorate.send_ddl(text, jsonb, text, text, jsonb) FROM PUBLIC;

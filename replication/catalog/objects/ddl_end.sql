@@ -558,7 +558,3 @@ BEGIN
     PERFORM quorate.emit_ddl(tag, caller, collected.text_of, made.objects, made.tables, traits.virtual, collected.effects, collected.refills);
     PERFORM quorate.send_facts(tag), quorate.record_footprint(tag, caller, collected.text_of);
 END $ddl_end$;
-
-REVOKE ALL ON FUNCTION quorate.ddl_end(text, jsonb), quorate.leave_command, quorate.beside_script, quorate.classify_ddl, quorate.fence_new_tables, quorate.inspect_tables, quorate.end_replayed_ddl,
-    quorate.capture_query_result, quorate.lasting_statement, quorate.refuse_toast, quorate.admit_ddl, quorate.exact_drop, quorate.with_fixed_times, quorate.portable_statement,
-    quorate.script_runs, quorate.refuse_beyond_definition, quorate.collect_effects, quorate.emit_ddl FROM PUBLIC;

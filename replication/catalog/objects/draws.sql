@@ -5,7 +5,6 @@
 
 -- commit_check exists for that trigger; no row stays in it.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.commit_check (log name NOT NULL);
-REVOKE ALL ON quorate.commit_check FROM PUBLIC;
 
 -- watch_draws has check_draws run before the transaction commits. quorate.enter calls it.
 CREATE OR REPLACE FUNCTION quorate.watch_draws(log text) RETURNS void
@@ -133,8 +132,6 @@ BEGIN
     END IF;
     RETURN NULL;
 END $$;
-REVOKE ALL ON FUNCTION quorate.watch_draws(text), quorate.has_drawn(regclass), quorate.was_drawn_from(regclass), quorate.fired_early(),
-    quorate.use_up(regclass), quorate.use_up_drawn(oid[]), quorate.check_draws() FROM PUBLIC;
 
 DO $$
 BEGIN

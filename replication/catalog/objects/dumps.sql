@@ -51,8 +51,6 @@ CREATE OR REPLACE VIEW quorate.dumped_privileges AS
 -- of type regproc before it changes anything, and names the column. This one has that type while the objects are hidden.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.stops_pg_upgrade (first_run_select_quorate_before_pg_upgrade oid);
 
-REVOKE ALL ON quorate.own_objects, quorate.anchor, quorate.dumped_privileges, quorate.stops_pg_upgrade FROM PUBLIC;
-
 -- hide_privileges makes the present privileges the initial ones. It runs after all that may have changed them. It leaves
 -- out a row that another transaction is writing, whose COMMIT may wait for the caller.
 CREATE OR REPLACE FUNCTION quorate.hide_privileges() RETURNS void
@@ -119,6 +117,3 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM set_config('synchronous_commit', 'local', true), quorate.show_to_dumps();
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.hide_privileges(), quorate.hide_new_objects(), quorate.hide_from_dumps(), quorate.show_to_dumps(),
-    quorate.before_pg_upgrade() FROM PUBLIC;

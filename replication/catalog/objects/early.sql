@@ -21,13 +21,11 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
          WHERE l.relation = 'quorate.early_permit'::regclass AND l.mode = 'RowExclusiveLock' AND (among IS NULL OR l.virtualtransaction = ANY (among)) OFFSET 0) h
       WHERE CASE WHEN terminate THEN pg_terminate_backend(h.pid) ELSE true END)
 $$;
-REVOKE ALL ON FUNCTION quorate.permit_early(bigint), quorate.early_holders(text[], boolean) FROM PUBLIC;
 
 -- A transaction that changes roles, the database or event triggers must wait in COMMIT: the sidecar
 -- reads that change, or refuses it, while no other session sees it. Any later statement may make such
 -- a change. So a row in early_commit, which is deleted at once, has a trigger look just before the commit.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.early_commit ();
-REVOKE ALL ON quorate.early_commit FROM PUBLIC;
 
 -- may_have_changed_roles errs to one side: the counts also have the session's last transactions, until the
 -- server has published them.
@@ -62,7 +60,6 @@ BEGIN
     END IF;
     RETURN NULL;
 END $$;
-REVOKE ALL ON FUNCTION quorate.may_have_changed_roles(), quorate.wait_after_all() FROM PUBLIC;
 
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = 'quorate.early_commit'::pg_catalog.regclass AND tgname = 'wait_after_all') THEN
@@ -98,4 +95,3 @@ BEGIN
     END IF;
     RETURN '';
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.commit_early() TO PUBLIC;

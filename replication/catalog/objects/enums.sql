@@ -27,5 +27,4 @@ BEGIN
         UPDATE pg_class c SET relhastriggers = true WHERE c.oid = 'pg_enum'::regclass;
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.guard_enums() FROM PUBLIC;
 SELECT quorate.guard_enums();

@@ -31,8 +31,6 @@ BEGIN
         PERFORM set_config('quorate.outer_notes', coalesce(nullif(aside - (-1), '[]')::text, ''), true);
     END IF;
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.note_names(), quorate.set_notes_aside() TO PUBLIC;
-REVOKE ALL ON FUNCTION quorate.take_notes_back() FROM PUBLIC;
 
 -- refuse_if_restricted refuses a command within a security-restricted operation, such as the query of a materialized view. The
 -- server queues no deferred trigger there, so COMMIT could not check the command. Nor does it allow UNLISTEN.
@@ -68,7 +66,6 @@ BEGIN
             HINT = 'Run it in an event trigger on ddl_command_end instead of table_rewrite.';
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.refuse_within_rewrite(text, text) FROM PUBLIC;
 
 -- These are the functions that the event triggers call. They run as the caller, because
 -- replay needs the caller's role, search_path and settings, and do nothing outside a
@@ -286,7 +283,6 @@ BEGIN
     SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
       FROM pg_event_trigger e, pg_extension x WHERE e.evtname = '~quorate_number_types' AND x.extname = 'plpgsql';
 END $$;
-REVOKE ALL ON FUNCTION quorate.watch_types() FROM PUBLIC;
 SELECT quorate.watch_types();
 
 -- watch_drops creates the trigger that captures a command before the application's triggers on sql_drop fire,
@@ -304,5 +300,4 @@ BEGIN
     SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
       FROM pg_event_trigger e, pg_extension x WHERE e.evtname = '!quorate_ddl_drop_capture' AND x.extname = 'plpgsql';
 END $$;
-REVOKE ALL ON FUNCTION quorate.watch_drops() FROM PUBLIC;
 SELECT quorate.watch_drops();

@@ -10,4 +10,3 @@ BEGIN
             HINT = 'Use partitioned tables instead of hypertables, for example with pg_partman.';
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.refuse_unworkable_extensions() FROM PUBLIC;

@@ -29,8 +29,6 @@ CREATE OR REPLACE VIEW quorate.log_holds AS
       FROM quorate.published p, LATERAL jsonb_to_recordset(p.state->'regions') AS r(region text, log_holds jsonb),
            LATERAL jsonb_to_recordset(r.log_holds) AS h(kind text, name text, after_slot bigint, bytes bigint, age_seconds bigint);
 
-GRANT SELECT ON quorate.status, quorate.regions, quorate.lag, quorate.problems, quorate.log_holds TO PUBLIC;
-
 -- applied_slot returns the slot up to which everything is visible in this region, as
 -- last published. It does not use the replication origin's progress, which runs ahead
 -- of visibility, does not count no-ops, and stands still on the leader.
@@ -54,4 +52,3 @@ END $$;
 CREATE OR REPLACE VIEW quorate.shards AS
     SELECT i.shard, NULL::text[] AS schemas, quorate.leader(i.shard) AS leader, NULL::text AS preferred_leader, true AS apart FROM quorate.identity i
     UNION ALL SELECT s.name, s.schemas, quorate.leader(quorate.log_of(s.name)), s.leader, s.apart FROM quorate.shard s WHERE s.schemas <> '{}';
-GRANT SELECT ON quorate.shards TO PUBLIC;

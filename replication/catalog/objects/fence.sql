@@ -9,8 +9,6 @@ CREATE TABLE IF NOT EXISTS quorate.shard (
     decided bigint NOT NULL,         -- the slot of main's log that says so
     fence   oid NOT NULL             -- the function behind the fence of its tables
 );
-REVOKE ALL ON quorate.shard FROM PUBLIC;
-GRANT SELECT ON quorate.shard TO PUBLIC;
 
 -- open_view shows quorate.open to the fence, which runs with the client's rights. To replace it would wait for writers.
 DO $$ BEGIN
@@ -30,12 +28,10 @@ $$ BEGIN RETURN (SELECT i.shard FROM quorate.identity i); END $$;
 -- for the one on quorate.open. The value is only a short cut, set after the fence has opened:
 -- without it quorate.open decides.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.opened OWNED BY quorate.open.counter;
-GRANT SELECT ON quorate.opened TO PUBLIC;
 
 -- tags_from is a short cut of the same kind for quorate.quick_tag: a moment just after this region's
 -- opening, in microseconds. It has a value only while the fence is open, and from log level 11 on.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.tags_from OWNED BY quorate.open.counter;
-GRANT SELECT ON quorate.tags_from TO PUBLIC; -- for pg_dump
 
 -- started returns when the server started, as quorate.opened holds it, and announces whether this
 -- is a session of a gateway. Neither changes while a session lasts. They are declared immutable, so
@@ -47,7 +43,6 @@ $$ SELECT (1e6 * extract(epoch FROM pg_postmaster_start_time()))::bigint $$;
 CREATE OR REPLACE FUNCTION quorate.announces() RETURNS boolean
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS
 $$ SELECT current_setting('quorate.announced', true) IS NOT NULL $$;
-GRANT EXECUTE ON FUNCTION quorate.started(), quorate.announces() TO PUBLIC;
 
 -- ensure_function runs the command that creates a generated function, unless the function has the
 -- command's body already, and runs with the same rights and settings.
@@ -60,7 +55,6 @@ BEGIN
         PERFORM quorate.hide_new_objects();
     END IF;
 END $ensure$;
-REVOKE ALL ON FUNCTION quorate.ensure_function(text, text) FROM PUBLIC;
 
 -- make_fence creates what a transaction has to pass before it writes: a cached plan over one
 -- row. The shard is a literal, because a parameter makes the query half as expensive again.
@@ -166,7 +160,6 @@ BEGIN
         PERFORM setval('quorate.opened', quorate.started());
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.note_opened() FROM PUBLIC;
 
 -- leader names the region that takes the writes of a shard, null if none is known.
 CREATE OR REPLACE FUNCTION quorate.leader(shard text DEFAULT 'main') RETURNS text
@@ -330,9 +323,6 @@ BEGIN
     RETURN tables;
 END $$;
 
-REVOKE ALL ON quorate.unfenced FROM PUBLIC;
-REVOKE ALL ON FUNCTION quorate.make_fence(), quorate.add_trigger(oid, name, oid, integer, "char"), quorate.protect(oid), quorate.protect_all(), quorate.fasten() FROM PUBLIC;
-
 -- A dump that has schema quorate, as those of earlier versions do, contains the row of
 -- quorate.open that was there at the time. Where the server has not been restarted since, it
 -- would open the fence again. So a row stays only if one of the functions below has inserted it.
@@ -369,7 +359,6 @@ BEGIN
     END IF;
     RETURN CASE WHEN NOT quorate.says(current_query(), '\m(copy|insert\s+into)\s+quorate\.') THEN NEW END;
 END $$;
-REVOKE ALL ON FUNCTION quorate.guard_rows(regclass), quorate.guard_by(regclass, regprocedure) FROM PUBLIC;
 SELECT quorate.guard_rows('quorate.open');
 SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.shard,quorate.owned,quorate.index_build,quorate.log_batch}'::regclass[]) t;
 
@@ -427,6 +416,3 @@ BEGIN
     TRUNCATE quorate.open RESTART IDENTITY; -- resets quorate.opened, quorate.tags_from and quorate.early_permit
     INSERT INTO quorate.open SELECT * FROM unnest(others);
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.claim_fence(text, bigint, bigint), quorate.open_fence(text, bigint, bigint),
-    quorate.close_fence(text, bigint, bigint), quorate.empty_fence(text) FROM PUBLIC;

@@ -506,7 +506,3 @@ BEGIN
                 quorate.keep_footprint(tag, ended, array_remove(locked, NULL), '{}');
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.object_kind, quorate.object_name, quorate.tokens_of, quorate.place_after, quorate.list_at, quorate.lookups, quorate.keys_of,
-    quorate.free_name_key, quorate.begin_footprint, quorate.note_dropped_keys, quorate.command_objects, quorate.dependency_keys,
-    quorate.altered_name, quorate.former_names, quorate.object_keys, quorate.grant_keys, quorate.default_privilege_keys, quorate.record_footprint FROM PUBLIC;

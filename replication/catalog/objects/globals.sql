@@ -481,7 +481,6 @@ BEGIN
     RETURN EXISTS (SELECT FROM quorate.index_build b WHERE (b.sent = '{}' OR b.xid = (SELECT min(o.xid) FROM quorate.index_build o))
                       AND b.xid NOT IN (SELECT u.xid FROM quorate.unfinished_indexes() u));
 END $$;
-REVOKE ALL ON FUNCTION quorate.builds_ended() FROM PUBLIC;
 
 -- globals_look tells whether announce_globals has anything to do. The sidecar asks many times a
 -- second while clients write: the server keeps the plan of a view, and usually calls no function.
@@ -519,9 +518,6 @@ BEGIN
     sent := quorate.send_validity(ahead) OR sent;
 END $$;
 
-REVOKE ALL ON FUNCTION quorate.announce_globals(boolean, xid8[]), quorate.await_sent(boolean), quorate.send_state(boolean), quorate.send_globals_again(), quorate.globals_of(text[]), quorate.globals_state(), quorate.globals_mark(), quorate.owner_of(oid, oid),
-    quorate.sent_names(), quorate.reassigned(), quorate.reassigned_since_sent(), quorate.gave_away(), quorate.given_here(), quorate.give_back(text[]), quorate.has_sent(bigint), quorate.forget_given(), quorate.forget_dropped(), quorate.note_owners(), quorate.note_owned(oid[]), quorate.keep_globals_of(text[], text[], text[]), quorate.role_names(text[]), quorate.lock_role_names(text, text) FROM PUBLIC;
-REVOKE ALL ON quorate.standing, quorate.given, quorate.globals_look, quorate.sent_by_clients, quorate.sent_ahead FROM PUBLIC;
 -- CREATE OR REPLACE leaves them to the role of an earlier installation, which may be no superuser now.
 ALTER VIEW quorate.standing OWNER TO CURRENT_USER;
 ALTER VIEW quorate.given OWNER TO CURRENT_USER;

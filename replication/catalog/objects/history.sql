@@ -11,11 +11,8 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.act (
     outcome text NOT NULL,
     error   text
 );
-REVOKE ALL ON quorate.act FROM PUBLIC;
 SELECT quorate.guard_by('quorate.act', 'quorate.admit_ours()');
 
 -- history lists what operators have done to the cluster.
 CREATE OR REPLACE VIEW quorate.history AS
     SELECT a.at, a.region, a.name, a.role, a.client, a.command, a.reason, a.outcome, a.error, a.id FROM quorate.act a;
-REVOKE ALL ON quorate.history FROM PUBLIC;
-GRANT SELECT ON quorate.history TO pg_monitor;

@@ -109,4 +109,3 @@ BEGIN
     RETURN coalesce((SELECT string_agg(format(E'\n; ALTER TABLE ONLY %s REPLICA IDENTITY %s', w::regclass, CASE WHEN w = ANY (returned) THEN 'DEFAULT' ELSE 'FULL' END), '')
                        FROM unnest(whole) w WHERE quorate.keyed(w)), '');
 END $$;
-REVOKE ALL ON FUNCTION quorate.family(oid), quorate.keyed(oid), quorate.unidentified(oid[]), quorate.identify(oid[]), quorate.note_virtual(oid[]), quorate.identify_all(), quorate.identified(oid[], text, boolean) FROM PUBLIC;

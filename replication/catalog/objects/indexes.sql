@@ -286,7 +286,6 @@ BEGIN
            LATERAL (VALUES (w.parent, 'P'::"char"), (i.indrelid, 'S')) r (object, kind) WHERE w.parent IS NOT NULL;
     UPDATE pg_class c SET relispartition = w.parent IS NOT NULL FROM unnest(indexes, parents) w (index, parent) WHERE c.oid = w.index;
 END $$;
-REVOKE ALL ON FUNCTION quorate.index_parents(), quorate.take_index_parents(jsonb) FROM PUBLIC;
 
 -- drop_here drops an index in this region alone, and no event trigger learns of it.
 CREATE OR REPLACE FUNCTION quorate.drop_here(index regclass) RETURNS void
@@ -306,6 +305,3 @@ BEGIN
     PERFORM quorate.drop_here(c.oid) FROM pg_class c WHERE c.oid = to_regclass(name) AND c.relkind = 'i' AND NOT c.relispartition
         AND NOT (SELECT i.indisvalid FROM pg_index i WHERE i.indexrelid = c.oid);
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.lock_again(regclass), quorate.was_overtaken(oid), quorate.as_built(jsonb, text), quorate.unfinished_indexes(), quorate.hide_unfinished() FROM PUBLIC;
-REVOKE ALL ON FUNCTION quorate.drop_here(regclass), quorate.drop_interrupted(text), quorate.drop_invalid_index(regclass), quorate.index_ends(text), quorate.about_invalid_index(text), quorate.failed_build(), quorate.mended_indexes(), quorate.keep_indexes() FROM PUBLIC;

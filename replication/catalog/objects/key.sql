@@ -12,7 +12,6 @@ DO $$ BEGIN
     IF to_regclass('quorate.former_key') IS NULL THEN
         CREATE TABLE quorate.former_key (only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row), key bytea NOT NULL, horizon bigint);
         ALTER TABLE quorate.former_key ENABLE ROW LEVEL SECURITY;
-        REVOKE ALL ON quorate.former_key FROM PUBLIC;
     END IF;
 END $$;
 SELECT quorate.guard_by('quorate.former_key', 'quorate.admit_ours()');
@@ -29,4 +28,3 @@ BEGIN
             HINT = 'Run the transaction again.';
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.refuse_replaced_key(bigint, bigint) FROM PUBLIC;

@@ -239,9 +239,3 @@ CREATE OR REPLACE VIEW quorate.large_objects AS
     SELECT m.oid, pg_catalog.pg_get_userbyid(m.lomowner) AS owner, d.description AS comment,
            ARRAY(SELECT a::text COLLATE "C" FROM pg_catalog.unnest(coalesce(m.lomacl, pg_catalog.acldefault('L', m.lomowner))) a ORDER BY 1) AS privileges
       FROM pg_catalog.pg_largeobject_metadata m LEFT JOIN pg_catalog.pg_description d ON d.objoid = m.oid AND d.classoid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass;
-REVOKE ALL ON quorate.large_objects FROM PUBLIC;
-
-REVOKE ALL ON FUNCTION quorate.send_pages(oid, integer, integer), quorate.check_written(oid, integer), quorate.note_large_object_owner(oid),
-    quorate.large_object_kind(), quorate.replay_large_object(jsonb) FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION quorate.enter_large_objects(text), quorate.large_object_opened(integer, oid), quorate.large_object_of(integer), quorate.large_object_created(oid),
-    quorate.large_object_written(oid, bigint, bigint), quorate.large_object_truncated(oid, bigint), quorate.large_object_goes(oid), quorate.large_object_unlinked(oid) TO PUBLIC;

@@ -22,7 +22,6 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
       JOIN quorate.level l ON l.level >= m.level
     ON CONFLICT DO NOTHING
 $$;
-REVOKE ALL ON FUNCTION quorate.require_binary() FROM PUBLIC;
 SELECT quorate.require_binary();
 
 -- raise_level raises the log level here and, by a message, in every region that replays
@@ -36,4 +35,3 @@ BEGIN
     END IF;
     PERFORM quorate.require_binary(), quorate.watch_types(), quorate.watch_drops(), quorate.guard_enums(), quorate.hide_from_dumps();
 END $$;
-REVOKE ALL ON FUNCTION quorate.raise_level(integer) FROM PUBLIC;

@@ -31,8 +31,6 @@ CREATE INDEX IF NOT EXISTS log_columns_written ON quorate.log_columns (written);
 -- Compression would cost more than all the rest, and gain little.
 ALTER TABLE quorate.log_columns ALTER slots SET STORAGE EXTERNAL, ALTER transactions SET STORAGE EXTERNAL, ALTER times SET STORAGE EXTERNAL,
     ALTER rows SET STORAGE EXTERNAL, ALTER bytes SET STORAGE EXTERNAL, ALTER traces SET STORAGE EXTERNAL;
-REVOKE ALL ON quorate.log_columns FROM PUBLIC;
-GRANT SELECT ON quorate.log_columns TO PUBLIC;
 SELECT quorate.guard_by('quorate.log_columns', 'quorate.admit_ours()');
 
 -- replace_log_columns runs when an earlier binary appends to log_batch. What it appends
@@ -54,7 +52,6 @@ CREATE OR REPLACE VIEW quorate.log AS
     SELECT c.shard, c.first_slot + e.slot, c.first_transaction + e.transaction, c.first_time + coalesce(e."time", 0) * interval '1 microsecond', c.region, c.tables,
            c.first_rows + coalesce(e.rows, 0), c.first_bytes + coalesce(e.bytes, 0), e.trace
       FROM quorate.log_columns c, LATERAL unnest(c.slots, c.transactions, c.times, c.rows, c.bytes, c.traces) AS e(slot, transaction, "time", rows, bytes, trace);
-GRANT SELECT ON quorate.log TO PUBLIC;
 
 -- log_mark lists the openings, and the gaps as rows without one.
 CREATE OR REPLACE VIEW quorate.log_mark AS
@@ -62,7 +59,6 @@ CREATE OR REPLACE VIEW quorate.log_mark AS
       FROM quorate.log_batch b, jsonb_array_elements(b.packed) e WHERE e ?| '{opening,gap}'
     UNION ALL
     SELECT c.shard, c.last_slot, c.first_slot, c.opening FROM quorate.log_columns c WHERE c.region IS NULL;
-GRANT SELECT ON quorate.log_mark TO PUBLIC;
 
 -- prune_log deletes the oldest rows until the rest is within an age and a size. What was
 -- appended at once goes at once: quorate.outcome takes the log for complete from its first
@@ -92,4 +88,3 @@ BEGIN
     GET DIAGNOSTICS more = ROW_COUNT;
     RETURN gone + more;
 END $$;
-REVOKE ALL ON FUNCTION quorate.prune_log(interval, bigint) FROM PUBLIC;

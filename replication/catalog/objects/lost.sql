@@ -14,7 +14,6 @@ BEGIN
     EXECUTE format('CREATE OR REPLACE FUNCTION quorate.lost_features() RETURNS jsonb LANGUAGE sql STABLE RETURN %L::jsonb', reasons);
     PERFORM quorate.hide_new_objects();
 END $$;
-REVOKE ALL ON FUNCTION quorate.make_lost_features(jsonb) FROM PUBLIC;
 
 DO $$ BEGIN
     IF pg_catalog.to_regprocedure('quorate.lost_features()') IS NULL THEN
@@ -80,4 +79,3 @@ BEGIN
         PERFORM quorate.require_for_ddl(tag, role, NULL);
     END IF;
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.lost_features(), quorate.require(text), quorate.require_for_ddl(text, text, text), quorate.require_before_ddl(text, text) TO PUBLIC;

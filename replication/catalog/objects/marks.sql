@@ -19,7 +19,6 @@ CREATE TABLE IF NOT EXISTS quorate.unmarked (
     value    bigint NOT NULL
 );
 SELECT quorate.guard_by('quorate.unmarked', 'quorate.admit_ours()');
-REVOKE ALL ON quorate.last_mark, quorate.unmarked FROM PUBLIC;
 
 -- raise_sequence makes a sequence go on behind a value, and never sets it back. No other session may
 -- draw from the sequence meanwhile.
@@ -104,6 +103,3 @@ BEGIN
     PERFORM quorate.raise_sequence(u.sequence, u.value) FROM quorate.unmarked u
       WHERE u.sequence = ANY (sequences) AND u.file = (SELECT c.relfilenode FROM pg_class c WHERE c.oid = u.sequence);
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.note_marks(oid[], bigint[]), quorate.raise_sequence(regclass, bigint), quorate.note_stored(oid[], oid[], bigint[]),
-    quorate.is_selected(oid, text[], text[]), quorate.restore_marks(oid[]) FROM PUBLIC;

@@ -55,7 +55,6 @@ BEGIN
             quorate.send('quorate.ddl.messages', jsonb_build_object('decided', decided,
                 'schema', CASE WHEN log IS NOT NULL THEN coalesce((SELECT s.schemas[1] FROM quorate.shard s WHERE s.name = log), '') END)::text);
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.keep_messages(bigint) TO PUBLIC;
 
 -- check_loose_message runs before a message that is not transactional, which is in no log. A role that uses the
 -- cluster's replication slots would wait for it in vain. Other roles may write for a slot of this region.
@@ -71,4 +70,3 @@ BEGIN
         RAISE WARNING USING MESSAGE = problem, HINT = remedy;
     END IF;
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.check_loose_message() TO PUBLIC;

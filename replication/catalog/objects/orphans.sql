@@ -39,4 +39,3 @@ BEGIN
     END LOOP;
     PERFORM quorate.wake_event_triggers(silenced);
 END $$;
-REVOKE ALL ON FUNCTION quorate.drop_orphans() FROM PUBLIC;

@@ -2,7 +2,6 @@
 -- published. Transactions name it in their ids, and reading a sequence costs them less than
 -- reading quorate.published.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.reached OWNED BY quorate.published.state;
-GRANT SELECT ON quorate.reached TO PUBLIC;
 
 -- note_reached sets it to a slot that is published, or a later published one. So the value of
 -- another cluster, which the restore of a dump may have left, does not last.
@@ -14,7 +13,6 @@ BEGIN
         PERFORM setval('quorate.reached', greatest(slot, quorate.applied_slot(quorate.shard())));
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.note_reached(bigint) FROM PUBLIC;
 
 -- name_transaction names a transaction by its number, and the log in which it writes, null if
 -- that is not known: the region, the incarnation of its database, a slot of the log before the
@@ -29,11 +27,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                r.slot::text), ':', xid)
       FROM quorate.identity i, coalesce(pg_sequence_last_value('quorate.reached'), 0) r (slot)
 $$;
-REVOKE ALL ON FUNCTION quorate.name_transaction(text, text) FROM PUBLIC;
 
 -- subtransaction_probe exists for final_log and for the trigger announce_again; no row stays in it.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.subtransaction_probe (announce boolean NOT NULL DEFAULT false);
-REVOKE ALL ON quorate.subtransaction_probe FROM PUBLIC;
 
 -- final_log returns the log in which the running transaction has written, if it cannot commit in
 -- another one, else null. Inside a subtransaction it can: ROLLBACK TO may undo quorate.enter. SQL
@@ -55,7 +51,6 @@ BEGIN
     DELETE FROM quorate.subtransaction_probe p WHERE p.ctid = probe;
     RETURN CASE WHEN writer = pg_current_xact_id()::xid THEN set_config('quorate.final_log', wrote, true) END;
 END $$;
-REVOKE ALL ON FUNCTION quorate.final_log(text) FROM PUBLIC;
 
 -- running_id names the running transaction.
 CREATE OR REPLACE FUNCTION quorate.running_id() RETURNS text
@@ -64,7 +59,6 @@ BEGIN
     RETURN quorate.name_transaction(pg_current_xact_id()::text, quorate.final_log(coalesce(nullif(current_setting('quorate.wrote', true), ''),
         (SELECT e.log FROM quorate.entered e WHERE EXISTS (SELECT FROM quorate.shard) AND e.pid = pg_backend_pid() LIMIT 1)))); -- see quorate.enter
 END $$;
-REVOKE ALL ON FUNCTION quorate.running_id() FROM PUBLIC;
 
 -- transaction_id returns that name, for outcome and read_after, where clients can write.
 CREATE OR REPLACE FUNCTION quorate.transaction_id() RETURNS text
@@ -190,12 +184,10 @@ BEGIN
     END LOOP;
     RETURN 'unsettled';
 END $$;
-REVOKE ALL ON FUNCTION quorate.outcome_here(xid8) FROM PUBLIC;
 
 -- recovery has the slots at which the logs ended when a majority was lost. The lost regions may have
 -- acknowledged further commits, in slots that were then used again.
 CREATE TABLE IF NOT EXISTS quorate.recovery (shard text, slot bigint, lost text[] NOT NULL, PRIMARY KEY (shard, slot));
-REVOKE ALL ON quorate.recovery FROM PUBLIC;
 
 -- outcome tells what became of a transaction whose client did not learn it:
 --

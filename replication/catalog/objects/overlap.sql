@@ -17,7 +17,6 @@ DO $$ BEGIN
         writers int8multirange NOT NULL,
         keys    int8multirange NOT NULL,
         EXCLUDE USING gist (writers WITH &&, readers WITH &&, keys WITH &&));
-    REVOKE ALL ON quorate.footprint, quorate.claim FROM PUBLIC;
 END $$;
 
 -- The transaction ids in a dump are those of another server. Only check_overlap, which is a trigger itself, inserts claims.
@@ -187,8 +186,6 @@ DO $$ BEGIN
         ALTER TABLE quorate.footprint ENABLE ALWAYS TRIGGER check_overlap;
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.keeps_snapshot, quorate.catalog_snapshot, quorate.unseen, quorate.hashed, quorate.refuse_overlapping,
-    quorate.keep_footprint, quorate.forget_claims, quorate.check_overlap FROM PUBLIC;
 
 -- Earlier versions locked or corrected some pairs of commands instead.
 DROP FUNCTION IF EXISTS quorate.named_grant(text), quorate.lock_objects(text), quorate.lock_object(oid, oid), quorate.refuse_overtaken(), quorate.await_ddl();

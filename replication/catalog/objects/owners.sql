@@ -114,7 +114,3 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RAISE EXCEPTION USING ERRCODE = 'P0Q02', MESSAGE = answer;
 END $$;
-
-GRANT EXECUTE ON FUNCTION quorate.answer(text) TO PUBLIC;
-REVOKE ALL ON FUNCTION quorate.planned_expressions(regclass), quorate.reading_runs_code(regclass), quorate.give_paths(regclass),
-    quorate.ordinary_owner(regclass), quorate.run_as_owner(regclass, text), quorate.plan_as_owner(regclass, text), quorate.read_as_owner(regclass, text) FROM PUBLIC;

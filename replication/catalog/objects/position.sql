@@ -22,7 +22,6 @@ END $$;
 CREATE SEQUENCE IF NOT EXISTS quorate.move_to MINVALUE 0 OWNED BY quorate.identity.incarnation;
 CREATE SEQUENCE IF NOT EXISTS quorate.move_from MINVALUE 0 OWNED BY quorate.identity.incarnation;
 CREATE SEQUENCE IF NOT EXISTS quorate.move_by MINVALUE 0 OWNED BY quorate.identity.incarnation;
-GRANT SELECT ON quorate.move_to, quorate.move_from, quorate.move_by TO PUBLIC; -- for pg_dump
 
 -- note_move notes that this transaction is about to move the session's origin to a slot, and returns
 -- the transaction's id. Like move_position it returns null if there is nothing to commit.
@@ -57,5 +56,3 @@ BEGIN
     END IF;
     RETURN progress;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.move_position(text, bigint, bigint, boolean), quorate.note_move(pg_lsn, boolean), quorate.committed_progress(pg_lsn) FROM PUBLIC;

@@ -72,4 +72,3 @@ BEGIN
         PERFORM quorate.wake_event_triggers(loud);
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.new_acl, quorate.owner_grants, quorate.take_privileges FROM PUBLIC;

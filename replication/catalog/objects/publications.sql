@@ -16,7 +16,6 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.sent_fact (
 -- fact_term has one row. It names the term in which sent_fact was filled, which replay does not
 -- maintain. Commands on publications update the row, so that older snapshots notice them.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.fact_term (term text, single boolean PRIMARY KEY DEFAULT true);
-REVOKE ALL ON quorate.sent_fact, quorate.fact_term FROM PUBLIC;
 SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.sent_fact,quorate.fact_term}'::regclass[]) t;
 
 -- keep_fact_term inserts the row, at the installation and after a crash. Otherwise the first transactions that keep their
@@ -285,7 +284,6 @@ BEGIN
     PERFORM quorate.send('quorate.ddl.truncated', jsonb_build_object('root', jsonb_build_object('schema', root[1], 'name', root[2]),
         'schema', (pg_identify_object_as_address('pg_class'::regclass, leaf, 0)).object_names[1])::text);
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.mark_truncated(oid) TO PUBLIC;
 
 -- published_shards lists the shards in which a publication has tables, each with one of them.
 CREATE OR REPLACE FUNCTION quorate.published_shards(publication text) RETURNS TABLE (shard text, example text)
@@ -349,7 +347,3 @@ BEGIN
         PERFORM quorate.enter(reached.name, tag); -- an unfold waits for this transaction
     END LOOP;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.has_publications(), quorate.publication_facts(), quorate.table_digests(oid[]), quorate.table_facts(oid[]), quorate.all_facts(),
-    quorate.send_all_facts(text), quorate.send_revised_facts(oid[]), quorate.suspect_tables(text), quorate.require_current_snapshot(), quorate.share_fact_term(),
-    quorate.send_facts(text), quorate.published_shards(text), quorate.check_publications(text[], text), quorate.refuse_publishing_apart(text) FROM PUBLIC;

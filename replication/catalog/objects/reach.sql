@@ -151,7 +151,3 @@ BEGIN
         PERFORM quorate.note_owned(roles);
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.reach_max, quorate.no_database, quorate.writer_of, quorate.type_keys, quorate.possessions, quorate.age_of_reassignment, quorate.received,
-    quorate.narrow_reassign, quorate.address_key, quorate.dropped_or_revoked, quorate.narrow_drop, quorate.widen FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION quorate.note_dropped_owned() TO PUBLIC;

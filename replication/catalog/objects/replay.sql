@@ -182,6 +182,3 @@ BEGIN
         UPDATE pg_event_trigger SET evtenabled = (silenced->>oid::text)::"char" WHERE silenced ? oid::text;
     END IF;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.replay(text, boolean, jsonb, text), quorate.replay_own(text, jsonb, text), quorate.run(text, text), quorate.run_with_loans(oid, text, text, bigint),
-    quorate.acl_constant(aclitem[]), quorate.lend(oid, text, text), quorate.silence_event_triggers(), quorate.wake_event_triggers(jsonb) FROM PUBLIC;

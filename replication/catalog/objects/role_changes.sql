@@ -85,6 +85,3 @@ BEGIN
     END IF;
     DELETE FROM quorate.later_role;
 END $$;
-
-REVOKE ALL ON quorate.role_stamp, quorate.later_role FROM PUBLIC;
-REVOKE ALL ON FUNCTION quorate.roles_few_max, quorate.role_stamps, quorate.roles_to_send, quorate.recorded_roles, quorate.record_roles FROM PUBLIC;

@@ -108,5 +108,3 @@ BEGIN
         END LOOP;
     END LOOP;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.follow_sequences(jsonb), quorate.altered_sequences(text), quorate.suspend_marks(jsonb), quorate.resume_marks(jsonb) FROM PUBLIC;

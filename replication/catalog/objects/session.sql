@@ -66,5 +66,3 @@ BEGIN
     END IF;
     PERFORM set_config('quorate.told', settings, true), quorate.send('quorate.ddl.session', settings);
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.computes(oid), quorate.attend(oid), quorate.attend_all() FROM PUBLIC;

@@ -228,5 +228,3 @@ BEGIN
     PERFORM quorate.send_ddl(tag, caller || jsonb_build_object('search_path', path), text_of, objects, about),
             set_config('default_tablespace', place, true);
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.uses(oid, quorate.shard), quorate.enter_own(text, text), quorate.send_own(text, jsonb, text, text, text) FROM PUBLIC;

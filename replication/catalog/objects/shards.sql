@@ -36,7 +36,6 @@ CREATE OR REPLACE VIEW quorate.entered AS
     SELECT l.pid, coalesce(s.name, quorate.shard()) AS log
       FROM pg_catalog.pg_locks l LEFT JOIN quorate.shard s ON s.number = l.objid::integer
      WHERE l.locktype = 'advisory' AND l.classid = 1903521650 AND l.objsubid = 2 AND l.database = (SELECT d.oid FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database());
-REVOKE ALL ON quorate.entered FROM PUBLIC;
 
 -- enter lets a transaction write in a shard, if it has written in no other log before. It
 -- runs once for each transaction: then quorate.wrote names the log. ROLLBACK TO frees a
@@ -505,7 +504,3 @@ BEGIN
         MESSAGE = format('cannot execute %s: %s belongs to shard %s, which has a log of its own', tag, object, shard),
         HINT = format('Run what makes the change with "paxosctl shard migrate %s -- COMMAND", which folds the shard meanwhile.', shard);
 END $$;
-
-REVOKE ALL ON quorate.crossing, quorate.built, quorate.spanning, quorate.misplaced FROM PUBLIC;
-REVOKE ALL ON FUNCTION quorate.make_gate(text, integer), quorate.residents(), quorate.place_fences(text), quorate.place_parts(), quorate.change_fence(oid, oid), quorate.place_shard(text, integer, text[], text, boolean, bigint),
-    quorate.move_gate(text, text, bigint, bigint, boolean) FROM PUBLIC;

@@ -5,8 +5,6 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.slot_state (
     at    timestamptz NOT NULL,
     state jsonb NOT NULL
 );
-REVOKE ALL ON quorate.slot_state FROM PUBLIC;
-GRANT SELECT ON quorate.slot_state TO PUBLIC;
 SELECT quorate.guard_by('quorate.slot_state', 'quorate.admit_ours()');
 
 -- Only the region that leads main knows whether a slot is active, and the temporary ones.
@@ -16,7 +14,6 @@ CREATE OR REPLACE VIEW quorate.slots AS
       FROM quorate.slot_state p, LATERAL jsonb_to_recordset(p.state->'slots') AS s(
            name text, role text, shard text, by_number boolean, temporary boolean, active boolean, process integer,
            confirmed pg_lsn, behind_slots bigint, kept_bytes bigint, state text);
-GRANT SELECT ON quorate.slots TO PUBLIC;
 
 -- The functions of schema pg_quorate_slots wait for the sidecar's answer. A row would be invisible to a transaction
 -- that keeps its snapshot, so the answers are in a file, in a directory that backups leave out. Each line has the
@@ -29,7 +26,6 @@ BEGIN
           FROM jsonb_array_elements(%L) a, convert_to((a - 'ticket')::text, 'UTF8') answer) TO %L$copy$,
         answers, current_setting('data_directory') || '/pg_stat_tmp/quorate_slot_answers');
 END $$;
-REVOKE ALL ON FUNCTION quorate.write_slot_answers(jsonb) FROM PUBLIC;
 
 -- slot_answer returns a catalog.SlotAnswer; null if there is none yet.
 CREATE OR REPLACE FUNCTION quorate.slot_answer(ticket text) RETURNS jsonb
@@ -45,7 +41,6 @@ BEGIN
     END IF;
     RETURN CASE WHEN encode(sha256(answer), 'hex') = split_part(line, ' ', 2) THEN convert_from(answer, 'UTF8')::jsonb END;
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.slot_answer(text) TO PUBLIC;
 
 -- refuse_on_stand_ins refuses permanent objects that this transaction has made depend on schema pg_quorate_slots.
 -- No dump or image has that schema, so none with such an object could be loaded.
@@ -71,4 +66,3 @@ BEGIN
             HINT = 'Use the view quorate.slots, qualify the name with pg_catalog, or use it in the body of a PL/pgSQL function.';
     END IF;
 END $$;
-REVOKE ALL ON FUNCTION quorate.refuse_on_stand_ins(text) FROM PUBLIC;

@@ -438,5 +438,3 @@ BEGIN
     RETURN regexp_replace((quorate.end_of_statement(statement)).bare, '(?:u&)?(?:"[^"]*")+(?:\s*uescape)?', ' name ', 'gi')
         ~* '^\s*alter\s+extension\s+\S+\s+update\M';
 END $$;
-REVOKE ALL ON FUNCTION quorate.path_of(jsonb), quorate.named_relation(text, text), quorate.named_type(text, text),
-    quorate.copied_tables(text, text), quorate.lasting_grant(text, text) FROM PUBLIC;

@@ -6,7 +6,6 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.analyzed (
     at       timestamptz NOT NULL -- of its last ANALYZE that needs no message any more
 );
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.analyze_queue (relation oid NOT NULL); -- without a key, for which replay could wait
-REVOKE ALL ON quorate.analyzed, quorate.analyze_queue FROM PUBLIC;
 
 CREATE OR REPLACE FUNCTION quorate.note_analyzed(relations oid[], times timestamptz[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -59,5 +58,3 @@ CREATE OR REPLACE FUNCTION quorate.replay_analyze(message jsonb) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     INSERT INTO quorate.analyze_queue SELECT r FROM jsonb_array_elements_text(message->'tables') t, to_regclass(t) r WHERE r IS NOT NULL
 $$;
-
-REVOKE ALL ON FUNCTION quorate.note_analyzed(oid[], timestamptz[]), quorate.send_analyzed(), quorate.replay_analyze(jsonb) FROM PUBLIC;

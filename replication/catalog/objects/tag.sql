@@ -3,7 +3,6 @@
 
 -- opening_time says when each row of quorate.opening was written. A crash empties it, and ends all sessions.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.opening_time (shard text PRIMARY KEY, opened timestamptz NOT NULL);
-REVOKE ALL ON quorate.opening_time FROM PUBLIC;
 SELECT quorate.guard_by('quorate.opening_time', 'quorate.admit_ours()');
 
 -- send_tag adds the session's tag to the transaction, or fails. The result is empty.
@@ -47,4 +46,3 @@ BEGIN
             IS NOT NULL THEN ''::pg_catalog.text END
         ELSE quorate.send_tag() END;
 END $$;
-GRANT EXECUTE ON FUNCTION quorate.send_tag(), quorate.quick_tag() TO PUBLIC;

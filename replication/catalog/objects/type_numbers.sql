@@ -199,6 +199,3 @@ BEGIN
         END IF;
     END LOOP;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.renumber(oid, oid), quorate.adopt_numbers(oid, oid[]), quorate.draw_numbers(oid), quorate.type_numbers(text),
-    quorate.release_labels(oid), quorate.number_types(text) FROM PUBLIC;

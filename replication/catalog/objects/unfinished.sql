@@ -13,7 +13,6 @@ CREATE TABLE IF NOT EXISTS quorate.unfinished (
     name     name, -- of an index: REINDEX CONCURRENTLY gives it to another one
     state    text NOT NULL
 );
-REVOKE ALL ON quorate.unfinished FROM PUBLIC;
 SELECT quorate.guard_by('quorate.unfinished', 'quorate.admit_ours()');
 
 CREATE OR REPLACE FUNCTION quorate.forget_unfinished(objects oid[]) RETURNS void
@@ -372,9 +371,3 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT quorate.table_state(u.relation, array_agg(n.object), false) FROM quorate.unfinished u, quorate.unfinished_of(u.relation) n
      WHERE u.state <> 'building' AND n.object = u.object GROUP BY u.relation ORDER BY u.relation
 $$;
-
-REVOKE ALL ON FUNCTION quorate.forget_unfinished(oid[]), quorate.indexes_of(oid), quorate.unfinished_of(oid), quorate.log_is_behind(oid), quorate.record_unfinished(oid),
-    quorate.table_state(oid, oid[], boolean), quorate.send_table_state(oid), quorate.sends_unfinished(), quorate.await_first_commit(), quorate.first_commit(),
-    quorate.tables_to_settle(boolean), quorate.settle_table(oid, boolean), quorate.send_unfinished(boolean), quorate.settle_before(text),
-    quorate.refuse_unsent(text, jsonb, text, oid[], oid[]), quorate.send_validity(xid8[]), quorate.sent_states(),
-    quorate.is_left_by_reindex(name), quorate.concurrent_clients(oid), quorate.is_in_concurrent_command(oid) FROM PUBLIC;

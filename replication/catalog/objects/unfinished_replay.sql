@@ -3,7 +3,6 @@
 
 -- no_rows lends its empty file to a table that gets an invalid index.
 CREATE TABLE IF NOT EXISTS quorate.no_rows ();
-REVOKE ALL ON quorate.no_rows FROM PUBLIC;
 
 -- make_idle_index creates an index that is invalid and that no write maintains. It reads no row: the rows may be what
 -- the leader's build has failed on. The server inlines functions in SQL when it reads the definition, unless they have
@@ -214,7 +213,3 @@ BEGIN
       FROM quorate.unsent_changes() u, quorate.table_state(u.relation, ARRAY[u.object], false) message
      WHERE u.logged IS NOT NULL AND message->'indexes' <> '[]';
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.unsent_changes(), quorate.logged_states() FROM PUBLIC;
-REVOKE ALL ON FUNCTION quorate.make_idle_index(regclass, jsonb), quorate.take_valid_index(regclass, regclass, jsonb), quorate.take_invalid_index(regclass, regclass, jsonb),
-    quorate.take_detaching(regclass, jsonb), quorate.end_detaching(text), quorate.take_table_state(jsonb) FROM PUBLIC;

@@ -37,4 +37,3 @@ BEGIN
     END LOOP;
     RETURN emptied;
 END $$;
-REVOKE ALL ON FUNCTION quorate.empty_unlogged(text, text[]) FROM PUBLIC;

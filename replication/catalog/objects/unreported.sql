@@ -13,7 +13,6 @@ DO $$ BEGIN
         INSERT INTO quorate.reported SELECT c.oid FROM pg_catalog.pg_class c WHERE c.relkind OPERATOR(pg_catalog.=) 'm';
     END IF;
 END $$;
-REVOKE ALL ON quorate.unsent, quorate.reported FROM PUBLIC;
 SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.unsent,quorate.reported}'::regclass[]) t;
 
 -- sends_unreported_in reports whether leaders send the unreported relations of a schema. For the
@@ -246,6 +245,3 @@ BEGIN
     INSERT INTO quorate.unsent VALUES (qualified::regclass);
     RETURN true;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.sends_unreported_in(name), quorate.send_about(pg_class, text, text, jsonb), quorate.is_unreported(oid), quorate.note_unreported(boolean), quorate.count_queries(integer), quorate.send_relation(regclass), quorate.send_relations(boolean, boolean),
-    quorate.send_clustered(oid), quorate.send_unreported(boolean), quorate.make_stand_in(text, text, text[], oid[], integer[]) FROM PUBLIC;

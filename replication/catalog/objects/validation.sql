@@ -39,5 +39,3 @@ BEGIN
         UPDATE pg_class c SET relchecks = c.relchecks WHERE c.oid = item.relation; -- makes sessions reload the constraints
     END LOOP;
 END $$;
-
-REVOKE ALL ON FUNCTION quorate.validated(oid[]), quorate.replay_validated(jsonb) FROM PUBLIC;
