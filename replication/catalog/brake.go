@@ -41,7 +41,7 @@ func ReleaseBrake(ctx context.Context, conn *pgx.Conn) error {
 // leaves out the tables that are locked. It reports whether the database had the other setting, and how many tables are left.
 func FitBrakes(ctx context.Context, conn *pgx.Conn, on bool) (switched bool, left int, err error) {
 	const switchTemplate = `UPDATE pg_trigger SET tgenabled = CASE WHEN $1 THEN 'A' ELSE 'D' END::"char"
-		WHERE tgrelid = 'quorate.brake_template'::regclass AND (tgenabled = 'A') <> $1`
+		WHERE tgrelid = 'quorate.brake_template'::regclass AND tgname = 'template' AND (tgenabled = 'A') <> $1`
 	tag, err := conn.Exec(ctx, switchTemplate, on)
 	if err != nil {
 		return false, 0, fmt.Errorf("switch the brake: %w", err)
@@ -63,7 +63,7 @@ func FitBrakes(ctx context.Context, conn *pgx.Conn, on bool) (switched bool, lef
 func misfitted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 	rows, _ := conn.Query(ctx, `SELECT c.oid::text FROM pg_class c JOIN pg_trigger fence ON fence.tgrelid = c.oid AND fence.tgname = 'quorate_fence'
 		WHERE c.relkind = 'r' AND EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'quorate_brake')
-			<> (c.relpersistence = 'p' AND (SELECT t.tgenabled = 'A' FROM pg_trigger t WHERE t.tgrelid = 'quorate.brake_template'::regclass))`)
+			<> (c.relpersistence = 'p' AND (SELECT t.tgenabled = 'A' FROM pg_trigger t WHERE t.tgrelid = 'quorate.brake_template'::regclass AND t.tgname = 'template'))`)
 	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return nil, fmt.Errorf("list the tables whose brake does not fit: %w", err)
