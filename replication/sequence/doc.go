@@ -15,6 +15,8 @@
 //     holds the last value before the next record. So what the WAL says since the last
 //     sample is all that happened, by whatever session, in a transaction that was
 //     committed or not. See wal.
+//   - A change of the schema costs what it changes. The WAL names the sequences and schemas that a
+//     transaction has changed, and only these are read again. See definitions.go.
 //   - Where the WAL is not what it was expected to be, and for a new Tracker, all
 //     sequences are read. That never waits for a lock: a transaction that holds a
 //     sequence may itself be waiting for this sample's confirmation. A sequence that

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	serverwal "quorate/replication/wal"
@@ -30,14 +29,14 @@ const (
 
 const findStatement = "quorate_find_sequences"
 
-// findQuery is listQuery for the files $2 in the tablespaces $1.
-const findQuery = listQuery + ` AND c.oid IN (SELECT pg_catalog.pg_filenode_relation(f.tablespace, f.node)
-	FROM unnest($1::oid[], $2::oid[]) AS f(tablespace, node))`
+// findQuery is listQuery for the files $2 in the tablespaces $1. A join with the files would scan pg_sequence.
+const findQuery = listQuery + ` AND c.oid = ANY (ARRAY(SELECT pg_catalog.pg_filenode_relation(f.tablespace, f.node)
+	FROM unnest($1::oid[], $2::oid[]) AS f(tablespace, node)))`
 
 // Moved samples the sequences that have moved since the last sample. It includes
 // everything that was handed out with a record in the WAL that is on disk. Sequences
-// that did not move cost nothing, however many there are. changed means that the
-// catalogs may describe sequences differently than before. If the WAL does not show
+// that did not move cost nothing, however many there are. changed means that a
+// change of the schema has become visible. If the WAL does not show
 // what moved, all are read.
 func (s *Sampler) Moved(ctx context.Context, changed bool) (Sample, error) {
 	return s.MovedFor(ctx, serverwal.Need{}, changed)
@@ -47,11 +46,6 @@ func (s *Sampler) Moved(ctx context.Context, changed bool) (Sample, error) {
 func (s *Sampler) MovedFor(ctx context.Context, need serverwal.Need, changed bool) (Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.changes != nil && s.recalls() && time.Since(s.noticed) >= relistEvery {
-		if err := s.noticeChanges(ctx); err != nil {
-			return Sample{}, err
-		}
-	}
 	return s.moved(ctx, need, changed)
 }
 
@@ -82,8 +76,9 @@ func (s *Sampler) moved(ctx context.Context, need serverwal.Need, changed bool) 
 // place finds the sequences that moved, including those of waiting moves, and adds
 // their state to the sample.
 func (s *Sampler) place(ctx context.Context, moves []move, sample *Sample) error {
-	if s.stale {
-		if err := s.relist(ctx, sample); err != nil {
+	changed := s.stale
+	if changed || time.Since(s.refreshed) >= refreshEvery {
+		if err := s.refresh(ctx, sample); err != nil {
 			return err
 		}
 	}
@@ -96,12 +91,17 @@ func (s *Sampler) place(ctx context.Context, moves []move, sample *Sample) error
 			unknown = append(unknown, m.file)
 		}
 	}
-	if time.Since(s.looked) > lookEvery {
+	var err error
+	switch {
+	case time.Since(s.looked) > lookEvery:
 		s.looked = time.Now()
-		if err := s.lookAgain(ctx, sample); err != nil {
-			return err
-		}
-	} else if err := s.find(ctx, unknown); err != nil {
+		err = s.lookAgain(ctx, sample)
+	case changed: // a new sequence may have become visible
+		_, err = s.find(ctx, s.unknownFiles())
+	default:
+		_, err = s.find(ctx, unknown)
+	}
+	if err != nil {
 		return err
 	}
 	for f, m := range s.waiting {
@@ -132,70 +132,41 @@ func (s *Sampler) add(sample *Sample, state State) {
 	sample.States = append(sample.States, state)
 }
 
-// relist reads the catalogs again. A sequence with a new name or new limits is added to
-// the sample as if it had moved, so that it gets a new mark.
-func (s *Sampler) relist(ctx context.Context, sample *Sample) error {
-	list, err := definitions(s.conn.ExecPrepared(ctx, listStatement, nil, nil, nil).Read())
-	if locked(err) {
-		return nil // use what is known, until the next sample
-	}
-	if err != nil {
-		return err
-	}
-	s.stale = false
-	before := make(map[uint32]*definition, len(s.files))
-	for _, d := range s.files {
-		before[d.OID] = d
-	}
-	s.setFiles(list)
-	for i := range list {
-		d := &list[i]
-		was, last := before[d.OID], s.last[d.OID]
-		delete(before, d.OID)
-		if was == nil || *was == *d || last.OID == 0 {
-			continue
+// unknownFiles lists the files of the waiting moves that belong to no known sequence.
+func (s *Sampler) unknownFiles() (files []file) {
+	for f := range s.waiting {
+		if s.files[f] == nil {
+			files = append(files, f)
 		}
-		if was.Schema != d.Schema || was.Name != d.Name {
-			sample.gone = append(sample.gone, name{was.Schema, was.Name})
-		}
-		state := d.state()
-		state.LastValue, state.LogCount, state.Called, state.Locked = last.LastValue, last.LogCount, last.Called, last.Locked
-		s.add(sample, state)
 	}
-	for oid, d := range before {
-		delete(s.last, oid)
-		delete(s.rests, oid)
-		sample.gone = append(sample.gone, name{d.Schema, d.Name})
-	}
-	return nil
+	return files
 }
 
-// find returns the sequences to which files belong.
-func (s *Sampler) find(ctx context.Context, files []file) error {
+// find adds the sequences to which files belong. If the catalogs are locked, it reports false and leaves the Sampler stale.
+func (s *Sampler) find(ctx context.Context, files []file) (searched bool, err error) {
 	if len(files) == 0 {
-		return nil
+		return true, nil
 	}
-	var tablespaces, nodes []string
+	var tablespaces, nodes []uint32
 	for _, f := range files {
-		tablespaces = append(tablespaces, strconv.FormatUint(uint64(f.tablespace), 10))
-		nodes = append(nodes, strconv.FormatUint(uint64(f.node), 10))
+		tablespaces, nodes = append(tablespaces, f.tablespace), append(nodes, f.node)
 	}
-	array := func(of []string) []byte { return []byte("{" + strings.Join(of, ",") + "}") }
-	list, err := definitions(s.conn.ExecPrepared(ctx, findStatement, [][]byte{array(tablespaces), array(nodes)}, nil, nil).Read())
+	list, err := definitions(s.conn.ExecPrepared(ctx, findStatement, [][]byte{arrayOf(tablespaces), arrayOf(nodes)}, nil, nil).Read())
 	if locked(err) {
-		return nil
+		s.stale = true
+		return false, nil
 	}
 	for i := range list {
 		s.addFile(&list[i])
 	}
-	return err
+	return err == nil, err
 }
 
 // lookAgain searches for the sequences of all waiting moves, and forgets those whose
 // transactions ended and left no sequence. It also reads the sequences that were locked
 // before.
 func (s *Sampler) lookAgain(ctx context.Context, sample *Sample) error {
-	if len(s.waiting) > 0 {
+	if unknown := s.unknownFiles(); len(unknown) > 0 {
 		r := s.conn.ExecParams(ctx, "SELECT pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot())", nil, nil, nil, nil).Read()
 		if r.Err != nil {
 			return r.Err
@@ -204,15 +175,12 @@ func (s *Sampler) lookAgain(ctx context.Context, sample *Sample) error {
 		if err != nil {
 			return err
 		}
-		files := make([]file, 0, len(s.waiting))
-		for f := range s.waiting {
-			files = append(files, f)
-		}
-		if err := s.find(ctx, files); err != nil {
+		searched, err := s.find(ctx, unknown)
+		if err != nil {
 			return err
 		}
 		for f, m := range s.waiting {
-			if s.files[f] == nil && m.xid != 0 && int32(m.xid-uint32(running)) < 0 {
+			if searched && s.files[f] == nil && m.xid != 0 && int32(m.xid-uint32(running)) < 0 {
 				delete(s.waiting, f)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"maps"
 	"math"
 	"slices"
 
@@ -12,8 +13,8 @@ import (
 	serverwal "quorate/replication/wal"
 )
 
-// ProbeWAL tries that this server's WAL shows how far nextval and setval have moved a sequence. Both
-// sessions are a superuser's in one database, and wait for no standby. writer is in a transaction,
+// ProbeWAL tries that this server's WAL shows how far nextval and setval have moved a sequence, and
+// which objects a command has changed. Both sessions are a superuser's in one database, and wait for no standby. writer is in a transaction,
 // which the caller rolls back.
 func ProbeWAL(ctx context.Context, reader, writer *pgx.Conn) error {
 	w := wal{conn: reader.PgConn()}
@@ -38,6 +39,11 @@ func ProbeWAL(ctx context.Context, reader, writer *pgx.Conn) error {
 	if _, err := writer.Exec(ctx, "SELECT pg_catalog.setval('"+name+"', 7, false)"); err != nil {
 		return err
 	}
+	var schemaOID, sequenceOID uint32
+	err = writer.QueryRow(ctx, "SELECT relnamespace, oid FROM pg_catalog.pg_class WHERE oid = '"+name+"'::pg_catalog.regclass", pgx.QueryExecModeExec).Scan(&schemaOID, &sequenceOID)
+	if err != nil {
+		return err
+	}
 	if _, err := serverwal.Flush(ctx, reader.PgConn()); err != nil {
 		return err
 	}
@@ -49,6 +55,10 @@ func ProbeWAL(ctx context.Context, reader, writer *pgx.Conn) error {
 		if !slices.ContainsFunc(moves, func(m move) bool { m.xid = 0; return m == want }) {
 			return errors.New("the WAL does not show the values that a sequence has handed out")
 		}
+	}
+	named := slices.Concat(slices.Collect(maps.Values(w.touched.objects))...)
+	if w.logical && !(slices.Contains(named, schemaOID) && slices.Contains(named, sequenceOID)) {
+		return errors.New("the WAL does not name the sequence and the schema that a command has changed")
 	}
 	return nil
 }

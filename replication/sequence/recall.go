@@ -19,17 +19,14 @@ func (s *Sampler) recalls() bool { return s.follow && len(s.files) > chunk }
 
 // Recall is Sample for the beginning of a term. Like Moved, it includes all that was handed out with a record in
 // the WAL that is on disk. It reads only the sequences of which the WAL says nothing, and its states say which
-// sequences are still where ForgetUnmoved has found them. changed is as for Moved.
-func (s *Sampler) Recall(ctx context.Context, changed bool) (Sample, error) {
+// sequences are still where ForgetUnmoved has found them.
+func (s *Sampler) Recall(ctx context.Context) (Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.recalls() {
 		return s.sample(ctx)
 	}
-	if err := s.noticeChanges(ctx); err != nil {
-		return Sample{}, err
-	}
-	moved, err := s.moved(ctx, serverwal.Need{}, changed)
+	moved, err := s.moved(ctx, serverwal.Need{}, true)
 	if err != nil || moved.Whole {
 		return moved, err
 	}
@@ -54,7 +51,8 @@ func (s *Sampler) Recall(ctx context.Context, changed bool) (Sample, error) {
 		}
 	}
 	clear(s.rests)
-	s.recheck = true // marks under a wrong name would reach no sequence, so a term does not rely on Changes for long
+	s.wal.touched.lose() // marks under a wrong name would reach no sequence, so each term lists them once, a moment later
+	s.refreshed = time.Now()
 	return all, nil
 }
 
@@ -83,11 +81,7 @@ func (s *Sampler) ForgetUnmoved(ctx context.Context, conn *pgx.Conn, in Schemas)
 	// The end of ctx must not close the Sampler's connection.
 	own, cancel := context.WithTimeout(context.WithoutCancel(ctx), standingWithin)
 	defer cancel()
-	var moved Sample
-	err := s.noticeChanges(own)
-	if err == nil {
-		moved, err = s.moved(own, serverwal.Need{}, false)
-	}
+	moved, err := s.moved(own, serverwal.Need{}, true)
 	if err != nil || moved.Whole {
 		s.follow = false // Restore and the next sample read all sequences, and report what is wrong
 		return nil

@@ -27,8 +27,6 @@ func TestPromotionWithManySequences(t *testing.T) {
 	check(catalog.Prepare(t.Context(), d.conn))
 	d.exec(fmt.Sprintf("DO $$ BEGIN FOR i IN 0..%d LOOP EXECUTE 'CREATE SEQUENCE s' || i; END LOOP; END $$", many-1), "ALTER SEQUENCE s0 SET UNLOGGED")
 	s, random := d.sampler(), rand.New(rand.NewPCG(*seed, 0))
-	var changes Changes
-	s.Watch(&changes)
 	for round := range int64(5) {
 		mark := 1000 * (round + 1)
 		marks := make([]entry.Mark, many)
@@ -41,8 +39,7 @@ func TestPromotionWithManySequences(t *testing.T) {
 		moved(t, s, true)
 		// The Sampler looks while replay's transaction is open, and must look again.
 		d.exec("BEGIN", "ALTER SEQUENCE young RENAME TO "+fmt.Sprint("young", round))
-		check(changes.Note(t.Context(), d.conn))
-		s.noticed = time.Time{}
+		s.refreshed = time.Time{}
 		moved(t, s, false)
 		d.exec("COMMIT")
 		const moves = 8
@@ -68,7 +65,7 @@ func TestPromotionWithManySequences(t *testing.T) {
 		}
 		check(Restore(t.Context(), d.conn, Schemas{}))
 		d.exec("SELECT setval('s1', 1, false)", "SELECT pg_switch_wal()") // by a client of the new leader; the switch flushes it
-		recalled, err := s.Recall(t.Context(), false)
+		recalled, err := s.Recall(t.Context())
 		check(err)
 		if want := many + int(round) + 1; !recalled.Whole || len(recalled.States) != want {
 			t.Fatalf("round %d: %d sequences are recalled, want %d", round, len(recalled.States), want)

@@ -39,23 +39,23 @@ type Sampler struct {
 	follow     bool // wal continues where the last sample ended
 	files      map[file]*definition
 	current    map[uint32]file // by OID: a rewritten sequence has another file
-	stale      bool            // the files may differ from those in the catalogs
+	schemas    map[uint32]bool // that have or had a sequence, by OID
+	stale      bool            // a change of the schema is visible that the definitions may lack
+	refreshed  time.Time       // when they were last brought up to date
 	waiting    map[file]move   // moves of sequences that the catalogs do not show yet
 	looked     time.Time       // when waiting and locked ones were last checked
 	bounded    bool            // a sequence was locked when it should have been read
 	unreported Sample          // moves that ForgetUnmoved has seen, for the next sample
 
 	// For promotions; see Recall.
-	changes *Changes
-	noticed time.Time       // when changes were last looked at
-	recheck bool            // list the sequences at the next such look in any case
-	rests   map[uint32]Rest // by OID
+	rests map[uint32]Rest // by OID
 }
 
 // definition is a sequence's definition in the catalogs.
 type definition struct {
 	OID          uint32
 	File         file
+	SchemaOID    uint32
 	Schema, Name string
 	Start        int64
 	Increment    int64
@@ -68,7 +68,7 @@ const listStatement = "quorate_sequences"
 // System sequences and our own give no values to users, and temporary ones end with
 // their session.
 const listQuery = `SELECT c.oid, n.nspname, c.relname, s.seqstart, s.seqincrement, s.seqmin, s.seqmax, c.relfilenode,
-	coalesce(nullif(c.reltablespace, 0), (SELECT dattablespace FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())), c.relpersistence = 'u'
+	coalesce(nullif(c.reltablespace, 0), (SELECT dattablespace FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())), n.oid, c.relpersistence = 'u'
 FROM pg_catalog.pg_sequence s
 JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid
 JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -99,6 +99,12 @@ func newSampler(ctx context.Context, conn *pgx.Conn, readsWAL bool) (*Sampler, e
 	if err == nil {
 		_, err = s.conn.Prepare(ctx, findStatement, findQuery, nil)
 	}
+	if err == nil {
+		_, err = s.conn.Prepare(ctx, rereadStatement, rereadQuery, nil)
+	}
+	if err == nil {
+		_, err = s.conn.Prepare(ctx, runningStatement, runningQuery, nil)
+	}
 	if err == nil && readsWAL {
 		err = s.wal.prepare(ctx)
 	}
@@ -125,20 +131,9 @@ func (s *Sampler) IsClosed() bool {
 func (s *Sampler) Visible(ctx context.Context, xids []uint64) ([]uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.visible(ctx, xids)
-}
-
-func (s *Sampler) visible(ctx context.Context, xids []uint64) ([]uint64, error) {
 	const query = `SELECT x FROM pg_catalog.unnest($1::pg_catalog.xid8[]) AS x
 		WHERE pg_catalog.pg_visible_in_snapshot(x, pg_catalog.pg_current_snapshot())`
-	list := []byte{'{'}
-	for i, xid := range xids {
-		if i > 0 {
-			list = append(list, ',')
-		}
-		list = strconv.AppendUint(list, xid, 10)
-	}
-	r := s.conn.ExecParams(ctx, query, [][]byte{append(list, '}')}, nil, nil, nil).Read()
+	r := s.conn.ExecParams(ctx, query, [][]byte{arrayOf(xids)}, nil, nil, nil).Read()
 	if r.Err != nil {
 		return nil, fmt.Errorf("look which transactions are visible: %w", r.Err)
 	}
@@ -180,7 +175,7 @@ func (s *Sampler) sample(ctx context.Context) (Sample, error) {
 	}
 	sample, err := s.readAll(ctx)
 	if err == nil {
-		s.follow, s.stale = readsWAL, false
+		s.follow, s.stale, s.refreshed = readsWAL, false, time.Now()
 		s.bounded = slices.ContainsFunc(sample.States, func(s State) bool { return s.Locked })
 	}
 	return sample, err
@@ -382,6 +377,7 @@ func (s *Sampler) setKnown(list []definition) {
 
 func (s *Sampler) setFiles(list []definition) {
 	s.files, s.current = make(map[file]*definition, len(list)), make(map[uint32]file, len(list))
+	s.schemas = make(map[uint32]bool)
 	for i := range list {
 		s.addFile(&list[i])
 	}
@@ -391,7 +387,7 @@ func (s *Sampler) addFile(d *definition) {
 	if old, ok := s.current[d.OID]; ok {
 		delete(s.files, old)
 	}
-	s.files[d.File], s.current[d.OID] = d, d.File
+	s.files[d.File], s.current[d.OID], s.schemas[d.SchemaOID] = d, d.File, true
 }
 
 func readQuery(defs []definition) string {
@@ -449,7 +445,7 @@ func definitions(r *pgconn.Result) ([]definition, error) {
 }
 
 func parseDefinition(row [][]byte) (definition, error) {
-	d := definition{Schema: string(row[1]), Name: string(row[2]), Unlogged: string(row[9]) == "t"}
+	d := definition{Schema: string(row[1]), Name: string(row[2]), Unlogged: string(row[10]) == "t"}
 	oid, err := strconv.ParseUint(string(row[0]), 10, 32)
 	errs := []error{err}
 	d.OID = uint32(oid)
@@ -457,7 +453,7 @@ func parseDefinition(row [][]byte) (definition, error) {
 		*v, err = strconv.ParseInt(string(row[3+i]), 10, 64)
 		errs = append(errs, err)
 	}
-	for i, v := range []*uint32{&d.File.node, &d.File.tablespace} {
+	for i, v := range []*uint32{&d.File.node, &d.File.tablespace, &d.SchemaOID} {
 		n, err := strconv.ParseUint(string(row[7+i]), 10, 32)
 		*v, errs = uint32(n), append(errs, err)
 	}

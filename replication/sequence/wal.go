@@ -16,6 +16,9 @@ type wal struct {
 	conn   *pgconn.PgConn
 	reader *serverwal.Reader
 	moves  []move
+
+	logical bool // the WAL says which objects each command has changed
+	touched touched
 }
 
 // errWAL: the WAL cannot be followed from the last position.
@@ -34,17 +37,28 @@ type file struct{ tablespace, node uint32 }
 
 // prepare determines the format of the server's WAL.
 func (w *wal) prepare(ctx context.Context) (err error) {
+	r := w.conn.ExecParams(ctx, "SELECT pg_catalog.current_setting('wal_level')", nil, nil, nil, nil).Read()
+	if r.Err != nil {
+		return r.Err
+	}
+	w.logical = string(r.Rows[0][0]) == "logical"
 	w.reader, err = serverwal.NewReader(ctx, w.conn)
 	return err
 }
 
 // begin starts at the current end of the WAL.
-func (w *wal) begin(ctx context.Context) error { return w.reader.SeekEnd(ctx) }
+func (w *wal) begin(ctx context.Context) error {
+	w.touched.lose()
+	return w.reader.SeekEnd(ctx)
+}
 
 // moved returns, in order, the moves in the WAL that is on disk at the moment that need names
 // and was not read before; errWAL if that is more than bytesMax.
 func (w *wal) moved(ctx context.Context, need serverwal.Need, bytesMax uint64) ([]move, error) {
 	w.moves = nil
+	if !w.logical {
+		w.touched.lose()
+	}
 	if err := w.reader.ReadFor(ctx, need, bytesMax, w); err != nil {
 		return nil, err
 	}
@@ -59,14 +73,39 @@ const (
 
 // Wants implements wal.Visitor.
 func (w *wal) Wants(header serverwal.Record) uint64 {
-	if header.Manager() != serverwal.ManagerSequence {
-		return 0
+	switch {
+	case header.Manager() == serverwal.ManagerSequence:
+		return header.Length()
+	case header.Invalidates():
+		return min(header.Length(), serverwal.PrefixBytesMax)
 	}
-	return header.Length()
+	return 0
 }
 
-// Visit implements wal.Visitor: it notes the move, if it concerns a sequence of this database.
+// Visit implements wal.Visitor.
 func (w *wal) Visit(record serverwal.Record) error {
+	if record.Invalidates() {
+		return w.noteChanges(record)
+	}
+	return w.noteMove(record)
+}
+
+// noteChanges notes which objects of this database a command has changed.
+func (w *wal) noteChanges(record serverwal.Record) error {
+	if record.Xid() == 0 { // VACUUM has updated statistics in place
+		return nil
+	}
+	if uint64(len(record)) < record.Length() {
+		w.touched.lose()
+		return nil
+	}
+	oids, err := record.Invalidated(w.reader.Database)
+	w.touched.add(record.Xid(), oids)
+	return err
+}
+
+// noteMove notes a move, if it concerns a sequence of this database.
+func (w *wal) noteMove(record serverwal.Record) error {
 	if len(record) < serverwal.HeaderBytes+sequenceData {
 		return fmt.Errorf("%w: %d bytes for a sequence", errWAL, len(record))
 	}

@@ -140,7 +140,6 @@ func (c *connection) run(ctx context.Context) error {
 	if c.sampler, err = newSampler(ctx, c.samples); err != nil {
 		return endOf(ctx, err)
 	}
-	c.sampler.Watch(&c.region.ddlInFlight)
 	c.mu.Update(func() {
 		c.region.conn = c
 		c.session.Attach()

@@ -14,7 +14,6 @@ import (
 	"quorate/replication/capture"
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
-	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/compare"
 	"quorate/sidecar/config"
@@ -76,12 +75,11 @@ type Region struct {
 	unapplied   unapplied  // a region that commits wait for, because of remote_apply
 	notWaiting  notWaiting // commits that did not wait
 	discarded   discardedFiles
-	endedDraws  atomic.Uint64    // sessions that called nextval where the region does not lead
-	replayedDDL atomic.Uint64    // schema changes
-	ddlInFlight sequence.Changes // their transactions
-	rewindTries int              // interrupted repairs; only connections use it
-	cameBack    time.Time        // when a leader last reconnected to a server that had lost its sessions; only comeBack uses it
-	crowded     time.Time        // since when clients have left no connection to the sidecar; only makeRoom uses it
+	endedDraws  atomic.Uint64 // sessions that called nextval where the region does not lead
+	replayedDDL atomic.Uint64 // schema changes
+	rewindTries int           // interrupted repairs; only connections use it
+	cameBack    time.Time     // when a leader last reconnected to a server that had lost its sessions; only comeBack uses it
+	crowded     time.Time     // since when clients have left no connection to the sidecar; only makeRoom uses it
 }
 
 // Config is what a region needs.

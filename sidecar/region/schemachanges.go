@@ -15,15 +15,12 @@ func (r *Region) SchemaChanges() uint64 {
 	return r.ledger.Coverage.DDLCount + r.replayedDDL.Load()
 }
 
-// countingDDL returns cfg so that it counts the schema changes that it applies, and tells the sampler of sequences.
+// countingDDL returns cfg so that it counts the schema changes that it applies.
 func (r *Region) countingDDL(cfg replay.Config) replay.Config {
 	apply := cfg.DDL
 	cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
 		r.replayedDDL.Add(1)
-		if err := apply(ctx, conn, content); err != nil {
-			return err
-		}
-		return r.ddlInFlight.Note(ctx, conn)
+		return apply(ctx, conn, content)
 	}
 	return cfg
 }

@@ -105,7 +105,7 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 			return sampler.MovedFor(ctx, need, changed)
 		}
 		if told != nil && len(told.Led) == 0 && len(led) > 0 {
-			take = sampler.Recall // the first commit of the term waits for it
+			take = func(ctx context.Context, _ bool) (sequence.Sample, error) { return sampler.Recall(ctx) } // the first commit of the term waits for it
 		} else if told == nil || !sc.Same(*told) {
 			take = func(ctx context.Context, _ bool) (sequence.Sample, error) { return sampler.Sample(ctx) }
 		}

@@ -86,6 +86,18 @@ var mutantsOfOneLog = []mutant{
 		tests: []string{"replication/sequence TestTransfersRepeatNoValue"},
 	},
 	{
+		name:   "a renamed schema goes unnoticed",
+		breaks: "marks name a sequence by the former name of its schema, and reach none in the other regions",
+		edits:  []edit{{"replication/sequence/definitions.go", "all = all || s.schemas[oid]", "all = all || s.schemas[oid] && !ON"}},
+		tests:  []string{"replication/sequence TestDefinitionsFollowEveryChange"},
+	},
+	{
+		name:   "a running change counts as ended",
+		breaks: "the definition of a sequence is read before its change is visible, and never again",
+		edits:  []edit{{"replication/sequence/definitions.go", "running[string(row[2])] = true", "running[string(row[2])] = !ON"}},
+		tests:  []string{"replication/sequence TestDefinitionsFollowEveryChange"},
+	},
+	{
 		name:   "sequence coverage off",
 		breaks: "a position is confirmed before a chosen mark covers the sequence values drawn up to it",
 		edits: []edit{
