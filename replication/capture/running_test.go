@@ -276,6 +276,20 @@ func (d *database) lastIsSameOrRefused(t *testing.T) {
 	sameCommits(t, got.commits, want.commits)
 }
 
+// A block names no origin if the transaction begins with a message, as a large batch of replay does.
+func originOfTheCommit(t *testing.T, server *postgres.Server) {
+	db := newDatabase(t, server, "CREATE TABLE t (id int)")
+	for _, origin := range []string{"quorate_first", "other_first"} {
+		conn := postgrestest.Connect(t, server, db.name)
+		postgrestest.Exec(t, conn, fmt.Sprintf("SELECT pg_replication_origin_create('%s')", origin), fmt.Sprintf("SELECT pg_replication_origin_session_setup('%s')", origin),
+			"BEGIN", "SELECT pg_logical_emit_message(true, 'quorate.local', '')", "INSERT INTO t SELECT generate_series(1, 2000)", "COMMIT")
+	}
+	got, err := db.assemble(db.end(), true)
+	if err != nil || len(got.commits) != 1 || len(got.open) > 0 {
+		t.Errorf("%d commits and %d open attempts, want only the commit of the other origin: %v", len(got.commits), len(got.open), err)
+	}
+}
+
 // A large batch of replay takes its rows out of the publication. That must not hold for the commits between its blocks.
 func unpublishedBetweenBlocks(t *testing.T, server *postgres.Server) {
 	db := newDatabase(t, server, "CREATE TABLE t (id int)")
@@ -308,5 +322,6 @@ func TestRunning(t *testing.T) {
 	}
 	t.Run("a rollback after files", func(t *testing.T) { rollbackAfterFiles(t, server) })
 	t.Run("a row overtakes a message", func(t *testing.T) { rowOvertakesMessage(t, server) })
+	t.Run("the origin of the commit", func(t *testing.T) { originOfTheCommit(t, server) })
 	t.Run("unpublished between blocks", func(t *testing.T) { unpublishedBetweenBlocks(t, server) })
 }
