@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/entry"
 )
 
 // brakeTables is how many tables one transaction gives their brake. It holds a lock on each.
@@ -15,17 +17,18 @@ const brakeTables = 200
 // BrakeState is what SteerBrake has found and done.
 type BrakeState struct {
 	On        bool
-	Unflushed int64 // bytes of WAL
+	Unflushed int64     // bytes of WAL
+	Decoded   entry.LSN // how far the decoder has read
 }
 
 // SteerBrake applies the brake for a second if hold is true, or if the decoder of a replication slot has more than
 // some bytes of WAL to read. Otherwise it releases the brake.
 func SteerBrake(ctx context.Context, conn *pgx.Conn, slot string, undecodedBytesMax int64, hold bool) (state BrakeState, err error) {
-	const query = `SELECT b.applied, (pg_current_wal_insert_lsn() - pg_current_wal_flush_lsn())::int8,
+	const query = `SELECT b.applied, (pg_current_wal_insert_lsn() - pg_current_wal_flush_lsn())::int8, b.decoded::text,
 			setval('quorate.brake', (1e6 * extract(epoch FROM clock_timestamp() + interval '1 s'))::int8, b.applied)
-		FROM (SELECT $3 OR EXISTS (SELECT FROM pg_get_replication_slots() r JOIN pg_stat_get_wal_senders() s ON s.pid = r.active_pid
-			WHERE r.slot_name = $1 AND pg_current_wal_insert_lsn() - s.sent_lsn > $2::int8) OFFSET 0) b (applied)`
-	if err := conn.QueryRow(ctx, query, slot, undecodedBytesMax, hold).Scan(&state.On, &state.Unflushed, nil); err != nil {
+		FROM (SELECT $3 OR coalesce(pg_current_wal_insert_lsn() - max(s.sent_lsn) > $2::int8, false), coalesce(max(s.sent_lsn), '0/0')
+			FROM pg_get_replication_slots() r JOIN pg_stat_get_wal_senders() s ON s.pid = r.active_pid WHERE r.slot_name = $1) b (applied, decoded)`
+	if err := conn.QueryRow(ctx, query, slot, undecodedBytesMax, hold).Scan(&state.On, &state.Unflushed, &state.Decoded, nil); err != nil {
 		return BrakeState{}, fmt.Errorf("set the brake: %w", err)
 	}
 	return state, nil

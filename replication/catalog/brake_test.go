@@ -31,16 +31,27 @@ func TestBrake(t *testing.T) {
 			t.Fatalf("the tables with a brake are %q, want %q", got, want)
 		}
 	}
+	// The session has read the table's triggers, and another one has changed its row in pg_class.
+	granter := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, app, "INSERT INTO early VALUES (0)")
+	postgrestest.Exec(t, granter, "BEGIN", "GRANT SELECT ON early TO PUBLIC")
 	fit(true, "early")
+	postgrestest.Exec(t, granter, "ROLLBACK")
+	postgrestest.Exec(t, own, "SELECT setval('quorate.brake', (1e6 * extract(epoch FROM now() + interval '1 h'))::int8)")
+	postgrestest.Exec(t, app, "BEGIN", "INSERT INTO early VALUES (1)")
+	if counted := query[string](t, app, "SELECT coalesce(current_setting('quorate.braked_rows', true), '')"); counted != "1" {
+		t.Errorf("the brake has counted %q rows of a session that knew the table before", counted)
+	}
+	postgrestest.Exec(t, app, "COMMIT")
 	postgrestest.Exec(t, app, "CREATE TABLE t (id int)", "ALTER TABLE t DISABLE TRIGGER ALL", "ALTER TABLE early DISABLE TRIGGER ALL", "ALTER TABLE early ENABLE TRIGGER ALL",
 		"CREATE MATERIALIZED VIEW m AS SELECT repeat('x', 100) FROM generate_series(1, 10000) WITH NO DATA")
 	fit(true, "early t")
 
-	// A statement that waits for this brake ends only when the test releases it.
+	// While this brake is applied, a large statement writes 200 rows a second.
 	apply := func() {
 		postgrestest.Exec(t, own, "SELECT setval('quorate.brake', (1e6 * extract(epoch FROM now() + interval '1 h'))::int8)")
 	}
-	const large = "INSERT INTO t SELECT generate_series(1, 1000)"
+	const large = "INSERT INTO t SELECT generate_series(1, 50000)"
 	waiting := func(t *testing.T, conn *pgx.Conn, statement string) (done chan error) {
 		done = make(chan error, 1)
 		go func() {
@@ -68,6 +79,10 @@ func TestBrake(t *testing.T) {
 		apply()
 		postgrestest.Exec(t, app, "INSERT INTO t SELECT generate_series(1, 150)", "INSERT INTO t SELECT generate_series(1, 150)", "INSERT INTO cache SELECT generate_series(1, 1000)")
 		postgrestest.Exec(t, app, "SET quorate.brake = off", large, "RESET quorate.brake")
+	})
+	t.Run("nobody starves", func(t *testing.T) {
+		apply()
+		postgrestest.Exec(t, app, "INSERT INTO t SELECT generate_series(1, 390)")
 	})
 	t.Run("it lets go before a timeout", func(t *testing.T) {
 		apply()

@@ -2,12 +2,14 @@ package streaming
 
 import (
 	"context"
+	"math"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/wal"
 	"quorate/sidecar/health"
 	"quorate/tick"
@@ -16,6 +18,9 @@ import (
 const (
 	// undecodedBytesMax is how much WAL the server may have yet to decode. Every commit waits behind that.
 	undecodedBytesMax = 1 << 20
+	// standstillAfter is after what time without progress the decoder no longer slows anybody. It may wait for the
+	// lock of the very transaction that would be slowed.
+	standstillAfter = time.Second
 	// reportAfter is for how long writers must have been slowed before HEALTH says so.
 	reportAfter = 2 * time.Second
 	// fitAgain is the pause before tables are tried again that were locked.
@@ -31,10 +36,12 @@ type Backlog struct {
 
 // brake slows the writers of large transactions, for one period of activity. See brake.sql in package catalog.
 type brake struct {
-	keeper *Keeper
-	on     bool
-	since  time.Time // when it was first applied
-	failed bool
+	keeper  *Keeper
+	on      bool
+	since   time.Time // when it was first applied
+	failed  bool
+	decoded entry.LSN
+	moved   time.Time // when the decoder was first seen there
 }
 
 // steer applies or releases the brake, and reports whether it is applied.
@@ -49,7 +56,10 @@ func (b *brake) steer(ctx context.Context) bool {
 		return false
 	}
 	err := b.keeper.session.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		state, err := catalog.SteerBrake(ctx, conn, cfg.Slot, undecodedBytesMax, backlog.Unchosen || len(backlog.Replay) > 0)
+		state, err := catalog.SteerBrake(ctx, conn, cfg.Slot, b.undecodedLimit(), backlog.Unchosen || len(backlog.Replay) > 0)
+		if err == nil && state.Decoded != b.decoded {
+			b.decoded, b.moved = state.Decoded, time.Now()
+		}
 		if b.on = state.On; err == nil && state.On && state.Unflushed > undecodedBytesMax/2 {
 			_, err = wal.Flush(ctx, conn.PgConn()) // the decoder reads only what is on disk, and the writer waits for the decoder
 		}
@@ -68,6 +78,13 @@ func (b *brake) steer(ctx context.Context) bool {
 	return b.on
 }
 
+func (b *brake) undecodedLimit() int64 {
+	if !b.moved.IsZero() && time.Since(b.moved) >= standstillAfter {
+		return math.MaxInt64
+	}
+	return undecodedBytesMax
+}
+
 func (b Backlog) cause() string {
 	switch {
 	case len(b.Replay) > 0:
@@ -81,7 +98,7 @@ func (b Backlog) cause() string {
 // release need not succeed, because the brake expires.
 func (b *brake) release(ctx context.Context) {
 	b.keeper.cfg.Health.Clear(health.WriterSlowed)
-	if b.on {
+	if b.on || b.failed {
 		b.on = false
 		_ = b.keeper.session.do(ctx, catalog.ReleaseBrake)
 	}
@@ -114,5 +131,9 @@ func fitOnce(ctx context.Context, cfg Config) (switched bool, left int, err erro
 		return false, 0, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
+	// An order that a killed sidecar has left slows nobody, but each row would pay for finding that out.
+	if err := catalog.ReleaseBrake(ctx, conn); err != nil {
+		return false, 0, err
+	}
 	return catalog.FitBrakes(ctx, conn, cfg.Brake)
 }

@@ -133,6 +133,23 @@ func TestPieces(t *testing.T) {
 		c.StartAgain(leader)
 		ended()
 	})
+	c.scenario(t, "a writer is not slowed while the walsender waits for its lock", func(t *testing.T, c *Cluster) {
+		leader := c.Leader()
+		writer := c.Connect(leader)
+		must(t, writer, "CREATE TABLE shape (id int, v text)", "CREATE TABLE holder (s shape)", "BEGIN", "INSERT INTO holder VALUES ('(1,a)')")
+		locker := c.runAhead(t, leader, "LOCK shape", bulkRows("shape", 1, 5000))
+		committed := make(chan error, 1)
+		go func() {
+			_, err := writer.Exec(t.Context(), "COMMIT")
+			committed <- err
+		}()
+		c.awaitValue([]string{leader}, "a walsender that waits", "SELECT count(*)::int FROM pg_stat_activity WHERE backend_type = 'walsender' AND wait_event_type = 'Lock'", 1)
+		must(t, locker, bulkRows("shape", 5001, 100_000), "ROLLBACK")
+		if err := <-committed; err != nil {
+			t.Error(err)
+		}
+		ended()
+	})
 	c.scenario(t, "the lock on a new type stops no other commit", func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		running := c.runAhead(t, leader, bulkRows("big", 30_001, 35_000))

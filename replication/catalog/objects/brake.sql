@@ -6,7 +6,8 @@
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.brake;
 
 -- slow_down is called for some rows that were written while the brake is applied. A transaction's first rows pass,
--- so that small ones never wait. It lets go for the rest of the transaction long before a timeout would end it.
+-- so that small ones never wait. As many pass after each second of waiting, so that nobody starves beside a writer
+-- that cannot be slowed. It lets go for the rest of the transaction long before a timeout would end it.
 CREATE OR REPLACE FUNCTION quorate.slow_down(rows integer) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -22,9 +23,12 @@ BEGIN
     END IF;
     let_go := least(statement_timestamp() + nullif(current_setting('statement_timeout'), '0')::interval / 4,
                     transaction_timestamp() + nullif(current_setting('transaction_timeout', true), '0')::interval / 4);
-    WHILE pg_sequence_last_value('quorate.brake') > 1e6::float8 * date_part('epoch', clock_timestamp()) AND clock_timestamp() < latest LOOP
+    WHILE pg_sequence_last_value('quorate.brake') > 1e6::float8 * date_part('epoch', clock_timestamp()) LOOP
         IF clock_timestamp() >= let_go THEN
             PERFORM set_config('quorate.brake', 'off', true);
+            RETURN;
+        ELSIF clock_timestamp() >= latest THEN
+            PERFORM set_config('quorate.braked_rows', '0', true);
             RETURN;
         END IF;
         PERFORM pg_sleep(0.005);
@@ -63,7 +67,8 @@ END $$;
 
 -- fit_brake gives a table its trigger, removes it, or mends it after DISABLE TRIGGER ALL. Like the fence it is marked
 -- internal, so that no dump or tool sees it. The caller's lock keeps out other changes of the table's definition.
--- Unless the table is new, sessions are made to read its triggers again.
+-- Unless the table is new, sessions are made to read its triggers again. The row of a system column serves for that,
+-- because GRANT and VACUUM write the table's own row without such a lock.
 CREATE OR REPLACE FUNCTION quorate.fit_brake(relation oid, new_table boolean) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -94,7 +99,7 @@ BEGIN
         DELETE FROM pg_trigger t WHERE t.oid = brake;
     END IF;
     IF NOT new_table THEN
-        UPDATE pg_class c SET relhastriggers = c.relhastriggers WHERE c.oid = relation;
+        UPDATE pg_attribute a SET attnotnull = a.attnotnull WHERE a.attrelid = relation AND a.attnum = -1;
     END IF;
 END $$;
 
