@@ -1,6 +1,10 @@
 package verdict
 
-import "quorate/replication/entry"
+import (
+	"slices"
+
+	"quorate/replication/entry"
+)
 
 // Findings are the effective entries of a lost region after a mark.
 type Findings struct {
@@ -44,9 +48,14 @@ func (f *Findings) Result(tag entry.Tag, xid uint64) []byte {
 // tag: a change of roles or settings, or a change of the schema without a tag.
 func (f *Findings) Untagged() bool {
 	for e := range f.all {
-		if e.untagged {
+		if e.untagged && (!e.running || f.commits(e.attempt)) {
 			return true
 		}
 	}
 	return false
+}
+
+// commits reports whether a transaction that was sent while it ran has committed.
+func (f *Findings) commits(attempt uint64) bool {
+	return slices.ContainsFunc(f.excerpts, func(e excerpt) bool { return slices.Contains(e.commits, attempt) })
 }

@@ -282,6 +282,25 @@ func TestSearchIsBoundedInBytes(t *testing.T) {
 	}
 }
 
+// The pieces of a transaction that is still running are no reason to doubt another session's outcome, or to give up.
+func TestPiecesCountFromTheirCommit(t *testing.T) {
+	for _, commits := range []bool{false, true} {
+		l, j := newModelLog(lost), &Judge{}
+		from := markOf(j, l)
+		l.write(entry.Payload{Type: entry.TypePiece, Attempt: 7, Fragment: 1, Body: contentsMessage})
+		large := entry.Payload{Type: entry.TypePiece, Attempt: 7, Fragment: 2, Body: make([]byte, 1<<20)}
+		for encoded, n := large.Append(nil), 0; !commits && n < searchBytesMax>>20+2*pieceSlots; n++ {
+			l.choose(paxosgroup.Entry{Kind: paxosgroup.KindData, Term: l.judge.Term, Number: l.judge.Next, Region: lost, Payload: encoded})
+		}
+		l.write(entry.Payload{Type: entry.TypeCommit, Attempt: map[bool]uint64{true: 7, false: 8}[commits], Fragment: 1})
+		l.open("r2")
+		l.learn()
+		if found, err := j.Await(t.Context(), from, lost); err != nil || found.Untagged() != commits {
+			t.Errorf("the transaction commits: %t; %v", commits, err)
+		}
+	}
+}
+
 func TestMessagesAcrossFragments(t *testing.T) {
 	for _, message := range [][]byte{globalsMessage, ddlMessage, contentsMessage} {
 		body := strings.Repeat("x", 30) + string(message) + strings.Repeat("y", 30)

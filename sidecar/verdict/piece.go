@@ -10,9 +10,10 @@ import (
 
 // piece is what matters in consecutive slots of a log. It never changes.
 type piece struct {
-	facts  []fact
-	placed paxosgroup.Slot // of the last placement; 0: it has none
-	bytes  int
+	facts   []fact
+	placed  paxosgroup.Slot // of the last placement; 0: it has none
+	bytes   int             // without those of running transactions, which any session can write without a bound
+	commits []uint64        // the attempts of the large transactions that commit here
 }
 
 // fact is an effective entry that has a tag, or that a session may have caused without one.
@@ -23,6 +24,8 @@ type fact struct {
 	xid      uint64
 	result   []byte
 	untagged bool
+	running  bool // it counts only if its attempt commits
+	attempt  uint64
 }
 
 func readPiece(log Log, s span) (*piece, error) {
@@ -45,18 +48,25 @@ func readPiece(log Log, s span) (*piece, error) {
 }
 
 func (p *piece) add(d *paxosgroup.Delivered) error {
-	p.bytes += len(d.Entry.Payload)
 	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData {
+		p.bytes += len(d.Entry.Payload)
 		return nil
 	}
 	payload, err := entry.Decode(d.Entry.Payload)
 	if err != nil {
 		return err
 	}
-	if payload.Type == entry.TypePlacement {
-		p.placed = d.Slot
+	running := payload.Type == entry.TypePiece
+	if !running {
+		p.bytes += len(d.Entry.Payload)
 	}
-	f := fact{slot: d.Slot, region: d.Entry.Region, tag: payload.Header.Tag, xid: payload.Header.Xid, untagged: onBehalf(&payload)}
+	switch payload.Type {
+	case entry.TypePlacement:
+		p.placed = d.Slot
+	case entry.TypeCommit:
+		p.commits = append(p.commits, payload.Attempt)
+	}
+	f := fact{slot: d.Slot, region: d.Entry.Region, tag: payload.Header.Tag, xid: payload.Header.Xid, untagged: onBehalf(&payload), running: running, attempt: payload.Attempt}
 	if f.tag != 0 || f.untagged {
 		f.result = bytes.Clone(payload.Result) // or it would keep the body in memory
 		p.facts = append(p.facts, f)

@@ -23,7 +23,7 @@ var Weakening = []string{"synchronous_commit", "session_replication_role", "quor
 
 // moving are Quorate's settings that move with a session. The others belong to a transaction, a server or the
 // start-up packet.
-var moving = []string{"quorate.shard", "quorate.read", "quorate.commit", "quorate.keep_session"}
+var moving = []string{"quorate.shard", "quorate.read", "quorate.commit", "quorate.keep_session", "quorate.brake"}
 
 // Moves reports whether a name is that of a custom setting which moves with its session.
 func Moves(name string) bool {
