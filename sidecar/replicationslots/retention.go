@@ -160,10 +160,14 @@ func (s *Service) stranded(slot *Slot) bool {
 // truncatedEverywhere reports whether every member has said that it lacks an entry which a slot needs.
 func (s *Service) truncatedEverywhere(ctx context.Context, r *registry, slot *Slot) bool {
 	for _, n := range s.needsOf(r, slot) {
-		if n.log.Group().Status().Base <= n.after {
+		own, after := n.log.Group().Status().Base, n.log.Needs(n.after)
+		if own <= after {
 			continue
 		}
-		if base, err := s.cfg.Remote.LowestBase(ctx, n.log.Name(), n.log.Group()); err == nil && base > n.after && !s.movedOn(slot) {
+		if after == 0 { // this region may not know where the pieces of a transaction begin, only that it lacks them
+			after = min(n.after, own-1)
+		}
+		if base, err := s.cfg.Remote.LowestBase(ctx, n.log.Name(), n.log.Group()); err == nil && base > after && !s.movedOn(slot) {
 			return true
 		}
 	}

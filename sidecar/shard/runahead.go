@@ -92,7 +92,13 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.role.halt.replaced }); err != nil {
 			return err
 		}
-		if run.running = r.session.replay.RunAhead(ctx, r.mayChangeSchemaAhead); run.running == nil {
+		// Whoever pauses replay may wait for all transactions to end, so none begins meanwhile.
+		if err := r.shard.LockApplying(ctx); err != nil {
+			return err
+		}
+		run.running = r.session.replay.RunAhead(ctx, r.mayChangeSchemaAhead)
+		r.shard.UnlockApplying()
+		if run.running == nil {
 			return nil
 		}
 		run.begins, next = run.begins+1, run.pieces

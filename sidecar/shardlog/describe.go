@@ -1,6 +1,7 @@
 package shardlog
 
 import (
+	"errors"
 	"fmt"
 
 	"quorate/paxosgroup"
@@ -97,6 +98,10 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 	} else if e.Effective {
 		err = Fragments(log, d, p, body)
 		e.Bytes = p.Header.BodyBytes
+	}
+	if _, truncated := errors.AsType[*TruncatedError](err); truncated {
+		e.Detail, e.Changes = e.Detail+", of which the first are truncated", nil
+		return e, nil
 	}
 	if err != nil {
 		return e, fmt.Errorf("slot %d: %w", d.Slot, err)
