@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -211,28 +212,35 @@ func planningOff() string {
 }
 
 func planningDefault() string {
-	var b strings.Builder
-	for _, name := range planning {
-		fmt.Fprintf(&b, "RESET %s;", name)
-	}
-	b.WriteString("RESET plan_cache_mode;")
-	return b.String()
+	return setAll(nil, append(slices.Clone(planning), "plan_cache_mode")...)
 }
 
 // restoreSettings restores what a schema change may have set, for the rest of the
 // transaction and after it.
 func (s *Session) restoreSettings(ctx context.Context) error {
-	var b strings.Builder
-	b.WriteString("RESET SESSION AUTHORIZATION; RESET ROLE;")
-	for name, value := range s.cfg.settings() {
-		if strings.HasPrefix(name, "default_transaction_") {
-			continue // takes effect in the next transaction only, and DDL must not change it
-		}
-		fmt.Fprintf(&b, "SET %s = '%s';", name, value)
+	settings := s.cfg.settings()
+	// These take effect in the next transaction only, and DDL must not change them.
+	maps.DeleteFunc(settings, func(name, _ string) bool { return strings.HasPrefix(name, "default_transaction_") })
+	for _, name := range planning {
+		settings[name] = "off"
 	}
-	b.WriteString(planningOff())
-	_, err := s.conn.PgConn().Exec(ctx, b.String()).ReadAll()
+	const abbreviations = "timezone_abbreviations" // the session began with its value, and SET would read the file again
+	delete(settings, abbreviations)
+	_, err := s.conn.PgConn().Exec(ctx, "RESET SESSION AUTHORIZATION; RESET ROLE; "+setAll(settings, abbreviations)).ReadAll()
 	return err
+}
+
+// setAll returns one statement that does the work of many SET and RESET. It means the same under any settings, as
+// long as no value has a quote or a backslash.
+func setAll(set map[string]string, reset ...string) string {
+	var rows []string
+	for _, name := range slices.Sorted(maps.Keys(set)) {
+		rows = append(rows, fmt.Sprintf("('%s', '%s')", name, set[name]))
+	}
+	for _, name := range reset {
+		rows = append(rows, fmt.Sprintf("('%s', NULL)", name))
+	}
+	return "SELECT pg_catalog.count(pg_catalog.set_config(name, value, false)) FROM (VALUES " + strings.Join(rows, ", ") + ") s (name, value)"
 }
 
 func (c *Config) open(ctx context.Context, suffix string, settings map[string]string) (*pgx.Conn, error) {
