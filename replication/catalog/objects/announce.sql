@@ -101,6 +101,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     wait   CONSTANT text := current_setting('synchronous_commit');
     stored oid[];
+    row_types oid[]; -- of what the command has altered, with their arrays
+    in_column boolean := false;
 BEGIN
     IF wait IN ('off', 'local') THEN
         RETURN;
@@ -115,11 +117,14 @@ BEGIN
                       || ARRAY(SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid)) part
          WHERE part >= 16384)
     SELECT array_agg(t.typrelid) INTO stored FROM within w JOIN pg_type t ON t.oid = w.type AND t.typrelid <> 0;
-    IF tag LIKE 'ALTER %' AND EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c
-          LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
-          JOIN pg_type t ON t.oid = coalesce(r.reltype, c.objid) AND t.typrelid <> 0
-          JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid IN (t.oid, t.typarray) AND d.classid = 'pg_class'::regclass AND d.objsubid > 0)
-       OR stored IS NOT NULL AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock' AND l.relation = ANY (stored)) THEN
+    IF tag LIKE 'ALTER %' THEN -- in steps, because the planner would read a whole catalog for a join with the commands
+        row_types := ARRAY(SELECT unnest((SELECT ARRAY[t.oid, t.typarray] FROM pg_type t WHERE t.typrelid <> 0 AND t.oid = a.type))
+                             FROM (SELECT coalesce((SELECT r.reltype FROM pg_class r WHERE c.classid = 'pg_class'::regclass AND r.oid = c.objid), c.objid)
+                                     FROM pg_event_trigger_ddl_commands() c) a (type));
+        SELECT coalesce(bool_or(d.classid = 'pg_class'::regclass AND d.objsubid > 0), false) INTO in_column
+          FROM pg_depend d WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = ANY (row_types);
+    END IF;
+    IF in_column OR stored IS NOT NULL AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock' AND l.relation = ANY (stored)) THEN
         PERFORM set_config('synchronous_commit', 'local', true), pg_logical_emit_message(true, 'quorate.local.unawaited', '');
         RAISE INFO USING ERRCODE = /* sqlnotice.LeftWaiting */, MESSAGE = wait;
     END IF;

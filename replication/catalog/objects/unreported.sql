@@ -200,6 +200,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     complete boolean := quorate.send_relations(thorough, true);
     marked   oid;
+    changed  oid[]; -- tables whose mark of CLUSTER is not the one that was sent
 BEGIN
     IF NOT thorough OR NOT quorate.is_open() THEN
         RETURN complete;
@@ -207,10 +208,12 @@ BEGIN
     IF coalesce(current_setting('quorate.wrote', true), '') NOT IN ('', quorate.shard()) THEN
         RETURN false; -- the marks go into main's log
     END IF;
+    changed := ARRAY(SELECT i.indrelid FROM pg_index i
+                      WHERE CASE WHEN i.indisclustered THEN i.indisvalid AND i.xmin IS DISTINCT FROM (SELECT r.version FROM quorate.reported r WHERE r.relation = i.indexrelid)
+                                 ELSE i.indexrelid IN (SELECT r.relation FROM quorate.reported r) END);
     FOR marked IN
-        SELECT DISTINCT i.indrelid FROM pg_index i LEFT JOIN quorate.reported r ON r.relation = i.indexrelid
-          JOIN pg_class c ON c.oid = i.indrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-         WHERE CASE WHEN i.indisclustered THEN i.indisvalid AND r.version IS DISTINCT FROM i.xmin ELSE r.relation IS NOT NULL END
+        SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+         WHERE c.oid = ANY (changed)
            AND c.oid >= 16384 AND c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND n.nspname <> 'quorate'
            AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart AND n.nspname = ANY (s.schemas))
          LIMIT 100 -- each takes locks
