@@ -13,10 +13,12 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/gateway/results"
 )
@@ -117,10 +119,35 @@ func countInstructions(ctx context.Context, valgrind, dataDir, database string, 
 			if err != nil {
 				return fmt.Errorf("%s: %w", w.figure, err)
 			}
-			report.add(w.figure, n/base, fmt.Sprintf("%.0f, and %.0f without Quorate", n, base))
+			report.addInstructions(w.figure, n, base)
 		}
 	}
-	return nil
+	return s.countBraked(ctx, ours, plain, report)
+}
+
+func (r *report) addInstructions(figure string, n, plain float64) {
+	r.add(figure, n/plain, fmt.Sprintf("%.0f, and %.0f without Quorate", n, plain))
+}
+
+// countBraked gives the tables the trigger of capture.brake, and counts a prepared insert through the gateway again.
+func (s *countedServer) countBraked(ctx context.Context, ours, plain string, report *report) error {
+	conn, err := pgx.Connect(ctx, ours)
+	if err != nil {
+		return err
+	}
+	_, left, err := catalog.FitBrakes(ctx, conn, true)
+	if err = errors.Join(err, conn.Close(ctx)); err != nil || left > 0 {
+		return errors.Join(errors.New("not all tables have got the brake"), err)
+	}
+	base, err := s.each(ctx, plain, executedInserts, 20, 340)
+	if err != nil {
+		return err
+	}
+	n, err := s.each(ctx, ours+"&"+gatewaySession, executedInserts, 20, 340)
+	if err == nil {
+		report.addInstructions("insert_braked_instructions", n, base)
+	}
+	return err
 }
 
 func (s *countedServer) countsFile(pid string) string {
