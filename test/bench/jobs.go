@@ -43,13 +43,15 @@ var jobTables = []string{
 }
 
 // jobs measures what bulk statements cost other clients, beside PostgreSQL with two physical standbys of
-// which one must have each commit.
+// which one must have each commit. Quorate slows the large writer.
 func (b *bench) jobs(ctx context.Context, wan string) error {
 	name := "job"
 	if wan != sandbox.WANNone {
 		name = "wan_job"
 	}
-	c, err := b.startQuorate(ctx, filepath.Join(b.dir, name, "quorate"), wan, 3)
+	options := quorateOptions(filepath.Join(b.dir, name, "quorate"), wan, 3)
+	options.Settings["capture.brake"] = "true"
+	c, err := b.startQuorateAs(ctx, options)
 	if err != nil {
 		return err
 	}

@@ -28,11 +28,15 @@ type quorateCluster struct {
 const first = "r1"
 
 func (b *bench) startQuorate(ctx context.Context, dir, wan string, regions int) (*quorateCluster, error) {
-	o := sandbox.Options{Dir: dir, Regions: &regions, WAN: &wan}
+	return b.startQuorateAs(ctx, quorateOptions(dir, wan, regions))
+}
+
+func quorateOptions(dir, wan string, regions int) sandbox.Options {
+	o := sandbox.Options{Dir: dir, Regions: &regions, WAN: &wan, Settings: map[string]string{}}
 	if wan != sandbox.WANNone {
-		o.Settings = map[string]string{"peer_compression": "on"} // as between machines
+		o.Settings["peer_compression"] = "on" // as between machines
 	}
-	return b.startQuorateAs(ctx, o)
+	return o
 }
 
 func (b *bench) startQuorateAs(ctx context.Context, o sandbox.Options) (_ *quorateCluster, err error) {

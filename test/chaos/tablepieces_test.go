@@ -12,7 +12,7 @@ var mutantsOfPieces = []mutant{
 		name:   "a running transaction without an origin is local",
 		breaks: "what replay has written is proposed again if its first change was no row",
 		edits:  []edit{{"replication/capture/running.go", "\tif replayed {\n", "\tif !ON && replayed {\n"}},
-		tests:  []string{"replication/capture TestRunning/the_origin"},
+		tests:  []string{"replication/capture TestRunning/the_origin_of_the_commit"},
 	},
 	{
 		name:   "the server reports every rollback",
@@ -24,7 +24,7 @@ var mutantsOfPieces = []mutant{
 		name:   "a row may overtake a message",
 		breaks: "a row precedes the schema change that it needs",
 		edits:  []edit{{"replication/capture/running.go", "\tif lm.LSN <= r.lastRow && ", "\tif !ON && lm.LSN <= r.lastRow && "}},
-		tests:  []string{"replication/capture TestRunning/a_row_overtakes"},
+		tests:  []string{"replication/capture TestRunning/a_row_overtakes_a_message"},
 	},
 	{
 		name:   "a database needs no log before its own slot",

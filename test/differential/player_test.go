@@ -39,7 +39,7 @@ type world struct {
 func start(t *testing.T, totals *tally) *world {
 	options := cluster.Options{Regions: 3, Backup: true, Postgres: map[string]string{"deadlock_timeout": "200ms"}}
 	// Even moderate transactions are sent while they run.
-	options.Settings = map[string]string{"capture.fragment_bytes_max": "16KiB"}
+	options.Settings = map[string]string{"capture.fragment_bytes_max": "16KiB", "capture.brake": "true"}
 	w := &world{Cluster: cluster.Start(t, options), t: t, tally: totals, observers: map[string]*pgx.Conn{}}
 	w.Exec(w.Leader(), "CREATE SCHEMA marker", "CREATE TABLE marker.marker (n bigint PRIMARY KEY)", "DROP SCHEMA public")
 	w.Backup(true)
