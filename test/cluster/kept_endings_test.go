@@ -219,10 +219,11 @@ func (s *keptScene) killBeforeChosen() {
 		s.silence(region, s.leader)
 	}
 	voter := s.other(s.leader)
-	records := s.metric(voter, logRecords)
+	proposed, accepted := s.metric(s.leader, logRecords), s.metric(voter, logRecords)
 	s.commit()
 	s.awaitWaiting("SyncRep")
-	s.awaitLogged(s.leader, voter, records, len(s.commits)/2)
+	s.awaitLogged(s.leader, s.leader, proposed, len(s.commits)/2)
+	s.awaitLogged(s.leader, voter, accepted, 1) // The leader may keep the rest until it is answered.
 	s.KillNow(s.leader, sandbox.Both)
 }
 
