@@ -324,12 +324,6 @@ func (c *Cluster) Eventually(within time.Duration, what string, f func(context.C
 	})
 }
 
-// Eventually is eventually.NoError.
-func Eventually(t testing.TB, within time.Duration, what string, f func(context.Context) error) {
-	t.Helper()
-	eventually.NoError(t, within, what, f)
-}
-
 // searchExtensions adds the schemas of extensions to a session's search_path. The planner inlines the functions of a
 // table's indexes, and some of them, such as ll_to_earth, use names without a schema.
 const searchExtensions = `SELECT set_config('search_path', concat_ws(', ', nullif(current_setting('search_path'), ''), string_agg(quote_ident(nspname), ', ' ORDER BY nspname)), false)
