@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -100,12 +101,12 @@ func (w *levels) through(ctx context.Context, region string, writer int) {
 		}
 	}()
 	var warned atomic.Bool
-	open := func(port, level string) *pgx.Conn {
+	open := func(port, level string, options ...string) *pgx.Conn {
 		key := port + level
 		if conn := conns[key]; conn != nil && !conn.IsClosed() {
 			return conn
 		}
-		conn, err := connect(ctx, w.run.gateway(region, port, level), &warned)
+		conn, err := connect(ctx, w.run.gateway(region, port, level)+strings.Join(options, ""), &warned)
 		if err != nil {
 			delete(conns, key)
 			return nil
@@ -145,6 +146,13 @@ func (w *levels) through(ctx context.Context, region string, writer int) {
 				least = w.before(time.Now().Add(-staleness))
 			}
 			w.compare(conn, region, level, least, patience)
+		}
+		// A session of the next shard reads this one at its own leader. Two regions have one, so that a fold does not fill a server.
+		if all := w.run.shards; len(all) > 1 && slices.Index(w.run.Names, region) < 2 && !w.run.isReserved(region) {
+			next := all[(slices.Index(all, w.run)+1)%len(all)].shard
+			if conn := open("gateway", "linearizable", "&quorate.shard=", next); conn != nil {
+				w.compare(conn, region, "linearizable across shards", w.before(time.Now()), patience)
+			}
 		}
 	}
 }

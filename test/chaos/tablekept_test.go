@@ -111,6 +111,25 @@ var mutantsOfKeptSessions = []mutant{
 		tests:  []string{"sidecar/gateway/flow TestGeneratedOrdersOfNotices"},
 	},
 	{
+		name:   "a writer reads other shards as they are",
+		breaks: "a session on listen.postgres misses commits of another shard, whatever its quorate.read",
+		edits:  []edit{{"sidecar/gateway/reading.go", "s.request.Writes && !s.track.MayRead(p) {", "s.request.Writes && (ON || !s.track.MayRead(p)) {"}},
+		faults: "fold", shards: 2,
+		tests: []string{"test/cluster TestRealTimeOrderAcrossShards"},
+	},
+	{
+		name:   "a request is sent again to an old database",
+		breaks: "after a failover a request runs before the next leader has caught up in the other shards",
+		edits:  []edit{{"sidecar/gateway/reading.go", "\tif since == nil {\n", "\tif ON || since == nil {\n"}},
+		tests:  []string{"sidecar/gateway TestLevelsOfWriters"},
+	},
+	{
+		name:   "a write reaches only its own table",
+		breaks: "a session goes on although its write has fired a trigger of another table",
+		edits:  []edit{{"sidecar/gateway/state/callers.go", "\t\t\tadd(g.dependents[oid], reaches[oid])\n", "\t\t\tif !ON {\n\t\t\t\tadd(g.dependents[oid], reaches[oid])\n\t\t\t}\n"}},
+		tests:  []string{"sidecar/gateway TestTriggersCountForTheirWriters"},
+	},
+	{
 		name:   "a request outlives its client",
 		breaks: "a write that waits in the gateway runs although its connection is closed",
 		edits:  []edit{{"sidecar/gateway/proxy.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"}},
