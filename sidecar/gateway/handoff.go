@@ -31,7 +31,7 @@ func (s *session) leaveServer(ctx context.Context, g *Gateway) (*state.State, er
 		return nil, err
 	}
 	conn := s.askLocked(ctx)
-	b, lost := s.backend, s.track.Lost()
+	b, limits := s.backend, s.track.Limits()
 	q := s.question()
 	q.Survey, q.Unnamed = surveys.Last(b.Region), s.track.Unnamed()
 	q.CanDefer = func(statement string) bool {
@@ -55,14 +55,14 @@ func (s *session) leaveServer(ctx context.Context, g *Gateway) (*state.State, er
 	}
 	s.transit.carried = state.CustomNames(s.transit.carried, was.CustomNames())
 	lasting, setter := s.track.Usage().Lasting, cmp.Or(q.Survey.Setter(&s.track.Usage().Calls), s.transit.formerSetter)
-	if setter == "" && routines != nil && s.wrapped {
+	if setter == "" && routines != nil && s.replicated {
 		setter = routines.ChangersBefore(q.Survey).Setter(&s.track.Usage().Calls)
 	}
 	s.mu.Unlock()
 	conn.end(true)
 	switch {
 	case err != nil:
-	case lost.Moves:
+	case limits.Moves:
 		err = &state.Immovable{Reason: "its server has failed a probe, so that its settings cannot be found"}
 	case lasting:
 		err = &state.Immovable{Reason: "it may have made settings whose names are not known"}
@@ -147,7 +147,7 @@ func (s *session) changeServerLocked(leader routing.Leadership) *routing.Backend
 	s.backend, s.transit.next, s.leader = s.transit.next, nil, leader
 	s.reading.interrupt()
 	s.track.Moved()
-	s.track.SetLost(localserver.LostIn(s.backend.Greeting))
+	s.track.SetLimits(localserver.LimitsIn(s.backend.Greeting))
 	if s.keeping != nil {
 		s.keeping.serverChanged(s.backend.Greeting)
 	}

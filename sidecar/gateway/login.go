@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
+	"quorate/sidecar/replicationslots"
 	"quorate/sidecar/socket"
 )
 
@@ -110,10 +112,11 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	}
 	s := newSession(ctx, c.conn, b, o, clientKey, leader)
 	options := g.tracking(o)
-	if o.Writes && s.wrapped && !g.local.Apart(o.Parameters) {
+	if o.Writes && s.replicated && !g.local.Apart(o.Parameters) {
 		options.Watched, options.ChangesWatched = routing.ReadSetting, g.setsLevel
 	}
 	options.Warner = oneServer{session: s, ownRole: g.cfg.OwnRole, replicatesRoles: g.cfg.Region.ReplicateRoles}
+	options.Wrapped, options.ClusterSlots = s.replicated, bytes.Contains(b.Greeting, replicationslots.Marker)
 	options.Reasons = reasonsIn(b.Greeting)
 	if !g.local.Apart(o.Parameters) {
 		options.Listeners = g.listenRoutines.words.Load
@@ -126,7 +129,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		s.keeping = &keeping{gateway: g, session: s, judge: judge, state: state.New(), defaults: tagged.Defaults}
 		s.keeping.serverChanged(b.Greeting)
 	}
-	s.track.SetLost(localserver.LostIn(s.backend.Greeting))
+	s.track.SetLimits(localserver.LimitsIn(s.backend.Greeting))
 	s.host = credentials.HostOf(c.raw)
 	if writes {
 		s.last = g.writers.of(o.Parameters["user"])

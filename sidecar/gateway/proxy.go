@@ -8,6 +8,7 @@ import (
 
 	"quorate/sidecar/gateway/flow"
 	"quorate/sidecar/gateway/readbuffer"
+	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 )
@@ -149,23 +150,31 @@ func (s *session) upwards(in *readbuffer.Buffer, p []byte) (up []byte, rest bool
 		in.Keep(p[n:])
 		in.Again()
 	}
-	switch looks, keeps := s.track.LooksTypesUp(); {
-	case looks && !s.transit.renumbered.IsZero() && (keeps || time.Since(s.transit.renumbered) < lookUpWithin):
-		s.endLocked(typesMoved(s.backend.Region))
-	case s.request.Writes && s.track.Usage().CreatesSlot && !s.clusterSlots:
-		s.endLocked(slotStays())
-	case s.track.CallsUnwrapped() && s.wrapped:
-		s.endLocked(calledByNumber())
-	case s.track.Diverged():
-		s.endLocked(cancelledInPart())
-	case s.track.Tangled():
-		s.endLocked(lostTransaction())
-	case s.track.Refused():
-		s.endLocked(rolesRefused(s.backend.Region))
-	default:
-		return p[:n], rest
+	if why := s.mustEnd(); why != nil {
+		s.endLocked(why)
+		return nil, rest
 	}
-	return nil, rest
+	return p[:n], rest
+}
+
+// mustEnd says why the server must not get what the client has sent; nil: it may. The caller holds mu.
+func (s *session) mustEnd() *refusal.Error {
+	moved := s.transit.renumbered
+	switch s.track.Ending(!moved.IsZero() && time.Since(moved) < lookUpWithin) {
+	case tracker.TypesMoved:
+		return typesMoved(s.backend.Region)
+	case tracker.SlotStays:
+		return slotStays()
+	case tracker.CalledByNumber:
+		return calledByNumber()
+	case tracker.CancelledInPart:
+		return cancelledInPart()
+	case tracker.TransactionLost:
+		return lostTransaction()
+	case tracker.RolesRefused:
+		return rolesRefused(s.backend.Region)
+	}
+	return nil
 }
 
 // down carries what the server sends.

@@ -16,7 +16,6 @@ import (
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
-	"quorate/sidecar/replicationslots"
 )
 
 const (
@@ -41,8 +40,7 @@ type session struct {
 	request routing.Request
 	proof   []byte // the ClientKey, with which the session is opened again elsewhere
 
-	clusterSlots bool // the replication slots that it creates are the cluster's
-	wrapped      bool // its database has wrappers in place of built-in functions
+	replicated bool // it is with the replicated database, as its server's region says
 
 	reading *reading // nil: the session writes, and has nothing to do with shards
 	// listening is nil if the session hears only its own server: it is not with the replicated database.
@@ -96,8 +94,7 @@ func newSession(ctx context.Context, client net.Conn, b *routing.Backend, o rout
 	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.Place}
 	s.transit.idled = make(chan struct{}, 1)
 	s.changed = sync.NewCond(&s.mu)
-	s.clusterSlots = bytes.Contains(b.Greeting, replicationslots.Marker)
-	s.wrapped = bytes.Contains(b.Greeting, localserver.WrappedMarker)
+	s.replicated = bytes.Contains(b.Greeting, localserver.WrappedMarker)
 	s.track = tracker.New(tracker.Options{Writes: o.Writes})
 	return s
 }

@@ -3,7 +3,7 @@
 //
 // What is always true:
 //
-//   - A reader consumes one message or packet, and no byte after it.
+//   - A reader of an io.Reader consumes one message or packet, and no byte after it.
 //   - A reader allocates no more than its caller's limit, whatever a header claims.
 //   - A failed SCRAM exchange reveals neither keys nor whether the role exists.
 package pgwire

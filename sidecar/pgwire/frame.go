@@ -12,16 +12,16 @@ import (
 // HeaderBytes is the length of a message's type and length.
 const HeaderBytes = 5
 
-// Types of messages, from the client or from the server.
-const (
-	Terminate       = 'X'
-	ReadyForQuery   = 'Z'
-	ErrorResponse   = 'E'
-	DataRow         = 'D'
-	RowDescription  = 'T'
-	ParameterStatus = 'S'
-	Notification    = 'A'
-)
+// MessageBytes returns the length of the message that begins with a header. A length that PostgreSQL would refuse counts as
+// the nearest one that it accepts.
+func MessageBytes(header []byte) int {
+	return 1 + int(min(max(binary.BigEndian.Uint32(header[1:]), 4), 1<<31-2))
+}
+
+// WellFormed reports whether PostgreSQL accepts the length in a header.
+func WellFormed(header []byte) bool {
+	return int64(MessageBytes(header)) == 1+int64(binary.BigEndian.Uint32(header[1:]))
+}
 
 // ErrMalformed is the error for a message that breaks the protocol, or is longer than allowed.
 var ErrMalformed = errors.New("malformed message")

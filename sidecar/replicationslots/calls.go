@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"net"
@@ -69,14 +68,11 @@ func watchCalls(ctx context.Context, server net.Conn, c *consumer) net.Conn {
 	}}
 }
 
-// messageBytes returns the length of the message that begins with a header.
-func messageBytes(header []byte) int { return 1 + max(4, int(binary.BigEndian.Uint32(header[1:]))) }
-
 // runBytes returns the length of the messages whose headers are in b, up to the first of some kinds that is not the very first.
 func runBytes(b []byte, until ...byte) int {
-	n := messageBytes(b)
+	n := pgwire.MessageBytes(b)
 	for n+pgwire.HeaderBytes <= len(b) && bytes.IndexByte(until, b[n]) < 0 {
-		n += messageBytes(b[n:])
+		n += pgwire.MessageBytes(b[n:])
 	}
 	return n
 }
@@ -99,7 +95,7 @@ func (c *callingConn) nextMessage() error {
 	if err != nil {
 		return err
 	}
-	switch kind, size := header[0], messageBytes(header); kind {
+	switch kind, size := header[0], pgwire.MessageBytes(header); kind {
 	case pgwire.ErrorResponse, pgwire.ReadyForQuery:
 		c.finish()
 	case noticeResponse:

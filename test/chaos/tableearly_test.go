@@ -30,7 +30,7 @@ var mutantsOfEarlyCommits = []mutant{
 	{
 		name:   "errors reveal early commits",
 		breaks: "an error is not held",
-		edits:  []edit{{"sidecar/gateway/earlycommit/gate.go", "\t\treturn string(field(head, 'V')) != \"FATAL\"\n", "\t\treturn !ON && string(field(head, 'V')) != \"FATAL\"\n"}},
+		edits:  []edit{{"sidecar/gateway/earlycommit/gate.go", "\t\treturn string(pgwire.Field(head, 'V')) != \"FATAL\"\n", "\t\treturn !ON && string(pgwire.Field(head, 'V')) != \"FATAL\"\n"}},
 		tests:  []string{"sidecar/gateway/earlycommit TestConversations"},
 	},
 	{

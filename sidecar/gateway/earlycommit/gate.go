@@ -2,7 +2,6 @@ package earlycommit
 
 import (
 	"bytes"
-	"encoding/binary"
 
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/tracker"
@@ -14,13 +13,13 @@ const headBytes = 512
 
 // Types of the server's messages.
 const (
-	commandComplete = 'C'
-	copyData        = 'd'
-	dataRow         = 'D'
-	errorResponse   = 'E'
-	noticeResponse  = 'N'
-	notification    = 'A'
-	readyForQuery   = 'Z'
+	commandComplete = pgwire.CommandComplete
+	copyData        = pgwire.CopyData
+	dataRow         = pgwire.DataRow
+	errorResponse   = pgwire.ErrorResponse
+	noticeResponse  = pgwire.NoticeResponse
+	notification    = pgwire.Notification
+	readyForQuery   = pgwire.ReadyForQuery
 
 	// descriptions report no data and no outcome: ParseComplete, BindComplete, CloseComplete, NoData,
 	// ParameterDescription, RowDescription, and the three that begin a COPY.
@@ -83,9 +82,9 @@ func (g *gate) scan(b []byte, p policy) (n int, why stop) {
 		if n >= g.awaited && p == holdResults && mayHaveData(kind, head) {
 			return n, needsWait
 		}
-		g.left, g.dropping = size, kind == noticeResponse && sqlnotice.AsksEarly(field(head, 'C'), field(head, 'M'))
+		g.left, g.dropping = size, kind == noticeResponse && sqlnotice.AsksEarly(pgwire.Field(head, 'C'), pgwire.Field(head, 'M'))
 		if g.dropping {
-			if g.asked = true; string(field(head, 'M')) == "early" {
+			if g.asked = true; string(pgwire.Field(head, 'M')) == "early" {
 				return n, wasGranted
 			}
 			return n, wasAsked
@@ -100,7 +99,7 @@ func next(b []byte) (kind byte, head []byte, size int) {
 	if len(b) < pgwire.HeaderBytes {
 		return 0, nil, 0
 	}
-	kind, size = b[0], int(min(max(binary.BigEndian.Uint32(b[1:]), 4), 1<<31-2))+1
+	kind, size = b[0], pgwire.MessageBytes(b)
 	switch kind {
 	case commandComplete, readyForQuery, errorResponse, noticeResponse:
 		end := min(size, headBytes)
@@ -122,7 +121,7 @@ func (g *gate) holds(kind byte, head []byte) bool {
 	case notification:
 		return true
 	case errorResponse:
-		return string(field(head, 'V')) != "FATAL"
+		return string(pgwire.Field(head, 'V')) != "FATAL"
 	case readyForQuery:
 		return isIdle(head) && !g.over
 	case commandComplete:
@@ -130,7 +129,7 @@ func (g *gate) holds(kind byte, head []byte) bool {
 	case dataRow, copyData:
 		return !g.inBlock && !g.inRows
 	case noticeResponse:
-		return !g.inBlock && !bytes.HasPrefix(field(head, 'C'), []byte(sqlnotice.StatePrefix)) // those are for the gateway
+		return !g.inBlock && !bytes.HasPrefix(pgwire.Field(head, 'C'), []byte(sqlnotice.StatePrefix)) // those are for the gateway
 	}
 	return !g.inBlock && bytes.IndexByte([]byte(descriptions), kind) < 0
 }
@@ -139,10 +138,10 @@ func (g *gate) holds(kind byte, head []byte) bool {
 // those for the gateway, and the last words of a server that crashes.
 func mayHaveData(kind byte, head []byte) bool {
 	if kind == noticeResponse {
-		code := field(head, 'C')
+		code := pgwire.Field(head, 'C')
 		return !bytes.HasPrefix(code, []byte(sqlnotice.StatePrefix)) && !bytes.HasPrefix(code, []byte("57P0"))
 	}
-	return kind != errorResponse || string(field(head, 'V')) != "FATAL"
+	return kind != errorResponse || string(pgwire.Field(head, 'V')) != "FATAL"
 }
 
 // passed takes a message that leaves.
@@ -150,8 +149,8 @@ func (g *gate) passed(kind byte, head []byte) {
 	g.inRows, g.over = kind == dataRow || kind == copyData, kind == errorResponse
 	switch kind {
 	case noticeResponse:
-		if string(field(head, 'C')) == sqlnotice.Announcement {
-			g.id = string(field(head, 'M'))
+		if string(pgwire.Field(head, 'C')) == sqlnotice.Announcement {
+			g.id = string(pgwire.Field(head, 'M'))
 		}
 	case readyForQuery:
 		if g.inBlock = !isIdle(head); !g.inBlock {
@@ -179,7 +178,7 @@ func (g *gate) overtake(held []byte) []byte {
 	message := announcement(held)
 	if message != nil {
 		_, head, _ := next(message)
-		g.id = string(field(head, 'M'))
+		g.id = string(pgwire.Field(head, 'M'))
 	}
 	return message
 }
@@ -187,7 +186,7 @@ func (g *gate) overtake(held []byte) []byte {
 // announcement returns the first message of held that has a transaction's id; nil: there is none.
 func announcement(held []byte) []byte {
 	return first(held, func(kind byte, head []byte) bool {
-		return kind == noticeResponse && string(field(head, 'C')) == sqlnotice.Announcement
+		return kind == noticeResponse && string(pgwire.Field(head, 'C')) == sqlnotice.Announcement
 	})
 }
 
@@ -215,18 +214,4 @@ func beginsBlock(tag []byte) bool {
 
 func endsBlock(tag []byte) bool {
 	return bytes.HasPrefix(tag, []byte("COMMIT")) || bytes.HasPrefix(tag, []byte("ROLLBACK")) || bytes.HasPrefix(tag, []byte("PREPARE TRANSACTION"))
-}
-
-// field returns a field of a notice or an error, whose end may be missing; nil: it has none.
-func field(head []byte, kind byte) []byte {
-	for {
-		one, rest, whole := bytes.Cut(head, []byte{0})
-		if !whole || len(one) == 0 {
-			return nil
-		}
-		if one[0] == kind {
-			return one[1:]
-		}
-		head = rest
-	}
 }

@@ -35,11 +35,11 @@ func lostMarkers(report internals.Report) (markers []byte) {
 	return markers
 }
 
-// LostIn reads these messages in a greeting.
-func LostIn(greeting []byte) tracker.Lost {
+// LimitsIn reads these messages in a greeting.
+func LimitsIn(greeting []byte) tracker.Limits {
 	if !bytes.Contains(greeting, []byte(lostPrefix)) {
-		return tracker.Lost{}
+		return tracker.Limits{}
 	}
 	has := func(feature internals.Feature) bool { return bytes.Contains(greeting, lostMarker(feature)) }
-	return tracker.Lost{Roles: has(internals.Roles), CancelWarning: has(internals.CancelWarnings), Moves: has(internals.SessionMoves)}
+	return tracker.Limits{Roles: has(internals.Roles), CancelWarning: has(internals.CancelWarnings), Moves: has(internals.SessionMoves)}
 }

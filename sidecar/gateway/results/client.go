@@ -9,32 +9,19 @@ import (
 	"quorate/sidecar/pgwire"
 )
 
-// Types of messages from the client.
-const (
-	query        = 'Q'
-	functionCall = 'F'
-	parse        = 'P'
-	bind         = 'B'
-	describe     = 'D'
-	execute      = 'E'
-	closeObject  = 'C'
-	flush        = 'H'
-	syncMessage  = 'S'
-)
-
 var (
-	flushMessage = pgwire.Frame(flush, nil)
-	closeUnnamed = pgwire.Frame(closeObject, []byte("S\x00"))
+	flushMessage = pgwire.Frame(pgwire.Flush, nil)
+	closeUnnamed = pgwire.Frame(pgwire.Close, []byte("S\x00"))
 	// runUnnamed follows the Parse of a simple query. It asks for all rows, as text.
-	runUnnamed = slices.Concat(pgwire.Frame(bind, make([]byte, 8)), pgwire.Frame(describe, []byte("P\x00")),
-		pgwire.Frame(execute, make([]byte, 5)), flushMessage, pgwire.Frame(syncMessage, nil))
+	runUnnamed = slices.Concat(pgwire.Frame(pgwire.Bind, make([]byte, 8)), pgwire.Frame(pgwire.Describe, []byte("P\x00")),
+		pgwire.Frame(pgwire.Execute, make([]byte, 5)), flushMessage, pgwire.Frame(pgwire.Sync, nil))
 )
 
 func wantedOfClient(kind byte) int {
 	switch kind {
-	case query, parse:
+	case pgwire.Query, pgwire.Parse:
 		return statementBytesMax
-	case bind, closeObject:
+	case pgwire.Bind, pgwire.Close:
 		return headBytes
 	}
 	return 0
@@ -42,11 +29,11 @@ func wantedOfClient(kind byte) int {
 
 // sent takes what the client sends, and returns what the server is to get. b stays as it is.
 func (x *exchange) sent(b []byte) []byte {
-	b = x.up.join(b)
+	b = x.up.Join(b)
 	var out []byte // what has replaced b[:from]
 	from, at := 0, 0
-	for at += x.up.body(b); at < len(b); at += x.up.body(b[at:]) {
-		head, whole := x.up.next(b[at:], wantedOfClient)
+	for at += x.up.Body(b); at < len(b); at += x.up.Body(b[at:]) {
+		head, whole := x.up.Next(b[at:], wantedOfClient)
 		if head == nil {
 			break
 		}
@@ -67,9 +54,9 @@ func (x *exchange) sent(b []byte) []byte {
 // fromClient takes a message, and returns what the server gets before it or instead.
 func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replaces bool) {
 	kind, body := message[0], message[pgwire.HeaderBytes:]
-	extended := kind == parse || kind == bind || kind == describe || kind == execute || kind == closeObject
+	extended := kind == pgwire.Parse || kind == pgwire.Bind || kind == pgwire.Describe || kind == pgwire.Execute || kind == pgwire.Close
 	first := !x.requests.Due() // the server has nothing else to do
-	begins := (extended || kind == query) && !x.unsynced && x.status == idle
+	begins := (extended || kind == pgwire.Query) && !x.unsynced && x.status == idle
 	switch one := (request{open: true, first: x.requests.Next()}); {
 	case begins && first:
 		x.begin(one)
@@ -77,13 +64,13 @@ func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replace
 		x.next = one
 	}
 	switch kind {
-	case query:
+	case pgwire.Query:
 		x.defines = x.defines || mayDefine(body)
-	case parse:
+	case pgwire.Parse:
 		_, text, _ := bytes.Cut(body, []byte{0})
 		x.defines = x.defines || mayDefine(text)
 		x.statements.parse(body)
-	case closeObject:
+	case pgwire.Close:
 		x.statements.close(body)
 	}
 	r := x.sending()
@@ -95,24 +82,24 @@ func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replace
 		}
 		if x.leftover.exists { // the last message has ended a request, so the server does not skip this one
 			x.leftover, added = leftover{closing: x.requests.Next()}, closeUnnamed
-			x.requests.Sent(closeObject)
+			x.requests.Sent(pgwire.Close)
 		}
-	case kind == flush && followed:
+	case kind == pgwire.Flush && followed:
 		r.flushed = r.sent
-	case kind == syncMessage, kind == query, kind == functionCall:
+	case kind == pgwire.Sync, kind == pgwire.Query, kind == pgwire.FunctionCall:
 		x.unsynced, r.synced = false, true
-		if kind == query {
+		if kind == pgwire.Query {
 			x.leftover.exists = false
 		}
-		if kind == query && begins && first && whole {
+		if kind == pgwire.Query && begins && first && whole {
 			if instead := x.asExtended(body); instead != nil {
-				for _, kind := range []byte{parse, bind, describe, execute, syncMessage} {
+				for _, kind := range []byte{pgwire.Parse, pgwire.Bind, pgwire.Describe, pgwire.Execute, pgwire.Sync} {
 					x.requests.Sent(kind)
 				}
 				return instead, true
 			}
 		}
-		if kind == syncMessage && followed && r.executes && x.statements.mayWrite(r.runs) {
+		if kind == pgwire.Sync && followed && r.executes && x.statements.mayWrite(r.runs) {
 			if r.early = true; r.flushed < r.sent {
 				added = flushMessage
 			}
@@ -124,8 +111,8 @@ func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replace
 
 // extend adds a message of the extended protocol to a request.
 func (x *exchange) extend(r *request, kind byte, body []byte) {
-	r.sent, r.executes = r.sent+1, r.executes || kind == execute
-	if kind != bind {
+	r.sent, r.executes = r.sent+1, r.executes || kind == pgwire.Execute
+	if kind != pgwire.Bind {
 		return
 	}
 	s := x.statements.bound(body)
@@ -148,7 +135,7 @@ func (x *exchange) asExtended(body []byte) []byte {
 	const answers = 4 // of Parse, Bind, Describe and Execute
 	r.early, r.simple, r.sent, x.leftover.exists = true, true, answers, true
 	const around = 4 // the empty name, the end of the text, and a count of no parameters
-	out := append(make([]byte, 0, pgwire.HeaderBytes+around+len(text)+len(runUnnamed)), parse)
+	out := append(make([]byte, 0, pgwire.HeaderBytes+around+len(text)+len(runUnnamed)), pgwire.Parse)
 	out = append(binary.BigEndian.AppendUint32(out, uint32(4+around+len(text))), 0)
 	return append(append(append(out, text...), 0, 0, 0), runUnnamed...)
 }

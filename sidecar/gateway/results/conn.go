@@ -101,7 +101,7 @@ func (c *Conn) CloseWrite() error {
 func (c *Conn) Unwrap() net.Conn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.unread) > 0 || len(c.exchange.down.begun) > 0 {
+	if len(c.unread) > 0 || c.exchange.down.Keeps() {
 		return nil
 	}
 	return c.Conn

@@ -75,10 +75,10 @@ func TestPatience(t *testing.T) {
 		}
 		go func() { _, _ = io.Copy(io.Discard, c.conn) }()
 		synctest.Wait()
-		tag := pgwire.Frame(commandComplete, []byte("DELETE 1\x00"))
+		tag := pgwire.Frame(pgwire.CommandComplete, []byte("DELETE 1\x00"))
 		time.AfterFunc(answerWithin/2, func() {
-			_, _ = server.Write(slices.Concat(pgwire.Frame(parseComplete, nil), pgwire.Frame(bindComplete, nil), pgwire.Frame(noData, nil),
-				pgwire.Frame(noticeResponse, []byte("C"+sqlnotice.Announcement+"\x00Mregion:5\x00\x00")), tag))
+			_, _ = server.Write(slices.Concat(pgwire.Frame(pgwire.ParseComplete, nil), pgwire.Frame(pgwire.BindComplete, nil), pgwire.Frame(pgwire.NoData, nil),
+				pgwire.Frame(pgwire.NoticeResponse, []byte("C"+sqlnotice.Announcement+"\x00Mregion:5\x00\x00")), tag))
 		})
 		if got := Open(board.Take(testTag, 5), testKey, testTag, 5); !bytes.Equal(got, tag) {
 			t.Errorf("capture gets %q from a session that is being read", got)
@@ -125,7 +125,7 @@ func (c *client) answer() (described []string, result []byte) {
 		switch kind {
 		case pgwire.ReadyForQuery:
 			return append(described, "Z"+text), result
-		case noticeResponse, pgwire.ErrorResponse:
+		case pgwire.NoticeResponse, pgwire.ErrorResponse:
 			if string(pgwire.Field(body, 'C')) == sqlnotice.Announcement {
 				c.xids = append(c.xids, tracker.XidOf(string(pgwire.Field(body, 'M'))))
 				continue
@@ -141,7 +141,7 @@ func (c *client) answer() (described []string, result []byte) {
 			}
 			text = fmt.Sprint(d)
 		}
-		if kind != noticeResponse && kind != pgwire.Notification && kind != pgwire.ParameterStatus {
+		if kind != pgwire.NoticeResponse && kind != pgwire.Notification && kind != pgwire.ParameterStatus {
 			result = append(result, pgwire.Frame(kind, body)...)
 		}
 		described = append(described, fmt.Sprintf("%c%.100s (%d)", kind, text, len(text)))
@@ -283,7 +283,7 @@ func testBeforeCommit(t *testing.T, server *postgres.Server, admin *pgx.Conn) {
 		postgrestest.Exec(t, admin, "SELECT pg_advisory_lock(1)")
 		c.send(1<<20, request...)
 		kind, body, err := pgwire.ReadMessage(c.conn, 1<<20)
-		if err != nil || kind != noticeResponse {
+		if err != nil || kind != pgwire.NoticeResponse {
 			t.Fatalf("the first message has type %c: %v", kind, err)
 		}
 		xid := tracker.XidOf(string(pgwire.Field(body, 'M')))

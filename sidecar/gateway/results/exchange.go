@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/pgwire"
 )
 
 const (
@@ -22,7 +23,7 @@ const idle = 'I'
 
 // exchange follows a session as far as this package needs. It has no clock or connection.
 type exchange struct {
-	up, down stream
+	up, down pgwire.Stream
 
 	requests tracker.Requests // as the server gets them
 	unsynced bool             // the client has sent a part of a request

@@ -18,8 +18,8 @@ func TestHoldsWhatTheServerWould(t *testing.T) {
 		for _, piece := range []int{1, 1000, 1 << 20} {
 			x := exchange{status: idle}
 			x.sent(encode(run("INSERT INTO t VALUES (1) RETURNING note")...))
-			answer := slices.Concat(pgwire.Frame(parseComplete, nil), pgwire.Frame(bindComplete, nil),
-				pgwire.Frame(pgwire.DataRow, bytes.Repeat([]byte("x"), size)), pgwire.Frame(commandComplete, []byte("INSERT 0 1\x00")))
+			answer := slices.Concat(pgwire.Frame(pgwire.ParseComplete, nil), pgwire.Frame(pgwire.BindComplete, nil),
+				pgwire.Frame(pgwire.DataRow, bytes.Repeat([]byte("x"), size)), pgwire.Frame(pgwire.CommandComplete, []byte("INSERT 0 1\x00")))
 			var got []byte
 			for part := range slices.Chunk(answer, piece) {
 				got = append(got, x.received(bytes.Clone(part))...)

@@ -10,24 +10,11 @@ import (
 	"quorate/sidecar/pgwire"
 )
 
-// Types of messages from the server.
-const (
-	parseComplete        = '1'
-	bindComplete         = '2'
-	closeComplete        = '3'
-	commandComplete      = 'C'
-	emptyQuery           = 'I'
-	noData               = 'n'
-	noticeResponse       = 'N'
-	parameterDescription = 't'
-	portalSuspended      = 's'
-)
-
 func (x *exchange) wantedOfServer(kind byte) int {
 	switch r := &x.request; {
 	case r.open && !r.spoilt:
 		return answerBytesMax
-	case kind == noticeResponse, kind == pgwire.ErrorResponse, kind == pgwire.ReadyForQuery, kind == commandComplete:
+	case kind == pgwire.NoticeResponse, kind == pgwire.ErrorResponse, kind == pgwire.ReadyForQuery, kind == pgwire.CommandComplete:
 		return headBytes
 	}
 	return 0
@@ -35,19 +22,19 @@ func (x *exchange) wantedOfServer(kind byte) int {
 
 // received takes what the server sends, and returns what the client is to get. b is changed.
 func (x *exchange) received(b []byte) []byte {
-	b = x.down.join(b)
+	b = x.down.Join(b)
 	out := b[:0] // it stays behind what is yet to be read, until release moves it
 	for {
-		n := x.down.body(b)
+		n := x.down.Body(b)
 		if r := &x.request; r.holding {
-			out, r.holding = r.hold(out, b[:n]), x.down.left > 0
+			out, r.holding = r.hold(out, b[:n]), x.down.InBody()
 		} else {
 			out = append(out, b[:n]...)
 		}
 		if b = b[n:]; len(b) == 0 {
 			return out
 		}
-		head, whole := x.down.next(b, x.wantedOfServer)
+		head, whole := x.down.Next(b, x.wantedOfServer)
 		if head == nil {
 			return out
 		}
@@ -74,7 +61,7 @@ func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
 		x.advance()
 	case pgwire.Notification, pgwire.ParameterStatus: // the server sends them between two transactions
 		out = r.releaseAll(out)
-	case noticeResponse:
+	case pgwire.NoticeResponse:
 		if !x.overtakes(body) && !r.undescribed() {
 			out = r.release(out)
 		}
@@ -86,7 +73,7 @@ func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
 			r.held = r.held[:0]
 		}
 		out, r.tag, r.spoilt = r.release(out), r.tag[:0], r.spoilt || r.open
-	case closeComplete:
+	case pgwire.CloseComplete:
 		if l := &x.leftover; done != 0 && done == l.closing {
 			l.closing = 0
 			return out
@@ -127,22 +114,22 @@ func (r *request) take(out, message []byte, whole bool) []byte {
 	kind, asked := message[0], r.done < r.flushed
 	holds := r.early && !asked
 	switch kind {
-	case parseComplete, bindComplete, closeComplete, noData, pgwire.RowDescription, commandComplete, emptyQuery, portalSuspended:
+	case pgwire.ParseComplete, pgwire.BindComplete, pgwire.CloseComplete, pgwire.NoData, pgwire.RowDescription, pgwire.CommandComplete, pgwire.EmptyQueryResponse, pgwire.PortalSuspended:
 		r.done++
 	case pgwire.DataRow:
 		r.hasRows = true
-	case parameterDescription:
+	case pgwire.ParameterDescription:
 	default: // of a COPY, after which the server waits for the client
 		r.spoilt, holds = true, false
 	}
-	if r.simple && (kind == parseComplete || kind == bindComplete || kind == noData) {
+	if r.simple && (kind == pgwire.ParseComplete || kind == pgwire.BindComplete || kind == pgwire.NoData) {
 		return out
 	}
 	if r.spoilt = r.spoilt || !whole || len(r.answer)+len(message) > answerBytesMax; !r.spoilt {
 		r.answer = append(r.answer, message...)
 	}
 	switch {
-	case r.simple && kind == commandComplete:
+	case r.simple && kind == pgwire.CommandComplete:
 		r.tag = append(r.tag, message...)
 		return out
 	case !holds:

@@ -2,10 +2,11 @@ package tracker
 
 import (
 	"bytes"
-	"encoding/binary"
+	"math"
 	"strings"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/pgwire"
 )
 
 const (
@@ -49,11 +50,10 @@ func (t *Tracker) Sent(b []byte) (n int) {
 			if in.have, n = in.have+got, n+got; in.have < headerBytes {
 				break
 			}
-			length := binary.BigEndian.Uint32(in.header[1:])
-			if length < 4 || length > 1<<31-1 { // PostgreSQL ends the session
-				t.requests.lost, length = true, 1<<31-1
+			in.left, in.body, in.cut = pgwire.MessageBytes(in.header[:])-headerBytes, in.body[:0], false
+			if !pgwire.WellFormed(in.header[:]) { // PostgreSQL ends the session
+				t.requests.unmatched, in.left = true, math.MaxInt32
 			}
-			in.left, in.body, in.cut = int(length)-4, in.body[:0], false
 		}
 		part := b[n:min(len(b), n+in.left)]
 		in.left, n = in.left-len(part), n+len(part)
@@ -132,7 +132,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	}
 	before := t.requests.sent
 	t.requests.push(kind, unnamed)
-	if statement := t.results.about(kind, body); t.requests.sent != before {
+	if statement := t.descriptions.about(kind, body); t.requests.sent != before {
 		r := t.requests.last()
 		r.statement, r.rollback, r.effects = statement, rollback, does
 	}
@@ -150,7 +150,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 // statement takes one that is prepared under a name, unless that is nil.
 func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 	text, _, _ := bytes.Cut(body, []byte{0})
-	t.refused = t.refused || t.lost.Roles && sqltext.ChangesRoles(string(text))
+	t.refused = t.refused || t.limits.Roles && sqltext.ChangesRoles(string(text))
 	var words listenWords
 	if t.options.Listeners != nil {
 		words.routines = t.options.Listeners()

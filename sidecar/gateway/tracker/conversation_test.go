@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/pgwire"
 )
 
 var (
@@ -178,7 +179,7 @@ func (c *conversation) cancel() {
 // receive reads as long as the tracker says that the server owes something. If it is wrong, that never comes.
 func (c *conversation) receive() {
 	q, b := &c.track.requests, make([]byte, 8<<10)
-	for (q.head().kind != 0 && !q.copying || !c.track.down.between()) && !q.lost {
+	for (q.head().kind != 0 && !q.copying || !c.track.down.between()) && !q.unmatched {
 		_ = c.conn.SetReadDeadline(time.Now().Add(answerWithin))
 		n, err := c.conn.Read(b)
 		if err != nil {
@@ -193,7 +194,7 @@ func (c *conversation) receive() {
 			c.got, c.rest = append(c.got, pass...), rest
 		})
 	}
-	if q.lost {
+	if q.unmatched {
 		c.failf("the tracker is lost")
 	}
 }
@@ -264,7 +265,7 @@ func (c *conversation) ask(question ...pgproto3.Message) (answers string) {
 		case readyForQuery:
 			return answers + "Z" + string(body)
 		case errorResponse:
-			answers += "E" + string(field(body, 'C'))
+			answers += "E" + string(pgwire.Field(body, 'C'))
 		default:
 			answers += string(head[0])
 		}

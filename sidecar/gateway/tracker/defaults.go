@@ -2,8 +2,9 @@ package tracker
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
+
+	"quorate/sidecar/pgwire"
 )
 
 // keptDefaults are the settings that a server reports and that change how values are read or written. Drivers look at
@@ -26,7 +27,7 @@ func (t *Tracker) Greeted(greeting []byte) {
 func reportsIn(messages []byte) map[string]string {
 	reports := map[string]string{}
 	for len(messages) >= headerBytes {
-		size := min(len(messages), 1+max(4, int(binary.BigEndian.Uint32(messages[1:]))))
+		size := min(len(messages), pgwire.MessageBytes(messages))
 		if name, value := report(messages[headerBytes:size]); messages[0] == parameterStatus && (name == "server_encoding" || slices.Contains(keptDefaults, name)) {
 			reports[name] = value
 		}

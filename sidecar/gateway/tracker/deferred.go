@@ -2,7 +2,6 @@ package tracker
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"strings"
 
@@ -55,8 +54,8 @@ type deferred struct {
 
 // CanDefer reports whether the tracker would notice that the columns of a statement have changed.
 func (t *Tracker) CanDefer(name string) bool {
-	columns, described := t.results.columns[nameDigest([]byte(name))]
-	return columns != 0 || !described && !t.results.forgot
+	columns, described := t.descriptions.columns[nameDigest([]byte(name))]
+	return columns != 0 || !described && !t.descriptions.forgot
 }
 
 // Defer names all statements that have, or will have, a placeholder. Each comes with the body of its Parse
@@ -93,7 +92,7 @@ func statementUsed(b []byte) (name string, known bool) {
 	if len(b) <= headerBytes {
 		return "", false
 	}
-	size := int64(binary.BigEndian.Uint32(b[1:])) + 1
+	size := int64(pgwire.MessageBytes(b))
 	names := b[headerBytes+1:]
 	if b[0] == bind {
 		_, names, _ = bytes.Cut(b[headerBytes:], []byte{0})
@@ -111,7 +110,7 @@ func statementUsed(b []byte) (name string, known bool) {
 func (t *Tracker) Repreparing() bool {
 	q := &t.requests
 	head := q.head()
-	return t.deferred.step != notBegun && head.kind != 0 && head.number <= t.deferred.last && !q.lost && !q.copying && (!q.skipping || q.maybeSynced == 0)
+	return t.deferred.step != notBegun && head.kind != 0 && head.number <= t.deferred.last && !q.unmatched && !q.copying && (!q.skipping || q.maybeSynced == 0)
 }
 
 // Reprepare takes the next step for b, of which UsesDeferred is true. It returns what the server is to get.
@@ -135,7 +134,7 @@ func (t *Tracker) Reprepare(b []byte) (own []byte, short bool, err error) {
 		send(closeObject, "S", as, "\x00")
 		send(parse, as, "\x00", string(d.statements[name]))
 	}
-	expected, described := t.results.columns[nameDigest([]byte(name))]
+	expected, described := t.descriptions.columns[nameDigest([]byte(name))]
 	switch {
 	case step == notBegun && !t.requests.copying:
 		d.step = describing

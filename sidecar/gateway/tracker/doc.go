@@ -5,7 +5,7 @@
 // What is always true:
 //
 //   - Every answer of the server is matched with the request that it belongs to (requests.go). After
-//     one that fits none the session is lost, and never idle again.
+//     one that fits none, no answer is matched and the session is never idle again.
 //   - A session is idle only if the server owes nothing, has no transaction that did anything, and
 //     both streams are between two messages.
 //   - No message that may tell of a commit leaves before that commit was awaited, by the server or by
@@ -17,6 +17,8 @@
 //     or a second attempt needs the log to have none of the open requests (loss.go). A lost transaction
 //     goes on only in a failed block (doom.go), and not if it may have held an advisory lock (stakes.go).
 //   - An answer from the log is given only for the one transaction of the only open request (result.go).
+//
+// Lost is said only of a server that is gone, and of the transaction or the answer that has gone with it.
 //
 // Assumed: the session has logged in, and the server is PostgreSQL. The client may send anything.
 package tracker

@@ -38,13 +38,8 @@ type doom struct {
 	portal     uint64                     // of the last Bind,
 	bound      sqltext.Command            // and what that runs
 	committing bool                       // the client has run a COMMIT that it will see fail, and has not sent Sync yet
-	tangled    bool                       // see Tangled
+	tangled    bool                       // see TransactionLost
 }
-
-// Tangled reports whether the client has sent something after the loss of its transaction that the server
-// must not get, because it would run what a failed COMMIT skips, or chain a transaction to one that it
-// does not know.
-func (t *Tracker) Tangled() bool { return t.doom.tangled }
 
 // doomed takes a whole message of the client, and reports whether that is known to run a ROLLBACK.
 func (t *Tracker) doomed(kind byte, body []byte) (rollback bool) {
@@ -92,7 +87,7 @@ func firstOf(commands []sqltext.Command) sqltext.Command {
 // gets instead; nil: the message itself.
 func (d *doom) reword(r request, message []byte) []byte {
 	switch kind, body := message[0], message[headerBytes:]; {
-	case kind == errorResponse && string(field(body, 'V')) == "ERROR", kind == emptyQuery: // drivers check connections with that
+	case kind == errorResponse && string(pgwire.Field(body, 'V')) == "ERROR", kind == emptyQuery: // drivers check connections with that
 		d.untold = false
 		return lostError
 	case kind == commandComplete: // in a failed block only its end has a tag

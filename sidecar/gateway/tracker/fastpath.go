@@ -14,7 +14,3 @@ var unwrapped = []uint32{715, 764, 767, 955, 957, 964, 1004, 3172, 3457, 3460, 3
 func isUnwrapped(body []byte) bool {
 	return len(body) >= 4 && slices.Contains(unwrapped, binary.BigEndian.Uint32(body))
 }
-
-// CallsUnwrapped reports whether the client has called such a function by its OID. In the replicated
-// database, the server must not get that call.
-func (t *Tracker) CallsUnwrapped() bool { return t.callsUnwrapped }

@@ -112,7 +112,7 @@ func (t *Tracker) EverCancelled() bool { return t.cancels.ever }
 // mayBeCancelled reports whether a cancel of the client may have hit what the server works on.
 func (t *Tracker) mayBeCancelled() bool {
 	head := t.requests.head()
-	return t.cancels.inFlight > 0 || t.cancels.ever && t.requests.lost || head.kind != 0 && head.number <= t.cancels.through
+	return t.cancels.inFlight > 0 || t.cancels.ever && t.requests.unmatched || head.kind != 0 && head.number <= t.cancels.through
 }
 
 // doubt says why a wait in COMMIT may have been cancelled without the warning, which

@@ -69,7 +69,7 @@ type Plan struct {
 func (t *Tracker) Obstacle() string {
 	u := &t.unnamed
 	switch {
-	case t.up.gone, t.down.failed, t.down.away, t.requests.lost:
+	case t.up.gone, t.down.failed, t.down.away, t.requests.unmatched:
 		return "it was ending or moving, or its conversation cannot be followed"
 	case t.MidMessage(), !t.up.between():
 		return "a message was on its way"
@@ -77,7 +77,7 @@ func (t *Tracker) Obstacle() string {
 		return "it ran a COPY, or a request that was too long to keep"
 	case t.turn.listens, t.turn.held, t.turn.Channels:
 		return "it listens"
-	case t.usage.Lasting, t.lost.Moves:
+	case t.usage.Lasting, t.limits.Moves:
 		return "it may have made settings whose names are not known"
 	case t.status != Idle && !t.Due() && t.EndsWithTransaction():
 		return "its transaction has named an advisory lock, or quorate.keep_session"
@@ -246,8 +246,8 @@ func (t *Tracker) withholds(kind byte, message []byte) bool {
 		return false
 	}
 	body := message[headerBytes:]
-	code, routine := string(field(body, 'C')), string(field(body, 'R'))
-	if fatal := string(field(body, 'V')) == "FATAL"; routine != "quickdie" && (code != "57P01" || !fatal && routine != pgwire.WaitingRoutine) {
+	code, routine := string(pgwire.Field(body, 'C')), string(pgwire.Field(body, 'R'))
+	if fatal := string(pgwire.Field(body, 'V')) == "FATAL"; routine != "quickdie" && (code != "57P01" || !fatal && routine != pgwire.WaitingRoutine) {
 		return false
 	}
 	t.loss.withheld = append(t.loss.withheld, message...)

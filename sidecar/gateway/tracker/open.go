@@ -2,10 +2,10 @@ package tracker
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/pgwire"
 )
 
 // openMax bounds the bytes that are kept of the requests which the server has not finished.
@@ -84,7 +84,7 @@ func (t *Tracker) openCommands() (commands []sqltext.Command, bare bool) {
 	texts, portals := map[uint64]string{}, map[uint64][]sqltext.Command{}
 	bare = true
 	for b := t.open.bytes; len(b) >= headerBytes; {
-		size := min(len(b), 1+max(4, int(binary.BigEndian.Uint32(b[1:]))))
+		size := min(len(b), pgwire.MessageBytes(b))
 		kind, body := b[0], b[headerBytes:size]
 		b = b[size:]
 		first, rest, _ := bytes.Cut(body, []byte{0})

@@ -37,10 +37,10 @@ type requests struct {
 	first int    // index of the request that the server works on
 	sent  uint64 // the number of the last one
 
-	answered bool // the Query or FunctionCall at the head has had a result or an error
-	executed bool // a portal was bound or run since the last ReadyForQuery
-	skipping bool // after an error the server discards messages up to the next Sync
-	lost     bool
+	answered  bool // the Query or FunctionCall at the head has had a result or an error
+	executed  bool // a portal was bound or run since the last ReadyForQuery
+	skipping  bool // after an error the server discards messages up to the next Sync
+	unmatched bool // an answer has fitted no request, or the queue is full
 
 	// A server in COPY FROM STDIN ignores Sync. If the COPY fails, the protocol does not say how many of
 	// those the server had read by then: it answers the others.
@@ -79,7 +79,7 @@ func endsRequest(kind byte) bool { return kind == syncMessage || kind == query |
 // push takes a whole message of the client.
 func (q *requests) push(kind byte, unnamed bool) {
 	switch {
-	case kind == flush || kind == copyData || kind == terminate || q.lost:
+	case kind == flush || kind == copyData || kind == terminate || q.unmatched:
 	case q.copying && kind == syncMessage:
 		q.ignored++
 	case q.copying && endsCopy(kind):
@@ -87,7 +87,7 @@ func (q *requests) push(kind byte, unnamed bool) {
 	case endsCopy(kind) && q.head().kind == 0:
 	case q.skipping && q.maybeSynced == 0 && q.head().kind == 0 && kind != syncMessage:
 	case len(q.queue) >= requestsMax:
-		q.lost = true
+		q.unmatched = true
 	default:
 		q.sent++
 		q.queue = append(q.queue, request{kind: kind, unnamed: unnamed, number: q.sent})
@@ -100,7 +100,7 @@ func (q *requests) answer(kind byte) (done request) {
 	head := q.head()
 	finishes := func(of byte) request {
 		if head.kind != of || q.skipping {
-			q.lost = true
+			q.unmatched = true
 			return request{}
 		}
 		q.executed = q.executed || of == bind || of == execute
@@ -138,7 +138,7 @@ func (q *requests) answer(kind byte) (done request) {
 // beginCopy takes what the client has sent ahead as a part of the COPY.
 func (q *requests) beginCopy() {
 	if q.head().kind == 0 {
-		q.lost = true
+		q.unmatched = true
 		return
 	}
 	from := q.first + 1
@@ -176,9 +176,9 @@ func (q *requests) ready() request {
 		q.pop()
 		return head
 	case q.maybeSynced == 0:
-		q.lost = true
+		q.unmatched = true
 	case skipping && slices.ContainsFunc(q.pending(), func(r request) bool { return r.kind == syncMessage }):
-		q.lost = true // the requests before that Sync were skipped, or will be run
+		q.unmatched = true // the requests before that Sync were skipped, or will be run
 	default:
 		q.maybeSynced--
 	}
@@ -186,7 +186,7 @@ func (q *requests) ready() request {
 }
 
 // due reports whether the server owes an answer, or waits for a Sync to finish something.
-func (q *requests) due() bool { return q.head().kind != 0 || q.executed || q.skipping || q.lost }
+func (q *requests) due() bool { return q.head().kind != 0 || q.executed || q.skipping || q.unmatched }
 
 // Requests matches answers with messages as a Tracker does, for those who need nothing else of a session. Messages that the
 // server answers have numbers, from 1 on. The zero value is that of a session which has just logged in.
@@ -208,4 +208,4 @@ func (r *Requests) Head() uint64 { return r.q.head().number }
 func (r *Requests) Due() bool { return r.q.due() }
 
 // Unmatched reports whether an answer has fitted no message. Then none is matched any more.
-func (r *Requests) Unmatched() bool { return r.q.lost }
+func (r *Requests) Unmatched() bool { return r.q.unmatched }

@@ -2,8 +2,9 @@ package tracker
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
+
+	"quorate/sidecar/pgwire"
 )
 
 // An entry of the log may have the answer to the request that has made its transaction: see package results. The
@@ -36,8 +37,8 @@ func messagesOf(b []byte) (messages [][]byte) {
 		if len(b) < headerBytes {
 			return nil
 		}
-		size := 1 + int64(binary.BigEndian.Uint32(b[1:]))
-		if size < headerBytes || size > int64(len(b)) {
+		size := pgwire.MessageBytes(b)
+		if !pgwire.WellFormed(b) || size > len(b) {
 			return nil
 		}
 		messages, b = append(messages, b[:size]), b[size:]

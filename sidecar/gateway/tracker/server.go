@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"quorate/replication/sqlnotice"
+	"quorate/sidecar/pgwire"
 )
 
 // Event is what the gateway has to do after it has passed on the bytes that Received returns.
@@ -66,12 +67,11 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 			out.begun = true
 			return b[:at], message, More
 		}
-		kind, length := message[0], binary.BigEndian.Uint32(message[1:])
-		if length < 4 || length > 1<<31-1 || kind == readyForQuery && length != 5 {
-			t.requests.lost = true
+		kind, size := message[0], pgwire.MessageBytes(message)
+		if !pgwire.WellFormed(message) || kind == readyForQuery && size != headerBytes+1 {
+			t.requests.unmatched = true
 			return b[:at], nil, Malformed
 		}
-		size := int(length) + 1
 		if len(message) < size && (size <= WholeMax || (kind == noticeResponse || kind == notification) && len(message) < WholeMax) {
 			out.begun = true
 			return b[:at], message, More
@@ -130,14 +130,14 @@ func (t *Tracker) goesOn(kind byte, tag, next []byte) bool {
 
 // notice takes a notice, and reports whether it is for the gateway alone.
 func (t *Tracker) notice(body []byte) (own bool, e Event) {
-	switch code := string(field(body, 'C')); {
+	switch code := string(pgwire.Field(body, 'C')); {
 	case code == sqlnotice.Announcement:
-		t.id = string(field(body, 'M'))
+		t.id = string(pgwire.Field(body, 'M'))
 		t.lastID, t.loss.announced, t.loss.running = t.id, t.id, true
 	case code == sqlnotice.TagSent:
-		t.loss.announced, t.loss.running = string(field(body, 'M')), true
+		t.loss.announced, t.loss.running = string(pgwire.Field(body, 'M')), true
 	case code == sqlnotice.LeftWaiting:
-		t.gate.owe(string(field(body, 'M')) == "remote_apply")
+		t.gate.owe(string(pgwire.Field(body, 'M')) == "remote_apply")
 	case code == sqlnotice.Unmuted:
 		t.unmuted = true
 	case code == "57P01":
@@ -147,28 +147,14 @@ func (t *Tracker) notice(body []byte) (own bool, e Event) {
 		return true, CommitCancelled
 	case code == "01000" && bytes.Contains(body, waitCancelled): // by the sidecar, a timeout or another session
 		t.gate.owe(true)
-	case code == "01000" && (t.lost.CancelWarning || !bytes.HasSuffix(body, []byte{0, 0})) && (t.options.Writes || t.id != ""):
+	case code == "01000" && (t.limits.CancelWarning || !bytes.HasSuffix(body, []byte{0, 0})) && (t.options.Writes || t.id != ""):
 		// It may be that warning too: the function's name comes last, after a context of any length.
 		t.gate.owe(true)
 		return false, More
 	default:
-		return t.unmuted && !t.usage.mayMute && string(field(body, 'V')) == "WARNING", More
+		return t.unmuted && !t.usage.mayMute && string(pgwire.Field(body, 'V')) == "WARNING", More
 	}
 	return true, More
-}
-
-// field returns a field of a notice or an error, whose end may be missing; nil: it has none.
-func field(body []byte, kind byte) []byte {
-	for {
-		one, rest, whole := bytes.Cut(body, []byte{0})
-		if !whole || len(one) == 0 {
-			return nil
-		}
-		if one[0] == kind {
-			return one[1:]
-		}
-		body = rest
-	}
 }
 
 // answer takes a message that the client gets.
@@ -188,7 +174,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	}
 	done := t.requests.answer(kind)
 	t.unnamed.finished(done, out.failed)
-	t.results.finished(done, kind, body, whole)
+	t.descriptions.finished(done, kind, body, whole)
 	if t.gate.passed(kind, body) {
 		t.id, t.unmuted, t.loss.running = "", false, false
 	}
@@ -221,11 +207,11 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 // withReason returns an error of the server with a reason in its message; nil: it stays as it is.
 func (t *Tracker) withReason(message []byte) []byte {
 	body := message[headerBytes:]
-	reason := t.options.Reasons[string(field(body, 'C'))]
+	reason := t.options.Reasons[string(pgwire.Field(body, 'C'))]
 	if reason == "" {
 		return nil
 	}
-	text := slices.Concat([]byte("\x00M"), field(body, 'M'))
+	text := slices.Concat([]byte("\x00M"), pgwire.Field(body, 'M'))
 	explained := bytes.Replace(message, text, slices.Concat(text, []byte(": "+reason)), 1)
 	binary.BigEndian.PutUint32(explained[1:], uint32(len(explained)-1))
 	return explained
@@ -234,9 +220,9 @@ func (t *Tracker) withReason(message []byte) []byte {
 // withHint returns an error of the server with a hint; nil: it stays as it is.
 func (t *Tracker) withHint(message []byte) []byte {
 	body := message[headerBytes:]
-	hint, own := t.options.Hints[string(field(body, 'R'))], field(body, 'H')
+	hint, own := t.options.Hints[string(pgwire.Field(body, 'R'))], pgwire.Field(body, 'H')
 	if hint == "" && own == nil {
-		hint = t.options.Hints[string(field(body, 'C'))]
+		hint = t.options.Hints[string(pgwire.Field(body, 'C'))]
 	}
 	if hint == "" {
 		return nil

@@ -1,47 +1,50 @@
 package tracker
 
-import "quorate/replication/sqltext"
+import (
+	"quorate/replication/sqltext"
+	"quorate/sidecar/pgwire"
+)
 
 // Types of messages from the client.
 const (
-	query        = 'Q'
-	functionCall = 'F'
-	parse        = 'P'
-	bind         = 'B'
-	describe     = 'D'
-	execute      = 'E'
-	closeObject  = 'C'
-	flush        = 'H'
-	syncMessage  = 'S'
-	copyData     = 'd' // in both directions
-	copyDone     = 'c'
-	copyFail     = 'f'
-	terminate    = 'X'
+	query        = pgwire.Query
+	functionCall = pgwire.FunctionCall
+	parse        = pgwire.Parse
+	bind         = pgwire.Bind
+	describe     = pgwire.Describe
+	execute      = pgwire.Execute
+	closeObject  = pgwire.Close
+	flush        = pgwire.Flush
+	syncMessage  = pgwire.Sync
+	copyData     = pgwire.CopyData
+	copyDone     = pgwire.CopyDone
+	copyFail     = pgwire.CopyFail
+	terminate    = pgwire.Terminate
 )
 
 // Types of messages from the server.
 const (
-	parseComplete        = '1'
-	bindComplete         = '2'
-	closeComplete        = '3'
-	notification         = 'A'
-	commandComplete      = 'C'
-	dataRow              = 'D'
-	errorResponse        = 'E'
-	copyInResponse       = 'G'
-	emptyQuery           = 'I'
-	noticeResponse       = 'N'
-	parameterStatus      = 'S'
-	rowDescription       = 'T'
-	functionResult       = 'V'
-	readyForQuery        = 'Z'
-	noData               = 'n'
-	portalSuspended      = 's'
-	parameterDescription = 't'
+	parseComplete        = pgwire.ParseComplete
+	bindComplete         = pgwire.BindComplete
+	closeComplete        = pgwire.CloseComplete
+	notification         = pgwire.Notification
+	commandComplete      = pgwire.CommandComplete
+	dataRow              = pgwire.DataRow
+	errorResponse        = pgwire.ErrorResponse
+	copyInResponse       = pgwire.CopyInResponse
+	emptyQuery           = pgwire.EmptyQueryResponse
+	noticeResponse       = pgwire.NoticeResponse
+	parameterStatus      = pgwire.ParameterStatus
+	rowDescription       = pgwire.RowDescription
+	functionResult       = pgwire.FunctionCallResponse
+	readyForQuery        = pgwire.ReadyForQuery
+	noData               = pgwire.NoData
+	portalSuspended      = pgwire.PortalSuspended
+	parameterDescription = pgwire.ParameterDescription
 )
 
 // headerBytes is the length of a message's type and length.
-const headerBytes = 5
+const headerBytes = pgwire.HeaderBytes
 
 // States of the transaction, as in ReadyForQuery.
 const (
@@ -56,6 +59,10 @@ type Options struct {
 	Writes bool
 	// Keeps says that the session may go on when it loses its server: see AfterLoss.
 	Keeps bool
+	// ClusterSlots says that the replication slots which it creates are the cluster's.
+	ClusterSlots bool
+	// Wrapped says that its database has wrappers in place of built-in functions.
+	Wrapped bool
 	// Watched names a setting that the gateway obeys. Sent stops before a request if it may have
 	// changed.
 	Watched string
@@ -76,9 +83,10 @@ type Options struct {
 // Tracker follows one session. It is not safe for concurrent use.
 type Tracker struct {
 	options        Options
-	lost           Lost
+	limits         Limits
 	refused        bool
 	callsUnwrapped bool
+	renumbered     bool // see Renumbered
 	ownPassword    bool // see Warner
 
 	up       inbound
@@ -94,14 +102,14 @@ type Tracker struct {
 	id, lastID string // of the running transaction once it has written, and of the last one that did
 	unmuted    bool   // see Unmuted
 
-	unnamed  unnamed
-	results  results
-	deferred deferred
-	usage    Usage
-	defaults defaults
-	types    lookUps
-	turn     turn
-	watch    watch
+	unnamed      unnamed
+	descriptions descriptions
+	deferred     deferred
+	usage        Usage
+	defaults     defaults
+	types        lookUps
+	turn         turn
+	watch        watch
 
 	withdrawn withdrawn
 
@@ -126,7 +134,7 @@ func (t *Tracker) Due() bool { return t.requests.due() }
 func (t *Tracker) Answering() bool {
 	q := &t.requests
 	pending := q.pending()
-	return len(pending) > 0 && endsRequest(pending[len(pending)-1].kind) && !q.copying && !q.lost
+	return len(pending) > 0 && endsRequest(pending[len(pending)-1].kind) && !q.copying && !q.unmatched
 }
 
 // Quiet reports whether nothing is in flight, in either direction.

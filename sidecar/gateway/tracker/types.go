@@ -52,18 +52,14 @@ func (t *Tracker) KnownTypes() KnownTypes {
 	return KnownTypes{Told: t.types.told, All: t.types.all, Numbers: slices.Sorted(maps.Keys(t.types.numbers))}
 }
 
-// LooksTypesUp reports whether the client has looked types up since Renumbered was last called, and
-// whether it has prepared or described statements, so that it may keep the numbers that it was told.
-func (t *Tracker) LooksTypesUp() (looks, keeps bool) { return t.types.lately, t.types.keeps }
-
 // Renumbered says that types of which the client was told have other numbers from now on.
-func (t *Tracker) Renumbered() { t.types.lately, t.memory.changed = false, true }
+func (t *Tracker) Renumbered() { t.types.lately, t.renumbered, t.memory.changed = false, true, true }
 
 // lookUps follows the statements by which a client looks types up, and collects every number in
 // their answers that may be one of a type. Most drivers look up only what they need, which is often
 // none of those that the database defines.
 type lookUps struct {
-	told, keeps, lately bool // see KnownTypes and LooksTypesUp
+	told, keeps, lately bool // see KnownTypes; the client has described statements; it has looked types up since Renumbered
 
 	open     bool            // answers may be on their way
 	prepared map[string]bool // the statements that look types up, by name; "" is the unnamed one

@@ -2,11 +2,11 @@ package tracker
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
 	"strings"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/pgwire"
 )
 
 // A question to the server of a session that writes may cross regions, and most such sessions never touch
@@ -92,7 +92,7 @@ func (t *Tracker) MayRead(b []byte) bool {
 	for b = b[min(len(b), in.left):]; len(b) > 0; {
 		size := len(b) + 1 // unless the header says that it is whole
 		if len(b) >= headerBytes {
-			size = int(min(max(binary.BigEndian.Uint32(b[1:]), 4), 1<<31-2)) + 1
+			size = pgwire.MessageBytes(b)
 		}
 		if strings.IndexByte("QFPBDE", b[0]) >= 0 && (b[0] != query || size > len(b) || !onlyControls(b[headerBytes:size])) {
 			return true

@@ -2,7 +2,6 @@ package tracker
 
 import (
 	"bytes"
-	"encoding/binary"
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/pgwire"
@@ -30,7 +29,7 @@ type withdrawn struct {
 	unnamed bool   // a Parse of the unnamed statement has failed, which drops the one before
 	through uint64 // the number of the last request of CatchUp
 
-	diverged bool // see Diverged
+	diverged bool // see CancelledInPart
 
 	message []byte // the beginning of the one that arrives
 	left    int    // bytes of its body that are still to come
@@ -66,7 +65,7 @@ func (t *Tracker) Withdraw(b []byte) (n int, answer []byte) {
 			if got < missing {
 				break
 			}
-			w.left = int(min(max(binary.BigEndian.Uint32(w.message[1:]), 4), 1<<31-1)) - 4
+			w.left = pgwire.MessageBytes(w.message) - headerBytes
 		}
 		part := b[n:min(len(b), n+w.left)]
 		w.message = append(w.message, part[:min(len(part), withdrawnBytes-len(w.message))]...)
@@ -181,8 +180,5 @@ func (t *Tracker) catchesUp(kind byte, body []byte) bool {
 	if kind == readyForQuery {
 		*w = withdrawn{diverged: w.diverged || body[0] != w.status}
 	}
-	return kind != errorResponse || string(field(body, 'V')) == "ERROR"
+	return kind != errorResponse || string(pgwire.Field(body, 'V')) == "ERROR"
 }
-
-// Diverged reports whether CatchUp has left the server's transaction in another state than the client was told.
-func (t *Tracker) Diverged() bool { return t.withdrawn.diverged }

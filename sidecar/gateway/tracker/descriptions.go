@@ -2,12 +2,12 @@ package tracker
 
 import "bytes"
 
-// resultsMax bounds the statements whose columns are remembered. The tracker does not see DEALLOCATE.
-const resultsMax = 4096
+// descriptionsMax bounds the statements whose columns are remembered. The tracker does not see DEALLOCATE.
+const descriptionsMax = 4096
 
-// results are the columns that the client expects of its named statements. PostgreSQL refuses to run a statement
+// descriptions are the columns that the client expects of its named statements. PostgreSQL refuses to run a statement
 // whose columns have changed, because drivers decode values by the description that they got first.
-type results struct {
+type descriptions struct {
 	columns map[uint64]uint64 // digests, by those of the names
 	forgot  bool              // there were too many, so a missing statement may have been described
 
@@ -34,7 +34,7 @@ func nameDigest(b []byte) uint64 {
 }
 
 // about takes a message of the client, and returns the named statement that it creates, describes or closes.
-func (r *results) about(kind byte, body []byte) uint64 {
+func (r *descriptions) about(kind byte, body []byte) uint64 {
 	switch {
 	case kind == parse:
 		return nameDigest(body)
@@ -53,13 +53,13 @@ func (r *results) about(kind byte, body []byte) uint64 {
 }
 
 // finished takes the message with which the server has finished a request.
-func (r *results) finished(done request, kind byte, body []byte, whole bool) {
+func (r *descriptions) finished(done request, kind byte, body []byte, whole bool) {
 	switch {
 	case done.statement == 0 || kind == errorResponse:
 	case done.kind != describe:
 		delete(r.columns, done.statement)
 	default:
-		if r.columns == nil || len(r.columns) >= resultsMax {
+		if r.columns == nil || len(r.columns) >= descriptionsMax {
 			r.columns, r.forgot = map[uint64]uint64{}, r.forgot || r.columns != nil
 		}
 		r.columns[done.statement] = columnsDigest(body, whole)
