@@ -10,6 +10,8 @@ BEGIN
     IF NOT FOUND THEN
         PERFORM quorate.refuse('main', command);
         RETURN;
+    ELSIF NOT pg_catalog.pg_relation_is_publishable(relation) AND quorate.stays_here(command, relation) THEN
+        RETURN; -- without a tag, so a later statement must come here again
     END IF;
     IF pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
         PERFORM quorate.announce();
@@ -38,6 +40,7 @@ CREATE OR REPLACE FUNCTION quorate_fence.fence()
 AS $function$
 BEGIN
     IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
+      AND (NOT quorate.announces() OR pg_catalog.pg_relation_is_publishable(TG_RELID))
       AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
         IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
             RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
