@@ -114,8 +114,7 @@ var mutantsOfKeptSessions = []mutant{
 		name:   "a writer reads other shards as they are",
 		breaks: "a session on listen.postgres misses commits of another shard, whatever its quorate.read",
 		edits:  []edit{{"sidecar/gateway/reading.go", "s.request.Writes && !s.track.MayRead(p) {", "s.request.Writes && (ON || !s.track.MayRead(p)) {"}},
-		faults: "fold", shards: 2,
-		tests: []string{"test/cluster TestRealTimeOrderAcrossShards"},
+		faults: "fold", shards: 2, features: features{withReads, withShards},
 	},
 	{
 		name:   "a request is sent again to an old database",
