@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -57,6 +58,15 @@ func TestPrivilegesAreQuoratesOwn(t *testing.T) {
 	install(t, own)
 	open(t, own, 1)
 	requireUsual(t)
+	manual, err := os.ReadFile("../../docs/reference/sql.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const closedViews = `SELECT coalesce(string_agg(relname, ' '), '') FROM pg_class WHERE relnamespace = 'quorate'::regnamespace AND relkind = 'v'
+		AND strpos($1, '### quorate.' || relname || E'\n') > 0 AND NOT has_table_privilege('watcher', oid, 'SELECT')`
+	if got := query[string](t, own, closedViews, string(manual)); got != "history" {
+		t.Errorf("of the manual's views an ordinary role cannot read %q, want only history", got)
+	}
 	rounds := 0
 	work := func(t *testing.T) {
 		t.Helper()
