@@ -15,9 +15,6 @@ import (
 	"quorate/paxosgroup"
 )
 
-// group returns the group of a node that runs.
-func (c *cluster) group(i int) *Group { return c.nodes[i].runner.Group(1) }
-
 func TestProposeAndWaitTellsTheSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
