@@ -22,7 +22,7 @@ const (
 	stateOK       = "ok"
 	stateCreating = "creating"
 	stateWaiting  = "waiting" // for the region whose OIDs its consumer knows
-	stateAtRisk   = "at risk" // it keeps more than half of log.max_bytes
+	stateAtRisk   = "at risk" // it keeps more than half of the log's budget
 	stateLost     = "lost"
 )
 
@@ -109,7 +109,7 @@ func (s *Service) reports(r *registry) (reports []report) {
 			}
 			for _, n := range s.needsOf(r, slot) {
 				kept := n.log.Disk().Kept(n.after)
-				if one.kept += kept; kept > int64(s.cfg.Region.Log.MaxBytes)/2 {
+				if one.kept += kept; kept > n.log.BudgetBytes()/2 {
 					one.state = stateAtRisk
 				}
 			}

@@ -85,7 +85,8 @@ func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now tim
 		return shardlog.Yield{}, nil
 	}
 	can := shardlog.Means{Reseed: is != noDatabase && stuck && s.replaceable(ctx, r.Budget)}
-	if w := s.set.writer.Load(); w != nil {
+	// The end of a transaction frees the log only after a while. The next oldest must not be blamed meanwhile.
+	if w, last := s.set.writer.Load(), s.set.ended.Load(); w != nil && (last == nil || now.Sub(last.at) >= LongHold) {
 		can.EndTransaction = !s.cfg.Log.SpareTransactions && w.Open >= LongHold
 	}
 	yield := r.Budget.Yielding(r.Holds, can)

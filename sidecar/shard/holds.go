@@ -119,6 +119,9 @@ func (s *Shard) budget(size int64) shardlog.Budget {
 	return shardlog.BudgetOf(int64(s.cfg.Log.MaxBytes), size, free, disk)
 }
 
+// BudgetBytes returns the size above which the holds of other regions and of consumers yield.
+func (s *Shard) BudgetBytes() int64 { return s.budget(s.disk.Bytes()).Bytes }
+
 // measure renews and returns the Retention.
 func (s *Shard) measure(is standing, now time.Time) (r Retention) {
 	chosen, _ := s.group.Chosen()
