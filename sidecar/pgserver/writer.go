@@ -14,7 +14,7 @@ import (
 // Writer is a client's session with an open transaction that has written.
 type Writer struct {
 	PID         int32
-	xid         string // of its transaction
+	Xid         uint32 // of its transaction
 	User        string
 	Application string
 	State       string
@@ -41,15 +41,24 @@ func (k *Writer) HoldsUpSetUp() (text, fix string) {
 // open for longer than the given time, or if that client waits in COMMIT: to end it then
 // would only leave it in doubt of the outcome.
 func OldestWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration) (*Writer, error) {
+	return findWriter(ctx, conn, longer, 0)
+}
+
+// WriterOf is OldestWriter for the client that runs a transaction.
+func WriterOf(ctx context.Context, conn *pgx.Conn, xid uint32) (*Writer, error) {
+	return findWriter(ctx, conn, 0, xid)
+}
+
+func findWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration, xid uint32) (*Writer, error) {
 	k := &Writer{}
 	var open, query float64
 	var committed bool
-	err := conn.QueryRow(ctx, `SELECT pid, backend_xid::text, coalesce(usename, ''), application_name, coalesce(state, ''),
+	err := conn.QueryRow(ctx, `SELECT pid, backend_xid::text::bigint, coalesce(usename, ''), application_name, coalesce(state, ''),
 			extract(epoch FROM clock_timestamp() - xact_start)::float8, extract(epoch FROM clock_timestamp() - query_start)::float8,
 			wait_event IS NOT DISTINCT FROM 'SyncRep'
 		FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND backend_type = 'client backend' AND application_name NOT LIKE 'quorate%'
-			AND xact_start < clock_timestamp() - $1::float8 * interval '1 second'
-		ORDER BY age(backend_xid) DESC LIMIT 1`, longer.Seconds()).Scan(&k.PID, &k.xid, &k.User, &k.Application, &k.State, &open, &query, &committed)
+			AND xact_start < clock_timestamp() - $1::float8 * interval '1 second' AND $2::bigint IN (0, backend_xid::text::bigint)
+		ORDER BY age(backend_xid) DESC LIMIT 1`, longer.Seconds(), int64(xid)).Scan(&k.PID, &k.Xid, &k.User, &k.Application, &k.State, &open, &query, &committed)
 	if errors.Is(err, pgx.ErrNoRows) || err == nil && committed {
 		return nil, nil
 	}
@@ -65,7 +74,7 @@ func (k *Writer) End(ctx context.Context, conn *pgx.Conn) (ended bool, err error
 	done := pgsession.Interrupt(ctx) // it may begin to commit at any moment
 	var session string
 	err = conn.QueryRow(ctx, `SELECT `+pgsession.Name+`, pg_terminate_backend(t.pid) FROM pg_stat_get_activity($1) t
-		WHERE t.backend_xid::text = $2 AND t.wait_event IS DISTINCT FROM 'SyncRep'`, k.PID, k.xid).Scan(&session, &ended)
+		WHERE t.backend_xid::text::bigint = $2 AND t.wait_event IS DISTINCT FROM 'SyncRep'`, k.PID, int64(k.Xid)).Scan(&session, &ended)
 	if !ended {
 		done(nil)
 	} else {

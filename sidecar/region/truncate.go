@@ -23,11 +23,14 @@ func (c *connection) reportTruncationBlocker(ctx context.Context, kept bool, log
 		return err
 	}
 	var k *pgserver.Writer
-	if kept {
-		var err error
-		if k, err = pgserver.OldestWriter(ctx, c.position, time.Second); err != nil {
-			return err
-		}
+	var err error
+	if xid := c.shards.Overgrown(); xid != 0 {
+		k, err = pgserver.WriterOf(ctx, c.position, xid)
+	} else if kept {
+		k, err = pgserver.OldestWriter(ctx, c.position, time.Second)
+	}
+	if err != nil {
+		return err
 	}
 	c.shards.NoteWriter(k)
 	if k == nil || k.Open < shard.LongHold {

@@ -73,6 +73,7 @@ func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now tim
 	is := s.set.standing(member)
 	r := s.measure(is, now)
 	if r.Bytes == 0 || !s.cfg.Own().HasDatabase() {
+		s.stall.since, s.connectedAt = now, now // one burst can fill the disk, and that is not yet to be stuck
 		return shardlog.Yield{}, nil
 	}
 	if is == noDatabase {
@@ -85,16 +86,17 @@ func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now tim
 		return shardlog.Yield{}, nil
 	}
 	can := shardlog.Means{Reseed: is != noDatabase && stuck && s.replaceable(ctx, r.Budget)}
-	// The end of a transaction frees the log only after a while. The next oldest must not be blamed meanwhile.
-	if w, last := s.set.writer.Load(), s.set.ended.Load(); w != nil && (last == nil || now.Sub(last.at) >= LongHold) {
-		can.EndTransaction = !s.cfg.Log.SpareTransactions && w.Open >= LongHold
+	if w, last := s.set.writer.Load(), s.set.ended.Load(); w != nil && !s.cfg.Log.SpareTransactions {
+		// The end of a transaction frees the log only after a while. The next oldest must not be blamed meanwhile.
+		// Pieces name their transaction.
+		can.EndTransaction = w.Xid == s.oldestRun() || w.Open >= LongHold && (last == nil || now.Sub(last.at) >= LongHold)
 	}
 	yield := r.Budget.Yielding(r.Holds, can)
 	if yield.Database {
 		if err := member.MarkReplace(Outgrown); err != nil {
 			return shardlog.Yield{}, fmt.Errorf("give up the database, for which the log fills its disk: %w", err)
 		}
-		s.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes, "hold", describeHold(r.Holds[0]))
+		s.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes)
 	}
 	if yield.Images {
 		s.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk", "bytes", r.Bytes)

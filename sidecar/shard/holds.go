@@ -138,8 +138,10 @@ func (s *Shard) measure(is standing, now time.Time) (r Retention) {
 				continue
 			}
 			h.Bytes, h.Age = s.disk.Kept(h.After), times.lag(h.After, chosen, now)
-			// Recent commits are kept for a transaction if that is about as old as they are.
-			if w := s.set.writer.Load(); h.Kind == shardlog.RecentCommits && w != nil && w.Open >= h.Age/2 {
+			switch w := s.set.writer.Load(); {
+			case w == nil:
+			case h.Kind == shardlog.Pieces && w.Xid == s.oldestRun(),
+				h.Kind == shardlog.RecentCommits && w.Open >= h.Age/2: // a much younger one is not their cause
 				h.Kind, h.Name = shardlog.Transaction, fmt.Sprintf("session %d of user %s", w.PID, w.User)
 			}
 			r.Holds = append(r.Holds, h)
@@ -152,8 +154,33 @@ func (s *Shard) measure(is standing, now time.Time) (r Retention) {
 	return r
 }
 
-// NoteWriter records the session with the oldest transaction that has written; nil if there is none, or
-// if it does not matter.
+// oldestRun returns the id of the oldest transaction of this database that is running and has pieces in the log; 0 if there is none.
+func (s *Shard) oldestRun() uint32 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if open := s.view.runs.Open(); len(open) > 0 && s.Writable() {
+		return uint32(open[0].Xid)
+	}
+	return 0
+}
+
+// Overgrown returns the id of a running transaction of this database whose pieces keep a log beyond its budget; 0 if there is none.
+func (set *Set) Overgrown() uint32 {
+	for _, s := range set.All() {
+		if r := s.Retention(); r.Bytes > r.Budget.Bytes {
+			s.mu.Lock()
+			after := s.view.runs.Needs(s.view.learned)
+			s.mu.Unlock()
+			if xid := s.oldestRun(); xid != 0 && s.disk.Kept(after) > r.Budget.Bytes {
+				return xid
+			}
+		}
+	}
+	return 0
+}
+
+// NoteWriter records the session whose transaction may hold the logs back: an overgrown one, or else the oldest
+// that has written. It is nil if there is none, or if it does not matter.
 func (set *Set) NoteWriter(w *pgserver.Writer) { set.writer.Store(w) }
 
 // LongHold is how old a hold must be before HEALTH names it, and a transaction before it is ended.

@@ -49,7 +49,7 @@ func (b Budget) Yielding(holds List, can Means) Yield {
 		return Yield{}
 	case over(Database):
 		y.Database = true
-	case over(Transaction): // the pieces may be its own
+	case over(Transaction): // recent commits and pieces may end with it
 		y.Transaction = true
 	case over(RecentCommits, Pieces):
 		y.Database = true

@@ -28,7 +28,7 @@ const (
 	Database      Kind = "database"       // this region's does not have the entries on disk
 	RecentCommits Kind = "recent_commits" // the server could send them again
 	Pieces        Kind = "pieces"         // of a large transaction that has not ended in the log
-	Transaction   Kind = "transaction"    // an open one, for which the server could send again all commits since its beginning
+	Transaction   Kind = "transaction"    // an open one of this region's, which is the cause of RecentCommits or Pieces
 )
 
 // These never yield.
