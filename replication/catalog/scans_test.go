@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -16,28 +17,35 @@ func TestFruitlessLooksDoNotGrowWithTheSchema(t *testing.T) {
 	s, own := installed(t)
 	open(t, own, 1)
 	postgrestest.Exec(t, own, "CREATE TABLE altered (id int)")
-	postgrestest.Exec(t, own, fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d LOOP EXECUTE format('CREATE TABLE t%%s (id int PRIMARY KEY)', i); END LOOP; END $$`, tables), "ANALYZE")
-	// counted returns what a statement adds to a counter, once its plans are made.
-	counted := func(conn *pgx.Conn, counter, statement string) (n int64) {
-		for range 7 {
+	postgrestest.Exec(t, own, fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d LOOP EXECUTE format('CREATE TABLE t%%s (id int PRIMARY KEY)', i); END LOOP; END $$`, tables))
+	// counted returns the least that a statement adds to a counter. It adds more when it has to fill caches or make plans.
+	counted := func(conn *pgx.Conn, counter, statement string) int64 {
+		var added []int64
+		for range 5 {
 			postgrestest.Exec(t, conn, "BEGIN")
-			n = -query[int64](t, conn, counter)
+			before := query[int64](t, conn, counter)
 			postgrestest.Exec(t, conn, statement)
-			n += query[int64](t, conn, counter)
+			added = append(added, query[int64](t, conn, counter)-before)
 			postgrestest.Exec(t, conn, "ROLLBACK")
 		}
-		return n
+		return slices.Min(added)
 	}
-	const rows = "SELECT sum(seq_tup_read + idx_tup_fetch)::int8 FROM pg_stat_xact_sys_tables WHERE relname IN ('pg_depend', 'pg_type')"
-	const alter = "ALTER TABLE altered ADD n int"
+	const (
+		pages = "SELECT sum(pg_stat_get_xact_blocks_fetched(oid))::int8 FROM pg_class WHERE relnamespace = 'pg_catalog'::regnamespace AND relname ~ '^pg_(depend|type|index|class)'"
+		alter = "ALTER TABLE altered ADD n int"
+	)
 	client := postgrestest.Connect(t, s, "postgres")
-	direct := counted(client, rows, alter)
-	postgrestest.Exec(t, client, "SET quorate.awaits = on")
-	if more := counted(client, rows, alter) - direct; more >= tables/2 {
-		t.Errorf("ALTER TABLE reads %d more rows of the catalogs for a gateway", more)
-	}
-	const lookups = "SELECT sum(idx_scan)::int8 FROM pg_stat_xact_all_tables"
-	if n := counted(own, lookups, "SELECT quorate.send_unreported(true)"); n >= tables/2 {
-		t.Errorf("the search for what was not reported makes %d lookups", n)
+	for _, statistics := range []string{"SELECT", "ANALYZE pg_depend, pg_type, pg_index, pg_class, pg_namespace"} {
+		postgrestest.Exec(t, own, statistics)
+		idle := counted(own, pages, "SELECT")
+		postgrestest.Exec(t, client, "RESET quorate.awaits")
+		direct := counted(client, pages, alter)
+		postgrestest.Exec(t, client, "SET quorate.awaits = on")
+		if n := counted(client, pages, alter) - direct; n >= tables/2 {
+			t.Errorf("after %s: ALTER TABLE reads %d more pages of the catalogs for a gateway", statistics, n)
+		}
+		if n := counted(own, pages, "SELECT quorate.send_unreported(true)") - idle; n >= tables {
+			t.Errorf("after %s: the search for what was not reported reads %d pages of the catalogs", statistics, n)
+		}
 	}
 }

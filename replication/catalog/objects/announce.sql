@@ -121,8 +121,9 @@ BEGIN
         row_types := ARRAY(SELECT unnest((SELECT ARRAY[t.oid, t.typarray] FROM pg_type t WHERE t.typrelid <> 0 AND t.oid = a.type))
                              FROM (SELECT coalesce((SELECT r.reltype FROM pg_class r WHERE c.classid = 'pg_class'::regclass AND r.oid = c.objid), c.objid)
                                      FROM pg_event_trigger_ddl_commands() c) a (type));
-        SELECT coalesce(bool_or(d.classid = 'pg_class'::regclass AND d.objsubid > 0), false) INTO in_column
-          FROM pg_depend d WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = ANY (row_types);
+        in_column := EXISTS (SELECT FROM unnest(row_types) t (oid)
+                              WHERE (SELECT bool_or(d.classid = 'pg_class'::regclass AND d.objsubid > 0) FROM pg_depend d
+                                      WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid));
     END IF;
     IF in_column OR stored IS NOT NULL AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock' AND l.relation = ANY (stored)) THEN
         PERFORM set_config('synchronous_commit', 'local', true), pg_logical_emit_message(true, 'quorate.local.unawaited', '');
