@@ -73,7 +73,7 @@ func apply(ctx context.Context, conn *pgx.Conn, marks []entry.Mark, onlyForward 
 // has just been loaded. A client's setval in it is then undone before it leads, as after Apply.
 func Remember(ctx context.Context, conn *pgx.Conn) error {
 	var all []uint32
-	if err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT s.oid FROM ("+listQuery+") s)").Scan(&all); err != nil {
+	if err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT s.id FROM ("+listQuery+") s (id))").Scan(&all); err != nil {
 		return fmt.Errorf("list sequences: %w", err)
 	}
 	for part := range slices.Chunk(all, chunk) {
