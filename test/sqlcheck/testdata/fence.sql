@@ -27,9 +27,9 @@ CREATE OR REPLACE FUNCTION quorate.tell_id()
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
-        THEN quorate.send_tag() ELSE '' END OPERATOR(pg_catalog.||) pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
-        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true));
+    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.send_tag() ELSE '' END IS NULL THEN NULL ELSE pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
+        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true)) END;
     RETURN true;
 END
 $function$
@@ -43,9 +43,9 @@ BEGIN
       AND (NOT quorate.announces() OR pg_catalog.pg_relation_is_publishable(TG_RELID))
       AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
         IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
-            RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
-        THEN quorate.quick_tag() ELSE '' END OPERATOR(pg_catalog.||) pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
-        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true));
+            RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.quick_tag() ELSE '' END IS NULL THEN NULL ELSE pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
+        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true)) END;
         END IF;
         RETURN NEW;
     END IF;
