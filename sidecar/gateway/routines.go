@@ -31,7 +31,15 @@ func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.digest, s.found = digest, found
+		// A table can get its former name back, and with it the former digest. So a survey that a change has
+		// crossed is kept under none.
+		after, err := ask(state.RoutinesDigest)
+		if err != nil {
+			return nil, err
+		}
+		if s.digest, s.found = digest, found; !slices.EqualFunc(digest, after, slices.Equal) {
+			s.digest = nil
+		}
 	}
 	return s.found, nil
 }

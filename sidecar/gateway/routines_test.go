@@ -7,12 +7,15 @@ import (
 )
 
 func TestRoutinesAreSurveyedOnlyAfterAChange(t *testing.T) {
-	digest, surveys := "1", 0
+	digest, meanwhile, surveys := "1", "", 0
 	ask := func(statement string) ([][]string, error) {
 		if statement == state.RoutinesDigest {
 			return [][]string{{digest}}, nil
 		}
 		surveys++
+		if meanwhile != "" {
+			digest, meanwhile = meanwhile, ""
+		}
 		return nil, nil
 	}
 	var search routineSearch
@@ -26,4 +29,9 @@ func TestRoutinesAreSurveyedOnlyAfterAChange(t *testing.T) {
 	want(1)
 	digest = "2"
 	want(2)
+	digest, meanwhile = "3", "2"
+	want(3)
+	digest = "3" // the survey may have seen the state in between
+	want(4)
+	want(4)
 }
