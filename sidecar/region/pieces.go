@@ -61,7 +61,10 @@ func (c *connection) streamingConfig() streaming.Config {
 	var meter shard.PieceMeter
 	return streaming.Config{
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "large transactions") },
-		Slot:    c.region.incarnationName(), Brake: c.cfg.Capture.Brake, Health: c.region.health, Log: c.log,
+		ConnectToServer: func(ctx context.Context) (*pgx.Conn, error) {
+			return c.server.ConnectToServer(ctx, "large transactions")
+		},
+		Slot: c.region.incarnationName(), Brake: c.cfg.Capture.Brake, Health: c.region.health, Log: c.log,
 		ReadsWAL: !c.probed.Failed(internals.WALSequences),
 		Allowed: func() bool {
 			c.mu.Lock()

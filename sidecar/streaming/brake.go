@@ -55,7 +55,7 @@ func (b *brake) steer(ctx context.Context) bool {
 		b.release(ctx)
 		return false
 	}
-	err := b.keeper.session.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	err := b.keeper.braking.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		state, err := catalog.SteerBrake(ctx, conn, cfg.Slot, b.undecodedLimit(), backlog.Unchosen || len(backlog.Replay) > 0)
 		if err == nil && state.Decoded != b.decoded {
 			b.decoded, b.moved = state.Decoded, time.Now()
@@ -100,7 +100,7 @@ func (b *brake) release(ctx context.Context) {
 	b.keeper.cfg.Health.Clear(health.WriterSlowed)
 	if b.on || b.failed {
 		b.on = false
-		_ = b.keeper.session.do(ctx, catalog.ReleaseBrake)
+		_ = b.keeper.braking.do(ctx, catalog.ReleaseBrake)
 	}
 }
 

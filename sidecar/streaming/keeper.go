@@ -30,21 +30,24 @@ const (
 
 // Config is what a Keeper needs of its region.
 type Config struct {
-	Connect  func(ctx context.Context) (*pgx.Conn, error) // as a superuser
-	Slot     string                                       // the replication slot
-	ReadsWAL bool                                         // this server's WAL has the expected layout
-	Allowed  func() bool                                  // every region reads pieces
-	Brake    bool                                         // writers may be slowed
-	Backlog  func(now time.Time) Backlog
-	Upkeep   func(ctx context.Context) // is called every few seconds
-	Health   *health.Board
-	Log      *slog.Logger
+	Connect func(ctx context.Context) (*pgx.Conn, error) // as a superuser
+	// ConnectToServer reaches another database, and so works while the replicated one is closed.
+	ConnectToServer func(ctx context.Context) (*pgx.Conn, error)
+	Slot            string      // the replication slot
+	ReadsWAL        bool        // this server's WAL has the expected layout
+	Allowed         func() bool // every region reads pieces
+	Brake           bool        // writers may be slowed
+	Backlog         func(now time.Time) Backlog
+	Upkeep          func(ctx context.Context) // is called every few seconds
+	Health          *health.Board
+	Log             *slog.Logger
 }
 
 // Keeper serves the streams of one connection to the server, one after the other.
 type Keeper struct {
 	cfg     Config
-	session session
+	session session // with the server
+	braking session // with the replicated database
 
 	streams  bool      // the present stream has running transactions
 	reopens  bool      // Watch has ended it
@@ -53,10 +56,17 @@ type Keeper struct {
 }
 
 // New returns a Keeper, which is to be closed.
-func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, session: session{connect: cfg.Connect}} }
+func New(cfg Config) *Keeper {
+	return &Keeper{cfg: cfg, session: session{connect: cfg.ConnectToServer}, braking: session{connect: cfg.Connect}}
+}
 
-// Close ends the Keeper's session.
-func (k *Keeper) Close() { k.session.closeIfUnused(0) }
+// Close ends the Keeper's sessions.
+func (k *Keeper) Close() { k.closeIfUnused(0) }
+
+func (k *Keeper) closeIfUnused(period time.Duration) {
+	k.session.closeIfUnused(period)
+	k.braking.closeIfUnused(period)
+}
 
 // Next reports whether the next stream is to have running transactions. It does not ask whether pieces are allowed,
 // because in a new cluster they will be in a moment. Otherwise the first large transaction is an obstacle.
@@ -85,7 +95,7 @@ func (k *Keeper) Watch(ctx context.Context, stream *capture.Stream) {
 }
 
 func (k *Keeper) whileIdle(ctx context.Context) {
-	k.session.closeIfUnused(2 * idleEvery)
+	k.closeIfUnused(2 * idleEvery)
 	k.cfg.Upkeep(ctx)
 	if k.hindered && k.cfg.Allowed() && k.mayStream(ctx) {
 		k.hindered, k.since, k.reopens = false, 0, true
