@@ -54,7 +54,7 @@ func planOf(short bool) plan {
 	if short {
 		return plan{short: true, latencyRounds: 2, latencySeconds: 2, loadRounds: 1, loadSeconds: 5, scaleTPCB: 1,
 			kills: 3, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, memoryScale: 20,
-			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000, jobRows: 600_000,
+			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000, jobRows: 150_000,
 			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
 			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1},
 			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
