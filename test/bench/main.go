@@ -105,6 +105,7 @@ func run(ctx context.Context) (err error) {
 	}
 	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, migration, jobs, wanjobs, gateway, member, slots, copy, failover, kept, manytables, near, transfer, availability, repair, backup, against")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
+	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
 	verbose := flag.Bool("v", false, "tell what the sandbox does")
 	plot := flag.String("plot", "bin/availability.svg", "file to plot throughput over time into, of part availability")
@@ -115,6 +116,9 @@ func run(ctx context.Context) (err error) {
 	b := &bench{plan: planOf(short), verbose: *verbose, plot: *plot, variant: v}
 	if *kills > 0 {
 		b.kills = *kills
+	}
+	if *jobRows > 0 {
+		b.jobRows = *jobRows
 	}
 	if b.only, err = regexp.Compile(*only); err != nil {
 		return fmt.Errorf("-only: %w", err)
