@@ -15,6 +15,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
+	"quorate/replication/pgversion"
 )
 
 var runningSeeds = flag.Uint64("running.seeds", 2, "how many seeds TestRunning draws transactions with")
@@ -243,7 +244,8 @@ func rollbackAfterFiles(t *testing.T, server *postgres.Server) {
 	db.end()
 	db.exec("SELECT pg_replication_slot_advance('" + db.name + "', pg_current_wal_flush_lsn())")
 	postgrestest.Exec(t, conn, "INSERT INTO t VALUES (1)", "ROLLBACK TO s", "INSERT INTO t VALUES (-1)", "COMMIT")
-	db.lastIsSameOrRefused(t)
+	// PostgreSQL 18 sends none of these rows.
+	db.lastIsSameOrRefused(t, pgversion.Major(conn.PgConn().ParameterStatus("server_version")) < 18)
 }
 
 // The server takes the end of a message for its position, and the beginning of a row. So of a message and the next row,
@@ -252,11 +254,11 @@ func rowOvertakesMessage(t *testing.T, server *postgres.Server) {
 	db := newDatabase(t, server, "CREATE TABLE t (id int)")
 	db.exec("BEGIN", "INSERT INTO t VALUES (0)", "SAVEPOINT s", "SELECT pg_logical_emit_message(true, 'quorate.ddl.test', repeat('x', 100000))",
 		"SELECT pg_logical_emit_message(true, 'quorate.ddl.test', 'first'); RELEASE s; INSERT INTO t VALUES (1)", "COMMIT")
-	db.lastIsSameOrRefused(t)
+	db.lastIsSameOrRefused(t, true)
 }
 
-// lastIsSameOrRefused checks that the last commit, which has pieces, arrives as it does without them, or not at all.
-func (d *database) lastIsSameOrRefused(t *testing.T) {
+// lastIsSameOrRefused checks that the last commit arrives as it does without pieces, or not at all.
+func (d *database) lastIsSameOrRefused(t *testing.T, hasPieces bool) {
 	t.Helper()
 	end := d.end()
 	want, err := d.assemble(end, false)
@@ -270,7 +272,7 @@ func (d *database) lastIsSameOrRefused(t *testing.T) {
 	} else if err != nil {
 		t.Fatal(err)
 	}
-	if len(got.pieces) == 0 {
+	if hasPieces && len(got.pieces) == 0 {
 		t.Error("no piece was sent")
 	}
 	sameCommits(t, got.commits, want.commits)
