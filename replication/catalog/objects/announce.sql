@@ -60,21 +60,20 @@ END $$;
 -- told_id returns the SQL of the message: the transaction's id. It reads no table unless there
 -- are several shards: region and incarnation are literals. A session with a tag also adds that to the
 -- transaction. ROLLBACK TO undoes this together with quorate.announced, so the next write repeats both.
--- tagger names the function that adds the tag. The three steps before the id are never null. They are arms
--- of a CASE, which runs them in order, because each transaction would prepare a concatenation again.
+-- tagger names the function that adds the tag.
 DROP FUNCTION IF EXISTS quorate.told_id();
 CREATE OR REPLACE FUNCTION quorate.told_id(tagger text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT $mute$CASE WHEN CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END IS NULL THEN NULL $mute$
-    || $early$WHEN CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END IS NULL THEN NULL $early$
-    || format($tag$WHEN CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
-        THEN quorate.%I() ELSE '' END IS NULL THEN NULL ELSE $tag$, tagger)
+    SELECT $mute$CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) $mute$
+    || $early$CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) $early$
+    || format($tag$CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.%I() ELSE '' END OPERATOR(pg_catalog.||) $tag$, tagger)
     || CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN
         $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true),
             quorate.final_log(pg_catalog.current_setting('quorate.wrote', true)))$name$
     ELSE format($name$pg_catalog.concat(%L, coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
         pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true))$name$,
-        (SELECT concat(i.region, ':', lpad(to_hex(i.incarnation), 16, '0'), ':') FROM quorate.identity i)) END || ' END'
+        (SELECT concat(i.region, ':', lpad(to_hex(i.incarnation), 16, '0'), ':') FROM quorate.identity i)) END
 $$;
 
 -- make_tell_id creates the function that sends the message. The fence sends it itself where it

@@ -86,7 +86,6 @@ DECLARE
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();$look$, quorate.shard());
     short  CONSTANT text := CASE WHEN NOT beside THEN format($short$
     IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
-      AND (NOT quorate.announces() OR pg_catalog.pg_relation_is_publishable(TG_RELID))
       AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
         IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
             RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %s;
@@ -112,10 +111,7 @@ END
 $pass$ $create$, quorate.shard(), look, CASE WHEN beside THEN format(
     $beside$ELSIF (pg_catalog.current_setting('quorate.wrote', true) OPERATOR(pg_catalog.=) %1$L) IS NOT TRUE THEN
         PERFORM quorate.enter(%1$L, command, relation);
-    $beside$, quorate.shard()) ELSE
-    $alone$ELSIF NOT pg_catalog.pg_relation_is_publishable(relation) AND quorate.stays_here(command, relation) THEN
-        RETURN; -- without a tag, so a later statement must come here again
-    $alone$ END));
+    $beside$, quorate.shard()) END));
     PERFORM quorate.ensure_function('quorate_fence.fence()', format($create$
 CREATE OR REPLACE FUNCTION quorate_fence.fence() RETURNS trigger LANGUAGE plpgsql AS $fence$
 BEGIN%4$s

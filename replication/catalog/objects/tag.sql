@@ -33,16 +33,6 @@ BEGIN
     RETURN left(quorate_pg_logical_emit_message(true, 'quorate.local.tag', current_setting('quorate.tag'))::text, 0);
 END $$;
 
--- stays_here reports whether a command writes only to an unlogged table. The fence then announces nothing, because the tag
--- would be the transaction's only WAL, and make its COMMIT wait. Partitions and children may be logged, and their rows pass
--- no fence of their own. A row with an xmax may have been replaced since an old snapshot was taken.
-CREATE OR REPLACE FUNCTION quorate.stays_here(command text, relation oid) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN command <> 'TRUNCATE' AND EXISTS (SELECT FROM pg_class c
-        WHERE c.oid = relation AND c.relkind = 'r' AND c.relpersistence = 'u' AND NOT c.relhassubclass AND c.xmax = 0);
-END $$;
-
 -- quick_tag is send_tag without a query, for the short cut of the fence. It leaves to send_tag whatever
 -- may have begun before the opening. It has no search_path of its own, and goes past the wrapper of
 -- pg_logical_emit_message, which has one: at the end of each such function PostgreSQL 15 visits all its settings.

@@ -10,8 +10,6 @@ BEGIN
     IF NOT FOUND THEN
         PERFORM quorate.refuse('main', command);
         RETURN;
-    ELSIF NOT pg_catalog.pg_relation_is_publishable(relation) AND quorate.stays_here(command, relation) THEN
-        RETURN; -- without a tag, so a later statement must come here again
     END IF;
     IF pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
         PERFORM quorate.announce();
@@ -27,9 +25,9 @@ CREATE OR REPLACE FUNCTION quorate.tell_id()
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
-        THEN quorate.send_tag() ELSE '' END IS NULL THEN NULL ELSE pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
-        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true)) END;
+    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.send_tag() ELSE '' END OPERATOR(pg_catalog.||) pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
+        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true));
     RETURN true;
 END
 $function$
@@ -40,12 +38,11 @@ CREATE OR REPLACE FUNCTION quorate_fence.fence()
 AS $function$
 BEGIN
     IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
-      AND (NOT quorate.announces() OR pg_catalog.pg_relation_is_publishable(TG_RELID))
       AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
         IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
-            RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
-        THEN quorate.quick_tag() ELSE '' END IS NULL THEN NULL ELSE pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
-        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true)) END;
+            RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.quick_tag() ELSE '' END OPERATOR(pg_catalog.||) pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
+        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true));
         END IF;
         RETURN NEW;
     END IF;

@@ -27,9 +27,9 @@ CREATE OR REPLACE FUNCTION quorate.tell_id()
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END IS NULL THEN NULL WHEN CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
-        THEN quorate.send_tag() ELSE '' END IS NULL THEN NULL ELSE quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true),
-            quorate.final_log(pg_catalog.current_setting('quorate.wrote', true))) END;
+    RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.send_tag() ELSE '' END OPERATOR(pg_catalog.||) quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true),
+            quorate.final_log(pg_catalog.current_setting('quorate.wrote', true)));
     RETURN true;
 END
 $function$
