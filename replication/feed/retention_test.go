@@ -93,7 +93,7 @@ func TestConsumerGetsEveryChangeOrAGap(t *testing.T) {
 		s.restart()
 		s.publish(50)
 		if gaps := s.read(away, 1000); len(gaps) > 0 {
-			t.Errorf("it is told again: %v", gaps)
+			t.Errorf("it gets another gap: %v", gaps)
 		}
 	})
 	t.Run("one that is slower than the feed", func(t *testing.T) {

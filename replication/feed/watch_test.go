@@ -73,7 +73,7 @@ func TestVerdictsOnAReplica(t *testing.T) {
 }
 
 // All servers lose power, and two of them forget the last messages. The third has then applied
-// entries of a Raft log that the others fill anew. Its consumer outlasts the repair, and is told when
+// entries of a Raft log that the others fill again. Its consumer outlasts the repair, and is told when
 // the stream overflows.
 func TestReplicaAfterALossOfPower(t *testing.T) {
 	skip.IfShort(t, "waits for elections of NATS")

@@ -16,7 +16,7 @@ func logicalDatabase(t *testing.T) *database {
 	return &database{t: t, server: server, name: "postgres", conn: postgrestest.Connect(t, server, "postgres")}
 }
 
-// Random changes of sequences and schemas, in transactions during which the Sampler looks or begins anew. After each, the
+// Random changes of sequences and schemas, in transactions during which the Sampler looks or begins again. After each, the
 // Sampler has the definitions of a new listing, and every sequence in use has a mark under its present name.
 func TestDefinitionsFollowEveryChange(t *testing.T) {
 	t.Logf("replay: go test ./replication/sequence -run '^%s$' -sequence.seed=%d", t.Name(), *seed)
@@ -96,7 +96,7 @@ func TestChangeOfOneObjectListsNothing(t *testing.T) {
 		}
 		return d.number("SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_sys_tables WHERE relname = 'pg_sequence'")
 	}
-	for i := range 8 { // more often than PostgreSQL plans a statement anew
+	for i := range 8 { // more often than PostgreSQL plans a statement again
 		for _, change := range []string{
 			"CREATE TABLE t%d (id serial PRIMARY KEY)", "COMMENT ON TABLE t%d IS 'c'", "GRANT SELECT ON t%d TO PUBLIC", "ALTER TABLE t%d ADD c int",
 			"ALTER SEQUENCE t%d_id_seq RENAME TO r", "DROP TABLE t%d",

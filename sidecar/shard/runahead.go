@@ -92,7 +92,7 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.role.halt.replaced }); err != nil {
 			return err
 		}
-		// Whoever pauses replay may wait for all transactions to end, so none begins meanwhile.
+		// An image pauses replay and may wait for all transactions to end, so none begins meanwhile.
 		if err := r.shard.LockApplying(ctx); err != nil {
 			return err
 		}
