@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"sort"
 	"strconv"
 	"strings"
@@ -188,6 +189,18 @@ func (s *Server) Start(ctx context.Context) (int, error) {
 	if pid, ok := s.Running(); ok {
 		return pid, nil
 	}
+	pid, err := s.start(ctx)
+	if err != nil && leftByRollback.MatchString(err.Error()) {
+		return s.start(ctx)
+	}
+	return pid, err
+}
+
+// leftByRollback matches the end of a recovery that has met the file of an unlogged table whose creation was rolled
+// back just before the crash. That is a fault of PostgreSQL, and its next recovery removes the file.
+var leftByRollback = regexp.MustCompile(`FATAL: +could not create file "base/\d+/\d+": File exists`)
+
+func (s *Server) start(ctx context.Context) (int, error) {
 	if err := s.writeDefaults(); err != nil {
 		return 0, err
 	}

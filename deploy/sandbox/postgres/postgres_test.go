@@ -99,6 +99,25 @@ func TestStartWaitsForRecovery(t *testing.T) {
 	}
 }
 
+// The rollback removes the table's files before its own record is on disk. PostgreSQL's first recovery fails at that.
+func TestStartAfterTheRollbackOfAnUnloggedTable(t *testing.T) {
+	s := postgrestest.Start(t, map[string]string{"wal_writer_delay": "10s", "wal_writer_flush_after": "1GB", "autovacuum": "off"})
+	creator, other := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, creator, "BEGIN", "SAVEPOINT s", "CREATE UNLOGGED TABLE undone ()")
+	postgrestest.Exec(t, other, "SET synchronous_commit = on", "CREATE TABLE flushed ()")
+	postgrestest.Exec(t, creator, "ROLLBACK TO s")
+	if err := s.Kill(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "TABLE flushed")
+	if log, err := os.ReadFile(s.LogFile()); err != nil || !strings.Contains(string(log), "File exists") {
+		t.Logf("this server has recovered at its first start (%v)", err)
+	}
+}
+
 // Servers have different system identifiers, even if they were created as copies.
 func TestEachServerHasItsOwnIdentifier(t *testing.T) {
 	seen := map[int64]bool{}

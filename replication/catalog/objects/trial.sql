@@ -4,7 +4,7 @@ CREATE OR REPLACE FUNCTION quorate.try_fence() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $try$
 BEGIN
     INSERT INTO quorate.open SELECT quorate.shard(), 0, 0, pg_postmaster_start_time() WHERE quorate.gate(quorate.shard()) IS NULL;
-    EXECUTE 'CREATE UNLOGGED TABLE quorate.trial ()';
+    EXECUTE 'CREATE TABLE quorate.trial ()'; -- after the rollback of an unlogged one, a crash can make the server's next start fail
     PERFORM quorate.add_trigger(to_regclass('quorate.trial'), 'quorate_trial', 'quorate_fence.fence()'::regprocedure, 62, 'A'); -- see protect
     UPDATE pg_class c SET relhastriggers = true WHERE c.oid = to_regclass('quorate.trial');
     -- SET ROLE would need a membership of the role that has logged in.
