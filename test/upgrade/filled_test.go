@@ -13,7 +13,7 @@ import (
 )
 
 // A cluster that a release with shards has filled with a shard, roles and sequences is
-// upgraded region by region. In every mix of old and new, all of them can be changed, and
+// upgraded region by region, beside large transactions. In every mix of old and new, all of them can be changed, and
 // the regions are equal afterwards.
 func TestUpgradeOfAFilledCluster(t *testing.T) {
 	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedWithTags, releasedNewest} {
@@ -35,6 +35,7 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	cluster.AppenderSchema(r.Cluster, r.Leader())
 	r.writers = cluster.StartAppender(r.Cluster, 1)
 	defer r.writers.Stop()
+	bulk := newBulkLoad(r)
 	clerks, withRoles := 0, r.confirmsRoles(ctx, commit)
 	change := func(stage string) {
 		t.Helper()
@@ -76,13 +77,15 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 		if _, err := r.Connect(r.Leader()).Exec(ctx, "SELECT lo_create(0)"); err == nil && commit == releasedWithShards {
 			t.Errorf("before %s was upgraded, a large object was made that it could not know of", region)
 		}
-		r.upgrade(ctx, region)
+		bulk.beside(ctx, func() { r.upgrade(ctx, region) })
 		withRoles = withRoles || region == "r2" // which is the last one
 		change(region + " upgraded")
 	}
-	for _, region := range r.Names {
-		r.levels(region, catalog.LevelMax)
-	}
+	bulk.beside(ctx, func() {
+		for _, region := range r.Names {
+			r.levels(region, catalog.LevelMax)
+		}
+	})
 	r.exec("SELECT lo_from_bytea(7, 'scan')")
 	readable := commit == releasedNewest && r.hasReleasedFormats(ctx, "r2")
 	r.goBack(ctx, "r2")
@@ -99,6 +102,7 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)
+	bulk.check(ctx)
 }
 
 // hasReleasedFormats reports whether an upgraded region still has the schema and the log level of the newest release.
