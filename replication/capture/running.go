@@ -57,7 +57,8 @@ type running struct {
 	builder   *entry.Builder
 	relations []uint32 // for holdups
 	steps     steps
-	lastRow   entry.LSN // where the record of the last one begins
+	lastRow   entry.LSN   // where the record of the last one begins
+	guessed   entry.Place // behind the last guess of the present block; zero: it has none
 
 	attempt   uint64            // of its pieces; 0: it has none
 	count     uint32            // of these
@@ -106,6 +107,9 @@ func (d *decoder) onBlockStop(ctx context.Context) error {
 	if r == nil {
 		return errors.New("end of a block that has not begun")
 	}
+	if err := d.sendGuess(ctx, r); err != nil {
+		return err
+	}
 	r.tx, r.relations = d.tx, d.holdups.relations
 	d.leave()
 	d.blocks.current = nil
@@ -153,6 +157,9 @@ func (d *decoder) inBlock(ctx context.Context, m []byte) error {
 	if lm.LSN <= r.lastRow && d.builder.Place() != before {
 		return atCommit("the server has sent a row before the message that precedes it")
 	}
+	if string(lm.Prefix) == entry.GuessPrefix {
+		r.guessed = d.builder.Place()
+	}
 	return r.steps.add(step{message: lm.LSN, before: before}, state)
 }
 
@@ -161,17 +168,40 @@ func (d *decoder) inBlock(ctx context.Context, m []byte) error {
 func (d *decoder) sendPieces(ctx context.Context, r *running) error {
 	size := max(1, d.fragmentBytesMax/piecesPerFragment)
 	for n := len(r.builder.Body()); n > d.fragmentBytesMax || n >= 2*size && r.builder.Taken() > 0; n -= size {
-		if r.complete() && d.tx.disposition == Propose {
-			if err := d.sendPiece(ctx, r, r.builder.Body()[:size]); err != nil {
-				return err
-			}
+		if err := d.takePiece(ctx, r, size, false); err != nil {
+			return err
 		}
-		r.builder.Take(size)
 	}
 	return nil
 }
 
-func (d *decoder) sendPiece(ctx context.Context, r *running, body []byte) error {
+// sendGuess sends the whole body at the end of a block, if it ends with the guess of a command that is still running.
+func (d *decoder) sendGuess(ctx context.Context, r *running) error {
+	guessed := r.guessed
+	if r.guessed = (entry.Place{}); guessed == r.guessed || guessed != r.builder.Place() {
+		return nil
+	}
+	size := max(1, d.fragmentBytesMax/piecesPerFragment)
+	for n := len(r.builder.Body()); n > 0; n -= size {
+		if err := d.takePiece(ctx, r, min(n, size), n <= size); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// takePiece takes the beginning of the body, and sends it if the log has all that precedes it.
+func (d *decoder) takePiece(ctx context.Context, r *running, size int, guess bool) error {
+	if r.complete() && d.tx.disposition == Propose {
+		if err := d.sendPiece(ctx, r, r.builder.Body()[:size], guess); err != nil {
+			return err
+		}
+	}
+	r.builder.Take(size)
+	return nil
+}
+
+func (d *decoder) sendPiece(ctx context.Context, r *running, body []byte, guess bool) error {
 	attempt, changes := r.attempt, r.builder.Changes()
 	if attempt == 0 {
 		d.attempt++
@@ -184,6 +214,7 @@ func (d *decoder) sendPiece(ctx context.Context, r *running, body []byte) error 
 		Fragment: r.count + 1,
 		Offset:   r.sentBytes,
 		Body:     body,
+		Guess:    guess,
 	})
 	if err != nil {
 		return err

@@ -78,6 +78,7 @@ var objectFiles = []string{
 	"globals",
 	"indexes",
 	"ahead",
+	"guess",
 	"unreported",
 	"unfinished",
 	"unfinished_replay",

@@ -113,6 +113,9 @@ func (p *Payload) Append(dst []byte) []byte {
 	copy(b[32:], p.Header.Trace.TraceID[:])
 	copy(b[48:], p.Header.Trace.SpanID[:])
 	b[56] = p.Header.Trace.Flags
+	if p.Type == TypePiece && p.Guess {
+		b[56] = 1
+	}
 	b[57], b[58], b[59] = byte(p.Header.Tag>>16), byte(p.Header.Tag>>8), byte(p.Header.Tag)
 	be.PutUint32(b[60:], p.Header.Changes)
 	be.PutUint32(b[64:], sum)
@@ -200,6 +203,7 @@ func Decode(b []byte) (Payload, error) {
 	}
 	if p.Type == TypePiece {
 		p.Offset, p.Header.EndLSN = uint64(p.Header.EndLSN), 0
+		p.Guess, p.Header.Trace.Flags = b[56] != 0, 0
 	}
 	if err := p.check(len(body)); err != nil {
 		return Payload{}, err

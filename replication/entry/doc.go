@@ -33,7 +33,7 @@
 //	    24    8  commit time, microseconds since 1970-01-01 UTC, signed
 //	    32   16  trace id
 //	    48    8  span id
-//	    56    1  trace flags
+//	    56    1  trace flags; of a piece: 1 if it ends with the guess of a long command
 //	    57    3  tag: its lower 24 bits
 //	    60    4  changes
 //	    64    4  CRC-32C: of this payload's body; of a commit: of all the bodies

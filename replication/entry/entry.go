@@ -95,6 +95,8 @@ type Payload struct {
 	// Offset is where a Piece stands in the transaction's body. If that is before the end of the previous piece,
 	// a rollback to a savepoint has taken back what lies between.
 	Offset uint64
+	// Guess says of a Piece that it ends with a message with GuessPrefix.
+	Guess bool
 	// Reference takes the place of a Fragment's Body, unless it is zero.
 	Reference Reference
 	// Result is the sealed answer to the request that has made a transaction with a tag; see package results of the
@@ -182,6 +184,10 @@ const AnalyzePrefix = CommandPrefix + "analyze"
 
 // BuildsPrefix is the prefix of the message that lists the leader's long index builds; see package ahead.
 const BuildsPrefix = CommandPrefix + "builds"
+
+// GuessPrefix is the prefix of the message with a long command that has just begun; see catalog.ReplayGuess. It
+// has no effect: the command follows as any other does, if it succeeds.
+const GuessPrefix = CommandPrefix + "guess"
 
 // UnfinishedCommand names the message with the invalid indexes and the pending detachment of a table; see
 // catalog.ReplayUnfinished. UnfinishedPrefix is its prefix.

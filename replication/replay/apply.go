@@ -349,6 +349,7 @@ type applier struct {
 
 	unpublishing unpublishing
 	admit        func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
+	guessed      *guessed                  // of a Running; nil: the last change was no guess
 
 	tx      *Transaction
 	bodies  int           // number of bodies of tx begun so far
@@ -449,6 +450,13 @@ func (a *applier) body(body []byte) error {
 		if a.admit != nil && c.Relation == nil {
 			if err := a.admit(&c); err != nil {
 				return err
+			}
+		}
+		if a.guessed != nil {
+			if done, err := a.judgeGuess(&c); err != nil {
+				return err
+			} else if done {
+				continue
 			}
 		}
 		if err := a.change(&c); err != nil {

@@ -60,6 +60,8 @@ func (a *applier) change(c *entry.Change) error {
 			return a.largeObject(c.Content)
 		case entry.AnalyzePrefix:
 			return a.queueAnalyze(c.Content)
+		case entry.GuessPrefix:
+			return a.guess(c.Content)
 		case entry.BuildsPrefix:
 			a.noteBuilds(c.Content)
 			return nil

@@ -297,7 +297,7 @@ func (r *Running) again(yield func([]byte) error) error {
 // itself knows.
 func (r *Running) admit(c *entry.Change) error {
 	switch {
-	case c.Op == entry.Truncate || c.Op == entry.DDL || c.Prefix == entry.ContentsPrefix:
+	case c.Op == entry.Truncate || c.Op == entry.DDL || c.Prefix == entry.GuessPrefix || c.Prefix == entry.ContentsPrefix:
 		if p := r.parent; p.cfg.Builder.HasIndexes() || !p.follows.Load() || !r.mayChangeSchema() {
 			return errors.New("it changes the schema while an index is built or an image is taken, or first in a term")
 		}
@@ -324,6 +324,11 @@ func (a *applier) replan() error {
 }
 
 func (a *applier) finishRunning() error {
+	if a.guessed != nil {
+		if _, err := a.judgeGuess(&entry.Change{}); err != nil {
+			return err
+		}
+	}
 	if err := a.s.reader.Finish(); err != nil {
 		return err
 	}

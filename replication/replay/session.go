@@ -42,6 +42,8 @@ type Config struct {
 	// DDL applies a schema change at its place in the transaction. It must not commit.
 	// The caller restores the session's settings afterwards.
 	DDL func(ctx context.Context, conn *pgx.Conn, content []byte) error
+	// Guess runs a schema change that the leader has only begun, in the same way; nil: none is.
+	Guess func(ctx context.Context, conn *pgx.Conn, content []byte) (Fulfils, error)
 	// Commands process messages whose prefix is entry.CommandPrefix and the key, in the
 	// same way as DDL. Messages without a key here are ignored.
 	Commands map[string]func(ctx context.Context, conn *pgx.Conn, content []byte) error

@@ -16,7 +16,8 @@ import (
 // saves time: whatever goes wrong, the transaction is applied at its commit, as any other.
 
 const (
-	// aheadFromPiece is the piece at which that begins. A smaller transaction is not worth a session.
+	// aheadFromPiece is the piece at which that begins. A smaller transaction is not worth a session, unless
+	// it has begun a long command.
 	aheadFromPiece = 8
 	// aheadBeginsMax is how often it begins for one transaction.
 	aheadBeginsMax = 3
@@ -81,7 +82,7 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 	run.pieces, run.bytes = append(run.pieces, piece), run.bytes+uint64(piece.Bytes)
 	next := run.pieces[len(run.pieces)-1:]
 	begin := run.running.Ended()
-	if begin && (len(run.pieces) < aheadFromPiece || run.begins >= aheadBeginsMax || run.running.Failed() || learned.Commit != 0) {
+	if begin && (len(run.pieces) < aheadFromPiece && !p.Guess || run.begins >= aheadBeginsMax || run.running.Failed() || learned.Commit != 0) {
 		return nil
 	}
 	// The leader has written this piece after all earlier commits, and it may depend on any of them.

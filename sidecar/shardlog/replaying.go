@@ -27,7 +27,7 @@ type ReplayHandlers struct {
 
 // ReplayConfig returns cfg with the functions that apply schema changes, sequence marks and messages.
 func ReplayConfig(cfg replay.Config, h ReplayHandlers) replay.Config {
-	cfg.DDL = applyDDL
+	cfg.DDL, cfg.Guess = applyDDL, applyGuess
 	cfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored
 	cfg.Commands = map[string]ReplayHandler{verify.Command: h.Compare, entry.UnfinishedCommand: catalog.ReplayUnfinished}
 	cfg.States = map[string]ReplayHandler{"level": h.Level, "globals": h.Globals}
@@ -39,6 +39,16 @@ func applyDDL(ctx context.Context, conn *pgx.Conn, content []byte) error {
 		return &replaystop.SchemaChangeError{Statement: catalog.Shown(content), Err: err}
 	}
 	return nil
+}
+
+func applyGuess(ctx context.Context, conn *pgx.Conn, content []byte) (replay.Fulfils, error) {
+	guess, err := catalog.ReplayGuess(ctx, conn, content)
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, conn *pgx.Conn, content []byte) (bool, error) {
+		return guess.Fulfils(ctx, conn, content)
+	}, nil
 }
 
 // ReplayTransaction returns what replay has to do for an entry of a log; nil if nothing.

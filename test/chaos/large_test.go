@@ -3,7 +3,6 @@ package chaos
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"sync"
 	"time"
 
@@ -37,7 +36,8 @@ func newLarge(r *run) *large {
 }
 
 func (w *large) schema() []string {
-	return []string{`CREATE TABLE large (batch bigint, n int, body text NOT NULL, PRIMARY KEY (batch, n))`, `CREATE SCHEMA made`}
+	return []string{`CREATE TABLE large (batch bigint, n int, body text NOT NULL, PRIMARY KEY (batch, n))`, `CREATE SCHEMA made`,
+		`CREATE FUNCTION slowly(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.1); RETURN n; END'`}
 }
 
 func (w *large) reset() []string {
@@ -58,7 +58,8 @@ func (w *large) step(ctx context.Context, c *client) {
 	lasts := c.rng.IntN(2) == 0
 	if c.rng.IntN(w.tables) == 0 {
 		in, args, lasts = &w.made, nil, false
-		sql = `CREATE TABLE made.t` + strconv.FormatInt(value, 10) + ` (id int PRIMARY KEY); INSERT INTO made.t` + strconv.FormatInt(value, 10) + ` VALUES (1)`
+		// The followers build its index while the leader does.
+		sql = fmt.Sprintf(`CREATE TABLE made.t%d (id int PRIMARY KEY); INSERT INTO made.t%[1]d VALUES (1); CREATE INDEX ON made.t%[1]d (slowly(id))`, value)
 	}
 	w.remember(in, value, unknown)
 	result := c.transact(ctx, func(ctx context.Context, conn *pgx.Conn) error {

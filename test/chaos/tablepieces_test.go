@@ -32,4 +32,32 @@ var mutantsOfPieces = []mutant{
 		edits:  []edit{{"sidecar/shardlog/running.go", "\t\tif r.First <= slot && ", "\t\tif !ON && r.First <= slot && "}},
 		tests:  []string{"sidecar/shardlog TestRunsKeepWhatLaterCommitsNeed"},
 	},
+	{
+		name:   "any command fulfils a guess",
+		breaks: "a follower keeps an index that differs from the leader's",
+		edits:  []edit{{"replication/catalog/guess.go", " || d.Statement != ran.Statement || ", " || !ON && d.Statement != ran.Statement || "}},
+		tests:  []string{"replication/catalog TestGuesses/only_the_same_command"},
+	},
+	{
+		name:   "a guess keeps its own names",
+		breaks: "an index or a constraint has another name in a follower",
+		edits:  []edit{{"replication/catalog/guess.go", "\tif len(made) == 0 {\n", "\tif ON || len(made) == 0 {\n"}},
+		tests:  []string{"replication/catalog TestGuesses/only_the_same_command"},
+	},
+	{
+		name:   "a wrong guess stays",
+		breaks: "a follower keeps what it has done for a guess that the leader's command does not fulfil",
+		edits:  []edit{{"replication/replay/guess.go", "\t\tif !done {\n", "\t\tif !ON && !done {\n"}},
+		tests:  []string{"test/cluster TestPieces/a_wrong_guess"},
+	},
+	{
+		name:   "pieces that were taken back are committed",
+		breaks: "a follower commits rows of a savepoint that was rolled back",
+		edits: []edit{
+			{"sidecar/shard/runahead.go", "\tif p.Offset < run.bytes {\n", "\tif !ON && p.Offset < run.bytes {\n"},
+			{"sidecar/shard/runahead.go", "\tif err != nil {\n\t\trun.running.Abandon(err.Error())", "\tif !ON && err != nil {\n\t\trun.running.Abandon(err.Error())"},
+			{"replication/replay/running.go", "; sum != h.Checksum || size != h.BodyBytes {", "; !ON && (sum != h.Checksum || size != h.BodyBytes) {"},
+		},
+		tests: []string{"test/cluster TestPieces"},
+	},
 }

@@ -50,6 +50,7 @@ func TestPieces(t *testing.T) {
 	c := Start(t, Options{Regions: 3, Backup: true, Feed: true, Settings: map[string]string{"capture.fragment_bytes_max": "16KiB", "capture.brake": "true"}})
 	c.Exec(c.Leader(), "CREATE TABLE big (id int PRIMARY KEY, v text)", "CREATE TABLE small (id serial PRIMARY KEY)", "CREATE TABLE keyless (id int, v text)")
 	c.awaitValue(c.Names, "the brakes", "SELECT count(*)::int FROM pg_trigger WHERE tgname = 'quorate_brake'", 3)
+	c.Backup(true) // the cluster's first image would end the session of the region that gives it
 	small := func() { c.Exec(c.Leader(), "INSERT INTO small DEFAULT VALUES") }
 	ended := func() {
 		c.awaitValue(c.Names, "the end of that session", "SELECT count(*)::int FROM pg_replication_origin WHERE roname LIKE '%ahead%'", 0)
@@ -90,6 +91,7 @@ func TestPieces(t *testing.T) {
 		must(t, conn, "CREATE INDEX ON made (v)", bulkRows("copied", 1, 3000), "COMMIT")
 		ended()
 	})
+	c.guessScenarios(t, ended)
 	c.scenario(t, "replay does not wait for that session", func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		c.Exec(leader, "INSERT INTO keyless VALUES (0, 'same'), (0, 'same')")

@@ -92,7 +92,9 @@ BEGIN
     END IF;
     PERFORM quorate.ddl_start(TG_TAG);
     IF TG_TAG OPERATOR(pg_catalog.<>) 'ALTER TABLE' THEN
-        IF TG_TAG OPERATOR(pg_catalog.~~) '% EXTENSION' THEN
+        IF TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX' THEN
+            PERFORM quorate.guess(TG_TAG, current_user, pg_catalog.current_setting('search_path'), NULL, NULL);
+        ELSIF TG_TAG OPERATOR(pg_catalog.~~) '% EXTENSION' THEN
             -- See quorate.beside_script, which has to look at each command.
             PERFORM pg_catalog.set_config('quorate.in_script', '', true) FROM pg_catalog.pg_event_trigger e
               WHERE e.evtname OPERATOR(pg_catalog.!~) '^[!~]quorate' AND e.evtenabled OPERATOR(pg_catalog.<>) 'D';
@@ -136,9 +138,15 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate_fence.table_rewrite() RETURNS event_trigger LANGUAGE plpgsql SET standard_conforming_strings = on AS $$
+DECLARE
+    relation CONSTANT pg_catalog.oid := pg_catalog.pg_event_trigger_table_rewrite_oid();
+    reason   CONSTANT integer := pg_catalog.pg_event_trigger_table_rewrite_reason();
 BEGIN
     IF pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
-        PERFORM quorate.note_rewrite(pg_catalog.pg_event_trigger_table_rewrite_oid(), pg_catalog.pg_event_trigger_table_rewrite_reason());
+        PERFORM quorate.note_rewrite(relation, reason);
+        IF TG_TAG OPERATOR(pg_catalog.=) 'ALTER TABLE' THEN
+            PERFORM quorate.guess(TG_TAG, current_user, pg_catalog.current_setting('search_path'), relation, reason);
+        END IF;
     END IF;
 END $$;
 

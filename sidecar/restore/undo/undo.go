@@ -132,7 +132,7 @@ func read(ctx context.Context, plan *restore.Plan) (*transaction, error) {
 }
 
 // harmless are the prefixes of Quorate's messages that leave nothing to undo.
-var harmless = []string{entry.AnalyzePrefix, entry.BuildsPrefix, entry.SessionPrefix, entry.TruncatedPrefix, entry.PublishedPrefix, entry.VerifyPrefix, entry.TracePrefix}
+var harmless = []string{entry.AnalyzePrefix, entry.BuildsPrefix, entry.GuessPrefix, entry.SessionPrefix, entry.TruncatedPrefix, entry.PublishedPrefix, entry.VerifyPrefix, entry.TracePrefix}
 
 // add notes a change, or says why it cannot be undone.
 func (tx *transaction) add(c *entry.Change) error {

@@ -1,0 +1,109 @@
+package catalog_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/replication/entry"
+)
+
+// messagesOf runs a query string, and returns the first guess and the last schema change that it has sent.
+func messagesOf(t *testing.T, own, client *pgx.Conn, sql string) (guess, command []byte) {
+	t.Helper()
+	postgrestest.Exec(t, own, "SELECT count(*) FROM pg_logical_slot_get_changes('probe_app', NULL, NULL)")
+	postgrestest.Exec(t, client, "SET synchronous_commit = on", sql)
+	rows, _ := own.Query(ctx(t), "SELECT data FROM pg_logical_slot_get_changes('probe_app', NULL, NULL) WHERE starts_with(data, 'message:') AND length(data) < 60000")
+	lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range lines {
+		head, content, _ := strings.Cut(line, " content:")
+		if strings.Contains(head, " "+entry.GuessPrefix+",") && guess == nil {
+			guess = []byte(content)
+		} else if strings.Contains(head, " "+entry.DDLPrefix+",") {
+			command = []byte(content)
+		}
+	}
+	return guess, command
+}
+
+func TestGuesses(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, nil)
+	own, client := leader(t, s, "app")
+	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, client, "CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1",
+		"CREATE TABLE large (id int, pad char(1000))", "INSERT INTO large SELECT generate_series(1, 9000), ''",
+		"CREATE TABLE small AS SELECT 1 AS id", "CREATE TABLE empty (id int)", "CREATE UNLOGGED TABLE cache AS SELECT 1 AS id",
+		"CREATE TABLE parts (id int) PARTITION BY HASH (id)", "CREATE TABLE part PARTITION OF parts FOR VALUES WITH (MODULUS 1, REMAINDER 0)", "INSERT INTO parts VALUES (1)")
+
+	t.Run("only what may take long, and is the same everywhere", func(t *testing.T) {
+		for _, c := range []struct{ sql, guessed string }{
+			{"CREATE INDEX ON large (id)", "CREATE INDEX ON large (id)"},
+			{"CREATE INDEX ON small (id); CREATE INDEX ON small (slow(id)); CREATE INDEX ON small ((id + 1))", "CREATE INDEX ON small (slow(id))"},
+			{"CREATE INDEX ON parts (slow(id))", "CREATE INDEX ON parts (slow(id))"},
+			{"ALTER TABLE large ALTER id TYPE bigint", "ALTER TABLE large ALTER id TYPE bigint"},
+			{"CREATE INDEX ON ONLY parts (slow(-id))", ""},
+			{"CREATE INDEX ON empty (slow(id))", ""},
+			{"CREATE INDEX ON cache (slow(id))", ""},
+			{"CREATE INDEX CONCURRENTLY ON small (slow(id))", ""},
+			{"ALTER TABLE large ADD note text", ""},
+			{"ALTER TABLE small ADD drawn serial", ""},
+			{"ALTER TABLE small ADD other int, ALTER drawn TYPE float USING random()", ""},
+			{"DO $$ BEGIN CREATE INDEX ON small (slow(id)); END $$", ""},
+		} {
+			var guessed string
+			if guess, _ := messagesOf(t, own, client, c.sql); guess != nil {
+				command, err := catalog.DecodeDDL(guess)
+				if err != nil {
+					t.Fatal(err)
+				}
+				guessed = command.Statement
+			}
+			if guessed != c.guessed {
+				t.Errorf("%s: the guess is %q, want %q", c.sql, guessed, c.guessed)
+			}
+		}
+	})
+	t.Run("no client can make one", func(t *testing.T) {
+		guess, _ := messagesOf(t, own, client, "SELECT quorate.guess('CREATE INDEX', 'postgres', 'forged, public', NULL, NULL); CREATE INDEX ON small (slow(id))")
+		if guess == nil || strings.Contains(string(guess), "forged") {
+			t.Errorf("the first guess is %s", guess)
+		}
+	})
+	t.Run("only the same command fulfils it", func(t *testing.T) {
+		follower := region(t, s, "copy")
+		postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('quorate_guesses')", "SELECT pg_replication_origin_session_setup('quorate_guesses')",
+			"SET session_replication_role = replica", "CREATE FUNCTION public.slow(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1")
+		const table = "CREATE TABLE public.t (id int, n int, at timestamptz)"
+		for _, c := range []struct {
+			sql, here string // here precedes the guess in the follower
+			fulfils   bool
+		}{
+			{"CREATE INDEX ON t (slow(id))", "", true},
+			{"CREATE INDEX ON t (slow(id))", "CREATE INDEX t_slow_idx ON public.t (n)", false},
+			{"CREATE INDEX ON t (slow(id)) WHERE at < 'now'", "", false},
+			{"ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "", true},
+			{"ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "CREATE TABLE public.other (n int CONSTRAINT t_n_check CHECK (n > 1))", false},
+		} {
+			postgrestest.Exec(t, client, "DROP TABLE IF EXISTS t", table, "INSERT INTO t VALUES (1, 1)")
+			guess, command := messagesOf(t, own, client, c.sql)
+			postgrestest.Exec(t, follower, "BEGIN", table, c.here)
+			g, err := catalog.ReplayGuess(ctx(t), follower, guess)
+			if err != nil {
+				t.Fatalf("%s: %v", c.sql, err)
+			}
+			if fulfils, err := g.Fulfils(ctx(t), follower, command); err != nil || fulfils != c.fulfils {
+				t.Errorf("%s after %q: fulfilled is %t, %v", c.sql, c.here, fulfils, err)
+			}
+			postgrestest.Exec(t, follower, "ROLLBACK")
+		}
+	})
+}
