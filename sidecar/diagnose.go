@@ -12,9 +12,9 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fanout"
 	"quorate/snapshot"
 )
 
@@ -45,14 +45,10 @@ func (d *diagnoser) Examine(ctx context.Context, r *diagnosispb.ExamineRequest) 
 		}
 		return &diagnosispb.ExamineReply{Reports: []*diagnosispb.Report{own}}, nil
 	}
-	regions := d.back.cfg.Current().Regions
-	reports := make([]*diagnosispb.Report, len(regions))
-	var asking sync.WaitGroup
-	for i, region := range regions {
-		asking.Go(func() { reports[i] = d.ask(ctx, region.Name) })
-	}
-	asking.Wait()
-	return &diagnosispb.ExamineReply{Reports: reports}, nil
+	reports := fanout.Ask(ctx, d.back.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Report, error) {
+		return d.ask(ctx, region), nil
+	})
+	return &diagnosispb.ExamineReply{Reports: reports.Values()}, nil
 }
 
 // TrySchema implements diagnosispb.DiagnosisServer.
@@ -98,12 +94,16 @@ func (d *diagnoser) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*di
 	own := reply.GetPassages()[0]
 	own.Clock = &diagnosispb.Offset{} // all others are measured from this one
 	slot := cmp.Or(reply.GetEntry().GetSlot(), r.GetSlot())
-	reply.Passages = askOthers(d, own, func(region string, conn grpc.ClientConnInterface, err error) *diagnosispb.Passage {
-		if err != nil {
-			return &diagnosispb.Passage{Region: region, Unanswered: err.Error()}
+	reply.Passages = fanout.Ask(ctx, d.back.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Passage, error) {
+		if region == d.back.cfg.Region {
+			return own, nil
 		}
-		return diagnosis.Passage(ctx, region, conn, r.GetShard(), slot)
-	})
+		conn, err := d.back.regions.Conn(region)
+		if err != nil {
+			return &diagnosispb.Passage{Region: region, Unanswered: err.Error()}, err
+		}
+		return diagnosis.Passage(ctx, region, conn, r.GetShard(), slot), nil
+	}).Values()
 	return reply, nil
 }
 
@@ -143,39 +143,21 @@ func findCommit(ctx context.Context, r *diagnosispb.TraceRequest,
 // elsewhere asks the other regions for a commit that the log does not hold here: yet, or
 // any more. It returns nil if they do not know it either.
 func (d *diagnoser) elsewhere(ctx context.Context, r *diagnosispb.TraceRequest) *diagnosispb.Entry {
-	var newest *diagnosispb.Entry
-	for _, e := range askOthers(d, nil, func(_ string, conn grpc.ClientConnInterface, err error) *diagnosispb.Entry {
+	entries := fanout.Ask(ctx, d.back.cfg.Others(), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Entry, error) {
+		conn, err := d.back.regions.Conn(region)
 		if err != nil {
-			return nil
+			return nil, err
 		}
-		reply, _ := diagnosispb.NewDiagnosisClient(conn).Trace(ctx, r) // a region that does not answer knows nothing
-		return reply.GetEntry()
-	}) {
+		reply, err := diagnosispb.NewDiagnosisClient(conn).Trace(ctx, r)
+		return reply.GetEntry(), err
+	})
+	var newest *diagnosispb.Entry
+	for _, e := range entries.Values() { // a region that does not answer knows nothing
 		if e.GetSlot() > newest.GetSlot() || e.GetSlot() == newest.GetSlot() && newest.GetKind() == "" {
 			newest = e
 		}
 	}
 	return newest
-}
-
-// askOthers asks all other regions at once. The answers are in the order of the regions,
-// own among them.
-func askOthers[T any](d *diagnoser, own T, ask func(region string, conn grpc.ClientConnInterface, err error) T) []T {
-	regions := d.back.cfg.Current().Regions
-	answers := make([]T, len(regions))
-	var asking sync.WaitGroup
-	for i, region := range regions {
-		if region.Name == d.back.cfg.Region {
-			answers[i] = own
-			continue
-		}
-		asking.Go(func() {
-			conn, err := d.back.regions.Conn(region.Name)
-			answers[i] = ask(region.Name, conn, err)
-		})
-	}
-	asking.Wait()
-	return answers
 }
 
 // own examines this region. One examination at a time is enough for all who ask: each
@@ -197,7 +179,7 @@ func (d *diagnoser) own(ctx context.Context) (*diagnosispb.Report, error) {
 func (d *diagnoser) watchRates(ctx context.Context) error {
 	return d.rates.Watch(ctx, func() map[string]grpc.ClientConnInterface {
 		others := map[string]grpc.ClientConnInterface{}
-		for _, name := range d.back.cfg.Names(func(r config.Region) bool { return r.Name != d.back.cfg.Region }) {
+		for _, name := range d.back.cfg.Others() {
 			if conn, err := d.back.regions.Conn(name); err == nil { // the status reports a bad address
 				others[name] = conn
 			}

@@ -6,13 +6,6 @@ func (p *process) openHistory() *history.History {
 	cfg := p.cfg
 	return history.Open(history.Config{
 		Cluster: cfg.Cluster, Region: cfg.Region, DataDir: cfg.DataDir, Conn: p.peers.Conn, Logger: p.log,
-		Others: func() (names []string) {
-			for _, r := range cfg.Current().Regions {
-				if r.Name != cfg.Region {
-					names = append(names, r.Name)
-				}
-			}
-			return names
-		},
+		Others: cfg.Others,
 	})
 }

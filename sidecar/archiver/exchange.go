@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -17,6 +16,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/config"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/replaystop"
 )
 
@@ -49,8 +49,6 @@ func (t *term) keepExchanging(ctx context.Context) {
 
 // exchange tells all regions how far the archive is, and returns the reports of those that answer.
 func (t *term) exchange(ctx context.Context) map[string]*archiverpb.ExchangeReply {
-	ctx, cancel := context.WithTimeout(ctx, exchangeWithin)
-	defer cancel()
 	f, now := t.known(), time.Now()
 	news := heard{ballot: t.ballot, at: now, archived: map[string]uint64{}, view: t.archiver.view(now)}
 	if f.head != nil {
@@ -62,23 +60,15 @@ func (t *term) exchange(ctx context.Context) map[string]*archiverpb.ExchangeRepl
 	request := &archiverpb.ExchangeRequest{
 		ClusterId: t.cfg.ClusterID, BallotCounter: t.ballot.Counter, BallotReplica: uint32(t.ballot.Replica), Archived: news.archived, View: encodeView(news.view),
 	}
-	replies := map[string]*archiverpb.ExchangeReply{t.cfg.Region.Region: t.archiver.report()}
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, region := range otherMembers(t.cfg) {
-		asking.Go(func() {
-			peer, err := peerOf(t.cfg, region)
-			if err != nil {
-				return
-			}
-			if reply, err := peer.Exchange(ctx, request); err == nil { // status shows a region that does not answer
-				mu.Lock()
-				defer mu.Unlock()
-				replies[region] = reply
-			}
-		})
-	}
-	asking.Wait()
+	own := t.archiver.report()
+	replies := fanout.Ask(ctx, otherMembers(t.cfg), exchangeWithin, func(ctx context.Context, region string) (*archiverpb.ExchangeReply, error) {
+		peer, err := peerOf(t.cfg, region)
+		if err != nil {
+			return nil, err
+		}
+		return peer.Exchange(ctx, request)
+	}).ByRegion() // status shows a region that does not answer
+	replies[t.cfg.Region.Region] = own
 	regions := make(map[string]regionFacts, len(replies))
 	for region, reply := range replies {
 		regions[region] = regionFacts{major: reply.PostgresMajor, takesWrites: reply.TakesWrites, settings: reply.Settings}

@@ -41,9 +41,9 @@ func (r *Records) Duties(ctx context.Context, req *sidecarpb.DutiesRequest) (*si
 	}
 	// Another region may have failed since the drain was accepted.
 	groups, _ := c.shards.Groups()
-	answersIn := r.askRegions(ctx, groups)
-	for _, g := range groups {
-		if err := checkQuorums(g.Name, g.Group.Status().Membership, answersIn(g), record.Drained); err != nil {
+	roll := r.callRoll(ctx, groups)
+	for i, g := range groups {
+		if err := checkQuorums(g.Name, g.Group.Status().Membership, roll.answersIn(i), record.Drained); err != nil {
 			reply.Duties = append(reply.Duties, "without it "+err.Error())
 			break
 		}

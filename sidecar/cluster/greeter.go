@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/health"
 	"quorate/sidecar/machine"
 	"quorate/sidecar/sidecarpb"
@@ -68,23 +68,23 @@ func (e Evidence) rivalry() string {
 }
 
 func (g *Greeter) greet(ctx context.Context, id *Identity, members paxosgroup.Membership) {
-	ctx, cancel := context.WithTimeout(ctx, 2*greetEvery)
-	defer cancel()
-	var greeting sync.WaitGroup
+	var cutOff []string
 	for _, r := range g.Main.Peers.Latest(admin.RegionStatus{}, members).Regions {
-		if r.Name == "" || r.Reachable && r.Leader != "" {
-			continue
+		if r.Name != "" && (!r.Reachable || r.Leader == "") {
+			cutOff = append(cutOff, r.Name)
 		}
-		conn, err := g.Main.Peers.Conn(r.Name)
-		if err != nil {
-			continue // a newer record has removed the region
-		}
-		greeting.Go(func() {
-			// The status reports a region that does not answer.
-			_, _ = sidecarpb.NewGreetingsClient(conn).Greet(ctx, &sidecarpb.Greeting{
-				Cluster: id.Cluster, Region: id.Region, ClusterId: id.ClusterID, ReplicaId: uint32(id.ReplicaID), Membership: paxosgroup.EncodeMembership(members),
-			})
-		})
 	}
-	greeting.Wait()
+	if len(cutOff) == 0 {
+		return
+	}
+	fanout.Tell(ctx, cutOff, 2*greetEvery, func(ctx context.Context, region string) {
+		conn, err := g.Main.Peers.Conn(region)
+		if err != nil {
+			return // a newer record has removed the region
+		}
+		// The status reports a region that does not answer.
+		_, _ = sidecarpb.NewGreetingsClient(conn).Greet(ctx, &sidecarpb.Greeting{
+			Cluster: id.Cluster, Region: id.Region, ClusterId: id.ClusterID, ReplicaId: uint32(id.ReplicaID), Membership: paxosgroup.EncodeMembership(members),
+		})
+	})
 }

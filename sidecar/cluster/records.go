@@ -13,8 +13,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/sidecarpb"
 	"quorate/tick"
 )
@@ -248,11 +248,11 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 			return err
 		}
 	}
-	answersIn := r.askRegions(ctx, groups)
-	if len(p.replaced) > 0 && !slices.ContainsFunc(p.replaced, answersIn(c.main)) { // one late answer does not show that a region is gone
-		answersIn = r.askRegions(ctx, groups)
+	roll := r.callRoll(ctx, groups)
+	if len(p.replaced) > 0 && !slices.ContainsFunc(p.replaced, roll.answersIn(0)) {
+		roll.again(ctx)
 	}
-	if i := slices.IndexFunc(p.replaced, answersIn(c.main)); i >= 0 {
+	if i := slices.IndexFunc(p.replaced, roll.answersIn(0)); i >= 0 {
 		return fmt.Errorf("region %s still answers: stop its sidecar first. To keep its vote until the new machine has one, add that under another name, and then remove %[1]s", p.replaced[i].Region)
 	}
 	astray := r.astray(ctx, *p, record)
@@ -260,14 +260,14 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 		p.changes = append(p.changes, fmt.Sprintf("warning: no sidecar of region %s answers at %s, and the region counts as lost until one does", region, record.Region(region).Peer))
 	}
 	for i, g := range groups {
-		next, answered := p.next, answersIn(g)
+		next, answered := p.next, roll.answersIn(i)
 		if i > 0 {
 			next = Beside(next, g.Group.Status().Membership, func(paxosgroup.ReplicaID) bool { return false })
 		}
 		counts := func(m paxosgroup.Member) bool { return answered(m) && !slices.Contains(astray, m.Region) }
 		err := checkQuorums(g.Name, next, counts, record.Drained)
-		if err != nil { // a busy region misses single questions
-			answered = r.askRegions(ctx, groups)(g)
+		if err != nil {
+			roll.again(ctx)
 			err = checkQuorums(g.Name, next, counts, record.Drained)
 		}
 		if err != nil && len(astray) > 0 {
@@ -298,25 +298,6 @@ func (r *Records) astray(ctx context.Context, p plan, record *config.Record) (re
 		reply, err := sidecarpb.NewClusterClient(conn).Region(ctx, &sidecarpb.RegionRequest{ClusterId: c.clusterID})
 		return err == nil && reply.Region == region
 	})
-}
-
-// askRegions asks all regions about all groups, main's first. It returns the test whether a member has answered in a group.
-func (r *Records) askRegions(ctx context.Context, groups []ShardGroup) (answersIn func(ShardGroup) func(paxosgroup.Member) bool) {
-	c := r.members
-	var beside []*Regions
-	for _, g := range groups[1:] {
-		beside = append(beside, g.Peers)
-	}
-	st := c.main.Group.Status()
-	own := admin.RegionStatus{Name: c.cfg.Region, Reachable: true, ReplicaID: st.ID}
-	c.main.Peers.Status(ctx, own, c.clusterID, st.Membership, true)
-	AskAll(ctx, c.clusterID, beside)
-	return func(g ShardGroup) func(paxosgroup.Member) bool {
-		regions := g.Peers.Latest(own, st.Membership).Regions
-		return func(m paxosgroup.Member) bool {
-			return slices.ContainsFunc(regions, func(s admin.RegionStatus) bool { return s.Name == m.Region && s.Reachable && s.ReplicaID == m.ID })
-		}
-	}
 }
 
 // Adopt makes the first record from the files of all regions.
@@ -360,17 +341,20 @@ func (r *Records) Adopt(ctx context.Context, req *sidecarpb.AdoptRequest) (*side
 func (r *Records) readFiles(ctx context.Context) (map[string]config.Definition, error) {
 	cfg := r.members.cfg
 	files := map[string]config.Definition{cfg.Region: {Regions: cfg.File().Regions, Settings: cfg.File().Shared()}}
-	for _, name := range cfg.Names(func(other config.Region) bool { return other.Name != cfg.Region }) {
-		var reply *sidecarpb.ReadRecordReply
-		client, err := r.client(name)
-		if err == nil {
-			reply, err = r.readFrom(ctx, client)
+	answers := fanout.Ask(ctx, cfg.Others(), fanout.OwnLimit, func(ctx context.Context, region string) (*sidecarpb.ReadRecordReply, error) {
+		client, err := r.client(region)
+		if err != nil {
+			return nil, err
 		}
+		return r.readFrom(ctx, client)
+	})
+	for _, a := range answers.Again(ctx).All {
+		err := a.Err
 		if err == nil {
-			files[name], err = config.ParseDefinition("region.yaml of "+name, reply.File)
+			files[a.Region], err = config.ParseDefinition("region.yaml of "+a.Region, a.Value.File)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("region %s does not show its region.yaml (%s): all regions must be up", name, status.Convert(err).Message())
+			return nil, fmt.Errorf("region %s does not show its region.yaml (%s): all regions must be up", a.Region, status.Convert(err).Message())
 		}
 	}
 	return files, nil
@@ -402,7 +386,7 @@ func (r *Records) Run(ctx context.Context) error {
 // that joined while this region was away, and is refused until then.
 func (r *Records) lookForNewer(ctx context.Context) {
 	cfg := r.members.cfg
-	for _, name := range cfg.Names(func(other config.Region) bool { return other.Name != cfg.Region }) {
+	for _, name := range cfg.Others() {
 		client, err := r.client(name)
 		if err != nil {
 			continue

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/health"
 	"quorate/sidecar/liveness"
 	"quorate/sidecar/sidecarpb"
@@ -140,21 +142,33 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 	return s
 }
 
-// AskAll asks the other regions for their states in several shards beside main, at once.
-func AskAll(ctx context.Context, clusterID uint64, shards []*Regions) {
-	if len(shards) == 0 {
-		return
-	}
-	var asking sync.WaitGroup
-	for _, region := range shards[0].cfg.Current().Regions {
-		if region.Name != shards[0].cfg.Region {
-			asking.Go(func() { askAll(ctx, region.Name, clusterID, shards) })
+// errSilent is the error of an answer that has only the last known state of its region.
+var errSilent = errors.New("the region does not answer")
+
+// AskEach is Ask for several regions at once.
+func (r *Regions) AskEach(ctx context.Context, regions []string, clusterID uint64) fanout.Answers[admin.RegionStatus] {
+	return fanout.Ask(ctx, regions, AnswerWithin, func(ctx context.Context, region string) (admin.RegionStatus, error) {
+		reply, err := r.ask(ctx, region, clusterID)
+		s := r.note(region, clusterID, reply, err)
+		if !s.Reachable {
+			return s, errSilent
 		}
-	}
-	asking.Wait()
+		return s, nil
+	})
 }
 
-func askAll(ctx context.Context, region string, clusterID uint64, shards []*Regions) {
+// AskAll asks the other regions for their states in several shards beside main, at once. An answer has a state for each
+// of the shards.
+func AskAll(ctx context.Context, clusterID uint64, shards []*Regions) fanout.Answers[[]admin.RegionStatus] {
+	if len(shards) == 0 {
+		return fanout.Answers[[]admin.RegionStatus]{}
+	}
+	return fanout.Ask(ctx, shards[0].cfg.Others(), fanout.OwnLimit, func(ctx context.Context, region string) ([]admin.RegionStatus, error) {
+		return askAll(ctx, region, clusterID, shards)
+	})
+}
+
+func askAll(ctx context.Context, region string, clusterID uint64, shards []*Regions) (states []admin.RegionStatus, silent error) {
 	within, cancel := context.WithTimeout(ctx, AnswerWithin)
 	defer cancel()
 	var reply *sidecarpb.ShardStatesReply
@@ -163,16 +177,21 @@ func askAll(ctx context.Context, region string, clusterID uint64, shards []*Regi
 		reply, err = sidecarpb.NewShardsClient(conn).States(within, &sidecarpb.ShardStatesRequest{ClusterId: clusterID})
 	}
 	old := status.Code(err) == codes.Unimplemented
-	for _, r := range shards {
+	states = make([]admin.RegionStatus, len(shards))
+	for i, r := range shards {
 		switch state := reply.GetShards()[r.shard]; {
 		case old:
-			r.Ask(ctx, region, clusterID)
+			states[i] = r.Ask(ctx, region, clusterID)
 		case err == nil && state == nil:
-			r.note(region, clusterID, nil, status.Errorf(codes.NotFound, "no shard %q", r.shard))
+			states[i] = r.note(region, clusterID, nil, status.Errorf(codes.NotFound, "no shard %q", r.shard))
 		default:
-			r.note(region, clusterID, state, err)
+			states[i] = r.note(region, clusterID, state, err)
+		}
+		if !states[i].Reachable {
+			silent = errSilent
 		}
 	}
+	return states, silent
 }
 
 // Heard returns the last answer of a region.
@@ -236,16 +255,13 @@ func (r *Regions) Status(ctx context.Context, own admin.RegionStatus, clusterID 
 	if !all {
 		return r.combine(own, members, nil)
 	}
-	regions := r.cfg.Current().Regions
-	answers := make([]admin.RegionStatus, len(regions))
-	var asking sync.WaitGroup
-	for i, region := range regions {
-		if answers[i].Name = region.Name; region.Name != r.cfg.Region {
-			asking.Go(func() { answers[i] = r.Ask(ctx, region.Name, clusterID) })
+	answers := fanout.Ask(ctx, r.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (admin.RegionStatus, error) {
+		if region == r.cfg.Region {
+			return admin.RegionStatus{Name: region}, nil // combine puts own here
 		}
-	}
-	asking.Wait()
-	return r.combine(own, members, answers)
+		return r.Ask(ctx, region, clusterID), nil
+	})
+	return r.combine(own, members, answers.Values())
 }
 
 // Latest is Status with what the other regions answered last, or did not.

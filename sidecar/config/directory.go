@@ -127,3 +127,6 @@ func (c *Config) Names(test func(Region) bool) (names []string) {
 	}
 	return names
 }
+
+// Others returns the names of all regions but this one.
+func (c *Config) Others() []string { return c.Names(func(r Region) bool { return r.Name != c.Region }) }

@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"io/fs"
 	"net/http"
-	"sync"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/archiver/archiverpb"
 	"quorate/sidecar/console/consolepb"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/history"
 	"quorate/sidecar/replicationslots/slotspb"
 	"quorate/sidecar/site"
@@ -124,31 +125,14 @@ func reply(w http.ResponseWriter, v any, err error) {
 // askRegions calls ask for all other regions at once, and returns the answers that arrived
 // in time, by region.
 func askRegions[T any](ctx context.Context, c *Console, within time.Duration, ask func(context.Context, *grpc.ClientConn) (T, error)) map[string]T {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	var (
-		asking  sync.WaitGroup
-		mu      sync.Mutex
-		answers = map[string]T{}
-	)
-	for _, region := range c.cfg.Regions() {
-		if region == c.cfg.Region {
-			continue
+	others := slices.DeleteFunc(slices.Clone(c.cfg.Regions()), func(region string) bool { return region == c.cfg.Region })
+	return fanout.Ask(ctx, others, within, func(ctx context.Context, region string) (answer T, err error) {
+		conn, err := c.cfg.Conn(region)
+		if err != nil {
+			return answer, err
 		}
-		asking.Go(func() {
-			conn, err := c.cfg.Conn(region)
-			if err != nil {
-				return
-			}
-			if answer, err := ask(ctx, conn); err == nil { // the status reports a region that does not answer
-				mu.Lock()
-				defer mu.Unlock()
-				answers[region] = answer
-			}
-		})
-	}
-	asking.Wait()
-	return answers
+		return ask(ctx, conn)
+	}).ByRegion() // the status reports a region that does not answer
 }
 
 // peerService implements consolepb.ConsoleServer.

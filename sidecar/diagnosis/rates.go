@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fanout"
 )
 
 const (
@@ -40,17 +41,12 @@ func (r *Rates) Watch(ctx context.Context, others func() map[string]grpc.ClientC
 	tick := time.NewTicker(rateEvery)
 	defer tick.Stop()
 	for {
-		var asking sync.WaitGroup
-		for region, conn := range others() {
-			asking.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, AnswerWithin)
-				defer cancel()
-				if now, err := readClocks(ctx, conn); err == nil { // others report a region that does not answer
-					r.add(region, now)
-				}
-			})
-		}
-		asking.Wait()
+		conns := others()
+		fanout.Tell(ctx, slices.Collect(maps.Keys(conns)), AnswerWithin, func(ctx context.Context, region string) {
+			if now, err := readClocks(ctx, conns[region]); err == nil { // others report a region that does not answer
+				r.add(region, now)
+			}
+		})
 		select {
 		case <-ctx.Done():
 			return nil

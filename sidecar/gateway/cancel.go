@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"quorate/sidecar/config"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
@@ -127,18 +128,11 @@ func (g *Gateway) cancel(ctx context.Context, key pgwire.CancelKey) {
 	if g.cancelHere(ctx, key) {
 		return
 	}
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	for _, region := range g.cfg.Region.Current().Regions {
-		if region.Name == g.cfg.Region.Region {
-			continue
+	fanout.Tell(ctx, g.cfg.Region.Others(), fanout.OwnLimit, func(ctx context.Context, region string) {
+		if found, _ := g.router.CancelClient(ctx, region, key); found { // a region that is down has no sessions
+			stop() // the client waits for the end of its connection
 		}
-		asking.Go(func() {
-			if found, _ := g.router.CancelClient(ctx, region.Name, key); found { // a region that is down has no sessions
-				stop() // the client waits for the end of its connection
-			}
-		})
-	}
+	})
 }
 
 // cancelHere cancels what a session of this gateway runs, and what its client has sent that no server has yet.

@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/history/historypb"
 	"quorate/tick"
 )
@@ -94,33 +95,22 @@ func (h *History) announce(act Act) (spread <-chan struct{}) {
 // exchangeWithAll gives acts to all other regions, takes theirs, and returns those that did not
 // answer. It calls spread once: when a majority has answered, or else at the end.
 func (h *History) exchangeWithAll(ctx context.Context, within time.Duration, acts []Act, spread func()) (silent []string) {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
 	others := h.cfg.Others()
 	spread = sync.OnceFunc(spread)
 	defer spread()
-	var mu sync.Mutex
-	holders := 1
-	var asking sync.WaitGroup
-	for _, region := range others {
-		asking.Go(func() {
-			err := h.exchange(ctx, region, acts)
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case status.Code(err) == codes.Unimplemented: // a version that keeps no history
-			case err != nil:
-				silent = append(silent, region)
-			default:
-				if holders++; 2*holders > len(others)+1 {
-					spread()
-				}
+	var told atomic.Int64
+	return fanout.Ask(ctx, others, within, func(ctx context.Context, region string) (struct{}, error) {
+		err := h.exchange(ctx, region, acts)
+		switch {
+		case status.Code(err) == codes.Unimplemented: // a version that keeps no history
+			err = nil
+		case err == nil:
+			if holders := 1 + int(told.Add(1)); 2*holders > len(others)+1 {
+				spread()
 			}
-		})
-	}
-	asking.Wait()
-	slices.Sort(silent)
-	return silent
+		}
+		return struct{}{}, err
+	}).Silent()
 }
 
 func (h *History) exchange(ctx context.Context, region string, acts []Act) error {

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"quorate/replication/verify"
+	"quorate/sidecar/fanout"
 )
 
 const (
@@ -130,22 +130,15 @@ func (w *walker) nextRanges(ctx context.Context) (parts []verify.Part, failed *v
 
 // compareRanges has the other regions read the ranges, and follows up those that differ.
 func (w *walker) compareRanges(ctx context.Context, a attendance, parts []verify.Part) bool {
-	seen, absent := map[string][]verify.Reading{}, map[string]error{}
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, region := range a.present() {
-		asking.Go(func() {
-			readings, err := w.all.Look(ctx, region, parts...)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				absent[region] = err
-			} else {
-				seen[region] = readings
-			}
-		})
+	answers := fanout.Ask(ctx, a.present(), fanout.OwnLimit, func(ctx context.Context, region string) ([]verify.Reading, error) {
+		return w.all.Look(ctx, region, parts...)
+	})
+	seen, absent := answers.ByRegion(), map[string]error{}
+	for _, answer := range answers.All {
+		if answer.Err != nil {
+			absent[answer.Region] = answer.Err
+		}
 	}
-	asking.Wait()
 	if ctx.Err() != nil || !w.mayGoWithout(absent) || len(seen) == 0 {
 		return false
 	}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +20,7 @@ import (
 	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/config"
 	"quorate/sidecar/doubt"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/health"
 	"quorate/sidecar/shard"
 	"quorate/tick"
@@ -157,30 +160,26 @@ func (p *Patrol) keep(state []byte) {
 
 // exchange sends the State to all other regions, witnesses too, and keeps the newest that any has.
 func (p *Patrol) exchange(ctx context.Context) attendance {
-	ctx, cancel := context.WithTimeout(ctx, exchangeWithin)
-	defer cancel()
 	request := &verifypb.ExchangeRequest{ClusterId: p.cfg.ClusterID, State: p.store.current().encode()}
-	a := attendance{roles: map[string]string{}, absent: map[string]error{}}
-	var mu sync.Mutex
-	var asking sync.WaitGroup
+	others := map[string]config.Region{}
 	for _, region := range p.cfg.Region.Current().Regions {
-		if region.Name == p.cfg.Region.Region {
-			continue
+		if region.Name != p.cfg.Region.Region {
+			others[region.Name] = region
 		}
-		asking.Go(func() {
-			roles, err := p.exchangeWith(ctx, region, request)
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case !region.HasDatabase():
-			case err != nil:
-				a.absent[region.Name] = err
-			default:
-				a.roles[region.Name] = roles
-			}
-		})
 	}
-	asking.Wait()
+	answers := fanout.Ask(ctx, slices.Collect(maps.Keys(others)), exchangeWithin, func(ctx context.Context, region string) (string, error) {
+		return p.exchangeWith(ctx, others[region], request)
+	})
+	a := attendance{roles: map[string]string{}, absent: map[string]error{}}
+	for _, answer := range answers.All {
+		switch {
+		case !others[answer.Region].HasDatabase():
+		case answer.Err != nil:
+			a.absent[answer.Region] = answer.Err
+		default:
+			a.roles[answer.Region] = answer.Value
+		}
+	}
 	return a
 }
 

@@ -2,51 +2,24 @@ package profile
 
 import (
 	"context"
-	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/profile/profilepb"
-	"quorate/tick"
 )
 
 // redialAfter is the pause before a region is asked again, and between two looks at the list of regions.
 const redialAfter = 2 * time.Second
 
-// watchAll watches every region that is or becomes one of the others, until ctx ends.
+// watchAll keeps the profile of each other region for as long as that region answers, until ctx ends.
 func (k *Keeper) watchAll(ctx context.Context) {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	watched := map[string]context.CancelFunc{}
-	for ctx.Err() == nil {
-		others := k.cfg.Others()
-		for region, stop := range watched {
-			if !slices.Contains(others, region) {
-				stop()
-				delete(watched, region)
-			}
-		}
-		for _, region := range others {
-			if watched[region] == nil {
-				ctx, stop := context.WithCancel(ctx)
-				watched[region] = stop
-				watching.Go(func() { k.watch(ctx, region) })
-			}
-		}
-		_ = tick.Wait(ctx, redialAfter)
-	}
-}
-
-// watch keeps the profile of a region for as long as that region answers.
-func (k *Keeper) watch(ctx context.Context, region string) {
-	for ctx.Err() == nil {
+	fanout.Watch(ctx, k.cfg.Others, redialAfter, func(ctx context.Context, region string) {
 		err := k.watchOnce(ctx, region)
 		k.set(region, nil)
 		k.cfg.Logger.Debug("region sends no profile", "peer_region", region, "err", err)
-		_ = tick.Sleep(ctx, redialAfter)
-	}
+	})
 }
 
 func (k *Keeper) watchOnce(ctx context.Context, region string) error {

@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/recovery/recoverypb"
 )
@@ -149,24 +150,18 @@ type successor struct {
 
 // askSuccessor calls each region at once, and passes the results to each, one at a time.
 func (r *Region) askSuccessor(ctx context.Context, regions []string, each func(region string, next successor, err error)) {
-	ctx, cancel := context.WithTimeout(ctx, askWithin)
-	defer cancel()
 	id, _ := r.cfg.Member.Current()
-	var asking sync.WaitGroup
 	var one sync.Mutex
-	for _, name := range regions {
+	fanout.Tell(ctx, regions, askWithin, func(ctx context.Context, name string) {
 		conn, err := r.cfg.Peers.Conn(name)
 		if err != nil || name == r.cfg.Region.Region {
-			continue
+			return
 		}
-		asking.Go(func() {
-			reply, err := recoverypb.NewRecoveryClient(conn).Successor(ctx, &recoverypb.SuccessorRequest{ClusterId: id.ClusterID})
-			one.Lock()
-			defer one.Unlock()
-			each(name, successor{reply.GetClusterId(), paxosgroup.ReplicaID(reply.GetReplicasBelow())}, err)
-		})
-	}
-	asking.Wait()
+		reply, err := recoverypb.NewRecoveryClient(conn).Successor(ctx, &recoverypb.SuccessorRequest{ClusterId: id.ClusterID})
+		one.Lock()
+		defer one.Unlock()
+		each(name, successor{reply.GetClusterId(), paxosgroup.ReplicaID(reply.GetReplicasBelow())}, err)
+	})
 }
 
 func (r *Region) followSuccessor(ctx context.Context) (failed error) {

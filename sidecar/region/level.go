@@ -9,8 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/health"
 	"quorate/tick"
 )
@@ -97,19 +100,33 @@ type reader struct {
 
 type readers []reader
 
-// readers asks the other members. A region that does not answer may run any version. A gateway
+// readers asks the other members.
+func (c *connection) readers(ctx context.Context) readers {
+	members, answers := c.askMembers(ctx)
+	return c.readersOf(members, answers)
+}
+
+// askMembers returns a member of each other region, and the answers in the same order.
+func (c *connection) askMembers(ctx context.Context) (members []paxosgroup.Member, _ fanout.Answers[admin.RegionStatus]) {
+	var regions []string
+	for _, m := range c.main.Group().Status().Membership.All() {
+		if m.Region != c.cfg.Region && !slices.Contains(regions, m.Region) {
+			members, regions = append(members, m), append(regions, m.Region)
+		}
+	}
+	return members, c.region.others.AskEach(ctx, regions, c.region.clusterID)
+}
+
+// readersOf takes what askMembers returns. A region that does not answer may run any version. A gateway
 // that does not answer is taken to read the present level: it keeps that from rising, and nothing else.
-func (c *connection) readers(ctx context.Context) (all readers) {
+func (c *connection) readersOf(members []paxosgroup.Member, answers fanout.Answers[admin.RegionStatus]) (all readers) {
 	c.mu.Lock()
 	present := c.region.logLevel
 	c.mu.Unlock()
-	for _, m := range c.main.Group().Status().Membership.All() {
-		if m.Region == c.cfg.Region || slices.ContainsFunc(all, func(r reader) bool { return r.region == m.Region }) {
-			continue
-		}
+	for i, m := range members {
 		r := reader{region: m.Region, gateway: cluster.IsGateway(c.cfg, m), level: 1}
-		if there := c.region.others.Ask(ctx, m.Region, c.region.clusterID); there.Reachable {
-			r.level = there.LogLevelMax
+		if there := &answers.All[i]; there.Err == nil {
+			r.level = there.Value.LogLevelMax
 		} else if r.gateway {
 			r.level = max(present, 1)
 		}
@@ -162,10 +179,10 @@ func (c *connection) applyLevel(ctx context.Context, conn *pgx.Conn, content []b
 
 // RequireLevel implements shard.Connection.
 func (c *connection) RequireLevel(ctx context.Context, level int) error {
-	old := c.readers(ctx).below(level)
-	if len(old) > 0 { // a busy region misses single questions
-		again := c.readers(ctx).below(level)
-		old = slices.DeleteFunc(old, func(region string) bool { return !slices.Contains(again, region) })
+	members, answers := c.askMembers(ctx)
+	old := c.readersOf(members, answers).below(level)
+	if len(old) > 0 {
+		old = c.readersOf(members, answers.Again(ctx)).below(level)
 	}
 	if len(old) > 0 {
 		return fmt.Errorf("regions %s do not answer, or run a version that knows no shards or not so many: start or upgrade them first", strings.Join(old, ", "))

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -101,25 +100,10 @@ func (s *Seeder) othersNeedCopies(ctx context.Context) (need bool) {
 
 // Sources lists the regions that could supply an image at the given slot or later, the best first.
 func (s *Seeder) Sources(ctx context.Context, above paxosgroup.Slot) []string {
-	var mu sync.Mutex
-	var answers []admin.RegionStatus
-	var wg sync.WaitGroup
-	for _, r := range s.Region.Current().Regions {
-		if r.Name == s.Region.Region || r.IsGateway() {
-			continue
-		}
-		wg.Go(func() {
-			there := s.Peers.Ask(ctx, r.Name, s.ClusterID)
-			if !there.Reachable || there.State != admin.StateFollowing && there.State != admin.StateLeading || there.Applied < above {
-				return
-			}
-			there.Name = r.Name
-			mu.Lock()
-			answers = append(answers, there)
-			mu.Unlock()
-		})
-	}
-	wg.Wait()
+	others := s.Region.Names(func(r config.Region) bool { return r.Name != s.Region.Region && !r.IsGateway() })
+	answers := slices.DeleteFunc(s.Peers.AskEach(ctx, others, s.ClusterID).NearestFirst(), func(there admin.RegionStatus) bool {
+		return there.State != admin.StateFollowing && there.State != admin.StateLeading || there.Applied < above
+	})
 	return s.Region.Record().DrainedLast(rankSources(answers))
 }
 

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fanout"
 )
 
 // ImageSources returns Sources with those last whose types have other OIDs than the leader's. An
@@ -19,19 +19,14 @@ func (s *Seeder) ImageSources(ctx context.Context, above paxosgroup.Slot) []stri
 	if len(regions) < 2 {
 		return regions
 	}
-	reports := make([]*diagnosispb.Report, len(regions))
-	var asking sync.WaitGroup
-	for i, region := range regions {
-		asking.Go(func() {
-			if conn, err := s.Peers.Conn(region); err != nil {
-				reports[i] = diagnosis.Unexamined(region, err)
-			} else {
-				reports[i] = diagnosis.Region(ctx, region, conn)
-			}
-		})
-	}
-	asking.Wait()
-	differing := diagnosis.OtherTypeNumbers(reports)
+	reports := fanout.Ask(ctx, regions, fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Report, error) {
+		conn, err := s.Peers.Conn(region)
+		if err != nil {
+			return diagnosis.Unexamined(region, err), err
+		}
+		return diagnosis.Region(ctx, region, conn), nil
+	})
+	differing := diagnosis.OtherTypeNumbers(reports.Values())
 	slices.SortStableFunc(regions, func(a, b string) int { return cmp.Compare(min(len(differing[a]), 1), min(len(differing[b]), 1)) })
 	return regions
 }

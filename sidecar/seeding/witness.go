@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,6 +12,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/sidecarpb"
 )
 
@@ -65,34 +65,22 @@ func beginOf(ctx context.Context, conn *grpc.ClientConn, clusterID uint64, shard
 // disk in enough databases that this log is not needed. A gateway's is never needed, and
 // members tells whether this region is one.
 func WitnessBase(ctx context.Context, cfg *config.Config, members paxosgroup.Membership, peers *cluster.Clients, clusterID uint64, shard string, from paxosgroup.Slot) (paxosgroup.Base, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	var mu sync.Mutex
+	others := cfg.Names(func(r config.Region) bool { return r.Name != cfg.Region && !r.IsGateway() })
+	begins := fanout.Ask(ctx, others, 2*time.Second, func(ctx context.Context, region string) (begin, error) {
+		conn, err := peers.Conn(region)
+		if err != nil {
+			return begin{}, err
+		}
+		return beginOf(ctx, conn, clusterID, shard)
+	})
 	var bases []paxosgroup.Base
 	var durable []paxosgroup.Slot
-	var asking sync.WaitGroup
-	for _, r := range cfg.Current().Regions {
-		if r.Name == cfg.Region || r.IsGateway() {
-			continue
+	for _, b := range begins.NearestFirst() {
+		bases = append(bases, b.base)
+		if b.kind == cluster.MemberKind(paxosgroup.Voter) {
+			durable = append(durable, b.durable)
 		}
-		asking.Go(func() {
-			conn, err := peers.Conn(r.Name)
-			if err != nil {
-				return
-			}
-			b, err := beginOf(ctx, conn, clusterID, shard)
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			bases = append(bases, b.base)
-			if b.kind == cluster.MemberKind(paxosgroup.Voter) {
-				durable = append(durable, b.durable)
-			}
-		})
 	}
-	asking.Wait()
 	var best *paxosgroup.Base
 	short := false
 	for i := range bases {

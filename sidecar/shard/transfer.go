@@ -17,6 +17,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/sidecarpb"
 )
 
@@ -90,38 +91,42 @@ func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Re
 	if st.Role != paxosgroup.Leader {
 		return handedOver{}, &admin.NotLeaderError{Leader: s.Leader()}
 	}
-	var target paxosgroup.ReplicaID
-	for _, m := range st.Membership.Members {
-		if m.Region == to && m.Kind == paxosgroup.Voter {
-			target = m.ID
-		}
-	}
-	if target == 0 {
+	if !slices.ContainsFunc(st.Membership.Members, func(m paxosgroup.Member) bool { return m.Region == to && m.Kind == paxosgroup.Voter }) {
 		return handedOver{}, &admin.CannotLeadError{Region: to, Reason: "it has no voter with a database"}
 	}
-	ask := func(ctx context.Context) admin.RegionStatus { return s.others.Ask(ctx, to, s.set.clusterID) }
 	var answer admin.RegionStatus
-	if reason := awaitNear(ctx, func() admin.RegionStatus { answer = ask(ctx); return answer }, near); reason != "" {
+	reason := awaitNear(ctx, func() admin.RegionStatus { answer = s.others.Ask(ctx, to, s.set.clusterID); return answer }, near)
+	if reason = cmp.Or(reason, voteless(answer, s.group.Status().Membership)); reason != "" {
 		return handedOver{}, cannotLead(answer, reason)
 	}
-	latest := keepAsking(ctx, ask)
+	latest := keepAsking(ctx, func(ctx context.Context) fanout.Answers[admin.RegionStatus] {
+		return s.others.AskEach(ctx, []string{to}, s.set.clusterID)
+	})
 	since, release, err := open.holdClients(ctx, to)
 	if err != nil {
 		latest()
 		return handedOver{}, err
 	}
-	last := latest()
-	if last != nil && !last.Reachable { // a busy region misses single questions
-		last = new(ask(ctx))
+	if last := latest(); last != nil {
+		answer = last.Again(ctx).All[0].Value
+		if reason := cmp.Or(unfit(answer, near), voteless(answer, s.group.Status().Membership)); reason != "" {
+			release(true)
+			return handedOver{}, cannotLead(answer, reason)
+		}
 	}
-	if reason := unfit(last, near); reason != "" {
-		release(true)
-		return handedOver{}, cannotLead(*last, reason)
-	}
-	h, err := s.askHandOver(ctx, target, why, open.force)
+	h, err := s.askHandOver(ctx, answer.ReplicaID, why, open.force)
 	release(s.leadsOn(ctx))
 	h.begun = Paused(h.begun, since)
 	return h, err
+}
+
+// voteless says why the sidecar that has answered cannot be elected; "" if it can. A region that has lost its disk
+// follows as a learner for a moment, while the members still have its former replica as the voter.
+func voteless(r admin.RegionStatus, among paxosgroup.Membership) string {
+	if m, ok := among.Incoming().Member(r.ReplicaID); ok && m.Region == r.Name && m.Kind == paxosgroup.Voter {
+		return ""
+	}
+	return "it has joined as a new replica, which has no vote yet: repeat the command when paxosctl member list shows it as a voter"
 }
 
 // cannotLead returns the refusal of a region, with the state of its database if that is the cause.
@@ -148,9 +153,9 @@ func (s *Shard) leadsOn(ctx context.Context) bool {
 
 // keepAsking asks a region for its state until latest is called, which returns the last answer.
 // Clients may take half a minute to get ready, and it costs them nothing.
-func keepAsking(ctx context.Context, ask func(context.Context) admin.RegionStatus) (latest func() *admin.RegionStatus) {
+func keepAsking[T any](ctx context.Context, ask func(context.Context) T) (latest func() *T) {
 	ctx, cancel := context.WithCancel(ctx)
-	var last atomic.Pointer[admin.RegionStatus]
+	var last atomic.Pointer[T]
 	go func() {
 		for ctx.Err() == nil {
 			if r := ask(ctx); ctx.Err() == nil {
@@ -162,21 +167,18 @@ func keepAsking(ctx context.Context, ask func(context.Context) admin.RegionStatu
 			}
 		}
 	}()
-	return func() *admin.RegionStatus {
+	return func() *T {
 		cancel()
 		return last.Load()
 	}
 }
 
-// unfit says why a region that was near cannot take over after all; "" if it can. r may be nil.
-func unfit(r *admin.RegionStatus, near time.Duration) string {
-	if r == nil {
-		return ""
-	}
-	if reason := unready(*r); reason != "" || near == 0 || r.Lag <= nearLagMax && !r.Decoding {
+// unfit says why a region that was near cannot take over after all; "" if it can.
+func unfit(r admin.RegionStatus, near time.Duration) string {
+	if reason := unready(r); reason != "" || near == 0 || r.Lag <= nearLagMax && !r.Decoding {
 		return reason
 	}
-	return tooFarBehind(*r)
+	return tooFarBehind(r)
 }
 
 func tooFarBehind(r admin.RegionStatus) string {

@@ -133,7 +133,7 @@ func TestRegionFailsWhileClientsGetReady(t *testing.T) {
 					return tc.later
 				})
 				time.Sleep(10 * time.Second)
-				if reason := unfit(latest(), tc.near); !strings.HasPrefix(reason, tc.refused) || (reason == "") != (tc.refused == "") {
+				if reason := unfit(*latest(), tc.near); !strings.HasPrefix(reason, tc.refused) || (reason == "") != (tc.refused == "") {
 					t.Errorf("refused with %q, want %q", reason, tc.refused)
 				}
 			})
@@ -172,6 +172,25 @@ func TestSuccessorsOfAGroupAtRest(t *testing.T) {
 		peers := []paxosgroup.PeerStatus{{LastHeard: now.Add(-tc.silent[0])}, {LastHeard: now.Add(-tc.silent[1])}}
 		if got := answering(peers, now, 3*time.Second); len(got) != tc.want {
 			t.Errorf("%s: %d answer, want %d", tc.name, len(got), tc.want)
+		}
+	}
+}
+
+// Writes would pause for a replica that is gone.
+func TestWipedRegionCannotLeadBeforeItsVote(t *testing.T) {
+	former, learner := paxosgroup.Member{ID: 2, Region: "r2", Kind: paxosgroup.Voter}, paxosgroup.Member{ID: 4, Region: "r2", Kind: paxosgroup.Learner}
+	voter := paxosgroup.Member{ID: 4, Region: "r2", Kind: paxosgroup.Voter}
+	for _, tc := range []struct {
+		name    string
+		members []paxosgroup.Member
+		refused bool
+	}{
+		{"it is no member of this group yet", []paxosgroup.Member{former}, true},
+		{"it learns", []paxosgroup.Member{former, learner}, true},
+		{"it has the vote", []paxosgroup.Member{voter}, false},
+	} {
+		if reason := voteless(admin.RegionStatus{Name: "r2", ReplicaID: 4}, paxosgroup.Membership{Members: tc.members}); (reason != "") != tc.refused {
+			t.Errorf("%s: refused with %q", tc.name, reason)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +15,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/shardlog/shardlogpb"
 )
 
@@ -75,25 +75,11 @@ type regionBase struct {
 
 // bases asks all other members at once. The nearest comes first.
 func (r *Remote) bases(ctx context.Context, shard string, group Group) (answers []regionBase, silent []string) {
-	ctx, cancel := context.WithTimeout(ctx, baseWithin)
-	defer cancel()
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, region := range r.Others(group) {
-		asking.Go(func() {
-			reply, err := r.read(ctx, region, shard, 0, 0)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				silent = append(silent, region)
-				return
-			}
-			answers = append(answers, regionBase{region, paxosgroup.Slot(reply.Base)})
-		})
-	}
-	asking.Wait()
-	slices.Sort(silent)
-	return answers, silent
+	all := fanout.Ask(ctx, r.Others(group), baseWithin, func(ctx context.Context, region string) (regionBase, error) {
+		reply, err := r.read(ctx, region, shard, 0, 0)
+		return regionBase{region, paxosgroup.Slot(reply.GetBase())}, err
+	})
+	return all.NearestFirst(), all.Silent()
 }
 
 // LowestBase returns the slot after which the longest log of a shard begins, among this region and the members

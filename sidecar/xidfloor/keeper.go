@@ -13,6 +13,7 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/replication/xid"
+	"quorate/sidecar/fanout"
 	"quorate/tick"
 )
 
@@ -291,11 +292,7 @@ func (k *Keeper) BeforeWrites(ctx context.Context, previous string) error {
 	}
 	exact := previous == k.cfg.Region || k.ask(ctx, previous)
 	if previous == "" {
-		var asking sync.WaitGroup
-		for _, region := range k.cfg.Others() {
-			asking.Go(func() { k.ask(ctx, region) })
-		}
-		asking.Wait()
+		fanout.Tell(ctx, k.cfg.Others(), fanout.OwnLimit, func(ctx context.Context, region string) { k.ask(ctx, region) })
 	}
 	k.mu.Lock()
 	goal, next, member := k.floor, k.last.next, k.member

@@ -2,16 +2,14 @@ package xidfloor
 
 import (
 	"context"
-	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/xidfloor/xidfloorpb"
-	"quorate/tick"
 )
 
 // Tests lengthen these.
@@ -31,39 +29,13 @@ type report struct {
 	growth uint64 // since the one before, if that was recent
 }
 
-// watchAll watches every region that is or becomes one of the others, until ctx ends.
+// watchAll raises the floor to those of the other regions until ctx ends. One of an older version has none.
 func (k *Keeper) watchAll(ctx context.Context) {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	watched := map[string]context.CancelFunc{}
-	for ctx.Err() == nil {
-		others := k.cfg.Others()
-		for region, stop := range watched {
-			if !slices.Contains(others, region) {
-				stop()
-				delete(watched, region)
-			}
-		}
-		for _, region := range others {
-			if watched[region] == nil {
-				ctx, stop := context.WithCancel(ctx)
-				watched[region] = stop
-				watching.Go(func() { k.watch(ctx, region) })
-			}
-		}
-		_ = tick.Wait(ctx, redialAfter)
-	}
-}
-
-// watch raises the floor to another region's until ctx ends. One of an older version has none.
-func (k *Keeper) watch(ctx context.Context, region string) {
-	for ctx.Err() == nil {
-		err := k.watchOnce(ctx, region)
-		if ctx.Err() == nil {
+	fanout.Watch(ctx, k.cfg.Others, redialAfter, func(ctx context.Context, region string) {
+		if err := k.watchOnce(ctx, region); ctx.Err() == nil {
 			k.cfg.Logger.Debug("region does not report its transaction ids", "peer_region", region, "err", err)
 		}
-		_ = tick.Sleep(ctx, redialAfter)
-	}
+	})
 }
 
 func (k *Keeper) watchOnce(ctx context.Context, region string) error {

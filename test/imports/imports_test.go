@@ -55,6 +55,11 @@ var rules = []rule{
 		"every other package may wait for the tick",
 	},
 	{
+		[]string{"sidecar/fanout"},
+		[]string{"quorate/sidecar", "google.golang.org/grpc"},
+		"every package of the sidecar may ask the regions, in whatever way",
+	},
+	{
 		[]string{"sidecar/shard"},
 		[]string{"quorate/sidecar/region", "quorate/sidecar/admin/adminserver"},
 		"a shard sees its region through interfaces, and needs only the types of package admin",
