@@ -9,7 +9,7 @@
 //   - Every slot between the mark and that index was read. Void entries never count.
 //   - There is no verdict across a truncation, a recovery, or a change of which log orders a shard.
 //   - Calls share read indexes and what was read. A call reads from the newest slot backwards, and
-//     waits for nothing that lies more than one piece before its own mark.
+//     waits for nothing that lies more than one stretch of slots before its own mark.
 //
 // Assumed: a request that began before the verdict cannot write in a later term of the lost region.
 // The horizon of that term and quorate.send_tag see to that.

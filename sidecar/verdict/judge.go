@@ -79,7 +79,7 @@ func (j *Judge) Await(ctx context.Context, from *Mark, lost string) (*Findings, 
 	if from == nil || from.judge != j { // a recovery replaces all parts of the sidecar
 		return nil, errRecovered
 	}
-	pieces := make([][]excerpt, len(from.readers))
+	excerpts := make([][]excerpt, len(from.readers))
 	g, ctx := errgroup.WithContext(ctx)
 	for i, r := range from.readers {
 		g.Go(func() error {
@@ -90,12 +90,12 @@ func (j *Judge) Await(ctx context.Context, from *Mark, lost string) (*Findings, 
 			if end.leader == lost {
 				return ErrStillLeads
 			}
-			pieces[i], err = r.between(ctx, from.slots[i], end.slot)
+			excerpts[i], err = r.between(ctx, from.slots[i], end.slot)
 			return err
 		})
 	}
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	return &Findings{lost: lost, excerpts: slices.Concat(pieces...)}, nil
+	return &Findings{lost: lost, excerpts: slices.Concat(excerpts...)}, nil
 }

@@ -228,7 +228,7 @@ func TestAThousandCalls(t *testing.T) {
 		}
 		l.learn()
 		old, slow := markOf(j, l), make(chan struct{})
-		for range 2 * pieceSlots {
+		for range 2 * stretchSlots {
 			l.choose(paxosgroup.Entry{})
 		}
 		l.stalls = func(from paxosgroup.Slot) {
@@ -272,7 +272,7 @@ func TestAThousandCalls(t *testing.T) {
 func TestSearchIsBoundedInBytes(t *testing.T) {
 	l, j := newModelLog(lost), &Judge{}
 	from, large := markOf(j, l), make([]byte, 1<<20)
-	for range searchBytesMax/len(large) + 2*pieceSlots {
+	for range searchBytesMax/len(large) + 2*stretchSlots {
 		l.choose(paxosgroup.Entry{Payload: large})
 	}
 	l.open("r2")
@@ -289,7 +289,7 @@ func TestPiecesCountFromTheirCommit(t *testing.T) {
 		from := markOf(j, l)
 		l.write(entry.Payload{Type: entry.TypePiece, Attempt: 7, Fragment: 1, Body: contentsMessage})
 		large := entry.Payload{Type: entry.TypePiece, Attempt: 7, Fragment: 2, Body: make([]byte, 1<<20)}
-		for encoded, n := large.Append(nil), 0; !commits && n < searchBytesMax>>20+2*pieceSlots; n++ {
+		for encoded, n := large.Append(nil), 0; !commits && n < searchBytesMax>>20+2*stretchSlots; n++ {
 			l.choose(paxosgroup.Entry{Kind: paxosgroup.KindData, Term: l.judge.Term, Number: l.judge.Next, Region: lost, Payload: encoded})
 		}
 		l.write(entry.Payload{Type: entry.TypeCommit, Attempt: map[bool]uint64{true: 7, false: 8}[commits], Fragment: 1})

@@ -16,14 +16,14 @@ const (
 	searchSlotsMax = 1 << 17
 	searchBytesMax = 256 << 20
 
-	// pieceSlots is the size of the pieces in which a log is read. They begin at its multiples,
+	// stretchSlots is the size of the stretches in which a log is read. They begin at its multiples,
 	// so that calls with different marks need the same ones.
-	pieceSlots = 64
-	readBytes  = 256 << 10
+	stretchSlots = 64
+	readBytes    = 256 << 10
 
-	// Pieces are kept for piecesKeptFor, and no more than piecesMax of them.
-	piecesKeptFor = 30 * time.Second
-	piecesMax     = 2 * searchSlotsMax / pieceSlots
+	// Stretches are kept for stretchesKeptFor, and no more than stretchesMax of them.
+	stretchesKeptFor = 30 * time.Second
+	stretchesMax     = 2 * searchSlotsMax / stretchSlots
 )
 
 // reader reads one log for all calls.
@@ -31,16 +31,16 @@ type reader struct {
 	log     Log
 	barrier barrier
 
-	mu     sync.Mutex
-	pieces map[span]func() (*piece, error) // each function reads once; nil: none is kept
+	mu        sync.Mutex
+	stretches map[span]func() (*stretch, error) // each function reads once; nil: none is kept
 }
 
 // span is the slots from first to last.
 type span struct{ first, last paxosgroup.Slot }
 
-// excerpt is the part of a piece after a slot.
+// excerpt is the part of a stretch after a slot.
 type excerpt struct {
-	*piece
+	*stretch
 	after paxosgroup.Slot
 }
 
@@ -62,8 +62,8 @@ func (r *reader) between(ctx context.Context, from, end paxosgroup.Slot) (found 
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("the log was not searched in time: %w", context.Cause(ctx))
 		}
-		s := span{first: max(end-end%pieceSlots, base+1), last: end}
-		p, err := r.piece(s)
+		s := span{first: max(end-end%stretchSlots, base+1), last: end}
+		p, err := r.stretch(s)
 		switch {
 		case errors.Is(err, runner.ErrCompacted):
 			return nil, errTruncated
@@ -77,20 +77,20 @@ func (r *reader) between(ctx context.Context, from, end paxosgroup.Slot) (found 
 	return found, nil
 }
 
-// piece reads a span, unless another call has or does.
-func (r *reader) piece(s span) (*piece, error) {
+// stretch reads a span, unless another call has or does.
+func (r *reader) stretch(s span) (*stretch, error) {
 	r.mu.Lock()
-	if r.pieces == nil {
-		r.pieces = map[span]func() (*piece, error){}
-		time.AfterFunc(piecesKeptFor, r.forget)
+	if r.stretches == nil {
+		r.stretches = map[span]func() (*stretch, error){}
+		time.AfterFunc(stretchesKeptFor, r.forget)
 	}
-	read := r.pieces[s]
+	read := r.stretches[s]
 	if read == nil {
-		if len(r.pieces) >= piecesMax {
-			clear(r.pieces)
+		if len(r.stretches) >= stretchesMax {
+			clear(r.stretches)
 		}
-		read = sync.OnceValues(func() (*piece, error) { return readPiece(r.log, s) })
-		r.pieces[s] = read
+		read = sync.OnceValues(func() (*stretch, error) { return readStretch(r.log, s) })
+		r.stretches[s] = read
 	}
 	r.mu.Unlock()
 	return read()
@@ -99,5 +99,5 @@ func (r *reader) piece(s span) (*piece, error) {
 func (r *reader) forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.pieces = nil
+	r.stretches = nil
 }

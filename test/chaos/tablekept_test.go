@@ -17,7 +17,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "void entries count",
 		breaks: "a COMMIT succeeds whose entry has no effect",
-		edits:  []edit{{"sidecar/verdict/piece.go", "if d.Verdict != paxosgroup.Effective", "if !ON && d.Verdict != paxosgroup.Effective"}},
+		edits:  []edit{{"sidecar/verdict/stretch.go", "if d.Verdict != paxosgroup.Effective", "if !ON && d.Verdict != paxosgroup.Effective"}},
 		tests:  []string{"sidecar/verdict TestAwaitAgainstTheTruth"},
 	},
 	{

@@ -8,8 +8,8 @@ import (
 	"quorate/replication/entry"
 )
 
-// piece is what matters in consecutive slots of a log. It never changes.
-type piece struct {
+// stretch is what matters in consecutive slots of a log. It never changes.
+type stretch struct {
 	facts   []fact
 	placed  paxosgroup.Slot // of the last placement; 0: it has none
 	bytes   int             // without those of running transactions, which any session can write without a bound
@@ -28,8 +28,8 @@ type fact struct {
 	attempt  uint64
 }
 
-func readPiece(log Log, s span) (*piece, error) {
-	p := &piece{}
+func readStretch(log Log, s span) (*stretch, error) {
+	p := &stretch{}
 	for next := s.first; next <= s.last; {
 		batch, err := log.Read(next, readBytes)
 		if err != nil {
@@ -47,7 +47,7 @@ func readPiece(log Log, s span) (*piece, error) {
 	return p, nil
 }
 
-func (p *piece) add(d *paxosgroup.Delivered) error {
+func (p *stretch) add(d *paxosgroup.Delivered) error {
 	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData {
 		p.bytes += len(d.Entry.Payload)
 		return nil
