@@ -59,7 +59,11 @@ func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 	}
 	main := se.shard.IsMain()
 	se.sweepUnreported(ctx)
-	se.mu.Update(se.shard.beginHandOver)
+	var may bool
+	se.mu.Update(func() { may = se.shard.beginHandOver() })
+	if !may {
+		return h, fmt.Errorf("%w, because the database of region %s is about to be repaired, and the regions elect another leader: see paxosctl status", admin.ErrNotTransferred, se.cfg.Region)
+	}
 	if main {
 		defer se.conn.DrainGlobals(false)
 		se.conn.DrainGlobals(true)

@@ -18,7 +18,11 @@ import (
 // no local commit is left that is not effective.
 func (se *Session) promote(ctx context.Context, ballot paxosgroup.Ballot) error {
 	begun := time.Now()
-	se.mu.Update(se.shard.beginPromotion) // see Expedite
+	var may bool
+	se.mu.Update(func() { may = se.shard.beginPromotion() }) // see Expedite
+	if !may {
+		return nil // RunRoles finds out why
+	}
 	se.log.Info("elected: opening the database for writes", "ballot", ballot.String(), "reason", se.shard.movedBecause(se.group.Status()))
 	done, err := se.whileLeading(ctx, ballot, func(ctx context.Context) error { return se.openForWrites(ctx, ballot) })
 	switch {

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"slices"
 	"time"
 
 	"quorate/paxosgroup"
@@ -15,9 +16,26 @@ import (
 // This file has every assignment to a shard's state, proposing, restart, open and settled, as named
 // transitions. The caller of each function here holds the monitor, except of Snapshot, and wakes
 // the watchers after a transition.
+//
+// A transition that takes the database out of service is allowed in every state. One towards service goes
+// through enter, which refuses it in a wrong state. Main's goroutine closes the database for all shards, so
+// another shard may be in the middle of a step then: the end of that step must not hide the repair.
 
 // State is what paxosctl status shows as STATE: one of the constants admin.StateStarting and so on.
 type State string
+
+// workingStates has the states in which RunRoles makes its steps. Only a new session leads back to them.
+var workingStates = []State{admin.StateStarting, admin.StateFollowing, admin.StatePromoting, admin.StateLeading, admin.StateDemoting}
+
+// enter changes the state if it is one of from, and reports whether it was.
+func (s *Shard) enter(to State, from ...State) bool {
+	if !slices.Contains(from, s.role.state) {
+		s.log.Info("change of state refused", "from", string(s.role.state), "to", string(to))
+		return false
+	}
+	s.role.state = to
+	return true
+}
 
 // roleState is the part that one incarnation of the database plays in the shard. The zero
 // value stands for a database that no session has checked yet.
@@ -181,15 +199,15 @@ func (s *Shard) StartOver() {
 	s.role.restart = paxosgroup.Ballot{}
 }
 
-// beginDemotion begins to settle after another region's opening.
+// beginDemotion begins to settle after another region's opening. Proposals end in any state.
 func (s *Shard) beginDemotion() {
-	s.role.state = admin.StateDemoting
+	s.enter(admin.StateDemoting, workingStates...)
 	s.setSettled(false)
 	s.stopProposing()
 }
 
 // beginHandOver begins a planned transfer. Commits in flight are still proposed.
-func (s *Shard) beginHandOver() { s.role.state = admin.StateDemoting }
+func (s *Shard) beginHandOver() bool { return s.enter(admin.StateDemoting, workingStates...) }
 
 // FenceClosed records that the fence is closed.
 func (s *Shard) FenceClosed() { s.role.open = false }
@@ -207,20 +225,23 @@ func (s *Shard) fenceOpened(now time.Time) {
 	s.set.transactionIDs().Look()
 }
 
-// follow lets replay continue: every local commit is known to be effective.
+// follow ends a demotion, and lets replay continue: every local commit is known to be effective.
 func (s *Shard) follow() {
-	s.role.state = admin.StateFollowing
-	s.setSettled(true)
+	if s.enter(admin.StateFollowing, admin.StateDemoting) {
+		s.setSettled(true)
+	}
 }
 
-// logClosed is follow for the leader of a shard whose commits main's log orders next.
+// logClosed is a whole demotion, for the leader of a shard whose commits main's log orders next.
 func (s *Shard) logClosed() {
 	s.role.proposing = paxosgroup.Ballot{}
-	s.follow()
+	if s.enter(admin.StateFollowing, workingStates...) {
+		s.setSettled(true)
+	}
 }
 
-// beginPromotion records that this region was elected.
-func (s *Shard) beginPromotion() { s.role.state = admin.StatePromoting }
+// beginPromotion records that this region was elected. role.Next promotes only a shard that has settled.
+func (s *Shard) beginPromotion() bool { return s.enter(admin.StatePromoting, admin.StateFollowing) }
 
 // endPromotion returns to following, unless the promotion has led elsewhere.
 func (s *Shard) endPromotion() {
@@ -251,8 +272,9 @@ func (s *Shard) ResumeTerm(ballot paxosgroup.Ballot) {
 	}
 }
 
-// Lead records that the region takes the shard's writes.
-func (s *Shard) Lead() { s.role.state = admin.StateLeading }
+// Lead records that the region takes the shard's writes. That follows a promotion, a transfer that was given up, or a
+// new term of the same region, which may begin after a restart or after either of these was interrupted.
+func (s *Shard) Lead() { s.enter(admin.StateLeading, workingStates...) }
 
 // AwaitRepair records that the database is divergent, while commits in flight are still proposed.
 func (s *Shard) AwaitRepair() { s.role.state = admin.StateRepairing }
