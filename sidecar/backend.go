@@ -203,7 +203,9 @@ func (b *backend) Gateway() admin.GatewayInfo {
 func (b *backend) register(server *grpc.Server) {
 	sidecarpb.RegisterRecordsServer(server, b.records())
 	verifypb.RegisterVerificationServer(server, &compare.Service{Serving: partOf(b, func(p *parts) *compare.Comparer { return p.comparer })})
-	adminpb.RegisterReplayServer(server, &control.ReplayService{Name: b.cfg.Region, Serving: partOf(b, func(p *parts) control.Region { return p.region })})
+	adminpb.RegisterReplayServer(server, &control.ReplayService{Name: b.cfg.Region, Serving: partOf(b, func(p *parts) control.Region {
+		return control.Region{Shards: p.region.Shards(), Stoppages: p.region.Stoppages(), AskSeeding: p.region.AskSeeding}
+	})})
 	archiverpb.RegisterBackupsServer(server, &archiver.Service{Serving: partOf(b, func(p *parts) *archiver.Archiver { return p.archiver })})
 	slotspb.RegisterReplicationSlotsServer(server, &replicationslots.OperatorService{Serving: partOf(b, func(p *parts) *replicationslots.Service { return p.slots })})
 	controlpb.RegisterShardChangesServer(server, &control.ChangeService{Serving: partOf(b, func(p *parts) *control.Placer { return p.placer })})

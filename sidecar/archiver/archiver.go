@@ -14,17 +14,26 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/replaystop"
 	"quorate/sidecar/shard"
 	"quorate/snapshot/snapshotpb"
 )
 
+// Shards are those of this region.
+type Shards interface {
+	Main() *shard.Shard
+	All() []*shard.Shard
+	Find(name string) (*shard.Shard, error)
+	Groups() (running []cluster.ShardGroup, pending string)
+}
+
 // Config is what an Archiver needs.
 type Config struct {
 	Region        *config.Config
 	ClusterID     uint64
-	Shards        *shard.Set
+	Shards        Shards
 	Images        snapshotpb.SnapshotServer // of this region's database
 	Busy          func() float64            // the load of the CPUs, from 0 to 1
 	Stoppages     *replaystop.History

@@ -14,10 +14,14 @@ import (
 )
 
 // Region is what the commands on replay need of a region that takes part in the cluster.
-type Region interface {
-	Shards() *shard.Set
-	Stoppages() *replaystop.History
-	AskSeeding() (string, error)
+type Region struct {
+	Shards interface {
+		Main() *shard.Shard
+		All() []*shard.Shard
+		StoppedAt(paxosgroup.Slot) *shard.Shard
+	}
+	Stoppages  *replaystop.History
+	AskSeeding func() (string, error)
 }
 
 // ReplayService lets operators resume replay where it has stopped, if automatic healing
@@ -35,11 +39,11 @@ func (m *ReplayService) Stops(context.Context, *adminpb.StopsRequest) (*adminpb.
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	halts := map[string]shard.Halt{}
-	for _, s := range region.Shards().All() {
+	for _, s := range region.Shards.All() {
 		halts[s.StopKey()] = s.Snapshot().Halt
 	}
 	r := &adminpb.StopsResponse{Region: m.Name}
-	for _, st := range region.Stoppages().All() {
+	for _, st := range region.Stoppages.All() {
 		halt := halts[st.Shard]
 		stop := &adminpb.Stop{
 			Shard: st.Shard, Slot: uint64(st.Slot), Transaction: st.Transaction, Region: st.Region, Statement: st.Statement, Table: st.Table, Key: st.Key,
@@ -73,17 +77,17 @@ func (m *ReplayService) Mend(ctx context.Context, r *adminpb.MendRequest) (*admi
 	var done string
 	switch r.How {
 	case "repair":
-		done, err = region.Shards().StoppedAt(0).AskRepair(ctx)
+		done, err = region.Shards.StoppedAt(0).AskRepair(ctx)
 	case "seed":
 		done, err = region.AskSeeding()
 	case "skip":
-		done, err = region.Shards().StoppedAt(paxosgroup.Slot(r.Slot)).Skip(paxosgroup.Slot(r.Slot))
+		done, err = region.Shards.StoppedAt(paxosgroup.Slot(r.Slot)).Skip(paxosgroup.Slot(r.Slot))
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "unknown method %q: use repair, seed or skip", r.How)
 	}
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	region.Shards().Main().Logger().Warn("operator asked for a repair, a seeding or a skip", "method", r.How, "slot", r.Slot, "result", done)
+	region.Shards.Main().Logger().Warn("operator asked for a repair, a seeding or a skip", "method", r.How, "slot", r.Slot, "result", done)
 	return &adminpb.MendResponse{Done: done}, nil
 }

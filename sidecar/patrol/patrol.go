@@ -43,11 +43,17 @@ type Database interface {
 	RolesNotApplied() string
 }
 
+// Shards are those of this region.
+type Shards interface {
+	Main() *shard.Shard
+	Fresh(context.Context) (paxosgroup.Slot, error)
+}
+
 // Config is what a Patrol needs.
 type Config struct {
 	Region    *config.Config
 	ClusterID uint64
-	Shards    *shard.Set
+	Shards    Shards
 	Database  Database
 	Doubt     *doubt.State
 	Comparer  *compare.Comparer

@@ -22,11 +22,19 @@ import (
 	"quorate/tick"
 )
 
+// Shards are those of this region.
+type Shards interface {
+	Main() *shard.Shard
+	AllUnlocked() []*shard.Shard
+	Profiles() shard.Profiles
+	AddToStatus(annotate func(shard string, r *admin.RegionStatus))
+}
+
 // Config is what a Prover needs.
 type Config struct {
 	Region     *config.Config // of this region
 	ClusterID  uint64
-	Shards     *shard.Set
+	Shards     Shards
 	Health     *health.Board
 	Pipeline   func() Pipeline // it may block
 	LogFlushed func() uint64   // grows with each flush of main's log

@@ -57,12 +57,20 @@ func refuse(code, hint, format string, args ...any) *walsend.Error {
 	return &walsend.Error{Code: code, Message: fmt.Sprintf(format, args...), Hint: hint}
 }
 
+// Shards are those of this region.
+type Shards interface {
+	Main() *shard.Shard
+	Find(name string) (*shard.Shard, error)
+	TakesWrites(shard string) bool
+	AddConsumer(shardlog.Consumer)
+}
+
 // Config is what a Service needs.
 type Config struct {
 	Region    *config.Config // of this region
 	ClusterID uint64
 	Member    *cluster.Member
-	Shards    *shard.Set
+	Shards    Shards
 	Remote    *shardlog.Remote
 	Database  *pgserver.Server // nil in a witness
 	Snapshots snapshot.Source

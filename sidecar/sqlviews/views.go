@@ -23,11 +23,17 @@ import (
 	"quorate/tick"
 )
 
+// Shards are those of this region.
+type Shards interface {
+	WatchLeaders() *shard.LeaderWatch
+	Sessions() []*shard.Session
+}
+
 // Publisher writes the views through one connection.
 type Publisher struct {
 	Region      *config.Config // of this region
 	ClusterID   uint64
-	Shards      *shard.Set
+	Shards      Shards
 	Conn        *pgx.Conn
 	Health      *health.Board
 	Synchronous func() bool // whether COMMIT was seen to wait for the sidecar
