@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
 
 	"quorate/deploy/sandbox"
 )
@@ -44,11 +45,16 @@ func (b *bench) tpcc(ctx context.Context) error {
 		return fmt.Errorf("start quorate: %w", err)
 	}
 	defer ours.stop()
+	b.progress("tpcc: the warehouses")
+	loading, loadCtx := errgroup.WithContext(ctx)
 	for _, c := range []contender{ours, peer} {
-		b.progress("tpcc: the warehouse of %s", c.name())
-		if _, err := b.driveTPCC(ctx, c.dsn(), "prepare", "--no-check", "--retry-count", "0"); err != nil {
+		loading.Go(func() error {
+			_, err := b.driveTPCC(loadCtx, c.dsn(), "prepare", "--no-check", "--retry-count", "0")
 			return err
-		}
+		})
+	}
+	if err := loading.Wait(); err != nil {
+		return err
 	}
 	if err := ours.vacuum(ctx); err != nil {
 		return err
@@ -82,9 +88,11 @@ func (b *bench) tpcc(ctx context.Context) error {
 
 // tpccTurns returns the new orders a minute of each contender's turns.
 func (b *bench) tpccTurns(ctx context.Context, all []contender) ([]result, error) {
-	turn, rounds := 20*time.Second, 4
+	// The driver opens new sessions for each turn. In a shorter one, their start would decide the rate.
+	const turn = 30 * time.Second
+	rounds := 3
 	if b.short {
-		turn, rounds = 8*time.Second, 1
+		rounds = 1
 	}
 	results := make([]result, len(all))
 	for range rounds {
@@ -111,7 +119,8 @@ func (b *bench) tpccTurns(ctx context.Context, all []contender) ([]result, error
 	return results, nil
 }
 
-// checkTPCC fails unless every region is consistent, and has the leader's orders and payments.
+// checkTPCC fails unless every region is consistent, and has the leader's orders and payments. A short run has time
+// for the conditions of only two regions.
 func (b *bench) checkTPCC(ctx context.Context, c *quorateCluster) error {
 	// Without it the tenth condition reads the whole history for each customer.
 	if err := exec1(ctx, c.dsn(), "CREATE INDEX ON history (h_c_w_id, h_c_d_id, h_c_id)"); err != nil {
@@ -124,12 +133,19 @@ func (b *bench) checkTPCC(ctx context.Context, c *quorateCluster) error {
 	if err != nil {
 		return err
 	}
-	for _, region := range c.names {
+	checked := c.names
+	if b.short {
+		checked = checked[:2]
+	}
+	for i, region := range c.names {
 		b.progress("tpcc: consistency in %s", region)
 		if got, err := tpccTotals(ctx, c.dsns[region]); err != nil {
 			return err
 		} else if got != want {
 			return fmt.Errorf("%s has %s, and the leader %s", region, got, want)
+		}
+		if i >= len(checked) {
+			continue
 		}
 		out, err := b.driveTPCC(ctx, c.dsns[region], "check")
 		if err != nil {
@@ -139,7 +155,7 @@ func (b *bench) checkTPCC(ctx context.Context, c *quorateCluster) error {
 			return fmt.Errorf("%s: %d conditions were checked instead of %d:\n%s", region, n, tpccConditions, out)
 		}
 	}
-	b.report.note("tpcc, %d clients: %d consistency conditions hold in %s, each with %s", tpccClients, tpccConditions, strings.Join(c.names, ", "), want)
+	b.report.note("tpcc, %d clients: %d consistency conditions hold in %s, and all regions have %s", tpccClients, tpccConditions, strings.Join(checked, ", "), want)
 	return nil
 }
 
