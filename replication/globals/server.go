@@ -10,7 +10,9 @@ import (
 const LimitSetting = "quorate.connection_limit"
 
 // SidecarSessionsMax is the number of connections that a sidecar needs at most, beside one for each
-// region whose gateway has sessions that listen.
+// region whose gateway has sessions that listen. It leaves out the sessions for large transactions, which
+// only save time: without them such a transaction is sent and applied at its commit. It must not rise,
+// because followers refuse a lower limit of the database, and clusters have limits that earlier releases accepted.
 const SidecarSessionsMax = 33
 
 // Server is the part of a State that the log carries from level 6 on.
