@@ -223,7 +223,9 @@ func (d *decoder) sendPiece(ctx context.Context, r *running, body []byte, guess 
 		return d.giveUp(ctx, r)
 	}
 	r.attempt, r.count, r.changes = attempt, r.count+1, changes
-	r.sent, r.sentBytes = append(r.sent, entry.Reference{Number: number, Bytes: uint32(len(body))}), r.sentBytes+uint64(len(body))
+	if len(body) > 0 {
+		r.sent, r.sentBytes = append(r.sent, entry.Reference{Number: number, Bytes: uint32(len(body))}), r.sentBytes+uint64(len(body))
+	}
 	return nil
 }
 
@@ -259,6 +261,7 @@ func (d *decoder) onAbort(ctx context.Context, m []byte) error {
 	}
 	r.tx = *first.state
 	r.builder.RollBack(first.before)
+	cuts := r.sentBytes > r.builder.Taken()
 	for r.sentBytes > r.builder.Taken() {
 		last := &r.sent[len(r.sent)-1]
 		cut := uint32(min(uint64(last.Bytes), r.sentBytes-r.builder.Taken()))
@@ -270,7 +273,13 @@ func (d *decoder) onAbort(ctx context.Context, m []byte) error {
 	if r.sentBytes == 0 { // what follows may belong in another log
 		return d.giveUp(ctx, r)
 	}
-	return nil
+	if !cuts {
+		return nil
+	}
+	// Followers hold the locks of what was taken back, and the next piece may be long in coming.
+	d.enter(r)
+	defer d.leave()
+	return d.sendPiece(ctx, r, nil, false)
 }
 
 // attribute finds out which subtransactions wrote the n oldest messages of which that is not known.

@@ -52,6 +52,7 @@ func TestGuesses(t *testing.T) {
 			{"ALTER TABLE large ALTER id TYPE bigint", "ALTER TABLE large ALTER id TYPE bigint"},
 			{"CREATE INDEX ON ONLY parts (slow(-id))", ""},
 			{"CREATE INDEX ON empty (slow(id))", ""},
+			{"CREATE TABLE small€ (id int); CREATE INDEX ON small€ (slow(id))", ""},
 			{"CREATE INDEX ON cache (slow(id))", ""},
 			{"CREATE INDEX CONCURRENTLY ON small (slow(id))", ""},
 			{"ALTER TABLE large ADD note text", ""},
@@ -73,7 +74,8 @@ func TestGuesses(t *testing.T) {
 		}
 	})
 	t.Run("no client can make one", func(t *testing.T) {
-		guess, _ := messagesOf(t, own, client, "SELECT quorate.guess('CREATE INDEX', 'postgres', 'forged, public', NULL, NULL); CREATE INDEX ON small (slow(id))")
+		refused(t, client, "0A000", "SELECT quorate_fence.guess()")
+		guess, _ := messagesOf(t, own, client, `SET quorate.caller = '{"role": "forged", "search_path": "public"}'; CREATE INDEX ON small (slow(id))`)
 		if guess == nil || strings.Contains(string(guess), "forged") {
 			t.Errorf("the first guess is %s", guess)
 		}

@@ -301,13 +301,16 @@ const lastEventTrigger = `"~quorate_number_types"`
 // dropCaptureTrigger fires before those of the application. See quorate.watch_drops.
 const dropCaptureTrigger = `"!quorate_ddl_drop_capture"`
 
+// guessTriggers send long commands ahead. See quorate.watch_long_commands.
+var guessTriggers = []string{`"!quorate_ddl_start_guess"`, `"!quorate_table_rewrite_guess"`}
+
 // eventTriggers lists our other event triggers, without the prefix of their names.
 var eventTriggers = []string{"ddl_start", "ddl_drop", "table_rewrite", "ddl_end", "ddl_end_capture"}
 
 // dropEventTriggers drops our event triggers, including those with names from earlier
 // versions.
 func dropEventTriggers(ctx context.Context, tx pgx.Tx) error {
-	names := []string{lastEventTrigger, dropCaptureTrigger}
+	names := append([]string{lastEventTrigger, dropCaptureTrigger}, guessTriggers...)
 	for _, name := range eventTriggers {
 		names = append(names, `"!quorate_`+name+`"`, "quorate_"+name)
 	}
@@ -352,6 +355,9 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 	}
 	if level >= LevelUnfinished {
 		triggers++ // dropCaptureTrigger
+	}
+	if level >= LevelPieces {
+		triggers += len(guessTriggers)
 	}
 	if have == want && listening == triggers && !demoted {
 		return nil

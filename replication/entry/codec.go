@@ -151,7 +151,7 @@ func (p *Payload) check(bodyBytes int) error {
 			return corrupt("attempt %d, fragment %d in a payload of type %d", p.Attempt, p.Fragment, p.Type)
 		}
 	case t == TypeFragment, t == TypePiece:
-		if p.Fragment == 0 || bodyBytes == 0 {
+		if p.Fragment == 0 || bodyBytes == 0 && t == TypeFragment {
 			return corrupt("fragment number %d with %d bytes", p.Fragment, bodyBytes)
 		}
 	case t == TypeCommit:

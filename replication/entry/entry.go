@@ -93,7 +93,7 @@ type Payload struct {
 	Body     []byte // Transaction, Fragment, Piece and records
 	Marks    []Mark // Marks
 	// Offset is where a Piece stands in the transaction's body. If that is before the end of the previous piece,
-	// a rollback to a savepoint has taken back what lies between.
+	// a rollback to a savepoint has taken back what lies between. A piece without a body says only that.
 	Offset uint64
 	// Guess says of a Piece that it ends with a message with GuessPrefix.
 	Guess bool

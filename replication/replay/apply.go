@@ -240,6 +240,9 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 	if err := a.finish(); err != nil {
 		return false, err
 	}
+	if a.changedSchema {
+		defer s.abandonSchemaChanges(nil) // that have begun during this batch
+	}
 	return s.commit(ctx, &batch[len(batch)-1], force)
 }
 
@@ -347,9 +350,10 @@ type applier struct {
 	lifts    lifts
 	touched  *touched // of a Repair; nil in ordinary replay
 
-	unpublishing unpublishing
-	admit        func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
-	guessed      *guessed                  // of a Running; nil: the last change was no guess
+	unpublishing  unpublishing
+	admit         func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
+	guessed       *guessed                  // of a Running; nil: the last change was no guess
+	changedSchema bool                      // in this batch
 
 	tx      *Transaction
 	bodies  int           // number of bodies of tx begun so far

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/entry"
+	"quorate/replication/verify"
 )
 
 // command runs something that may change anything, including the session's settings.
@@ -15,6 +16,10 @@ func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []by
 		// In the log, the command may read rows that are missing here, or change their
 		// structure.
 		return errSchemaChanged
+	}
+	if a.admit == nil && name != verify.Command {
+		a.changedSchema = true
+		a.s.abandonSchemaChanges(nil) // or the command might wait for them
 	}
 	if err := a.settle(); err != nil {
 		return err

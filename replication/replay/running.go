@@ -41,6 +41,7 @@ type Running struct {
 	cancel          context.CancelCauseFunc
 	stopped         <-chan struct{} // closed when it is abandoned, has failed or has committed
 	failed          atomic.Bool     // another try would meet the same error
+	changesSchema   atomic.Bool     // it has begun a schema change
 
 	mu     sync.Mutex
 	bodies []Body
@@ -163,6 +164,18 @@ func (s *Session) AbandonRunning(why string) {
 	defer s.running.mu.Unlock()
 	for _, r := range s.running.all {
 		r.Abandon(why)
+	}
+}
+
+// abandonSchemaChanges abandons those that have begun a schema change, except for one. What a command does, such as
+// the names that it chooses, depends on the commands before it, and another one now precedes their commits.
+func (s *Session) abandonSchemaChanges(except *Running) {
+	s.running.mu.Lock()
+	defer s.running.mu.Unlock()
+	for _, r := range s.running.all {
+		if r != except && r.changesSchema.Load() {
+			r.Abandon("another transaction has changed the schema meanwhile")
+		}
 	}
 }
 
@@ -300,6 +313,9 @@ func (r *Running) admit(c *entry.Change) error {
 	case c.Op == entry.Truncate || c.Op == entry.DDL || c.Prefix == entry.GuessPrefix || c.Prefix == entry.ContentsPrefix:
 		if p := r.parent; p.cfg.Builder.HasIndexes() || !p.follows.Load() || !r.mayChangeSchema() {
 			return errors.New("it changes the schema while an index is built or an image is taken, or first in a term")
+		}
+		if c.Op == entry.DDL || c.Prefix == entry.GuessPrefix {
+			r.changesSchema.Store(true)
 		}
 	case c.Prefix == entry.SessionPrefix || c.Prefix == entry.LargeObjectPrefix || c.Prefix == entry.AnalyzePrefix || c.Prefix == entry.TruncatedPrefix || c.Prefix == entry.PublishedPrefix:
 	case strings.HasPrefix(c.Prefix, entry.ReservedPrefix):

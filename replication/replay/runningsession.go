@@ -93,6 +93,9 @@ func (s *Session) adopt(ctx context.Context, t *Transaction) (committed bool, er
 		return false, nil
 	}
 	s.running.schema.Add(1)
+	if r.changesSchema.Load() {
+		defer s.abandonSchemaChanges(r)
+	}
 	err = s.commitIn(ctx, r.session, t)
 	if err == nil {
 		return true, s.forgetPlans(ctx)

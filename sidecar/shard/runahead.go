@@ -78,6 +78,9 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		run.running.Abandon("it was rolled back to a savepoint")
 		run.cut(p.Offset)
 	}
+	if len(p.Body) == 0 {
+		return nil
+	}
 	piece := aheadPiece{d.Slot, entry.Reference{Number: d.Entry.Number, Bytes: uint32(len(p.Body))}}
 	run.pieces, run.bytes = append(run.pieces, piece), run.bytes+uint64(piece.Bytes)
 	next := run.pieces[len(run.pieces)-1:]

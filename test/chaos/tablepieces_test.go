@@ -51,6 +51,12 @@ var mutantsOfPieces = []mutant{
 		tests:  []string{"test/cluster TestPieces/a_wrong_guess"},
 	},
 	{
+		name:   "a guess outlasts another schema change",
+		breaks: "the index of a partition has another name in a follower",
+		edits:  []edit{{"replication/replay/running.go", "\t\tif r != except && ", "\t\tif !ON && r != except && "}},
+		tests:  []string{"test/cluster TestPieces/a_guess_yields"},
+	},
+	{
 		name:   "pieces that were taken back are committed",
 		breaks: "a follower commits rows of a savepoint that was rolled back",
 		edits: []edit{

@@ -12,7 +12,7 @@ const turnstile = `CREATE FUNCTION turnstile(n bigint) RETURNS bigint IMMUTABLE 
 
 // ranAhead counts the sessions that have run a guess to its end.
 const ranAhead = `SELECT count(*)::int FROM pg_stat_activity a WHERE application_name LIKE '% replay ahead' AND state = 'idle in transaction'
-	AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND l.relation = 'slow'::regclass AND l.mode IN ('ShareLock', 'AccessExclusiveLock'))`
+	AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND l.relation IN ('slow'::regclass, to_regclass('split')) AND l.mode IN ('ShareLock', 'AccessExclusiveLock'))`
 
 // closeTurnstile returns the session that keeps it closed in a region.
 func (c *Cluster) closeTurnstile(t *testing.T, region string) *pgx.Conn {
@@ -84,8 +84,23 @@ func (c *Cluster) guessScenarios(t *testing.T, ended func()) {
 		if err := c.guess(t, client, "CREATE INDEX undone ON slow (turnstile(n))")(); err != nil {
 			t.Fatal(err)
 		}
-		must(t, client, "ROLLBACK TO s", "COMMIT")
+		must(t, client, "ROLLBACK TO s")
+		c.awaitValue(c.Names, "the end of the lock", "SELECT count(*)::int FROM pg_locks WHERE relation = 'slow'::regclass AND mode = 'ShareLock'", 0)
+		must(t, client, "COMMIT")
 		ended()
 		c.awaitValue(c.Names, "no index", "SELECT count(*)::int FROM pg_class WHERE relname = 'undone'", 0)
+	})
+	c.scenario(t, "a guess yields to another schema change", func(t *testing.T, c *Cluster) {
+		leader := c.Leader()
+		c.Exec(leader, "CREATE TABLE split (n int) PARTITION BY LIST (n)", "CREATE TABLE one PARTITION OF split FOR VALUES IN (1)",
+			"CREATE TABLE two PARTITION OF split FOR VALUES IN (2)", "INSERT INTO split VALUES (1), (2)", "CREATE TABLE two_turnstile_idx ()")
+		// The followers find the name for the second partition's index taken, and the leader finds it free.
+		proceed := c.guess(t, c.Connect(leader), "CREATE INDEX ON split (turnstile(n))")
+		c.Exec(leader, "DROP TABLE two_turnstile_idx")
+		if err := proceed(); err != nil {
+			t.Fatal(err)
+		}
+		ended()
+		c.awaitValue(c.Names, "the leader's name", "SELECT count(*)::int FROM pg_class WHERE relname = 'two_turnstile_idx'", 1)
 	})
 }

@@ -93,7 +93,8 @@ BEGIN
     PERFORM quorate.ddl_start(TG_TAG);
     IF TG_TAG OPERATOR(pg_catalog.<>) 'ALTER TABLE' THEN
         IF TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX' THEN
-            PERFORM quorate.guess(TG_TAG, current_user, pg_catalog.current_setting('search_path'), NULL, NULL);
+            texts := pg_catalog.set_config('quorate.caller', pg_catalog.jsonb_build_object('role', current_user::text,
+                'search_path', pg_catalog.current_setting('search_path'), 'standard_conforming_strings', 'on')::text, true); -- see quorate_fence.guess
         ELSIF TG_TAG OPERATOR(pg_catalog.~~) '% EXTENSION' THEN
             -- See quorate.beside_script, which has to look at each command.
             PERFORM pg_catalog.set_config('quorate.in_script', '', true) FROM pg_catalog.pg_event_trigger e
@@ -138,15 +139,11 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate_fence.table_rewrite() RETURNS event_trigger LANGUAGE plpgsql SET standard_conforming_strings = on AS $$
-DECLARE
-    relation CONSTANT pg_catalog.oid := pg_catalog.pg_event_trigger_table_rewrite_oid();
-    reason   CONSTANT integer := pg_catalog.pg_event_trigger_table_rewrite_reason();
 BEGIN
     IF pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
-        PERFORM quorate.note_rewrite(relation, reason);
-        IF TG_TAG OPERATOR(pg_catalog.=) 'ALTER TABLE' THEN
-            PERFORM quorate.guess(TG_TAG, current_user, pg_catalog.current_setting('search_path'), relation, reason);
-        END IF;
+        PERFORM quorate.note_rewrite(pg_catalog.pg_event_trigger_table_rewrite_oid(), pg_catalog.pg_event_trigger_table_rewrite_reason());
+        PERFORM pg_catalog.set_config('quorate.caller', pg_catalog.jsonb_build_object('role', current_user::text,
+            'search_path', pg_catalog.current_setting('search_path'), 'standard_conforming_strings', 'on')::text, true); -- see quorate_fence.guess
     END IF;
 END $$;
 
@@ -308,4 +305,4 @@ BEGIN
     SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
       FROM pg_event_trigger e, pg_extension x WHERE e.evtname = '!quorate_ddl_drop_capture' AND x.extname = 'plpgsql';
 END $$;
-SELECT quorate.watch_drops();
+SELECT quorate.watch_drops(), quorate.watch_long_commands();

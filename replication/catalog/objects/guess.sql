@@ -62,47 +62,71 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- guess runs before CREATE INDEX, and before ALTER TABLE rewrites a table. It serves only a client's own command, and
--- only the event triggers, because followers run the guess as the role that it names. The context proves both.
+-- guess runs before CREATE INDEX, and before ALTER TABLE rewrites a table. Followers run a guess as the role that it
+-- names. So this is an event trigger, which no client can call, and the trigger before it has just noted the caller.
+-- It serves only a client's own command, whose context has one line.
 --
 -- It makes none for a rewrite whose rows have to travel, so no follower calls a volatile function or draws from a sequence.
 -- The server sends a running transaction only when that fills the memory of decoding, hence the padding. Its last part
 -- completes the page of the WAL that has the one before, because an idle server writes only whole pages.
-CREATE OR REPLACE FUNCTION quorate.guess(tag text, role name, path text, rewritten oid, reason integer) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
+CREATE OR REPLACE FUNCTION quorate_fence.guess() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on
+SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off AS $$ -- see ddl_end_capture
 DECLARE
     context   text;
     caller    jsonb;
     statement text;
-    relation  regclass := rewritten;
+    relation  regclass;
 BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF context !~ '^[^\n]*\n[^\n]*\nPL/pgSQL function quorate_fence\.(?:ddl_start|table_rewrite)\(\) line \d+ at PERFORM$'
-       OR pg_replication_origin_session_is_setup() OR coalesce(current_setting('quorate.in_extension', true), '') NOT IN ('', '0') THEN
+    IF strpos(context, E'\n') > 0 OR to_regclass('quorate.open') IS NULL OR pg_replication_origin_session_is_setup()
+       OR coalesce(current_setting('quorate.in_extension', true), '') NOT IN ('', '0') THEN
         RETURN;
     END IF;
-    caller := jsonb_build_object('role', role, 'search_path', path, 'standard_conforming_strings', 'on');
-    statement := quorate.coming_statement(tag);
+    caller := current_setting('quorate.caller');
+    statement := quorate.coming_statement(TG_TAG);
     -- What a backslash means depends on a setting of the client that the event triggers hide.
-    IF statement IS NULL OR strpos(statement, chr(92)) > 0 OR quorate.is_bookkeeping() OR NOT quorate.is_open()
-       OR NOT EXISTS (SELECT FROM quorate.level l WHERE l.level >= /* catalog.LevelPieces */ AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart)) THEN
+    IF statement IS NULL OR strpos(statement, '\') > 0 OR quorate.is_bookkeeping() OR NOT quorate.is_open() OR EXISTS (SELECT FROM quorate.shard s WHERE s.apart) THEN
         RETURN;
-    ELSIF tag = 'CREATE INDEX' THEN
+    ELSIF TG_TAG = 'CREATE INDEX' THEN
         relation := quorate.lock_for_index(caller, statement);
-    ELSIF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = rewritten AND c.relkind = 'r' AND c.relpersistence = 'p')
-          OR NOT quorate.may_take_long(pg_relation_size(rewritten), statement, rewritten)
-          OR quorate.refills(format('%s %s,', rewritten, reason), statement) IS NOT NULL THEN
+    ELSE
+        relation := pg_event_trigger_table_rewrite_oid();
+        PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' AND c.relpersistence = 'p';
+        IF NOT FOUND OR NOT quorate.may_take_long(pg_relation_size(relation), statement, relation)
+           OR quorate.refills(format('%s %s,', relation::oid, pg_event_trigger_table_rewrite_reason()), statement) IS NOT NULL THEN
+            RETURN;
+        END IF;
+    END IF;
+    IF relation IS NULL THEN
         RETURN;
-    END IF;
-    IF relation IS NULL OR quorate.lost_features() <> '{}' THEN
+    ELSIF quorate.lost_features() <> '{}' OR quorate.script_runs() THEN -- whose role may be a superuser
         RETURN;
+    ELSIF EXISTS (SELECT FROM quorate.shard) THEN
+        PERFORM quorate.enter(quorate.shard(), TG_TAG);
     END IF;
-    IF EXISTS (SELECT FROM quorate.shard) THEN
-        PERFORM quorate.enter(quorate.shard(), tag);
-    END IF;
-    PERFORM quorate.send('quorate.ddl.guess', json_build_object('version', 1, 'role', role, 'superuser', (SELECT a.rolsuper FROM pg_authid a WHERE a.rolname = role),
-        'tag', tag, 'statement', statement, 'settings', quorate.sent_settings(caller, statement), 'indexed', CASE tag WHEN 'CREATE INDEX' THEN relation::text END)::text);
+    PERFORM quorate.send('quorate.ddl.guess', json_build_object('version', 1, 'role', caller->>'role',
+        'superuser', (SELECT a.rolsuper FROM pg_authid a WHERE a.rolname = (caller->>'role')::name), 'tag', TG_TAG, 'statement', statement,
+        'settings', quorate.sent_settings(caller, statement), 'indexed', CASE TG_TAG WHEN 'CREATE INDEX' THEN relation::text END)::text);
     PERFORM pg_logical_emit_message(true, 'quorate.local.padding', repeat(' ', 64 << 10)) FROM generate_series(0, 16);
+END $$;
+
+-- watch_long_commands creates the triggers that guess, once the log has level 12: until then a region may go back to a
+-- version that does not know them. Their names follow those of the triggers that note the caller.
+CREATE OR REPLACE FUNCTION quorate.watch_long_commands() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelPieces */
+       OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '!quorate_ddl_start_guess') THEN
+        RETURN;
+    END IF;
+    CREATE EVENT TRIGGER "!quorate_ddl_start_guess" ON ddl_command_start WHEN TAG IN ('CREATE INDEX') EXECUTE FUNCTION quorate_fence.guess();
+    CREATE EVENT TRIGGER "!quorate_table_rewrite_guess" ON table_rewrite WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION quorate_fence.guess();
+    ALTER EVENT TRIGGER "!quorate_ddl_start_guess" ENABLE ALWAYS;
+    ALTER EVENT TRIGGER "!quorate_table_rewrite_guess" ENABLE ALWAYS;
+    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+    SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
+      FROM pg_event_trigger e, pg_extension x WHERE e.evtfoid = 'quorate_fence.guess()'::regprocedure AND x.extname = 'plpgsql';
 END $$;
 
 -- has_guessed_names reports whether the objects that a follower has made for a guess have the names that the leader has

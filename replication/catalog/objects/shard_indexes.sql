@@ -50,7 +50,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.target(tag text, query text, OUT name text, OUT online boolean)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    word  CONSTANT text := '(?:"(?:[^"]|"")+"|[[:alpha:]_][[:alnum:]_$]*)';
+    word  CONSTANT text := '(?:"(?:[^"]|"")+"|(?:[[:alpha:]_]|[^\x01-\x7F])(?:[[:alnum:]_$]|[^\x01-\x7F])*)';
     path  CONSTANT text := '(' || word || '(?:\s*\.\s*' || word || ')*)';
     found text[];
 BEGIN
