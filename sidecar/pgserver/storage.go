@@ -2,6 +2,7 @@ package pgserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -15,11 +16,17 @@ import (
 // storageSession is the purpose of the session that writes for a Storage.
 const storageSession = "storage"
 
+// defaultTablespace is the OID of pg_default.
+const defaultTablespace = 1663
+
 // ampleBytes of free space spare the data directory a trial.
 const ampleBytes = 1 << 20
 
 // surveyWithin bounds the use of the maintenance connection, for which others wait.
 const surveyWithin = 5 * time.Second
+
+// ErrUnwritable says that a tablespace has taken no file.
+var ErrUnwritable = errors.New("the server cannot create a file there")
 
 // Storage tries whether the server can write outside its WAL: in the tablespaces of the replicated database, and in
 // the data directory, where a promotion rewrites postgresql.auto.conf. It has the server write a temporary file, which
@@ -60,7 +67,7 @@ func (s *Storage) Write(ctx context.Context, begins func()) error {
 		err = s.writeInTablespaces(ctx)
 	}
 	if err == nil && short {
-		err = s.writeIn(ctx, "pg_default")
+		err = s.writeIn(ctx, "pg_default", defaultTablespace)
 		s.inDoubt = err != nil
 	}
 	if s.conn != nil && s.conn.IsClosed() {
@@ -105,7 +112,7 @@ func (s *Storage) writeInTablespaces(ctx context.Context) error {
 		return fmt.Errorf("list the tablespaces of the database: %w", err)
 	}
 	for _, t := range used {
-		if err := s.writeIn(ctx, t.Name); err != nil {
+		if err := s.writeIn(ctx, t.Name, t.OID); err != nil {
 			return err
 		}
 		// The file may never have left the cache. SQL cannot flush it, so this is done from here where that is allowed.
@@ -117,9 +124,16 @@ func (s *Storage) writeInTablespaces(ctx context.Context) error {
 	return nil
 }
 
-// writeIn has the server store a result that is a little larger than work_mem.
-func (s *Storage) writeIn(ctx context.Context, tablespace string) error {
-	if _, err := s.conn.Exec(ctx, "SET temp_tablespaces = "+quoted(tablespace)+"; SELECT count(*) FROM generate_series(1, 4000)"); err != nil {
+// writeIn has the server store a result that is a little larger than work_mem. A server that cannot create the file
+// in the tablespace takes another one without a word, so the statement looks for its own file.
+func (s *Storage) writeIn(ctx context.Context, tablespace string, oid uint32) error {
+	results, err := s.conn.PgConn().Exec(ctx, fmt.Sprintf(`SET temp_tablespaces = %s;
+		SELECT EXISTS (SELECT FROM pg_ls_tmpdir(%d) WHERE starts_with(name, 'pgsql_tmp' || pg_backend_pid() || '.')) FROM generate_series(1, 4000) LIMIT 1`,
+		quoted(tablespace), oid)).ReadAll()
+	if err == nil && string(results[len(results)-1].Rows[0][0]) != "t" {
+		err = ErrUnwritable
+	}
+	if err != nil {
 		return fmt.Errorf("write a temporary file in tablespace %s: %w", tablespace, err)
 	}
 	return nil

@@ -2,6 +2,7 @@ package prover
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"quorate/sidecar/liveness"
@@ -9,8 +10,8 @@ import (
 	"quorate/tick"
 )
 
-// proveTablespaces has the server write in its tablespaces, until ctx ends. An error is an answer too: HEALTH
-// reports a full disk, and the other proofs miss a server that is gone.
+// proveTablespaces has the server write in its tablespaces, until ctx ends. Other errors than that of a tablespace
+// which takes no file are answers too: HEALTH reports a full disk, and the other proofs miss a server that is gone.
 func (p *Prover) proveTablespaces(ctx context.Context, db *pgserver.Server) {
 	storage := db.NewStorage()
 	defer storage.Close()
@@ -18,6 +19,7 @@ func (p *Prover) proveTablespaces(ctx context.Context, db *pgserver.Server) {
 	for tick.Wait(ctx, p.limits.Interval) == nil {
 		if !p.connected.Load() {
 			storage.Close()
+			p.writing.Store(false)
 			continue
 		}
 		if time.Since(surveyed) >= p.limits.Calm {
@@ -28,8 +30,10 @@ func (p *Prover) proveTablespaces(ctx context.Context, db *pgserver.Server) {
 		}
 		// An attempt has no time limit, because each one that was given up would leave a process that hangs.
 		err := storage.Write(ctx, func() { p.writing.Store(true) })
-		p.writing.Store(false)
-		p.Note(liveness.Tablespaces, liveness.Passed)
+		if !errors.Is(err, pgserver.ErrUnwritable) {
+			p.writing.Store(false)
+			p.Note(liveness.Tablespaces, liveness.Passed)
+		}
 		if p.cfg.Health.NoteWrite(err, time.Now()); err != nil {
 			p.cfg.Logger.Debug("cannot write in a tablespace, retrying", "err", err)
 		}

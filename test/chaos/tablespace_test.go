@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ import (
 	"quorate/test/skip"
 )
 
-// The leader's WAL and data directory work, and the disk of one tablespace hangs.
+// The leader's WAL and data directory work, and the disk of one tablespace hangs. Later it takes no files.
 func TestHangingTablespace(t *testing.T) {
 	t.Parallel()
 	postgrestest.SkipIfShort(t)
@@ -58,4 +59,16 @@ func TestHangingTablespace(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Eventually(time.Minute, "the region is well again", says(false))
+
+	// To the server, this is the same as a file system that has become read-only.
+	temporary, err := filepath.Glob(filepath.Join(dir, "PG_*", "pgsql_tmp"))
+	if err != nil || len(temporary) != 1 {
+		t.Fatalf("the tablespace's directories of temporary files are %q: %v", temporary, err)
+	}
+	for _, mode := range []os.FileMode{0o500, 0o700} {
+		if err := os.Chmod(temporary[0], mode); err != nil {
+			t.Fatal(err)
+		}
+		c.Eventually(time.Minute, fmt.Sprintf("HEALTH follows a tablespace with mode %o", mode), says(mode == 0o500))
+	}
 }
