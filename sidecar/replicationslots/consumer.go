@@ -191,9 +191,9 @@ func (s *Service) readable(slot *Slot) error {
 	case slot.ClusterID != s.cfg.ClusterID:
 		return refuse(codeWrongState, copyAgain, "replication slot %q is lost: the cluster was recovered from the loss of its majority, and its consumer may have transactions that the cluster lacks", slot.Name)
 	case slot.Lost && slot.ByNumber:
-		return refuse(codeWrongState, copyAgain, "replication slot %q is lost: the database of region %s, whose table OIDs it knows, was replaced or removed, or its consumer was more than log.max_bytes behind", slot.Name, slot.Region)
+		return refuse(codeWrongState, copyAgain, "replication slot %q is lost: the database of region %s, whose table OIDs it knows, was replaced or removed, or its consumer was further behind than the log's budget (log.max_bytes, or less on a small disk)", slot.Name, slot.Region)
 	case slot.Lost:
-		return refuse(codeWrongState, copyAgain, "replication slot %q is lost: its consumer was more than log.max_bytes behind", slot.Name)
+		return refuse(codeWrongState, copyAgain, "replication slot %q is lost: its consumer was further behind than the log's budget (log.max_bytes, or less on a small disk)", slot.Name)
 	case !slot.ByNumber || slot.Incarnation == s.incarnation():
 		return nil
 	case s.stranded(slot):

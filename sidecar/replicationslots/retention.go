@@ -199,7 +199,7 @@ func (s *Service) reportHealth(shard string, _ time.Time, r *health.Report) {
 		return
 	}
 	for _, p := range []struct{ state, text, fix string }{
-		{stateAtRisk, "replication slot %s keeps more than half of log.max_bytes, and is lost when the log reaches that", "paxosctl slot list # start its consumer, or drop it"},
+		{stateAtRisk, "replication slot %s keeps more than half of the log's budget, and is lost when the log reaches that (log.max_bytes, or less on a small disk)", "paxosctl slot list # start its consumer, or drop it"},
 		{stateLost, "replication slot %s is lost: its consumer must copy the tables again", "paxosctl slot drop %s"},
 		{stateWaiting, "replication slot %s waits for the region whose table OIDs its consumer knows", "paxosctl slot list"},
 	} {
@@ -218,7 +218,7 @@ func (s *Service) reportHealth(shard string, _ time.Time, r *health.Report) {
 func (s *Service) exportMetrics(registry prometheus.Registerer) {
 	auto := promauto.With(registry)
 	count := func(state string) func() float64 { return func() float64 { return float64(len(s.inState(state))) } }
-	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_replication_slots_at_risk", Help: "Replication slots of the cluster that keep more than half of log.max_bytes in this region."}, count(stateAtRisk))
+	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_replication_slots_at_risk", Help: "Replication slots of the cluster that keep more than half of the log's budget in this region."}, count(stateAtRisk))
 	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_replication_slots_lost", Help: "Replication slots of the cluster that can no longer be read."}, count(stateLost))
 	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_replication_slots_kept_bytes", Help: "Bytes of this region's log that the slowest replication slot of the cluster keeps."}, func() (most float64) {
 		for _, one := range *s.assessed.Load() {

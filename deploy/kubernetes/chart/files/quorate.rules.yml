@@ -158,7 +158,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A replication slot keeps more than half of log.max_bytes at {{ $labels.instance }}"
+          summary: "A replication slot keeps more than half of the log's budget at {{ $labels.instance }}"
           description: "Its consumer is away or too slow, and must copy its tables again once the log reaches that size."
           runbook: docs/troubleshooting.md#a-replication-slot-is-at-risk-or-lost
       - alert: QuorateSlotLost
