@@ -31,6 +31,9 @@ type debt struct {
 	From       uint64 `json:"from"`          // the slot of the first message that it has lost
 	Deliveries uint64 `json:"deliveries"`    // that it had got then
 	Due        bool   `json:"due,omitempty"` // it has read since, or is not waited for
+	// Unless is the time of creation, in Unix nanoseconds, of a consumer that does not answer, and had read all that was
+	// deleted when it last did. The debt is void unless another one has taken its name.
+	Unless int64 `json:"unless,omitempty"`
 }
 
 // debtsOf returns those that a stream has recorded.
@@ -58,7 +61,8 @@ func (r *run) setDebts(d debts) {
 	names, _ := d.due()
 	r.debts = d
 	r.gapDue.Store(len(names) > 0)
-	r.publisher.update(func(s *Status) { s.Overtaken = strings.Join(slices.Sorted(maps.Keys(d)), ", ") })
+	overtaken := slices.DeleteFunc(slices.Sorted(maps.Keys(d)), func(name string) bool { return d[name].Unless != 0 })
+	r.publisher.update(func(s *Status) { s.Overtaken = strings.Join(overtaken, ", ") })
 }
 
 // storeDebts records debts in the stream, where the next publisher finds them. The caller holds r.upkeep.
@@ -98,6 +102,9 @@ func (r *run) consumers(ctx context.Context) (known map[string]*server.ConsumerI
 		}
 		total = page.Total
 		for _, c := range page.Consumers {
+			if c.Name == "" && c.Config != nil { // JetStream lists a consumer whose servers are all gone without its name
+				c.Name = c.Config.Durable
+			}
 			known[c.Name] = c
 		}
 		for _, name := range page.Missing {
@@ -108,11 +115,35 @@ func (r *run) consumers(ctx context.Context) (known map[string]*server.ConsumerI
 			delete(known, name)
 		}
 	}
+	answered := maps.Clone(known)
+	for _, name := range silent {
+		answered[name] = r.publisher.answered[name]
+	}
+	r.publisher.answered = answered
 	return known, silent, nil
 }
 
+// silentDebt returns what is owed to a consumer that does not answer, if the messages before a sequence number are deleted.
+func (r *run) silentDebt(ctx context.Context, name string, first uint64) (debt, error) {
+	d := debt{From: 1, Deliveries: math.MaxUint64}
+	last := r.publisher.answered[name]
+	if last == nil || last.Config == nil || last.Config.Durable == "" {
+		return d, nil
+	}
+	slot, err := r.firstLost(ctx, last, first)
+	if slot == 0 {
+		d.Unless = last.Created.UnixNano()
+	}
+	return d, err
+}
+
+// isVoid reports whether the answer of a consumer shows that it has lost nothing while it was silent.
+func (d debt) isVoid(c *server.ConsumerInfo) bool {
+	return c != nil && d.Unless != 0 && d.Unless == c.Created.UnixNano()
+}
+
 // noteOvertaken records the consumers that still need a message before a sequence number. Those that
-// do not answer for a while count among them. The caller holds r.upkeep.
+// do not answer for a while are judged by their last answer. The caller holds r.upkeep.
 func (r *run) noteOvertaken(ctx context.Context, first uint64, why limit) error {
 	known, silent, err := r.consumers(ctx)
 	if why == byAge {
@@ -137,15 +168,18 @@ func (r *run) noteOvertaken(ctx context.Context, first uint64, why limit) error 
 	}
 	owed := debts{}
 	maps.Copy(owed, r.debts)
+	maps.DeleteFunc(owed, func(name string, d debt) bool { return d.isVoid(known[name]) })
 	add := func(name string, d debt) {
-		r.publisher.cfg.Logger.Warn("change feed deletes messages that a consumer has not read: a gap message follows when it reads again", "consumer", name)
+		if d.Unless == 0 {
+			r.publisher.cfg.Logger.Warn("change feed deletes messages that a consumer has not read: a gap message follows when it reads again", "consumer", name)
+		}
 		if len(owed) >= debtsMax {
 			name, d = otherConsumers, debt{From: 1, Due: true}
 		}
 		owed[name] = d
 	}
 	for name, c := range known {
-		if !isNews(name) || gap != nil && c.Delivered.Stream < gap.Sequence { // that one will tell it
+		if _, owes := owed[name]; owes || gap != nil && c.Delivered.Stream < gap.Sequence { // that one will tell it
 			continue
 		}
 		slot, err := r.firstLost(ctx, c, first)
@@ -157,9 +191,14 @@ func (r *run) noteOvertaken(ctx context.Context, first uint64, why limit) error 
 		}
 	}
 	for _, name := range silent {
-		if isNews(name) {
-			add(name, debt{From: 1, Deliveries: math.MaxUint64})
+		if d, owes := owed[name]; owes && d.Unless == 0 {
+			continue
 		}
+		d, err := r.silentDebt(ctx, name, first)
+		if err != nil {
+			return err
+		}
+		add(name, d)
 	}
 	return r.storeDebts(ctx, owed)
 }
@@ -207,10 +246,10 @@ func (r *run) reviewDebts(ctx context.Context) error {
 	for name, d := range owed {
 		switch c := known[name]; {
 		case d.Due || slices.Contains(silent, name):
-		case c == nil:
+		case c == nil || d.isVoid(c):
 			delete(owed, name)
 		case c.Delivered.Consumer != d.Deliveries || c.NumWaiting > 0 || c.PushBound:
-			d.Due = true
+			d.Due, d.Unless = true, 0
 			owed[name] = d
 		}
 	}

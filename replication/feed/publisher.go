@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
@@ -147,6 +148,9 @@ type Publisher struct {
 
 	mu     sync.Mutex
 	status Status // guarded by mu
+
+	// answered has the last answer of each consumer. One run at a time uses it, while it holds its upkeep.
+	answered map[string]*server.ConsumerInfo
 }
 
 // New checks the configuration. It starts nothing.
