@@ -113,6 +113,7 @@ type RegionStatus struct {
 	FeedNext    paxosgroup.Slot        `json:"-"`                      // the leader's feed has published everything below; 0: not known
 	LogBytes    uint64                 `json:"log_bytes"`              // size of the log on disk
 	LogHolds    []LogHold              `json:"log_holds,omitempty"`    // the largest first
+	LogRoom     int64                  `json:"-"`                      // how much of the log one transaction may take; 0: not known
 	Discarded   string                 `json:"discarded,omitempty"`    // path, on that machine, of the newest file of discarded transactions; empty: none
 	LogLevel    int                    `json:"log_level,omitempty"`    // the log level that this database knows; 0: not known
 	LogLevelMax int                    `json:"-"`                      // the highest log level that this region supports; 0: not known

@@ -32,7 +32,7 @@ func (r *Region) piecesAllowed() bool { return r.logLevel >= catalog.LevelPieces
 func (r *Region) Continues(attempt uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.shards.OfGroup(r.ledger.Capturing.Of.Group).TermOfPieces(attempt) == r.ledger.Capturing.Term
+	return r.shards.OfGroup(r.ledger.Capturing.Of.Group).ConcludePieces(attempt) == r.ledger.Capturing.Term
 }
 
 // GiveUp implements capture.Pieces.
@@ -41,7 +41,7 @@ func (r *Region) GiveUp(ctx context.Context, p entry.Payload) error {
 	var term paxosgroup.Ballot
 	r.mu.Lock()
 	for _, s := range r.shards.Running() {
-		if t := s.TermOfPieces(p.Attempt); !t.IsZero() && t == s.Proposing() {
+		if t := s.ConcludePieces(p.Attempt); !t.IsZero() && t == s.Proposing() {
 			of, term = s, t
 		}
 	}
@@ -77,7 +77,7 @@ func (c *connection) streamingConfig() streaming.Config {
 			defer cancel()
 			for _, s := range c.shards.All() {
 				if err := s.GiveUpOrphans(ctx); err != nil {
-					s.Logger().Debug("cannot give up the pieces of an earlier stream, retrying", "err", err)
+					s.Logger().Debug("cannot give up pieces that no commit will refer to, retrying", "err", err)
 				}
 			}
 		},

@@ -51,7 +51,9 @@ func newRegion(cfg *config.Config) *Region {
 func withShard(t *testing.T) (r *Region, eu *shard.Shard) {
 	t.Helper()
 	members := paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}}, NextID: 2}
-	disk := shard.Disk{Bytes: func() int64 { return 0 }, Room: func() (full, low bool) { return false, false }}
+	disk := shard.Disk{
+		Bytes: func() int64 { return 0 }, Free: func() (free, disk int64) { return 0, 0 }, Room: func() (full, low bool) { return false, false },
+	}
 	group := groupOf(t, members)
 	r = New(Config{Shards: shard.Config{
 		Region: &config.Config{Region: "r1", Regions: []config.Region{{Name: "r1", Kind: config.KindVoter}}},

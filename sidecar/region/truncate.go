@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/replication/capture"
 	"quorate/replication/entry"
 	"quorate/sidecar/health"
@@ -53,14 +55,19 @@ func (c *connection) endDoomed(ctx context.Context) error {
 	if k == nil {
 		return nil
 	}
+	return c.endWriter(ctx, c.position, k, fmt.Sprintf("its transaction had been open for %v, and the log that region %s keeps for it is about to fill the disk", k.Open.Round(time.Second), c.cfg.Region))
+}
+
+// endWriter ends a session for the sake of the log, and tells its client and the operators why.
+func (c *connection) endWriter(ctx context.Context, conn *pgx.Conn, k *pgserver.Writer, why string) error {
 	if explain := c.region.explain; explain != nil {
-		explain(uint32(k.PID), fmt.Sprintf("its transaction has been open for %v, and the log that region %s keeps for it is about to fill the disk", k.Open.Round(time.Second), c.cfg.Region))
+		explain(uint32(k.PID), why)
 	}
-	ended, err := k.End(ctx, c.position)
+	ended, err := k.End(ctx, conn)
 	if ended {
-		c.shards.NoteEnded(k)
+		c.shards.NoteEnded(k, why)
 		c.log.Error("ended a session, because the log that is kept for its open transaction is about to fill the disk; log.spare_transactions turns that off",
-			"pid", k.PID, "user", k.User, "application", k.Application, "state", k.State, "transaction_open", k.Open.Round(time.Second))
+			"reason", why, "pid", k.PID, "user", k.User, "application", k.Application, "state", k.State, "transaction_open", k.Open.Round(time.Second))
 	}
 	return err
 }

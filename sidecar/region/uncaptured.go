@@ -8,12 +8,13 @@ import (
 
 	"quorate/replication/capture"
 	"quorate/sidecar/replaystop"
+	"quorate/sidecar/shard"
 )
 
-// A transaction that PostgreSQL has committed but cannot decode is in this database and
-// will never be in another. Every later COMMIT waits forever. No client was told that
-// this transaction, or any after it, had committed. So the database is given up,
-// another region leads, and this one is re-seeded from it.
+// A transaction that PostgreSQL has committed but cannot decode, or for which the logs
+// have no room, is in this database and will never be in another. Every later COMMIT
+// waits forever. No client was told that this transaction, or any after it, had committed.
+// So the database is given up, another region leads, and this one is re-seeded from it.
 const (
 	// refusedMax is how often the server must end the stream with its own error at the
 	// same place before the error counts as permanent, unless the error itself shows
@@ -36,6 +37,9 @@ type refusal struct {
 // uncaptured records how a stream ended. It returns err, or pgserver.ErrReplace if the database
 // must be given up because of it.
 func (c *connection) uncaptured(ctx context.Context, err error) error {
+	if oversized, ok := errors.AsType[*shard.OversizedError](err); ok {
+		return c.discardCommit(ctx, capture.Begin{Xid: oversized.Xid}, oversized.Error())
+	}
 	ended, ok := errors.AsType[*capture.RefusedError](err)
 	if !ok || !replaystop.Refused(err) {
 		return err
@@ -59,14 +63,18 @@ func (c *connection) uncaptured(ctx context.Context, err error) error {
 	if tooLarge {
 		why = fmt.Sprintf("transaction %d wrote a row that PostgreSQL cannot send, because its text form is larger than 1 GiB (for example a bytea of more than 512 MiB): %v", ended.Begin.Xid, ended.Err)
 	}
-	c.mu.Update(func() {
-		if !tooLarge {
-			r.givenUp = now
-		}
-		c.region.markForReseed(why)
-	})
+	if !tooLarge {
+		c.mu.Update(func() { r.givenUp = now })
+	}
+	return c.discardCommit(ctx, ended.Begin, why)
+}
+
+// discardCommit gives up the database, because a transaction in it cannot get into the log.
+func (c *connection) discardCommit(ctx context.Context, lost capture.Begin, why string) error {
+	now := time.Now()
+	c.mu.Update(func() { c.region.markForReseed(why) })
 	c.region.stoppages.Save(replaystop.Stop{
-		Incarnation: c.region.database.incarnation, Transaction: ended.Begin.Xid, Region: c.cfg.Region, Committed: ended.Begin.CommitTime,
+		Incarnation: c.region.database.incarnation, Transaction: lost.Xid, Region: c.cfg.Region, Committed: lost.CommitTime,
 		Problem: why, Since: now, Ended: now, How: replaystop.EndedByDiscard,
 	})
 	return c.quarantine(ctx)

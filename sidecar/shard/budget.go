@@ -39,9 +39,11 @@ type stall struct {
 // keepBudget measures the holds on all logs, and has them yield before the disk is full, until ctx ends.
 func (set *Set) keepBudget(ctx context.Context, member *cluster.Member) error {
 	var told string
+	set.main.checkRoom(time.Now())
 	for tick.Wait(ctx, TruncateEvery) == nil {
 		var doomed *pgserver.Writer
 		for _, s := range set.All() {
+			s.checkRoom(time.Now())
 			writer := set.writer.Load()
 			yield, err := s.checkBudget(ctx, member, time.Now())
 			if yield.Transaction && writer == set.writer.Load() {
@@ -219,9 +221,8 @@ type endedTransaction struct {
 // Doomed returns the session whose transaction is to be ended now, or nil. It returns each once.
 func (set *Set) Doomed() *pgserver.Writer { return set.doomed.Swap(nil) }
 
-// NoteEnded records that the transaction of a session was ended.
-func (set *Set) NoteEnded(w *pgserver.Writer) {
-	set.ended.Store(&endedTransaction{at: time.Now(), text: fmt.Sprintf(
-		"session %d of user %s (application %q) was ended, because its transaction had been open for %v, and the log that was kept for it was about to fill the disk",
-		w.PID, w.User, w.Application, w.Open.Round(time.Second))})
+// NoteEnded records that the transaction of a session was ended, and why.
+func (set *Set) NoteEnded(w *pgserver.Writer, why string) {
+	text := fmt.Sprintf("session %d of user %s (application %q) was ended, because %s", w.PID, w.User, w.Application, why)
+	set.ended.Store(&endedTransaction{at: time.Now(), text: text})
 }

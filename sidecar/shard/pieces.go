@@ -24,10 +24,18 @@ const (
 
 // sending is what the leader knows of its pieces in the present term. mu guards it.
 type sending struct {
-	attempts map[uint64]paxosgroup.Ballot // of the present stream, with their terms, until the log has their end
-	unchosen int                          // bytes
-	window   []chosenPiece                // the newest ones, which followers need not have applied yet
-	due      paxosgroup.Slot              // of the last piece before these
+	attempts map[uint64]attempt // of the present stream, until the log has their end
+	unchosen int                // bytes
+	window   []chosenPiece      // the newest ones, which followers need not have applied yet
+	due      paxosgroup.Slot    // of the last piece before these
+}
+
+// attempt is a transaction whose pieces this region has proposed.
+type attempt struct {
+	term  paxosgroup.Ballot
+	xid   uint64
+	bytes int64
+	ends  bool // capture is about to propose its end, or has done so
 }
 
 type chosenPiece struct {
@@ -57,17 +65,17 @@ func (se *sending) learn(slot paxosgroup.Slot, p *entry.Payload) {
 // ProposePiece proposes a piece, after all that was gathered, and returns the number of its entry; 0 if this
 // region may not, or not in the term of the earlier ones. Only capture calls it.
 func (s *Shard) ProposePiece(ctx context.Context, p entry.Payload) (uint64, error) {
+	s.shedPieces()
 	s.mu.Lock()
 	term := s.role.proposing
-	may := !term.IsZero() && !s.account.Unproposed && s.view.sending.attempts[p.Attempt] == term
+	may := !term.IsZero() && !s.account.Unproposed && s.TermOfPieces(p.Attempt) == term
 	if p.Fragment == 1 {
 		// The server may send a transaction again that the log has. One below the horizon can never get there.
 		may = !term.IsZero() && !s.account.Unproposed && p.Header.Xid >= s.Horizon() &&
 			!slices.Contains(s.account.Own.Xids(0, math.MaxUint64, p.Header.Xid), p.Header.Xid)
 	}
 	if may {
-		s.view.sending.own(p.Attempt, term)
-		s.view.sending.unchosen += len(p.Body)
+		s.view.sending.add(&p, term)
 	}
 	s.mu.Unlock()
 	if !may {
@@ -87,20 +95,46 @@ func (s *Shard) ProposePiece(ctx context.Context, p entry.Payload) (uint64, erro
 	return s.account.ProposedAs, nil
 }
 
-func (se *sending) own(attempt uint64, term paxosgroup.Ballot) {
+// add counts a piece that is about to be proposed.
+func (se *sending) add(p *entry.Payload, term paxosgroup.Ballot) {
 	if se.attempts == nil {
-		se.attempts = make(map[uint64]paxosgroup.Ballot)
+		se.attempts = make(map[uint64]attempt)
 	}
-	se.attempts[attempt] = term
+	se.attempts[p.Attempt] = attempt{term: term, xid: p.Header.Xid, bytes: se.attempts[p.Attempt].bytes + int64(len(p.Body))}
+	se.unchosen += len(p.Body)
+}
+
+// disown makes orphans of the attempts whose end is not on its way, and returns the largest; nil if there is none.
+func (se *sending) disown() (largest *attempt) {
+	for id, a := range se.attempts {
+		if a.ends {
+			continue
+		}
+		if delete(se.attempts, id); largest == nil || a.bytes > largest.bytes {
+			largest = &a
+		}
+	}
+	return largest
 }
 
 // TermOfPieces returns the term in which this log has the pieces of an attempt; zero if it has none. The caller holds mu.
 func (s *Shard) TermOfPieces(attempt uint64) paxosgroup.Ballot {
-	return s.view.sending.attempts[attempt]
+	return s.view.sending.attempts[attempt].term
 }
 
-// GiveUpOrphans gives up the attempts of earlier streams in this region's term. Nothing else would end them
-// before the term ends, and until then they keep the log from being truncated.
+// ConcludePieces is TermOfPieces for capture, which then proposes the attempt's end. Nothing else gives it up
+// from now on, because the logs would drop pieces that its commit refers to. The caller holds mu.
+func (s *Shard) ConcludePieces(attempt uint64) paxosgroup.Ballot {
+	a, ok := s.view.sending.attempts[attempt]
+	if ok {
+		a.ends = true
+		s.view.sending.attempts[attempt] = a
+	}
+	return a.term
+}
+
+// GiveUpOrphans gives up the attempts in this region's term that are of earlier streams, or were disowned. Nothing
+// else would end them before the term ends, and until then they keep the log from being truncated.
 func (s *Shard) GiveUpOrphans(ctx context.Context) error {
 	s.mu.Lock()
 	term := s.role.proposing

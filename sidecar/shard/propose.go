@@ -101,7 +101,7 @@ func (s *Shard) Gather(ctx context.Context, term paxosgroup.Ballot, p entry.Payl
 	g.payloads = append(g.payloads, p.Append(make([]byte, 0, p.EncodedBytes())))
 	g.bytes += p.EncodedBytes()
 	if !p.Type.IsCommit() {
-		return nil, nil
+		return nil, s.admitFragment(ctx, p)
 	}
 	st := &Stamps{begun: begun, captured: time.Now(), sampled: s.set.tracer.Sampled(s.traced(s.database.Incarnation(), 0, term, p.Header))}
 	g.stamps = append(g.stamps, st)

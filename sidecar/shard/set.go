@@ -77,6 +77,7 @@ type Set struct {
 	writer     atomic.Pointer[pgserver.Writer] // see NoteWriter
 	doomed     atomic.Pointer[pgserver.Writer] // see Doomed
 	ended      atomic.Pointer[endedTransaction]
+	oversized  chan *OversizedError // capacity 1; see Oversized
 
 	schemaHolds int // see HoldSchemaChanges
 
@@ -125,7 +126,7 @@ func NewSet(c Config, shared Shared) *Set {
 		cfg: c.Region, log: c.Logger, mu: shared.Monitor, database: shared.Database, ledger: shared.Ledger, health: shared.Health, stoppages: shared.Stoppages,
 		clients: c.Clients, ids: c.IDs, profiles: c.Profiles, cpus: c.CPUs, pacing: c.Pacing, tracer: c.Tracer, metrics: newReplayMetrics(c.Registry),
 		clusterID: c.ClusterID, recovered: c.Recovered, others: c.Others, now: runner.BootTime, begun: time.Now(), start: c.Start,
-		spans: make(chan commitSpans, spansMax), accepted: make(chan acceptedEntry, spansMax),
+		spans: make(chan commitSpans, spansMax), accepted: make(chan acceptedEntry, spansMax), oversized: make(chan *OversizedError, 1),
 	}
 	set.main = newShard(set, c.Name, c.Group)
 	set.main.disk = c.Disk

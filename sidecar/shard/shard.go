@@ -37,6 +37,7 @@ type Shard struct {
 
 	holds       shardlog.Holds
 	retention   retention
+	room        room
 	truncating  sync.Mutex // held during a truncation; take it before mu
 	stall       stall      // see stuck
 	connectedAt time.Time  // the same

@@ -811,6 +811,7 @@ type RegionReply struct {
 	Liveness        string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // see liveness.State
 	HealthCodes     []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
 	LogHolds        []*LogHold             `protobuf:"bytes,90,rep,name=log_holds,json=logHolds,proto3" json:"log_holds,omitempty"`
+	LogRoom         int64                  `protobuf:"varint,91,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // how much of its log one transaction may take; 0: not known
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1095,6 +1096,13 @@ func (x *RegionReply) GetLogHolds() []*LogHold {
 		return x.LogHolds
 	}
 	return nil
+}
+
+func (x *RegionReply) GetLogRoom() int64 {
+	if x != nil {
+		return x.LogRoom
+	}
+	return 0
 }
 
 // LogHold is something that keeps a region's log from being truncated: see admin.LogHold.
@@ -1635,7 +1643,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xed\b\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x88\t\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1676,7 +1684,8 @@ const file_cluster_proto_rawDesc = "" +
 	"comparison\x12\x1a\n" +
 	"\bliveness\x18F \x01(\tR\bliveness\x12!\n" +
 	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\x125\n" +
-	"\tlog_holds\x18Z \x03(\v2\x18.quorate.sidecar.LogHoldR\blogHolds\"~\n" +
+	"\tlog_holds\x18Z \x03(\v2\x18.quorate.sidecar.LogHoldR\blogHolds\x12\x19\n" +
+	"\blog_room\x18[ \x01(\x03R\alogRoom\"~\n" +
 	"\aLogHold\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

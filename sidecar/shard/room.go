@@ -1,0 +1,181 @@
+package shard
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/replication/entry"
+	"quorate/sidecar/admin"
+	"quorate/sidecar/config"
+	"quorate/sidecar/seeding"
+	"quorate/sidecar/shardlog"
+	"quorate/tick"
+)
+
+// If an unfinished transaction fills the logs of a quorum, no entry can end it, and no log can be truncated. So
+// each region tells the others the room of its log, and the leader proposes no more of a transaction than a quorum
+// has room for. It compares sizes and not free space, so that answers which are a second old are good enough.
+
+const (
+	// roomKnownFor is how long the room of a log that does not grow counts as known.
+	roomKnownFor = 30 * time.Second
+	// countsWhileSilent is how long the room of a region counts after it has missed an answer.
+	countsWhileSilent = 5 * time.Second
+	// A transaction is blamed for a lack of room if its own bytes are more than one of so many parts of the room. What is
+	// left of the disks then cannot take them a second time.
+	blamedParts = 4
+)
+
+// room is what a shard knows of the room in its logs.
+type room struct {
+	own atomic.Int64 // for the other regions
+
+	// Only the check of the budget uses these.
+	measuredAt time.Time
+	measuredIn paxosgroup.Slot
+
+	oversized  *OversizedError // the last transaction that was blamed; mu guards it
+	fragmented fragmented      // only capture uses it
+}
+
+// fragmented is a transaction that is being proposed at its commit.
+type fragmented struct {
+	attempt uint64
+	after   paxosgroup.Slot // its fragments follow this slot
+	bytes   int64
+}
+
+// OversizedError says that a transaction cannot get into the log.
+type OversizedError struct {
+	Xid  uint64
+	Room int64
+}
+
+func (e *OversizedError) Error() string {
+	return fmt.Sprintf("transaction %d %s", e.Xid, e.Predicate())
+}
+
+// Predicate says what is wrong, in words that follow a name for the transaction.
+func (e *OversizedError) Predicate() string {
+	return "needs more of the log than the " + seeding.Mebibytes(float64(e.Room)) +
+		" for which a quorum of the regions has room: write it in smaller batches, or give the logs larger disks"
+}
+
+// Oversized has the last running transaction that is to be ended.
+func (set *Set) Oversized() <-chan *OversizedError { return set.oversized }
+
+func (s *Shard) ownRoom() int64 {
+	free, disk := s.disk.Free()
+	return shardlog.RoomOf(int64(s.cfg.Log.SegmentBytes), int64(s.cfg.Log.MaxBytes), s.disk.Bytes(), free, disk)
+}
+
+// checkRoom renews what the other regions are told. Other commits make the log of an idle transaction grow, so it
+// also looks at the pieces.
+func (s *Shard) checkRoom(now time.Time) {
+	if chosen, _ := s.group.Chosen(); chosen != s.room.measuredIn || now.Sub(s.room.measuredAt) >= roomKnownFor {
+		s.room.measuredAt, s.room.measuredIn = now, chosen
+		s.room.own.Store(s.ownRoom())
+		s.shedPieces()
+	}
+}
+
+// quorumRoom returns the room that enough of the voters have which answer, both to choose an entry and to elect a leader.
+func (s *Shard) quorumRoom() int64 {
+	members := s.group.Status().Membership
+	rooms := []int64{s.ownRoom()}
+	for _, r := range s.others.Latest(admin.RegionStatus{}, members).Regions {
+		if (r.Kind == config.KindVoter || r.Kind == config.KindWitness) && (r.Reachable || time.Since(r.SilentSince) < countsWhileSilent) {
+			rooms = append(rooms, r.LogRoom)
+		}
+	}
+	return shardlog.QuorumRoom(rooms, max(members.Quorums()))
+}
+
+// lacksRoom reports whether the entries after a slot, and some further bytes, exceed the room of a quorum.
+func (s *Shard) lacksRoom(after paxosgroup.Slot, further int) (room int64, lacks bool) {
+	// The first file and the last one may hold next to nothing of them.
+	needed := s.disk.Kept(after) - 2*int64(s.cfg.Log.SegmentBytes) + int64(further)
+	if needed <= 0 {
+		return 0, false
+	}
+	room = s.quorumRoom()
+	return room, needed > room
+}
+
+// shedPieces disowns the pieces of all running transactions if the log that they keep lacks room. GiveUpOrphans
+// then frees the logs, and such a transaction is sent at its commit. The largest is ended if it is to blame.
+func (s *Shard) shedPieces() {
+	s.mu.Lock()
+	// A truncation does not divide a transaction that has committed after the first of these pieces either.
+	sends, after := len(s.view.sending.attempts) > 0, s.view.keptAfter(s.view.keptAfter(s.view.learned))
+	s.mu.Unlock()
+	if !sends {
+		return
+	}
+	room, lacks := s.lacksRoom(after, 0)
+	if !lacks {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	largest := s.view.sending.disown()
+	if largest == nil {
+		return
+	}
+	s.log.Warn("running transactions keep more of the log than a quorum has room for: their pieces are given up", "room", room, "largest", largest.xid, "bytes", largest.bytes)
+	if largest.bytes > room/blamedParts && !s.cfg.Log.SpareTransactions {
+		s.room.oversized = &OversizedError{Xid: largest.xid, Room: room}
+		select {
+		case s.set.oversized <- s.room.oversized:
+		default: // its commit is refused all the same
+		}
+	}
+}
+
+// admitFragment counts a payload that was gathered, and returns an *OversizedError if it is a fragment that no
+// further one may follow. The transaction has committed, so that error costs this database. While no other one
+// could take over, it waits for that or for larger disks.
+func (s *Shard) admitFragment(ctx context.Context, p entry.Payload) error {
+	if p.Type != entry.TypeFragment || len(p.Body) == 0 {
+		return nil
+	}
+	f := &s.room.fragmented
+	if p.Fragment == 1 {
+		chosen, _ := s.group.Chosen()
+		*f = fragmented{attempt: p.Attempt, after: chosen}
+		s.mu.Lock()
+		blamed := s.room.oversized
+		s.mu.Unlock()
+		if blamed != nil && blamed.Xid == p.Header.Xid && s.hasSuccessor() {
+			return blamed
+		}
+	}
+	if f.attempt != p.Attempt {
+		return nil // the little that follows its pieces
+	}
+	f.bytes += int64(len(p.Body))
+	for waited := false; ; waited = true {
+		room, lacks := s.lacksRoom(f.after, s.gathered.bytes)
+		switch {
+		case !lacks || f.bytes <= room/blamedParts || s.Alone(): // the only database may as well use the rest of the disks
+			return nil
+		case s.hasSuccessor():
+			return &OversizedError{Xid: p.Header.Xid, Room: room}
+		case !waited:
+			s.log.Error("commits wait behind a transaction for which the logs have no room: start a region that can take over, or enlarge the logs' disks",
+				"transaction", p.Header.Xid, "room", room)
+		}
+		if err := tick.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// hasSuccessor reports whether another region leads, or has said that it could.
+func (s *Shard) hasSuccessor() bool {
+	return slices.ContainsFunc(s.followers(s.group.Status()), func(r admin.RegionStatus) bool { return r.CouldLead() || r.Leads() })
+}
