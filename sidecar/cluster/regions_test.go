@@ -84,7 +84,7 @@ func TestRegionReply(t *testing.T) {
 		Name: "r1", Reachable: true, ReplicaID: 1, Role: admin.RoleLeader, State: admin.StateLeading, Leader: "r1", Writable: true,
 		WritableFor: time.Minute, Ballot: paxosgroup.Ballot{Counter: 2, Replica: 1}, LeaseLeft: time.Second, Base: 3, Chosen: 9, Applied: 9,
 		Lag: time.Millisecond, CaughtUp: true, Healthy: true, Health: "ok, but drained", Problems: health.Kinds{health.Drained}, Incarnation: 7, Kind: "voter", Durable: 8, FeedNext: 5,
-		Discarded: "/lost", LogLevel: 2, LogLevelMax: 3, Unapplied: "slot 4", Decoding: true, Unfit: "behind", Liveness: "slow", StandsStill: true,
+		Discarded: "/lost", LogLevel: 2, LogLevelMax: 3, Unapplied: "slot 4", Decoding: true, Unfit: "behind", Liveness: "slow", StandsStill: true, LogRoom: 1 << 30,
 		IndexBuilds: []admin.IndexBuild{{Token: "a", Index: "i", State: "building", Phase: "scanning", Percent: 40}},
 		Comparison:  admin.Comparison{EqualAt: time.Unix(60, 0).UTC(), Differ: true, Note: "rows"},
 	}
