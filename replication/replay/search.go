@@ -21,6 +21,8 @@ const (
 	patternsMax = 8
 	// hashedMax bounds the columns of a filter, so that the planner expects it to fit the least work_mem.
 	hashedMax = 256
+	// boundedMax bounds the columns whose least and greatest values a statement computes.
+	boundedMax = 2
 )
 
 // lookups returns the ways to find rows by all their values. hasNull reports whether column i of
@@ -117,22 +119,11 @@ func rowsFrom(functions []string, alias string, names []string) string {
 //
 // The rows of the table and of u are brought together by sorting, because a join has many plans.
 func (s *search) withFound(starts []int) string {
-	p := s.plan
-	functions, names := s.columns(s.vals, p.key)
+	with, names := s.withRun(s.whole.counts, starts)
 	columns := strings.Join(names, ", ")
-	functions = append(functions, s.unnest(appendInts(nil, s.whole.counts), "int8"), s.unnest(appendInts(nil, starts), "int8"))
-	with := "WITH u AS MATERIALIZED (SELECT * FROM " + rowsFrom(functions, "u", append(names, "n", "s")) + "), "
-
-	var inU, inTable []string
-	for _, k := range p.key {
-		inU, inTable = append(inU, p.cols[k].sortable(p.unnested(k))), append(inTable, p.cols[k].sortable("t."+p.cols[k].name))
-	}
-	rows := "SELECT t.tableoid, t.ctid, NULL, NULL, " + strings.Join(inTable, ", ") + p.target.from() + " WHERE " + s.filter()
-	if len(s.lookups) > 0 {
-		with += "indexed AS MATERIALIZED (" + s.indexed() + "), "
-		rows += " AND t.ctid = ANY ((TABLE indexed)::tid[]) UNION ALL " + rows + " AND NOT EXISTS (TABLE indexed)"
-	}
-	return with + "found AS MATERIALIZED (" +
+	inU := s.sortable(s.plan.unnested)
+	rows := s.candidates("t.tableoid, t.ctid, NULL, NULL")
+	return with + ", found AS MATERIALIZED (" +
 		"SELECT pg_catalog.array_agg(x.o ORDER BY x.s + x.r) AS o, pg_catalog.array_agg(x.i ORDER BY x.s + x.r) AS i FROM (" +
 		"SELECT o, i, pg_catalog.row_number() OVER w AS r, pg_catalog.max(n) OVER w AS n, pg_catalog.max(s) OVER w AS s FROM (" +
 		"SELECT NULL::oid AS o, NULL::tid AS i, u.n, u.s, " + strings.Join(inU, ", ") + " FROM u UNION ALL " + rows +
@@ -140,15 +131,97 @@ func (s *search) withFound(starts []int) string {
 		") AS x WHERE x.i IS NOT NULL AND x.r <= x.n + 1)"
 }
 
-// sortable returns a form of the column's value that sorts fast, and that is equal only for the same value.
-func (c *targetColumn) sortable(value string) string {
-	switch {
-	case !c.exact:
-		return textOf(value)
-	case c.collatable:
-		return value + ` COLLATE "C"`
+// deleteEachOnce returns the statement for a run that deletes one row with each of its values, as most do. The filter
+// is exact, so only the table's own duplicates have to be told apart. That takes a third of the time of withFound.
+func (s *search) deleteEachOnce() string {
+	with, names := s.withRun(nil, nil)
+	columns := strings.Join(names, ", ")
+	return with + " DELETE" + s.plan.target.from() + " WHERE t.ctid = ANY (ARRAY (SELECT DISTINCT ON (" + columns + ") i FROM (" +
+		s.candidates("t.ctid") + " OFFSET 0) AS x(i, " + columns + ")))"
+}
+
+// deletesEachOnce reports whether deleteEachOnce fits the run.
+func (s *search) deletesEachOnce() bool {
+	return s.op == entry.Delete && s.rows == len(s.whole.counts) && !s.plan.target.partitioned && len(s.plan.key) <= hashedMax
+}
+
+// withRun returns a WITH that has the run (u), with its counts (n) and starts (s) unless these are nil, and what
+// candidates needs. names are the columns of u that have values.
+func (s *search) withRun(counts, starts []int) (with string, names []string) {
+	functions, names := s.columns(s.vals, s.plan.key)
+	columns := strings.Join(names, ", ")
+	if counts != nil {
+		functions = append(functions, s.unnest(appendInts(nil, counts), "int8"), s.unnest(appendInts(nil, starts), "int8"))
+		columns += ", n, s"
 	}
-	return value
+	// In FROM, each function would store its result first.
+	with = "WITH u(" + columns + ") AS MATERIALIZED (SELECT " + strings.Join(functions, ", ") + ")"
+	if len(s.lookups) > 0 {
+		with += ", indexed AS MATERIALIZED (" + s.indexed() + ")"
+	}
+	return with, names
+}
+
+// candidates returns a query for the rows t that pass the filter. It has some columns, and then the sortable values.
+func (s *search) candidates(columns string) string {
+	p := s.plan
+	rows := "SELECT " + columns + ", " + strings.Join(s.sortable(func(k int) string { return "t." + p.cols[k].name }), ", ") + p.target.from() + " WHERE "
+	scan := rows + opaque(append(s.bounds(), s.filter()...))
+	if len(s.lookups) == 0 {
+		return scan
+	}
+	return rows + opaque(s.filter()) + " AND t.ctid = ANY ((TABLE indexed)::tid[]) UNION ALL " + scan + " AND NOT EXISTS (TABLE indexed)"
+}
+
+// sortable returns a form of each value of the key that sorts fast, and that is equal only for the same value.
+func (s *search) sortable(value func(column int) string) []string {
+	forms := make([]string, len(s.plan.key))
+	for i, k := range s.plan.key {
+		switch forms[i] = value(k); {
+		case !s.exact(i):
+			forms[i] = textOf(forms[i])
+		case s.plan.cols[k].collatable:
+			forms[i] += ` COLLATE "C"`
+		}
+	}
+	return forms
+}
+
+// exact reports whether only the same value equals one that the run has in column i of the key. Among
+// floating-point numbers, only zero has two forms.
+func (s *search) exact(i int) bool {
+	c := &s.plan.cols[s.plan.key[i]]
+	if c.typ != "double precision" && c.typ != "real" {
+		return c.exact
+	}
+	for width := s.width(); i < len(s.vals); i += width {
+		if text := string(s.vals[i].Data); text == "0" || text == "-0" {
+			return false
+		}
+	}
+	return true
+}
+
+// boundedTypes are the types that bounds looks for, the most promising first.
+var boundedTypes = []string{"timestamp with time zone", "timestamp without time zone", "date", "bigint", "integer"}
+
+// bounds returns the conditions that some columns of t lie between the least and the greatest value in u. They cost much
+// less than the filter, and leave few rows to it if the run has neighbours, such as the oldest rows.
+func (s *search) bounds() (conditions []string) {
+	p := s.plan
+	for _, typ := range boundedTypes {
+		for i, k := range p.key {
+			if c := &p.cols[k]; c.typ == typ && len(conditions) < boundedMax && s.nulls(i) == 0 {
+				conditions = append(conditions, s.between(k))
+			}
+		}
+	}
+	return conditions
+}
+
+func (s *search) between(column int) string {
+	return fmt.Sprintf("t.%[1]s OPERATOR(pg_catalog.<=) (SELECT pg_catalog.max(%[2]s) FROM u) AND t.%[1]s OPERATOR(pg_catalog.>=) (SELECT pg_catalog.min(%[2]s) FROM u)",
+		s.plan.cols[column].name, s.plan.unnested(column))
 }
 
 // found returns the end of the statement, from its FROM or USING on. The rows f come with their new values
@@ -173,8 +246,33 @@ func (s *search) indexed() string {
 	}
 	limits := fmt.Sprintf("SELECT most >> shift FROM greatest(%[1]s, pg_catalog.pg_relation_size('%[2]d'::oid) / 1024) AS most, "+
 		"pg_catalog.generate_series(%[3]d, 0, -3) AS shift WHERE most >> shift >= %[1]s OFFSET 0", least, s.plan.target.oid, shift)
-	return "SELECT x.places FROM (" + limits + ") AS turn(most), LATERAL (" + strings.Join(turns, " UNION ALL ") + " OFFSET 0) AS x(places)" +
-		" WHERE pg_catalog.cardinality(x.places) < turn.most LIMIT 1"
+	complete := func(limits string, turns []string) string {
+		return "SELECT x.places FROM (" + limits + ") AS turn(most), LATERAL (" + strings.Join(turns, " UNION ALL ") + " OFFSET 0) AS x(places)" +
+			" WHERE pg_catalog.cardinality(x.places) < turn.most"
+	}
+	sql := complete(limits, turns)
+	if ranges := s.ranges(); len(ranges) > 0 {
+		sql = complete("SELECT "+least+" / 3 OFFSET 0", ranges) + " UNION ALL " + sql
+	}
+	return sql + " LIMIT 1"
+}
+
+// ranges returns turns that read an index once, from the least to the greatest value that the run has in its first
+// column. If the run has neighbours, that is much faster than to ask for each value. Otherwise their low limit ends them.
+func (s *search) ranges() (turns []string) {
+	for _, l := range s.lookups {
+		l = s.plan.lookupBy(l.index, 1)
+		c, k := l.columns[0], s.plan.key[l.key[0]]
+		if !slices.Contains(boundedTypes, s.plan.cols[k].typ) || s.nulls(l.key[0]) > 0 || c.cast != "" || c.atLeast != "OPERATOR(pg_catalog.>=)" {
+			continue
+		}
+		order := ""
+		if l.inOrder {
+			order = " ORDER BY " + l.column(0) + c.order
+		}
+		turns = append(turns, "SELECT ARRAY (SELECT t.ctid"+s.plan.target.from()+" WHERE "+s.between(k)+order+" LIMIT turn.most)")
+	}
+	return turns
 }
 
 // places returns a query for the places of the rows that a lookup finds. It asks once for each different value.
@@ -194,7 +292,11 @@ func (s *search) places(l *lookup) string {
 			}
 		}
 		from := "(SELECT t.ctid" + l.from(func(i int) string { return values[i] }, "") + " OFFSET 0) AS t"
-		if len(which) > 0 {
+		switch {
+		case len(which) == 0:
+		case len(byNulls[nulls]) == len(which)*len(s.whole.counts): // no two rows of the run have the same
+			from = "u AS d, LATERAL " + from
+		default:
 			functions, names := s.columns(byNulls[nulls], which)
 			from = rowsFrom(functions, "d", names) + ", LATERAL " + from
 		}
@@ -224,42 +326,40 @@ func (s *search) different(l *lookup) map[uint64][]entry.Value {
 	return byNulls
 }
 
-// filter returns a condition that spares the sort the rows t which are not in u. It reads large values
+// filter returns conditions that spare the sort the rows t which are not in u. They read large values
 // only where the small ones are in u.
-func (s *search) filter() string {
+func (s *search) filter() (conditions []string) {
 	p := s.plan
-	var nulls []string
 	var small, all [][2]string // pairs of a value of t and one of u
 	for i, k := range p.key[:min(len(p.key), hashedMax)] {
 		c := &p.cols[k]
 		pair := [2]string{"t." + c.name, p.unnested(k)}
 		switch n := s.nulls(i); {
 		case n == len(s.whole.counts):
-			nulls = append(nulls, p.isNull(i))
+			conditions = append(conditions, p.isNull(i))
 			continue
-		case n > 0 || !c.exact:
+		case n > 0 || !s.exact(i):
 			pair = [2]string{textOf(pair[0]), textOf(pair[1])}
 		case !c.large:
 			small = append(small, pair)
 		}
 		all = append(all, pair)
 	}
-	filter := opaque(nulls)
 	if len(small) > 0 && len(small) < len(all) {
-		filter += " AND " + inRun(small)
+		conditions = append(conditions, inRun(small))
 	}
 	if len(all) > 0 {
-		filter += " AND " + inRun(all)
+		conditions = append(conditions, inRun(all))
 	}
-	return filter
+	return conditions
 }
 
-// inRun returns the condition that u has a row with these values. OR keeps it from becoming a join, so
-// that it is a lookup in a hash table of u.
+// inRun returns the condition that u has a row with these values. Within opaque it does not become a join,
+// so it is a lookup in a hash table of u.
 func inRun(pairs [][2]string) string {
 	inTable, inU := make([]string, len(pairs)), make([]string, len(pairs))
 	for i, pair := range pairs {
 		inTable[i], inU[i] = pair[0], pair[1]
 	}
-	return "((" + strings.Join(inTable, ", ") + ") OPERATOR(pg_catalog.=) ANY (SELECT " + strings.Join(inU, ", ") + " FROM u) OR false)"
+	return "(" + strings.Join(inTable, ", ") + ") OPERATOR(pg_catalog.=) ANY (SELECT " + strings.Join(inU, ", ") + " FROM u)"
 }

@@ -51,16 +51,19 @@ func (a *applier) sendWhole(r *run) error {
 		want.rows = 1
 		return a.sendSingly(r, want)
 	}
+	send := func(sql string) error {
+		st := p.other(sql, func() *statement { return &statement{sql: sql, inOrder: anyInOrder(s.lookups)} })
+		return a.pl.exec(st, s.params, want)
+	}
+	if s.deletesEachOnce() {
+		return send(s.deleteEachOnce())
+	}
 	// What equal rows become is in a series that begins at their start.
 	starts, end := make([]int, len(w.counts)), 0
 	for i, n := range w.counts {
 		starts[i], end = end, end+n
 	}
 	with := s.withFound(starts)
-	send := func(sql string) error {
-		st := p.other(sql, func() *statement { return &statement{sql: sql, inOrder: anyInOrder(s.lookups)} })
-		return a.pl.exec(st, s.params, want)
-	}
 	if r.op == entry.Delete {
 		return send(with + " DELETE" + p.target.from() + " USING " + s.found(nil, nil))
 	}
