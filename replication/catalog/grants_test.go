@@ -129,4 +129,18 @@ func TestPrivilegesAreQuoratesOwn(t *testing.T) {
 		}
 		work(t)
 	})
+
+	t.Run("a superuser deletes from none that has the region's state", func(t *testing.T) {
+		cleaner := postgrestest.Connect(t, s, "hardened")
+		postgrestest.Exec(t, cleaner, "SET session_replication_role = replica",
+			"CREATE FUNCTION pg_temp.clean(t text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'DELETE FROM ' || t; END $$")
+		// The server itself refuses the logged tables that have no replica identity.
+		logged := query[[]string](t, own, `SELECT array_agg(oid::regclass::text) FROM pg_class WHERE relnamespace = 'quorate'::regnamespace AND relkind = 'r'
+			AND relpersistence = 'p' AND (relreplident = 'f' OR pg_get_replica_identity_index(oid) IS NOT NULL)`)
+		for _, table := range append(logged, "quorate.open", "quorate.gate_2") {
+			refused(t, cleaner, "0A000", "DELETE FROM "+table)
+			refused(t, cleaner, "0A000", "SELECT pg_temp.clean('"+table+"')")
+		}
+		work(t)
+	})
 }

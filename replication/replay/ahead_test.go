@@ -384,7 +384,7 @@ func TestAheadMeetsEvents(t *testing.T) {
 	} {
 		t.Log(event.name)
 		event.run()
-		x.do("DROP INDEX IF EXISTS i", "DELETE FROM quorate.index_build")
+		x.do("DROP INDEX IF EXISTS i", "SET LOCAL application_name = 'quorate test'; DELETE FROM quorate.index_build")
 		x.settled()
 	}
 }

@@ -24,6 +24,7 @@ type follower struct {
 func newFollower(t *testing.T) follower {
 	p, plain := installed(t)
 	plain.Close()
+	postgrestest.Exec(t, p.target, "SET application_name = 'quorate test'") // it promotes, as the sidecar does
 	cfg := p.config()
 	cfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored
 	cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {

@@ -25,6 +25,7 @@ func TestPromotionWithManySequences(t *testing.T) {
 		}
 	}
 	check(catalog.Prepare(t.Context(), d.conn))
+	d.exec("SET application_name = '" + catalog.ApplicationName + " test'")
 	d.exec(fmt.Sprintf("DO $$ BEGIN FOR i IN 0..%d LOOP EXECUTE 'CREATE SEQUENCE s' || i; END LOOP; END $$", many-1), "ALTER SEQUENCE s0 SET UNLOGGED")
 	s, random := d.sampler(), rand.New(rand.NewPCG(*seed, 0))
 	for round := range int64(5) {
