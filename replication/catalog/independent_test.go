@@ -36,7 +36,8 @@ func TestIndependentWork(t *testing.T) {
 func (o *overlapping) awaitedWriters(t *testing.T) {
 	o.reset(t)
 	postgrestest.Exec(t, o.client, `CREATE DOMAIN a.tables regclass[]; CREATE TABLE a.moody (m moods); CREATE TABLE b.registry (r regclass); CREATE TABLE b.lists (l tables);
-		CREATE TABLE b.calls (f regprocedure); CREATE TABLE b.elsewhere (m mood)`)
+		CREATE TABLE b.calls (f regprocedure CONSTRAINT once UNIQUE CONSTRAINT known CHECK (f IS NOT NULL)); CREATE TABLE b.elsewhere (m mood);
+		CREATE TABLE b.kinds (t regtype); CREATE VIEW b.shown AS SELECT 1 AS n`)
 	for _, tc := range []struct {
 		written, command string
 		waits            bool
@@ -46,6 +47,16 @@ func (o *overlapping) awaitedWriters(t *testing.T) {
 		{"moody", "ALTER TYPE mood OWNER TO heir; ALTER TABLE u RENAME TO u2", false},
 		{"registry", "ALTER TABLE u RENAME n TO m", false},
 		{"registry", "ALTER FUNCTION f RENAME TO g", false},
+		{"registry", "CREATE TABLE a.n (id serial PRIMARY KEY); ALTER TABLE n RENAME TO m; ALTER INDEX n_pkey RENAME TO i; ALTER TABLE m RENAME CONSTRAINT i TO j", false},
+		{"registry", "SAVEPOINT s; CREATE VIEW a.n AS SELECT 1; CREATE SEQUENCE a.q; RELEASE s; ALTER VIEW n SET SCHEMA b; ALTER SEQUENCE q RENAME TO r", false},
+		{"registry", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; CREATE TABLE a.n (); ALTER TABLE n RENAME TO m", false},
+		{"kinds", "CREATE TYPE a.n AS ENUM (); ALTER TYPE n RENAME TO m", false},
+		{"registry", "ALTER TABLE calls RENAME CONSTRAINT known TO given", false},
+		{"registry", "DROP TABLE elsewhere", false},
+		{"registry", "ALTER TABLE calls RENAME CONSTRAINT once TO single", true},
+		{"registry", "CREATE OR REPLACE VIEW b.shown AS SELECT 2 AS n; ALTER VIEW shown RENAME TO m", true},
+		{"registry", "CREATE TABLE a.n (id int); ALTER SEQUENCE seq OWNED BY n.id; ALTER TABLE n SET SCHEMA b", true},
+		{"kinds", "ALTER DOMAIN moods DROP DEFAULT; ALTER DOMAIN moods RENAME TO m", true},
 		{"moody", "ALTER TYPE mood RENAME VALUE 'ok' TO 'fine'", true},
 		{"moody", "ALTER DOMAIN moods SET SCHEMA b", true},
 		{"u", "ALTER SCHEMA a RENAME TO c", true},

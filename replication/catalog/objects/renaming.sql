@@ -1,13 +1,12 @@
 -- Rows refer to types, labels and other objects by number, so the server lets a command rename them while transactions have
 -- uncommitted rows. The log has names: such rows would reach the other regions under a name that no longer exists there.
--- So a renaming waits for the writers of tables, and rows that travel with a command are part of its footprint.
+-- So a renaming waits for the writers of tables, and rows that travel with a command are part of its footprint. See decision 0223.
 
 -- naming_types returns the types whose values change their text when an object of a catalog gets another name or schema.
 CREATE OR REPLACE FUNCTION quorate.naming_types(catalog oid) RETURNS oid[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT n.type::regtype::oid FROM (VALUES
-            ('regclass', '{pg_class,pg_constraint}'), -- which shares its name with an index
-            ('regtype', '{pg_class,pg_type}'), ('regproc', '{pg_proc}'), ('regprocedure', '{pg_class,pg_type,pg_proc}'),
+            ('regclass', '{pg_class}'), ('regtype', '{pg_class,pg_type}'), ('regproc', '{pg_proc}'), ('regprocedure', '{pg_class,pg_type,pg_proc}'),
             ('regoper', '{pg_operator}'), ('regoperator', '{pg_class,pg_type,pg_operator}'),
             ('regcollation', '{pg_collation}'), ('regconfig', '{pg_ts_config}'), ('regdictionary', '{pg_ts_dict}'), ('regnamespace', '{}')) n (type, catalogs)
          WHERE catalog = ANY (n.catalogs::regclass[] || '{pg_namespace,pg_extension}'))
@@ -34,6 +33,22 @@ BEGIN
        AND (SELECT c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.relnamespace <> 'quorate'::regnamespace FROM pg_class c WHERE c.oid = u.id LIMIT 1);
 END $$;
 
+-- is_new reports whether the running transaction has created a relation or a type, which no other one can have named then. Commands
+-- rewrite most rows of the catalogs, but not the one that ties a row type to its relation, or an array to its element. An index or a
+-- sequence has none, so all its rows must be new, and an old snapshot may not show all. A sequence moves with the table that owns it.
+CREATE OR REPLACE FUNCTION quorate.is_new(catalog oid, object oid) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN coalesce((
+        SELECT bool_and(CASE WHEN age(r.writer) <= 0 THEN quorate.is_own(r.writer) ELSE false END) AND (bool_or(r.ties) OR NOT quorate.keeps_snapshot()) FROM (
+            SELECT d.xmin, true FROM pg_depend d WHERE d.refclassid = catalog AND d.refobjid = object AND d.classid = 'pg_type'::regclass AND d.deptype = 'i'
+            UNION ALL
+            SELECT d.xmin, false FROM pg_depend d WHERE catalog = 'pg_class'::regclass AND d.classid = catalog AND d.objid = object
+            UNION ALL
+            SELECT a.xmin, false FROM pg_attribute a WHERE catalog = 'pg_class'::regclass AND a.attrelid = ANY (object || ARRAY(
+                SELECT d.objid FROM pg_depend d WHERE d.refclassid = catalog AND d.refobjid = object AND d.classid = catalog))) r (writer, ties)), false);
+END $$;
+
 -- await_writers runs after an ALTER command. If that has changed the text of values, or the schema of tables, it waits until no
 -- transaction has uncommitted rows that are concerned, and blocks new ones. lock_timeout limits the wait, as for any lock.
 DROP FUNCTION IF EXISTS quorate.await_writers(text);
@@ -50,7 +65,14 @@ BEGIN
         RETURN;
     END IF;
     IF renames THEN
-        naming := ARRAY(SELECT DISTINCT unnest(quorate.naming_types(c.classid)) FROM pg_event_trigger_ddl_commands() c);
+        naming := ARRAY(
+            SELECT DISTINCT unnest(quorate.naming_types(o.class)) FROM pg_event_trigger_ddl_commands() c, LATERAL (
+                SELECT c.classid, c.objid WHERE c.classid <> 'pg_constraint'::regclass
+                UNION ALL -- a key shares its name with its index
+                SELECT 'pg_class'::regclass, k.conindid FROM pg_constraint k WHERE c.classid = k.tableoid AND k.oid = c.objid AND k.contype IN ('p', 'u', 'x')) o (class, id)
+             WHERE NOT quorate.is_new(o.class, o.id));
+    END IF;
+    IF naming <> '{}' THEN
         PERFORM quorate.keep_footprint(tag, quorate.catalog_snapshot(), '{}', quorate.keys_of('the names in values of type', naming::regtype[]::text[]));
     END IF;
     WITH altered (class, id) AS (
