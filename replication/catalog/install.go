@@ -196,6 +196,9 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		if _, err := tx.Exec(ctx, "SELECT quorate.attend_all(), quorate.identify_all()"); err != nil {
 			return fmt.Errorf("complete the fences: %w", err)
 		}
+		if _, err := tx.Exec(ctx, "SELECT quorate.mark_unlogged(relation) FROM quorate.mismarked"); err != nil {
+			return fmt.Errorf("mark the fences of unlogged tables: %w", err)
+		}
 		if _, err := tx.Exec(ctx, "SELECT quorate.keep_fact_term()"); err != nil {
 			return fmt.Errorf("restore what a crash has emptied: %w", err)
 		}

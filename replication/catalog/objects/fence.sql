@@ -76,6 +76,9 @@ END $ensure$;
 -- may not write. Sessions of gateways begin with '0' in quorate.announced and learn the
 -- transaction's id: see quorate.announce.
 --
+-- A table that needs more has a trigger with an argument, so that other tables pay nothing for it: see
+-- quorate.attend and quorate.mark_unlogged.
+--
 -- The functions have no search_path of their own, which would cost a quarter more.
 CREATE OR REPLACE FUNCTION quorate.make_fence() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
@@ -84,6 +87,10 @@ DECLARE
     look   CONSTANT text := format($look$PERFORM FROM quorate.open o
           WHERE o.shard OPERATOR(pg_catalog.=) %L
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();$look$, quorate.shard());
+    silent CONSTANT text := format($silent$%s
+            IF NOT FOUND THEN
+                PERFORM quorate.refuse(%L, TG_OP);
+            END IF;$silent$, replace(look, 'quorate.open ', 'quorate.open_view '), quorate.shard()); -- it announces nothing
     short  CONSTANT text := CASE WHEN NOT beside THEN format($short$
     IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
       AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
@@ -114,29 +121,36 @@ $pass$ $create$, quorate.shard(), look, CASE WHEN beside THEN format(
     $beside$, quorate.shard()) END));
     PERFORM quorate.ensure_function('quorate_fence.fence()', format($create$
 CREATE OR REPLACE FUNCTION quorate_fence.fence() RETURNS trigger LANGUAGE plpgsql AS $fence$
-BEGIN%4$s
-    IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+BEGIN%3$s
+    IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
         IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
             RETURN NEW; -- restored outside a cluster
-        ELSIF %3$s THEN
+        ELSIF NOT pg_catalog.pg_relation_is_publishable(TG_RELID) AND quorate.stays_here(TG_OP, TG_RELID) THEN
+            IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+            %4$s
+            END IF;
+            RETURN NEW;
+        ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+            PERFORM quorate.pass(TG_OP, TG_RELID);
+        END IF;
+        PERFORM quorate.tell_session();
+    ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+        IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
+            RETURN NEW; -- restored outside a cluster
+        ELSIF %2$s THEN
             PERFORM quorate.pass(TG_OP, TG_RELID);
         ELSE
-            %2$s
-            IF NOT FOUND THEN
-                PERFORM quorate.refuse(%1$L, TG_OP);
-            END IF;
+            %1$s
         END IF;
-    END IF;
-    IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
-        PERFORM quorate.tell_session(); -- see quorate.attend
     END IF;
     IF TG_OP OPERATOR(pg_catalog.=) 'TRUNCATE' THEN
         PERFORM quorate.mark_truncated(TG_RELID);
     END IF;
     RETURN NEW;
 END
-$fence$ $create$, quorate.shard(), replace(look, 'quorate.open ', 'quorate.open_view '), CASE WHEN beside THEN 'true' ELSE
-        $if$pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) ''$if$ END, short));
+$fence$ $create$, silent, CASE WHEN beside THEN 'true' ELSE
+        $if$pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) ''$if$ END, short,
+        CASE WHEN beside THEN 'PERFORM quorate.pass(TG_OP, TG_RELID);' ELSE silent END));
     -- The function names the sequence, so it and its triggers are to go with that.
     IF NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_proc'::regclass AND d.objid = 'quorate_fence.fence()'::regprocedure
                       AND d.refclassid = 'pg_class'::regclass AND d.refobjid = 'quorate.opened'::regclass) THEN
@@ -248,8 +262,9 @@ DECLARE
     function oid := 'quorate_fence.fence()'::regprocedure;
     fence oid;
     whole boolean;
+    marked boolean;
 BEGIN
-    SELECT t.tgfoid, t.tgenabled = 'A' AND t.tgisinternal INTO fence, whole FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'quorate_fence';
+    SELECT t.tgfoid, t.tgenabled = 'A' AND t.tgisinternal, t.tgnargs > 0 INTO fence, whole, marked FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'quorate_fence';
     PERFORM quorate.fit_brake(relation, fence IS NULL);
     IF fence IS NULL THEN -- only an unreported table appears in a shard that has a log of its own
         function := coalesce((SELECT s.fence FROM quorate.shard s JOIN pg_namespace n ON n.nspname = ANY (s.schemas) JOIN pg_class c ON c.relnamespace = n.oid
@@ -260,6 +275,9 @@ BEGIN
         END IF;
     END IF;
     IF fence = function THEN
+        IF marked OR NOT pg_relation_is_publishable(relation) THEN
+            PERFORM quorate.mark_unlogged(relation);
+        END IF;
         IF whole THEN
             RETURN;
         END IF;
@@ -277,6 +295,9 @@ BEGIN
             EXCEPTION WHEN unique_violation THEN
                 RETURN; -- the table is younger than this transaction's snapshot, which does not show its fence
             END;
+        END IF;
+        IF NOT pg_relation_is_publishable(relation) THEN
+            PERFORM quorate.mark_unlogged(relation);
         END IF;
     END IF;
     -- Writing this row, changed or not, makes every session reload the table's triggers.

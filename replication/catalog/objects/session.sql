@@ -29,7 +29,7 @@ DECLARE
 BEGIN
     FOR changed IN
         UPDATE pg_trigger t SET tgnargs = 1, tgargs = 'session\000'
-         WHERE t.tgrelid = ANY (quorate.family(relation)) AND t.tgname = 'quorate_fence' AND t.tgisinternal AND t.tgnargs = 0 AND quorate.computes(t.tgrelid)
+         WHERE t.tgrelid = ANY (quorate.family(relation)) AND t.tgname = 'quorate_fence' AND t.tgisinternal AND t.tgargs <> 'session\000' AND quorate.computes(t.tgrelid)
         RETURNING t.tgrelid
     LOOP
         -- This makes sessions reload the trigger.
@@ -41,7 +41,7 @@ CREATE OR REPLACE FUNCTION quorate.attend_all() RETURNS bigint
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(quorate.attend(s.tgrelid)) FROM (
         SELECT t.tgrelid FROM pg_trigger t
-         WHERE t.tgname = 'quorate_fence' AND t.tgisinternal AND t.tgnargs = 0
+         WHERE t.tgname = 'quorate_fence' AND t.tgisinternal AND t.tgargs <> 'session\000'
            AND (EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.tgrelid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
              OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = t.tgrelid AND a.attgenerated <> '')) OFFSET 0) s
      WHERE quorate.computes(s.tgrelid)

@@ -115,7 +115,7 @@ BEGIN
         PERFORM quorate.enter(%1$L, TG_OP, TG_RELID);
     END IF;
     IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
-        PERFORM quorate.tell_session(); -- see quorate.attend
+        PERFORM quorate.tell_session() WHERE pg_catalog.pg_relation_is_publishable(TG_RELID) OR NOT quorate.stays_here(TG_OP, TG_RELID); -- see quorate.attend
     END IF;
     IF TG_OP OPERATOR(pg_catalog.=) 'TRUNCATE' THEN
         PERFORM quorate.mark_truncated(TG_RELID);

@@ -46,7 +46,24 @@ BEGIN
         END IF;
         RETURN NEW;
     END IF;
-    IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+    IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
+        IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
+            RETURN NEW; -- restored outside a cluster
+        ELSIF NOT pg_catalog.pg_relation_is_publishable(TG_RELID) AND quorate.stays_here(TG_OP, TG_RELID) THEN
+            IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+            PERFORM FROM quorate.open_view o
+          WHERE o.shard OPERATOR(pg_catalog.=) 'main'
+            AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
+            IF NOT FOUND THEN
+                PERFORM quorate.refuse('main', TG_OP);
+            END IF;
+            END IF;
+            RETURN NEW;
+        ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+            PERFORM quorate.pass(TG_OP, TG_RELID);
+        END IF;
+        PERFORM quorate.tell_session();
+    ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
         IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
             RETURN NEW; -- restored outside a cluster
         ELSIF pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
@@ -59,9 +76,6 @@ BEGIN
                 PERFORM quorate.refuse('main', TG_OP);
             END IF;
         END IF;
-    END IF;
-    IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
-        PERFORM quorate.tell_session(); -- see quorate.attend
     END IF;
     IF TG_OP OPERATOR(pg_catalog.=) 'TRUNCATE' THEN
         PERFORM quorate.mark_truncated(TG_RELID);

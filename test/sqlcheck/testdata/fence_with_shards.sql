@@ -39,7 +39,19 @@ CREATE OR REPLACE FUNCTION quorate_fence.fence()
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+    IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
+        IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
+            RETURN NEW; -- restored outside a cluster
+        ELSIF NOT pg_catalog.pg_relation_is_publishable(TG_RELID) AND quorate.stays_here(TG_OP, TG_RELID) THEN
+            IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+            PERFORM quorate.pass(TG_OP, TG_RELID);
+            END IF;
+            RETURN NEW;
+        ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
+            PERFORM quorate.pass(TG_OP, TG_RELID);
+        END IF;
+        PERFORM quorate.tell_session();
+    ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
         IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
             RETURN NEW; -- restored outside a cluster
         ELSIF true THEN
@@ -52,9 +64,6 @@ BEGIN
                 PERFORM quorate.refuse('main', TG_OP);
             END IF;
         END IF;
-    END IF;
-    IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
-        PERFORM quorate.tell_session(); -- see quorate.attend
     END IF;
     IF TG_OP OPERATOR(pg_catalog.=) 'TRUNCATE' THEN
         PERFORM quorate.mark_truncated(TG_RELID);
@@ -78,7 +87,7 @@ BEGIN
         PERFORM quorate.enter('eu', TG_OP, TG_RELID);
     END IF;
     IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
-        PERFORM quorate.tell_session(); -- see quorate.attend
+        PERFORM quorate.tell_session() WHERE pg_catalog.pg_relation_is_publishable(TG_RELID) OR NOT quorate.stays_here(TG_OP, TG_RELID); -- see quorate.attend
     END IF;
     IF TG_OP OPERATOR(pg_catalog.=) 'TRUNCATE' THEN
         PERFORM quorate.mark_truncated(TG_RELID);
