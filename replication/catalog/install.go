@@ -44,6 +44,7 @@ var objectFiles = []string{
 	"overlap",
 	"footprint",
 	"renaming",
+	"dropped",
 	"chosen_names",
 	"privileges",
 	"reach",

@@ -10,7 +10,8 @@
 //   - Private: no other session sees the change, provided that the transaction calls Disable
 //     before it commits. An error or a crash leaves nothing behind.
 //   - Narrow: a text that matches none of the patterns in readers.go goes to PostgreSQL's own
-//     function. The name of a lasting object that is missing here is still an error.
+//     function. The name of a lasting object that is missing here is still an error, unless
+//     replay has dropped that object. Then the value is the number that the object had here.
 //   - Exact, except for references: a time, an interval or a circle is the value that was
 //     written. A reference to something that only the writer's server had becomes a number
 //     that names nothing, as a reference to a dropped object is. One text always gives the same.

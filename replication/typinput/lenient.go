@@ -40,14 +40,17 @@ const enableSQL = `WITH chosen AS (
 				CASE (c.original).pronargs WHEN 1 THEN '$1' ELSE '$1, $2, $3' END))) n)
 	UPDATE pg_type y SET typinput = c.function FROM chosen c WHERE y.oid = c.type`
 
-// droppedRolesSQL adds the function that the reader of aclitem calls. It runs as the superuser,
-// because rows may be written with the rights of their table's owner.
-const droppedRolesSQL = `INSERT INTO pg_proc SELECT n.* FROM pg_proc p, jsonb_populate_record(p, jsonb_build_object(
-		'oid', pg_nextoid('pg_proc', 'oid', 'pg_proc_oid_index'), 'proname', '` + droppedRoles + `', 'prolang', (SELECT oid FROM pg_language WHERE lanname = 'plpgsql'),
-		'pronargs', 1, 'proargtypes', 'text'::regtype::oid::text, 'provolatile', 'v', 'proparallel', 'u', 'prosecdef', true,
-		'proconfig', ARRAY['search_path=pg_catalog, pg_temp'], 'prosrc', $1::text)) n
-	WHERE p.proname = '` + prefix + `aclitemin' AND p.pronamespace = 11
-	  AND NOT EXISTS (SELECT FROM pg_proc WHERE proname = '` + droppedRoles + `' AND pronamespace = 11)`
+// helpersSQL adds the functions that the enabled readers call. They run as the superuser, because rows may be
+// written with the rights of their table's owner. The statement has numbers for names, because the readers of
+// regtype and regclass do not work before it: 25 is text, 26 oid, 1033 aclitem, 1255 pg_proc and 2690 its index.
+const helpersSQL = `INSERT INTO pg_proc SELECT n.* FROM (VALUES
+		('` + droppedRoles + `', 'aclitemin', 1, '25', 1033, $1::text), ('` + droppedObject + `', 'reg%in', 2, '25 25', 26, $2::text)) h (name, reader, count, arguments, result, body),
+	LATERAL (SELECT p FROM pg_proc p WHERE p.proname LIKE '` + prefix + `%' AND p.proname LIKE '` + prefix + `' || h.reader AND p.pronamespace = 11 LIMIT 1) r,
+	jsonb_populate_record(r.p, jsonb_build_object(
+		'oid', pg_nextoid(1255::oid, 'oid', 2690::oid), 'proname', h.name, 'prolang', (SELECT oid FROM pg_language WHERE lanname = 'plpgsql'),
+		'pronargs', h.count, 'proargtypes', h.arguments, 'prorettype', h.result, 'provolatile', 'v', 'proparallel', 'u', 'prosecdef', true,
+		'proconfig', ARRAY['search_path=pg_catalog, pg_temp'], 'prosrc', h.body)) n
+	WHERE NOT EXISTS (SELECT FROM pg_proc WHERE proname = h.name::name AND pronamespace = 11)`
 
 // deepenSQL gives the transaction as much stack as the operating system allows, up to 16 MB. JSON
 // that its writer could just parse may need more here, or has been wrapped in further levels since.
@@ -77,7 +80,7 @@ func Enable(ctx context.Context, conn *pgx.Conn, types []uint32) error {
 	}
 	_, err := conn.Exec(ctx, enableSQL, names, bodies, types)
 	if err == nil {
-		_, err = conn.Exec(ctx, droppedRolesSQL, droppedRolesBody)
+		_, err = conn.Exec(ctx, helpersSQL, droppedRolesBody, droppedObjectBody)
 	}
 	if err == nil {
 		_, err = conn.Exec(ctx, deepenSQL)

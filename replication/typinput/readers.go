@@ -1,6 +1,9 @@
 package typinput
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // A rule says how to read the texts that match a pattern. Its SQL has the text as @. It names
 // everything with its schema, because it runs with the caller's search_path, and has no constant
@@ -58,8 +61,28 @@ func cases(typ string) string {
 	for _, r := range readers[typ] {
 		b.WriteString(` WHEN @ COLLATE pg_catalog."C" OPERATOR(pg_catalog.~) '` + r.pattern + `' THEN (` + r.value + `)::pg_catalog.` + typ)
 	}
+	if slices.Contains(readers[typ], local) {
+		number := `pg_catalog.` + droppedObject + `('` + typ + `', @)`
+		b.WriteString(` WHEN ` + number + ` IS NOT NULL THEN ` + number + `::pg_catalog.` + typ)
+	}
 	return strings.ReplaceAll(b.String(), "@", "pg_catalog.textin($1)")
 }
+
+// droppedObject names the function with droppedObjectBody.
+const droppedObject = prefix + "dropped_object"
+
+// droppedObjectBody takes a type of reference and a text. If no object has that name, it returns the number
+// of the one that replay has dropped. Otherwise the result is null.
+const droppedObjectBody = `
+BEGIN
+    EXECUTE format('SELECT %I(textout($1))', $1 || 'in') USING $2;
+    RETURN NULL;
+EXCEPTION WHEN undefined_table OR undefined_object OR undefined_function OR invalid_schema_name THEN
+    IF to_regprocedure('quorate.dropped_number(text, text)') IS NULL THEN
+        RETURN NULL;
+    END IF;
+    RETURN quorate.dropped_number($1, $2);
+END`
 
 // droppedRoles names the function with droppedRolesBody.
 const droppedRoles = prefix + "dropped_roles"

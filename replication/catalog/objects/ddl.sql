@@ -205,6 +205,9 @@ BEGIN
                 (SELECT 'f' FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_proc'::regclass AND NOT d.is_temporary LIMIT 1)), true),
             set_config('quorate.dropped_names', names, true);
     PERFORM quorate.forget_dropped(), quorate.note_dropped_keys();
+    IF pg_replication_origin_session_is_setup() THEN
+        PERFORM quorate.remember_dropped();
+    END IF;
     IF EXISTS (SELECT FROM quorate.unfinished) AND NOT quorate.is_bookkeeping() THEN -- the log has this command
         PERFORM quorate.forget_unfinished(ARRAY(SELECT d.objid FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_class'::regclass AND d.objsubid = 0));
     END IF;
