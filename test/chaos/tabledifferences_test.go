@@ -157,6 +157,30 @@ var mutantsOfDifferences = []mutant{
 		tests:   []string{"replication/catalog TestIndependentWork/writers"},
 	},
 	{
+		name:    "a renamed object counts as new",
+		breaks:  "a renaming awaits no writer once its transaction has altered the object, and followers stop",
+		objects: []edit{{"renaming", "SELECT bool_and(CASE WHEN age(r.writer)", "SELECT bool_or(CASE WHEN age(r.writer)"}},
+		tests:   []string{"replication/catalog TestIndependentWork/writers"},
+	},
+	{
+		name:    "replay forgets what it has dropped",
+		breaks:  "a row names a table that was dropped before the row's commit, and followers stop",
+		objects: []edit{{"dropped", "HAVING count(*) > 0;", "HAVING false;"}},
+		tests:   []string{"replication/replay TestObjectsDroppedBesideTheirValues"},
+	},
+	{
+		name:    "Quorate's rows can be deleted",
+		breaks:  "a script that deletes from all tables takes a region's identity",
+		objects: []edit{{"truncation", "AND g.applies", "AND g.type = 34"}},
+		tests:   []string{"replication/catalog TestPrivilegesAreQuoratesOwn"},
+	},
+	{
+		name:    "an unlogged parent hides its children",
+		breaks:  "rows of a logged child reach the log without a tag, and a gateway repeats their request",
+		objects: []edit{{"unlogged", " AND NOT c.relhassubclass", ""}},
+		tests:   []string{"replication/catalog TestUnloggedWritesGetNoTag"},
+	},
+	{
 		name:    "followers choose the names of constraints",
 		breaks:  "two overlapping commands give constraints other names in followers",
 		objects: []edit{{"chosen_names", "PERFORM quorate.take_constraint_names(told);", "NULL;"}},
