@@ -97,7 +97,7 @@ func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Re
 	var answer admin.RegionStatus
 	reason := awaitNear(ctx, func() admin.RegionStatus { answer = s.others.Ask(ctx, to, s.set.clusterID); return answer }, near)
 	if reason = cmp.Or(reason, voteless(answer, s.group.Status().Membership)); reason != "" {
-		return handedOver{}, cannotLead(answer, reason)
+		return handedOver{}, s.cannotLead(answer, reason)
 	}
 	latest := keepAsking(ctx, func(ctx context.Context) fanout.Answers[admin.RegionStatus] {
 		return s.others.AskEach(ctx, []string{to}, s.set.clusterID)
@@ -111,7 +111,7 @@ func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Re
 		answer = last.Again(ctx).All[0].Value
 		if reason := cmp.Or(unfit(answer, near), voteless(answer, s.group.Status().Membership)); reason != "" {
 			release(true)
-			return handedOver{}, cannotLead(answer, reason)
+			return handedOver{}, s.cannotLead(answer, reason)
 		}
 	}
 	h, err := s.askHandOver(ctx, answer.ReplicaID, why, open.force)
@@ -129,8 +129,12 @@ func voteless(r admin.RegionStatus, among paxosgroup.Membership) string {
 	return "it has joined as a new replica, which has no vote yet: repeat the command when paxosctl member list shows it as a voter"
 }
 
-// cannotLead returns the refusal of a region, with the state of its database if that is the cause.
-func cannotLead(r admin.RegionStatus, reason string) error {
+// cannotLead returns the refusal of a region, with the state of its database if that is the cause. A region that
+// has taken over meanwhile, as after a hand-back, has no fault.
+func (s *Shard) cannotLead(r admin.RegionStatus, reason string) error {
+	if r.Reachable && r.Role == admin.RoleLeader && s.group.Status().Role != paxosgroup.Leader {
+		return &admin.NotLeaderError{Leader: r.Name}
+	}
 	e := &admin.CannotLeadError{Region: r.Name, Reason: reason}
 	if r.Reachable && (!r.Healthy || r.State != admin.StateFollowing) {
 		e.State = r.State
