@@ -70,7 +70,8 @@ func TestHoldsYieldBeforeTheDiskIsFull(t *testing.T) {
 	c.KillNow("r2", sandbox.Postgres)
 	commits := 0
 	writeUntil := func(bytes uint64) {
-		for size := c.logs()["r1"].LogBytes; size < bytes; size = c.logs()["r1"].LogBytes {
+		// The holds may yield before the log is seen to have that size.
+		for size, last := c.logs()["r1"].LogBytes, uint64(0); size < bytes && size+8*mib > last; size, last = c.logs()["r1"].LogBytes, size {
 			for range max(1, (bytes-size)/mib*2) {
 				commits++
 				must(t, writer, fmt.Sprintf("UPDATE t SET v = repeat(md5(random()::text), 7000) WHERE id = 0; INSERT INTO t VALUES (%d)", commits))
@@ -106,21 +107,19 @@ func TestHoldsYieldBeforeTheDiskIsFull(t *testing.T) {
 	}
 
 	writeUntil(40 * mib)
+	told, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	_, err = forgotten.PgConn().ReceiveMessage(told)
+	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != "57P01" || !strings.Contains(refused.Message, "is about to fill the disk") {
+		t.Errorf("the forgotten transaction ends with %v", err)
+	}
+	c.awaitOutput("was ended, because its transaction had been open", "status") // HEALTH says that only for a minute.
 	c.Eventually(2*time.Minute, "both logs are within their budget", func(context.Context) error {
 		if logs := c.logs(); logs["r1"].LogBytes > 16*mib || logs["r2"].LogBytes > 16*mib {
 			return fmt.Errorf("%+v, held by %+v", logs, c.logHolds())
 		}
 		return nil
 	})
-	told, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	_, err = forgotten.PgConn().ReceiveMessage(told)
-	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != "57P01" || !strings.Contains(refused.Message, "is about to fill the disk") {
-		t.Errorf("the forgotten transaction ends with %v", err)
-	}
-	if text := c.ctl("status"); !strings.Contains(text, "was ended, because its transaction had been open") {
-		t.Errorf("HEALTH does not say why the session was ended:\n%s", text)
-	}
 
 	// The leader has stayed, and the follower comes back with a new copy.
 	must(t, writer, "UPDATE t SET v = 'goes on' WHERE id = 0")

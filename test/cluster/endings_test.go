@@ -114,11 +114,12 @@ func TestRoutineMutesCancelledCommit(t *testing.T) {
 		conns = append(conns, conn)
 	}
 	c.AllowCopy(leader) // If another region leads next, rows without a key cannot be undone.
+	// Later a scrape would wait for the paused regions, and use up half of the lease.
+	records := c.metric(leader, logRecords)
 	for _, region := range c.Others(leader) {
 		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
 		defer c.Do("resume "+region, func(ctx context.Context) error { return c.Resume(ctx, region, sandbox.Sidecar) })
 	}
-	records := c.metric(leader, logRecords)
 	var running sync.WaitGroup
 	for i, sql := range statements {
 		running.Go(func() {

@@ -215,11 +215,12 @@ func (s *keptScene) killBeforeCapture() {
 
 // killBeforeChosen lets the voters accept the commits, and keeps their answers from the leader.
 func (s *keptScene) killBeforeChosen() {
+	// Later each scrape would wait for a silent region, and use up a part of the lease.
+	voter := s.other(s.leader)
+	proposed, accepted := s.metric(s.leader, logRecords), s.metric(voter, logRecords)
 	for _, region := range s.Others(s.leader) {
 		s.silence(region, s.leader)
 	}
-	voter := s.other(s.leader)
-	proposed, accepted := s.metric(s.leader, logRecords), s.metric(voter, logRecords)
 	s.commit()
 	s.awaitWaiting("SyncRep")
 	s.awaitLogged(s.leader, s.leader, proposed, len(s.commits)/2)

@@ -26,7 +26,7 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 		must(t, conn, statements...)
 		return conn
 	}
-	whole := open("SET work_mem = '4321kB'", "SELECT set_config('shop.tenant', 'seven', false)", "SET ROLE clerk", "PREPARE twice (int) AS SELECT 2 * $1")
+	whole := open("SET work_mem = '4321kB'", "SELECT set_config('shop.tenant', 'seven', false)", "SET ROLE clerk")
 	if _, err := whole.Prepare(t.Context(), "state", "SELECT concat_ws(' ', current_setting('work_mem'), current_setting('shop.tenant'), current_user)"); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,10 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 	terminated := open()
 	ending["pg_terminate_backend"] = terminated
 	c.AwaitEqual()
-	time.Sleep(2 * time.Second) // in which the gateway reads the states of the sessions
+	// The gateway cannot follow this statement, so it reads the state of this session, and that of the others no later.
+	must(t, whole, "PREPARE twice (int) AS SELECT 2 * $1")
+	c.awaitCountIn(leader, 1, fmt.Sprintf("pg_stat_activity WHERE pid = %d AND query NOT LIKE 'PREPARE twice%%'", whole.PgConn().PID()))
+	must(t, whole, "SELECT 1") // It waits for the end of the reading.
 	must(t, inBlock, "BEGIN", "INSERT INTO sink VALUES (-1)")
 	before, err := c.KeptSessions(t.Context(), keptGateway)
 	if err != nil {

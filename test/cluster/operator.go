@@ -70,12 +70,20 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 	if shard != admin.MainShard {
 		args = append(args, "--shard", shard)
 	}
-	out := c.once(func() { c.t.Helper(); c.awaitSuccessor(shard, to) }, args)
+	var before int
+	precondition := func() { c.t.Helper(); before = c.handBacks(); c.awaitSuccessor(shard, to) }
+	out := c.once(precondition, args)
 	// The command does not wait for a region that was elected just before it.
 	c.Eventually(time.Minute, to+" takes the writes of "+shard, func(ctx context.Context) error {
 		leader, err := c.views(ctx, shard).ofLeader()
 		if err == nil && leader.Region != to {
-			c.t.Fatalf("%s leads, although paxosctl said: %s", leader.Region, out)
+			// A region that led already may have been about to hand back.
+			if !c.handsBackAfter(before) {
+				c.t.Fatalf("%s leads, although paxosctl said: %s", leader.Region, out)
+			}
+			c.t.Logf("repeated, because %s went back to %s meanwhile: %s", shard, leader.Region, out)
+			out = c.once(precondition, args)
+			return errors.New("it has gone back")
 		}
 		return err
 	})
@@ -84,7 +92,7 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 
 // answeredLate matches the refusal of a command, before it has changed anything, because a region that runs took
 // longer to answer than the leader waits. Several clusters that share two processors cause that.
-var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()context deadline exceeded`)
+var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()context deadline exceeded|do not answer, or run a version that knows no shards`)
 
 // repeatsMax bounds how often once repeats a command.
 const repeatsMax = 2
@@ -106,10 +114,13 @@ func (c *Cluster) once(precondition func(), args []string) string {
 			c.t.Fatal(failure)
 		case answeredLate.MatchString(out):
 			c.t.Logf("repeated, because a region answered late: %s", failure)
-		case c.handsBackAfter(before):
-			c.t.Logf("repeated, because a shard went back to its preferred region meanwhile: %s", failure)
 		default:
-			c.t.Fatal(failure)
+			c.t.Log(failure)
+			precondition() // A hand-back is logged only when its region takes writes.
+			if !c.handsBackAfter(before) {
+				c.t.Fatal(failure)
+			}
+			c.t.Log("repeated, because a shard went back to its preferred region meanwhile")
 		}
 	}
 }

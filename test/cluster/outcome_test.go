@@ -81,10 +81,11 @@ func TestOutcomeOfACommit(t *testing.T) {
 	}
 	must(t, client, "ROLLBACK")
 
+	watcher := c.Connect(leader)
 	for _, region := range others {
 		c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
 	}
-	lost, watcher := begin(3), c.Connect(leader)
+	lost := begin(3)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := client.Exec(context.Background(), "COMMIT")

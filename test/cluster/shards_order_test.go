@@ -21,7 +21,7 @@ func TestRealTimeOrderAcrossShards(t *testing.T) {
 	c.Exec(leader, "CREATE SCHEMA eu", "CREATE TABLE eu.orders (account int, session text)", "CREATE TABLE blocked (account int PRIMARY KEY)",
 		"DO $$BEGIN EXECUTE format('ALTER DATABASE %I SET quorate.read = linearizable', current_database()); END$$")
 	c.AwaitEqual()
-	c.ctl("shard", "create", "eu", "--schema", "eu", "--leader", others[0])
+	c.Command("shard", "create", "eu", "--schema", "eu", "--leader", others[0])
 	connect := func(region, level, shard string) *pgx.Conn {
 		t.Helper()
 		cfg, err := pgx.ParseConfig(c.GatewayAt(region, "gateway", level))
@@ -69,9 +69,9 @@ func TestRealTimeOrderAcrossShards(t *testing.T) {
 		}
 	}
 	takeOrders("with two leaders")
-	c.ctl("shard", "fold", "eu")
+	c.Command("shard", "fold", "eu")
 	takeOrders("after a fold")
-	c.ctl("shard", "unfold", "eu")
+	c.Command("shard", "unfold", "eu")
 	takeOrders("after an unfold")
 	awaitShard()
 	takeOrders("when the shard is back")
