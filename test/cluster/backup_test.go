@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
+	"quorate/test/eventually"
 )
 
 // setBackup changes keys of the section backup in a region's file.
@@ -118,7 +120,37 @@ func TestBackupsGoOn(t *testing.T) {
 			_, gone := os.Stat(firstLog)
 			return gone != nil && len(v.Problems) == 0 && len(v.Restorable) == 1 && v.Restorable[0].From.After(old[len(old)-1].Time)
 		})
-		a.Command("backup", "verify")
+		a.verifyBesideExpiry()
+	})
+}
+
+// verifyBesideExpiry checks a store in which objects expire every few seconds. The check fails if an object that it
+// has listed expires before it is read, and is repeated only then.
+func (a *Archived) verifyBesideExpiry() {
+	a.t.Helper()
+	expiries := func() (n int) {
+		for _, region := range a.Names {
+			n += a.logged(region, "old backups expired")
+		}
+		return n
+	}
+	a.Eventually(time.Minute, "a check between two expiries", func(ctx context.Context) error {
+		before := expiries()
+		out, err := a.Paxosctl("backup", "verify")
+		if err == nil {
+			return nil
+		}
+		// An expiry is logged when it has ended.
+		if eventually.Poll(ctx, 5*time.Second, eventually.Pause{Min: 100 * time.Millisecond, Max: 100 * time.Millisecond}, func(context.Context) error {
+			if expiries() == before {
+				return errors.New("none")
+			}
+			return nil
+		}) != nil {
+			a.t.Fatalf("paxosctl backup verify: %v: %s", err, out)
+		}
+		a.t.Logf("repeated, because backups expired meanwhile: %s", out)
+		return err
 	})
 }
 
