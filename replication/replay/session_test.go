@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
+	"quorate/test/eventually"
 )
 
 func (p *pair) table() {
@@ -310,7 +311,13 @@ func TestAlterBehindCommit(t *testing.T) {
 	defer cancel()
 	p.table()
 	postgrestest.Exec(t, p.target, "CREATE TABLE orders (id int)", "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
-	time.Sleep(time.Second) // until the checkpointer has read it, no COMMIT waits
+	// No COMMIT waits until the checkpointer has read the setting. It has got the signal when a new session has the value.
+	eventually.True(t, time.Minute, "the server has reloaded its settings", func() bool {
+		conn := postgrestest.Connect(t, p.server, p.destDB)
+		defer conn.Close(ctx)
+		return one[string](t, conn, "SHOW synchronous_standby_names") == "nobody"
+	})
+	postgrestest.Exec(t, p.target, "CHECKPOINT")
 	cfg := p.config()
 	cfg.LockTimeout, cfg.MaxReaderDelay = 50*time.Millisecond, 200*time.Millisecond
 	cfg.SpareCommits = func() bool { return true }

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -21,6 +20,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
 	"quorate/replication/entry"
+	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/recovery"
 )
 
@@ -146,13 +146,10 @@ func destroyThree(t *testing.T, seed uint64) (took time.Duration, kept, lost int
 	if seeded {
 		c.StartAgain(databases[1])
 	}
-	// The regions were destroyed at any step of a move, which the survivors may still be completing.
-	c.Eventually(time.Minute, "a fold", func(context.Context) error {
-		if out, err := c.Paxosctl("shard", "fold", "eu"); err != nil && !strings.Contains(out, "folded already") {
-			return errors.New(out)
-		}
-		return nil
-	})
+	c.awaitLeaders() // The regions were destroyed at any step of a move, which the survivors may still be completing.
+	if c.apart("eu") {
+		c.Command("shard", "fold", "eu")
+	}
 	for _, a := range appenders {
 		a.AwaitProgress(t, 20, time.Minute)
 	}
@@ -218,4 +215,23 @@ func (c *Cluster) appendedInLog(region string, found map[appended]logPlace) {
 	if err != nil || len(found) == 0 {
 		c.t.Fatalf("the log of %s has %d commits: %v", region, len(found), err)
 	}
+}
+
+// apart reports whether a shard has a log of its own, according to main's leader.
+func (c *Cluster) apart(shard string) bool {
+	c.t.Helper()
+	r, err := c.desc.Region(c.Leader())
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	conn, err := c.dialAdmin(r)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer conn.Close()
+	list, err := adminpb.NewShardsClient(conn).List(c.t.Context(), &adminpb.ShardListRequest{})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return slices.ContainsFunc(list.Shards, func(s *adminpb.Shard) bool { return s.Name == shard && s.Apart })
 }

@@ -257,12 +257,7 @@ func disturb(t *testing.T, c *cluster.Cluster, writers *cluster.Appender, progra
 	goOn(first) // the first marker may have been in a snapshot
 	awaitCopies()
 
-	c.Eventually(time.Minute, "a transfer", func(ctx context.Context) error {
-		if out, err := exec.CommandContext(ctx, filepath.Join(cluster.Binaries(t), "paxosctl"), "leader", "transfer", "--to", second, "--dir", c.Dir).CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	c.HandOver(second)
 	goOn(c.Leader(second))
 	c.KillNow(second, sandbox.Both)
 	last := c.Leader(first, beside)

@@ -345,7 +345,9 @@ func TestDoubt(t *testing.T) {
 			c.Do("pause "+region, func(ctx context.Context) error { return c.Pause(ctx, region, sandbox.Sidecar) })
 		}
 	}
-	time.Sleep(500 * time.Millisecond) // within which all have come to their COMMIT
+	c.Eventually(time.Minute, "all drivers wait in COMMIT", func(ctx context.Context) error {
+		return conn.QueryRow(ctx, "SELECT FROM pg_stat_activity WHERE usename = 'client' AND wait_event = 'SyncRep' HAVING count(*) >= $1", len(programs)).Scan()
+	})
 	c.KillNow(leader, sandbox.Both)
 	for _, region := range others {
 		c.Do("resume "+region, func(ctx context.Context) error { return c.Resume(ctx, region, sandbox.Sidecar) })
