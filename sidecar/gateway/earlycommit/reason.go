@@ -1,10 +1,11 @@
 package earlycommit
 
 import (
-	"encoding/binary"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/pgwire"
 )
 
 // PostgreSQL tells a terminated session only that an administrator has done it. If the sidecar has, the
@@ -46,7 +47,7 @@ func explain(read []byte, why string) []byte {
 	const headerBytes = 5
 	for at := range len(read) - headerBytes {
 		var m pgproto3.ErrorResponse
-		if read[at] != 'E' || int(binary.BigEndian.Uint32(read[at+1:])) != len(read)-at-1 || m.Decode(read[at+headerBytes:]) != nil || m.Code != "57P01" {
+		if read[at] != 'E' || pgwire.MessageBytes(read[at:]) != len(read)-at || m.Decode(read[at+headerBytes:]) != nil || m.Code != "57P01" {
 			continue
 		}
 		m.Message = "terminating connection because " + why

@@ -212,9 +212,7 @@ func (t *Tracker) withReason(message []byte) []byte {
 		return nil
 	}
 	text := slices.Concat([]byte("\x00M"), pgwire.Field(body, 'M'))
-	explained := bytes.Replace(message, text, slices.Concat(text, []byte(": "+reason)), 1)
-	binary.BigEndian.PutUint32(explained[1:], uint32(len(explained)-1))
-	return explained
+	return pgwire.Frame(message[0], bytes.Replace(body, text, slices.Concat(text, []byte(": "+reason)), 1))
 }
 
 // withHint returns an error of the server with a hint; nil: it stays as it is.
@@ -231,9 +229,7 @@ func (t *Tracker) withHint(message []byte) []byte {
 		message = bytes.Replace(message, slices.Concat([]byte("\x00H"), own, []byte{0}), []byte{0}, 1)
 	}
 	// The fields end with an empty one. They are not encoded again: newer servers may have others.
-	hinted := slices.Concat(message[:len(message)-1], []byte("H"+hint), []byte{0, 0})
-	binary.BigEndian.PutUint32(hinted[1:], uint32(len(hinted)-1))
-	return hinted
+	return pgwire.Frame(message[0], slices.Concat(message[headerBytes:len(message)-1], []byte("H"+hint), []byte{0, 0}))
 }
 
 // Identify gives the number of the server's process, and the one that the client knows it by.
