@@ -21,7 +21,8 @@
 --   the schema                     every command                               ALTER EXTENSION, whose script may do anything
 --
 -- Two grants on the same row of a catalog need no key, because the server refuses one of them.
--- The functions run with the search_path and the rights of their callers in ddl.sql and ddl_end.sql.
+-- The functions run with the search_path and the rights of their callers in ddl.sql and ddl_end.sql. Every command pays for them
+-- (decision 0226). To start a query costs in proportion to its plan, so they prefer expressions and several small queries.
 
 -- object_kind sorts the types of objects. A part goes by the name of its table, and a nameless object is found without a name.
 CREATE OR REPLACE FUNCTION quorate.object_kind(type text) RETURNS text
@@ -100,12 +101,11 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.lookups(tokens text[], path text[]) RETURNS text[]
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-    RETURN ARRAY(
-        SELECT k.key FROM (SELECT DISTINCT parse_ident(t)::name[] FROM unnest(tokens) t WHERE t NOT IN ('(', ')', ',', '%')) n (parts),
-               LATERAL (VALUES (n.parts[1]::text), (n.parts[1] || '.' || n.parts[2]), (n.parts[2] || '.' || n.parts[3]),
-                               (CASE WHEN n.parts[1] = current_database() THEN n.parts[2]::text END)
-                        UNION ALL SELECT s || '.' || n.parts[1] FROM unnest(path) s) k (key)
-         WHERE k.key IS NOT NULL);
+    RETURN array_remove(ARRAY(
+        SELECT concat(unnest(array_prepend(NULL, path)) || '.', (parse_ident(t))[1]::name) FROM unnest(tokens) t WHERE t NOT IN ('(', ')', ',', '%')
+        UNION ALL
+        SELECT unnest(ARRAY[n.parts[1] || '.' || n.parts[2], n.parts[2] || '.' || n.parts[3], CASE WHEN n.parts[1] = current_database() THEN n.parts[2]::text END])
+          FROM (SELECT parse_ident(t)::name[] FROM unnest(tokens) t WHERE strpos(t, '.') > 0 OFFSET 0) n (parts)), NULL);
 END $$;
 
 -- keys_of puts a description before each name.
@@ -156,75 +156,127 @@ BEGIN
     PERFORM set_config('quorate.dropped_keys', coalesce(keys::text, ''), true);
 END $$;
 
--- command_objects lists what a command has created or changed. The server does not report the members of a new extension.
-CREATE OR REPLACE FUNCTION quorate.command_objects(tag text) RETURNS TABLE (classid oid, objid oid, is_member boolean)
-LANGUAGE sql STABLE AS $$
-    SELECT c.classid, c.objid, false FROM pg_catalog.pg_event_trigger_ddl_commands() c WHERE c.objid IS NOT NULL AND c.schema_name IS DISTINCT FROM 'pg_temp'
-    UNION
-    SELECT m.classid, m.objid, true FROM pg_catalog.pg_extension e, LATERAL (
-        SELECT e.tableoid, e.oid UNION ALL
-        SELECT d.classid, d.objid FROM pg_catalog.pg_depend d WHERE d.refclassid = e.tableoid AND d.refobjid = e.oid AND d.deptype = 'e') m (classid, objid)
-     WHERE tag = 'CREATE EXTENSION' AND age(e.xmin) <= 0
-$$;
+-- object_number puts the OIDs of a catalog and of an object into one number, so that an array can list objects. class_of and
+-- id_of take it apart.
+CREATE OR REPLACE FUNCTION quorate.object_number(class oid, id oid) RETURNS bigint
+LANGUAGE sql IMMUTABLE RETURN class::bigint << 32 | id::bigint;
+CREATE OR REPLACE FUNCTION quorate.class_of(object bigint) RETURNS oid LANGUAGE sql IMMUTABLE RETURN (object >> 32)::oid;
+CREATE OR REPLACE FUNCTION quorate.id_of(object bigint) RETURNS oid LANGUAGE sql IMMUTABLE RETURN (object & 4294967295)::oid;
+
+-- changed_objects lists what a command has created or changed. The server does not report the members of a new extension.
+DROP FUNCTION IF EXISTS quorate.command_objects(text);
+CREATE OR REPLACE FUNCTION quorate.changed_objects(tag text) RETURNS bigint[]
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    reported CONSTANT bigint[] := ARRAY(
+        SELECT quorate.object_number(c.classid, c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.objid IS NOT NULL AND c.schema_name IS DISTINCT FROM 'pg_temp');
+BEGIN
+    IF tag <> 'CREATE EXTENSION' THEN
+        RETURN reported;
+    END IF;
+    RETURN ARRAY(
+        SELECT unnest(reported)
+        UNION
+        SELECT quorate.object_number(m.classid, m.objid) FROM pg_extension e, LATERAL (
+            SELECT e.tableoid, e.oid UNION ALL
+            SELECT d.classid, d.objid FROM pg_depend d WHERE d.refclassid = e.tableoid AND d.refobjid = e.oid AND d.deptype = 'e') m (classid, objid)
+         WHERE age(e.xmin) <= 0);
+END $$;
+
+-- new_dependencies follows what this transaction has written to pg_depend, from some objects to their parts. used lists what any of
+-- these newly depends on. numbered has the keys of parts whose name the server may have given a number.
+CREATE OR REPLACE FUNCTION quorate.new_dependencies(tag text, objects bigint[], OUT used bigint[], OUT numbered text[])
+LANGUAGE plpgsql AS $$
+DECLARE
+    own     CONSTANT xid := pg_current_xact_id()::xid;
+    visited integer := 0;
+    class   oid;
+    id      oid;
+    parts   bigint[];
+    needs   bigint[];
+    object  bigint;
+    address record;
+    name    text;
+BEGIN
+    used := '{}';
+    WHILE visited < cardinality(objects) LOOP
+        visited := visited + 1;
+        class := quorate.class_of(objects[visited]);
+        id := quorate.id_of(objects[visited]);
+        SELECT ARRAY(SELECT quorate.object_number(d.classid, d.objid) FROM pg_depend d
+                      WHERE d.refclassid = class AND d.refobjid = id AND d.deptype IN ('a', 'i', 'P')
+                        AND CASE WHEN d.xmin = own THEN true WHEN age(d.xmin) < 0 THEN quorate.is_own(d.xmin) END),
+               ARRAY(SELECT quorate.object_number(d.refclassid, d.refobjid) FROM pg_depend d
+                      WHERE d.classid = class AND d.objid = id AND d.deptype IN ('n', 'a', 'x') AND d.refobjid <> 'quorate_fence.fence()'::regprocedure
+                        AND CASE WHEN d.xmin = own THEN true WHEN age(d.xmin) < 0 THEN quorate.is_own(d.xmin) END)
+          INTO parts, needs;
+        FOREACH object IN ARRAY needs LOOP
+            CONTINUE WHEN object = ANY (used);
+            used := used || object;
+        END LOOP;
+        FOREACH object IN ARRAY parts LOOP
+            IF quorate.class_of(object) IN ('pg_class'::regclass, 'pg_constraint'::regclass) THEN
+                address := pg_identify_object_as_address(quorate.class_of(object), quorate.id_of(object), 0);
+                CONTINUE WHEN address.type IN ('table', 'foreign table', 'toast table');
+                name := address.object_names[cardinality(address.object_names)];
+                IF tag <> 'CREATE TABLE' AND right(name, 1) COLLATE "C" BETWEEN '0' AND '9' THEN -- take_names corrects the other chosen names
+                    numbered := numbered || quorate.free_name_key(address.object_names[1], name);
+                END IF;
+            END IF;
+            CONTINUE WHEN object = ANY (objects);
+            objects := objects || object;
+        END LOOP;
+    END LOOP;
+END $$;
 
 -- dependency_keys returns the keys of what the command's objects and their parts newly depend on. That finds the names in string
 -- constants, too. A type counts with all types within it, because values have their names and labels.
-CREATE OR REPLACE FUNCTION quorate.dependency_keys(tag text, path text[], OUT reads text[], OUT locked text[], OUT writes text[])
+DROP FUNCTION IF EXISTS quorate.dependency_keys(text, text[]);
+CREATE OR REPLACE FUNCTION quorate.dependency_keys(tag text, objects bigint[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
 DECLARE
-    own  CONSTANT xid := pg_current_xact_id()::xid;
-    item record;
-    name text;
+    made    record;
+    used    bigint[];
+    visited integer := 0;
+    id      oid;
+    address record;
+    parts   text[]; -- of the name
+    name    text;
+    schema  text;
 BEGIN
-    FOR item IN
-        WITH RECURSIVE part (classid, objid, is_reported) AS (
-            SELECT o.classid, o.objid, true FROM quorate.command_objects(tag) o
-            UNION
-            SELECT d.classid, d.objid, false FROM part p, LATERAL (
-                SELECT * FROM pg_depend d WHERE d.refclassid = p.classid AND d.refobjid = p.objid AND d.deptype IN ('a', 'i', 'P')
-                   AND CASE WHEN d.xmin = own THEN true WHEN age(d.xmin) < 0 THEN quorate.is_own(d.xmin) END OFFSET 0) d
-             WHERE d.classid <> 'pg_class'::regclass OR (SELECT c.relkind NOT IN ('r', 'p', 'f', 't') FROM pg_class c WHERE c.oid = d.objid)),
-        used (classid, objid) AS (
-            SELECT d.refclassid, d.refobjid FROM part p, LATERAL (
-                SELECT * FROM pg_depend d WHERE d.classid = p.classid AND d.objid = p.objid AND d.deptype IN ('n', 'a', 'x')
-                   AND CASE WHEN d.xmin = own THEN true WHEN age(d.xmin) < 0 THEN quorate.is_own(d.xmin) END OFFSET 0) d
-             WHERE d.refobjid <> 'quorate_fence.fence()'::regprocedure
-            UNION
-            SELECT w.refclassid, w.refobjid FROM used u, LATERAL (
-                SELECT d.refclassid, d.refobjid FROM pg_depend d WHERE d.classid = u.classid AND d.objid = u.objid
-                UNION ALL
-                SELECT d.refclassid, d.refobjid FROM pg_depend d
-                 WHERE d.classid = 'pg_class'::regclass AND d.objid = (SELECT t.typrelid FROM pg_type t WHERE t.oid = u.objid) OFFSET 0) w
-             WHERE u.classid = 'pg_type'::regclass AND w.refclassid = u.classid)
-        SELECT o.is_used, a.type, a.object_names AS names, quorate.object_name(a.type, a.object_names) AS name
-          FROM (SELECT u.classid, u.objid, true FROM used u
-                UNION ALL -- take_names corrects the other chosen names
-                SELECT p.classid, p.objid, false FROM part p
-                 WHERE NOT p.is_reported AND tag <> 'CREATE TABLE' AND p.classid IN ('pg_class'::regclass, 'pg_constraint'::regclass)) o (classid, objid, is_used),
-               pg_identify_object_as_address(o.classid, o.objid, 0) a
-    LOOP
-        IF NOT item.is_used THEN
-            IF item.names[cardinality(item.names)] ~ '\d$' THEN
-                locked := locked || quorate.free_name_key(item.names[1], item.names[cardinality(item.names)]);
-            END IF;
-            CONTINUE;
-        ELSIF item.names IS NULL THEN
+    made := quorate.new_dependencies(tag, objects);
+    used := made.used;
+    locked := made.numbered;
+    WHILE visited < cardinality(used) LOOP
+        visited := visited + 1;
+        id := quorate.id_of(used[visited]);
+        address := pg_identify_object_as_address(quorate.class_of(used[visited]), id, 0);
+        IF address.object_names IS NULL THEN
             PERFORM quorate.refuse_overlapping(tag, 'an object that the command uses');
         END IF;
-        name := array_to_string(item.name, '.');
-        reads := reads || name || item.name[1];
-        IF item.type = 'type' THEN
+        parts := quorate.object_name(address.type, address.object_names);
+        name := array_to_string(parts, '.');
+        reads := reads || ARRAY[name, parts[1]];
+        IF address.type = 'type' THEN
             reads := reads || ('the columns of ' || name);
             writes := writes || ('the uses of type ' || name);
+            used := used || ARRAY(
+                SELECT DISTINCT quorate.object_number(w.refclassid, w.refobjid) FROM (
+                    SELECT d.refclassid, d.refobjid FROM pg_depend d WHERE d.classid = 'pg_type'::regclass AND d.objid = id
+                    UNION ALL
+                    SELECT d.refclassid, d.refobjid FROM pg_depend d
+                     WHERE d.classid = 'pg_class'::regclass AND d.objid = (SELECT t.typrelid FROM pg_type t WHERE t.oid = id) OFFSET 0) w
+                 WHERE w.refclassid = 'pg_type'::regclass AND quorate.object_number(w.refclassid, w.refobjid) <> ALL (used));
         ELSE
             writes := writes || ('the dependents of ' || name);
+            IF quorate.object_kind(address.type) = 'relation' THEN
+                locked := locked || ('the columns of ' || name);
+            END IF;
         END IF;
-        IF quorate.object_kind(item.type) = 'relation' THEN
-            locked := locked || ('the columns of ' || name);
-        END IF;
-        IF item.name[2] IS NOT NULL THEN -- another schema may hide it
-            reads := reads || ARRAY(SELECT s || '.' || item.name[2] FROM unnest(path) s);
-        END IF;
+        CONTINUE WHEN parts[2] IS NULL;
+        FOREACH schema IN ARRAY path LOOP -- another schema may hide it
+            reads := reads || (schema || '.' || parts[2]);
+        END LOOP;
     END LOOP;
 END $$;
 
@@ -286,13 +338,18 @@ BEGIN
 END $$;
 
 -- object_keys returns the keys of the objects that a command has created or changed.
-CREATE OR REPLACE FUNCTION quorate.object_keys(tag text, tokens text[], words text[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
+DROP FUNCTION IF EXISTS quorate.object_keys(text, text[], text[], text[]);
+CREATE OR REPLACE FUNCTION quorate.object_keys(tag text, role text, objects bigint[], tokens text[], words text[], path text[],
+    OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
 DECLARE
     creates CONSTANT boolean := tag LIKE 'CREATE %' OR tag IN ('SELECT INTO', 'IMPORT FOREIGN SCHEMA');
     alters  boolean := tag LIKE 'ALTER %';
     target  record;
-    item    record;
+    object  bigint;
+    item    record; -- its address
+    kind    text;
+    parts   text[]; -- of its name
     name    text;
     names   text[]; -- the present one, and former ones
 BEGIN
@@ -308,35 +365,40 @@ BEGIN
             writes := '{all lookups}';
         END IF;
     END IF;
-    FOR item IN SELECT o.*, a.type, quorate.object_kind(a.type) AS kind, quorate.object_name(a.type, a.object_names) AS name
-                  FROM quorate.command_objects(tag) o, pg_identify_object_as_address(o.classid, o.objid, 0) a WHERE a.object_names IS NOT NULL LOOP
-        name := array_to_string(item.name, '.');
+    FOREACH object IN ARRAY objects LOOP
+        item := pg_identify_object_as_address(quorate.class_of(object), quorate.id_of(object), 0);
+        CONTINUE WHEN item.object_names IS NULL;
+        kind := quorate.object_kind(item.type);
+        parts := quorate.object_name(item.type, item.object_names);
+        name := array_to_string(parts, '.');
         names := ARRAY[name];
-        reads := reads || name || item.name[1];
-        IF item.kind IN ('relation', 'part') THEN
+        reads := reads || ARRAY[name, parts[1]];
+        IF kind IN ('relation', 'part') THEN
             locked := locked || name;
         END IF;
-        IF alters AND item.kind <> 'part' THEN
-            names := names || quorate.former_names(item.objid, item.name, target.parts, words, path);
+        IF alters AND kind <> 'part' THEN
+            names := names || quorate.former_names(quorate.id_of(object), parts, target.parts, words, path);
         END IF;
 
-        IF creates AND item.kind IN ('relation', 'other') OR alters AND (item.kind = 'other' OR cardinality(names) > 1) THEN
-            writes := writes || names || CASE item.type WHEN 'operator' THEN item.name[1] END;
+        IF creates AND kind IN ('relation', 'other') OR alters AND (kind = 'other' OR cardinality(names) > 1) THEN
+            writes := writes || names || CASE item.type WHEN 'operator' THEN parts[1] END;
         END IF;
         IF tag = 'CREATE CAST' THEN
-            SELECT object_keys.reads || k.reads, object_keys.writes || k.writes INTO reads, writes FROM quorate.cast_keys(item.objid) k;
-        ELSIF (creates OR alters) AND NOT item.is_member AND (item.kind = 'nameless' OR item.name[1] = 'pg_catalog') THEN
+            SELECT object_keys.reads || k.reads, object_keys.writes || k.writes INTO reads, writes FROM quorate.cast_keys(quorate.id_of(object)) k;
+        ELSIF (creates OR alters) AND tag <> 'CREATE EXTENSION' AND (kind = 'nameless' OR parts[1] = 'pg_catalog') THEN
             writes := writes || 'all lookups'::text;
         END IF;
-        IF creates AND item.type <> 'index' OR tag = 'ALTER TABLE' AND item.type = 'sequence' THEN
+        IF tag IN ('CREATE TABLE', 'CREATE SEQUENCE', 'CREATE VIEW', 'CREATE FUNCTION') THEN -- whose objects belong to the caller
+            reads := reads || ARRAY['the default privileges of ' || role, 'the default privileges of ' || role || '.' || parts[1]];
+        ELSIF creates AND item.type <> 'index' OR tag = 'ALTER TABLE' AND item.type = 'sequence' THEN
             reads := reads || ARRAY(SELECT 'the default privileges of ' || pg_get_userbyid(a.owner) || s
-                                      FROM quorate.new_acl(item.classid, item.objid) a, unnest(ARRAY['', '.' || item.name[1]]) s);
+                                      FROM quorate.new_acl(quorate.class_of(object), quorate.id_of(object)) a, unnest(ARRAY['', '.' || parts[1]]) s);
         END IF;
 
         IF alters AND item.type IN ('type', 'composite type', 'schema') THEN
             reads := reads || quorate.keys_of('the dependents of', names) || quorate.keys_of('the uses of type', names);
-        ELSIF alters AND item.kind IN ('relation', 'part') THEN
-            IF item.kind = 'relation' AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = item.objid AND age(a.xmin) <= 0 AND quorate.is_own(a.xmin)) THEN
+        ELSIF alters AND kind IN ('relation', 'part') THEN
+            IF kind = 'relation' AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = quorate.id_of(object) AND CASE WHEN age(a.xmin) <= 0 THEN quorate.is_own(a.xmin) END) THEN
                 reads := reads || ('the uses of type ' || name);
                 writes := writes || ('the columns of ' || name);
             END IF;
@@ -346,7 +408,7 @@ BEGIN
             END IF;
             IF cardinality(names) > 1 OR 'rename' = ANY (words) THEN
                 writes := writes || ARRAY(SELECT quorate.free_name_key(split_part(k, '.', 1), split_part(k, '.', 2))
-                                            FROM unnest(names || quorate.lookups(tokens, item.name[:1])) k);
+                                            FROM unnest(names || quorate.lookups(tokens, parts[:1])) k);
             END IF;
         END IF;
 
@@ -356,8 +418,9 @@ BEGIN
         IF item.type IN ('index', 'sequence', 'statistics object') AND tag NOT IN ('CREATE TABLE', 'ALTER TABLE') THEN
             writes := writes || ARRAY(
                 SELECT 'the parts of ' || array_to_string((pg_identify_object_as_address('pg_class'::regclass, t.oid, 0)).object_names, '.')
-                  FROM (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = item.objid AND item.type = 'index' UNION
-                        SELECT d.refobjid FROM pg_depend d WHERE d.classid = item.classid AND d.objid = item.objid AND d.refclassid = 'pg_class'::regclass) t (oid));
+                  FROM (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = quorate.id_of(object) AND item.type = 'index' UNION ALL
+                        SELECT d.refobjid FROM pg_depend d
+                         WHERE d.classid = quorate.class_of(object) AND d.objid = quorate.id_of(object) AND d.refclassid = 'pg_class'::regclass) t (oid));
         END IF;
     END LOOP;
 END $$;
@@ -445,6 +508,24 @@ BEGIN
     writes := writes || reads || quorate.keys_of('the dependents of', schemas);
 END $$;
 
+-- path_keys returns the schemas that a search_path names, and the keys of the role's access to them.
+CREATE OR REPLACE FUNCTION quorate.path_keys(search_path text, role text, OUT path text[], OUT reads text[])
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    element CONSTANT text := '"(?:[^"]|"")*"|[^\s,]+';
+    schema  text;
+    access  text;
+BEGIN
+    path := '{}';
+    FOR i IN 1..regexp_count(search_path, element) LOOP
+        schema := regexp_substr(search_path, element, 1, i);
+        schema := coalesce(nullif(CASE left(schema, 1) WHEN '"' THEN replace(left(substr(schema, 2), -1), '""', '"') ELSE lower(schema COLLATE "C") END, '$user'), role)::name;
+        access := format('the access to %s (%s)', schema, CASE WHEN has_schema_privilege(role, to_regnamespace(quote_ident(schema)), 'USAGE') THEN 'REVOKE' ELSE 'GRANT' END);
+        path := path || schema;
+        reads := reads || ARRAY[schema, access, access || ' of ' || role];
+    END LOOP;
+END $$;
+
 -- record_footprint records the keys of a command that goes into the log. statement is the text that followers run, or null if that
 -- comes from the catalogs.
 --
@@ -459,29 +540,29 @@ DECLARE
     role    CONSTANT text := caller->>'role';
     tokens  CONSTANT text[] := CASE tag WHEN 'CREATE VIEW' THEN quorate.view_tokens(statement, caller->>'search_path') ELSE quorate.tokens_of(statement) END;
     words   CONSTANT text[] := lower(tokens::text COLLATE "C");
+    objects bigint[] := '{}';
     path    text[];
     named   text[];
     reads   text[];
     locked  text[];
     writes  text[];
+    access  record;
     made    record;
     used    record;
 BEGIN
-    SELECT array_agg(s.name), array_agg(s.name) || array_agg(a.key) || array_agg(a.key || ' of ' || role)
-      INTO path, reads
-      FROM regexp_matches(caller->>'search_path', '"((?:[^"]|"")*)"|([^\s,]+)', 'g') m,
-           coalesce(nullif(coalesce(replace(m[1], '""', '"'), lower(m[2] COLLATE "C")), '$user'), role) n, LATERAL (SELECT n::name::text) s (name),
-           format('the access to %s (%s)', s.name, CASE WHEN has_schema_privilege(role, to_regnamespace(quote_ident(s.name)), 'USAGE') THEN 'REVOKE' ELSE 'GRANT' END) a (key);
+    access := quorate.path_keys(caller->>'search_path', role);
+    path := access.path;
     named := quorate.lookups(tokens, path);
     IF tag IN ('GRANT', 'REVOKE') THEN
         made := quorate.grant_keys(tag, role, tokens, words, path);
     ELSIF tag IN ('ALTER DEFAULT PRIVILEGES', 'DROP OWNED') THEN
         made := quorate.default_privilege_keys(tag, role, tokens, words);
     ELSE
-        made := quorate.object_keys(tag, tokens, words, path);
+        objects := quorate.changed_objects(tag);
+        made := quorate.object_keys(tag, role, objects, tokens, words, path);
     END IF;
-    used := quorate.dependency_keys(tag, path);
-    reads := reads || named || made.reads || used.reads || 'all lookups'::text;
+    used := quorate.dependency_keys(tag, CASE tag WHEN 'COMMENT' THEN '{}' ELSE objects END, path); -- a comment depends on nothing
+    reads := access.reads || named || made.reads || used.reads || 'all lookups'::text;
     locked := made.locked || used.locked;
     writes := made.writes || used.writes || 'the schema'::text;
     IF dropped IS NOT NULL THEN

@@ -49,11 +49,13 @@ END $$;
 
 -- unseen returns the transactions that a snapshot does not show, also all future ones, without the running one.
 CREATE OR REPLACE FUNCTION quorate.unseen(snapshot pg_snapshot, own int8multirange) RETURNS int8multirange
-LANGUAGE plpgsql IMMUTABLE AS $$
+LANGUAGE plpgsql IMMUTABLE AS $unseen$
+DECLARE
+    running CONSTANT text := split_part(snapshot::text, ':', 3);
 BEGIN
-    RETURN (SELECT coalesce(range_agg(int8range(x::text::bigint, x::text::bigint, '[]')), '{}') FROM pg_snapshot_xip(snapshot) x)
-         + int8multirange(int8range(pg_snapshot_xmax(snapshot)::text::bigint, NULL)) - own;
-END $$;
+    RETURN ('{' || CASE running WHEN '' THEN '' ELSE regexp_replace(running, '[0-9]+', $$[\&,\&]$$, 'g') || ',' END
+                || '[' || pg_snapshot_xmax(snapshot)::text || ',)}')::int8multirange - own;
+END $unseen$;
 
 CREATE OR REPLACE FUNCTION quorate.hashed(keys text[]) RETURNS int8multirange
 LANGUAGE plpgsql IMMUTABLE AS $$
@@ -141,15 +143,23 @@ BEGIN
     ELSE
         WITH taken AS (DELETE FROM quorate.footprint f WHERE f.xid = NEW.xid RETURNING f) SELECT array_agg(t.f) INTO commands FROM taken t;
     END IF;
-    missed := (SELECT range_agg(quorate.unseen(c.since, own)) FROM unnest(commands) c);
+    IF cardinality(commands) = 1 THEN
+        missed := quorate.unseen(commands[1].since, own);
+        read := quorate.hashed(commands[1].reads);
+        written := quorate.hashed(commands[1].writes);
+    ELSE
+        missed := (SELECT range_agg(quorate.unseen(c.since, own)) FROM unnest(commands) c);
+        read := quorate.hashed(ARRAY(SELECT DISTINCT unnest(c.reads) FROM unnest(commands) c));
+        written := quorate.hashed(ARRAY(SELECT DISTINCT unnest(c.writes) FROM unnest(commands) c));
+    END IF;
     others := CASE WHEN quorate.keeps_snapshot() THEN missed ELSE quorate.unseen(pg_current_snapshot(), own) END;
 
     -- The reader's claim meets the writers that are committing now. Later writers wait for it, although it is deleted at once.
     -- If the transaction keeps its snapshot, the claim meets all writers since its first command, and the server itself raises 40001.
-    read := quorate.hashed(ARRAY(SELECT unnest(c.reads) FROM unnest(commands) c));
     INSERT INTO quorate.claim VALUES (own, others, read) ON CONFLICT DO NOTHING RETURNING ctid INTO place;
     DELETE FROM quorate.claim c WHERE c.ctid = place;
-    IF NOT quorate.keeps_snapshot() THEN
+    -- If no transaction has ended since the commands began, the claim has met all writers. Then the query only names the key.
+    IF NOT quorate.keeps_snapshot() AND (missed <> others OR place IS NULL) THEN
         WITH suspect AS MATERIALIZED (
                 SELECT w.writers, w.keys * read AS keys FROM quorate.claim w WHERE w.writers && missed AND w.keys && read),
             command AS MATERIALIZED (
@@ -165,7 +175,6 @@ BEGIN
         PERFORM quorate.refuse_overlapping(NEW.tag, 'the schema');
     END IF;
 
-    written := quorate.hashed(ARRAY(SELECT unnest(c.writes) FROM unnest(commands) c));
     BEGIN
         INSERT INTO quorate.claim VALUES (others, own, written) ON CONFLICT DO NOTHING;
         IF NOT FOUND THEN -- it has met this transaction's claim of an earlier call
