@@ -25,24 +25,31 @@ BEGIN
     PERFORM set_config('quorate.confined', '', true);
 END $$;
 
--- run_confined refuses to run as a superuser. Otherwise a user could set
--- quorate.confined for a database or role, and wait for a superuser to rebuild the index.
-CREATE OR REPLACE FUNCTION quorate.run_confined() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- run_task runs the statement with the rights of its caller, so every role may call it. It refuses to run as a superuser.
+-- Otherwise a user could set quorate.confined for a database or role, and wait for a superuser to rebuild the index.
+CREATE OR REPLACE FUNCTION quorate_fence.run_task(task jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    task CONSTANT jsonb := current_setting('quorate.confined');
-    done bigint;
+    statement CONSTANT text := task->>'statement';
+    due       CONSTANT bigint := task->>'rows';
+    path      text;
+    done      bigint;
 BEGIN
-    IF (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) THEN
+    IF has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN -- which only a superuser has; pg_roles may be closed to the role
         RAISE EXCEPTION 'quorate.confined is only for the replay of what ordinary roles did' USING ERRCODE = 'insufficient_privilege';
     END IF;
-    PERFORM set_config('search_path', task->>'path', true);
-    EXECUTE task OPERATOR(pg_catalog.->>) 'statement';
+    path := set_config('search_path', task->>'path', true);
+    EXECUTE statement;
     GET DIAGNOSTICS done = ROW_COUNT;
-    IF done OPERATOR(pg_catalog.<>) (task OPERATOR(pg_catalog.->>) 'rows')::pg_catalog.int8 THEN
+    IF done OPERATOR(pg_catalog.<>) due THEN
         RAISE EXCEPTION '%', done USING ERRCODE = 'P0Q01';
     END IF;
 END $$;
+
+-- run_confined is the function that belongs to the role. The server compiles a function in PL/pgSQL again whenever its
+-- owner changes, and keeps each old row for a while. So this one is a single short call.
+CREATE OR REPLACE FUNCTION quorate.run_confined() RETURNS void
+LANGUAGE sql SECURITY DEFINER AS $$ SELECT quorate_fence.run_task(pg_catalog.current_setting('quorate.confined')::pg_catalog.jsonb) $$;
 
 -- confined is called with each row of the table whenever the index is built or
 -- summarized, by anyone.
@@ -54,12 +61,15 @@ BEGIN
     END IF;
     RETURN 0;
 END $$;
+
 -- end_confinement must be called before the transaction commits: from then on the role
 -- that owns run_confined could change it.
 CREATE OR REPLACE FUNCTION quorate.end_confinement() RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE pg_proc r SET proowner = c.proowner FROM pg_proc c
-     WHERE r.oid = 'quorate.run_confined()'::regprocedure AND c.oid = 'quorate.confined(integer)'::regprocedure AND r.proowner <> c.proowner
-$$;
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    ours CONSTANT oid := (SELECT p.proowner FROM pg_proc p WHERE p.oid = 'quorate.confined(integer)'::regprocedure);
+BEGIN
+    UPDATE pg_proc SET proowner = ours WHERE oid = 'quorate.run_confined()'::regprocedure AND proowner <> ours;
+END $$;
 
 CREATE INDEX IF NOT EXISTS confinement_runs ON quorate.confinement USING brin (quorate.confined(id));

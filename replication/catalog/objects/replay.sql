@@ -23,9 +23,8 @@ BEGIN
     IF superuser AND NOT is_super THEN
         UPDATE pg_authid SET rolsuper = true WHERE oid = runs_as;
     END IF;
-    FOR item IN SELECT s.key, s.value, current_setting(s.key, true) AS before
-                  FROM jsonb_each_text(settings || '{"check_function_bodies": "off"}') s WHERE s.key NOT IN ('search_path', 'quorate.sequences') LOOP
-        CONTINUE WHEN item.value = item.before;
+    FOR item IN SELECT s.key, s.value, current_setting(s.key, true) AS before FROM jsonb_each_text(settings || '{"check_function_bodies": "off"}') s
+                 WHERE s.key NOT IN ('search_path', 'quorate.sequences') AND (s.value = current_setting(s.key, true)) IS NOT TRUE LOOP
         BEGIN
             PERFORM set_config(item.key, item.value, true);
             changed := changed || jsonb_build_object(item.key, coalesce(item.before, ''));
@@ -101,7 +100,7 @@ DECLARE
     context text;
     loan    text;
     repay   text[] := '{}';
-    here    text := 'PL/pgSQL function quorate.run_confined() line ';
+    here    text := 'PL/pgSQL function quorate_fence.run_task(jsonb) line ';
 BEGIN
     FOR attempt IN 1..10 LOOP
         BEGIN
@@ -166,8 +165,9 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.silence_event_triggers() RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    loud jsonb := (SELECT jsonb_object_agg(e.oid, e.evtenabled) FROM pg_event_trigger e JOIN pg_proc p ON p.oid = e.evtfoid
-                    WHERE e.evtenabled IN ('A', 'R') AND p.pronamespace <> 'quorate_fence'::regnamespace AND e.evtname <> '~quorate_number_types');
+    loud jsonb := (SELECT jsonb_object_agg(e.oid, e.evtenabled) FROM pg_event_trigger e
+                    WHERE e.evtenabled IN ('A', 'R') AND e.evtname <> '~quorate_number_types'
+                      AND (SELECT p.pronamespace FROM pg_proc p WHERE p.oid = e.evtfoid) <> 'quorate_fence'::regnamespace);
 BEGIN
     IF loud IS NOT NULL THEN
         UPDATE pg_event_trigger SET evtenabled = 'D' WHERE loud ? oid::text;
