@@ -17,7 +17,8 @@ const (
 // Tail is the newest part of a server's WAL, which one Reader fetches for all that need it. It is good for
 // one run of the server. The zero value is ready for use, also by several goroutines.
 type Tail struct {
-	changes atomic.Uint64
+	changes     atomic.Uint64
+	invalidated atomic.Uint64
 
 	mu       sync.Mutex
 	from     uint64
@@ -45,6 +46,10 @@ type Need struct {
 // Changes returns a number that grows when a read meets a record that may have changed a database. A
 // server without clients writes none: see changesNothing.
 func (t *Tail) Changes() uint64 { return t.changes.Load() }
+
+// Invalidated returns the end of the newest commit record that a read has met, and that may have changed a
+// catalog; 0 if there was none.
+func (t *Tail) Invalidated() uint64 { return t.invalidated.Load() }
 
 // read is Reader.read, without a query if another Reader has what is needed, or is getting it.
 func (t *Tail) read(ctx context.Context, w *Reader, need Need, from uint64) (flushed uint64, b []byte, err error) {
@@ -99,12 +104,19 @@ func (t *Tail) keep(from uint64, b []byte, arrival uint64) {
 // noticing is a Visitor that counts changes for a Tail.
 type noticing struct {
 	Visitor
-	tail *Tail
+	tail   *Tail
+	reader *Reader
 }
 
 func (n noticing) Wants(header Record) uint64 {
 	if !changesNothing(header) {
 		n.tail.changes.Add(1)
+	}
+	if header.Manager() == ManagerXact && !header.Invalidates() && header.Length() >= invalidatingCommitBytes {
+		end := n.reader.after(n.reader.after(n.reader.at, 0), (header.Length()+7)&^7)
+		for known := n.tail.invalidated.Load(); known < end && !n.tail.invalidated.CompareAndSwap(known, end); {
+			known = n.tail.invalidated.Load()
+		}
 	}
 	return n.Visitor.Wants(header)
 }

@@ -116,23 +116,24 @@ func TestTail(t *testing.T) {
 		other := postgrestest.Connect(t, s, "postgres")
 		postgrestest.Exec(t, other, "BEGIN", "CREATE TABLE late ()")
 		for _, c := range []struct {
-			conn    *pgx.Conn
-			sql     string
-			changes bool
+			conn             *pgx.Conn
+			sql              string
+			changes, catalog bool
 		}{
-			{writer, "INSERT INTO t VALUES ('x')", true},
-			{writer, "INSERT INTO u VALUES (1)", false},
-			{writer, "BEGIN; SELECT pg_current_xact_id(); ROLLBACK", false},
-			{other, "COMMIT", true},
-			{writer, "BEGIN; SELECT nextval('s') FROM generate_series(1, 40); ROLLBACK", true},
-			{writer, "SELECT setval('s', 1)", true},
-			{writer, "ANALYZE t", true},
-			{writer, "CREATE ROLE r", true},
+			{writer, "INSERT INTO t VALUES ('x')", true, false},
+			{writer, "INSERT INTO u VALUES (1)", false, false},
+			{writer, "BEGIN; SELECT pg_current_xact_id(); ROLLBACK", false, false},
+			{other, "COMMIT", true, true},
+			{writer, "BEGIN; SELECT nextval('s') FROM generate_series(1, 40); ROLLBACK", true, false},
+			{writer, "SELECT setval('s', 1)", true, false},
+			{writer, "ANALYZE t", true, true},
+			{writer, "CREATE ROLE r", true, true},
+			{writer, "EXPLAIN ANALYZE CREATE TABLE unreported AS SELECT 1", true, true},
 		} {
 			postgrestest.Exec(t, writer, "INSERT INTO u VALUES (1)") // or its plan may prune a catalog later
 			flush()
 			read(0, Need{Tail: &tail, Now: true})
-			before := tail.Changes()
+			before, invalidated := tail.Changes(), tail.Invalidated()
 			postgrestest.Exec(t, c.conn, c.sql)
 			// A commit without other records is flushed a little later.
 			for end := number(writer, "SELECT (pg_current_wal_insert_lsn() - '0/0')::int8"); readers[0].at < end && !t.Failed(); time.Sleep(10 * time.Millisecond) {
@@ -140,6 +141,9 @@ func TestTail(t *testing.T) {
 			}
 			if got := tail.Changes() > before; got != c.changes {
 				t.Errorf("%s counts as a change: %t", c.sql, got)
+			}
+			if end := tail.Invalidated(); (end > invalidated) != c.catalog || end > readers[0].at {
+				t.Errorf("after %s the last change of a catalog ends at %X instead of %X, and the WAL at %X", c.sql, end, invalidated, readers[0].at)
 			}
 		}
 	})

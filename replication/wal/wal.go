@@ -126,7 +126,7 @@ func (w *Reader) Read(ctx context.Context, bytesMax uint64, v Visitor) error {
 // ReadFor is Read for a caller that says how far it must get, and may share a query with other Readers.
 func (w *Reader) ReadFor(ctx context.Context, need Need, bytesMax uint64, v Visitor) (err error) {
 	if need.Tail != nil {
-		v = noticing{v, need.Tail}
+		v = noticing{v, need.Tail, w}
 	}
 	for end, from := uint64(0), w.at; ; from = w.at {
 		var flushed uint64

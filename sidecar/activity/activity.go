@@ -24,6 +24,9 @@ const (
 	skippedMax  = 5 * time.Second
 )
 
+// ScanSkippedMax is for how long a scan of whole catalogs may be skipped while none of them changes.
+const ScanSkippedMax = 30 * time.Second
+
 // Gauge knows when a server last changed. The zero value skips nothing. It is safe for concurrent use.
 type Gauge struct {
 	mu        sync.Mutex

@@ -8,11 +8,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
+	"quorate/sidecar/activity"
 	"quorate/sidecar/gateway/state"
 	"quorate/tick"
 )
 
-// routinesEvery is how often this region's database is asked whether a routine has changed, unless it is idle.
+// routinesEvery is how often this region's database is asked whether a routine has changed, while its catalogs change.
 const routinesEvery = time.Second
 
 // routineSearch surveys the routines of a database again only when one has changed.
@@ -48,7 +49,7 @@ func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
 func (g *Gateway) watchRoutines(ctx context.Context) {
 	var conn *pgx.Conn
 	var search routineSearch
-	due := g.cfg.Database.Gauge.Due()
+	due := g.cfg.Database.Catalogs.DueWithin(activity.ScanSkippedMax)
 	for period := routinesEvery; ; {
 		if tick.Wait(ctx, period) == nil && conn != nil && !due() {
 			period = tick.Idle // makes up for the time until a change is found in the WAL

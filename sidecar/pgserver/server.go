@@ -39,7 +39,8 @@ type Server struct {
 	app  string          // application_name of the replication stream
 	log  *slog.Logger
 
-	Gauge activity.Gauge // what the reads of the server's WAL have found
+	Gauge    activity.Gauge // what the reads of the server's WAL have found
+	Catalogs activity.Gauge // the same, of changes of the catalogs alone
 
 	superuserDSN string
 

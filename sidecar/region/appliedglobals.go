@@ -16,7 +16,10 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/sidecar/activity"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/placement"
+	"quorate/sidecar/shard"
 )
 
 // PostgreSQL fires no event trigger for commands on roles and settings. So a region that
@@ -125,7 +128,8 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 	}
 	var f globalsFollower
 	var unreported unreportedSender
-	unreportedDue := c.server.Gauge.Due()
+	var led []placement.Tenure[*shard.Shard]
+	unreportedDue, catalogsDue := c.server.Gauge.Due(), c.server.Catalogs.DueWithin(activity.ScanSkippedMax)
 	// After seeding, roles that the image lacks are recorded, and no State may come to drop them.
 	recorded, err := catalog.ReplicatedRoles(ctx, c.globals)
 	if err != nil {
@@ -142,7 +146,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 		_ = c.mu.Await(idle, func() bool { return c.region.carried.refused }) // or the next comparison is due
 		cancel()
 		c.mu.Lock()
-		leads, settled, leadsAny := c.main.Writable(), c.main.Settled(), len(c.region.shards.Directory().Tenures()) > 0
+		leads, settled, tenures := c.main.Writable(), c.main.Settled(), c.region.shards.Directory().Tenures()
 		f.refused, c.region.carried.refused = (f.refused || c.region.carried.refused) && !leads, false
 		c.mu.Unlock()
 		if ctx.Err() != nil {
@@ -154,7 +158,9 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 			}
 			f.saved = pgserver.RolesOfLeader
 		}
-		if leadsAny && unreportedDue() {
+		// All that is unreported changes a catalog. What a former leader has left is found when a term begins.
+		unreported.owed, led = unreported.owed || !slices.Equal(tenures, led), tenures
+		if len(tenures) > 0 && unreportedDue() && (catalogsDue() || unreported.owed) {
 			c.sendUnreported(ctx, &unreported)
 		}
 		if leads || f.refused && !settled {

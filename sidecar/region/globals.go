@@ -43,6 +43,7 @@ type vetter struct {
 
 	need       wal.Need // of the running round
 	changes    uint64   // see wal.Tail.Changes
+	visible    uint64   // sessions see the changes of the catalogs up to here; see wal.Tail.Invalidated
 	refreshDue func() bool
 
 	suspects []uint64 // commits that may have, and are not dealt with
@@ -75,6 +76,7 @@ func (c *connection) vet(ctx context.Context) error {
 	// A commit from before the replication slot's position may still wait after a repair.
 	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true, refreshDue: c.server.Gauge.Due()}
 	roundDue := c.server.Gauge.Due()
+	c.server.Catalogs.Changed() // nobody has read the WAL meanwhile
 	round := v.round
 	if c.rolesLost() {
 		round, c.committed.WithoutWaiting = v.roundWithoutRoles, true
@@ -100,7 +102,9 @@ func (c *connection) vet(ctx context.Context) error {
 		}
 		v.need = wal.Need{Tail: &c.wal, Arrival: upTo, Now: !arrived}
 		done, err := round(ctx)
-		v.noteActivity(arrived, done && err == nil && !waits && !c.rolesLost())
+		read := done && err == nil && !c.rolesLost()
+		v.noteActivity(arrived, read && !waits)
+		v.noteCatalogs(arrived, read)
 		if done {
 			c.mu.Lock()
 			c.ledger.Vetting.Vetted = upTo
@@ -137,6 +141,24 @@ func (v *vetter) noteActivity(arrived, settled bool) {
 	v.changes = changes
 }
 
+// noteCatalogs tells the scans of the catalogs what a round has found. A change lasts until its commit is confirmed,
+// because only then do they see it. read says that the round has read all of the WAL.
+func (v *vetter) noteCatalogs(arrived, read bool) {
+	end := v.conn.wal.Invalidated()
+	if read && end == v.visible {
+		if arrived {
+			v.conn.server.Catalogs.Unchanged()
+		}
+		return
+	}
+	v.conn.server.Catalogs.Changed()
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if pending := v.ledger.Pending; uint64(v.ledger.Captured) >= end && (len(pending) == 0 || uint64(pending[0].LSN) > end) {
+		v.visible = end
+	}
+}
+
 // round reports whether every position that had arrived before may be confirmed, as far as
 // roles and settings go.
 func (v *vetter) round(ctx context.Context) (done bool, err error) {
@@ -145,6 +167,7 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 		v.log.Warn("cannot follow the WAL, as happens after a crash: checking all waiting commits for changes of roles", "err", lost)
 		v.anyone, v.gap = true, true
 		v.conn.server.Gauge.Changed()
+		v.conn.server.Catalogs.Changed()
 	}
 	if err != nil {
 		return false, err

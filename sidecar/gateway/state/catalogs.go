@@ -21,10 +21,14 @@ const writable = `oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')`
 // hasTriggers is true if the database has a trigger that belongs neither to a foreign key nor to Quorate's fence.
 const hasTriggers = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE NOT tgisinternal)`
 
-// RoutinesDigest changes with any routine that is not built in, with any trigger and the name of its table, and with hasRules.
+// RoutinesDigest changes with any of the application's routines, with any trigger that calls one and the name of its table, and
+// with hasRules. It finds the triggers through their routines, because pg_trigger has a row for every table.
 const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(o, 0)), ` + hasRules + `)
-	FROM (SELECT pg_catalog.concat(oid, ' ', xmin) FROM pg_catalog.pg_proc WHERE oid >= 16384
-		UNION ALL SELECT pg_catalog.concat(oid, ' ', xmin, ' ', tgrelid::pg_catalog.regclass) FROM pg_catalog.pg_trigger WHERE NOT tgisinternal) r (o)`
+	FROM (SELECT pg_catalog.concat(p.oid, ' ', p.xmin, ' ', CASE WHEN p.prorettype = 'pg_catalog.trigger'::pg_catalog.regtype THEN (
+			SELECT pg_catalog.sum(pg_catalog.hashtextextended((SELECT pg_catalog.concat(t.oid, ' ', t.xmin, ' ', t.tgrelid::pg_catalog.regclass)
+				FROM pg_catalog.pg_trigger t WHERE t.oid = d.objid), 0))
+			FROM pg_catalog.pg_depend d WHERE d.refclassid = p.tableoid AND d.refobjid = p.oid AND d.classid = 'pg_catalog.pg_trigger'::pg_catalog.regclass) END)
+		FROM pg_catalog.pg_proc p WHERE ` + notOwn + `) r (o)`
 
 // surveyDigest changes with any row of the catalogs that a survey reads.
 const surveyDigest = `SELECT pg_catalog.concat(pg_catalog.current_database(), ' ', pg_catalog.current_setting('client_encoding'), ' ', pg_catalog.count(*), ' ',
