@@ -49,7 +49,7 @@ func FitBrakes(ctx context.Context, conn *pgx.Conn, on bool) (switched bool, lef
 	if err != nil {
 		return false, 0, fmt.Errorf("switch the brake: %w", err)
 	}
-	tables, err := misfitted(ctx, conn)
+	tables, err := misfitted(ctx, conn, on)
 	if err != nil || len(tables) == 0 {
 		return tag.RowsAffected() > 0, 0, err
 	}
@@ -58,15 +58,20 @@ func FitBrakes(ctx context.Context, conn *pgx.Conn, on bool) (switched bool, lef
 			return false, 0, fmt.Errorf("fit the brake: %w", err)
 		}
 	}
-	tables, err = misfitted(ctx, conn)
+	tables, err = misfitted(ctx, conn, on)
 	return tag.RowsAffected() > 0, len(tables), err
 }
 
 // misfitted returns the oids of the fenced tables that lack the brake, or should not have it.
-func misfitted(ctx context.Context, conn *pgx.Conn) ([]string, error) {
-	rows, _ := conn.Query(ctx, `SELECT c.oid::text FROM pg_class c JOIN pg_trigger fence ON fence.tgrelid = c.oid AND fence.tgname = 'quorate_fence'
-		WHERE c.relkind = 'r' AND EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'quorate_brake')
-			<> (c.relpersistence = 'p' AND (SELECT t.tgenabled = 'A' FROM pg_trigger t WHERE t.tgrelid = 'quorate.brake_template'::regclass AND t.tgname = 'template'))`)
+// With the brake off it follows the dependencies of the trigger's function, and so reads no other table.
+func misfitted(ctx context.Context, conn *pgx.Conn, on bool) ([]string, error) {
+	query := `SELECT t.tgrelid::text FROM pg_depend d, LATERAL (SELECT t.tgrelid FROM pg_trigger t WHERE t.oid = d.objid AND t.tgname = 'quorate_brake' OFFSET 0) t
+		WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'quorate_fence.brake()'::regprocedure AND d.classid = 'pg_trigger'::regclass`
+	if on {
+		query = `SELECT c.oid::text FROM pg_class c JOIN pg_trigger fence ON fence.tgrelid = c.oid AND fence.tgname = 'quorate_fence'
+			WHERE c.relkind = 'r' AND EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'quorate_brake') <> (c.relpersistence = 'p')`
+	}
+	rows, _ := conn.Query(ctx, query)
 	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return nil, fmt.Errorf("list the tables whose brake does not fit: %w", err)

@@ -100,32 +100,39 @@ CREATE OR REPLACE FUNCTION quorate.leave_wait(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     wait   CONSTANT text := current_setting('synchronous_commit');
+    types  oid[]; -- of the command's columns, without PostgreSQL's own, which contain no others
     stored oid[];
     row_types oid[]; -- of what the command has altered, with their arrays
-    in_column boolean := false;
+    locks_type boolean := false;
 BEGIN
     IF wait IN ('off', 'local') THEN
         RETURN;
     END IF;
-    WITH RECURSIVE within(type) AS (
-        SELECT a.atttypid FROM pg_event_trigger_ddl_commands() d
-          JOIN pg_attribute a ON d.classid = 'pg_class'::regclass AND a.attrelid = d.objid AND a.attnum > 0
-         WHERE a.atttypid >= 16384 -- PostgreSQL's own types contain no others
-        UNION
-        SELECT part FROM within w JOIN pg_type t ON t.oid = w.type,
-               unnest(ARRAY[t.typelem, t.typbasetype] || ARRAY(SELECT r.rngsubtype FROM pg_range r WHERE t.oid IN (r.rngtypid, r.rngmultitypid))
-                      || ARRAY(SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid)) part
-         WHERE part >= 16384)
-    SELECT array_agg(t.typrelid) INTO stored FROM within w JOIN pg_type t ON t.oid = w.type AND t.typrelid <> 0;
+    types := ARRAY(SELECT a.atttypid FROM pg_event_trigger_ddl_commands() d, LATERAL (
+                       SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = d.objid AND a.attnum > 0 AND a.atttypid >= 16384 OFFSET 0) a
+                    WHERE d.classid = 'pg_class'::regclass);
+    IF types <> '{}' THEN
+        WITH RECURSIVE within(type) AS (
+            SELECT unnest(types)
+            UNION
+            SELECT part FROM within w, LATERAL (SELECT * FROM pg_type t WHERE t.oid = w.type OFFSET 0) t,
+                   unnest(ARRAY[t.typelem, t.typbasetype] || ARRAY(SELECT r.rngsubtype FROM pg_range r WHERE t.oid IN (r.rngtypid, r.rngmultitypid))
+                          || ARRAY(SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid)) part
+             WHERE part >= 16384)
+        SELECT array_agg(t.typrelid) INTO stored FROM within w, LATERAL (SELECT t.typrelid FROM pg_type t WHERE t.oid = w.type AND t.typrelid <> 0 OFFSET 0) t;
+    END IF;
     IF tag LIKE 'ALTER %' THEN -- in steps, because the planner would read a whole catalog for a join with the commands
         row_types := ARRAY(SELECT unnest((SELECT ARRAY[t.oid, t.typarray] FROM pg_type t WHERE t.typrelid <> 0 AND t.oid = a.type))
                              FROM (SELECT coalesce((SELECT r.reltype FROM pg_class r WHERE c.classid = 'pg_class'::regclass AND r.oid = c.objid), c.objid)
                                      FROM pg_event_trigger_ddl_commands() c) a (type));
-        in_column := EXISTS (SELECT FROM unnest(row_types) t (oid)
+        locks_type := EXISTS (SELECT FROM unnest(row_types) t (oid)
                               WHERE (SELECT bool_or(d.classid = 'pg_class'::regclass AND d.objsubid > 0) FROM pg_depend d
                                       WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid));
     END IF;
-    IF in_column OR stored IS NOT NULL AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock' AND l.relation = ANY (stored)) THEN
+    IF NOT locks_type AND stored IS NOT NULL THEN
+        locks_type := EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'AccessExclusiveLock' AND l.relation = ANY (stored));
+    END IF;
+    IF locks_type THEN
         PERFORM set_config('synchronous_commit', 'local', true), pg_logical_emit_message(true, 'quorate.local.unawaited', '');
         RAISE INFO USING ERRCODE = /* sqlnotice.LeftWaiting */, MESSAGE = wait;
     END IF;

@@ -80,6 +80,24 @@ BEGIN
           WHERE i.indexrelid = index AND k.conindid = index AND k.contype <> 'f')), 'UTF8')), 'hex');
 END $$;
 
+-- attached_indexes lists the indexes that this transaction has attached below the command's indexes, or below those of its tables.
+-- A transaction that keeps its snapshot may not see all of these, and searches the whole catalog.
+CREATE OR REPLACE FUNCTION quorate.attached_indexes() RETURNS oid[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF quorate.keeps_snapshot() THEN
+        RETURN ARRAY(SELECT h.inhrelid FROM pg_inherits h WHERE age(h.xmin) <= 0);
+    END IF;
+    RETURN ARRAY(
+        WITH RECURSIVE tree (index, is_attached) AS (
+            SELECT i.indexrelid, false FROM pg_event_trigger_ddl_commands() c, LATERAL (
+                SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c.objid UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indexrelid = c.objid OFFSET 0) i
+             WHERE c.classid = 'pg_class'::regclass
+            UNION
+            SELECT h.inhrelid, true FROM tree t, LATERAL (SELECT h.inhrelid FROM pg_inherits h WHERE h.inhparent = t.index AND age(h.xmin) <= 0 OFFSET 0) h)
+        SELECT t.index FROM tree t WHERE t.is_attached);
+END $$;
+
 -- numbered_indexes returns the shape of each index of those tables on which a command has made an index with a number in its
 -- name, or null. LIKE and a new partition copy indexes in the order of their OIDs, and number those on the same columns. That
 -- order differs between regions after a seeding, or after REINDEX CONCURRENTLY. created lists the tables of CREATE TABLE.
@@ -89,7 +107,7 @@ DECLARE
     tables oid[] := created;
 BEGIN
     IF created IS NULL THEN
-        tables := ARRAY(SELECT (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = h.inhrelid) FROM pg_inherits h WHERE age(h.xmin) <= 0);
+        tables := ARRAY(SELECT (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = a) FROM unnest(quorate.attached_indexes()) a);
     END IF;
     tables := ARRAY(SELECT i.indrelid FROM pg_index i WHERE i.indrelid = ANY (tables) AND (SELECT c.relname ~ '[0-9]$' FROM pg_class c WHERE c.oid = i.indexrelid));
     RETURN (SELECT jsonb_object_agg(i.indexrelid::regclass::text, quorate.copied_shape(i.indexrelid)) FROM pg_index i WHERE i.indrelid = ANY (tables));

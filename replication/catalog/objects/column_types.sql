@@ -11,14 +11,15 @@ BEGIN
     -- Composite types count, because a table may use them already.
     WITH RECURSIVE used (relation, name, type, named_type) AS (
         SELECT a.attrelid, a.attname, a.atttypid, CASE WHEN NOT n.is_new THEN a.atttypid END
-          FROM pg_event_trigger_ddl_commands() c JOIN pg_class r ON r.oid = c.objid JOIN pg_attribute a ON a.attrelid = r.oid,
+          FROM pg_event_trigger_ddl_commands() c, LATERAL (SELECT * FROM pg_class r WHERE r.oid = c.objid OFFSET 0) r,
+               LATERAL (SELECT a.*, a.xmin FROM pg_attribute a WHERE a.attrelid = r.oid OFFSET 0) a,
                LATERAL (SELECT tag NOT LIKE 'ALTER %' -- an odd reason for a rewrite says that the table was made logged
                             OR coalesce(current_setting('quorate.rewritten', true), '') ~ format('\m%s \d*[13579],', r.oid)) n (is_new)
          WHERE c.classid = 'pg_class'::regclass AND NOT c.in_extension AND r.relkind IN ('r', 'p', 'm', 'c') AND r.relpersistence = 'p'
            AND a.attnum > 0 AND NOT a.attisdropped AND a.attinhcount = 0
            AND (n.is_new OR age(a.xmin) <= 0)
         UNION
-        SELECT u.relation, u.name, i.oid, u.named_type FROM used u JOIN pg_type y ON y.oid = u.type, LATERAL (
+        SELECT u.relation, u.name, i.oid, u.named_type FROM used u, LATERAL (SELECT * FROM pg_type y WHERE y.oid = u.type OFFSET 0) y, LATERAL (
             SELECT unnest(ARRAY[y.typbasetype, y.typelem]) AS oid
             UNION ALL SELECT g.rngsubtype FROM pg_range g WHERE y.typtype IN ('r', 'm') AND y.oid IN (g.rngtypid, g.rngmultitypid)
             UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = y.typrelid AND a.attnum > 0 AND NOT a.attisdropped) i
@@ -26,7 +27,7 @@ BEGIN
     SELECT u.relation::regclass, u.name, u.type::regtype INTO culprit FROM used u
      WHERE CASE WHEN u.type IN ('regproc'::regtype, 'regoper'::regtype) THEN u.named_type IS NULL OR EXISTS (
                SELECT FROM pg_type y WHERE y.oid = u.named_type
-                  AND strpos(lower(quorate.bare(quorate.running_query(tag, context))), lower(ltrim(y.typname, '_'))) > 0) END LIMIT 1;
+                  AND strpos(lower(quorate.bare(quorate.running_query(tag, context))), lower(ltrim(y.typname, '_'))) > 0 OFFSET 0) END LIMIT 1;
     IF FOUND THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
             MESSAGE = format('cannot replicate %s: column %I of %s would hold values of type %s', tag, culprit.name, culprit.relation, culprit.type),

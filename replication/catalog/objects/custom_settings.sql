@@ -7,34 +7,45 @@
 -- alone, so it includes all overloads in all schemas. A view yields its rule, and a domain
 -- itself, because a cast to it runs its checks. The casts keep the planner from reading all of the application's objects by their oids.
 CREATE OR REPLACE FUNCTION quorate.named_in(source text) RETURNS TABLE (class oid, object oid)
-LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
-    WITH words AS MATERIALIZED (
-        SELECT DISTINCT coalesce(replace(w[1], '""', '"'), lower(w[2]))::name AS word, w[3] IS NOT NULL AS called
-          FROM regexp_matches(source, '(?:"((?:[^"\n]|"")+)"|([[:alpha:]_][[:alnum:]_$]*))(\s*(?:\(|/\*|--))?', 'g') w)
-    SELECT 'pg_proc'::regclass::oid, p.oid FROM words w JOIN pg_proc p ON p.proname = w.word WHERE w.called AND p.oid::bigint >= 16384
-    UNION
-    SELECT 'pg_rewrite'::regclass, r.oid FROM words w JOIN pg_class c ON c.relname = w.word JOIN pg_rewrite r ON r.ev_class = c.oid WHERE c.relkind = 'v' AND c.oid::bigint >= 16384
-    UNION
-    SELECT 'pg_type'::regclass, t.oid FROM words w JOIN pg_type t ON t.typname = w.word WHERE t.typtype = 'd' AND t.oid::bigint >= 16384
-    UNION
-    SELECT 'pg_operator'::regclass, o.oid FROM pg_operator o WHERE o.oid >= 16384 AND strpos(source, o.oprname) > 0
-       AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_operator'::regclass AND e.objid = o.oid AND e.deptype = 'e')
-$$;
+LANGUAGE plpgsql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET plan_cache_mode = force_generic_plan AS $named$
+BEGIN
+    RETURN QUERY
+    SELECT n.class, n.object
+      FROM (SELECT coalesce(replace(w[1], '""', '"'), lower(w[2]))::name AS word, bool_or(w[3] IS NOT NULL) AS called
+              FROM regexp_matches(source, '(?:"((?:[^"\n]|"")+)"|([[:alpha:]_][[:alnum:]_$]*))(\s*(?:\(|/\*|--))?', 'g') w GROUP BY 1) w, LATERAL (
+            SELECT 'pg_proc'::regclass::oid, p.oid FROM pg_proc p WHERE w.called AND p.proname = w.word AND p.oid::bigint >= 16384
+            UNION ALL
+            SELECT 'pg_rewrite'::regclass::oid, unnest(ARRAY(SELECT r.oid FROM pg_rewrite r WHERE r.ev_class = c.oid))
+              FROM pg_class c WHERE c.relname = w.word AND c.relkind = 'v' AND c.oid::bigint >= 16384
+            UNION ALL
+            SELECT 'pg_type'::regclass::oid, t.oid FROM pg_type t WHERE t.typname = w.word AND t.typtype = 'd' AND t.oid::bigint >= 16384 OFFSET 0) n (class, object)
+    UNION ALL
+    SELECT 'pg_operator'::regclass::oid, o.oid FROM pg_operator o WHERE o.oid >= 16384 AND strpos(source, o.oprname) > 0
+       AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_operator'::regclass AND e.objid = o.oid AND e.deptype = 'e' OFFSET 0);
+END $named$;
 
 -- source_of returns the text of a function or of the rule of a view, with the defaults of
 -- arguments. It returns null for compiled code and for members of extensions, whose
 -- declarations are trusted.
 CREATE OR REPLACE FUNCTION quorate.source_of(class oid, object oid) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE class
-           WHEN 'pg_rewrite'::regclass THEN (SELECT pg_get_viewdef(r.ev_class) FROM pg_rewrite r WHERE r.oid = object)
-           WHEN 'pg_type'::regclass THEN (SELECT concat_ws(' ', t.typbasetype::regtype, (SELECT string_agg(pg_get_constraintdef(k.oid), ' ') FROM pg_constraint k WHERE k.contypid = t.oid))
-                                            FROM pg_type t WHERE t.oid = object AND t.typtype = 'd')
-           WHEN 'pg_operator'::regclass THEN (SELECT o.oprcode::regproc || '()' FROM pg_operator o WHERE o.oid = object)
-           ELSE (SELECT concat_ws(E'\n', pg_get_expr(p.proargdefaults, 0), coalesce(pg_get_function_sqlbody(p.oid), p.prosrc))
-                   FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = object AND l.lanname NOT IN ('internal', 'c')) END
-     WHERE NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = class AND e.objid = object AND e.deptype = 'e')
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM pg_depend e WHERE e.classid = class AND e.objid = object AND e.deptype = 'e') THEN
+        RETURN NULL;
+    END IF;
+    CASE class
+    WHEN 'pg_rewrite'::regclass THEN
+        RETURN (SELECT pg_get_viewdef(r.ev_class) FROM pg_rewrite r WHERE r.oid = object);
+    WHEN 'pg_type'::regclass THEN
+        RETURN (SELECT concat_ws(' ', t.typbasetype::regtype, (SELECT string_agg(pg_get_constraintdef(k.oid), ' ') FROM pg_constraint k WHERE k.contypid = t.oid))
+                  FROM pg_type t WHERE t.oid = object AND t.typtype = 'd');
+    WHEN 'pg_operator'::regclass THEN
+        RETURN (SELECT o.oprcode::regproc || '()' FROM pg_operator o WHERE o.oid = object);
+    ELSE
+        RETURN (SELECT concat_ws(E'\n', pg_get_expr(p.proargdefaults, 0), coalesce(pg_get_function_sqlbody(p.oid), p.prosrc))
+                  FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = object AND l.lanname NOT IN ('internal', 'c'));
+    END CASE;
+END $$;
 
 -- settings_read follows the calls of a function, operator or rule, and returns the custom
 -- settings that are read on the way and that no SET clause on the way fixes. setting is null if
@@ -57,27 +68,83 @@ LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off A
        AND NOT EXISTS (SELECT FROM pg_proc p, unnest(p.proconfig) c WHERE p.oid = r.object AND lower(split_part(c, '=', 1)) = s.name)
 $$;
 
+-- may_read_settings reports whether settings_read could find something behind one of some objects. It gives up after a few
+-- calls, because then it is cheaper to begin at the indexes.
+CREATE OR REPLACE FUNCTION quorate.may_read_settings(objects bigint[]) RETURNS boolean
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    visited integer := 0;
+    source  text;
+BEGIN
+    WHILE visited < cardinality(objects) LOOP
+        visited := visited + 1;
+        source := quorate.source_of(quorate.class_of(objects[visited]), quorate.id_of(objects[visited]));
+        IF visited > 8 OR source ~* 'current_setting|show\s' THEN
+            RETURN true;
+        END IF;
+        objects := objects || ARRAY(SELECT quorate.object_number(n.class, n.object) FROM quorate.named_in(source) n
+                                     WHERE quorate.object_number(n.class, n.object) <> ALL (objects));
+    END LOOP;
+    RETURN false;
+END $$;
+
+-- computed_uses lists the dependencies of indexes, partition keys and generated columns on functions, operators and types. If
+-- relations is not null, it looks only at these, and at the indexes of those that are tables.
+CREATE OR REPLACE FUNCTION quorate.computed_uses(relations oid[]) RETURNS TABLE (refclassid oid, refobjid oid, classid oid, objid oid, writer xid)
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    users bigint[];
+BEGIN
+    IF relations IS NULL THEN
+        users := ARRAY(SELECT DISTINCT quorate.object_number(d.classid, d.objid) FROM pg_depend d
+                        WHERE (d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR d.refclassid = 'pg_type'::regclass AND d.objsubid = 0)
+                          AND d.classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass));
+    ELSE
+        users := ARRAY(SELECT u.object FROM unnest(relations) r, LATERAL (
+                           SELECT quorate.object_number('pg_class'::regclass, r)
+                           UNION ALL SELECT quorate.object_number('pg_class'::regclass, i.indexrelid) FROM pg_index i WHERE i.indrelid = r
+                           UNION ALL SELECT quorate.object_number('pg_attrdef'::regclass, e.oid) FROM pg_attrdef e WHERE e.adrelid = r OFFSET 0) u (object));
+    END IF;
+    RETURN QUERY
+    SELECT d.refclassid, d.refobjid, d.classid, d.objid, d.xmin
+      FROM unnest(users) u, LATERAL (SELECT d.*, d.xmin FROM pg_depend d WHERE d.classid = quorate.class_of(u) AND d.objid = quorate.id_of(u) OFFSET 0) d
+     WHERE (d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR d.refclassid = 'pg_type'::regclass AND d.objsubid = 0)
+       AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace FROM pg_class c WHERE c.oid = d.objid)
+           ELSE (SELECT (SELECT a.attgenerated <> '' FROM pg_attribute a WHERE a.attrelid = e.adrelid AND a.attnum = e.adnum)
+                        AND (SELECT c.relpersistence <> 't' FROM pg_class c WHERE c.oid = e.adrelid) FROM pg_attrdef e WHERE e.oid = d.objid) END;
+END $$;
+
 -- refuse_custom_settings refuses the command that has just ended if it made an index, a generated
 -- column or a partition key depend on a custom setting: by creating one, or by changing a function
 -- that one calls. What was there before does not keep other commands from running.
 CREATE OR REPLACE FUNCTION quorate.refuse_custom_settings(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    changed oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR tag = 'ALTER DOMAIN'
-                           UNION ALL SELECT r.oid FROM pg_event_trigger_ddl_commands() c JOIN pg_rewrite r ON r.ev_class = c.objid WHERE c.object_type = 'view');
-    built   oid[] := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE tag = 'CREATE INDEX'); -- CONCURRENTLY: in an earlier transaction
-    used    record;
-    culprit record;
+    called    bigint[]; -- what the command has changed that an expression can call
+    changed   oid[] := '{}';
+    relations oid[];
+    built     oid[];
+    used      record;
+    culprit   record;
 BEGIN
+    called := ARRAY(SELECT quorate.object_number(c.classid, c.objid) FROM pg_event_trigger_ddl_commands() c
+                     WHERE c.classid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR tag = 'ALTER DOMAIN'
+                    UNION ALL
+                    SELECT quorate.object_number('pg_rewrite'::regclass, unnest(ARRAY(SELECT r.oid FROM pg_rewrite r WHERE r.ev_class = c.objid)))
+                      FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'view');
+    IF quorate.may_read_settings(called) THEN -- any table of the database may call it
+        changed := ARRAY(SELECT quorate.id_of(c) FROM unnest(called) c);
+    ELSE
+        relations := ARRAY(SELECT unnest(quorate.family(c.objid)) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('table', 'foreign table', 'index'));
+        IF relations = '{}' THEN
+            RETURN;
+        END IF;
+    END IF;
+    built := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE tag = 'CREATE INDEX'); -- CONCURRENTLY: in an earlier transaction
     FOR used IN
         SELECT DISTINCT ON (d.refclassid, d.refobjid) d.refclassid, d.refobjid, d.classid, d.objid,
-               d.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) OR d.objid = ANY (built) AS new
-          FROM pg_depend d
-         WHERE (d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR d.refclassid = 'pg_type'::regclass AND d.objsubid = 0) AND d.classid IN ('pg_class'::regclass, 'pg_attrdef'::regclass)
-           AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace FROM pg_class c WHERE c.oid = d.objid)
-               ELSE (SELECT a.attgenerated <> '' AND c.relpersistence <> 't' FROM pg_attrdef e JOIN pg_attribute a ON a.attrelid = e.adrelid AND a.attnum = e.adnum
-                       JOIN pg_class c ON c.oid = e.adrelid WHERE e.oid = d.objid) END
-         ORDER BY d.refclassid, d.refobjid, new DESC
+               d.writer::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) OR d.objid = ANY (built) AS new
+          FROM quorate.computed_uses(relations) d ORDER BY d.refclassid, d.refobjid, new DESC
     LOOP
         CONTINUE WHEN changed = '{}' AND NOT used.new;
         SELECT * INTO culprit FROM quorate.settings_read(used.refclassid, used.refobjid, changed) s WHERE used.new OR s.through LIMIT 1;

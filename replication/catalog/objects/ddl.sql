@@ -91,9 +91,10 @@ END $$;
 --
 -- It also sends roles and settings that have changed, because the command may need them.
 -- Both checks are left out if nobody has written anything since the previous command of
--- this transaction ended, nor committed while it ran.
+-- this transaction ended, nor committed while it ran. Replay needs neither: the leader has done both.
 CREATE OR REPLACE FUNCTION quorate.ddl_start(tag text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_indexonlyscan = off SET jit = off AS $$ -- as in quorate_fence.ddl_end_capture
 DECLARE
     opened  boolean;
     beside  boolean;
@@ -123,6 +124,9 @@ BEGIN
         -- The command makes a slot on the other server. A refusal after it would leave
         -- the slot there, and it would keep the WAL of that server until its disk is full.
         PERFORM quorate.refuse_ddl(tag), quorate.refuse_subscription(tag);
+    END IF;
+    IF pg_replication_origin_session_is_setup() THEN
+        RETURN;
     END IF;
     IF current_setting('quorate.quiet', true) IS DISTINCT FROM pg_current_wal_insert_lsn()::text THEN
         opened := quorate.is_open();
@@ -174,7 +178,8 @@ END $$;
 -- ddl_drop records for ddl_end whether the command dropped permanent objects ('l'),
 -- temporary ones ('t') or Quorate's own ('q'), and whether a permanent function was among them ('f').
 CREATE OR REPLACE FUNCTION quorate.ddl_drop() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C'
+SET enable_seqscan = off SET enable_indexonlyscan = off SET jit = off AS $$ -- as in quorate_fence.ddl_end_capture
 DECLARE
     kinds   text;
     names   text; -- of the permanent objects
@@ -342,6 +347,7 @@ BEGIN
     IF beside AND NOT effects ? 'schema' THEN
         PERFORM quorate.enter(quorate.shard(), tag); -- DROP OWNED need not have dropped anything
     END IF;
+    PERFORM quorate.announce(); -- which sends the session's tag, so that send need not
     PERFORM quorate.send('quorate.ddl', format('{"version": 1, "role": %s, "superuser": %s, "tag": "%s", "statement": %s, "settings": %s, "objects": [%s]%s}',
         caller->'role', superuser, tag, to_json(statement), quorate.sent_settings(caller, statement), objects,
         CASE WHEN effects <> '{}' THEN ', ' || substr(effects::text, 2, length(effects::text) - 2) END));

@@ -97,20 +97,26 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.fence_new_tables(tag text, tables oid[], mixed boolean) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
-    relation oid;
+    made oid;
 BEGIN
-    FOREACH relation IN ARRAY coalesce(tables, '{}') LOOP
+    FOREACH made IN ARRAY coalesce(tables, '{}') LOOP
         IF mixed THEN
-            CONTINUE WHEN relation NOT IN (SELECT u.relation FROM quorate.unfenced u);
+            CONTINUE WHEN NOT EXISTS (SELECT FROM quorate.unfenced u WHERE u.relation = made);
         END IF;
-        PERFORM quorate.protect(relation);
+        PERFORM quorate.protect(made);
     END LOOP;
-    IF tag IN ('CREATE SCHEMA', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
-        PERFORM quorate.protect_all();
-        IF tag <> 'CREATE SCHEMA' THEN
-            PERFORM quorate.identify_all();
-        END IF;
+    IF tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN -- whose tables the server does not report
+        PERFORM quorate.protect_all(), quorate.identify_all();
     END IF;
+END $$;
+
+-- may_grant_on_ours reports whether a GRANT or REVOKE can have reached a relation of schema quorate. It needs that name, in its text
+-- or in the search_path. Escapes can hide the name, and the text of a command in a function in SQL is not known.
+CREATE OR REPLACE FUNCTION quorate.may_grant_on_ours(tag text, caller jsonb, context text) RETURNS boolean
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN context <> '' AND NOT starts_with(context, 'SQL statement "')
+        OR concat_ws(' ', caller->>'role', caller->>'search_path', quorate.running_query(tag, context)) COLLATE "C" ~* 'quorate|u&';
 END $$;
 
 -- inspect_tables completes the fences and replica identities of the command's tables. It
@@ -330,7 +336,7 @@ BEGIN
     IF tag = 'CREATE TABLE' AND text_of ~* '\mlike\M' THEN
         PERFORM quorate.refuse_copies(text_of, quorate.path_of(caller));
         IF pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM quorate.copied_tables(text_of, quorate.path_of(caller)) t
-                                                  JOIN pg_class c ON c.oid = t.relation AND c.relpersistence = 't') THEN
+                                                 WHERE (SELECT c.relpersistence FROM pg_class c WHERE c.oid = t.relation) = 't') THEN
             PERFORM quorate.refuse_beyond_definition(tables[1]);
             text_of := quorate.definition(tables[1]); -- LIKE a table that no other region has
         END IF;
@@ -483,7 +489,10 @@ BEGIN
     made := quorate.classify_ddl(dropped);
     PERFORM quorate.fence_new_tables(tag, made.tables, made.temps OR made.ours);
     IF tag IN ('GRANT', 'REVOKE', 'DROP OWNED', 'CREATE EXTENSION') THEN
-        PERFORM quorate.align_wrapped(), quorate.hide_privileges();
+        PERFORM quorate.align_wrapped();
+        IF tag NOT IN ('GRANT', 'REVOKE') OR quorate.may_grant_on_ours(tag, caller, context) THEN
+            PERFORM quorate.hide_privileges();
+        END IF;
     END IF;
     traits := quorate.inspect_tables(tag, made.tables, made.indexes, made.temps);
     IF pg_replication_origin_session_is_setup() THEN

@@ -102,7 +102,7 @@ BEGIN
         END IF;
         RETURN;
     END IF;
-    IF NOT (SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user) THEN
+    IF NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN -- which only a superuser has; pg_roles may be closed to the role
         GET DIAGNOSTICS texts = PG_CONTEXT;
         IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--))' THEN
             texts := quorate.bare(quorate.running_query(TG_TAG, pg_catalog.substring(texts, '\n(.*)$')));
@@ -210,7 +210,8 @@ BEGIN
     -- for REASSIGN OWNED.
     IF TG_TAG IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
         PERFORM quorate.forget_given(), quorate.note_owned(); -- for the whole script
-    ELSIF TG_TAG NOT IN ('CREATE TABLE', 'CREATE INDEX', 'CREATE VIEW', 'CREATE SEQUENCE') OR caller->>'role' <> pg_get_userbyid(10) THEN
+    ELSIF TG_TAG NOT IN ('CREATE INDEX', 'CREATE TRIGGER', 'COMMENT', 'GRANT', 'REVOKE') -- which give nothing an owner
+          AND (TG_TAG NOT IN ('CREATE TABLE', 'CREATE VIEW', 'CREATE SEQUENCE') OR caller->>'role' <> pg_get_userbyid(10)) THEN
         PERFORM quorate.note_owners();
     END IF;
     IF beside THEN

@@ -79,7 +79,7 @@ $$;
 CREATE OR REPLACE VIEW quorate.given AS
     SELECT o.role FROM quorate.owned o WHERE NOT EXISTS ( -- by an index
         SELECT FROM pg_catalog.pg_shdepend d WHERE d.dbid = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database())
-           AND d.classid = o.classid AND d.objid = o.objid AND d.objsubid = 0 AND d.deptype = 'o' AND d.refobjid = o.role);
+           AND d.classid = o.classid AND d.objid = o.objid AND d.objsubid = 0 AND d.deptype = 'o' AND d.refobjid = o.role OFFSET 0);
 
 CREATE OR REPLACE FUNCTION quorate.gave_away() RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
@@ -169,15 +169,16 @@ END $$;
 -- that has no recorded object. REASSIGN OWNED leaves a role its default privileges and user
 -- mappings, so these are never recorded.
 CREATE OR REPLACE FUNCTION quorate.note_owned(among oid[] DEFAULT NULL) RETURNS void
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 BEGIN
     INSERT INTO quorate.owned (role, classid, objid)
-    SELECT DISTINCT ON (d.refobjid) d.refobjid, d.classid, d.objid FROM pg_shdepend d
-     WHERE d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND d.objsubid = 0 AND d.deptype = 'o'
-       AND (among IS NULL OR d.refclassid = 'pg_authid'::regclass AND d.refobjid = ANY (among))
-       AND d.classid NOT IN ('pg_event_trigger'::regclass, 'pg_subscription'::regclass, 'pg_default_acl'::regclass, 'pg_user_mapping'::regclass)
-       AND NOT EXISTS (SELECT FROM quorate.owned o WHERE o.role = d.refobjid)
-       AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = d.objid AND d.classid = 'pg_class'::regclass AND c.relpersistence = 't')
+    SELECT a.oid, d.classid, d.objid
+      FROM (SELECT a.oid FROM pg_authid a WHERE (among IS NULL OR a.oid = ANY (among)) AND NOT EXISTS (SELECT FROM quorate.owned o WHERE o.role = a.oid) OFFSET 0) a,
+           LATERAL (SELECT d.classid, d.objid FROM (SELECT * FROM pg_shdepend d WHERE d.refclassid = 'pg_authid'::regclass AND d.refobjid = a.oid OFFSET 0) d
+                     WHERE d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND d.objsubid = 0 AND d.deptype = 'o'
+                       AND d.classid NOT IN ('pg_event_trigger'::regclass, 'pg_subscription'::regclass, 'pg_default_acl'::regclass, 'pg_user_mapping'::regclass)
+                       AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = d.objid AND d.classid = 'pg_class'::regclass AND c.relpersistence = 't' OFFSET 0)
+                     LIMIT 1) d
     ON CONFLICT DO NOTHING;
 END $$;
 
@@ -233,7 +234,7 @@ BEGIN
         WITH altered AS (
             SELECT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c
             UNION -- the sequences of a table go with it
-            SELECT d.classid, d.objid FROM pg_event_trigger_ddl_commands() c JOIN pg_depend d ON d.refclassid = c.classid AND d.refobjid = c.objid
+            SELECT d.classid, d.objid FROM pg_event_trigger_ddl_commands() c, LATERAL (SELECT * FROM pg_depend d WHERE d.refclassid = c.classid AND d.refobjid = c.objid OFFSET 0) d
              WHERE c.classid = 'pg_class'::regclass AND d.classid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')),
         given AS (
             DELETE FROM quorate.owned o USING altered a
@@ -245,9 +246,9 @@ BEGIN
     END IF;
     INSERT INTO quorate.owned (role, classid, objid)
     SELECT DISTINCT ON (d.refobjid) d.refobjid, d.classid, d.objid
-      FROM pg_event_trigger_ddl_commands() c
-      JOIN pg_shdepend d ON d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
-                        AND d.classid = c.classid AND d.objid = c.objid AND d.objsubid = 0 AND d.deptype = 'o'
+      FROM pg_event_trigger_ddl_commands() c, LATERAL (
+           SELECT * FROM pg_shdepend d WHERE d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+              AND d.classid = c.classid AND d.objid = c.objid AND d.objsubid = 0 AND d.deptype = 'o' OFFSET 0) d
      WHERE coalesce(c.schema_name, '') NOT IN ('pg_temp', 'quorate', 'quorate_fence') AND d.classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass)
        AND NOT EXISTS (SELECT FROM quorate.owned o WHERE o.role = d.refobjid AND quorate.owner_of(o.classid, o.objid) = o.role)
     ON CONFLICT DO NOTHING;

@@ -254,23 +254,24 @@ END $$;
 -- the repair of an invalid index gives them another order in each region.
 CREATE OR REPLACE FUNCTION quorate.index_parents() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    WITH attached AS MATERIALIZED (SELECT h.inhrelid, h.inhparent FROM pg_inherits h WHERE age(h.xmin) <= 0)
     SELECT jsonb_object_agg(o.indexrelid::regclass::text, (SELECT h.inhparent::regclass::text FROM pg_inherits h WHERE h.inhrelid = o.indexrelid))
-      FROM attached a JOIN pg_index i ON i.indexrelid = a.inhrelid JOIN pg_index o ON o.indrelid = i.indrelid AND o.indkey = i.indkey AND o.indisvalid
-     WHERE EXISTS (SELECT FROM pg_index e WHERE e.indrelid = i.indrelid AND e.indkey = i.indkey AND e.indisvalid AND e.indexrelid <> i.indexrelid)
+      FROM unnest(quorate.attached_indexes()) a, LATERAL (SELECT * FROM pg_index i WHERE i.indexrelid = a OFFSET 0) i,
+           LATERAL (SELECT * FROM pg_index o WHERE o.indrelid = i.indrelid AND o.indkey = i.indkey AND o.indisvalid OFFSET 0) o
+     WHERE EXISTS (SELECT FROM pg_index e WHERE e.indrelid = i.indrelid AND e.indkey = i.indkey AND e.indisvalid AND e.indexrelid <> i.indexrelid OFFSET 0)
 $$;
 
 -- take_index_parents attaches the listed indexes as the leader has, after replay has run the command. It changes nothing
 -- if this region lacks one of them, or if a constraint would have to follow.
 CREATE OR REPLACE FUNCTION quorate.take_index_parents(listed jsonb) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     indexes oid[];
     parents oid[];
     former  oid[];
 BEGIN
     SELECT array_agg(w.index), array_agg(w.parent), array_agg(h.inhparent) INTO indexes, parents, former
-      FROM (SELECT to_regclass(l.key)::oid, to_regclass(l.value)::oid FROM jsonb_each_text(listed) l) w (index, parent) LEFT JOIN pg_inherits h ON h.inhrelid = w.index
+      FROM (SELECT to_regclass(l.key)::oid, to_regclass(l.value)::oid FROM jsonb_each_text(listed) l) w (index, parent)
+      LEFT JOIN LATERAL (SELECT h.inhparent FROM pg_inherits h WHERE h.inhrelid = w.index OFFSET 0) h ON true
      WHERE h.inhparent IS DISTINCT FROM w.parent;
     IF indexes IS NULL OR array_position(indexes, NULL) IS NOT NULL OR EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = ANY (parents || former))
        OR ARRAY(SELECT unnest(parents) ORDER BY 1) <> ARRAY(SELECT unnest(former) ORDER BY 1) THEN

@@ -305,11 +305,11 @@ BEGIN
         -- Only the tables count in which the transaction has made or attached an index. But a new index with a number
         -- in its name may have given way to that of another table.
         SELECT CASE WHEN bool_or(c.relname ~ '[0-9]$' AND age(i.xmin) <= 0) THEN involved ELSE coalesce(array_agg(DISTINCT i.indrelid), '{}') END INTO involved
-          FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+          FROM pg_index i, LATERAL (SELECT c.relname, c.xmin FROM pg_class c WHERE c.oid = i.indexrelid OFFSET 0) c
          WHERE i.indrelid = ANY (involved) AND CASE WHEN age(c.xmin) <= 0 THEN quorate.is_own(c.xmin) END;
     END IF;
     FOREACH relation IN ARRAY involved LOOP
-        SELECT c.oid INTO unsent FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+        SELECT c.oid INTO unsent FROM pg_index i, LATERAL (SELECT * FROM pg_class c WHERE c.oid = i.indexrelid OFFSET 0) c
          WHERE i.indrelid = relation AND NOT i.indisvalid AND c.relkind = 'i' AND c.relpersistence <> 't' AND c.relname !~ '^quorate_ahead_[0-9a-f]{32}$'
            AND CASE WHEN tag = 'CREATE TABLE' THEN true WHEN tag = 'CREATE INDEX' OR tables IS NOT NULL THEN i.xmax = '0' ELSE c.oid = ANY (indexes) END
            AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = c.oid AND u.state <> 'building') LIMIT 1;
