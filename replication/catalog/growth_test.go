@@ -18,6 +18,7 @@ CREATE DOMAIN @.amount int CHECK (VALUE > 0)
 CREATE TABLE @.t (id serial PRIMARY KEY, name text NOT NULL, made timestamptz DEFAULT now())
 CREATE TABLE @.link (a int NOT NULL, b int NOT NULL, m @.mood, n @.amount)
 CREATE TABLE @.copy (LIKE @.t INCLUDING ALL)
+CREATE TABLE @.result AS SELECT 1 AS id
 CREATE TEMP TABLE work (id int) ON COMMIT DROP
 CREATE TABLE @.events (day int PRIMARY KEY) PARTITION BY LIST (day)
 CREATE TABLE @.day1 PARTITION OF @.events FOR VALUES IN (1)

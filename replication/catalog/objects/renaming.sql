@@ -101,7 +101,7 @@ BEGIN
     WITH RECURSIVE used (type) AS (
         SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = ANY (relations) AND a.attnum > 0 AND NOT a.attisdropped
         UNION
-        SELECT i.oid FROM used u JOIN pg_type y ON y.oid = u.type, LATERAL (
+        SELECT i.oid FROM used u, LATERAL (SELECT * FROM pg_type y WHERE y.oid = u.type OFFSET 0) y, LATERAL (
             SELECT unnest(ARRAY[y.typbasetype, y.typelem]) AS oid
             UNION ALL SELECT g.rngsubtype FROM pg_range g WHERE y.typtype IN ('r', 'm') AND y.oid IN (g.rngtypid, g.rngmultitypid)
             UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = y.typrelid AND a.attnum > 0 AND NOT a.attisdropped) i
