@@ -186,8 +186,16 @@ func (g game) start(t *testing.T) *run {
 		failing = mountDisks(t)
 		failing.settings(o.Settings)
 	}
+	var logDirs map[string]string
+	if g.features.has(withSmallDisks) {
+		logDirs = mountLogDisks(t, g.features.regions(), o.Settings)
+		o.AllowStops = true // see checkStops
+	}
 	r := startUnderFaults(t, o)
-	r.features, r.brief, r.disks = g.features, g.duration <= shortRoundLength, failing
+	r.features, r.brief, r.disks, r.logDirs = g.features, g.duration <= shortRoundLength, failing, logDirs
+	if g.features.has(withSmallDisks) {
+		r.moveToOwnDisks(t)
+	}
 	return r
 }
 
@@ -266,7 +274,7 @@ func (r *run) roundWith(seed uint64, inflict func(ctx context.Context, begun tim
 			l.stop()
 		}
 	}()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
 	defer cancel()
 	if !inflict(ctx, begun) {
 		return false
@@ -322,11 +330,21 @@ func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
 // inflict does one fault of a plan. It returns an error if the fault did not come about.
 func (r *run) inflict(ctx context.Context, f fault) error {
 	var k kind
-	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds, gatewayKinds) {
+	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds, gatewayKinds, spaceKinds) {
 		if k.name == f.kind {
 			break
 		}
 	}
+	turn, beside := r.calm.RLocker(), r.lasting.RLocker()
+	if k.comesAlone() {
+		turn, beside = &r.calm, &r.lasting
+	}
+	if k.lasts() {
+		beside.Lock()
+		defer beside.Unlock()
+	}
+	turn.Lock()
+	defer turn.Unlock()
 	begun := time.Now()
 	mend, err := k.inject(ctx, r, f)
 	if err != nil {
@@ -340,6 +358,11 @@ func (r *run) inflict(ctx context.Context, f fault) error {
 	}
 	if mend == nil {
 		return err
+	}
+	if err == nil && k.lasts() {
+		turn.Unlock()
+		r.trySpare(ctx, f.kind)
+		turn.Lock()
 	}
 	sleep(ctx, f.hold-time.Since(begun))
 	mendCtx, cancel := context.WithTimeout(ctx, time.Minute)
@@ -389,6 +412,11 @@ func (r *run) check(ctx context.Context) bool {
 	r.checkSubscriber(ctx)
 	r.checkCopies(ctx)
 	r.checkAlarms()
+	if r.features.has(withSmallDisks) {
+		if err := r.eventually(ctx, *within, r.well); err != nil {
+			r.violate("the cluster is not whole %v after the faults: %v", *within, err)
+		}
+	}
 	err := r.eventually(ctx, time.Minute, r.normal)
 	if errors.Is(err, errLogKept) && r.eventually(ctx, *within, r.pushLog) == nil {
 		err = r.eventually(ctx, time.Minute, r.normal)
@@ -470,6 +498,16 @@ func (r *run) eventually(ctx context.Context, within time.Duration, f func(conte
 // databases returns the status of the regions that have a database.
 func (r *run) databases(ctx context.Context) []sandbox.RegionStatus {
 	return slices.DeleteFunc(r.Status(ctx).Regions, func(s sandbox.RegionStatus) bool { return s.Kind == sandbox.KindGateway })
+}
+
+// well checks that all regions are healthy, and follow or lead.
+func (r *run) well(ctx context.Context) error {
+	for _, s := range r.databases(ctx) {
+		if !s.Healthy || s.State != "following" && s.State != "leading" {
+			return fmt.Errorf("%s is %s: %s", s.Region, s.State, s.Health)
+		}
+	}
+	return nil
 }
 
 // equal checks that all regions have applied everything and hold the same rows.

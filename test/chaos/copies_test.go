@@ -27,6 +27,8 @@ type cause int
 const (
 	wiped cause = iota
 	slotDropped
+	diskFilled // its log may have had no room
+	oversized  // it may have committed a transaction that fits into no log
 )
 
 // copies is what a run knows of the regions' databases since its last check.
@@ -110,12 +112,24 @@ func (r *run) checkCopies(ctx context.Context) {
 		truncated = truncated || slices.ContainsFunc(h.lines, func(l logLine) bool { return strings.HasPrefix(l.Msg, "log truncated beyond what regions") })
 	}
 	for _, region := range r.Names {
+		if r.features.has(withSmallDisks) {
+			r.checkStops(region, histories[region])
+		}
 		explanation, err := histories[region].explain(truncated)
 		if err != nil {
 			r.violate("%s needed a new copy that no fault explains: %v", region, err)
 		} else if explanation != "" {
 			r.note("%s has taken a new copy: %s", region, explanation)
 			r.count("new copies", 1)
+		}
+	}
+}
+
+// checkStops stands in for the cluster's guard where disks are filled. Replay may stop only for lack of room.
+func (r *run) checkStops(region string, h history) {
+	for _, line := range h.lines {
+		if strings.HasPrefix(line.Msg, "replay stopped: cannot apply") && !(slices.Contains(h.causes, diskFilled) && strings.Contains(line.Err, "No space left on device")) {
+			r.violate("replay has stopped in %s: %s", region, line.Err)
 		}
 	}
 }
@@ -156,6 +170,10 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 		switch text := line.Err + line.Reason; {
 		case own && slotGone.MatchString(text):
 			explained = slices.Contains(h.causes, slotDropped)
+		case own && strings.Contains(text, "needs more of the log than"):
+			explained = slices.Contains(h.causes, oversized)
+		case own && strings.Contains(text, "would have filled the disk"), strings.HasPrefix(line.Msg, "database given up, because the log"):
+			explained = slices.Contains(h.causes, diskFilled) || slices.Contains(h.causes, oversized)
 		case strings.HasPrefix(line.Msg, "cannot repair the database row by row"):
 			explained = h.isBeyondRepair(text)
 		case strings.HasPrefix(line.Msg, "region too far behind"):
@@ -185,6 +203,7 @@ func TestCopiesAreJudged(t *testing.T) {
 		return logLine{Msg: "cannot repair the database row by row: re-seeding it", Err: why}
 	}
 	divergent, slot := mismatch("1 transaction had not reached a majority"), mismatch("replication slot quorate_1 is gone")
+	givenUp, tooLarge := logLine{Msg: "database must be re-seeded", Err: "its log would have filled the disk"}, mismatch("transaction 7 needs more of the log than 51 MiB")
 	behind := logLine{Msg: "region too far behind"}
 	quoted := logLine{Msg: "cannot hand leadership back to the preferred region, retrying", Err: "region r3 cannot lead: replication slot quorate_3 is gone"}
 	for _, c := range []struct {
@@ -206,6 +225,10 @@ func TestCopiesAreJudged(t *testing.T) {
 		{"a slot that no fault has dropped", history{true, nil, []logLine{slot}, nil}, false, false},
 		{"the slot of another region", history{false, nil, []logLine{quoted}, nil}, false, true},
 		{"a copy beside the slot of another region", history{true, []cause{slotDropped}, []logLine{quoted}, nil}, false, false},
+		{"a full disk", history{true, []cause{diskFilled}, []logLine{givenUp}, nil}, false, true},
+		{"a disk that no fault has filled", history{true, nil, []logLine{givenUp}, nil}, true, false},
+		{"an oversized transaction", history{true, []cause{oversized}, []logLine{tooLarge}, nil}, false, true},
+		{"an ordinary one beside a full disk", history{true, []cause{diskFilled}, []logLine{tooLarge}, nil}, false, false},
 		{"a log at its limit", history{true, nil, []logLine{behind}, nil}, true, true},
 		{"a log that was truncated too soon", history{true, nil, []logLine{behind}, nil}, false, false},
 	} {

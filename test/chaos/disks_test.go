@@ -88,6 +88,8 @@ func (d *disks) settings(into map[string]string) {
 // logDir returns where a region's log lies.
 func (r *run) logDir(region string) string {
 	switch {
+	case r.logDirs[region] != "":
+		return r.logDirs[region]
 	case r.disks != nil && region == smallDiskRegion:
 		return filepath.Join(r.disks.small, "log")
 	case r.disks != nil && region == faultyDiskRegion:

@@ -404,6 +404,11 @@ func wipe(ctx context.Context, r *run, f fault) (func(context.Context) error, er
 // wipeDisks destroys a region's data, also its log if that lies on a disk of its own.
 func (r *run) wipeDisks(ctx context.Context, region string) error {
 	r.copies.expect(region, wiped)
+	if r.features.has(withSmallDisks) {
+		if err := r.takeOwnDisks(ctx, region); err != nil {
+			return err
+		}
+	}
 	if err := r.Wipe(ctx, region); err != nil {
 		return err
 	}

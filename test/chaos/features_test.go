@@ -40,13 +40,14 @@ const (
 	withAwkward      feature = "awkward"
 	withComparison   feature = "comparison"
 	withKeptSessions feature = "kept-sessions"
+	withSmallDisks   feature = "small-disks"
 )
 
 // everyFeature has them all. README.md describes each.
 var everyFeature = features{
 	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,
-	withComparison, withKeptSessions,
+	withComparison, withKeptSessions, withSmallDisks,
 }
 
 // features are those that are switched on.
@@ -125,6 +126,9 @@ func (on features) possibleKinds() []kind {
 	}
 	if on.hasFailingDisks() {
 		possible = append(possible, diskKinds...)
+	}
+	if on.has(withSmallDisks) {
+		possible = append(possible, spaceKinds...)
 	}
 	impossible := map[string]bool{
 		"move unseen":               !on.has(withReads),

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -38,21 +39,7 @@ func moveToVolume(t *testing.T, dir string) *volume {
 	if out, err := exec.Command("mount", "-o", "loop,noinit_itable", image, dir).CombinedOutput(); err != nil {
 		skip.Because(t, skip.NoKernelOption, "mount a loop device: %v: %s", err, out)
 	}
-	// A process of its own thaws and unmounts when its input ends, so that this happens even if the test is killed.
-	janitor := exec.Command("sh", "-c", `read _; mountpoint -q "$0" && { fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"; } && rm "$1"`, dir, image)
-	janitor.SysProcAttr = &unix.SysProcAttr{Setsid: true}
-	input, err := janitor.StdinPipe()
-	if err == nil {
-		err = janitor.Start()
-	}
-	if err != nil {
-		t.Fatal(errors.Join(err, unix.Unmount(dir, unix.MNT_DETACH)))
-	}
-	t.Cleanup(func() {
-		if err := errors.Join(input.Close(), janitor.Wait()); err != nil {
-			t.Errorf("unmount %s: %v", dir, err)
-		}
-	})
+	unmountAtEnd(t, dir, image)
 	if out, err := exec.Command("cp", "-a", dir+".before/.", dir).CombinedOutput(); err != nil {
 		t.Fatalf("copy %s: %v\n%s", dir, err, out)
 	}
@@ -69,6 +56,26 @@ func moveToVolume(t *testing.T, dir string) *volume {
 		t.Fatalf("%s is no file system of its own, and must not be frozen: %v", dir, err)
 	}
 	return &volume{root}
+}
+
+// unmountAtEnd leaves it to a process of its own to thaw and unmount a directory, and to remove its images. That does so
+// when its input ends, so that it happens even if the test is killed.
+func unmountAtEnd(t *testing.T, dir string, images ...string) {
+	t.Helper()
+	janitor := exec.Command("sh", slices.Concat([]string{"-c", `read _; ! mountpoint -q "$0" || { fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"; } && rm -f -- "$@"`, dir}, images)...)
+	janitor.SysProcAttr = &unix.SysProcAttr{Setsid: true}
+	input, err := janitor.StdinPipe()
+	if err == nil {
+		err = janitor.Start()
+	}
+	if err != nil {
+		t.Fatal(errors.Join(err, unix.Unmount(dir, unix.MNT_DETACH)))
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(input.Close(), janitor.Wait()); err != nil {
+			t.Errorf("unmount %s: %v", dir, err)
+		}
+	})
 }
 
 func (v *volume) request(request uint) error {

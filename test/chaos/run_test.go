@@ -46,7 +46,8 @@ type journal struct {
 	rest     time.Duration // of each client between two transactions
 	checked  cluster.State // of all regions at the last check; nil: they differ
 
-	disks *disks // nil: all logs lie in their regions' directories
+	disks   *disks            // nil: none fails
+	logDirs map[string]string // by region, of the other logs that have disks of their own
 
 	subscriber *cluster.Subscriber // nil: none
 
@@ -59,6 +60,10 @@ type journal struct {
 	survivors survivors
 
 	interrupted atomic.Int64 // see lastInterruption
+
+	// calm is held for reading by each fault, and for writing by what needs that no other begins or ends. The faults
+	// of time and space let go of it meanwhile, and hold lasting instead, which is taken first.
+	calm, lasting sync.RWMutex
 
 	combining atomic.Bool            // a combined fault is in progress
 	reserved  atomic.Pointer[string] // the region in which only that fault reads through the gateway
@@ -272,6 +277,7 @@ func workloads(r *run) []workload {
 		{withLargeObjects, mainOnly, func() workload { return &largeObjects{run: r} }},
 		{withUpkeep, mainOnly, func() workload { return upkeep{} }},
 		{withAwkward, mainOnly, func() workload { return awkwardRows{r} }},
+		{withSmallDisks, mainOnly, func() workload { return filler{} }},
 		{withBackups, everyShard, func() workload { return &moments{run: r} }},
 	} {
 		if r.features.has(w.feature) && (!w.mainOnly || r.shard == mainShard) {

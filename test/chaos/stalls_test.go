@@ -2,7 +2,6 @@ package chaos
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -135,7 +134,7 @@ func TestStalls(t *testing.T) {
 	if len(steps) == 0 {
 		t.Fatalf("no stall has %q in its name", *only)
 	}
-	const stepsPerRound = 9 // a round may take ten minutes
+	const stepsPerRound = 9 // a round has a time limit
 	for some := range slices.Chunk(steps, stepsPerRound) {
 		kept := s.roundWith(uint64(s.rounds), func(ctx context.Context, _ time.Time) bool {
 			for _, step := range some {
@@ -180,15 +179,6 @@ func (s *stalls) stop(ctx context.Context, region, process string) (resume func(
 		_ = syscall.Kill(pid, syscall.SIGCONT) // an error: it has ended
 		return nil
 	}, syscall.Kill(pid, syscall.SIGSTOP)
-}
-
-func (s *stalls) well(ctx context.Context) error {
-	for _, r := range s.databases(ctx) {
-		if !r.Healthy || r.State != "following" && r.State != "leading" {
-			return fmt.Errorf("%s is %s: %s", r.Region, r.State, r.Health)
-		}
-	}
-	return nil
 }
 
 // arrange waits until all regions are well, and the victim leads or does not.
@@ -258,14 +248,11 @@ func (s *stalls) awaitHealth(ctx context.Context, region, says string) error {
 }
 
 func (s *stalls) wantMayFail(want int) error {
-	out, _ := s.Paxosctl("doctor", "-o", "json") // it fails, because it has findings
-	var found struct {
-		MayFail *int `json:"may_fail"`
+	got, err := s.mayFail()
+	if err == nil && got != want {
+		err = fmt.Errorf("doctor says that %d more regions may fail, not %d", got, want)
 	}
-	if err := json.NewDecoder(strings.NewReader(out)).Decode(&found); err != nil || found.MayFail == nil || *found.MayFail != want {
-		return fmt.Errorf("doctor does not say that %d more regions may fail: %s", want, out)
-	}
-	return nil
+	return err
 }
 
 // awaitNewcomer returns when a new client of another region's gateway has committed. A client begins twice a second.
