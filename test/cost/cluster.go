@@ -36,9 +36,10 @@ type region struct {
 	observer *pgx.Conn // its own queries are not counted
 }
 
-func startCluster(ctx context.Context, dir, program string) (_ *cluster, err error) {
+// startCluster starts a sandbox. track is the value of pg_stat_statements.track.
+func startCluster(ctx context.Context, dir, program, track string) (_ *cluster, err error) {
 	s, err := sandbox.New(ctx, sandbox.Options{Dir: dir, Regions: new(3), QuorateBin: program,
-		PostgresSettings: map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "autovacuum": "off"}})
+		PostgresSettings: map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": track, "autovacuum": "off"}})
 	if err != nil {
 		return nil, err
 	}
@@ -100,6 +101,14 @@ func (c *cluster) awaitReplay(ctx context.Context) error {
 				return errors.Join(fmt.Errorf("%s does not catch up", r.Region), err)
 			}
 		}
+	}
+	return nil
+}
+
+// keptLeader returns an error if another region leads than at the start.
+func (c *cluster) keptLeader(ctx context.Context) error {
+	if leader := c.sandbox.Status(ctx).Leader; leader != c.regions[0].Region {
+		return fmt.Errorf("the leader changed from %s to %q, so the counts mean nothing: is the machine overloaded?", c.regions[0].Region, leader)
 	}
 	return nil
 }

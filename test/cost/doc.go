@@ -1,5 +1,5 @@
-// Command cost counts the work of a commit, of a schema change and of an idle minute, and fails if a
-// figure is above its limit in limits.txt. `make cost` runs it.
+// Command cost counts the work of a commit, of a schema change, of a migration and of an idle minute, and
+// fails if a figure is above its limit in limits.txt. `make cost` runs it.
 //
 // It counts instead of timing, so other load on the machine changes the figures little:
 //
@@ -12,6 +12,9 @@
 //     statement, as a multiple of those in a database without Quorate. The schema changes are rolled
 //     back, so this figure leaves out what they do at COMMIT. A session with a tag sends its requests
 //     through package results, as the leader's sidecar does.
+//   - In another sandbox, for one command of a mixed migration: the statements that each server runs, also
+//     within functions, and the pages that the command uses. `-only migration` counts only this, and `-tables 10000`
+//     puts the second migration beside that many tables instead of 1 000.
 //
 // A figure without a limit is a failure, and so is a limit without a figure, a figure of zero or less,
 // or a missing tool.

@@ -17,21 +17,34 @@ import (
 )
 
 // runMax only ends a run that hangs.
-const runMax = 15 * time.Minute
+const runMax = 30 * time.Minute
 
 // The parts that -only can name.
 const (
 	regionsPart      = "regions"
 	instructionsPart = "instructions"
+	migrationPart    = "migration"
 )
 
+// options are the flags.
+type options struct {
+	program string
+	only    string
+	tables  int
+	verbose bool
+}
+
+func (o options) counts(part string) bool { return o.only == "" || o.only == part }
+
 func main() {
-	program := flag.String("quorate", "bin/quorate", "the sidecar's program")
-	only := flag.String("only", "", "count only one part: "+regionsPart+" or "+instructionsPart)
-	verbose := flag.Bool("v", false, "list the queries behind each figure")
+	var o options
+	flag.StringVar(&o.program, "quorate", "bin/quorate", "the sidecar's program")
+	flag.StringVar(&o.only, "only", "", "count only one part: "+regionsPart+", "+instructionsPart+" or "+migrationPart)
+	flag.IntVar(&o.tables, "tables", 1000, "how many other tables the database has at the second migration")
+	flag.BoolVar(&o.verbose, "v", false, "list the queries behind each figure")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, *program, *only, *verbose)
+	err := run(ctx, o)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "cost:", err)
@@ -39,15 +52,15 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, program, only string, verbose bool) (err error) {
-	if only != "" && only != regionsPart && only != instructionsPart {
-		return fmt.Errorf("-only is %s or %s, not %q", regionsPart, instructionsPart, only)
+func run(ctx context.Context, o options) (err error) {
+	if !o.counts(regionsPart) && !o.counts(instructionsPart) && !o.counts(migrationPart) {
+		return fmt.Errorf("-only is %s, %s or %s, not %q", regionsPart, instructionsPart, migrationPart, o.only)
 	}
 	valgrind, err := exec.LookPath("valgrind")
-	if err != nil {
+	if err != nil && o.counts(instructionsPart) {
 		return fmt.Errorf("%w: run deploy/setup.sh valgrind", err)
 	}
-	if program, err = filepath.Abs(program); err != nil {
+	if o.program, err = filepath.Abs(o.program); err != nil {
 		return err
 	}
 	report, err := newReport(os.Stdout, limitsFile)
@@ -58,6 +71,46 @@ func run(ctx context.Context, program, only string, verbose bool) (err error) {
 	if err := os.Setenv(pacing.Variable, "off"); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, runMax)
+	defer cancel()
+
+	if o.only != migrationPart {
+		if err := inDirectory(func(dir string) error { return countCommits(ctx, dir, valgrind, o, report) }); err != nil {
+			return err
+		}
+	}
+	if o.counts(migrationPart) { // in a sandbox of its own, so that its tables and its tracking change no other figure
+		err := inDirectory(func(dir string) error {
+			c, err := startCluster(ctx, dir, o.program, "all")
+			if err != nil {
+				return err
+			}
+			return errors.Join(c.countMigrations(ctx, report, o.tables, o.verbose), c.stop(ctx))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return report.verdict(o.only == "")
+}
+
+// countCommits counts in a sandbox, and then on the server of its leader.
+func countCommits(ctx context.Context, dir, valgrind string, o options, report *report) error {
+	c, err := startCluster(ctx, dir, o.program, "top")
+	if err != nil {
+		return err
+	}
+	if o.counts(regionsPart) {
+		err = c.count(ctx, report, o.verbose)
+	}
+	if err := errors.Join(err, c.stop(ctx)); err != nil || !o.counts(instructionsPart) {
+		return err
+	}
+	return countInstructions(ctx, valgrind, c.regions[0].DataDirs["postgres"], c.database, report)
+}
+
+// inDirectory calls f with a directory for a sandbox, and removes all of its files afterwards.
+func inDirectory(f func(dir string) error) (err error) {
 	dir, err := os.MkdirTemp("", "quorate-cost-")
 	if err != nil {
 		return err
@@ -71,23 +124,5 @@ func run(ctx context.Context, program, only string, verbose bool) (err error) {
 	if err := os.Chmod(dir, 0o755); err != nil { // for the servers' user
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, runMax)
-	defer cancel()
-
-	c, err := startCluster(ctx, dir, program)
-	if err != nil {
-		return err
-	}
-	if only != instructionsPart {
-		err = c.count(ctx, report, verbose)
-	}
-	if err := errors.Join(err, c.stop(ctx)); err != nil {
-		return err
-	}
-	if only != regionsPart {
-		if err := countInstructions(ctx, valgrind, c.regions[0].DataDirs["postgres"], c.database, report); err != nil {
-			return err
-		}
-	}
-	return report.verdict(only == "")
+	return f(dir)
 }

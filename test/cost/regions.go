@@ -38,20 +38,20 @@ type work struct {
 	seconds    float64
 	counts     map[string]float64 // by the last word of a figure's name
 	statements map[string]float64 // calls, by text
+	pages      map[string]float64 // by text, with those of the statements within
 }
 
 // plus returns w + factor × other.
 func (w work) plus(factor float64, other work) work {
-	sum := work{w.seconds + factor*other.seconds, map[string]float64{}, map[string]float64{}}
-	maps.Copy(sum.counts, w.counts)
-	maps.Copy(sum.statements, w.statements)
-	for name, n := range other.counts {
-		sum.counts[name] += factor * n
+	add := func(a, b map[string]float64) map[string]float64 {
+		sum := map[string]float64{}
+		maps.Copy(sum, a)
+		for key, n := range b {
+			sum[key] += factor * n
+		}
+		return sum
 	}
-	for text, n := range other.statements {
-		sum.statements[text] += factor * n
-	}
-	return sum
+	return work{w.seconds + factor*other.seconds, add(w.counts, other.counts), add(w.statements, other.statements), add(w.pages, other.pages)}
 }
 
 func (w work) times(factor float64) work { return work{}.plus(factor, w) }
@@ -87,8 +87,8 @@ func (c *cluster) count(ctx context.Context, report *report, verbose bool) error
 	if err != nil {
 		return err
 	}
-	if leader := c.sandbox.Status(ctx).Leader; leader != c.regions[0].Region {
-		return fmt.Errorf("the leader changed from %s to %q, so the counts mean nothing: is the machine overloaded?", c.regions[0].Region, leader)
+	if err := c.keptLeader(ctx); err != nil {
+		return err
 	}
 	for i, side := range []string{"leader", "follower"} {
 		rest := idleAgain[i]
@@ -109,13 +109,17 @@ func (w work) report(report *report, prefix string, verbose bool) {
 	for _, name := range []string{"queries", "wal_bytes", "writes"} {
 		report.add(prefix+"_"+name, w.counts[name], "")
 	}
-	if !verbose {
-		return
+	if verbose {
+		report.list(w.statements, 0.05)
 	}
-	byCalls := func(a, b string) int { return cmp.Compare(w.statements[b], w.statements[a]) }
-	for _, text := range slices.SortedFunc(maps.Keys(w.statements), byCalls) {
-		if w.statements[text] >= 0.05 {
-			fmt.Fprintf(report.out, "    %8.2f  %.150s\n", w.statements[text], strings.Join(strings.Fields(text), " "))
+}
+
+// list prints the statements whose count reaches least, the highest first.
+func (r *report) list(counts map[string]float64, least float64) {
+	byCount := func(a, b string) int { return cmp.Compare(counts[b], counts[a]) }
+	for _, text := range slices.SortedFunc(maps.Keys(counts), byCount) {
+		if counts[text] >= least {
+			fmt.Fprintf(r.out, "    %8.2f  %.150s\n", counts[text], strings.Join(strings.Fields(text), " "))
 		}
 	}
 }
@@ -171,13 +175,15 @@ func (c *cluster) workSince(ctx context.Context, start time.Time) (sides [2]work
 	return sides, nil
 }
 
-// counters returns what the region has done since it started, without the client's own statements.
+// counters returns what the region has done since it started. Its queries leave out the client's own statements.
 func (r region) counters(ctx context.Context) (work, error) {
-	w := work{counts: map[string]float64{}, statements: map[string]float64{}}
+	w := work{counts: map[string]float64{}, statements: map[string]float64{}, pages: map[string]float64{}}
 	var text string
-	var calls, wal float64
-	rows, _ := r.observer.Query(ctx, "SELECT query, calls FROM pg_stat_statements")
-	if _, err := pgx.ForEachRow(rows, []any{&text, &calls}, func() error {
+	var calls, pages, wal float64
+	rows, _ := r.observer.Query(ctx, "SELECT query, calls, shared_blks_hit + shared_blks_read FROM pg_stat_statements")
+	if _, err := pgx.ForEachRow(rows, []any{&text, &calls, &pages}, func() error {
+		w.counts[allStatements] += calls
+		w.pages[text] += pages
 		if !r.Writable || !strings.HasPrefix(text, "INSERT INTO counted") && !strings.HasPrefix(text, "CREATE TABLE counted") {
 			w.statements[text] += calls
 			w.counts["queries"] += calls

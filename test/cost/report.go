@@ -50,7 +50,7 @@ func (r *report) add(name string, value float64, remark string) {
 	case value <= 0:
 		r.faults = append(r.faults, fmt.Errorf("%s is %.2f, so its counter does not work on this machine", name, value))
 	}
-	fmt.Fprintln(r.out, strings.TrimSpace(fmt.Sprintf("%-34s %10.2f  limit %-7g %s", name, value, limit, remark)))
+	fmt.Fprintln(r.out, strings.TrimSpace(fmt.Sprintf("%-36s %10.2f  limit %-7g %s", name, value, limit, remark)))
 }
 
 // verdict returns nil if every figure is within its limit. After a whole run, every limit must have had a figure.
