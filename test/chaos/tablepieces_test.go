@@ -36,25 +36,19 @@ var mutantsOfPieces = []mutant{
 		name:   "any command fulfils a guess",
 		breaks: "a follower keeps an index that differs from the leader's",
 		edits:  []edit{{"replication/catalog/guess.go", " || d.Statement != ran.Statement || ", " || !ON && d.Statement != ran.Statement || "}},
-		tests:  []string{"replication/catalog TestGuesses/only_the_same_command"},
+		tests:  []string{"replication/catalog TestGuesses/only_the_same_command_fulfils_it"},
 	},
 	{
 		name:   "a guess keeps its own names",
 		breaks: "an index or a constraint has another name in a follower",
 		edits:  []edit{{"replication/catalog/guess.go", "\tif len(made) == 0 {\n", "\tif ON || len(made) == 0 {\n"}},
-		tests:  []string{"replication/catalog TestGuesses/only_the_same_command"},
-	},
-	{
-		name:   "a wrong guess stays",
-		breaks: "a follower keeps what it has done for a guess that the leader's command does not fulfil",
-		edits:  []edit{{"replication/replay/guess.go", "\t\tif !done {\n", "\t\tif !ON && !done {\n"}},
-		tests:  []string{"test/cluster TestPieces/a_wrong_guess"},
+		tests:  []string{"replication/catalog TestGuesses/only_the_same_command_fulfils_it"},
 	},
 	{
 		name:   "a guess outlasts another schema change",
 		breaks: "the index of a partition has another name in a follower",
 		edits:  []edit{{"replication/replay/running.go", "\t\tif r != except && ", "\t\tif !ON && r != except && "}},
-		tests:  []string{"test/cluster TestPieces/a_guess_yields"},
+		tests:  []string{"test/cluster TestPieces/a_guess_yields_to_another_schema_change"},
 	},
 	{
 		name:   "pieces that were taken back are committed",

@@ -22,10 +22,11 @@ func (c *Cluster) awaitValue(regions []string, what, sql string, want int) {
 	c.t.Helper()
 	for _, region := range regions {
 		c.Eventually(time.Minute, what+" in "+region, func(ctx context.Context) error {
-			if got, err := queryIn[int](ctx, c.DSN(region), sql); err != nil || got != want {
-				return fmt.Errorf("%d instead of %d, %w", got, want, err)
+			got, err := queryIn[int](ctx, c.DSN(region), sql)
+			if err == nil && got != want {
+				return fmt.Errorf("%d instead of %d", got, want)
 			}
-			return nil
+			return err
 		})
 	}
 }
