@@ -127,6 +127,7 @@ DECLARE
     read     int8multirange;
     written  int8multirange;
     place    tid;
+    noted    text;
     conflict record;
 BEGIN
     IF NOT EXISTS (SELECT FROM quorate.footprint f WHERE f.ctid = NEW.ctid) THEN
@@ -176,7 +177,15 @@ BEGIN
     END IF;
 
     BEGIN
-        INSERT INTO quorate.claim VALUES (others, own, written) ON CONFLICT DO NOTHING;
+        IF current_setting('transaction_isolation') = 'serializable' THEN
+            -- It notes where its claims are, as it does for its footprints. IS TRUE keeps the server from using the index.
+            INSERT INTO quorate.claim SELECT others, own, written - coalesce(range_agg(c.keys), '{}') FROM quorate.claim c
+             WHERE c.ctid = ANY (string_to_array(ltrim(current_setting('quorate.claims', true)), ' ')::tid[]) AND (c.writers && own) IS TRUE
+                ON CONFLICT DO NOTHING RETURNING ctid INTO place;
+            noted := set_config('quorate.claims', concat(current_setting('quorate.claims', true), ' ' || place::text), true);
+        ELSE
+            INSERT INTO quorate.claim VALUES (others, own, written) ON CONFLICT DO NOTHING;
+        END IF;
         IF NOT FOUND THEN -- it has met this transaction's claim of an earlier call
             INSERT INTO quorate.claim SELECT others, own, written - range_agg(c.keys) FROM quorate.claim c WHERE c.writers && own;
         END IF;
