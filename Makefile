@@ -79,9 +79,9 @@ CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|O
 REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
 # What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
 RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
-# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last,
+# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last two,
 # and make test-generated the short forms of the rest.
-GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential
+GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential ./test/parity
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
 HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
@@ -160,16 +160,18 @@ step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
 test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
-	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential)
+	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential step-short-parity)
 
 step-short-consensus:
 	@$(GO_TEST) -timeout 10m -short -run '^Test($(SLOW_CONSENSUS))$$' ./paxosgroup ./paxosgroup/slotlog
 	@$(call have_run,$(SLOW_CONSENSUS))
 step-short-differential:
 	@$(GO_TEST) -timeout 20m ./test/differential
+step-short-parity:
+	@$(GO_TEST) -timeout 10m ./test/parity
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements differential-mutants race-units race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
+RELEASE_STEPS := generating many-statements differential-mutants parity race-units race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -181,6 +183,8 @@ step-many-statements:
 	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=10m -differential.kills
 step-differential-mutants:
 	@$(GO_TEST) -timeout 1h -run '^TestMutants$$' ./test/differential -differential.mutants
+step-parity:
+	@$(GO_TEST) -timeout 1h ./test/parity -parity.duration=10m -parity.mutants
 step-release:
 	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
 step-tools:

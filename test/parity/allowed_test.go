@@ -1,0 +1,89 @@
+package parity
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// allowance is a difference that a promise needs. Its name and what a client sees are the first cells of its row in the manual.
+type allowance struct {
+	name, seen string
+	covers     func(*difference) bool
+}
+
+// renaming matches the commands that change the text of values in the common tables.
+var renaming = regexp.MustCompile(`^ALTER (SCHEMA common RENAME|(TYPE|DOMAIN) \w+ (RENAME|SET SCHEMA|(ADD|DROP) ATTRIBUTE))`)
+
+// allowed has every difference that does not fail a try. None applies to sessions that work on objects of their own.
+var allowed = []allowance{
+	{"Schema changes that overlap", "`40001`", func(d *difference) bool {
+		return d.layout == shared && d.session.overtaken && d.fails("40001", `concurrent schema change|quorate\.check_overlap\(`)
+	}},
+	{"A schema change beside one that was checked early", "a wait", func(d *difference) bool {
+		return d.layout == shared && d.session.has(schemaChange) && endsChecks.MatchString(d.session.last()) && d.quorate.lock == "transactionid ShareLock" &&
+			d.waitsFor(func(s *session) bool {
+				return s.has(schemaChange) && slices.Contains(s.sent, "SET CONSTRAINTS ALL IMMEDIATE")
+			})
+	}},
+	{"Renamings", "a wait", func(d *difference) bool {
+		return renaming.MatchString(d.session.last()) && d.quorate.waits() || d.waitsFor(func(s *session) bool { return s.has(renaming) })
+	}},
+	{"A command that depends on an unfinished index", "`40001`", func(d *difference) bool {
+		return d.layout == shared && d.waiter != nobody && concurrentCommand.MatchString(d.sessions[d.waiter].last()) && d.fails("40001", `a concurrent command has not finished`)
+	}},
+	{"A change of a table whose partition is half detached", "`55000`", func(d *difference) bool {
+		return d.layout == shared && d.fails("55000", `is half detached`)
+	}},
+}
+
+// endsChecks matches the statements at which a transaction's schema changes may be checked: its last, or an early check.
+var endsChecks = regexp.MustCompile(`^(COMMIT|SET CONSTRAINTS)|` + schemaChange.String())
+
+// fails reports whether Quorate has raised an error with this code, and with a message or a context that matches.
+func (d *difference) fails(code, text string) bool {
+	err := d.quorate.err
+	return err != nil && err.Code == code && regexp.MustCompile(text).MatchString(err.Message+"\n"+err.Where)
+}
+
+// waitsFor reports whether the statement waits on Quorate for such a session.
+func (d *difference) waitsFor(such func(*session) bool) bool {
+	return slices.ContainsFunc(d.quorate.blockers, func(n int) bool { return such(d.sessions[n]) })
+}
+
+// allowance returns the name under which the manual announces the difference, or an empty string.
+func (d *difference) allowance() string {
+	for _, a := range allowed {
+		if !d.layout.isIndependent() && a.covers(d) {
+			return a.name
+		}
+	}
+	return ""
+}
+
+// TestManualHasTheList checks that the manual announces exactly the differences that are allowed.
+func TestManualHasTheList(t *testing.T) {
+	const heading = "### Errors and waits that PostgreSQL does not have"
+	page, err := os.ReadFile("../../docs/reference/replication.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n"+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	_, table, _ := strings.Cut(section, "---|\n")
+	link := regexp.MustCompile(`\[(.*)\]\(.*\)`)
+	var got, want []string
+	for line := range strings.Lines(table) {
+		if cells := strings.Split(line, " | "); len(cells) > 2 {
+			got = append(got, link.ReplaceAllString(strings.TrimPrefix(cells[0], "| "), "$1")+": "+cells[1])
+		}
+	}
+	for _, a := range allowed {
+		want = append(want, a.name+": "+a.seen)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the table below %q in docs/reference/replication.md has the rows\n%s\nwant\n%s", heading, strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
