@@ -122,8 +122,8 @@ BEGIN
         SELECT array_agg(t.typrelid) INTO stored FROM within w, LATERAL (SELECT t.typrelid FROM pg_type t WHERE t.oid = w.type AND t.typrelid <> 0 OFFSET 0) t;
     END IF;
     IF tag LIKE 'ALTER %' THEN -- in steps, because the planner would read a whole catalog for a join with the commands
-        row_types := ARRAY(SELECT unnest((SELECT ARRAY[t.oid, t.typarray] FROM pg_type t WHERE t.typrelid <> 0 AND t.oid = a.type))
-                             FROM (SELECT coalesce((SELECT r.reltype FROM pg_class r WHERE c.classid = 'pg_class'::regclass AND r.oid = c.objid), c.objid)
+        row_types := ARRAY(SELECT unnest((SELECT ARRAY[t.oid, t.typarray] FROM pg_type t WHERE t.typrelid <> 0 AND t.oid = a.type LIMIT 1))
+                             FROM (SELECT coalesce((SELECT r.reltype FROM pg_class r WHERE c.classid = 'pg_class'::regclass AND r.oid = c.objid LIMIT 1), c.objid)
                                      FROM pg_event_trigger_ddl_commands() c) a (type));
         locks_type := EXISTS (SELECT FROM unnest(row_types) t (oid)
                               WHERE (SELECT bool_or(d.classid = 'pg_class'::regclass AND d.objsubid > 0) FROM pg_depend d

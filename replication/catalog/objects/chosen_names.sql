@@ -60,7 +60,7 @@ BEGIN
               FROM (SELECT c.object_type AS type, c.objid AS id, min(c.ordinality) AS place
                       FROM pg_event_trigger_ddl_commands() WITH ORDINALITY c WHERE c.object_type IN ('index', 'sequence') GROUP BY 1, 2) m)
         SELECT m.type, m.id::regclass AS relation, t.identity, k.conname, k.conrelid::regclass AS of
-          FROM made m LEFT JOIN told t USING (type, n) LEFT JOIN pg_constraint k ON k.conindid = m.id AND k.conrelid = (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = m.id)
+          FROM made m LEFT JOIN told t USING (type, n) LEFT JOIN pg_constraint k ON k.conindid = m.id AND k.conrelid = (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = m.id LIMIT 1)
          WHERE m.size >= (SELECT coalesce(max(o.size), 0) FROM told o WHERE o.type = m.type) ORDER BY m.n
     LOOP
         IF item.identity IS NULL AND item.type = 'index' THEN

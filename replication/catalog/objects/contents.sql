@@ -123,7 +123,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.send_result(tag text, caller jsonb, relation oid, objects text, online boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.oid = relation);
+    kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.oid = relation LIMIT 1);
 BEGIN
     IF tag <> 'REFRESH MATERIALIZED VIEW' THEN
         IF kind = 'r' THEN
@@ -360,8 +360,8 @@ BEGIN
     SELECT i.inhparent, i.inhrelid INTO parent, partition
       FROM pg_event_trigger_ddl_commands() d,
            LATERAL (SELECT c.oid FROM pg_class c WHERE c.relkind = 'p' AND c.oid = coalesce(
-               (SELECT x.indrelid FROM pg_index x WHERE d.classid = 'pg_class'::regclass AND x.indexrelid = d.objid),
-               (SELECT t.tgrelid FROM pg_trigger t WHERE d.classid = 'pg_trigger'::regclass AND t.oid = d.objid), d.objid) OFFSET 0) c,
+               (SELECT x.indrelid FROM pg_index x WHERE d.classid = 'pg_class'::regclass AND x.indexrelid = d.objid LIMIT 1),
+               (SELECT t.tgrelid FROM pg_trigger t WHERE d.classid = 'pg_trigger'::regclass AND t.oid = d.objid LIMIT 1), d.objid) OFFSET 0) c,
            LATERAL pg_partition_tree(c.oid) p, LATERAL (SELECT * FROM pg_inherits i WHERE i.inhparent = p.relid AND i.inhdetachpending AND NOT p.isleaf OFFSET 0) i
      LIMIT 1;
     IF FOUND THEN

@@ -109,9 +109,9 @@ BEGIN
     SELECT d.refclassid, d.refobjid, d.classid, d.objid, d.xmin
       FROM unnest(users) u, LATERAL (SELECT d.*, d.xmin FROM pg_depend d WHERE d.classid = quorate.class_of(u) AND d.objid = quorate.id_of(u) OFFSET 0) d
      WHERE (d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OR d.refclassid = 'pg_type'::regclass AND d.objsubid = 0)
-       AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace FROM pg_class c WHERE c.oid = d.objid)
-           ELSE (SELECT (SELECT a.attgenerated <> '' FROM pg_attribute a WHERE a.attrelid = e.adrelid AND a.attnum = e.adnum)
-                        AND (SELECT c.relpersistence <> 't' FROM pg_class c WHERE c.oid = e.adrelid) FROM pg_attrdef e WHERE e.oid = d.objid) END;
+       AND CASE d.classid WHEN 'pg_class'::regclass THEN (SELECT c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace FROM pg_class c WHERE c.oid = d.objid LIMIT 1)
+           ELSE (SELECT (SELECT a.attgenerated <> '' FROM pg_attribute a WHERE a.attrelid = e.adrelid AND a.attnum = e.adnum LIMIT 1)
+                        AND (SELECT c.relpersistence <> 't' FROM pg_class c WHERE c.oid = e.adrelid LIMIT 1) FROM pg_attrdef e WHERE e.oid = d.objid) END;
 END $$;
 
 -- refuse_custom_settings refuses the command that has just ended if it made an index, a generated

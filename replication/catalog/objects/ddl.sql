@@ -78,7 +78,7 @@ BEGIN
      WHERE (EXISTS (SELECT FROM pg_depend n WHERE n.classid = d.refclassid AND n.objid = d.refobjid
                        AND n.refclassid = 'pg_namespace'::regclass AND n.refobjid = pg_my_temp_schema())
             -- The row type of a table depends on that alone.
-            OR d.refclassid = 'pg_type'::regclass AND (SELECT t.typnamespace FROM pg_type t WHERE t.oid = d.refobjid) = pg_my_temp_schema())
+            OR d.refclassid = 'pg_type'::regclass AND (SELECT t.typnamespace FROM pg_type t WHERE t.oid = d.refobjid LIMIT 1) = pg_my_temp_schema())
        AND NOT coalesce(c.schema_name = 'pg_temp', c.object_identity ~ '\mpg_temp\.') LIMIT 1;
     IF FOUND THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s of %s: it depends on temporary %s', tag, lasting, leans),

@@ -265,7 +265,7 @@ BEGIN
                     SELECT d.refclassid, d.refobjid FROM pg_depend d WHERE d.classid = 'pg_type'::regclass AND d.objid = id
                     UNION ALL
                     SELECT d.refclassid, d.refobjid FROM pg_depend d
-                     WHERE d.classid = 'pg_class'::regclass AND d.objid = (SELECT t.typrelid FROM pg_type t WHERE t.oid = id) OFFSET 0) w
+                     WHERE d.classid = 'pg_class'::regclass AND d.objid = (SELECT t.typrelid FROM pg_type t WHERE t.oid = id LIMIT 1) OFFSET 0) w
                  WHERE w.refclassid = 'pg_type'::regclass AND quorate.object_number(w.refclassid, w.refobjid) <> ALL (used));
         ELSE
             writes := writes || ('the dependents of ' || name);

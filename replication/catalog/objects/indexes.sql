@@ -141,7 +141,7 @@ DECLARE
 BEGIN
     SELECT c.objid, t.relation INTO made, invalid
       FROM pg_event_trigger_ddl_commands() c, LATERAL (SELECT c.objid UNION SELECT p.relid FROM pg_partition_tree(c.objid) p) t (relation)
-     WHERE c.object_type = 'index' AND (SELECT r.relkind FROM pg_class r WHERE r.oid = t.relation) = 'i'
+     WHERE c.object_type = 'index' AND (SELECT r.relkind FROM pg_class r WHERE r.oid = t.relation LIMIT 1) = 'i'
        AND NOT (SELECT i.indisvalid FROM pg_index i WHERE i.indexrelid = t.relation) LIMIT 1;
     IF made <> invalid AND tag IN ('CREATE INDEX', 'ALTER INDEX') THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s of %s: index %s of a partition is invalid', tag, made, invalid),
