@@ -181,7 +181,8 @@ func (s *server) look(session int) outcome {
 		s.t.Fatalf("%s: %v", s.name, err)
 	}
 	for n, c := range s.clients {
-		if slices.Contains(pids, c.pid) {
+		// Between a client's transactions, its backend runs only the gateway's own queries, which end by themselves.
+		if slices.Contains(pids, c.pid) && (c.ended != nil || c.conn.TxStatus() != 'I') {
 			o.blockers = append(o.blockers, n)
 		}
 	}
