@@ -49,6 +49,7 @@ func TestDecisionsReadOnlyWords(t *testing.T) {
 		{name: "ours", before: "CREATE VIEW v AS TABLE t", sql: "DROP VIEW v /* of quorate */", has: "DROP VIEW"},
 		{name: "ours in a block", before: "CREATE VIEW v AS TABLE t", sql: "DO $$ BEGIN DROP VIEW v; PERFORM quorate.leader(); END $$", has: "DROP VIEW"},
 		{name: "ours behind an apostrophe", sql: `ALTER /* it's */ SCHEMA "quorate" RENAME TO other -- that's all`, refused: "0A000"},
+		{name: "a line of our context", sql: "DO $$ BEGIN CREATE TABLE sent (/*\nPL/pgSQL function quorate.protect(oid) line 1 */); END $$", has: "CREATE TABLE sent"},
 		{name: "internal setting", sql: "ALTER TABLE t ALTER w SET DEFAULT lower('A') -- current_setting('quorate.place')", has: "SET DEFAULT"},
 		{name: "concurrent refresh", sql: "REFRESH MATERIALIZED VIEW summary -- not refresh materialized view concurrently", lacks: `"online": true`},
 		{name: "concurrent refresh apart", sql: "REFRESH MATERIALIZED VIEW/**/CONCURRENTLY summary", has: `"online": true`},

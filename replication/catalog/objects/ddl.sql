@@ -183,12 +183,7 @@ SET enable_seqscan = off SET enable_indexonlyscan = off SET jit = off AS $$ -- a
 DECLARE
     kinds   text;
     names   text; -- of the permanent objects
-    context text;
 BEGIN
-    GET DIAGNOSTICS context = PG_CONTEXT;
-    IF strpos(context, E'\nPL/pgSQL function quorate.protect(oid) line ') > 0 THEN
-        RETURN;
-    END IF;
     SELECT string_agg(DISTINCT CASE
                WHEN d.temporary THEN 't'
                WHEN d.schema_name IN ('quorate', 'quorate_fence')

@@ -472,9 +472,6 @@ BEGIN
     -- The first three lines are those of this function and the event trigger.
     GET DIAGNOSTICS context = PG_CONTEXT;
     context := CASE split_part(context, E'\n', 4) WHEN '' THEN '' ELSE quorate.outer_context() END;
-    IF strpos(context, 'PL/pgSQL function quorate.protect(oid) line ') > 0 THEN
-        RETURN;
-    END IF;
     -- The usual command has neither of these settings. Each statement here counts.
     IF concat(current_setting('quorate.in_extension', true), current_setting('quorate.in_refresh', true)) <> '' THEN
         IF NOT quorate.leave_command(tag) THEN

@@ -284,7 +284,8 @@ BEGIN
         UPDATE pg_trigger t SET tgenabled = 'A', tgisinternal = true WHERE t.tgrelid = relation AND t.tgname = 'quorate_fence';
     ELSE
         IF fence IS NOT NULL THEN
-            EXECUTE format('DROP TRIGGER quorate_fence ON %s', relation::regclass);
+            DELETE FROM pg_depend d USING pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'quorate_fence' AND d.classid = 'pg_trigger'::regclass AND d.objid = t.oid;
+            DELETE FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'quorate_fence';
         END IF;
         -- 62: BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE, FOR EACH STATEMENT.
         IF current_setting('transaction_isolation') = 'read committed' THEN
