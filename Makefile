@@ -229,7 +229,7 @@ test-applications: versions build ## Gitea, PowerDNS, Zabbix and graphile-worker
 	go test -count=1 -timeout 60m -v ./test/applications -applications
 
 # Counts, which repeat on a busy machine. test/cost/limits.txt has the limits.
-cost: versions build ## the work of a commit, a schema change and an idle minute, against its limits
+cost: versions build ## the work of a commit, a schema change, a migration and an idle minute, against its limits
 	deploy/setup.sh valgrind
 	go run ./test/cost
 
