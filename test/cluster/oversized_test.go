@@ -22,14 +22,14 @@ func TestTransactionOutgrowsTheLogs(t *testing.T) {
 	needMounts(t)
 	t.Parallel()
 	const reason = "needs more of the log than"
-	settings := map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "2MiB", "log.max_bytes": "64MiB"}
+	settings := map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "2MiB", "log.max_bytes": "16MiB"}
 	for _, region := range []string{"r2", "r3"} {
 		disk := t.TempDir()
 		mount(t, "tmpfs", disk, "tmpfs", 0, "size=32m")
 		t.Cleanup(func() { unmount(t, disk) })
 		settings[region+":log.dir"] = filepath.Join(disk, "log")
 	}
-	c := Start(t, Options{Regions: 3, Settings: settings})
+	c := Start(t, Options{Regions: 3, Settings: settings, AllowCopies: true}) // the budget may overtake the slower follower
 	if c.Leader() != "r1" {
 		c.HandOver("r1")
 	}
@@ -80,7 +80,6 @@ func TestTransactionOutgrowsTheLogs(t *testing.T) {
 		if c.Leader() != "r1" {
 			c.HandOver("r1")
 		}
-		c.AllowCopy("r1")
 		_ = fails(t, c.DSN("r1"), insert("compressed", 40)) // PostgreSQL words the error
 		c.Leader("r2", "r3")
 		goesOn(t, c)
