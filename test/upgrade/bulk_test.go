@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -29,7 +28,11 @@ func (b *bulkLoad) beside(ctx context.Context, work func()) {
 	go func() {
 		defer close(stopped)
 		for {
-			slices.ContainsFunc(b.cluster.Names, func(region string) bool { return b.write(ctx, region) })
+			for _, region := range b.cluster.Names {
+				if b.write(ctx, region) {
+					break
+				}
+			}
 			select {
 			case <-stop:
 				return
