@@ -117,7 +117,11 @@ func (t try) ownWork(r *rand.Rand, worker int) (all []string) {
 		if t.layout == schemas {
 			name = fmt.Sprint("_", n)
 		}
-		all = append(all, lines(strings.NewReplacer("@", name, "#", unique).Replace(fill(r, job)))...)
+		job = fill(r, job)
+		if t.isolation != "read committed" { // There a new cast overlaps with every schema change, as the manual says.
+			job = strings.Replace(job, "CREATE CAST (varchar AS mood@) WITH INOUT AS IMPLICIT", "", 1)
+		}
+		all = append(all, lines(strings.NewReplacer("@", name, "#", unique).Replace(job))...)
 	}
 	return all
 }

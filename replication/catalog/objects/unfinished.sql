@@ -218,6 +218,9 @@ BEGIN
     ELSIF quorate.is_unreported(relation) OR NOT pg_try_advisory_xact_lock('quorate.unfinished'::regclass::oid::integer, relation::integer) THEN
         RETURN 'later';
     END IF;
+    IF quorate.keeps_snapshot() THEN -- which may show a build that has ended; this fails then, without a wait for the table
+        PERFORM FROM pg_index i WHERE i.indrelid = relation FOR SHARE NOWAIT;
+    END IF;
     PERFORM quorate.lock_again(relation);
     PERFORM FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
       WHERE i.indrelid = relation FOR SHARE OF i NOWAIT FOR KEY SHARE OF c, n NOWAIT;
