@@ -53,6 +53,10 @@ func TestTransactionOutgrowsTheLogs(t *testing.T) {
 		return err
 	}
 	goesOn := func(t *testing.T, c *Cluster) {
+		// A log is not truncated within fragments, so they stay until log.keep_bytes of other entries follow them.
+		for range 8 {
+			c.Exec(c.Leader(), "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 1 << 18))")
+		}
 		c.Eventually(time.Minute, "the small logs are truncated", func(context.Context) error {
 			if logs := c.logs(); logs["r2"].LogBytes > 16<<20 || logs["r3"].LogBytes > 16<<20 {
 				return fmt.Errorf("%+v, held by %+v", logs, c.logHolds())
