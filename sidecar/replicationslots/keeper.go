@@ -73,7 +73,9 @@ func (s *Service) follow(ctx context.Context) error {
 	}
 	disk, half := s.main.Disk(), int64(s.cfg.Region.Log.KeepBytes)/2
 	saved := paxosgroup.Slot(s.saved.Load())
-	if saved < r.Through && (saved < s.main.Group().Status().Base || disk.Bytes() > half && saved < disk.CutTo(half)) {
+	// A log above its budget may have to drop its newest transaction.
+	truncates := disk.Bytes() > half && (saved < disk.CutTo(half) || disk.Bytes() > s.main.BudgetBytes())
+	if saved < r.Through && (saved < s.main.Group().Status().Base || truncates) {
 		return s.save(r)
 	}
 	return nil

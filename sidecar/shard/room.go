@@ -70,7 +70,7 @@ func (set *Set) Oversized() <-chan *OversizedError { return set.oversized }
 
 func (s *Shard) ownRoom() int64 {
 	free, disk := s.disk.Free()
-	return shardlog.RoomOf(int64(s.cfg.Log.SegmentBytes), int64(s.cfg.Log.MaxBytes), s.disk.Bytes(), free, disk)
+	return shardlog.RoomOf(int64(s.cfg.Log.SegmentBytes), int64(s.cfg.Consensus.WindowBytesMax), int64(s.cfg.Log.MaxBytes), s.disk.Bytes(), free, disk)
 }
 
 // checkRoom renews what the other regions are told. Other commits make the log of an idle transaction grow, so it

@@ -165,7 +165,11 @@ func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost pax
 	n := needsOf(holds)
 	resent := holds.Of(shardlog.RecentCommits).Limit()
 	blocked = max(resent, st.Base) < s.disk.CutTo(int64(float64(limits.KeepBytes)*cutTo))
-	to := min(cutAt(st.Base, size, s.disk.CutTo, limits, n), atMost)
+	to := cutAt(st.Base, size, s.disk.CutTo, limits, n)
+	if size > int64(limits.MaxBytes) {
+		to = s.pastLargeTransaction(to, s.budget(size), n)
+	}
+	to = min(to, atMost)
 	s.mu.Lock()
 	redelivered := s.role.redelivered
 	if to = s.view.keptAfter(to); to <= st.Base || s.incarnation != s.database.Incarnation() {
@@ -213,6 +217,22 @@ func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost pax
 		s.log.Debug("log truncated", "slot", to, "bytes", size)
 	}
 	return blocked, nil
+}
+
+// pastLargeTransaction returns where to truncate a log that is above its budget. No log is cut within a transaction,
+// and a large one may exceed the budget by itself. Then all goes that no region needs, and before the disk is full
+// also what only other regions need.
+func (s *Shard) pastLargeTransaction(to paxosgroup.Slot, b shardlog.Budget, n needs) paxosgroup.Slot {
+	s.mu.Lock()
+	whole := s.view.keptAfter(to)
+	s.mu.Unlock()
+	switch kept := s.disk.Kept(whole); {
+	case whole == to || kept <= b.Bytes:
+		return to
+	case kept > b.Brink:
+		return max(to, n.own)
+	}
+	return max(to, min(n.own, n.others))
 }
 
 // trimWitness truncates the log of a region without a database, up to where enough

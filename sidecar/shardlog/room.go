@@ -12,14 +12,18 @@ import (
 // what is in flight, the prepared one, and one for the reserve.
 const spareSegments = 5
 
+// spareWindows is how many windows of consensus stay free as well. A new leader has all entries written again that
+// were not chosen, and only then can it end the transaction. The second window is for entries that overtake the check.
+const spareWindows = 2
+
 // RoomOf returns how much of a log one transaction may take; 0 if nothing is known of the disk. The other
 // arguments are those of BudgetOf, and the result has the same floor.
-func RoomOf(segmentBytes, maxBytes, size, free, disk int64) int64 {
+func RoomOf(segmentBytes, windowBytes, maxBytes, size, free, disk int64) int64 {
 	if disk == 0 {
 		return 0
 	}
 	all := size + free
-	return max(min(all/5*4, all-spareSegments*segmentBytes), min(maxBytes, disk)/2)
+	return max(min(all/5*4, all-spareSegments*segmentBytes-spareWindows*windowBytes), min(maxBytes, disk)/2)
 }
 
 // QuorumRoom returns the room that so many of the voters have, or that all have if they are fewer. A room that is

@@ -22,7 +22,7 @@ func TestTransactionOutgrowsTheLogs(t *testing.T) {
 	needMounts(t)
 	t.Parallel()
 	const reason = "needs more of the log than"
-	settings := map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "2MiB", "log.max_bytes": "16MiB"}
+	settings := map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "2MiB", "log.max_bytes": "16MiB", "consensus.window_bytes_max": "2MiB"}
 	for _, region := range []string{"r2", "r3"} {
 		disk := t.TempDir()
 		mount(t, "tmpfs", disk, "tmpfs", 0, "size=32m")
@@ -53,10 +53,6 @@ func TestTransactionOutgrowsTheLogs(t *testing.T) {
 		return err
 	}
 	goesOn := func(t *testing.T, c *Cluster) {
-		// A log is not truncated within fragments, so they stay until log.keep_bytes of other entries follow them.
-		for range 8 {
-			c.Exec(c.Leader(), "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 1 << 18))")
-		}
 		c.Eventually(time.Minute, "the small logs are truncated", func(context.Context) error {
 			if logs := c.logs(); logs["r2"].LogBytes > 16<<20 || logs["r3"].LogBytes > 16<<20 {
 				return fmt.Errorf("%+v, held by %+v", logs, c.logHolds())
