@@ -78,6 +78,11 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 			t.Errorf("before %s was upgraded, a large object was made that it could not know of", region)
 		}
 		bulk.beside(ctx, func() { r.upgrade(ctx, region) })
+		if commit == releasedNewest && region == "r3" { // until the log level rises there is a way back
+			r.goBack(ctx, region)
+			change("r3 as released again")
+			r.upgrade(ctx, region)
+		}
 		withRoles = withRoles || region == "r2" // which is the last one
 		change(region + " upgraded")
 	}

@@ -229,10 +229,10 @@ BEGIN
     END LOOP;
 END $$;
 
--- dependency_keys returns the keys of what the command's objects and their parts newly depend on. That finds the names in string
+-- keys_of_dependencies returns the keys of what the command's objects and their parts newly depend on. That finds the names in string
 -- constants, too. A type counts with all types within it, because values have their names and labels.
 DROP FUNCTION IF EXISTS quorate.dependency_keys(text, text[]);
-CREATE OR REPLACE FUNCTION quorate.dependency_keys(tag text, objects bigint[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
+CREATE OR REPLACE FUNCTION quorate.keys_of_dependencies(tag text, objects bigint[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
 DECLARE
     made    record;
@@ -337,9 +337,9 @@ BEGIN
       INTO reads, writes FROM users u, pg_identify_object_as_address(u.class, u.id, 0) a, quorate.object_name(a.type, a.object_names) n (name);
 END $$;
 
--- object_keys returns the keys of the objects that a command has created or changed.
+-- keys_of_objects returns the keys of the objects that a command has created or changed.
 DROP FUNCTION IF EXISTS quorate.object_keys(text, text[], text[], text[]);
-CREATE OR REPLACE FUNCTION quorate.object_keys(tag text, role text, objects bigint[], tokens text[], words text[], path text[],
+CREATE OR REPLACE FUNCTION quorate.keys_of_objects(tag text, role text, objects bigint[], tokens text[], words text[], path text[],
     OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -384,7 +384,7 @@ BEGIN
             writes := writes || names || CASE item.type WHEN 'operator' THEN parts[1] END;
         END IF;
         IF tag = 'CREATE CAST' THEN
-            SELECT object_keys.reads || k.reads, object_keys.writes || k.writes INTO reads, writes FROM quorate.cast_keys(quorate.id_of(object)) k;
+            SELECT keys_of_objects.reads || k.reads, keys_of_objects.writes || k.writes INTO reads, writes FROM quorate.cast_keys(quorate.id_of(object)) k;
         ELSIF (creates OR alters) AND tag <> 'CREATE EXTENSION' AND (kind = 'nameless' OR parts[1] = 'pg_catalog') THEN
             writes := writes || 'all lookups'::text;
         END IF;
@@ -559,9 +559,9 @@ BEGIN
         made := quorate.default_privilege_keys(tag, role, tokens, words);
     ELSE
         objects := quorate.changed_objects(tag);
-        made := quorate.object_keys(tag, role, objects, tokens, words, path);
+        made := quorate.keys_of_objects(tag, role, objects, tokens, words, path);
     END IF;
-    used := quorate.dependency_keys(tag, CASE tag WHEN 'COMMENT' THEN '{}' ELSE objects END, path); -- a comment depends on nothing
+    used := quorate.keys_of_dependencies(tag, CASE tag WHEN 'COMMENT' THEN '{}' ELSE objects END, path); -- a comment depends on nothing
     reads := access.reads || named || made.reads || used.reads || 'all lookups'::text;
     locked := made.locked || used.locked;
     writes := made.writes || used.writes || 'the schema'::text;
