@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -49,6 +50,10 @@ REVOKE INSERT ON @.t FROM heir
 DROP VIEW @.names
 DROP INDEX @.by_name
 DROP TABLE @.copy`, "\n")
+
+// otherGrowth matches the reads that grow for another reason. From 15.20 on PostgreSQL itself reads all of pg_index for two of
+// the commands. Confinement leaves old rows in pg_proc until logical decoding has passed them.
+var otherGrowth = regexp.MustCompile(`^pg_index: .*(ADD parent int DEFAULT|ALTER parent TYPE)|^pg_proc\w*: the replay`)
 
 // A command reads no more rows of the catalogs, in the leader or in a follower, when the database has many other objects.
 func TestSmallChangesDoNotReadTheSchema(t *testing.T) {
@@ -109,7 +114,8 @@ func TestSmallChangesDoNotReadTheSchema(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				count(fmt.Sprintf("the replay of message %d, %s,", i, command.Tag), r.replayer, func() {
+				statement := strings.ReplaceAll(command.Statement, fmt.Sprint("s", schemas), "@")
+				count(fmt.Sprintf("the replay of message %d, %s,", i, statement), r.replayer, func() {
 					if err := catalog.ReplayDDL(ctx(t), r.replayer, content); err != nil {
 						t.Fatal(err)
 					}
@@ -132,8 +138,10 @@ func TestSmallChangesDoNotReadTheSchema(t *testing.T) {
 			postgrestest.Exec(t, postgrestest.Connect(t, r.server, database), step)
 		}
 		for of, rows := range leastRead() {
-			if rows-alone[of] >= others*2/3 {
-				name := query[string](t, r.own, "SELECT $1::oid::regclass::text", of.catalog)
+			if rows-alone[of] < others*2/3 {
+				continue
+			}
+			if name := query[string](t, r.own, "SELECT $1::oid::regclass::text", of.catalog); !otherGrowth.MatchString(name + ": " + of.step) {
 				t.Errorf("%s reads %d rows of %s instead of %d (with new statistics: %t)", of.step, rows, name, alone[of], i > 0)
 			}
 		}
