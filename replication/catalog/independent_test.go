@@ -53,6 +53,7 @@ func (o *overlapping) awaitedWriters(t *testing.T) {
 		{"kinds", "CREATE TYPE a.n AS ENUM (); ALTER TYPE n RENAME TO m", false},
 		{"registry", "ALTER TABLE calls RENAME CONSTRAINT known TO given", false},
 		{"registry", "DROP TABLE elsewhere", false},
+		{"registry", "CREATE TABLE a.n (); DROP TABLE elsewhere; ALTER TABLE n RENAME TO elsewhere", true},
 		{"registry", "ALTER TABLE calls RENAME CONSTRAINT once TO single", true},
 		{"registry", "CREATE OR REPLACE VIEW b.shown AS SELECT 2 AS n; ALTER VIEW shown RENAME TO m", true},
 		{"registry", "CREATE TABLE a.n (id int); ALTER SEQUENCE seq OWNED BY n.id; ALTER TABLE n SET SCHEMA b", true},

@@ -26,7 +26,7 @@ END $named$;
 
 -- source_of returns the text of a function or of the rule of a view, with the defaults of
 -- arguments. It returns null for compiled code and for members of extensions, whose
--- declarations are trusted.
+-- declarations are trusted. A transaction that keeps its snapshot can see two versions of a row, and then both count.
 CREATE OR REPLACE FUNCTION quorate.source_of(class oid, object oid) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -35,14 +35,14 @@ BEGIN
     END IF;
     CASE class
     WHEN 'pg_rewrite'::regclass THEN
-        RETURN (SELECT pg_get_viewdef(r.ev_class) FROM pg_rewrite r WHERE r.oid = object);
+        RETURN (SELECT pg_get_viewdef(r.ev_class) FROM pg_rewrite r WHERE r.oid = object LIMIT 1);
     WHEN 'pg_type'::regclass THEN
         RETURN (SELECT concat_ws(' ', t.typbasetype::regtype, (SELECT string_agg(pg_get_constraintdef(k.oid), ' ') FROM pg_constraint k WHERE k.contypid = t.oid))
-                  FROM pg_type t WHERE t.oid = object AND t.typtype = 'd');
+                  FROM pg_type t WHERE t.oid = object AND t.typtype = 'd' LIMIT 1);
     WHEN 'pg_operator'::regclass THEN
-        RETURN (SELECT o.oprcode::regproc || '()' FROM pg_operator o WHERE o.oid = object);
+        RETURN (SELECT o.oprcode::regproc || '()' FROM pg_operator o WHERE o.oid = object LIMIT 1);
     ELSE
-        RETURN (SELECT concat_ws(E'\n', pg_get_expr(p.proargdefaults, 0), coalesce(pg_get_function_sqlbody(p.oid), p.prosrc))
+        RETURN (SELECT string_agg(concat_ws(E'\n', pg_get_expr(p.proargdefaults, 0), coalesce(pg_get_function_sqlbody(p.oid), p.prosrc)), E'\n')
                   FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.oid = object AND l.lanname NOT IN ('internal', 'c'));
     END CASE;
 END $$;

@@ -203,7 +203,7 @@ BEGIN
     END IF;
     PERFORM set_config('quorate.dropped', concat(current_setting('quorate.dropped', true), kinds,
                 (SELECT 'f' FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_proc'::regclass AND NOT d.is_temporary LIMIT 1)), true),
-            set_config('quorate.dropped_names', names, true);
+            set_config('quorate.dropped_names', names, true), CASE WHEN names IS NOT NULL THEN set_config('quorate.has_dropped', 'on', true) END;
     PERFORM quorate.forget_dropped(), quorate.note_dropped_keys();
     IF pg_replication_origin_session_is_setup() THEN
         PERFORM quorate.remember_dropped();

@@ -10,13 +10,21 @@ DO $$ BEGIN
     END IF;
 END $$;
 
--- remember_dropped records what a replayed command has dropped, and forgets some of what was dropped more than a day ago.
+-- unquoted removes the quotes that quote_all_identifiers may have added to a name.
+CREATE OR REPLACE FUNCTION quorate.unquoted(name text) RETURNS text
+LANGUAGE sql IMMUTABLE AS $$ SELECT pg_catalog.regexp_replace(name, '"([a-z_][a-z0-9_]*)"', E'\\1', 'g') $$;
+
+-- remember_dropped records what a command of main's log has dropped, and forgets some of what was dropped more than a day ago.
+-- Another log may have given the name again, and a row of main may mean that object.
 CREATE OR REPLACE FUNCTION quorate.remember_dropped() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET enable_seqscan = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
+    IF nullif(current_setting('quorate.wrote', true), '') <> quorate.shard() THEN
+        RETURN;
+    END IF;
     -- The text of a value leaves out the schema pg_catalog, also in the types of arguments.
     INSERT INTO quorate.dropped_objects
-    SELECT now(), jsonb_object_agg(n.type || ' ' || regexp_replace(d.object_identity, '(^|[(,])pg_catalog[.]', E'\\1', 'g'), d.objid)
+    SELECT now(), jsonb_object_agg(n.type || ' ' || regexp_replace(quorate.unquoted(d.object_identity), '(^|[(,])pg_catalog[.]', E'\\1', 'g'), d.objid)
       FROM pg_event_trigger_dropped_objects() d JOIN (VALUES
             ('pg_class'::regclass, 'regclass'), ('pg_type', 'regtype'), ('pg_proc', 'regprocedure'), ('pg_operator', 'regoperator'), ('pg_collation', 'regcollation'),
             ('pg_ts_config', 'regconfig'), ('pg_ts_dict', 'regdictionary'), ('pg_namespace', 'regnamespace')) n (catalog, type) ON n.catalog = d.classid
@@ -30,7 +38,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.dropped_number(type text, value text) RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    key CONSTANT text := type || ' ' || value;
+    key CONSTANT text := type || ' ' || quorate.unquoted(value);
 BEGIN
     IF nullif(current_setting('quorate.wrote', true), '') <> quorate.shard() THEN
         RETURN NULL;

@@ -70,7 +70,7 @@ BEGIN
                 SELECT c.classid, c.objid WHERE c.classid <> 'pg_constraint'::regclass
                 UNION ALL -- a key shares its name with its index
                 SELECT 'pg_class'::regclass, k.conindid FROM pg_constraint k WHERE c.classid = k.tableoid AND k.oid = c.objid AND k.contype IN ('p', 'u', 'x')) o (class, id)
-             WHERE NOT quorate.is_new(o.class, o.id));
+             WHERE current_setting('quorate.has_dropped', true) = 'on' OR NOT quorate.is_new(o.class, o.id)); -- a new object may get the name of a dropped one
     END IF;
     IF naming <> '{}' THEN
         PERFORM quorate.keep_footprint(tag, quorate.catalog_snapshot(), '{}', quorate.keys_of('the names in values of type', naming::regtype[]::text[]));

@@ -101,6 +101,7 @@ DECLARE
     loan    text;
     repay   text[] := '{}';
     here    text := 'PL/pgSQL function quorate_fence.run_task(jsonb) line ';
+    quoted  text := 'SQL statement "' || statement || E'"\n';
 BEGIN
     FOR attempt IN 1..10 LOOP
         BEGIN
@@ -110,7 +111,12 @@ BEGIN
             GET STACKED DIAGNOSTICS context = PG_EXCEPTION_CONTEXT;
             lacks := coalesce(regexp_match(SQLERRM, '^permission denied for (schema|database|table|function) (.*)$'),
                               regexp_match(SQLERRM, '^query would be affected by (row-level security) policy for table "(.*)"$'));
-            IF attempt = 10 OR lacks IS NULL OR NOT (starts_with(context, here) OR starts_with(context, 'SQL statement "' || statement || E'"\n' || here)) THEN
+            IF starts_with(context, quoted) THEN
+                context := substr(context, length(quoted) + 1);
+            END IF;
+            context := replace(context, '"', ''); -- of quote_all_identifiers
+            -- The statement's code may call run_task too, which then has two lines.
+            IF attempt = 10 OR lacks IS NULL OR NOT starts_with(context, here) OR strpos(substr(context, 2), here) > 0 THEN
                 RAISE;
             END IF;
         END;

@@ -24,7 +24,7 @@ BEGIN
         RETURN NULL;
     END IF;
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF strpos(context, E'\nPL/pgSQL function quorate.') > 0 OR strpos(context, E'\nPL/pgSQL function quorate_fence.') > 0 THEN
+    IF context ~ E'\nPL/pgSQL function "?quorate(?:_fence)?"?[.]' THEN
         RETURN NULL;
     ELSIF EXISTS (SELECT FROM regexp_matches(context, 'SQL function "([a-z_]+)"', 'g') m
                     JOIN pg_proc p ON p.proname = m[1]::name AND p.pronamespace = 'quorate'::regnamespace) THEN
