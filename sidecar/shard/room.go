@@ -25,9 +25,9 @@ const (
 	roomKnownFor = 30 * time.Second
 	// countsWhileSilent is how long the room of a region counts after it has missed an answer.
 	countsWhileSilent = 5 * time.Second
-	// A transaction is blamed for a lack of room if its own bytes are more than one of so many parts of the room. What is
-	// left of the disks then cannot take them a second time.
-	blamedParts = 4
+	// A transaction is blamed for a lack of room if its own bytes are more than one of so many parts of the room.
+	// Otherwise most of the log is kept for others.
+	blamedParts = 2
 )
 
 // room is what a shard knows of the room in its logs.
@@ -84,15 +84,25 @@ func (s *Shard) checkRoom(now time.Time) {
 }
 
 // quorumRoom returns the room that enough of the voters have which answer, both to choose an entry and to elect a leader.
+// If they are too few, the last answers of the others count too: a region may store entries although it answers late.
 func (s *Shard) quorumRoom() int64 {
 	members := s.group.Status().Membership
 	rooms := []int64{s.ownRoom()}
+	var silent []int64
 	for _, r := range s.others.Latest(admin.RegionStatus{}, members).Regions {
-		if (r.Kind == config.KindVoter || r.Kind == config.KindWitness) && (r.Reachable || time.Since(r.SilentSince) < countsWhileSilent) {
+		switch {
+		case r.Kind != config.KindVoter && r.Kind != config.KindWitness:
+		case r.Reachable || time.Since(r.SilentSince) < countsWhileSilent:
 			rooms = append(rooms, r.LogRoom)
+		default:
+			silent = append(silent, s.others.Heard(r.Name).LogRoom)
 		}
 	}
-	return shardlog.QuorumRoom(rooms, max(members.Quorums()))
+	quorum := max(members.Quorums())
+	if len(rooms) < quorum {
+		rooms = append(rooms, silent...)
+	}
+	return shardlog.QuorumRoom(rooms, quorum)
 }
 
 // lacksRoom reports whether the entries after a slot, and some further bytes, exceed the room of a quorum.
@@ -175,7 +185,13 @@ func (s *Shard) admitFragment(ctx context.Context, p entry.Payload) error {
 	}
 }
 
-// hasSuccessor reports whether another region leads, or has said that it could.
+// hasSuccessor reports whether this database may be discarded: another region leads, or has said that it could, and
+// enough other databases have what the logs have lost. So a client that repeats its statement cannot use up the databases.
 func (s *Shard) hasSuccessor() bool {
+	for _, x := range s.set.All() {
+		if st := x.group.Status(); x.durableElsewhere(st) < st.Base {
+			return false
+		}
+	}
 	return slices.ContainsFunc(s.followers(s.group.Status()), func(r admin.RegionStatus) bool { return r.CouldLead() || r.Leads() })
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"quorate/paxosgroup"
@@ -220,19 +221,23 @@ func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost pax
 }
 
 // pastLargeTransaction returns where to truncate a log that is above its budget. No log is cut within a transaction,
-// and a large one may exceed the budget by itself. Then all goes that no region needs, and before the disk is full
-// also what only other regions need.
+// and a large one may exceed the budget by itself. Then it goes as a whole when no region needs it, or before the
+// disk is full.
 func (s *Shard) pastLargeTransaction(to paxosgroup.Slot, b shardlog.Budget, n needs) paxosgroup.Slot {
 	s.mu.Lock()
 	whole := s.view.keptAfter(to)
 	s.mu.Unlock()
-	switch kept := s.disk.Kept(whole); {
-	case whole == to || kept <= b.Bytes:
-		return to
-	case kept > b.Brink:
-		return max(to, n.own)
+	kept, limit := s.disk.Kept(whole), n.own
+	if kept <= b.Brink {
+		limit = min(limit, n.others)
 	}
-	return max(to, min(n.own, n.others))
+	if whole == to || kept <= b.Bytes || limit <= to {
+		return to
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	further := max(to, min(limit, s.view.learned)) - to
+	return to + paxosgroup.Slot(sort.Search(int(further), func(i int) bool { return s.view.keptAfter(to+paxosgroup.Slot(i)) >= to }))
 }
 
 // trimWitness truncates the log of a region without a database, up to where enough
