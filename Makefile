@@ -100,10 +100,10 @@ endif
 steps = rm -rf bin/results/$@ && $(MAKE) --no-print-directory RESULTS=bin/results/$@ $(1); \
 	status=$$?; bin/report summary bin/results/$@/*.json; exit $$status
 # A step keeps go test's events in a file of its name. -count=1, because go's cache of results knows nothing of the
-# servers and programs that tests start.
+# servers and programs that tests start. -vet=off, because make lint runs all of vet.
 RESULTS := bin/results
 STEP = bin/report run $(RESULTS)/$@.json
-GO_TEST = $(STEP) go test -json -count=1
+GO_TEST = $(STEP) go test -json -count=1 -vet=off
 # $(call have_run,A|B) fails unless TestA and TestB have run in this step: go test succeeds if a name matches nothing.
 have_run = for name in $(subst |, ,$(1)); do \
 	grep -qF "\"Test\":\"Test$$name\"" $(RESULTS)/$@.json || { echo "Test$$name has not run" >&2; exit 1; }; done
