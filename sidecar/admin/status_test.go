@@ -16,7 +16,7 @@ func TestStatusTravels(t *testing.T) {
 	got := StatusFromProto(StatusToProto(want))
 	region := &want.Regions[0]
 	region.WritableFor, region.FeedNext, region.LogLevelMax, region.Decoding = 0, 0, 0, false
-	region.Drained, region.StandsStill = false, false
+	region.Drained, region.StandsStill, region.LogRoom = false, false, 0
 	region.IndexBuilds[0].Token = ""
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
