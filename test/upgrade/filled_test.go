@@ -72,17 +72,17 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 			})
 		}
 	}
+	if commit == releasedNewest { // until the log level rises there is a way back
+		r.upgrade(ctx, "r2")
+		r.writers.Quietly(func() { r.AwaitEqual() })
+		r.goBack(ctx, "r2")
+	}
 	change("released programs everywhere")
 	for _, region := range []string{"r3", "r1", "r2"} {
 		if _, err := r.Connect(r.Leader()).Exec(ctx, "SELECT lo_create(0)"); err == nil && commit == releasedWithShards {
 			t.Errorf("before %s was upgraded, a large object was made that it could not know of", region)
 		}
 		bulk.beside(ctx, func() { r.upgrade(ctx, region) })
-		if commit == releasedNewest && region == "r3" { // until the log level rises there is a way back
-			r.goBack(ctx, region)
-			change("r3 as released again")
-			r.upgrade(ctx, region)
-		}
 		withRoles = withRoles || region == "r2" // which is the last one
 		change(region + " upgraded")
 	}
