@@ -73,6 +73,12 @@ func TestGuesses(t *testing.T) {
 			}
 		}
 	})
+	t.Run("its triggers stay out of dumps, like the others", func(t *testing.T) {
+		if loose := query[string](t, own, `SELECT concat(string_agg(e.evtname, ', ')) FROM pg_event_trigger e
+			WHERE (SELECT count(*) FROM pg_depend d WHERE d.classid = e.tableoid AND d.objid = e.oid AND d.deptype = 'e') <> 1`); loose != "" {
+			t.Errorf("these event triggers are not members of one extension: %s", loose)
+		}
+	})
 	t.Run("no client can make one", func(t *testing.T) {
 		refused(t, client, "0A000", "SELECT quorate_fence.guess()")
 		guess, _ := messagesOf(t, own, client, `SET quorate.caller = '{"role": "forged", "search_path": "public"}'; CREATE INDEX ON small (slow(id))`)

@@ -266,12 +266,17 @@ ALTER EVENT TRIGGER "!quorate_table_rewrite" ENABLE ALWAYS;
 ALTER EVENT TRIGGER "!quorate_ddl_end" ENABLE ALWAYS;
 ALTER EVENT TRIGGER "!quorate_ddl_end_capture" ENABLE ALWAYS;
 
--- Members of an extension can be dropped only with it, and no dump contains them.
+-- keep_event_trigger makes an event trigger a member of an extension. Members can be dropped only with it, and no dump contains them.
 -- Otherwise a restore with pg_restore --clean would remove the event triggers, and DDL
 -- would no longer be replicated. The extension is the one that their functions need.
-INSERT INTO pg_catalog.pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
-SELECT 'pg_catalog.pg_event_trigger'::regclass, e.oid, 0, 'pg_catalog.pg_extension'::regclass, x.oid, 0, 'e'
-  FROM pg_catalog.pg_event_trigger e, pg_catalog.pg_extension x WHERE e.evtname LIKE '!quorate%' AND x.extname = 'plpgsql';
+CREATE OR REPLACE FUNCTION quorate.keep_event_trigger(trigger_name name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+    SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
+      FROM pg_event_trigger e, pg_extension x WHERE e.evtname = trigger_name AND x.extname = 'plpgsql';
+END $$;
+SELECT quorate.keep_event_trigger(e.evtname) FROM pg_catalog.pg_event_trigger e WHERE e.evtname LIKE '!quorate%';
 
 -- watch_types creates the trigger that renumbers types, once the log has level 6: until then a
 -- region may go back to a version that does not know it. It fires after the application's,
@@ -285,9 +290,7 @@ BEGIN
     END IF;
     CREATE EVENT TRIGGER "~quorate_number_types" ON ddl_command_end WHEN TAG IN ('CREATE TYPE', 'CREATE DOMAIN', 'ALTER TYPE') EXECUTE FUNCTION quorate_number_types();
     ALTER EVENT TRIGGER "~quorate_number_types" ENABLE ALWAYS;
-    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
-    SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
-      FROM pg_event_trigger e, pg_extension x WHERE e.evtname = '~quorate_number_types' AND x.extname = 'plpgsql';
+    PERFORM quorate.keep_event_trigger('~quorate_number_types');
 END $$;
 SELECT quorate.watch_types();
 
@@ -302,8 +305,6 @@ BEGIN
     END IF;
     CREATE EVENT TRIGGER "!quorate_ddl_drop_capture" ON sql_drop EXECUTE FUNCTION quorate_fence.ddl_end_capture();
     ALTER EVENT TRIGGER "!quorate_ddl_drop_capture" ENABLE ALWAYS;
-    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
-    SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
-      FROM pg_event_trigger e, pg_extension x WHERE e.evtname = '!quorate_ddl_drop_capture' AND x.extname = 'plpgsql';
+    PERFORM quorate.keep_event_trigger('!quorate_ddl_drop_capture');
 END $$;
 SELECT quorate.watch_drops(), quorate.watch_long_commands();

@@ -124,9 +124,7 @@ BEGIN
     CREATE EVENT TRIGGER "!quorate_table_rewrite_guess" ON table_rewrite WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION quorate_fence.guess();
     ALTER EVENT TRIGGER "!quorate_ddl_start_guess" ENABLE ALWAYS;
     ALTER EVENT TRIGGER "!quorate_table_rewrite_guess" ENABLE ALWAYS;
-    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
-    SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
-      FROM pg_event_trigger e, pg_extension x WHERE e.evtfoid = 'quorate_fence.guess()'::regprocedure AND x.extname = 'plpgsql';
+    PERFORM quorate.keep_event_trigger('!quorate_ddl_start_guess'), quorate.keep_event_trigger('!quorate_table_rewrite_guess');
 END $$;
 
 -- has_guessed_names reports whether the objects that a follower has made for a guess have the names that the leader has
