@@ -30,6 +30,23 @@ func startServer(t *testing.T) *Server {
 	return s
 }
 
+// startMember starts a server of a cluster, with routes to those of the members that are not itself. Its store lies in dir.
+func startMember(t *testing.T, dir string, addrs map[string]string, name string, members ...string) *Server {
+	t.Helper()
+	cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, ClusterName: "test", ClusterListen: addrs[name], Logger: quiet()}
+	for _, member := range members {
+		if member != name {
+			cfg.Routes = append(cfg.Routes, addrs[member])
+		}
+	}
+	s, err := StartServer(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s
+}
+
 func configOf(s *Server, l *log) Config {
 	return Config{
 		Cluster: "test", ClusterID: "c0ffee", Shard: "main", Group: 7,

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -204,18 +203,7 @@ func TestServersComeAndGo(t *testing.T) {
 	for _, name := range []string{"r1", "r2", "r3", "r4"} {
 		addrs[name] = reservedAddress(t)
 	}
-	launch := func(name string, others ...string) *Server {
-		cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, ClusterName: "test", ClusterListen: addrs[name], Logger: quiet()}
-		for _, other := range others {
-			cfg.Routes = append(cfg.Routes, addrs[other])
-		}
-		s, err := StartServer(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(s.Close)
-		return s
-	}
+	launch := func(name string, others ...string) *Server { return startMember(t, dir, addrs, name, others...) }
 	r1, r2 := launch("r1", "r2"), launch("r2", "r1")
 	cfg := configOf(r1, l)
 	cfg.Replicas = ReplicasFor(3)

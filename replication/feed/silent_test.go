@@ -2,7 +2,6 @@ package feed
 
 import (
 	"fmt"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -17,20 +16,7 @@ func TestSilentConsumerIsJudgedByItsLastAnswer(t *testing.T) {
 	skip.IfShort(t, "waits for consumers that do not answer")
 	t.Parallel()
 	dir, l, addrs := t.TempDir(), newLog(), map[string]string{"r1": reservedAddress(t), "r2": reservedAddress(t), "r3": reservedAddress(t)}
-	launch := func(name string) *Server {
-		cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, ClusterName: "test", ClusterListen: addrs[name], Logger: quiet()}
-		for other, addr := range addrs {
-			if other != name {
-				cfg.Routes = append(cfg.Routes, addr)
-			}
-		}
-		s, err := StartServer(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(s.Close)
-		return s
-	}
+	launch := func(name string) *Server { return startMember(t, dir, addrs, name, "r1", "r2", "r3") }
 	r1, _, r3 := launch("r1"), launch("r2"), launch("r3")
 	cfg := configOf(r1, l)
 	cfg.Replicas, cfg.MaxBytes = 3, 32<<10 // about 170 messages

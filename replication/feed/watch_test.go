@@ -83,20 +83,9 @@ func TestReplicaAfterALossOfPower(t *testing.T) {
 	for _, name := range names {
 		addrs[name] = reservedAddress(t)
 	}
-	launch := func(names ...string) {
-		for _, name := range names {
-			cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, ClusterName: "test", ClusterListen: addrs[name], Logger: quiet()}
-			for other, addr := range addrs {
-				if other != name {
-					cfg.Routes = append(cfg.Routes, addr)
-				}
-			}
-			s, err := StartServer(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(s.Close)
-			servers[name] = s
+	launch := func(some ...string) {
+		for _, name := range some {
+			servers[name] = startMember(t, dir, addrs, name, names...)
 		}
 	}
 	publish := func(messages uint64) {
