@@ -178,7 +178,8 @@ func (d *decoder) sendPieces(ctx context.Context, r *running) error {
 // sendGuess sends the whole body at the end of a block, if it ends with the guess of a command that is still running.
 func (d *decoder) sendGuess(ctx context.Context, r *running) error {
 	guessed := r.guessed
-	if r.guessed = (entry.Place{}); guessed == r.guessed || guessed != r.builder.Place() {
+	r.guessed = entry.Place{}
+	if guessed == (entry.Place{}) || guessed != r.builder.Place() {
 		return nil
 	}
 	size := max(1, d.fragmentBytesMax/piecesPerFragment)
