@@ -61,13 +61,16 @@ func (b *barrier) join() *round {
 	if b.next == nil {
 		r := &round{done: make(chan struct{})}
 		b.next = r
-		time.AfterFunc(roundsApart-time.Since(b.asked), func() {
+		due := b.asked.Add(roundsApart)
+		// In Go 1.26, a time.AfterFunc that is already due can crash the race detector within testing/synctest.
+		go func() {
+			time.Sleep(time.Until(due))
 			b.mu.Lock()
 			b.next, b.asked = nil, time.Now()
 			b.mu.Unlock()
 			r.end, r.err = b.ask()
 			close(r.done)
-		})
+		}()
 	}
 	return b.next
 }
