@@ -17,7 +17,7 @@ import (
 var defaults = map[string]string{
 	"wal_level":                 "logical",
 	"max_wal_senders":           "10",
-	"max_replication_slots":     "10",
+	"max_replication_slots":     "24",
 	"max_connections":           "200",
 	"shared_buffers":            "128MB",
 	"max_prepared_transactions": "0",
