@@ -56,6 +56,9 @@ type LoadConfig struct {
 	WithoutRoles bool
 	// DatabaseOnly also leaves the settings of all roles on this server alone.
 	DatabaseOnly bool
+	// AsFurther loads a further database, on a server that has the cluster's roles. It implies WithoutRoles and
+	// DatabaseOnly, but the settings that roles have in this database are applied.
+	AsFurther bool
 	// Resume, if set, makes the load keep a journal under this key, so that it goes on after a
 	// crash: see Interrupted. It needs Prepare, and a source whose parts never change.
 	Resume string
@@ -116,6 +119,9 @@ func (c *LoadConfig) setDefaults() error {
 	}
 	if c.Client == nil {
 		errs = append(errs, fmt.Errorf("%s: missing", "Client"))
+	}
+	if c.AsFurther {
+		c.WithoutRoles, c.DatabaseOnly = true, true
 	}
 	if c.Streams == 0 {
 		c.Streams = 3
@@ -683,6 +689,7 @@ func (l *loader) applyGlobals(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	want.WithoutRoles, want.DatabaseOnly = want.WithoutRoles || l.cfg.WithoutRoles, l.cfg.DatabaseOnly
+	want.RoleSettingsHere = l.cfg.AsFurther
 	l.globals = want
 	if roles, _ := want.Names(); l.cfg.Brings != nil && !want.WithoutRoles {
 		if err := l.cfg.Brings(roles); err != nil {

@@ -170,9 +170,7 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 		s.mu.Unlock()
 		img.fetches.Wait()
 		img.locked.release()
-		for _, conn := range img.idle {
-			pgsession.Close(conn)
-		}
+		img.disconnect()
 	}()
 	if err = s.survey(ctx, img); err == nil && protected && exported.Writable {
 		img.locked, err = s.lockTables(ctx, img)
@@ -410,6 +408,17 @@ func (img *image) put(conn *pgx.Conn) {
 	img.mu.Lock()
 	defer img.mu.Unlock()
 	img.idle = append(img.idle, conn)
+}
+
+// disconnect closes the idle connections.
+func (img *image) disconnect() {
+	img.mu.Lock()
+	idle := img.idle
+	img.idle = nil
+	img.mu.Unlock()
+	for _, conn := range idle {
+		pgsession.Close(conn)
+	}
 }
 
 // statusOf adds a gRPC status to an error without one.

@@ -2,10 +2,7 @@ package snapshot
 
 import (
 	"context"
-	"fmt"
 	"io"
-
-	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
 	"quorate/snapshot/snapshotpb"
@@ -16,20 +13,13 @@ import (
 // roles. The caller drops that database in any case. An *ObjectError names what cannot be restored.
 func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
 	s := &Server{cfg: ServerConfig{BinDir: cfg.BinDir, Publication: "quorate", partPages: 1 << 30}}
-	img := &image{exported: &Exported{ConnString: source}, ctx: ctx, manifest: &snapshotpb.Manifest{Level: level}}
-	defer func() {
-		for _, conn := range img.idle {
-			pgsession.Close(conn)
-		}
-	}()
-	exporter, err := img.connect(ctx, pgx.ReadOnly)
+	exported, err := Export(ctx, source)
 	if err != nil {
 		return err
 	}
-	defer pgsession.Close(exporter)
-	if err := exporter.QueryRow(ctx, "SELECT pg_catalog.pg_export_snapshot()").Scan(&img.exported.SnapshotName); err != nil {
-		return fmt.Errorf("export a snapshot: %w", err)
-	}
+	defer exported.Release()
+	img := &image{exported: exported, ctx: ctx, manifest: &snapshotpb.Manifest{Level: level}}
+	defer img.disconnect()
 	if err := s.survey(ctx, img); err != nil {
 		return err
 	}

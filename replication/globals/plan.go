@@ -404,7 +404,10 @@ func (p *planner) settings(kind settingKind, mine, theirs []Setting) {
 	}
 	keyOf := func(s *Setting) key { return key{deref(s.Role), s.Here} }
 	applies := func(s *Setting) bool {
-		return s.Role == nil && (s.Here || !p.want.DatabaseOnly) || s.Role != nil && !p.want.WithoutRoles && !p.own(*s.Role) && p.theirs[*s.Role] != nil
+		if s.Role == nil {
+			return s.Here || !p.want.DatabaseOnly
+		}
+		return (!p.want.WithoutRoles || s.Here && p.want.RoleSettingsHere) && !p.own(*s.Role) && p.theirs[*s.Role] != nil
 	}
 	have := map[key]*Setting{}
 	for i := range mine {

@@ -49,6 +49,8 @@ type State struct {
 	// DatabaseOnly is set where it is applied, together with WithoutRoles: settings that hold in all
 	// databases of the server stay as they are.
 	DatabaseOnly bool `json:"-"`
+	// RoleSettingsHere is set where it is applied: the settings of roles in this database are applied despite WithoutRoles.
+	RoleSettingsHere bool `json:"-"`
 }
 
 // Change is from one role's name to another's.
