@@ -212,6 +212,20 @@ func TerminateClients(ctx context.Context, conn *pgx.Conn, database string) (int
 	}
 }
 
+// TerminateClientsOf is TerminateClients for several databases. Commits that wait become visible only in their own
+// database, so one database can follow the other.
+func TerminateClientsOf(ctx context.Context, conn *pgx.Conn, databases []string) error {
+	var released error
+	for _, name := range databases {
+		if _, err := TerminateClients(ctx, conn, name); errors.Is(err, ErrReleased) {
+			released = err
+		} else if err != nil {
+			return err
+		}
+	}
+	return released
+}
+
 // entering ends a query for the sessions that are starting in database $1. pg_stat_activity
 // does not show them yet, but they hold this lock until it does. If the database is closed to
 // new connections, these hold it too, for as long as it takes to refuse them.

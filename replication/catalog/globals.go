@@ -158,15 +158,8 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	if err != nil {
 		return now, outcome, err
 	}
-	for _, g := range given { // Apply has made the roles again that were dropped since
-		var reason *string
-		if err := conn.QueryRow(ctx, "SELECT quorate.give_back($1)", g.Commands).Scan(&reason); err != nil {
-			return now, outcome, fmt.Errorf("give back what role %s owned: %w", g.Role, err)
-		}
-		outcome.Stray = append(outcome.Stray, "what role "+g.Role+" owned")
-		if reason != nil {
-			outcome.Problems = append(outcome.Problems, globals.Problem{What: "give back what role " + g.Role + " owned", Why: *reason})
-		}
+	if err := giveBack(ctx, conn, given, &outcome); err != nil { // Apply has made the roles again that were dropped since
+		return now, outcome, err
 	}
 	want.Renamed, want.Dropped, want.Reassigned, want.Indexes = nil, nil, nil, nil // must not be repeated
 	want.Provisional = false                                                       // the last State of a transaction is complete
@@ -230,6 +223,21 @@ func earlierGlobals(ctx context.Context, conn globals.Conn, last *globals.State,
 type givenHere struct {
 	Role     string   `json:"role"`
 	Commands []string `json:"commands"`
+}
+
+// giveBack returns the objects to their former owners, and adds that to the outcome.
+func giveBack(ctx context.Context, conn globals.Conn, given []givenHere, outcome *globals.Outcome) error {
+	for _, g := range given {
+		var reason *string
+		if err := conn.QueryRow(ctx, "SELECT quorate.give_back($1)", g.Commands).Scan(&reason); err != nil {
+			return fmt.Errorf("give back what role %s owned: %w", g.Role, err)
+		}
+		outcome.Stray = append(outcome.Stray, "what role "+g.Role+" owned")
+		if reason != nil {
+			outcome.Problems = append(outcome.Problems, globals.Problem{What: "give back what role " + g.Role + " owned", Why: *reason})
+		}
+	}
+	return nil
 }
 
 // present selects the event triggers of this database, and the roles of this server: all, or those that $1 names.

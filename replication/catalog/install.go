@@ -76,6 +76,7 @@ var objectFiles = []string{
 	"tag",
 	"announce",
 	"role_changes",
+	"databases",
 	"globals",
 	"indexes",
 	"ahead",

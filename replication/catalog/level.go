@@ -47,6 +47,9 @@ const LevelResults = 11
 // LevelPieces is the log level from which on the log may have pieces of transactions that are still running.
 const LevelPieces = 12
 
+// LevelDatabases is the log level from which on the log may have further databases.
+const LevelDatabases = 12
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
 const LevelMax = LevelPieces
 

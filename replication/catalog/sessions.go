@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/globals"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/tick"
@@ -90,7 +91,8 @@ func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error 
 	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+entering+")", database).Scan(&starting); err != nil || starting {
 		return err
 	}
-	err := conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names'), ("+left+")", database).Scan(&names, &waiting)
+	const noClientWaits = "NOT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend' AND datid IN (" + globals.FurtherOIDs + "))"
+	err := conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names'), ("+left+") AND "+noClientWaits, database).Scan(&names, &waiting)
 	if err != nil || !waiting {
 		return err
 	}

@@ -55,6 +55,9 @@ func (p *Payload) EncodedBytes() int {
 	if p.Reference != (Reference{}) {
 		n += referenceBytes
 	}
+	if p.Header.Database != 0 {
+		n += databaseBytes
+	}
 	if p.Type == TypePlacement {
 		n += len(p.Placement.append(nil))
 	}
@@ -122,8 +125,14 @@ func (p *Payload) Append(dst []byte) []byte {
 	be.PutUint32(b[68:], p.Fragment)
 	be.PutUint64(b[72:], p.Attempt)
 	be.PutUint64(b[80:], length)
-	be.PutUint32(b[sumOffset:], Checksum(headerChecksum(b), p.Result))
-	return append(dst, p.Result...)
+	end := len(dst)
+	dst = append(dst, p.Result...)
+	if p.Header.Database != 0 {
+		dst[start] |= ofFurther
+		dst = be.AppendUint64(dst, uint64(p.Header.Database))
+	}
+	be.PutUint32(dst[start+sumOffset:], Checksum(headerChecksum(dst[start:]), dst[end:]))
+	return dst
 }
 
 // check checks what encoding and decoding both require of a payload with a body of that
@@ -140,6 +149,9 @@ func (p *Payload) check(bodyBytes int) error {
 	}
 	if r := p.Reference; r != (Reference{}) && (p.Type != TypeFragment || bodyBytes != referenceBytes || r.Number == 0 || r.Bytes == 0) {
 		return corrupt("reference to %d bytes of entry %d in a payload of type %d", r.Bytes, r.Number, p.Type)
+	}
+	if p.Header.Database != 0 && (p.Type == TypePlacement || p.Type.IsRecord()) {
+		return corrupt("database %s in a payload of type %d", p.Header.Database, p.Type)
 	}
 	switch t := p.Type; {
 	case t == TypeGivenUp:
@@ -170,12 +182,17 @@ func Decode(b []byte) (Payload, error) {
 	if len(b) < headerBytes {
 		return Payload{}, corrupt("%d bytes, a header has %d", len(b), headerBytes)
 	}
+	database := DatabaseOf(b)
+	b, number, err := cutDatabase(b)
+	if err != nil {
+		return Payload{}, err
+	}
 	b, result, err := cutResult(b)
 	if err != nil {
 		return Payload{}, err
 	}
 	be := binary.BigEndian
-	if got, want := Checksum(headerChecksum(b), result), be.Uint32(b[sumOffset:]); got != want {
+	if got, want := Checksum(Checksum(headerChecksum(b), result), number), be.Uint32(b[sumOffset:]); got != want {
 		return Payload{}, corrupt("header checksum %08x, computed %08x", want, got)
 	}
 	p := Payload{
@@ -186,6 +203,7 @@ func Decode(b []byte) (Payload, error) {
 			CommitTime: time.UnixMicro(int64(be.Uint64(b[24:]))).UTC(),
 			Trace:      Trace{TraceID: [16]byte(b[32:48]), SpanID: [8]byte(b[48:56]), Flags: b[56]},
 			Tag:        Tag(be.Uint16(b[2:]))<<24 | Tag(b[57])<<16 | Tag(be.Uint16(b[58:])),
+			Database:   database,
 			Changes:    be.Uint32(b[60:]),
 			Checksum:   be.Uint32(b[64:]),
 			BodyBytes:  be.Uint64(b[80:]),
@@ -195,7 +213,7 @@ func Decode(b []byte) (Payload, error) {
 		Result:   result,
 	}
 	body := b[headerBytes:len(b):len(b)]
-	if b[0] == versionWithReference {
+	if b[0]&^ofFurther == versionWithReference {
 		if len(body) != referenceBytes || be.Uint64(body) == 0 {
 			return Payload{}, corrupt("reference of %d bytes, or to no entry", len(body))
 		}
@@ -233,10 +251,9 @@ func Decode(b []byte) (Payload, error) {
 
 // cutResult checks the version of a payload that has a whole header, and returns its result apart from the rest.
 func cutResult(b []byte) (rest, result []byte, err error) {
-	if b[0] == version || b[0] == versionWithReference {
+	if v := b[0] &^ ofFurther; v == version || v == versionWithReference {
 		return b, nil, nil
-	}
-	if b[0] != versionWithResult {
+	} else if v != versionWithResult {
 		return nil, nil, corrupt("version %d, this program reads %d to %d", b[0], version, versionWithReference)
 	}
 	bodyBytes := binary.BigEndian.Uint64(b[80:])

@@ -23,7 +23,7 @@
 // Integers are big-endian. A payload is a header of 88 bytes and a body.
 //
 //	offset size
-//	     0    1  version: 1, 2 with a result, 3 with a reference
+//	     0    1  version: 1, 2 with a result, 3 with a reference; 16 more in a further database
 //	     1    1  type: 1 transaction, 2 fragment, 3 commit, 4 marks, 5 placement, 6 replication slot,
 //	             7 piece, 8 given up
 //	     2    2  tag: its upper 16 bits
@@ -52,6 +52,9 @@
 // If it commits, its fragments follow each other as always, but the first ones have version 3. Their
 // body is a reference: the number of a piece's entry in the same term, 8 bytes, and how many bytes of
 // that piece count, 4 bytes. An attempt ends with its commit, with an entry that gives it up, or with its term.
+//
+// From log level 12 on, a payload of a further database ends with the number of that database, 8 bytes. The
+// checksum of the header goes on over these too.
 //
 // The body of a transaction is a sequence of messages, each a length (unsigned
 // varint, shortest form, at most 1 GiB + 64 KiB) and then that many bytes as the

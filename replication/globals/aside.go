@@ -48,12 +48,13 @@ func (p *planner) disabling(r Role) (steps []step) {
 	return steps
 }
 
-// renameAside gives a role its name with asidePrefix, unless it has objects in the replicated database.
+// renameAside gives a role its name with asidePrefix, unless it has objects in a replicated database.
 func (a *application) renameAside(role string) error {
 	var oid uint32
 	var used bool
 	err := a.conn.QueryRow(a.ctx, `SELECT r.oid, EXISTS (SELECT FROM pg_catalog.pg_shdepend s JOIN pg_catalog.pg_database d ON d.oid = s.dbid
-		WHERE d.datname = pg_catalog.current_database() AND s.refclassid = 'pg_catalog.pg_authid'::pg_catalog.regclass AND s.refobjid = r.oid)
+		WHERE (d.datname = pg_catalog.current_database() OR d.oid IN (`+FurtherOIDs+`))
+		  AND s.refclassid = 'pg_catalog.pg_authid'::pg_catalog.regclass AND s.refobjid = r.oid)
 		FROM pg_catalog.pg_roles r WHERE r.rolname = $1`, role).Scan(&oid, &used)
 	if err != nil {
 		return fmt.Errorf("look for the objects of role %s: %w", role, err)

@@ -49,7 +49,7 @@ func index(roles []Role) map[string]*Role {
 func plan(have, want State, known Known, here string) []step {
 	have, want = common(have, want)
 	p := &planner{have: have, want: want, known: known, here: here, mine: index(have.Roles), theirs: index(want.Roles)}
-	if !want.WithoutRoles {
+	if !want.WithoutRoles || want.Further {
 		p.roles()
 		p.memberships()
 	}
@@ -322,7 +322,7 @@ func (p *planner) memberships() {
 		granted[keyOf(m)] = m
 		// Memberships of roles that exist only here are left alone, because no other
 		// region knows them.
-		if wanted[keyOf(m)] != nil || p.own(m.Member) || !p.shared(m.Member) || !p.shared(m.Role) {
+		if wanted[keyOf(m)] != nil || p.want.Further || p.own(m.Member) || !p.shared(m.Member) || !p.shared(m.Role) {
 			continue
 		}
 		p.add("revoke "+m.Role+" from "+m.Member, "REVOKE "+quote(m.Role)+" FROM "+quote(m.Member)+p.grantedBy(m))
@@ -359,7 +359,7 @@ func (p *planner) memberships() {
 
 // shared reports whether the leader has a role of this server too.
 func (p *planner) shared(role string) bool {
-	return p.theirs[role] != nil || strings.HasPrefix(role, "pg_")
+	return p.theirs[role] != nil || p.want.Further || strings.HasPrefix(role, "pg_")
 }
 
 func (p *planner) grantedBy(m *Membership) string {
@@ -404,6 +404,9 @@ func (p *planner) settings(kind settingKind, mine, theirs []Setting) {
 	}
 	keyOf := func(s *Setting) key { return key{deref(s.Role), s.Here} }
 	applies := func(s *Setting) bool {
+		if p.want.Further {
+			return s.Here && p.exists(deref(s.Role)) && !p.own(deref(s.Role))
+		}
 		if s.Role == nil {
 			return s.Here || !p.want.DatabaseOnly
 		}

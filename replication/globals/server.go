@@ -15,6 +15,11 @@ const LimitSetting = "quorate.connection_limit"
 // because followers refuse a lower limit of the database, and clusters have limits that earlier releases accepted.
 const SidecarSessionsMax = 33
 
+// FurtherOIDs is a query for the OIDs of the server's further databases, which works in any database. While a region
+// is seeded, those of the image are among them. See catalog.Database.Origin.
+const FurtherOIDs = `SELECT pg_catalog.substring(o.roname, '^quorate_[0-9a-f]+_d[0-9a-f]{16}_([0-9]+)$')::pg_catalog.oid FROM pg_catalog.pg_replication_origin o
+	WHERE o.roname ~ '^quorate_[0-9a-f]+_d[0-9a-f]{16}_[0-9]+$'`
+
 // Server is the part of a State that the log carries from level 6 on.
 type Server struct {
 	ConnectionLimit int `json:"connection_limit"` // of the replicated database

@@ -46,6 +46,9 @@ type State struct {
 	Provisional bool `json:"provisional,omitempty"`
 	// WithoutRoles: the region that sent it does not replicate roles.
 	WithoutRoles bool `json:"without_roles,omitempty"`
+	// Further: a further database has sent it, together with WithoutRoles. It has the settings that hold in that database
+	// alone. Roles and Memberships are those that a schema change may need before the first database sends them.
+	Further bool `json:"further,omitempty"`
 	// DatabaseOnly is set where it is applied, together with WithoutRoles: settings that hold in all
 	// databases of the server stay as they are.
 	DatabaseOnly bool `json:"-"`

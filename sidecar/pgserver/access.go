@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/globals"
 )
 
 // The replicated database is open, closed, or ajar: then superusers can connect, and
@@ -86,11 +87,13 @@ func (db *Server) forceDoor(ctx context.Context, f func(tx pgx.Tx) error) error 
 			return err
 		}
 		err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {
-			ended, err := catalog.EndAlterers(ctx, conn, db.base.Database)
-			if ended > 0 {
-				db.log.Warn("terminated sessions that had changed the database or its settings, and kept it from being closed", "sessions", ended)
-			}
-			return err
+			return db.eachDatabase(ctx, conn, func(one *Server) error {
+				ended, err := catalog.EndAlterers(ctx, conn, one.base.Database)
+				if ended > 0 {
+					db.log.Warn("terminated sessions that had changed the database or its settings, and kept it from being closed", "sessions", ended)
+				}
+				return err
+			})
 		})
 		if err != nil {
 			return err
@@ -103,52 +106,65 @@ func (db *Server) forceDoor(ctx context.Context, f func(tx pgx.Tx) error) error 
 	}
 }
 
-// RefuseConnections closes the replicated database to new connections, including those
+// eachDatabase calls f for each database that db stands for, the first one first.
+func (db *Server) eachDatabase(ctx context.Context, conn globals.Conn, f func(one *Server) error) error {
+	all, err := db.replicated(ctx, conn)
+	if err != nil {
+		return err
+	}
+	for _, one := range all {
+		if err := f(one); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RefuseConnections closes the replicated databases to new connections, including those
 // of superusers.
 func (db *Server) RefuseConnections(ctx context.Context) error {
 	return db.forceDoor(ctx, func(tx pgx.Tx) error {
-		if err := db.each(ctx, tx, "ALTER DATABASE "+quoted(db.base.Database)+" ALLOW_CONNECTIONS false"); err != nil {
+		err := db.eachDatabase(ctx, tx, func(one *Server) error {
+			return db.each(ctx, tx, "ALTER DATABASE "+quoted(one.base.Database)+" ALLOW_CONNECTIONS false")
+		})
+		if err != nil {
 			return err
 		}
 		return db.takeBack(ctx, tx)
 	})
 }
 
-// ShutOut closes the replicated database to new connections, and terminates its
+// ShutOut closes the replicated databases to new connections, and terminates their
 // clients' sessions.
 func (db *Server) ShutOut(ctx context.Context) error {
 	if err := db.RefuseConnections(ctx); err != nil {
 		return err
 	}
 	return db.withMaintenance(ctx, func(conn *pgx.Conn) error {
-		_, err := catalog.TerminateClients(ctx, conn, db.base.Database)
-		return err
-	})
-}
-
-// AllowConnections opens the database, with the operator's own connection limit.
-func (db *Server) AllowConnections(ctx context.Context) error {
-	err := db.atDoor(ctx, func(tx pgx.Tx, d doorway) error {
-		if d.open && !d.ajar {
-			return nil
-		}
-		// Replay may be setting the leader's limit. This waits for that, or keeps it waiting.
-		if _, err := tx.Exec(ctx, "SELECT FROM pg_database WHERE datname = $1 FOR NO KEY UPDATE", db.base.Database); err != nil {
-			return err
-		}
-		d, err := db.doorway(ctx, tx)
+		all, err := db.replicated(ctx, conn)
 		if err != nil {
 			return err
 		}
-		if d.ajar {
-			if _, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(db.base.Database)+" RESET "+limitSetting); err != nil {
+		return catalog.TerminateClientsOf(ctx, conn, names(all))
+	})
+}
+
+func names(all []*Server) (databases []string) {
+	for _, one := range all {
+		databases = append(databases, one.base.Database)
+	}
+	return databases
+}
+
+// AllowConnections opens the databases, with the operator's own connection limits.
+func (db *Server) AllowConnections(ctx context.Context) error {
+	err := db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+			if err := db.eachDatabase(ctx, tx, func(one *Server) error { return one.open(ctx, tx) }); err != nil {
 				return err
 			}
-		}
-		if _, err := tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS true CONNECTION LIMIT %d", quoted(db.base.Database), d.limit)); err != nil {
-			return err
-		}
-		return db.takeBack(ctx, tx)
+			return db.takeBack(ctx, tx)
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("allow connections again: %w", err)
@@ -156,22 +172,43 @@ func (db *Server) AllowConnections(ctx context.Context) error {
 	return nil
 }
 
-// OpenForSession opens the database for the sidecar's own connections only, and reports
-// whether it had been closed.
+// open is AllowConnections for one database.
+func (db *Server) open(ctx context.Context, tx pgx.Tx) error {
+	if d, err := db.doorway(ctx, tx); err != nil || d.open && !d.ajar {
+		return err
+	}
+	// Replay may be setting the leader's limit. This waits for that, or keeps it waiting.
+	if _, err := tx.Exec(ctx, "SELECT FROM pg_database WHERE datname = $1 FOR NO KEY UPDATE", db.base.Database); err != nil {
+		return err
+	}
+	d, err := db.doorway(ctx, tx)
+	if err != nil {
+		return err
+	}
+	if d.ajar {
+		if _, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(db.base.Database)+" RESET "+limitSetting); err != nil {
+			return err
+		}
+	}
+	_, err = tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS true CONNECTION LIMIT %d", quoted(db.base.Database), d.limit))
+	return err
+}
+
+// OpenForSession opens the closed databases for the sidecar's own connections only, and reports
+// whether there was one.
 func (db *Server) OpenForSession(ctx context.Context) (shut bool, err error) {
 	err = db.forceDoor(ctx, func(tx pgx.Tx) error {
-		d, err := db.doorway(ctx, tx)
-		if err != nil {
-			return err
-		}
-		if shut = !d.open || d.ajar; !shut {
-			return nil
-		}
-		if _, err := tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s SET %s = '%d'", quoted(db.base.Database), limitSetting, d.limit)); err != nil {
-			return err
-		}
-		_, err = tx.Exec(ctx, "ALTER DATABASE "+quoted(db.base.Database)+" ALLOW_CONNECTIONS true CONNECTION LIMIT 0")
-		if err != nil {
+		shut = false
+		err := db.eachDatabase(ctx, tx, func(one *Server) error {
+			d, err := one.doorway(ctx, tx)
+			if err != nil || d.open && !d.ajar {
+				return err
+			}
+			shut = true
+			return db.each(ctx, tx, fmt.Sprintf("ALTER DATABASE %s SET %s = '%d'", quoted(one.base.Database), limitSetting, d.limit),
+				"ALTER DATABASE "+quoted(one.base.Database)+" ALLOW_CONNECTIONS true CONNECTION LIMIT 0")
+		})
+		if err != nil || !shut {
 			return err
 		}
 		return db.lend(ctx, tx)

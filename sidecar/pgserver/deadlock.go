@@ -40,7 +40,7 @@ const Vetting = "vetting"
 // These functions are not in the WHERE clause, because they would run there before the
 // join, and also hit lock holders that are still at work. Unless $2 is true, it terminates nothing.
 const deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL) t),
-	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name = $1),
+	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' stream')),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
 		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock'
 			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + Vetting + `'))

@@ -102,7 +102,7 @@ func testDeadlockWithoutAStream(t *testing.T, table string) {
 // The check is skipped only on an answer of the present tick.
 func TestDeadlockCheckNeedsAFreshAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db := &Server{commits: make(chan commitsSeen, 1)}
+		db := &Server{common: &common{commits: make(chan commitsSeen, 1)}}
 		want := func(when string, skips bool) {
 			t.Helper()
 			if db.noCommitWaits(t.Context()) != skips {

@@ -5,6 +5,7 @@
 //   - server.go: connecting, and checking that the server can be replicated
 //   - access.go: closing and opening the replicated database
 //   - incarnation.go: its replication slot, its origin, and what it records about itself
+//   - further.go: the further databases
 //   - reserve.go: refusing writes until a new region has its copy
 //   - owner.go: finding out whose server it is
 //   - servermark.go: recognising a server that was replaced or restored

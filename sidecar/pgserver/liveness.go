@@ -97,7 +97,7 @@ func (db *Server) isWorker(s sessionWait, w Worker) bool {
 	case Flusher:
 		return s.name == db.SessionName(Proof)
 	case Sender:
-		return s.name == db.app
+		return s.name == db.app || s.name == db.StreamName()
 	case Storer:
 		return s.name == db.SessionName(storageSession)
 	}

@@ -10,7 +10,7 @@ import (
 
 // activityIn returns an Activity with a /proc of its own, and a function that puts a process of the server there.
 func activityIn(t *testing.T) (a *Activity, show func(pid int, state string, switches int)) {
-	a = (&Server{app: "quorate"}).NewActivity()
+	a = (&Server{common: &common{app: "quorate"}}).NewActivity()
 	a.proc = t.TempDir()
 	return a, func(pid int, state string, switches int) {
 		t.Helper()

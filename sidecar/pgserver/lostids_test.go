@@ -30,7 +30,7 @@ func TestLostIDsAreNotAssignedAgain(t *testing.T) {
 	if _, err := server.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	conn, db := postgrestest.Connect(t, server, "postgres"), &Server{}
+	conn, db := postgrestest.Connect(t, server, "postgres"), &Server{common: &common{}}
 	if _, err := db.PassLostIDs(t.Context(), conn); err != nil {
 		t.Fatal(err)
 	}

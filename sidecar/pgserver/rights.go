@@ -40,6 +40,7 @@ var superuserFor = map[string]string{
 	"set-up":               "create event triggers and a publication for all tables",
 	"upgrade":              "end superusers' sessions",
 	"seeding":              "create event triggers and a publication for all tables",
+	"databases":            "create, rename and drop databases of any owner, install Quorate there, send their images through the log",
 	"level":                "send a command through the log",
 	"verify":               "lock and read all tables",
 	"transfer":             "see all transactions",

@@ -33,16 +33,22 @@ type Config struct {
 // and to the maintenance database, from which the replicated one is closed, replaced
 // and opened.
 type Server struct {
-	cfg  Config
-	DSN  string          // with the rights of the role that logs in
-	base *pgx.ConnConfig // to the replicated database
-	app  string          // application_name of the replication stream
-	log  *slog.Logger
+	DSN          string          // with the rights of the role that logs in
+	base         *pgx.ConnConfig // to the replicated database
+	superuserDSN string
+	further      bool // the replicated database is a further one: see In
+
+	*common
+}
+
+// common is what does not depend on the database.
+type common struct {
+	cfg Config
+	app string // application_name of the replication stream
+	log *slog.Logger
 
 	Gauge    activity.Gauge // what the reads of the server's WAL have found
 	Catalogs activity.Gauge // the same, of changes of the catalogs alone
-
-	superuserDSN string
 
 	version  atomic.Pointer[string]    // of the server, once it has been reached
 	broken   atomic.Uint64             // sessions that BreakDeadlocks ended
@@ -91,8 +97,8 @@ func New(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
 	return &Server{
-		cfg: cfg, DSN: cfg.Postgres.DSN, superuserDSN: superuser, base: base, app: cfg.Postgres.ApplicationName, log: cfg.Logger,
-		loginsTurn: make(chan struct{}, 1), commits: make(chan commitsSeen, 1),
+		DSN: cfg.Postgres.DSN, superuserDSN: superuser, base: base,
+		common: &common{cfg: cfg, app: cfg.Postgres.ApplicationName, log: cfg.Logger, loginsTurn: make(chan struct{}, 1), commits: make(chan commitsSeen, 1)},
 	}, nil
 }
 
@@ -108,7 +114,11 @@ func (db *Server) SessionName(purpose string) string { return db.app + " " + pur
 // WithDatabase returns a valid connection string, changed to name another database.
 func WithDatabase(dsn, name string) string {
 	if u, err := url.Parse(dsn); err == nil && u.Scheme != "" {
-		u.Path = "/" + name
+		u.Path, u.RawPath = "/"+name, ""
+		if query := u.Query(); query.Has("dbname") || strings.HasPrefix(name, "/") { // a path loses its first slashes
+			query.Set("dbname", name)
+			u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
+		}
 		return u.String()
 	}
 	return dsn + " dbname='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(name) + "'"

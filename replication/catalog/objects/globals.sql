@@ -392,9 +392,18 @@ BEGIN
     IF client AND EXISTS (SELECT FROM quorate.shard) THEN
         PERFORM quorate.enter(quorate.shard(), 'a change of roles or settings'); -- they go into its log
     END IF;
-    sent_roles := quorate.roles_to_send(client, last.mark IS NULL OR last.without_roles);
-    state := quorate.globals_of(sent_roles) || CASE WHEN client THEN '{"provisional": true}' ELSE '{}' END::jsonb;
-    IF last.without_roles THEN
+    IF quorate.is_further() THEN
+        state := quorate.further_state(client);
+    ELSE
+        sent_roles := quorate.roles_to_send(client, last.mark IS NULL OR last.without_roles);
+        state := quorate.globals_of(sent_roles) || CASE WHEN client THEN '{"provisional": true}' ELSE '{}' END::jsonb;
+    END IF;
+    IF state ? 'further' THEN
+        IF reassigned IS NOT NULL THEN
+            state := state || jsonb_build_object('reassigned', reassigned);
+            PERFORM quorate.forget_given();
+        END IF;
+    ELSIF last.without_roles THEN
         state := ((state - '{roles,memberships,parameters}'::text[]) #- '{server,memberships}' #- '{server,settings}') || '{"without_roles": true}';
     ELSE
         names := quorate.sent_names();
@@ -445,6 +454,9 @@ BEGIN
         IF (SELECT a.rolname FROM pg_authid a WHERE a.oid = named.oid FOR KEY SHARE) IS DISTINCT FROM named.rolname THEN
             RAISE serialization_failure USING MESSAGE = format('could not serialize access: role %I was renamed or dropped meanwhile', named.rolname),
                 HINT = 'The transaction might succeed if retried.';
+        END IF;
+        IF EXISTS (SELECT FROM quorate.further) THEN
+            PERFORM quorate.refuse_renamed(named.rolname);
         END IF;
     END LOOP;
 END $$;
