@@ -39,6 +39,9 @@
 // foreign tables. Roles and settings come by package globals. Large objects come
 // as two tables, from level 2 of images on.
 //
+// An image has the server's further databases too, at the same slot: see further.go. It is void if one of them is
+// dropped or renamed before it was read. Package packed holds the image of one database as a stream of bytes.
+//
 // TrySchema restores the schema of the local database beside it, to learn whether a load would.
 //
 // Rows is for a database that is to be repaired, not replaced: it reads single rows

@@ -59,6 +59,10 @@ type LoadConfig struct {
 	// AsFurther loads a further database, on a server that has the cluster's roles. It implies WithoutRoles and
 	// DatabaseOnly, but the settings that roles have in this database are applied.
 	AsFurther bool
+	// Further is needed for an image with further databases. It says whether one is wanted, and completes its configuration
+	// with at least ConnString. That is a copy of this one with Name and AsFurther, and without Create, Brings, Found, Omit
+	// and Resume. Create and Found are called for the first database before the others.
+	Further func(FurtherDatabase, *LoadConfig) (wanted bool)
 	// Resume, if set, makes the load keep a journal under this key, so that it goes on after a
 	// crash: see Interrupted. It needs Prepare, and a source whose parts never change.
 	Resume string
@@ -95,9 +99,10 @@ type Manifest struct {
 	Earlier          []byte // the same
 	Incarnation      uint64 // of the source's database
 	ClusterID        string
-	ServerVersionNum uint32        // of the source
-	Database         Database      // properties of the source's database
-	Globals          globals.State // the source's roles and settings, as far as they were adopted
+	ServerVersionNum uint32            // of the source
+	Database         Database          // properties of the source's database
+	Globals          globals.State     // the source's roles and settings, as far as they were adopted
+	Further          []FurtherDatabase // of the image; Tables and Rows do not count them
 	Tables           []Table
 	Rows             uint64
 	BytesRaw         uint64   // in COPY's format
@@ -167,13 +172,17 @@ func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 	}
 	// The image lives as long as this stream. If it ends before everything has arrived,
 	// the load fails.
-	l := &loader{cfg: &cfg, client: client, m: m, rows: make([]atomic.Uint64, len(m.Tables)), release: release}
-	l.writeSchema = l.copySchema
+	var completed atomic.Bool
+	l := newLoader(&cfg, client, m, &tally{})
+	l.release = func() {
+		completed.Store(true)
+		release()
+	}
 	released := make(chan struct{})
 	go func() {
 		defer close(released)
 		_, err := stream.Recv()
-		if !l.completed.Load() {
+		if !completed.Load() {
 			cancel(fmt.Errorf("the source aborted the image: %w", err))
 		}
 	}()
@@ -181,14 +190,7 @@ func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 		release()
 		<-released
 	}()
-	err = nil
-	if cfg.Create != nil {
-		err = cfg.Create(ctx, l.result())
-	}
-	if err == nil {
-		err = l.run(ctx)
-	}
-	if err != nil {
+	if err := l.run(ctx); err != nil {
 		if ctx.Err() != nil && context.Cause(ctx) != nil {
 			err = context.Cause(ctx)
 		}
@@ -209,48 +211,109 @@ type loader struct {
 
 	writeSchema func(context.Context, io.Writer) error // writes the archive of the schema
 
-	release   func() // releases the image
-	completed atomic.Bool
+	database string // the name of a further database
+	release  func() // releases the image, which is complete
+	conn     *pgx.Conn
+	judge    *judgement
 
 	lenientMu sync.Mutex // held by the transaction that changes input functions; before mu
 
+	*tally
+}
+
+// tally is shared by the loaders of an image's databases.
+type tally struct {
 	mu       sync.Mutex
 	progress Progress // guarded by mu
 }
 
+func newLoader(cfg *LoadConfig, client snapshotpb.SnapshotClient, m *snapshotpb.Manifest, t *tally) *loader {
+	l := &loader{cfg: cfg, client: client, m: m, rows: make([]atomic.Uint64, len(m.Tables)), tally: t}
+	l.writeSchema = l.copySchema
+	return l
+}
+
+// run takes all databases through one phase after the other, so that the source need not wait for indexes.
 func (l *loader) run(ctx context.Context) error {
-	conn, err := l.connect(ctx)
+	further, err := l.furtherLoaders(ctx)
 	if err != nil {
 		return err
 	}
-	defer pgsession.Close(conn)
-	judge := &judgement{conn: conn, level: l.m.Level, views: []string{}}
-	for _, t := range l.m.Tables {
-		if t.MaterializedView {
-			judge.views = append(judge.views, quoted(t.Name))
+	all := slices.Concat([]*loader{l}, further)
+	for _, one := range all {
+		if err := one.begin(ctx); err != nil {
+			return inDatabase(one.database, err)
 		}
-	}
-	if err := l.recall(ctx, conn, judge); err != nil {
-		return err
+		defer pgsession.Close(one.conn)
 	}
 	began := time.Now()
 	for _, phase := range []struct {
-		name string
-		run  func(context.Context, *pgx.Conn, *judgement) error
-	}{{"schema", l.schema}, {"data", l.content}, {"indexes", l.indexes}, {"analyze", l.finish}} {
-		if l.journal.has(phase.name) {
+		name  string
+		run   func(*loader, context.Context, *pgx.Conn, *judgement) error
+		order []*loader
+	}{
+		{"schema", (*loader).schema, all},               // the first database brings the roles
+		{"data", (*loader).content, append(further, l)}, // and completes the image
+		{"indexes", (*loader).indexes, all},
+		{"analyze", (*loader).finish, all},
+	} {
+		due := slices.DeleteFunc(slices.Clone(phase.order), func(one *loader) bool { return one.journal.has(phase.name) })
+		if len(due) == 0 {
 			continue
 		}
-		l.report(func(p *Progress) { p.Phase = phase.name })
-		if err := phase.run(ctx, conn, judge); err != nil {
-			return err
-		}
-		if err := l.journal.note(ctx, conn, phase.name, nil); err != nil {
-			return err
+		l.report(func(p *Progress) {
+			if p.Phase = phase.name; phase.name == "data" {
+				p.Parts, p.BytesEstim = sizeOf(due)
+			}
+		})
+		for _, one := range due {
+			err := phase.run(one, ctx, one.conn, one.judge)
+			if err == nil {
+				err = one.journal.note(ctx, one.conn, phase.name, nil)
+			}
+			if err != nil {
+				return inDatabase(one.database, err)
+			}
 		}
 		l.cfg.Logger.Info("image load: phase complete", "phase", phase.name, "took", time.Since(began))
 	}
+	for _, one := range further {
+		for _, note := range one.notes {
+			l.notes = append(l.notes, fmt.Sprintf("database %q: %s", one.database, note))
+		}
+	}
 	return nil
+}
+
+func sizeOf(loaders []*loader) (parts int, bytes uint64) {
+	for _, l := range loaders {
+		for _, p := range l.m.Parts {
+			parts, bytes = parts+1, bytes+p.BytesEstimate
+		}
+	}
+	return parts, bytes
+}
+
+// begin has the database created, and connects to it.
+func (l *loader) begin(ctx context.Context) (err error) {
+	if l.cfg.Create != nil {
+		if err := l.cfg.Create(ctx, l.result()); err != nil {
+			return err
+		}
+	}
+	if l.conn, err = l.connect(ctx); err != nil {
+		return err
+	}
+	l.judge = &judgement{conn: l.conn, level: l.m.Level, views: []string{}}
+	for _, t := range l.m.Tables {
+		if t.MaterializedView {
+			l.judge.views = append(l.judge.views, quoted(t.Name))
+		}
+	}
+	if err = l.recall(ctx, l.conn, l.judge); err != nil {
+		pgsession.Close(l.conn)
+	}
+	return err
 }
 
 // schema creates everything except rows. Constraints are created on empty tables, where
@@ -364,7 +427,6 @@ func (l *loader) content(ctx context.Context, conn *pgx.Conn, judge *judgement) 
 	if _, err := l.client.Complete(ctx, &snapshotpb.CompleteRequest{Image: l.m.Image}); err != nil {
 		return fmt.Errorf("complete the image: %w", err)
 	}
-	l.completed.Store(true)
 	l.release()
 	if err := releaseFunctions(ctx, conn); err != nil {
 		return err
@@ -422,7 +484,7 @@ func (l *loader) report(change func(*Progress)) {
 }
 
 func (l *loader) result() Manifest {
-	out := Manifest{Slot: l.m.Slot, Base: l.m.Base, Shards: l.m.Shards, Earlier: l.m.Earlier, Incarnation: l.m.Incarnation, ClusterID: l.m.ClusterId, ServerVersionNum: l.m.ServerVersionNum, Database: databaseOf(l.m), Globals: l.globals, Notes: l.notes}
+	out := Manifest{Slot: l.m.Slot, Base: l.m.Base, Shards: l.m.Shards, Earlier: l.m.Earlier, Incarnation: l.m.Incarnation, ClusterID: l.m.ClusterId, ServerVersionNum: l.m.ServerVersionNum, Database: databaseOf(l.m), Globals: l.globals, Further: furtherOf(l.m.Further), Notes: l.notes}
 	for i, t := range l.m.Tables {
 		n := l.rows[i].Load()
 		out.Tables = append(out.Tables, Table{Schema: t.Name.Schema, Name: t.Name.Name, Rows: n})
@@ -452,7 +514,7 @@ func (l *loader) connect(ctx context.Context) (*pgx.Conn, error) {
 	settings := l.cfg.loadSettings()
 	maps.Copy(cfg.RuntimeParams, settings)
 	pgsession.DisableTimeouts(&cfg.Config)
-	cfg.RuntimeParams["application_name"] = "quorate snapshot"
+	cfg.RuntimeParams["application_name"] = SessionName
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
 	conn, err := pgsession.ConnectSearching(ctx, cfg, settings["search_path"])
 	if err != nil {
@@ -464,13 +526,11 @@ func (l *loader) connect(ctx context.Context) (*pgx.Conn, error) {
 // data fetches and loads all parts.
 func (l *loader) data(ctx context.Context) error {
 	order := make([]int, len(l.m.Parts))
-	var estimate uint64
 	for i, p := range l.m.Parts {
 		if int(p.Table) >= len(l.m.Tables) {
 			return fmt.Errorf("%w: part %d is of table %d of %d", ErrCorrupt, i+1, p.Table, len(l.m.Tables))
 		}
 		order[i] = i
-		estimate += p.BytesEstimate
 	}
 	// A live source lists first what may change soon. Else no large part should be left for the end.
 	if l.cfg.Resume != "" {
@@ -478,7 +538,6 @@ func (l *loader) data(ctx context.Context) error {
 			return l.m.Parts[order[a]].BytesEstimate > l.m.Parts[order[b]].BytesEstimate
 		})
 	}
-	l.report(func(p *Progress) { p.Parts, p.BytesEstim = len(order), estimate })
 	var next atomic.Int64
 	g, ctx := errgroup.WithContext(ctx)
 	for range min(l.cfg.Streams, len(order)) {

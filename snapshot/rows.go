@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
+	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/replay"
 	"quorate/snapshot/snapshotpb"
@@ -53,18 +56,20 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		return statusOf(fmt.Errorf("hold the database at a slot: %w", err))
 	}
 	defer exported.Release()
-	reader, err := replay.ConnectRows(ctx, exported.ConnString, exported.SnapshotName)
-	if err != nil {
+	if len(exported.Further) > 0 && !first.KnowsDatabases {
+		return errUnknowing
+	}
+	in := &rowSessions{}
+	defer in.close()
+	if err := in.enter(ctx, exported, 0); err != nil {
 		return statusOf(err)
 	}
-	defer reader.Close()
-	catalogs, err := (&image{exported: exported}).conn(ctx)
-	if err != nil {
-		return statusOf(err)
+	opened := &snapshotpb.RowsReply{Slot: exported.Slot, Shards: exported.Shards}
+	for _, f := range exported.Further {
+		opened.Further = append(opened.Further, &snapshotpb.FurtherDatabase{Id: uint64(f.ID), Name: f.Name})
 	}
-	defer pgsession.Close(catalogs)
 	s.cfg.Logger.Info("sending rows to another region", "slot", exported.Slot)
-	if err := stream.Send(&snapshotpb.RowsReply{Slot: exported.Slot, Shards: exported.Shards}); err != nil {
+	if err := stream.Send(opened); err != nil {
 		return err
 	}
 	for {
@@ -78,17 +83,20 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		if req.Table == nil {
 			return status.Error(codes.InvalidArgument, "no table given")
 		}
+		if err := in.enter(ctx, exported, entry.Database(req.Database)); err != nil {
+			return statusOf(err)
+		}
 		w := &rowsWriter{stream: stream}
-		n, err := reader.Copy(ctx, replay.RowsQuery{Schema: req.Table.Schema, Table: req.Table.Name, Columns: req.Columns, Key: req.Key, Values: req.Values}, w)
+		n, err := in.reader.Copy(ctx, replay.RowsQuery{Schema: req.Table.Schema, Table: req.Table.Name, Columns: req.Columns, Key: req.Key, Values: req.Values}, w)
 		var unfit *replay.UnfitError
 		if errors.As(err, &unfit) {
 			return status.Error(codes.OutOfRange, unfit.Why)
 		}
 		if err == nil {
-			err = unlock(ctx, catalogs) // a session learns of schema changes when it takes a new lock
+			err = unlock(ctx, in.catalogs) // a session learns of schema changes when it takes a new lock
 		}
 		if err == nil {
-			err = checkTables(ctx, catalogs, req.Table)
+			err = checkTables(ctx, in.catalogs, req.Table)
 		}
 		if err == nil {
 			err = w.flush()
@@ -99,6 +107,46 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		if err != nil {
 			return statusOf(err)
 		}
+	}
+}
+
+// rowSessions read rows in one database at a time.
+type rowSessions struct {
+	database entry.Database
+	reader   *replay.RowReader // nil: in none
+	catalogs *pgx.Conn
+}
+
+// enter moves the sessions to a database, unless they are there.
+func (s *rowSessions) enter(ctx context.Context, exported *Exported, id entry.Database) error {
+	if s.reader != nil && s.database == id {
+		return nil
+	}
+	s.close()
+	if id != 0 {
+		i := slices.IndexFunc(exported.Further, func(f Further) bool { return f.ID == id })
+		if i < 0 {
+			return status.Errorf(codes.NotFound, "there is no database %s at slot %d", id, exported.Slot)
+		}
+		exported = exported.in(exported.Further[i])
+	}
+	reader, err := replay.ConnectRows(ctx, exported.ConnString, exported.SnapshotName)
+	if err != nil {
+		return err
+	}
+	if s.catalogs, err = (&image{exported: exported}).conn(ctx); err != nil {
+		reader.Close()
+		return err
+	}
+	s.database, s.reader = id, reader
+	return nil
+}
+
+func (s *rowSessions) close() {
+	if s.reader != nil {
+		s.reader.Close()
+		pgsession.Close(s.catalogs)
+		s.reader = nil
 	}
 }
 
@@ -138,11 +186,13 @@ func (w *rowsWriter) flush() error {
 // Rows reads rows from another region's database, all at one slot. Only one goroutine
 // may use it.
 type Rows struct {
-	Slot   uint64
-	Shards []byte // as in Exported
+	Slot    uint64
+	Shards  []byte            // as in Exported
+	Further []FurtherDatabase // that exist at Slot
 
-	stream grpc.BidiStreamingClient[snapshotpb.RowsRequest, snapshotpb.RowsReply]
-	cancel context.CancelFunc
+	database entry.Database
+	stream   grpc.BidiStreamingClient[snapshotpb.RowsRequest, snapshotpb.RowsReply]
+	cancel   context.CancelFunc
 }
 
 // OpenRows makes the region behind client hold a snapshot of its database until Close,
@@ -155,12 +205,12 @@ func OpenRows(ctx context.Context, client grpc.ClientConnInterface, clusterID st
 		if r.stream, err = snapshotpb.NewSnapshotClient(client).Rows(ctx); err != nil {
 			return err
 		}
-		if err := r.stream.Send(&snapshotpb.RowsRequest{ClusterId: clusterID, Protocol: protocol}); err != nil && !errors.Is(err, io.EOF) {
+		if err := r.stream.Send(&snapshotpb.RowsRequest{ClusterId: clusterID, Protocol: protocol, KnowsDatabases: true}); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
 		reply, err := r.stream.Recv() // returns the error behind an EOF
 		if err == nil {
-			r.Slot, r.Shards = reply.Slot, reply.Shards
+			r.Slot, r.Shards, r.Further = reply.Slot, reply.Shards, furtherOf(reply.Further)
 		}
 		return err
 	}()
@@ -169,6 +219,14 @@ func OpenRows(ctx context.Context, client grpc.ClientConnInterface, clusterID st
 		return nil, fmt.Errorf("open rows: %w", err)
 	}
 	return r, nil
+}
+
+// In returns the same Rows for the tables of another database; 0 is the first. The two share their goroutine, and
+// are closed together. Going from one database to another costs the source two new sessions.
+func (r *Rows) In(id entry.Database) *Rows {
+	in := *r
+	in.database = id
+	return &in
 }
 
 // Copy writes the requested rows that exist, in COPY's text format, and returns their
@@ -185,7 +243,11 @@ func (r *Rows) Copy(_ context.Context, q replay.RowsQuery, w io.Writer) (int64, 
 }
 
 func (r *Rows) copy(q replay.RowsQuery, w io.Writer) (int64, error) {
-	err := r.stream.Send(&snapshotpb.RowsRequest{Table: &snapshotpb.Name{Schema: q.Schema, Name: q.Table}, Columns: q.Columns, Key: q.Key, Values: q.Values})
+	// A source of an earlier version would answer from the first database.
+	if r.database != 0 && !slices.ContainsFunc(r.Further, func(d FurtherDatabase) bool { return d.ID == r.database }) {
+		return 0, &replay.UnfitError{Why: fmt.Sprintf("the source has no database %s", r.database)}
+	}
+	err := r.stream.Send(&snapshotpb.RowsRequest{Database: uint64(r.database), Table: &snapshotpb.Name{Schema: q.Schema, Name: q.Table}, Columns: q.Columns, Key: q.Key, Values: q.Values})
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}

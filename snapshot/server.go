@@ -24,7 +24,7 @@ import (
 
 const (
 	protocol = 1
-	level    = 2 // of images: see snapshot.proto and levelLargeObjects
+	level    = levelDatabases // of images: see snapshot.proto
 )
 
 // ServerConfig configures the sending side.
@@ -52,12 +52,13 @@ type Server struct {
 	protectNext atomic.Bool // an image was voided, and no protected one has opened since
 
 	mu     sync.Mutex
+	open   int // streams of Open
 	images map[uint64]*image
 	last   uint64
 	rows   int // streams of Rows
 }
 
-// image is an open image. Only its field idle changes after creation.
+// image is an open image of one database. Only its fields completed and idle change after creation.
 type image struct {
 	exported *Exported
 	manifest *snapshotpb.Manifest
@@ -65,6 +66,10 @@ type image struct {
 	types    map[string]typeForm
 	ctx      context.Context // ends with the image
 	fetches  sync.WaitGroup
+
+	further   []*image    // of the first database's image
+	database  string      // the name of a further database
+	completed atomic.Bool // of a further database
 
 	protected bool
 	locked    *lockedTables // nil unless it is protected, and clients write
@@ -126,7 +131,7 @@ func (s *Server) admit(req interface {
 func (s *Server) Sending() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.images)
+	return s.open
 }
 
 // Open implements the service.
@@ -136,17 +141,17 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 	}
 	// Limiting the number of images limits the connections and the age of snapshots.
 	s.mu.Lock()
-	if len(s.images) >= s.cfg.ImagesMax {
+	if s.open >= s.cfg.ImagesMax {
 		s.mu.Unlock()
 		return status.Errorf(codes.ResourceExhausted, "%d images are being sent already", s.cfg.ImagesMax)
 	}
 	s.last++
 	id := s.last
-	s.images[id] = nil
+	s.open++
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
-		delete(s.images, id)
+		s.open--
 		s.mu.Unlock()
 	}()
 
@@ -161,19 +166,21 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 		return statusOf(fmt.Errorf("open an image: %w", err))
 	}
 	defer exported.Release()
-	img := &image{exported: exported, ctx: ctx, protected: protected, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: min(req.Level, level), Image: id, ClusterId: s.cfg.ClusterID,
-		Slot: exported.Slot, Base: exported.Base, Shards: exported.Shards, Earlier: exported.Earlier, Incarnation: exported.Incarnation}}
+	imageLevel := min(req.Level, levelLargeObjects)
+	if len(exported.Further) > 0 {
+		if imageLevel = levelDatabases; req.Level < imageLevel {
+			return errUnknowing
+		}
+	}
+	img := s.newImage(ctx, id, imageLevel, exported, protected)
 	defer func() {
 		cancel()
-		s.mu.Lock()
-		delete(s.images, id) // from here on no new fetch can begin
-		s.mu.Unlock()
-		img.fetches.Wait()
-		img.locked.release()
-		img.disconnect()
+		for _, one := range img.all() {
+			s.close(one)
+		}
 	}()
-	if err = s.survey(ctx, img); err == nil && protected && exported.Writable {
-		img.locked, err = s.lockTables(ctx, img)
+	if err = s.prepare(ctx, img); err == nil {
+		err = s.prepareFurther(ctx, img)
 	}
 	if err != nil {
 		return s.voided(ctx, protected, err)
@@ -182,9 +189,11 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 		s.protectNext.Store(false)
 	}
 	s.mu.Lock()
-	s.images[id] = img
+	for _, one := range img.all() {
+		s.images[one.manifest.Image] = one
+	}
 	s.mu.Unlock()
-	s.cfg.Logger.Info("sending an image to another region", "image", id, "slot", exported.Slot, "tables", len(img.manifest.Tables), "parts", len(img.manifest.Parts), "protected", protected)
+	s.cfg.Logger.Info("sending an image to another region", "image", id, "slot", exported.Slot, "databases", len(img.all()), "tables", len(img.manifest.Tables), "parts", len(img.manifest.Parts), "protected", protected)
 	if err := stream.Send(img.manifest); err != nil {
 		return err
 	}
@@ -194,6 +203,32 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 	case <-exported.Outgrown:
 		return status.Errorf(codes.Aborted, "image %d is void: the log that follows it would have filled the source's disk", id)
 	}
+}
+
+func (s *Server) newImage(ctx context.Context, id uint64, level uint32, exported *Exported, protected bool) *image {
+	return &image{exported: exported, ctx: ctx, protected: protected, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: level, Image: id, ClusterId: s.cfg.ClusterID,
+		Slot: exported.Slot, Base: exported.Base, Shards: exported.Shards, Earlier: exported.Earlier, Incarnation: exported.Incarnation}}
+}
+
+// all returns the image, and those of its further databases.
+func (img *image) all() []*image { return append([]*image{img}, img.further...) }
+
+// prepare makes the image of one database ready to be fetched.
+func (s *Server) prepare(ctx context.Context, img *image) (err error) {
+	if err = s.survey(ctx, img); err == nil && img.protected && img.exported.Writable {
+		img.locked, err = s.lockTables(ctx, img)
+	}
+	return err
+}
+
+// close ends the sessions of an image whose context has ended.
+func (s *Server) close(img *image) {
+	s.mu.Lock()
+	delete(s.images, img.manifest.Image) // from here on no new fetch can begin
+	s.mu.Unlock()
+	img.fetches.Wait()
+	img.locked.release()
+	img.disconnect()
 }
 
 // survey fills in the manifest of an image.
@@ -228,7 +263,7 @@ func (s *Server) use(id uint64) (*image, func(), error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	img := s.images[id]
-	if img == nil || img.ctx.Err() != nil {
+	if img == nil || img.ctx.Err() != nil || img.completed.Load() {
 		return nil, nil, status.Errorf(codes.NotFound, "image %d is not open", id)
 	}
 	img.fetches.Add(1)
@@ -258,7 +293,7 @@ func (s *Server) Fetch(req *snapshotpb.FetchRequest, stream grpc.ServerStreaming
 	case refused != nil:
 		return statusOf(refused)
 	case err != nil:
-		return s.voided(ctx, img.protected, err)
+		return s.voided(ctx, img.protected, img.named(err))
 	}
 	return w.close(rows)
 }
@@ -317,9 +352,17 @@ func (s *Server) Complete(ctx context.Context, req *snapshotpb.CompleteRequest) 
 		return nil, err
 	}
 	defer done()
+	for _, further := range img.further {
+		if !further.completed.Load() {
+			return nil, status.Errorf(codes.FailedPrecondition, "image %d is incomplete without database %q", req.Image, further.database)
+		}
+	}
 	img.locked.release() // a change that waits for them may hold a sequence that Verify reads
-	if err := img.checkTypes(ctx); err != nil {
-		return nil, s.voided(ctx, img.protected, fmt.Errorf("image %d is void: %w", req.Image, err))
+	if err = img.checkTypes(ctx); err == nil && img.database != "" {
+		err = img.completeFurther(ctx)
+	}
+	if err != nil {
+		return nil, s.voided(ctx, img.protected, fmt.Errorf("image %d is void: %w", req.Image, img.named(err)))
 	}
 	if img.exported.Verify != nil {
 		err = img.exported.Verify(ctx)
@@ -392,7 +435,7 @@ func (img *image) connect(ctx context.Context, mode pgx.TxAccessMode) (*pgx.Conn
 		cfg.RuntimeParams[k] = v
 	}
 	pgsession.DisableTimeouts(&cfg.Config)
-	cfg.RuntimeParams["application_name"] = "quorate snapshot"
+	cfg.RuntimeParams["application_name"] = SessionName
 	conn, err := pgsession.Connect(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)

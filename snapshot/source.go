@@ -29,6 +29,9 @@ type Exported struct {
 	BinDir       string // of PostgreSQL's programs, of the server's version; "" means ServerConfig's
 	Writable     bool   // clients write to the database, not only replay
 
+	// Further are the server's further databases, at the same slot.
+	Further []Further
+
 	// Verify, if set, is called when everything was delivered, before the receiver may
 	// use it. An error makes the image void: an image of a leader contains transactions
 	// that may turn out not to be effective.
@@ -37,7 +40,7 @@ type Exported struct {
 	Outgrown <-chan struct{}
 	// FreeLog, if set, tells the source that the receiver does not need that log. It may be called again.
 	FreeLog func()
-	// Release ends the snapshot. Call it once.
+	// Release ends the snapshot, and those of Further. Call it once.
 	Release func()
 }
 

@@ -77,7 +77,7 @@ type OpenRequest struct {
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Protocol  uint32                 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	// What the caller can load. 0: tables in binary format without their generated
-	// columns. 1: also all that the fields of level 1 say.
+	// columns. 1: also all that the fields of level 1 say. 2: large objects. 3: further databases.
 	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -162,16 +162,17 @@ type Manifest struct {
 	Globals       []byte        `protobuf:"bytes,23,opt,name=globals,proto3" json:"globals,omitempty"`                                   // level 1: roles, settings and the database's owner and grants, as package globals writes them
 	// Level 1: archives of pg_dump --binary-upgrade with the tables whose columns would
 	// get another order if they were created from part 0. Older callers take them from there.
-	Ordered         [][]byte        `protobuf:"bytes,24,rep,name=ordered,proto3" json:"ordered,omitempty"`
-	BeforeOrdered   []*CatalogEntry `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"`       // sequences that defaults in ordered name
-	Shards          []byte          `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                          // where the logs of other shards go on; only passed on
-	Earlier         []byte          `protobuf:"bytes,34,opt,name=earlier,proto3" json:"earlier,omitempty"`                                        // the logs that are needed from before the image; only passed on
-	Types           []*TypeNumbers  `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`                                            // older callers let their server choose
-	Members         []*Member       `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                        // the tables, views and sequences of extensions
-	MemberArchive   []byte          `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"`       // of pg_dump --binary-upgrade, with the definitions of these
-	GivenIdentities []*Name         `protobuf:"bytes,31,rep,name=given_identities,json=givenIdentities,proto3" json:"given_identities,omitempty"` // tables whose REPLICA IDENTITY FULL is Quorate's, not their owner's
-	Undumped        []*Property     `protobuf:"bytes,32,rep,name=undumped,proto3" json:"undumped,omitempty"`                                      // what the archive of the schema may restore wrongly
-	Unfinished      []string        `protobuf:"bytes,33,rep,name=unfinished,proto3" json:"unfinished,omitempty"`                                  // invalid indexes and pending detachments, as quorate.table_state writes them
+	Ordered         [][]byte           `protobuf:"bytes,24,rep,name=ordered,proto3" json:"ordered,omitempty"`
+	BeforeOrdered   []*CatalogEntry    `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"`       // sequences that defaults in ordered name
+	Shards          []byte             `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                          // where the logs of other shards go on; only passed on
+	Earlier         []byte             `protobuf:"bytes,34,opt,name=earlier,proto3" json:"earlier,omitempty"`                                        // the logs that are needed from before the image; only passed on
+	Types           []*TypeNumbers     `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`                                            // older callers let their server choose
+	Members         []*Member          `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                        // the tables, views and sequences of extensions
+	MemberArchive   []byte             `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"`       // of pg_dump --binary-upgrade, with the definitions of these
+	GivenIdentities []*Name            `protobuf:"bytes,31,rep,name=given_identities,json=givenIdentities,proto3" json:"given_identities,omitempty"` // tables whose REPLICA IDENTITY FULL is Quorate's, not their owner's
+	Undumped        []*Property        `protobuf:"bytes,32,rep,name=undumped,proto3" json:"undumped,omitempty"`                                      // what the archive of the schema may restore wrongly
+	Unfinished      []string           `protobuf:"bytes,33,rep,name=unfinished,proto3" json:"unfinished,omitempty"`                                  // invalid indexes and pending detachments, as quorate.table_state writes them
+	Further         []*FurtherDatabase `protobuf:"bytes,35,rep,name=further,proto3" json:"further,omitempty"`                                        // level 3, which an image has only if there are any
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -437,6 +438,75 @@ func (x *Manifest) GetUnfinished() []string {
 	return nil
 }
 
+func (x *Manifest) GetFurther() []*FurtherDatabase {
+	if x != nil {
+		return x.Further
+	}
+	return nil
+}
+
+// FurtherDatabase is a replicated database beside the first one, at the same slot.
+type FurtherDatabase struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// It has its own image for Fetch and Complete, and the same place in the logs. Absent in RowsReply.
+	Manifest      *Manifest `protobuf:"bytes,3,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FurtherDatabase) Reset() {
+	*x = FurtherDatabase{}
+	mi := &file_snapshot_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FurtherDatabase) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FurtherDatabase) ProtoMessage() {}
+
+func (x *FurtherDatabase) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshot_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FurtherDatabase.ProtoReflect.Descriptor instead.
+func (*FurtherDatabase) Descriptor() ([]byte, []int) {
+	return file_snapshot_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *FurtherDatabase) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *FurtherDatabase) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FurtherDatabase) GetManifest() *Manifest {
+	if x != nil {
+		return x.Manifest
+	}
+	return nil
+}
+
 // Property is one fact about a relation, or about its column, constraint or trigger of that name.
 type Property struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -450,7 +520,7 @@ type Property struct {
 
 func (x *Property) Reset() {
 	*x = Property{}
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -462,7 +532,7 @@ func (x *Property) String() string {
 func (*Property) ProtoMessage() {}
 
 func (x *Property) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -475,7 +545,7 @@ func (x *Property) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Property.ProtoReflect.Descriptor instead.
 func (*Property) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{2}
+	return file_snapshot_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Property) GetKind() string {
@@ -516,7 +586,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -528,7 +598,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,7 +611,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{3}
+	return file_snapshot_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Member) GetName() *Name {
@@ -570,7 +640,7 @@ type TypeNumbers struct {
 
 func (x *TypeNumbers) Reset() {
 	*x = TypeNumbers{}
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -582,7 +652,7 @@ func (x *TypeNumbers) String() string {
 func (*TypeNumbers) ProtoMessage() {}
 
 func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -595,7 +665,7 @@ func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TypeNumbers.ProtoReflect.Descriptor instead.
 func (*TypeNumbers) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TypeNumbers) GetName() *Name {
@@ -625,7 +695,7 @@ type Locale struct {
 
 func (x *Locale) Reset() {
 	*x = Locale{}
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -637,7 +707,7 @@ func (x *Locale) String() string {
 func (*Locale) ProtoMessage() {}
 
 func (x *Locale) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -650,7 +720,7 @@ func (x *Locale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locale.ProtoReflect.Descriptor instead.
 func (*Locale) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Locale) GetProvider() string {
@@ -691,7 +761,7 @@ type SearchPath struct {
 
 func (x *SearchPath) Reset() {
 	*x = SearchPath{}
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -703,7 +773,7 @@ func (x *SearchPath) String() string {
 func (*SearchPath) ProtoMessage() {}
 
 func (x *SearchPath) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -716,7 +786,7 @@ func (x *SearchPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchPath.ProtoReflect.Descriptor instead.
 func (*SearchPath) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SearchPath) GetRole() string {
@@ -743,7 +813,7 @@ type Name struct {
 
 func (x *Name) Reset() {
 	*x = Name{}
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +825,7 @@ func (x *Name) String() string {
 func (*Name) ProtoMessage() {}
 
 func (x *Name) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +838,7 @@ func (x *Name) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Name.ProtoReflect.Descriptor instead.
 func (*Name) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Name) GetSchema() string {
@@ -795,7 +865,7 @@ type Collation struct {
 
 func (x *Collation) Reset() {
 	*x = Collation{}
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +877,7 @@ func (x *Collation) String() string {
 func (*Collation) ProtoMessage() {}
 
 func (x *Collation) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +890,7 @@ func (x *Collation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collation.ProtoReflect.Descriptor instead.
 func (*Collation) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Collation) GetName() *Name {
@@ -849,7 +919,7 @@ type Extension struct {
 
 func (x *Extension) Reset() {
 	*x = Extension{}
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +931,7 @@ func (x *Extension) String() string {
 func (*Extension) ProtoMessage() {}
 
 func (x *Extension) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +944,7 @@ func (x *Extension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extension.ProtoReflect.Descriptor instead.
 func (*Extension) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Extension) GetName() string {
@@ -922,7 +992,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +1004,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +1017,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Table) GetName() *Name {
@@ -1023,7 +1093,7 @@ type Part struct {
 
 func (x *Part) Reset() {
 	*x = Part{}
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1105,7 @@ func (x *Part) String() string {
 func (*Part) ProtoMessage() {}
 
 func (x *Part) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1118,7 @@ func (x *Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Part.ProtoReflect.Descriptor instead.
 func (*Part) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Part) GetTable() uint32 {
@@ -1076,7 +1146,7 @@ type Sequence struct {
 
 func (x *Sequence) Reset() {
 	*x = Sequence{}
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1088,7 +1158,7 @@ func (x *Sequence) String() string {
 func (*Sequence) ProtoMessage() {}
 
 func (x *Sequence) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1101,7 +1171,7 @@ func (x *Sequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sequence.ProtoReflect.Descriptor instead.
 func (*Sequence) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Sequence) GetName() *Name {
@@ -1135,7 +1205,7 @@ type CatalogEntry struct {
 
 func (x *CatalogEntry) Reset() {
 	*x = CatalogEntry{}
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1147,7 +1217,7 @@ func (x *CatalogEntry) String() string {
 func (*CatalogEntry) ProtoMessage() {}
 
 func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1160,7 +1230,7 @@ func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogEntry.ProtoReflect.Descriptor instead.
 func (*CatalogEntry) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CatalogEntry) GetCatalog() uint32 {
@@ -1187,7 +1257,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1269,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1282,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FetchRequest) GetImage() uint64 {
@@ -1245,7 +1315,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1327,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1340,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Chunk) GetIndex() uint64 {
@@ -1338,7 +1408,7 @@ type CompleteRequest struct {
 
 func (x *CompleteRequest) Reset() {
 	*x = CompleteRequest{}
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1420,7 @@ func (x *CompleteRequest) String() string {
 func (*CompleteRequest) ProtoMessage() {}
 
 func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1433,7 @@ func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteRequest.ProtoReflect.Descriptor instead.
 func (*CompleteRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CompleteRequest) GetImage() uint64 {
@@ -1381,7 +1451,7 @@ type CompleteResponse struct {
 
 func (x *CompleteResponse) Reset() {
 	*x = CompleteResponse{}
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1463,7 @@ func (x *CompleteResponse) String() string {
 func (*CompleteResponse) ProtoMessage() {}
 
 func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,24 +1476,26 @@ func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteResponse.ProtoReflect.Descriptor instead.
 func (*CompleteResponse) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 type RowsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // first request, which asks for nothing else
-	Protocol      uint32                 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`                   // first request
-	Table         *Name                  `protobuf:"bytes,3,opt,name=table,proto3" json:"table,omitempty"`
-	Columns       []string               `protobuf:"bytes,4,rep,name=columns,proto3" json:"columns,omitempty"` // what is read of a row
-	Key           []string               `protobuf:"bytes,5,rep,name=key,proto3" json:"key,omitempty"`         // of them, those that identify it
-	Values        [][]byte               `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`   // of the keys in text form, one key after the other
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId      string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // first request, which asks for nothing else
+	Protocol       uint32                 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`                   // first request
+	Table          *Name                  `protobuf:"bytes,3,opt,name=table,proto3" json:"table,omitempty"`
+	Columns        []string               `protobuf:"bytes,4,rep,name=columns,proto3" json:"columns,omitempty"`                                      // what is read of a row
+	Key            []string               `protobuf:"bytes,5,rep,name=key,proto3" json:"key,omitempty"`                                              // of them, those that identify it
+	Values         [][]byte               `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`                                        // of the keys in text form, one key after the other
+	KnowsDatabases bool                   `protobuf:"varint,7,opt,name=knows_databases,json=knowsDatabases,proto3" json:"knows_databases,omitempty"` // first request
+	Database       uint64                 `protobuf:"fixed64,8,opt,name=database,proto3" json:"database,omitempty"`                                  // of the table: one that the first answer lists, or 0 for the first database
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RowsRequest) Reset() {
 	*x = RowsRequest{}
-	mi := &file_snapshot_proto_msgTypes[18]
+	mi := &file_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1507,7 @@ func (x *RowsRequest) String() string {
 func (*RowsRequest) ProtoMessage() {}
 
 func (x *RowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[18]
+	mi := &file_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1520,7 @@ func (x *RowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsRequest.ProtoReflect.Descriptor instead.
 func (*RowsRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RowsRequest) GetClusterId() string {
@@ -1493,6 +1565,20 @@ func (x *RowsRequest) GetValues() [][]byte {
 	return nil
 }
 
+func (x *RowsRequest) GetKnowsDatabases() bool {
+	if x != nil {
+		return x.KnowsDatabases
+	}
+	return false
+}
+
+func (x *RowsRequest) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
 type RowsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Slot          uint64                 `protobuf:"varint,1,opt,name=slot,proto3" json:"slot,omitempty"` // first answer
@@ -1501,13 +1587,14 @@ type RowsReply struct {
 	Rows          uint64                 `protobuf:"varint,4,opt,name=rows,proto3" json:"rows,omitempty"`
 	Checksum      uint32                 `protobuf:"fixed32,5,opt,name=checksum,proto3" json:"checksum,omitempty"` // CRC-32C of all data of the request
 	Shards        []byte                 `protobuf:"bytes,6,opt,name=shards,proto3" json:"shards,omitempty"`       // first answer: as in Manifest
+	Further       []*FurtherDatabase     `protobuf:"bytes,7,rep,name=further,proto3" json:"further,omitempty"`     // first answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RowsReply) Reset() {
 	*x = RowsReply{}
-	mi := &file_snapshot_proto_msgTypes[19]
+	mi := &file_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1519,7 +1606,7 @@ func (x *RowsReply) String() string {
 func (*RowsReply) ProtoMessage() {}
 
 func (x *RowsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[19]
+	mi := &file_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1532,7 +1619,7 @@ func (x *RowsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsReply.ProtoReflect.Descriptor instead.
 func (*RowsReply) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RowsReply) GetSlot() uint64 {
@@ -1577,6 +1664,13 @@ func (x *RowsReply) GetShards() []byte {
 	return nil
 }
 
+func (x *RowsReply) GetFurther() []*FurtherDatabase {
+	if x != nil {
+		return x.Further
+	}
+	return nil
+}
+
 var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
@@ -1586,8 +1680,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xfd\n" +
-	"\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\xbd\v\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\x04R\x05image\x12\x1d\n" +
@@ -1629,7 +1722,12 @@ const file_snapshot_proto_rawDesc = "" +
 	"\bundumped\x18  \x03(\v2\x1d.quorate.snapshot.v1.PropertyR\bundumped\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18! \x03(\tR\n" +
-	"unfinished\"\x7f\n" +
+	"unfinished\x12>\n" +
+	"\afurther\x18# \x03(\v2$.quorate.snapshot.v1.FurtherDatabaseR\afurther\"p\n" +
+	"\x0fFurtherDatabase\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x129\n" +
+	"\bmanifest\x18\x03 \x01(\v2\x1d.quorate.snapshot.v1.ManifestR\bmanifest\"\x7f\n" +
 	"\bProperty\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x125\n" +
 	"\brelation\x18\x02 \x01(\v2\x19.quorate.snapshot.v1.NameR\brelation\x12\x12\n" +
@@ -1698,7 +1796,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"totalBytes\"'\n" +
 	"\x0fCompleteRequest\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\x04R\x05image\"\x12\n" +
-	"\x10CompleteResponse\"\xbd\x01\n" +
+	"\x10CompleteResponse\"\x82\x02\n" +
 	"\vRowsRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
@@ -1706,14 +1804,17 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05table\x18\x03 \x01(\v2\x19.quorate.snapshot.v1.NameR\x05table\x12\x18\n" +
 	"\acolumns\x18\x04 \x03(\tR\acolumns\x12\x10\n" +
 	"\x03key\x18\x05 \x03(\tR\x03key\x12\x16\n" +
-	"\x06values\x18\x06 \x03(\fR\x06values\"\x8f\x01\n" +
+	"\x06values\x18\x06 \x03(\fR\x06values\x12'\n" +
+	"\x0fknows_databases\x18\a \x01(\bR\x0eknowsDatabases\x12\x1a\n" +
+	"\bdatabase\x18\b \x01(\x06R\bdatabase\"\xcf\x01\n" +
 	"\tRowsReply\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\x04R\x04slot\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\bR\x04last\x12\x12\n" +
 	"\x04rows\x18\x04 \x01(\x04R\x04rows\x12\x1a\n" +
 	"\bchecksum\x18\x05 \x01(\aR\bchecksum\x12\x16\n" +
-	"\x06shards\x18\x06 \x01(\fR\x06shards*#\n" +
+	"\x06shards\x18\x06 \x01(\fR\x06shards\x12>\n" +
+	"\afurther\x18\a \x03(\v2$.quorate.snapshot.v1.FurtherDatabaseR\afurther*#\n" +
 	"\x05Codec\x12\b\n" +
 	"\x04NONE\x10\x00\x12\x06\n" +
 	"\x02S2\x10\x01\x12\b\n" +
@@ -1737,67 +1838,71 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_snapshot_proto_goTypes = []any{
 	(Codec)(0),               // 0: quorate.snapshot.v1.Codec
 	(*OpenRequest)(nil),      // 1: quorate.snapshot.v1.OpenRequest
 	(*Manifest)(nil),         // 2: quorate.snapshot.v1.Manifest
-	(*Property)(nil),         // 3: quorate.snapshot.v1.Property
-	(*Member)(nil),           // 4: quorate.snapshot.v1.Member
-	(*TypeNumbers)(nil),      // 5: quorate.snapshot.v1.TypeNumbers
-	(*Locale)(nil),           // 6: quorate.snapshot.v1.Locale
-	(*SearchPath)(nil),       // 7: quorate.snapshot.v1.SearchPath
-	(*Name)(nil),             // 8: quorate.snapshot.v1.Name
-	(*Collation)(nil),        // 9: quorate.snapshot.v1.Collation
-	(*Extension)(nil),        // 10: quorate.snapshot.v1.Extension
-	(*Table)(nil),            // 11: quorate.snapshot.v1.Table
-	(*Part)(nil),             // 12: quorate.snapshot.v1.Part
-	(*Sequence)(nil),         // 13: quorate.snapshot.v1.Sequence
-	(*CatalogEntry)(nil),     // 14: quorate.snapshot.v1.CatalogEntry
-	(*FetchRequest)(nil),     // 15: quorate.snapshot.v1.FetchRequest
-	(*Chunk)(nil),            // 16: quorate.snapshot.v1.Chunk
-	(*CompleteRequest)(nil),  // 17: quorate.snapshot.v1.CompleteRequest
-	(*CompleteResponse)(nil), // 18: quorate.snapshot.v1.CompleteResponse
-	(*RowsRequest)(nil),      // 19: quorate.snapshot.v1.RowsRequest
-	(*RowsReply)(nil),        // 20: quorate.snapshot.v1.RowsReply
+	(*FurtherDatabase)(nil),  // 3: quorate.snapshot.v1.FurtherDatabase
+	(*Property)(nil),         // 4: quorate.snapshot.v1.Property
+	(*Member)(nil),           // 5: quorate.snapshot.v1.Member
+	(*TypeNumbers)(nil),      // 6: quorate.snapshot.v1.TypeNumbers
+	(*Locale)(nil),           // 7: quorate.snapshot.v1.Locale
+	(*SearchPath)(nil),       // 8: quorate.snapshot.v1.SearchPath
+	(*Name)(nil),             // 9: quorate.snapshot.v1.Name
+	(*Collation)(nil),        // 10: quorate.snapshot.v1.Collation
+	(*Extension)(nil),        // 11: quorate.snapshot.v1.Extension
+	(*Table)(nil),            // 12: quorate.snapshot.v1.Table
+	(*Part)(nil),             // 13: quorate.snapshot.v1.Part
+	(*Sequence)(nil),         // 14: quorate.snapshot.v1.Sequence
+	(*CatalogEntry)(nil),     // 15: quorate.snapshot.v1.CatalogEntry
+	(*FetchRequest)(nil),     // 16: quorate.snapshot.v1.FetchRequest
+	(*Chunk)(nil),            // 17: quorate.snapshot.v1.Chunk
+	(*CompleteRequest)(nil),  // 18: quorate.snapshot.v1.CompleteRequest
+	(*CompleteResponse)(nil), // 19: quorate.snapshot.v1.CompleteResponse
+	(*RowsRequest)(nil),      // 20: quorate.snapshot.v1.RowsRequest
+	(*RowsReply)(nil),        // 21: quorate.snapshot.v1.RowsReply
 }
 var file_snapshot_proto_depIdxs = []int32{
-	9,  // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
-	10, // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
-	11, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
-	12, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
-	13, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
-	8,  // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
-	14, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
-	6,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
-	7,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
-	14, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
-	5,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
-	4,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
-	8,  // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
-	3,  // 13: quorate.snapshot.v1.Manifest.undumped:type_name -> quorate.snapshot.v1.Property
-	8,  // 14: quorate.snapshot.v1.Property.relation:type_name -> quorate.snapshot.v1.Name
-	8,  // 15: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
-	8,  // 16: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
-	8,  // 17: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
-	8,  // 18: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
-	8,  // 19: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
-	8,  // 20: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
-	0,  // 21: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
-	8,  // 22: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
-	1,  // 23: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
-	15, // 24: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
-	17, // 25: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
-	19, // 26: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
-	2,  // 27: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
-	16, // 28: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
-	18, // 29: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
-	20, // 30: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
-	27, // [27:31] is the sub-list for method output_type
-	23, // [23:27] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	10, // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
+	11, // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
+	12, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
+	13, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
+	14, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
+	9,  // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
+	15, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
+	7,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
+	8,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
+	15, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
+	6,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
+	5,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
+	9,  // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
+	4,  // 13: quorate.snapshot.v1.Manifest.undumped:type_name -> quorate.snapshot.v1.Property
+	3,  // 14: quorate.snapshot.v1.Manifest.further:type_name -> quorate.snapshot.v1.FurtherDatabase
+	2,  // 15: quorate.snapshot.v1.FurtherDatabase.manifest:type_name -> quorate.snapshot.v1.Manifest
+	9,  // 16: quorate.snapshot.v1.Property.relation:type_name -> quorate.snapshot.v1.Name
+	9,  // 17: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
+	9,  // 18: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
+	9,  // 19: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
+	9,  // 20: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
+	9,  // 21: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
+	9,  // 22: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
+	0,  // 23: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
+	9,  // 24: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
+	3,  // 25: quorate.snapshot.v1.RowsReply.further:type_name -> quorate.snapshot.v1.FurtherDatabase
+	1,  // 26: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
+	16, // 27: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
+	18, // 28: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
+	20, // 29: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
+	2,  // 30: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
+	17, // 31: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
+	19, // 32: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
+	21, // 33: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
+	30, // [30:34] is the sub-list for method output_type
+	26, // [26:30] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1811,7 +1916,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

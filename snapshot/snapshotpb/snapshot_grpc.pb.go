@@ -38,7 +38,8 @@ type SnapshotClient interface {
 	// format archive of pg_dump; the others are COPY streams.
 	Fetch(ctx context.Context, in *FetchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error)
 	// Complete says that every part has arrived, and asks whether the image holds
-	// good. An image taken where transactions were not yet effective may not.
+	// good. An image taken where transactions were not yet effective may not. The
+	// images of further databases are completed before that of the first.
 	Complete(ctx context.Context, in *CompleteRequest, opts ...grpc.CallOption) (*CompleteResponse, error)
 	// Rows holds the database as it is at one slot, which the first answer names,
 	// until the caller ends the stream, and reads rows of it by key: each request
@@ -126,7 +127,8 @@ type SnapshotServer interface {
 	// format archive of pg_dump; the others are COPY streams.
 	Fetch(*FetchRequest, grpc.ServerStreamingServer[Chunk]) error
 	// Complete says that every part has arrived, and asks whether the image holds
-	// good. An image taken where transactions were not yet effective may not.
+	// good. An image taken where transactions were not yet effective may not. The
+	// images of further databases are completed before that of the first.
 	Complete(context.Context, *CompleteRequest) (*CompleteResponse, error)
 	// Rows holds the database as it is at one slot, which the first answer names,
 	// until the caller ends the stream, and reads rows of it by key: each request
