@@ -142,6 +142,9 @@ func printEntry(w io.Writer, v admin.EntryView) error {
 		number = fmt.Sprint(v.Number)
 	}
 	var what []string
+	if v.DatabaseID != "" {
+		what = append(what, "in database "+printable(cmp.Or(v.Database, v.DatabaseID)))
+	}
 	for _, t := range v.Tables {
 		what = append(what, fmt.Sprintf("%s: %d", t.Table, t.Rows))
 	}

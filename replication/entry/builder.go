@@ -161,3 +161,10 @@ func (b *Builder) HasMessages() bool { return b.messages }
 
 // Changes returns how many changes, as Header counts them, were added since Begin.
 func (b *Builder) Changes() uint32 { return b.changes }
+
+// AppendMessage appends a transactional logical message to a body.
+func AppendMessage(body []byte, prefix string, content []byte) []byte {
+	raw := append([]byte{'M', 1, 0, 0, 0, 0, 0, 0, 0, 0}, prefix...) // it has no LSN
+	raw = append(binary.BigEndian.AppendUint32(append(raw, 0), uint32(len(content))), content...)
+	return append(binary.AppendUvarint(body, uint64(len(raw))), raw...)
+}

@@ -10,6 +10,9 @@ import (
 // one gets a random number when it is created.
 type Database uint64
 
+// FirstDatabase is the one that postgres.dsn names.
+const FirstDatabase Database = 0
+
 // DatabasePrefix is the prefix of the messages that create, rename and drop further databases; see
 // catalog.DatabaseChange. They are in transactions of the first database. DatabaseCommand names them.
 const (

@@ -41,7 +41,7 @@ func (o Op) String() string {
 // of the whole row. "unchanged" names columns whose large values the publisher
 // did not send since the update left them alone; they are missing from "new".
 // Content that is not UTF-8 is given as "content_base64" instead, and in place of
-// that with GlobalsPrefix, which holds secrets, stands its length.
+// that with GlobalsPrefix or DatabasePrefix, which hold secrets, stands its length.
 func (c *Change) AppendJSON(dst []byte) []byte {
 	dst = append(dst, `{"op":"`...)
 	dst = append(dst, c.Op.String()...)
@@ -89,7 +89,7 @@ func (c *Change) AppendJSON(dst []byte) []byte {
 	case Message:
 		dst = append(dst, `,"prefix":`...)
 		dst = appendString(dst, []byte(c.Prefix))
-		if c.Prefix == GlobalsPrefix {
+		if c.Prefix == GlobalsPrefix || c.Prefix == DatabasePrefix {
 			return fmt.Appendf(dst, `,"omitted":{"content":%d}}`, len(c.Content))
 		}
 		if utf8.Valid(c.Content) {

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"quorate/paxosgroup"
+	"quorate/replication/entry"
 )
 
 // Backend supplies the information and performs the actions of the service. Its methods
@@ -101,6 +102,9 @@ type LogEntry struct {
 	Trace       string // trace id in hex; empty: none
 	Changes     []string
 	Detail      string // anything else: members, marks, a fragment's number
+
+	Database     entry.Database
+	DatabaseName string // of a further database, as it is called now; empty if this region does not have it
 }
 
 // Verdict says in a word whether the entry is effective.

@@ -95,6 +95,9 @@ type EntryView struct {
 	Trace       string      `json:"trace"`
 	Detail      string      `json:"detail"`
 	Changes     []string    `json:"changes,omitempty"`
+	// DatabaseID is set in an entry of a further database. Database is its present name, if the region knows one.
+	DatabaseID string `json:"database_id,omitempty"`
+	Database   string `json:"database,omitempty"`
 }
 
 // TableView is the number of rows that an entry changes in one table.
@@ -124,6 +127,9 @@ func EntryViewOf(e *adminpb.LogEntry) EntryView {
 	if e.GetTime() != nil {
 		t := e.GetTime().AsTime()
 		v.Time = &t
+	}
+	if e.GetDatabase() != 0 {
+		v.DatabaseID, v.Database = fmt.Sprintf("%016x", e.GetDatabase()), e.GetDatabaseName()
 	}
 	for _, t := range e.GetTables() {
 		v.Tables = append(v.Tables, TableView{Table: t.GetTable(), Rows: t.GetRows()})

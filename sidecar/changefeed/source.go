@@ -11,7 +11,7 @@ import (
 	"quorate/sidecar/shardlog"
 )
 
-// source reads a shard's log for its publisher.
+// source reads a shard's log for its publisher. The feed has the first database alone.
 type source struct{ shard *shard.Shard }
 
 // Read implements feed.Source.
@@ -21,7 +21,7 @@ func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 	if base := max(group.Status().Base, s.shard.RecoveredAt()); paxosgroup.Slot(from) <= base {
 		return feed.Batch{}, &feed.CutError{Base: uint64(base)}
 	}
-	reader := shardlog.NewReader(group, paxosgroup.Slot(from))
+	reader := shardlog.NewDatabaseReader(group, paxosgroup.Slot(from), entry.FirstDatabase)
 	entries, err := reader.Next(ctx, 1<<20)
 	if cut, ok := errors.AsType[*shardlog.TruncatedError](err); ok {
 		return feed.Batch{}, &feed.CutError{Base: uint64(cut.Base)}

@@ -1,6 +1,7 @@
 package replicationslots
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -26,8 +27,15 @@ type Admission struct {
 	replication bool
 }
 
-// Admit decides about a client of listen.postgres that asks for the replicated database. It returns nil if the
-// role's slots are those of a server, as for every role that was not allowed.
+// FurtherError refuses a consumer that asks for a further database.
+type FurtherError struct{ First string }
+
+func (e *FurtherError) Error() string {
+	return fmt.Sprintf("the cluster's replication slots exist only in its first database, %q", e.First)
+}
+
+// Admit decides about a client of listen.postgres that asks for a replicated database. It returns nil if the
+// role's slots are those of a server, as for every role that was not allowed, and in every further database.
 func (s *Service) Admit(ctx context.Context, parameters map[string]string) (*Admission, error) {
 	a := &Admission{service: s, role: parameters["user"], replication: parameters["replication"] == "database"}
 	r := s.journal.cached() // no application waits for the registry
@@ -41,6 +49,12 @@ func (s *Service) Admit(ctx context.Context, parameters map[string]string) (*Adm
 	}
 	g, allowed := r.Roles[a.role]
 	if !allowed || !a.replication && pgwire.IsReplication(parameters) {
+		return nil, nil
+	}
+	if first := s.cfg.Database.DatabaseName(); cmp.Or(parameters["database"], a.role) != first {
+		if a.replication { // its server would only say that the slot does not exist
+			return nil, &FurtherError{First: first}
+		}
 		return nil, nil
 	}
 	if err := s.show(ctx); err != nil { // the session must not find PostgreSQL's own view

@@ -129,7 +129,7 @@ func (s *source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 
 // read reads a batch of one log, between two slots. It has the items that walsend.Config asks for.
 func (s *source) read(ctx context.Context, log shardlog.Group, first, last, offset paxosgroup.Slot) (feed.Batch, error) {
-	reader := shardlog.NewReader(log, first)
+	reader := shardlog.NewDatabaseReader(log, first, entry.FirstDatabase)
 	entries, err := reader.Next(ctx, batchBytes)
 	if err != nil {
 		return feed.Batch{}, explain(err, offset)
@@ -142,6 +142,7 @@ func (s *source) read(ctx context.Context, log shardlog.Group, first, last, offs
 		item := feed.Item{Slot: uint64(e.Slot + offset), Region: e.Entry.Region, Incarnation: uint64(e.Entry.Incarnation), Payload: e.Payload}
 		switch kind := e.Payload.Type; {
 		case e.Verdict == paxosgroup.Effective && e.Entry.Kind == paxosgroup.KindOpening:
+		case e.Foreign.IsCommit(): // like an opening, it says only that earlier fragments were given up
 		case !e.IsData():
 			continue
 		case kind == entry.TypeFragment:

@@ -40,3 +40,22 @@ func TestOnlyEffectiveTransactionsAreRead(t *testing.T) {
 		t.Errorf("got %+v, %v; want the transaction with number 103", b, err)
 	}
 }
+
+// A commit of a further database shows nothing, but ends the fragments that precede it.
+func TestFurtherDatabasesAreNotRead(t *testing.T) {
+	var log chosenLog
+	further := entry.Header{Database: 7}
+	for _, p := range []entry.Payload{
+		{Type: entry.TypeMarks, Header: further, Marks: []entry.Mark{{Schema: "public", Name: "ids", Value: 1}}},
+		{Type: entry.TypeTransaction, Header: further},
+	} {
+		log.entries = append(log.entries, paxosgroup.Delivered{
+			Slot: paxosgroup.Slot(len(log.entries) + 1), Verdict: paxosgroup.Effective, Entry: paxosgroup.Entry{Kind: paxosgroup.KindData, Payload: p.Append(nil)},
+		})
+	}
+	s := &source{delivered: func(number uint64) { t.Errorf("transaction %d is delivered", number) }}
+	b, err := s.read(t.Context(), log, 1, 2, 0)
+	if err != nil || len(b.Items) != 1 || b.Items[0].Slot != 2 || b.Items[0].Payload.Type != 0 || b.Next != 3 {
+		t.Errorf("got %+v, %v; want an empty item in slot 2", b, err)
+	}
+}

@@ -296,6 +296,9 @@ func (s *survey) take(group paxosgroup.GroupID, l *surveyed, d paxosgroup.Delive
 	case p.Type == entry.TypePlacement:
 		s.placements = append(s.placements, Placement{group, d.Slot, *p.Placement})
 	case p.Type == entry.TypeMarks && l.ended:
+		if p.Header.Database != entry.FirstDatabase {
+			break
+		}
 		for _, m := range p.Marks {
 			name := [2]string{m.Schema, m.Name}
 			span, seen := s.marks[name]

@@ -159,7 +159,7 @@ func (s *search) describeWhole(ctx context.Context, group paxosgroup.GroupID, d 
 
 // describe counts the changes of an entry, if it is a commit whose header matches.
 func (s *search) describe(log backup.GroupLog, d paxosgroup.Delivered) (c Commit, ok bool, err error) {
-	tx, err := shardlog.ReplayTransaction(log, d)
+	tx, err := shardlog.ReplayTransaction(log, d, entry.FirstDatabase)
 	if err != nil || tx == nil || tx.Payload.Type != entry.TypeTransaction && tx.Payload.Type != entry.TypeCommit {
 		return c, false, err
 	}

@@ -66,7 +66,7 @@ func (o *orderer) advance(group paxosgroup.GroupID, to paxosgroup.Slot) error {
 			return fmt.Errorf("%w with slot %d of shard %s", errEnd, o.at[group], o.plan.Shards[group])
 		}
 		for _, d := range entries[:min(len(entries), int(to-o.at[group]))] {
-			tx, err := shardlog.ReplayTransaction(log, d)
+			tx, err := shardlog.ReplayTransaction(log, d, entry.FirstDatabase)
 			if err == nil {
 				err = o.add(group, tx, len(d.Entry.Payload))
 			}

@@ -1,10 +1,13 @@
 package shardlog
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"strings"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
@@ -35,7 +38,7 @@ func Title(d paxosgroup.Delivered) (e admin.LogEntry, p entry.Payload, err error
 	if p, err = entry.Decode(d.Entry.Payload); err != nil {
 		return e, p, fmt.Errorf("slot %d: %w", d.Slot, err)
 	}
-	e.Xid, e.EndLSN = p.Header.Xid, p.Header.EndLSN
+	e.Xid, e.EndLSN, e.Database = p.Header.Xid, p.Header.EndLSN, p.Header.Database
 	if !p.Header.CommitTime.IsZero() {
 		e.Time = p.Header.CommitTime
 	}
@@ -71,6 +74,9 @@ func Title(d paxosgroup.Delivered) (e admin.LogEntry, p entry.Payload, err error
 	return e, p, nil
 }
 
+// MayChangeDatabases is a quick test whether a body may have a message with entry.DatabasePrefix.
+func MayChangeDatabases(body []byte) bool { return bytes.Contains(body, []byte(entry.DatabasePrefix)) }
+
 // Describe describes an entry of the log in text.
 func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, changes bool) (admin.LogEntry, error) {
 	e, p, err := Title(d)
@@ -79,8 +85,9 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 	}
 	r := entry.NewReader(relations)
 	var totals entry.Totals
+	var databases []string // what it does to them
 	body := func(b []byte) error {
-		if !changes {
+		if !changes && !MayChangeDatabases(b) {
 			return totals.AddRows(r, b)
 		}
 		r.Feed(b)
@@ -90,7 +97,18 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 				return err
 			}
 			totals.Add(&c)
-			e.Changes = append(e.Changes, string(c.AppendJSON(nil)))
+			if changes {
+				e.Changes = append(e.Changes, string(c.AppendJSON(nil)))
+			}
+			if c.Op == entry.Message && c.Prefix == entry.DatabasePrefix {
+				change, err := catalog.DecodeDatabaseChange(c.Content)
+				if err != nil {
+					return err
+				}
+				if change.Step != catalog.DatabasePart {
+					databases = append(databases, fmt.Sprintf("%s database %q (%s)", change.Step, change.Name, change.ID))
+				}
+			}
 		}
 	}
 	if p.Type == entry.TypeTransaction {
@@ -105,6 +123,9 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 	}
 	if err != nil {
 		return e, fmt.Errorf("slot %d: %w", d.Slot, err)
+	}
+	if len(databases) > 0 {
+		e.Detail = strings.Join(databases, ", ")
 	}
 	for _, t := range totals.Tables {
 		e.Tables = append(e.Tables, admin.TableRows{Table: t.Schema + "." + t.Name, Rows: t.Inserts + t.Updates + t.Deletes})

@@ -2,6 +2,9 @@
 // consumes transactions, such as the change feed, follows a log with a Reader and registers
 // as a Consumer, so that truncation need not know it.
 //
+// Main's log has the entries of all databases of a server. A Reader and ReplayTransaction are told which database
+// is meant, and give no payload of another one.
+//
 // replaying.go joins a log and package replay: it says which entries change a database, which may
 // share a batch, and what the messages in them mean. Regions and restores both go through it, so
 // that they cannot read the log in different ways.
@@ -28,11 +31,13 @@ type Group interface {
 type Entry struct {
 	paxosgroup.Delivered
 	Payload entry.Payload // decoded, if IsData
+	// Foreign is the type of an effective payload that belongs to another database than the reader's; otherwise 0.
+	Foreign entry.Type
 }
 
-// IsData reports whether the entry is effective and has a payload of package entry.
+// IsData reports whether the entry is effective and has a payload of package entry, in the reader's database.
 func (e *Entry) IsData() bool {
-	return e.Verdict == paxosgroup.Effective && e.Entry.Kind == paxosgroup.KindData
+	return e.Verdict == paxosgroup.Effective && e.Entry.Kind == paxosgroup.KindData && e.Foreign == 0
 }
 
 // TruncatedError says that the log no longer has the slot that a Reader is at.
@@ -44,12 +49,21 @@ func (e *TruncatedError) Error() string {
 
 // Reader follows a log in slot order. One goroutine uses it.
 type Reader struct {
-	group Group
-	next  paxosgroup.Slot
+	group    Group
+	next     paxosgroup.Slot
+	database entry.Database
+	all      bool // it reads every database
 }
 
-// NewReader returns a reader that begins at a slot.
-func NewReader(group Group, from paxosgroup.Slot) *Reader { return &Reader{group: group, next: from} }
+// NewReader returns a reader of all databases that begins at a slot. Its caller must mind Header.Database.
+func NewReader(group Group, from paxosgroup.Slot) *Reader {
+	return &Reader{group: group, next: from, all: true}
+}
+
+// NewDatabaseReader returns a reader of one database. It returns the slots of the others too, without their payloads.
+func NewDatabaseReader(group Group, from paxosgroup.Slot, database entry.Database) *Reader {
+	return &Reader{group: group, next: from, database: database}
+}
 
 // Position returns the first slot that Next has not returned.
 func (r *Reader) Position() paxosgroup.Slot { return r.next }
@@ -86,6 +100,9 @@ func (r *Reader) Next(ctx context.Context, maxBytes int) ([]Entry, error) {
 		if e.Delivered = d; e.IsData() {
 			if e.Payload, err = entry.Decode(d.Entry.Payload); err != nil {
 				return nil, fmt.Errorf("slot %d: %w", d.Slot, err)
+			}
+			if !r.all && e.Payload.Header.Database != r.database {
+				e.Foreign, e.Payload, e.Entry.Payload = e.Payload.Type, entry.Payload{}, nil
 			}
 		}
 	}

@@ -51,8 +51,8 @@ func applyGuess(ctx context.Context, conn *pgx.Conn, content []byte) (replay.Ful
 	}, nil
 }
 
-// ReplayTransaction returns what replay has to do for an entry of a log; nil if nothing.
-func ReplayTransaction(log Log, d paxosgroup.Delivered) (*replay.Transaction, error) {
+// ReplayTransaction returns what replay has to do in a database for an entry of a log; nil if nothing.
+func ReplayTransaction(log Log, d paxosgroup.Delivered, database entry.Database) (*replay.Transaction, error) {
 	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData {
 		return nil, nil
 	}
@@ -60,7 +60,7 @@ func ReplayTransaction(log Log, d paxosgroup.Delivered) (*replay.Transaction, er
 	if err != nil {
 		return nil, fmt.Errorf("slot %d: %w", d.Slot, err)
 	}
-	if p.Type == entry.TypeFragment || p.Type.IsRecord() || p.Type.IsRunning() {
+	if p.Header.Database != database || p.Type == entry.TypeFragment || p.Type.IsRecord() || p.Type.IsRunning() {
 		return nil, nil
 	}
 	tx := &replay.Transaction{Slot: uint64(d.Slot), CommitTime: p.Header.CommitTime, Payload: p}

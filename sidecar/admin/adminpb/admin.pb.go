@@ -1089,10 +1089,12 @@ type LogEntry struct {
 	Xid           uint64                 `protobuf:"varint,10,opt,name=xid,proto3" json:"xid,omitempty"`
 	EndLsn        uint64                 `protobuf:"varint,11,opt,name=end_lsn,json=endLsn,proto3" json:"end_lsn,omitempty"`
 	Tables        []*TableRows           `protobuf:"bytes,12,rep,name=tables,proto3" json:"tables,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,13,opt,name=bytes,proto3" json:"bytes,omitempty"`    // of the payload
-	Trace         string                 `protobuf:"bytes,14,opt,name=trace,proto3" json:"trace,omitempty"`     // trace id in hex; empty: none
-	Changes       []string               `protobuf:"bytes,15,rep,name=changes,proto3" json:"changes,omitempty"` // one line each, if asked for
-	Detail        string                 `protobuf:"bytes,16,opt,name=detail,proto3" json:"detail,omitempty"`   // what the other fields have no place for: members, marks, a fragment's number
+	Bytes         uint64                 `protobuf:"varint,13,opt,name=bytes,proto3" json:"bytes,omitempty"`                                  // of the payload
+	Trace         string                 `protobuf:"bytes,14,opt,name=trace,proto3" json:"trace,omitempty"`                                   // trace id in hex; empty: none
+	Changes       []string               `protobuf:"bytes,15,rep,name=changes,proto3" json:"changes,omitempty"`                               // one line each, if asked for
+	Detail        string                 `protobuf:"bytes,16,opt,name=detail,proto3" json:"detail,omitempty"`                                 // what the other fields have no place for: members, marks, a fragment's number
+	Database      uint64                 `protobuf:"fixed64,17,opt,name=database,proto3" json:"database,omitempty"`                           // 0: the first, or none
+	DatabaseName  string                 `protobuf:"bytes,18,opt,name=database_name,json=databaseName,proto3" json:"database_name,omitempty"` // of a further database, as it is called now; empty: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1235,6 +1237,20 @@ func (x *LogEntry) GetChanges() []string {
 func (x *LogEntry) GetDetail() string {
 	if x != nil {
 		return x.Detail
+	}
+	return ""
+}
+
+func (x *LogEntry) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
+func (x *LogEntry) GetDatabaseName() string {
+	if x != nil {
+		return x.DatabaseName
 	}
 	return ""
 }
@@ -1681,7 +1697,7 @@ const file_admin_proto_rawDesc = "" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x18\n" +
 	"\achanges\x18\x03 \x01(\bR\achanges\x12\x16\n" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12\x14\n" +
-	"\x05shard\x18\x05 \x01(\tR\x05shard\"\xd2\x03\n" +
+	"\x05shard\x18\x05 \x01(\tR\x05shard\"\x93\x04\n" +
 	"\bLogEntry\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\x04R\x04slot\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12!\n" +
@@ -1699,7 +1715,9 @@ const file_admin_proto_rawDesc = "" +
 	"\x05bytes\x18\r \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05trace\x18\x0e \x01(\tR\x05trace\x12\x18\n" +
 	"\achanges\x18\x0f \x03(\tR\achanges\x12\x16\n" +
-	"\x06detail\x18\x10 \x01(\tR\x06detail\"5\n" +
+	"\x06detail\x18\x10 \x01(\tR\x06detail\x12\x1a\n" +
+	"\bdatabase\x18\x11 \x01(\x06R\bdatabase\x12#\n" +
+	"\rdatabase_name\x18\x12 \x01(\tR\fdatabaseName\"5\n" +
 	"\tTableRows\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x12\n" +
 	"\x04rows\x18\x02 \x01(\x04R\x04rows\"-\n" +

@@ -24,6 +24,7 @@ func entryToProto(e admin.LogEntry) *adminpb.LogEntry {
 		Changes:     e.Changes,
 		Detail:      e.Detail,
 	}
+	p.Database, p.DatabaseName = uint64(e.Database), e.DatabaseName
 	if !e.Time.IsZero() {
 		p.Time = timestamppb.New(e.Time)
 	}

@@ -2,6 +2,7 @@ package localserver
 
 import (
 	"context"
+	"errors"
 
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -18,6 +19,11 @@ func (h *Server) admitToSlots(ctx context.Context, o routing.Request) (*replicat
 		return nil, nil
 	}
 	admission, err := slots.Admit(ctx, o.Parameters)
+	if errors.As(err, new(*replicationslots.FurtherError)) {
+		r := refusal.New(refusal.CodeNotSupported, "%v", err)
+		r.Hint = "For a slot in this database, connect to listen.postgres_read of a region: it sends all changes, whichever region leads."
+		return nil, r
+	}
 	if err != nil {
 		r := refusal.New(refusal.CodeCannotConnectNow, "region %s cannot serve replication slots at the moment", h.region)
 		r.Detail, r.Hint = err.Error(), "Try again later."

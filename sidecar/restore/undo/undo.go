@@ -100,7 +100,7 @@ func read(ctx context.Context, plan *restore.Plan) (*transaction, error) {
 	if len(entries) == 0 {
 		return nil, &restore.UnreachableError{Why: fmt.Errorf("slot %d is not archived: run paxosctl backup now --log-only", tx.slot)}
 	}
-	work, err := shardlog.ReplayTransaction(log, entries[0])
+	work, err := shardlog.ReplayTransaction(log, entries[0], entry.FirstDatabase)
 	if err != nil {
 		return nil, err
 	}
