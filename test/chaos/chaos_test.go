@@ -28,7 +28,7 @@ var (
 	seed      = flag.Uint64("chaos.seed", 0, "draw the features and the faults from this seed; 0 takes the fixed ones of the suite")
 	seeds     = flag.Uint64("chaos.seeds", 1, "with -chaos.seed: play so many seeds, from that one on")
 	duration  = flag.Duration("chaos.duration", 0, "begin rounds of each seed for so long; 0: one short round, or a minute with -chaos.release; with -chaos.mutants: of the runs without a mutant")
-	only      = flag.String("chaos.only", "", "all kinds of faults whose name contains this, instead of the seed's half")
+	only      = flag.String("chaos.only", "", "all kinds of faults whose name contains one of these words, separated by commas, instead of the seed's half")
 	wan       = flag.String("chaos.wan", "none", "delay between the regions: none or global")
 	quorate   = flag.String("chaos.quorate", "", "run this daemon instead of the one that is shipped")
 	withDisks = flag.Bool("chaos.disks", false, "disks that fail, too, where there are five regions; needs root and /dev/fuse")

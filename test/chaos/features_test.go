@@ -139,11 +139,13 @@ func (on features) possibleKinds() []kind {
 	return slices.DeleteFunc(possible, func(k kind) bool { return impossible[k.name] })
 }
 
-// kindsOf returns the kinds of faults whose names contain only. If that is empty, it returns the seed's half of
-// the possible kinds, with one that is certain to come about.
+// kindsOf returns the kinds of faults whose names contain one of the words of only, which commas separate. If that
+// is empty, it returns the seed's half of the possible kinds, with one that is certain to come about.
 func kindsOf(seed uint64, on features, only string) []kind {
 	if only != "" {
-		return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool { return !strings.Contains(k.name, only) })
+		return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool {
+			return !slices.ContainsFunc(strings.Split(only, ","), func(word string) bool { return strings.Contains(k.name, word) })
+		})
 	}
 	certain := certainKinds[seed%uint64(len(certainKinds))]
 	return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool { return k.name != certain && !switchesOn(seed, k.name) })
