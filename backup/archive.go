@@ -149,9 +149,15 @@ func (a *Archive) confirmDeleted(ctx context.Context, objects []store.Object, er
 	}
 	listed, err := a.list(ctx, strings.Split(objects[first].Name, "/")[1])
 	for i, o := range objects {
-		if _, still := slices.BinarySearchFunc(listed, o, func(a, b store.Object) int { return strings.Compare(a.Name, b.Name) }); still && missing(errs[i]) {
+		if missing(errs[i]) && isListed(listed, o.Name) {
 			errs[i] = fmt.Errorf("%w: it is listed, but not found", store.ErrUnreadable)
 		}
 	}
 	return err
+}
+
+// isListed reports whether a listing of the store has an object.
+func isListed(listed []store.Object, name string) bool {
+	_, found := slices.BinarySearchFunc(listed, name, func(o store.Object, name string) int { return strings.Compare(o.Name, name) })
+	return found
 }

@@ -2,9 +2,11 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -28,10 +30,29 @@ type Report struct {
 	Misdated   []string // times that contradict the order of the archive
 }
 
+// checksMax bounds how often Check begins anew.
+const checksMax = 3
+
+var errAllExpired = errors.New("all images have expired while they were checked: raise backup.keep")
+
 // Check reads the whole archive, and checks checksums, signatures, continuity and links. If it has the
 // private key, or needs none, it also decodes the log and compares objects that overlap.
-func (a *Archive) Check(ctx context.Context) (Report, error) {
+// It leaves out the images that expire meanwhile, and begins anew if none is left.
+func (a *Archive) Check(ctx context.Context) (r Report, err error) {
+	for range checksMax {
+		if r, err = a.check(ctx); !errors.Is(err, errAllExpired) {
+			break
+		}
+	}
+	return r, err
+}
+
+func (a *Archive) check(ctx context.Context) (Report, error) {
 	var r Report
+	before, err := a.list(ctx, "images")
+	if err != nil {
+		return r, err
+	}
 	listed, problems, err := a.Images(ctx)
 	if err != nil {
 		return r, err
@@ -44,7 +65,6 @@ func (a *Archive) Check(ctx context.Context) (Report, error) {
 		}
 		if r.Problems = append(r.Problems, problems...); len(problems) == 0 {
 			images = append(images, img)
-			r.Bytes += img.Bytes
 		}
 	}
 	notes, problems, err := a.Notes(ctx)
@@ -55,6 +75,21 @@ func (a *Archive) Check(ctx context.Context) (Report, error) {
 	l, disputed, err := a.checkLog(ctx, &r, images)
 	if err != nil {
 		return r, err
+	}
+	// An expiry deletes the manifests first. So it has deleted nothing that an image needs which is listed now.
+	now, err := a.list(ctx, "images")
+	if err != nil {
+		return r, err
+	}
+	images = slices.DeleteFunc(images, func(img Image) bool { return !isListed(now, a.manifestName(img.ID)) })
+	r.Problems = slices.DeleteFunc(r.Problems, func(p Problem) bool {
+		return errors.Is(p.Err, store.ErrNotFound) && !isListed(now, path.Dir(p.Name)+"/manifest")
+	})
+	if len(images) == 0 && slices.ContainsFunc(now, func(o store.Object) bool { return path.Base(o.Name) == "manifest" && !isListed(before, o.Name) }) {
+		return r, errAllExpired
+	}
+	for _, img := range images {
+		r.Bytes += img.Bytes
 	}
 	r.Images, r.LogObjects = len(images), len(l.Objects)
 	r.Misdated = append(MisdatedImages(images, a.now()), misdatedCommits(l.Objects)...)
@@ -131,40 +166,66 @@ func (a *Archive) checkLog(ctx context.Context, r *Report, images []Image) (_ *L
 		return nil, nil, err
 	}
 	r.Problems = slices.Concat(r.Problems, l.Problems, problems)
-	for _, o := range intact {
-		r.Bytes += o.Bytes
+	for {
+		// An object that is left out still says how far the logs go.
+		left := a.newLog(slices.Clone(intact), nil)
+		left.end, left.shards = l.end, l.shards
+		left.Continue(images...)
+		found, err := left.checkHistory(ctx, r.Decoded)
+		if err == nil {
+			r.Problems, r.OtherKeys = append(r.Problems, found.problems...), found.otherKeys
+			for _, o := range intact {
+				r.Bytes += o.Bytes
+			}
+			return left, found.disputed, nil
+		}
+		if !errors.Is(err, store.ErrNotFound) {
+			return nil, nil, err
+		}
+		// Objects were deleted meanwhile. Each further turn has fewer of them.
+		still, listErr := a.list(ctx, "log")
+		intact = slices.DeleteFunc(intact, func(o LogObject) bool { return !isListed(still, o.Name) })
+		if listErr != nil || len(intact) == len(left.Objects) {
+			return nil, nil, cmp.Or(listErr, err)
+		}
 	}
-	// An object that is left out still says how far the logs go.
-	end, shards := l.end, l.shards
-	l = a.newLog(intact, nil)
-	l.end, l.shards = end, shards
-	l.Continue(images...)
+}
+
+// historyReport is the result of checkHistory.
+type historyReport struct {
+	problems  []Problem
+	disputed  []Break
+	otherKeys int
+}
+
+// checkHistory checks the links of all objects. With decode it also compares those that overlap.
+func (l *Log) checkHistory(ctx context.Context, decode bool) (r historyReport, _ error) {
 	for i := range l.Objects {
 		o := &l.Objects[i]
 		var err error
 		for j := 0; j < len(o.Pieces) && err == nil; j++ {
 			p := &o.Pieces[j]
-			err = l.checkLinks(ctx, o, p, r.Decoded)
+			err = l.checkLinks(ctx, o, p, decode)
 			if _, two := errors.AsType[*HistoriesError](err); two && p.Last > p.After {
-				disputed = append(disputed, Break{
+				r.disputed = append(r.disputed, Break{
 					Kind: Hole, Group: p.Group, Shard: p.Shard, After: p.After, Last: p.Last, Reason: "the archive holds two histories",
 					Time: l.completeWhile(func(q Piece) bool { return q.Group != p.Group || q.Last <= p.After }),
 				})
 			}
 		}
-		if err == nil && r.Decoded {
+		if err == nil && decode {
 			err = l.compare(ctx, o)
 		}
 		switch {
 		case unusable(err):
-			r.Problems = append(r.Problems, Problem{o.Name, err})
+			r.problems = append(r.problems, Problem{o.Name, err})
 		case errors.Is(err, ErrNoIdentity) && i < len(l.Objects)-1: // a key that does not fit the last one is a wrong one
-			r.OtherKeys++
+			r.otherKeys++
 		case err != nil:
-			return nil, nil, err
+			return r, err
 		}
 	}
-	return l, disputed, nil
+	return r, nil
 }
 
 // compare checks that an object has the entries that a reader of the log gets for its slots.

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"io"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -111,6 +112,86 @@ func TestExpiryKeepsThePeriod(t *testing.T) {
 		images, _, _ := f.Images(t.Context())
 		if len(images) > 1 && !slices.ContainsFunc(images[:2], func(img Image) bool { return img.Time.After(f.clock.Add(-keep)) }) {
 			t.Errorf("seed %d: the first two images are older than %v", seed, keep)
+		}
+	}
+}
+
+// overtaken is a store in which something else happens before one of the requests that read.
+type overtaken struct {
+	store.Store
+	mu     sync.Mutex
+	left   int
+	happen func()
+}
+
+func (s *overtaken) count() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.left--; s.left == 0 {
+		s.happen()
+	}
+}
+
+func (s *overtaken) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	s.count()
+	return s.Store.Get(ctx, name)
+}
+
+func (s *overtaken) List(ctx context.Context, dir string) ([]store.Object, error) {
+	s.count()
+	return s.Store.List(ctx, dir)
+}
+
+// An expiry before any request of a check leaves the archive good. The loss of an object that is needed does not.
+func TestCheckBesideExpiry(t *testing.T) {
+	f := newFixture(t)
+	f.Archive = f.with(Keys{Unsigned: true})
+	f.image(0)
+	f.log(0, 3)
+	f.log(2, 6)
+	f.image(5)
+	needed := f.log(6, 9)
+	f.log(9, 12)
+	before := t.TempDir()
+	if err := os.CopyFS(before, os.DirFS(f.dir)); err != nil {
+		t.Fatal(err)
+	}
+	expire := func() error { return f.expire(0) }
+	for name, c := range map[string]struct {
+		happen func() error
+		lost   bool
+	}{
+		"the first image expires": {happen: expire},
+		"all images expire":       {happen: func() error { f.image(12); f.log(12, 13); return expire() }},
+		"an object is lost too":   {happen: func() error { return errors.Join(expire(), os.Remove(f.path(needed.Name))) }, lost: true},
+	} {
+		noticed := 0
+		for request := 1; ; request++ {
+			if err := errors.Join(os.RemoveAll(f.dir), os.CopyFS(f.dir, os.DirFS(before))); err != nil {
+				t.Fatal(err)
+			}
+			var failed error
+			reader, s := f.with(f.keys), &overtaken{Store: f.store, left: request, happen: func() { failed = c.happen() }}
+			now := f.clock.Add(time.Minute)
+			reader.store, reader.now = s, func() time.Time { return now }
+			r, err := reader.Check(t.Context())
+			if err := errors.Join(err, failed); err != nil {
+				t.Fatalf("%s before request %d: %v", name, request, err)
+			}
+			if s.left > 0 {
+				break
+			}
+			switch {
+			case c.lost && len(r.Lost) == 1 && r.Lost[0].After == 6 && !r.Current:
+				noticed++
+			case r.Images == 0 || !r.Current || len(r.Ranges) != 1 || len(r.Problems)+len(r.Breaks) > 0:
+				t.Fatalf("%s before request %d: %+v", name, request, r)
+			case c.lost && r.LogObjects < 3:
+				t.Fatalf("%s before request %d, and is neither read nor missed: %+v", name, request, r)
+			}
+		}
+		if c.lost && noticed == 0 {
+			t.Errorf("%s: no check has noticed it", name)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/admin"
-	"quorate/test/eventually"
 )
 
 // setBackup changes keys of the section backup in a region's file.
@@ -109,48 +107,18 @@ func TestBackupsGoOn(t *testing.T) {
 	a.Step(t, "old backups expire", func(t *testing.T, a *Archived) {
 		old, firstLog := a.Images(), a.files("log/*")[0]
 		for i, region := range append(a.Others(a.Leader()), a.Leader()) {
-			a.setBackup(region, map[string]any{"keep": "1s", "image_every": "5s"})
+			a.setBackup(region, map[string]any{"keep": "3s", "image_every": "5s"})
 			a.KillNow(region, sandbox.Sidecar)
 			a.StartAgain(region)
 			if i == 0 {
-				a.AwaitProblem("region " + region + " has keep 1s")
+				a.AwaitProblem("region " + region + " has keep 3s")
 			}
 		}
 		a.AwaitBackups("only new images and their log", func(v admin.BackupView) bool {
 			_, gone := os.Stat(firstLog)
 			return gone != nil && len(v.Problems) == 0 && len(v.Restorable) == 1 && v.Restorable[0].From.After(old[len(old)-1].Time)
 		})
-		a.verifyBesideExpiry()
-	})
-}
-
-// verifyBesideExpiry checks a store in which objects expire every few seconds. The check fails if an object that it
-// has listed expires before it is read, and is repeated only then.
-func (a *Archived) verifyBesideExpiry() {
-	a.t.Helper()
-	expiries := func() (n int) {
-		for _, region := range a.Names {
-			n += a.logged(region, "old backups expired")
-		}
-		return n
-	}
-	a.Eventually(time.Minute, "a check between two expiries", func(ctx context.Context) error {
-		before := expiries()
-		out, err := a.Paxosctl("backup", "verify")
-		if err == nil {
-			return nil
-		}
-		// An expiry is logged when it has ended.
-		if eventually.Poll(ctx, 5*time.Second, eventually.Pause{Min: 100 * time.Millisecond, Max: 100 * time.Millisecond}, func(context.Context) error {
-			if expiries() == before {
-				return errors.New("none")
-			}
-			return nil
-		}) != nil {
-			a.t.Fatalf("paxosctl backup verify: %v: %s", err, out)
-		}
-		a.t.Logf("repeated, because backups expired meanwhile: %s", out)
-		return err
+		a.ctl("backup", "verify") // while objects expire every few seconds
 	})
 }
 
