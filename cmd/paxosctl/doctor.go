@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/health"
 )
 
@@ -188,21 +189,18 @@ func reportsOf(ctx context.Context, endpoints []endpoint) ([]*diagnosispb.Report
 		}
 		return reply.GetReports(), nil
 	}
-	reports := make([]*diagnosispb.Report, len(endpoints))
-	var asking sync.WaitGroup
+	regions, byRegion := make([]string, len(endpoints)), map[string]endpoint{}
 	for i, e := range endpoints {
-		asking.Go(func() {
-			conn, err := dial(e)
-			if err != nil {
-				reports[i] = diagnosis.Unexamined(e.Name, err)
-				return
-			}
-			defer conn.Close()
-			reports[i] = diagnosis.Region(ctx, e.Name, conn)
-		})
+		regions[i], byRegion[e.Name] = e.Name, e
 	}
-	asking.Wait()
-	return reports, nil
+	return fanout.Ask(ctx, regions, fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Report, error) {
+		conn, err := dial(byRegion[region])
+		if err != nil {
+			return diagnosis.Unexamined(region, err), err
+		}
+		defer conn.Close()
+		return diagnosis.Region(ctx, region, conn), nil
+	}).Values(), nil
 }
 
 func printFindings(w io.Writer, v admin.DoctorView) error {
