@@ -301,18 +301,32 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
+// noticing is an output that calls a function when it gets its first text.
+type noticing struct {
+	text  bytes.Buffer
+	first func()
+}
+
+func (n *noticing) Write(p []byte) (int, error) {
+	if n.text.Len() == 0 {
+		n.first()
+	}
+	return n.text.Write(p)
+}
+
+// An entry that is appended after the last one was printed is printed too.
 func TestFollow(t *testing.T) {
 	c := filled(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	go func() {
-		time.Sleep(200 * time.Millisecond)
-		c.Append(admin.LogEntry{Kind: "opening", Region: "r2"})
-	}()
-	out, err := runContext(t, ctx, "log", "read", "--follow", "--from", "4", "--limit", "2", "-o", "json", "--addr", c.Region("r1").Address)
-	if err != nil {
+	printed := &noticing{first: func() { c.Append(admin.LogEntry{Kind: "opening", Region: "r2"}) }}
+	root := newRootCommand()
+	root.SetOut(printed)
+	root.SetArgs([]string{"log", "read", "--follow", "--from", "4", "--limit", "2", "-o", "json", "--addr", c.Region("r1").Address})
+	if err := root.ExecuteContext(ctx); err != nil {
 		t.Fatal(err)
 	}
+	out := printed.text.String()
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) != 2 || !strings.Contains(lines[0], `"slot":4`) || !strings.Contains(lines[1], `"slot":5`) {
 		t.Errorf("got %s", out)

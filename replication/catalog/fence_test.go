@@ -12,6 +12,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 func open(t *testing.T, own *pgx.Conn, counter int64) {
@@ -214,11 +215,19 @@ func TestFence(t *testing.T) {
 		open(t, own, 70)
 		c := postgrestest.Connect(t, s, "postgres")
 		postgrestest.Exec(t, c, "BEGIN", "INSERT INTO t VALUES (700)")
-		go func() {
-			time.Sleep(300 * time.Millisecond)
-			_, _ = c.Exec(context.Background(), "COMMIT")
-		}()
-		if err := catalog.CloseFence(ctx(t), own, "main", 70, 1, 5*time.Second); err != nil {
+		watcher, closer, closing := postgrestest.Connect(t, s, "postgres"), own.PgConn().PID(), make(chan error, 1)
+		go func() { closing <- catalog.CloseFence(ctx(t), own, "main", 70, 1, time.Minute) }()
+		// The writer outlasts one attempt to close the fence, and commits during the next.
+		attempts := map[time.Time]bool{}
+		eventually.True(t, time.Minute, "a second attempt that waits for the writer", func() bool {
+			var begun time.Time
+			if watcher.QueryRow(ctx(t), "SELECT query_start FROM pg_stat_activity WHERE pid = $1 AND wait_event_type = 'Lock'", closer).Scan(&begun) == nil {
+				attempts[begun] = true
+			}
+			return len(attempts) > 1
+		})
+		postgrestest.Exec(t, c, "COMMIT")
+		if err := <-closing; err != nil {
 			t.Fatal(err)
 		}
 		if n := query[int](t, own, "SELECT count(*)::int FROM t WHERE id = 700"); n != 1 {

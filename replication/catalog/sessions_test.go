@@ -3,6 +3,8 @@ package catalog_test
 import (
 	"context"
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 // A session that takes its time to go gets one signal, from however many callers: a
@@ -27,10 +30,13 @@ func TestOneSignalASession(t *testing.T) {
 		done <- err
 	}()
 	pid := writer.PgConn().PID()
-	for query[int](t, own, fmt.Sprintf("SELECT count(*) FROM pg_stat_activity WHERE pid = %d AND query LIKE '%%fifo%%'", pid)) == 0 {
-		time.Sleep(time.Millisecond)
-	}
-	time.Sleep(100 * time.Millisecond)
+	eventually.True(t, time.Minute, "the session to sleep in its statement", func() bool {
+		if query[int](t, own, fmt.Sprintf("SELECT count(*) FROM pg_stat_activity WHERE pid = %d AND query LIKE '%%fifo%%' AND wait_event IS NULL", pid)) == 0 {
+			return false
+		}
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		return strings.Contains(string(stat), ") S ")
+	})
 	before := postgrestest.Wakeups(t, pid)
 	callers := make(chan error, 2)
 	for _, conn := range []*pgx.Conn{sidecar(t, s), sidecar(t, s)} {
