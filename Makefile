@@ -64,11 +64,16 @@ demo-down: ## stop the demo
 # make test, and in full in make test-long.
 PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
-WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/sqltext ./tracing/recent \
-	$(addprefix ./sidecar/,admin admin/adminserver archiver changefeed cluster compare config console control cputuning credentials diagnosis fdstore health history \
-		ledger pacing pgwire placement recovery recovery/merge replaystop replicationslots role schemaproof seeding shard/monitor shardlog socket sqlviews)
+WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
+	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay rules sqlmap) \
+	$(addprefix ./sidecar/,activity admin admin/adminserver archiver changefeed cluster compare config console control cputuning credentials diagnosis doubt fanout fdstore \
+		gateway/flow gateway/lookup gateway/routing health history ledger machine pacing patrol pgwire placement recovery recovery/merge replaystop replicationslots role \
+		schemaproof seeding shard/monitor shardlog site site/neighbours socket sqlviews verdict)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
+# Every test of these needs a server. make test-long runs them, and make test does not link them only to skip them.
+NO_UNITS := $(addprefix ./replication/,asowner typinput verify xid) $(addprefix ./sidecar/,gateway/state restore/undo xidfloor) \
+	$(addprefix ./test/,applications clients instances sqlcheck typenumbers)
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
 SLOW_CONSENSUS := Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost
 SLOW_UNITS := ^Test($(SLOW_CONSENSUS)|LogOfOverlappingWriters|FlippedByte|Choice|RestoredStateIsTheServers)$$
@@ -126,7 +131,7 @@ test: versions build ## units, single servers and four clusters, within five min
 	@echo "passed; make test-long, make test-generated and make test-release run the other tests"
 
 step-short-units:
-	@$(GO_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(SHORT_UNITS)
+	@$(GO_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(filter-out $(NO_UNITS),$(SHORT_UNITS))
 step-whole-units:
 	@$(GO_TEST) -timeout 5m $(WHOLE_UNITS)
 step-one-server:
