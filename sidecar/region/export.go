@@ -26,7 +26,7 @@ import (
 	"quorate/snapshot"
 )
 
-// Open implements snapshot.Source: it exports this region's database at a slot
+// Open implements snapshot.Source: it exports this region's databases at a slot
 // that is known exactly.
 func (r *Region) Open(ctx context.Context) (*snapshot.Exported, error) {
 	st := r.main.Group().Status()
@@ -90,11 +90,17 @@ func (c *connection) exportFollower(ctx context.Context) (*snapshot.Exported, er
 	if err != nil {
 		return nil, err
 	}
-	if _, err = stand(); err != nil {
+	further, err := c.holdDatabases(short)
+	if err != nil {
 		e.Release()
 		return nil, err
 	}
-	return c.exported(ctx, e.Name, slots, e.Release)
+	if _, err = stand(); err != nil {
+		further.release()
+		e.Release()
+		return nil, err
+	}
+	return c.exported(ctx, e.Name, further, slots, e.Release)
 }
 
 // exportLeader exports the snapshot that comes with a new replication slot. That is an
@@ -103,7 +109,7 @@ func (c *connection) exportFollower(ctx context.Context) (*snapshot.Exported, er
 //
 // The region may lead some shards and follow others: replay of these rests until the
 // snapshot is there.
-func (c *connection) exportLeader(ctx context.Context) (*snapshot.Exported, error) {
+func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, err error) {
 	c.mu.Lock()
 	led, shards, complete := c.shards.Directory().Tenures(), c.shards.Running(), c.shards.AllRunning()
 	c.mu.Unlock()
@@ -143,9 +149,19 @@ func (c *connection) exportLeader(ctx context.Context) (*snapshot.Exported, erro
 		release()
 		return nil, shard.ErrNotSettled
 	}
-	// This waits for every running transaction.
 	slotCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+	further, err := c.holdDatabases(slotCtx) // before the slot, so that vacuum keeps the rows of its snapshot
+	if err != nil {
+		release()
+		return nil, fmt.Errorf("export: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			further.release()
+		}
+	}()
+	// This waits for every running transaction.
 	made, err := pglogrepl.CreateReplicationSlot(slotCtx, conn, "quorate_export_"+pgserver.NewIncarnation().String(), "pgoutput",
 		pglogrepl.CreateReplicationSlotOptions{Temporary: true, SnapshotAction: "EXPORT_SNAPSHOT"})
 	if err != nil {
@@ -195,11 +211,14 @@ func (c *connection) exportLeader(ctx context.Context) (*snapshot.Exported, erro
 	if err == nil && len(slots) == 0 {
 		err = lost
 	}
+	if err == nil {
+		err = further.align(slotCtx, c.server.SuperuserDSN(), made.SnapshotName)
+	}
 	if err != nil {
 		release()
 		return nil, fmt.Errorf("export: %w", err)
 	}
-	e, err := c.exported(ctx, made.SnapshotName, slots, release)
+	e, err = c.exported(ctx, made.SnapshotName, further, slots, release)
 	if err == nil {
 		e.Writable = true
 		e.Verify = func(ctx context.Context) error { return c.markAgain(ctx, led) }
@@ -236,9 +255,9 @@ func (c *connection) markAgain(ctx context.Context, led []shard.Tenure) error {
 }
 
 // exported describes a snapshot that has everything up to a slot of each shard's log.
-func (c *connection) exported(ctx context.Context, name string, slots map[*shard.Shard]paxosgroup.Slot, release func()) (*snapshot.Exported, error) {
-	e := &snapshot.Exported{ConnString: c.server.SuperuserDSN(), SnapshotName: name, Slot: uint64(slots[c.main]), Incarnation: uint64(c.region.database.incarnation)}
-	held := []func(){release, c.region.cpus.UseAll()}
+func (c *connection) exported(ctx context.Context, name string, further *heldDatabases, slots map[*shard.Shard]paxosgroup.Slot, release func()) (*snapshot.Exported, error) {
+	e := &snapshot.Exported{ConnString: c.server.SuperuserDSN(), SnapshotName: name, Further: further.further(), Slot: uint64(slots[c.main]), Incarnation: uint64(c.region.database.incarnation)}
+	held := []func(){release, further.release, c.region.cpus.UseAll()}
 	e.Release = func() {
 		for _, f := range slices.Backward(held) {
 			f()
