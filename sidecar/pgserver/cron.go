@@ -7,21 +7,24 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/globals"
 	"quorate/replication/pgsession"
 )
 
 // cronWithin is how long pg_cron's scheduler may take to fail. It looks once a second.
 const cronWithin = 5 * time.Second
 
-// failCron ends pg_cron's scheduler in the database that is being replaced. PostgreSQL starts
+// failCron ends pg_cron's scheduler in a database that is being replaced. PostgreSQL starts
 // it again after an error, but not after it was terminated, and then no job would run here
 // until a restart of the server. So it is made to look for a table that it does not find.
 func (db *Server) failCron(ctx context.Context) error {
+	var database string
 	runs := func() (is bool, err error) {
 		err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {
-			return conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = $1 AND backend_type = 'pg_cron launcher')", db.base.Database).Scan(&is)
+			return conn.QueryRow(ctx, `SELECT coalesce(min(datname::text), '') FROM pg_stat_activity
+				WHERE (datname = $1 OR datid IN (`+globals.FurtherOIDs+`)) AND backend_type = 'pg_cron launcher'`, db.base.Database).Scan(&database)
 		})
-		return is, err
+		return database != "", err
 	}
 	if is, err := runs(); err != nil || !is {
 		return err
@@ -29,7 +32,7 @@ func (db *Server) failCron(ctx context.Context) error {
 	if _, err := db.OpenForSession(ctx); err != nil {
 		return err
 	}
-	conn, err := db.Connect(ctx, "seeding")
+	conn, err := db.connectTo(ctx, database, "seeding")
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/globals"
 )
 
 // Proof is the purpose of the session whose test commit must wait for the sidecar.
@@ -17,7 +18,7 @@ const Proof = "proof"
 // strandedEvery is the interval between the searches of WatchStranded.
 const strandedEvery = 500 * time.Millisecond
 
-// endStranded ends the commits that wait for the sidecar in the replicated database. The caller
+// endStranded ends the commits that wait for the sidecar in the replicated databases. The caller
 // knows that no stream will confirm them. Such a commit waits for ever, also when its client has
 // gone, and keeps the whole server from creating a replication slot or dropping a database.
 //
@@ -34,7 +35,7 @@ func (db *Server) endStranded(ctx context.Context) error {
 			return err
 		}
 		return conn.QueryRow(ctx, `WITH waiting AS MATERIALIZED (SELECT pid, application_name = $2 AND usename = session_user AS own
-				FROM pg_stat_activity WHERE datname = $1 AND wait_event = 'SyncRep')
+				FROM pg_stat_activity WHERE (datname = $1 OR datid IN (`+globals.FurtherOIDs+`)) AND wait_event = 'SyncRep')
 			SELECT coalesce(bool_or(CASE WHEN own THEN pg_cancel_backend(pid) IS NULL ELSE true END), false) FROM waiting`,
 			db.base.Database, db.SessionName(Proof)).Scan(&clients)
 	})

@@ -16,7 +16,7 @@ import (
 // The image of another region is loaded into a separate database beside the one that it
 // replaces. When it is complete and flushed, the two change names in one transaction. A
 // crash before that leaves the old database, a crash after it the new one; in both
-// cases the other is dropped later.
+// cases the other is dropped later. The same transaction replaces all further databases.
 func (db *Server) seedName() string { return db.base.Database + "_quorate_seed" }
 
 func (db *Server) oldName() string { return db.base.Database + "_quorate_old" }
@@ -60,15 +60,20 @@ func (db *Server) Tidy(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := dropFurtherLeftovers(ctx, conn); err != nil {
+		return err
+	}
 	return dropOrigins(ctx, conn)
 }
 
 // dropOrigins drops the replication origins that have no replication slot. Origins
 // belong to the server, not to a database, and their number is limited. Those of shards
-// beside main are named after the slot, with the number of the shard.
+// beside main are named after the slot, with the number of the shard. That of a further
+// database stays as long as the database: by it Swap tells which ones are the cluster's.
 func dropOrigins(ctx context.Context, conn *pgx.Conn) error {
 	_, err := conn.Exec(ctx, `SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin
-		WHERE roname LIKE 'quorate\_%' AND substring(roname FROM '^quorate_[^_]*') NOT IN (SELECT slot_name FROM pg_replication_slots)`)
+		WHERE roname LIKE 'quorate\_%' AND substring(roname FROM '^quorate_[^_]*') NOT IN (SELECT slot_name FROM pg_replication_slots)
+		  AND NOT EXISTS (SELECT FROM pg_database d WHERE roname ~ ('^quorate_[0-9a-f]+_d[0-9a-f]{16}_' || d.oid || '$') AND NOT starts_with(d.datname, 'quorate_'))`)
 	if err != nil {
 		return fmt.Errorf("drop replication origins: %w", err)
 	}
@@ -142,17 +147,26 @@ func (db *Server) CreateSeed(ctx context.Context, source snapshot.Database) erro
 		if err := conn.QueryRow(ctx, "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = $1", db.base.Database).Scan(&owner); err != nil {
 			return fmt.Errorf("check database %s: %w", db.base.Database, err)
 		}
-		if err := source.Create(ctx, conn, db.seedName(), db.base.Database, fmt.Sprintf("OWNER %s CONNECTION LIMIT %d", quoted(owner), limit)); err != nil || db.cfg.Postgres.Superuser == "" {
-			return err
-		}
-		// The image may bring that PUBLIC cannot.
-		_, err := conn.Exec(ctx, "GRANT CONNECT ON DATABASE "+quoted(db.seedName())+" TO "+quoted(db.base.User))
-		return err
+		return db.createSeed(ctx, conn, db.seedName(), source, fmt.Sprintf("OWNER %s CONNECTION LIMIT %d", quoted(owner), limit))
 	})
 }
 
-// Swap replaces the old database by the loaded one.
+func (db *Server) createSeed(ctx context.Context, conn *pgx.Conn, name string, source snapshot.Database, options string) error {
+	if err := source.Create(ctx, conn, name, db.base.Database, options); err != nil || db.cfg.Postgres.Superuser == "" {
+		return err
+	}
+	// The image may bring that PUBLIC cannot.
+	_, err := conn.Exec(ctx, "GRANT CONNECT ON DATABASE "+quoted(name)+" TO "+quoted(db.base.User))
+	return err
+}
+
+// Swap replaces the old databases by the loaded ones. The old ones are dropped once the new ones are in
+// service, because that waits for a checkpoint.
 func (db *Server) Swap(ctx context.Context) error {
+	seeded, err := db.seededFurther(ctx)
+	if err != nil {
+		return err
+	}
 	if err := db.failCron(ctx); err != nil {
 		return err
 	}
@@ -160,46 +174,77 @@ func (db *Server) Swap(ctx context.Context) error {
 		return err
 	}
 	return db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		away, into, err := db.furtherRenamings(ctx, conn, seeded)
+		if err != nil {
+			return err
+		}
+		away = append(away, renaming{from: db.base.Database, to: db.oldName()})
+		into = append(into, renaming{from: db.seedName(), to: db.base.Database})
+		// Without the first slot the old databases never return to service, whatever else a crash leaves.
 		if err := dropSlots(ctx, conn, db.base.Database); err != nil {
 			return err
 		}
-		if err := db.warnOfSlots(ctx, conn); err != nil {
+		if err := dropFurtherSlots(ctx, conn); err != nil {
 			return err
 		}
-		for {
-			for _, name := range []string{db.base.Database, db.seedName()} {
-				if err := catalog.SignalAll(ctx, conn, name); err != nil {
-					return fmt.Errorf("end the sessions of database %s: %w", name, err)
-				}
+		for _, r := range away {
+			if r.stray { // its clients would come back faster than they are ended
+				_, err = conn.Exec(ctx, "ALTER DATABASE "+quoted(r.from)+" ALLOW_CONNECTIONS false")
+			} else {
+				err = db.warnOfSlots(ctx, conn, r.from)
 			}
-			err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-				if _, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(db.base.Database)+" RENAME TO "+quoted(db.oldName())); err != nil {
+			if err != nil {
+				return fmt.Errorf("make way for database %s: %w", r.from, err)
+			}
+		}
+		if err := renameAll(ctx, conn, append(away, into...)); err != nil {
+			return fmt.Errorf("replace the database by the loaded one: %w", err)
+		}
+		for _, r := range away {
+			if r.stray {
+				db.log.Warn("renamed a local database, because the cluster has one of that name", "database", r.from, "renamed_to", r.to)
+			}
+		}
+		return nil
+	})
+}
+
+// renameAll ends the sessions of databases, and renames them in one transaction.
+func renameAll(ctx context.Context, conn *pgx.Conn, all []renaming) error {
+	for {
+		for _, r := range all {
+			if err := catalog.SignalAll(ctx, conn, r.from); err != nil {
+				return fmt.Errorf("end the sessions of database %s: %w", r.from, err)
+			}
+		}
+		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+			for _, r := range all {
+				_, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(r.from)+" RENAME TO "+quoted(r.to))
+				if err == nil && r.stray {
+					_, err = tx.Exec(ctx, "ALTER DATABASE "+quoted(r.to)+" ALLOW_CONNECTIONS true")
+				}
+				if err != nil {
 					return err
 				}
-				_, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(db.seedName())+" RENAME TO "+quoted(db.base.Database))
-				return err
-			})
-			if err == nil {
-				break
 			}
-			if !IsCode(err, "55006") || ctx.Err() != nil { // object_in_use: a backend has not exited yet
-				return fmt.Errorf("replace the database by the loaded one: %w", err)
-			}
-			time.Sleep(20 * time.Millisecond)
+			return nil
+		})
+		if !IsCode(err, "55006") || ctx.Err() != nil { // object_in_use: a backend has not exited yet
+			return err
 		}
-		return nil // the old one is dropped once the new one is in service, because that waits for a checkpoint
-	})
+		time.Sleep(20 * time.Millisecond)
+	}
 }
 
 // warnOfSlots names the replication slots of others, such as subscribers, which go with the old
 // database.
-func (db *Server) warnOfSlots(ctx context.Context, conn *pgx.Conn) error {
+func (db *Server) warnOfSlots(ctx context.Context, conn *pgx.Conn, database string) error {
 	var slots []string
-	if err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE database = $1 ORDER BY 1)", db.base.Database).Scan(&slots); err != nil {
+	if err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE database = $1 ORDER BY 1)", database).Scan(&slots); err != nil {
 		return fmt.Errorf("list the replication slots of others: %w", err)
 	}
 	if len(slots) > 0 {
-		db.log.Warn("replication slots of others are lost with the database that was replaced: their readers must begin with a new copy", "replication_slots", slots)
+		db.log.Warn("replication slots of others are lost with the database that was replaced: their readers must begin with a new copy", "database", database, "replication_slots", slots)
 	}
 	return nil
 }

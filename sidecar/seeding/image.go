@@ -24,6 +24,7 @@ type Image struct {
 	shards      []ShardImage    // the same in the logs of other shards
 	earlier     Earlier
 	incarnation paxosgroup.Incarnation
+	logLevel    int
 	From        string // the region that it came from
 }
 

@@ -1,5 +1,5 @@
-// Package seeding replaces this region's database by an image of another region's, or by what the
-// backup store holds. It chooses the source, loads the image beside the database, and swaps the two.
+// Package seeding replaces this region's databases by an image of another region's, or by what the
+// backup store holds. It chooses the source, loads the image beside the databases, and swaps all of them at once.
 // Package snapshot reads and writes images.
 package seeding
 
@@ -180,7 +180,14 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 					return fmt.Errorf("image of region %s: %w", region, err)
 				}
 			}
+			if err := s.Server.CheckSeed(ctx, m.Further); err != nil {
+				return err
+			}
 			return s.Server.CreateSeed(ctx, m.Database)
+		},
+		Further: func(d snapshot.FurtherDatabase, cfg *snapshot.LoadConfig) bool {
+			s.loadFurther(&image, d, cfg)
+			return true
 		},
 		WithoutRoles: !s.Region.ReplicateRoles, Brings: s.noteRoles, Prepare: catalog.Prepare, Progress: s.Progress.note,
 		Found: func(ctx context.Context, m snapshot.Manifest) error {
@@ -199,7 +206,10 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 
 // found sets up the seed database as a new incarnation.
 func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapshot.Manifest) error {
-	image.incarnation = pgserver.NewIncarnation()
+	if len(m.Further) > 0 { // the source may not have answered
+		logLevel = max(logLevel, catalog.LevelDatabases)
+	}
+	image.incarnation, image.logLevel = pgserver.NewIncarnation(), logLevel
 	to, err := s.Server.ConnectToSeed(ctx)
 	if err != nil {
 		return err
