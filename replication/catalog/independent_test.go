@@ -30,6 +30,7 @@ func TestIndependentWork(t *testing.T) {
 	}
 	t.Run("partition jobs", o.partitionJobs)
 	t.Run("serializable", o.serializableTenants)
+	t.Run("materialized views", o.materializedViews)
 	t.Run("after a crash", o.afterCrash)
 }
 
@@ -197,6 +198,26 @@ func (o *overlapping) serializableTenants(t *testing.T) {
 	if after := query[int](t, o.own, claims); before < 260 || after > 0 {
 		t.Errorf("the sidecar has left %d of %d claims", after, before)
 	}
+}
+
+// The leader reads an ordinary role's view with that role's rights, if the view has an index on a function or the snapshot may hide one.
+func (o *overlapping) materializedViews(t *testing.T) {
+	sessions := []*pgx.Conn{o.connect(t), o.connect(t)}
+	together(t, sessions, "READ COMMITTED", "CREATE SCHEMA @ AUTHORIZATION reader")
+	for _, conn := range sessions {
+		postgrestest.Exec(t, conn, "SET ROLE reader")
+	}
+	together(t, sessions, "REPEATABLE READ", "CREATE MATERIALIZED VIEW @.m AS SELECT 1 AS n")
+	together(t, sessions, "READ COMMITTED", `CREATE FUNCTION @.only_owner() RETURNS int IMMUTABLE LANGUAGE plpgsql
+		AS $$ BEGIN ASSERT current_user = 'reader'; RETURN 1; END $$; CREATE INDEX ON @.m ((n + @.only_owner()))`)
+	for _, isolation := range []string{"READ COMMITTED", "SERIALIZABLE"} {
+		together(t, sessions, isolation, "REFRESH MATERIALIZED VIEW @.m")
+	}
+	if n := query[int](t, o.own, "SELECT count(*) FROM pg_proc WHERE proowner = 'reader'::regrole AND pronamespace = 'quorate'::regnamespace"); n > 0 {
+		t.Errorf("the role still owns %d of Quorate's functions", n)
+	}
+	together(t, sessions, "READ COMMITTED", "DROP SCHEMA @ CASCADE")
+	captured(t, o.own)
 }
 
 // A crash empties the unlogged tables.

@@ -12,17 +12,45 @@ CREATE TABLE IF NOT EXISTS quorate.confinement (id integer NOT NULL) WITH (autov
 INSERT INTO quorate.confinement SELECT 1 WHERE NOT EXISTS (SELECT FROM quorate.confinement);
 SELECT quorate.guard_by('quorate.confinement', 'quorate.admit_ours()'); -- a statement would run once a row
 
+-- copy_runner gives a role a copy of run_confined, which must be deleted before the transaction commits. No other session sees it.
+CREATE OR REPLACE FUNCTION quorate.copy_runner(role oid) RETURNS oid
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    runner pg_proc;
+BEGIN
+    SELECT * INTO STRICT runner FROM pg_proc p WHERE p.oid = 'quorate.run_confined()'::regprocedure;
+    runner.oid := pg_nextoid('pg_proc', 'oid', 'pg_proc_oid_index');
+    runner.proname := 'run_confined_' || runner.oid;
+    runner.proowner := role;
+    INSERT INTO pg_proc SELECT runner.*;
+    RETURN runner.oid;
+END $$;
+
+-- Replay gives the role run_confined itself, and does so once for many statements. Any other session uses a copy: a change of the
+-- owner would make clients wait for each other until they commit, or fail with 40001.
 CREATE OR REPLACE FUNCTION quorate.confine(role oid, path text, statement text, rows bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    copied oid;
 BEGIN
     IF quorate.lost_features() ? 'owners_code' THEN PERFORM quorate.require('owners_code'); END IF;
-    UPDATE pg_proc SET proowner = role WHERE oid = 'quorate.run_confined()'::regprocedure AND proowner <> role;
-    PERFORM set_config('quorate.confined', jsonb_build_object('path', path, 'statement', statement, 'rows', rows)::text, true);
-    PERFORM brin_desummarize_range('quorate.confinement_runs', 0);
-    IF brin_summarize_range('quorate.confinement_runs', 0) <> 1 THEN
-        RAISE EXCEPTION 'table quorate.confinement was changed: restart the sidecar' USING ERRCODE = 'object_not_in_prerequisite_state';
+    IF pg_replication_origin_session_is_setup() THEN
+        UPDATE pg_proc SET proowner = role WHERE oid = 'quorate.run_confined()'::regprocedure AND proowner <> role;
+    ELSE
+        copied := quorate.copy_runner(role);
     END IF;
-    PERFORM set_config('quorate.confined', '', true);
+    PERFORM set_config('quorate.confined', jsonb_build_object('path', path, 'statement', statement, 'rows', rows)::text, true),
+            set_config('quorate.confined_by', concat(copied), true);
+    FOR attempt IN 1..1000 LOOP -- another session may summarize the range between the two calls
+        PERFORM brin_desummarize_range('quorate.confinement_runs', 0);
+        CONTINUE WHEN brin_summarize_range('quorate.confinement_runs', 0) <> 1;
+        PERFORM set_config('quorate.confined', '', true);
+        IF copied IS NOT NULL THEN
+            DELETE FROM pg_proc p WHERE p.oid = copied;
+        END IF;
+        RETURN;
+    END LOOP;
+    RAISE EXCEPTION 'table quorate.confinement was changed: restart the sidecar' USING ERRCODE = 'object_not_in_prerequisite_state';
 END $$;
 
 -- run_task runs the statement with the rights of its caller, so every role may call it. It refuses to run as a superuser.
@@ -57,7 +85,11 @@ CREATE OR REPLACE FUNCTION quorate.confined(id integer) RETURNS integer
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('quorate.confined', true) <> '' THEN
-        PERFORM quorate.run_confined();
+        IF current_setting('quorate.confined_by', true) <> '' THEN
+            EXECUTE format('SELECT quorate.run_confined_%s()', current_setting('quorate.confined_by')::oid);
+        ELSE
+            PERFORM quorate.run_confined();
+        END IF;
     END IF;
     RETURN 0;
 END $$;

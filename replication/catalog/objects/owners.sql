@@ -92,8 +92,8 @@ BEGIN
 END $$;
 
 -- read_as_owner is run_as_owner for a query of one text. An exception carries that text out of the
--- confinement, and rolls back whatever the owner's code has written. Confinement takes turns with the
--- replay of other shards, so a query that runs no such code does without it.
+-- confinement, and rolls back whatever the owner's code has written. Confinement takes turns with
+-- replay, so a query that runs no such code does without it.
 CREATE OR REPLACE FUNCTION quorate.read_as_owner(relation regclass, query text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET constraint_exclusion = off SET row_security = off AS $$
 DECLARE

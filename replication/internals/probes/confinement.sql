@@ -27,3 +27,10 @@ SELECT brin_desummarize_range('quorate_probe.runs', 0);
 SELECT pg_temp.expect(brin_summarize_range('quorate_probe.runs', 0) = 1, 'brin_summarize_range does not summarize a range again');
 SELECT pg_temp.expect(count(*) = 1, 'summarizing does not evaluate the expression of an index once'),
        pg_temp.expect(bool_and(role = 'quorate_probe' AND refusals = '{42501,42501,42501}'), 'summarizing is not a security-restricted operation') FROM pg_temp.runs;
+
+-- A row that SQL inserts into pg_proc is a function of the role that it names.
+CREATE TEMP TABLE copied AS SELECT * FROM pg_proc WHERE oid = 'quorate_probe.run_confined()'::regprocedure;
+UPDATE pg_temp.copied SET oid = pg_nextoid('pg_proc', 'oid', 'pg_proc_oid_index'), proname = 'run_copy';
+INSERT INTO pg_proc TABLE pg_temp.copied;
+SELECT quorate_probe.run_copy();
+SELECT pg_temp.expect(count(*) = 2, 'a copy of a row of pg_proc does not run as its owner') FROM pg_temp.runs WHERE role = 'quorate_probe';
