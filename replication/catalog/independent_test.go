@@ -105,6 +105,9 @@ func (o *overlapping) sentRows(t *testing.T) {
 func (o *overlapping) narrowPairs(t *testing.T) {
 	const tenant = "CREATE SCHEMA tenant@; SET LOCAL search_path = tenant@; CREATE TYPE s AS ENUM (); CREATE CAST (varchar AS s) WITH INOUT AS IMPLICIT; CREATE TABLE t (s s)"
 	const cast = "CREATE CAST (int AS c.own) WITH INOUT AS IMPLICIT"
+	const own = "CREATE SCHEMA c; CREATE TYPE c.own AS ENUM (); "
+	const operators = `CREATE FUNCTION c.of(c.own) RETURNS int RETURN 1; CREATE OPERATOR a.### (RIGHTARG = c.own, FUNCTION = c.of);
+		CREATE OPERATOR a.### (RIGHTARG = bigint, FUNCTION = int8abs)`
 	for _, tc := range []struct {
 		overlap
 		commit int
@@ -117,6 +120,10 @@ func (o *overlapping) narrowPairs(t *testing.T) {
 		{overlap{first: strings.ReplaceAll(tenant, "@", "1"), second: strings.ReplaceAll(tenant, "@", "2"), isolation: "ISOLATION LEVEL REPEATABLE READ"}, 2},
 		{overlap{setup: "CREATE SCHEMA c; CREATE TYPE c.own AS ENUM ()", first: "CREATE TABLE a.n ()", second: cast}, 2},
 		{overlap{setup: "CREATE SCHEMA c; CREATE TYPE c.own AS ENUM (); CREATE FUNCTION a.f(c.own) RETURNS int RETURN 1", first: "CREATE VIEW a.v AS SELECT f(1)", second: cast}, 1},
+		{overlap{setup: own + "CREATE TABLE c.plain (n int)", first: "ALTER TABLE c.plain ADD CHECK (n > 0)", second: cast}, 2},
+		{overlap{setup: own + "CREATE TABLE c.typed (n c.own)", first: "ALTER TABLE c.typed ADD CHECK (n IS NULL)", second: cast}, 1},
+		{overlap{setup: own + "CREATE TABLE c.typed (n c.own)", first: cast, second: "ALTER TABLE c.typed RENAME TO moved"}, 1},
+		{overlap{setup: own + operators, first: "CREATE VIEW a.v AS SELECT ### 1", second: cast}, 1},
 		{overlap{setup: "GRANT USAGE ON SCHEMA b TO reader", first: "SET LOCAL ROLE heir; CREATE TABLE n ()", second: "REVOKE USAGE ON SCHEMA b FROM reader"}, 2},
 		{overlap{setup: "GRANT USAGE ON SCHEMA b TO PUBLIC", first: "SET LOCAL ROLE heir; CREATE TABLE n ()", second: "REVOKE USAGE ON SCHEMA b FROM granter"}, 2},
 		{overlap{first: "SET LOCAL ROLE heir; CREATE TABLE n ()", second: "REVOKE USAGE ON SCHEMA b FROM reader, granter"}, 1},

@@ -17,6 +17,7 @@
 --   the access to S (GRANT) of R   the same for role R, or a group of R        those of role R
 --   the names in values of type T  a renaming, for T such as regclass          what sends rows with such values
 --   the free names like X          what frees a name that the server chooses   what has got such a name with a number
+--   any cast                       a new cast                                  CREATE EXTENSION, whose words are in its script
 --   all lookups                    what needs no name: see cast_keys           every command
 --   the schema                     every command                               ALTER EXTENSION, whose script may do anything
 --
@@ -312,8 +313,9 @@ BEGIN
                    SELECT d.objid FROM pg_depend d WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = object)))) n);
 END $$;
 
--- cast_keys returns the keys of a new cast. It can change only commands that meet one of its types, and these name a schema that has
--- the type, or something that is built on it. Only this transaction can see all of that if it keeps its snapshot.
+-- cast_keys returns the keys of a new cast. It can change only commands that meet one of its types, and these name the type, or
+-- something that is built on it. An operator has no word, so its schema counts. The cast reads these names too, because it would miss
+-- a later one. A transaction that keeps its snapshot can see all of that only for a type of its own.
 CREATE OR REPLACE FUNCTION quorate.cast_keys(made oid, OUT reads text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -332,9 +334,11 @@ BEGIN
             SELECT d.classid, d.objid FROM pg_depend d WHERE d.refclassid = u.class AND d.refobjid = u.id
                AND d.classid IN ('pg_type'::regclass, 'pg_class'::regclass, 'pg_proc'::regclass, 'pg_operator'::regclass)
             UNION ALL SELECT 'pg_type'::regclass::oid, c.reltype FROM pg_class c WHERE u.class = 'pg_class'::regclass AND c.oid = u.id AND c.reltype <> 0 OFFSET 0) n (class, id))
-    SELECT array_agg(DISTINCT 'the uses of type ' || array_to_string(n.name, '.')) FILTER (WHERE a.type = 'type'),
-           array_agg(DISTINCT CASE WHEN n.name[1] = 'pg_catalog' THEN 'all lookups' ELSE n.name[1] END) FILTER (WHERE n.name[1] <> 'pg_toast')
-      INTO reads, writes FROM users u, pg_identify_object_as_address(u.class, u.id, 0) a, quorate.object_name(a.type, a.object_names) n (name);
+    SELECT array_agg(DISTINCT 'the uses of type ' || k.name) FILTER (WHERE a.type = 'type') || array_agg(DISTINCT k.name),
+           array_agg(DISTINCT CASE WHEN n.parts[1] = 'pg_catalog' THEN 'all lookups' WHEN a.type = 'operator' THEN n.parts[1] ELSE k.name END) || 'any cast'::text
+      INTO reads, writes
+      FROM users u, pg_identify_object_as_address(u.class, u.id, 0) a, quorate.object_name(a.type, a.object_names) n (parts), array_to_string(n.parts, '.') k (name)
+     WHERE n.parts[1] <> 'pg_toast';
 END $$;
 
 -- keys_of_objects returns the keys of the objects that a command has created or changed.
@@ -364,6 +368,8 @@ BEGIN
             reads := CASE tag WHEN 'ALTER EXTENSION' THEN '{the schema}'::text[] END;
             writes := '{all lookups}';
         END IF;
+    ELSIF tag = 'CREATE EXTENSION' THEN
+        reads := '{any cast}';
     END IF;
     FOREACH object IN ARRAY objects LOOP
         item := pg_identify_object_as_address(quorate.class_of(object), quorate.id_of(object), 0);
