@@ -121,6 +121,9 @@ func (t try) ownWork(r *rand.Rand, worker int) (all []string) {
 		if t.isolation != "read committed" { // There a new cast overlaps with every schema change, as the manual says.
 			job = strings.Replace(job, "CREATE CAST (varchar AS mood@) WITH INOUT AS IMPLICIT", "", 1)
 		}
+		if t.hardened { // PostgreSQL then refuses an ordinary role the constructor of its own range type.
+			job = strings.Replace(job, "RANGE (subtype = int)", "(x int, y int)", 1)
+		}
 		all = append(all, lines(strings.NewReplacer("@", name, "#", unique).Replace(job))...)
 	}
 	return all

@@ -105,7 +105,8 @@ func (p *player) turn(n int) *difference {
 	p.plain.start(n, s.last())
 	p.quorate.start(n, s.last())
 	waiting, d := p.compare(n)
-	if d == nil && len(waiting) > 1 {
+	// ON ALL TABLES locks them in the order in which the catalog is stored, so each server has other locks while it waits.
+	if d == nil && (len(waiting) > 1 || slices.Contains(waiting, n) && strings.Contains(s.last(), " ON ALL TABLES ")) {
 		s.later, s.yields = slices.Insert(s.later, 0, s.current), true
 		p.plain.cancel(n)
 		p.quorate.cancel(n)
