@@ -28,6 +28,7 @@ func TestIndependentWork(t *testing.T) {
 	if err := catalog.RaiseLevel(ctx(t), o.own, catalog.LevelUnfinished); err != nil {
 		t.Fatal(err)
 	}
+	t.Run("beside a publication", o.besidePublication)
 	t.Run("partition jobs", o.partitionJobs)
 	t.Run("serializable", o.serializableTenants)
 	t.Run("materialized views", o.materializedViews)
@@ -161,6 +162,19 @@ func (o *overlapping) partitionJobs(t *testing.T) {
 		t.Errorf("the build returned %v, and waited: %t", err, waits)
 	}
 	o.sameCatalogs(t, "partition jobs")
+}
+
+// A transaction that keeps its snapshot sends no facts about the partitions of a table that another one has renamed or dropped.
+func (o *overlapping) besidePublication(t *testing.T) {
+	o.reset(t)
+	postgrestest.Exec(t, o.client, "CREATE TABLE a.whole (day int) PARTITION BY LIST (day)", "CREATE TABLE a.part PARTITION OF whole DEFAULT")
+	o.announce(t)
+	for _, change := range []string{"ALTER TABLE whole RENAME TO entire", "DROP TABLE entire"} {
+		postgrestest.Exec(t, o.client, "BEGIN ISOLATION LEVEL REPEATABLE READ", "CREATE TABLE a.n ()")
+		postgrestest.Exec(t, o.other, change)
+		postgrestest.Exec(t, o.client, "DROP TABLE n", "COMMIT")
+	}
+	o.sameCatalogs(t, "beside a publication")
 }
 
 // together runs a statement in each session, then the checks of each, and then all commit. None may wait for another.

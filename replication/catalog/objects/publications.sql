@@ -46,15 +46,18 @@ END $$;
 
 -- table_digests lists the tables that can be published. A digest is much cheaper than the fact, and
 -- changes with all of it except keys and the names of columns. A transaction that keeps its snapshot can see two
--- versions of a row of pg_class: its own counts.
+-- versions of a row of pg_class: its own counts. The parent's name is that of the snapshot too. A regclass would show what others
+-- have done to the parent since, and its partitions would count as changed.
 CREATE OR REPLACE FUNCTION quorate.table_digests(among oid[]) RETURNS TABLE (object oid, digest text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan AS $$
 BEGIN
     RETURN QUERY
-    SELECT DISTINCT ON (c.oid) c.oid, ROW(n.nspname, c.relname, c.relowner, c.relacl, c.relrowsecurity, c.relforcerowsecurity, i.inhparent::regclass, m.members,
+    SELECT DISTINCT ON (c.oid) c.oid, ROW(n.nspname, c.relname, c.relowner, c.relacl, c.relrowsecurity, c.relforcerowsecurity, parent.name, m.members,
                                           n.nspowner, n.nspacl, u.unstored)::text
       FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
       LEFT JOIN pg_inherits i ON i.inhrelid = c.oid AND c.relispartition
+      LEFT JOIN LATERAL (SELECT format('%I.%I', s.nspname, t.relname) FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace
+                          WHERE t.oid = i.inhparent ORDER BY age(t.xmin), age(s.xmin) LIMIT 1) parent (name) ON true
       LEFT JOIN (SELECT r.prrelid, array_agg(ROW(r.oid, p.pubname) ORDER BY r.oid) AS members
                    FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid
                   WHERE among IS NULL OR r.prrelid = ANY (among) GROUP BY r.prrelid) m ON m.prrelid = c.oid
