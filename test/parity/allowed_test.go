@@ -32,7 +32,12 @@ var allowed = []allowance{
 		return renaming.MatchString(d.session.last()) && d.quorate.waits() || d.waitsFor(func(s *session) bool { return s.has(renaming) })
 	}},
 	{"A command that depends on an unfinished index", "`40001`", func(d *difference) bool {
-		return d.layout == shared && d.waiter != nobody && concurrentCommand.MatchString(d.sessions[d.waiter].last()) && d.fails("40001", `a concurrent command has not finished`)
+		unfinished := d.waiter != nobody && concurrentCommand.MatchString(d.sessions[d.waiter].last()) || d.session.missedBuild && d.isolation != "read committed"
+		return d.layout == shared && unfinished && d.fails("40001", `a concurrent command has not finished`)
+	}},
+	{"Two changes of one table while there is a publication", "a wait, or `40001`", func(d *difference) bool {
+		return d.layout == shared && d.published && strings.Contains(d.clue, "quorate.send_revised_facts") &&
+			(d.waitsFor(func(s *session) bool { return s.has(schemaChange) }) || d.session.overtaken && d.fails("40001", `concurrent update`))
 	}},
 	{"A change of a table whose partition is half detached", "`55000`", func(d *difference) bool {
 		return d.layout == shared && d.fails("55000", `is half detached`)

@@ -13,12 +13,13 @@ const turnsMax = 1000
 
 // session is the place that a script has reached, which is the same on both servers.
 type session struct {
-	later     []transaction
-	current   transaction
-	sent      transaction // These are the statements of the current transaction so far.
-	unsent    transaction
-	yields    bool // It was cancelled, and begins again when no statement waits.
-	overtaken bool // Another session has committed a schema change since the current transaction began.
+	later       []transaction
+	current     transaction
+	sent        transaction // These are the statements of the current transaction so far.
+	unsent      transaction
+	yields      bool // It was cancelled, and begins again when no statement waits.
+	overtaken   bool // Another session has committed a schema change since the current transaction began.
+	missedBuild bool // A concurrent command has ended since then.
 }
 
 func (s *session) last() string { return s.sent[len(s.sent)-1] }
@@ -132,6 +133,11 @@ func (p *player) compare(n int) (waiting []int, _ *difference) {
 		cancelled := s.yields && o.result == "57014"
 		if o.result != plain[m].result || o.err != nil && !cancelled && p.layout.isIndependent() {
 			return nil, &difference{p, s, plain[m], o, p.quorate.clue(m, o)}
+		}
+		if !o.waits() && concurrentCommand.MatchString(s.last()) {
+			for _, other := range p.sessions {
+				other.missedBuild = true
+			}
 		}
 		switch {
 		case o.waits():
