@@ -86,7 +86,7 @@ var pointEdits = []edit{
 	{"sidecar/region/rewind.go", "\tif err := c.member.MarkRewind(\"\", 0); err != nil {", "\tchaosPoint(\"rewound\")\n\tif err := c.member.MarkRewind(\"\", 0); err != nil {"},
 	{"sidecar/seeding/seed.go", "\tif err := s.Server.Swap(ctx); err != nil {", "\tchaosPoint(\"seeded\")\n\tif err := s.Server.Swap(ctx); err != nil {"},
 	{"sidecar/pgserver/swap.go", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tchaosPoint(\"swapping\")\n"},
-	{"sidecar/pgserver/swap.go", "\t\treturn nil // the old one is dropped", "\t\tchaosPoint(\"swapped\")\n\t\treturn nil // the old one is dropped"},
+	{"sidecar/pgserver/swap.go", "\t\tfor _, r := range away {\n\t\t\tif r.stray {\n", "\t\tchaosPoint(\"swapped\")\n\t\tfor _, r := range away {\n\t\t\tif r.stray {\n"},
 }
 
 // pointKinds are the faults at chosen moments. They need a daemon that contains the
