@@ -107,21 +107,21 @@ func withDatabase(ctx context.Context, cfg config.Config, f func(*pgx.Conn) erro
 }
 
 // checkServer prints what is wrong with the server and how to fix it.
-func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out io.Writer) error {
-	info, problems, err := preflight.Check(ctx, conn, preflight.CheckOptions{Standby: cfg.ApplicationName, Scratch: cfg.Scratch()})
+func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Config, out io.Writer) error {
+	info, problems, err := preflight.Check(ctx, conn, preflight.CheckOptions{Standby: cfg.Postgres.ApplicationName, Scratch: cfg.Postgres.Scratch(), Adopts: cfg.ReplicateRoles})
 	if err != nil {
 		return err
 	}
 	var lost internals.Report
 	var untried error
 	if !slices.ContainsFunc(problems, func(p preflight.Problem) bool { return p.Fatal }) {
-		if lost, untried, err = probeServer(ctx, cfg); err != nil {
+		if lost, untried, err = probeServer(ctx, cfg.Postgres); err != nil {
 			return err
 		}
 	}
 	// An operator wants these before the restart that wal_level needs.
 	if !slices.ContainsFunc(problems, func(p preflight.Problem) bool { return p.Fatal && (p.Name == "version" || p.Name == "privileges") }) {
-		changes, err := preflight.Adoption(ctx, conn)
+		changes, err := preflight.Adoption(ctx, conn, info.Further...)
 		if err != nil {
 			return err
 		}
@@ -129,6 +129,9 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 	}
 	for _, f := range lost {
 		problems = append(problems, preflight.Problem{Name: f.Probe, Text: f.String(), Mend: f.Fix(), Fatal: f.Feature == internals.Replication && !f.Untried})
+	}
+	if len(info.Further) > 0 {
+		fmt.Fprintf(out, "databases: %s\n", replicated(info))
 	}
 	fatal := 0
 	for _, p := range problems {
@@ -151,6 +154,11 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Postgres, out i
 	}
 	fmt.Fprintf(out, "server: PostgreSQL %d.%d, database %s: %s\n", info.Version/10000, info.Version%10000, info.Database, verdict)
 	return nil
+}
+
+// replicated names the databases of a server that has several to replicate.
+func replicated(info preflight.ServerInfo) string {
+	return fmt.Sprintf("the cluster replicates %q as its first database, and also %s", info.Database, strings.Trim(fmt.Sprintf("%q", info.Further), "[]"))
 }
 
 // probeServer tries what Quorate relies on and PostgreSQL does not promise, as the sidecar does at its start.
@@ -186,7 +194,7 @@ func checkCommand() *cobra.Command {
 	var settingsOnly bool
 	cmd := command("check", "Check the configuration and the server",
 		`Check the configuration with the files and directories that it names, then the server
-and the database, and try on the server what Quorate relies on and PostgreSQL does not
+and the databases, and try on the server what Quorate relies on and PostgreSQL does not
 promise. Every problem comes with its fix. Nothing is changed. Run it as the user of
 the sidecar, on its machine.
 
@@ -223,7 +231,7 @@ may be an empty one that was started for this check. The Helm chart tries new va
 				return nil
 			}
 			return withDatabase(cmd.Context(), cfg, func(conn *pgx.Conn) error {
-				if err := checkServer(cmd.Context(), conn, cfg.Postgres, out); err != nil {
+				if err := checkServer(cmd.Context(), conn, cfg, out); err != nil {
 					return err
 				}
 				if err := checkPrograms(cmd.Context(), cfg, out); err != nil {
@@ -281,7 +289,7 @@ func checkSettings(ctx context.Context, cfg config.Config, out io.Writer) error 
 	if !cfg.Own().HasDatabase() {
 		return nil
 	}
-	return withDatabase(ctx, cfg, func(conn *pgx.Conn) error { return checkServer(ctx, conn, cfg.Postgres, out) })
+	return withDatabase(ctx, cfg, func(conn *pgx.Conn) error { return checkServer(ctx, conn, cfg, out) })
 }
 
 // checkFeedStore prints what is lost if the embedded NATS server fails its probe.
@@ -331,7 +339,7 @@ func tellNewDataDir(ctx context.Context, cfg config.Config, conn *pgx.Conn, out 
 }
 
 func installCommand() *cobra.Command {
-	return command("install", "Upgrade what Quorate has installed in the database",
+	return command("install", "Upgrade what Quorate has installed in the databases",
 		`Check the server, then upgrade schema quorate, the publication and the fence on
 every table to this version. It can be repeated. If a client's lock holds it up, it
 names the session.
@@ -346,10 +354,10 @@ when it creates or joins the cluster.`,
 			}
 			ctx, out := cmd.Context(), cmd.OutOrStdout()
 			return withDatabase(ctx, cfg, func(conn *pgx.Conn) error {
-				if err := checkServer(ctx, conn, cfg.Postgres, out); err != nil {
+				if err := checkServer(ctx, conn, cfg, out); err != nil {
 					return err
 				}
-				before, err := catalog.ReadIdentity(ctx, conn)
+				err := upgrade(ctx, conn, cfg, "schema quorate", out)
 				if errors.Is(err, catalog.ErrNotInstalled) {
 					fmt.Fprintln(out, "nothing is installed yet: `quorate run` does it when it creates or joins the cluster")
 					return nil
@@ -357,24 +365,45 @@ when it creates or joins the cluster.`,
 				if err != nil {
 					return err
 				}
-				known := ""
-				another := func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, cfg) }
-				err = pgserver.UpgradeSchema(ctx, conn, catalog.Options{ClusterID: before.ClusterID, Region: cfg.Region, Shard: before.Shard}, another,
-					func(_ context.Context, _ *pgx.Conn, b *pgserver.UpgradeBlocker) {
-						if text, fix := b.Problem(); text != "" && text != known {
-							fmt.Fprintf(out, "%s\n  fix: %s\n", text, fix)
-							known = text
-						}
-					})
+				further, err := preflight.Further(ctx, conn)
 				if err != nil {
 					return err
 				}
-				after, err := catalog.ReadIdentity(ctx, conn)
-				if err != nil {
-					return err
+				for _, name := range further {
+					in := cfg
+					in.Postgres.DSN = pgserver.WithDatabase(cfg.Postgres.DSN, name)
+					err := withDatabase(ctx, in, func(conn *pgx.Conn) error { return upgrade(ctx, conn, in, "schema quorate in database "+name, out) })
+					if err != nil {
+						return fmt.Errorf("database %s: %w", name, err)
+					}
 				}
-				fmt.Fprintf(out, "schema quorate: version %d, was %d\n", after.Version, before.Version)
 				return nil
 			})
 		})
+}
+
+// upgrade upgrades what is installed in the database of conn and cfg, and prints its versions.
+func upgrade(ctx context.Context, conn *pgx.Conn, cfg config.Config, what string, out io.Writer) error {
+	before, err := catalog.ReadIdentity(ctx, conn)
+	if err != nil {
+		return err
+	}
+	known := ""
+	another := func(ctx context.Context) (*pgx.Conn, error) { return connect(ctx, cfg) }
+	err = pgserver.UpgradeSchema(ctx, conn, catalog.Options{ClusterID: before.ClusterID, Region: cfg.Region, Shard: before.Shard}, another,
+		func(_ context.Context, _ *pgx.Conn, b *pgserver.UpgradeBlocker) {
+			if text, fix := b.Problem(); text != "" && text != known {
+				fmt.Fprintf(out, "%s\n  fix: %s\n", text, fix)
+				known = text
+			}
+		})
+	if err != nil {
+		return err
+	}
+	after, err := catalog.ReadIdentity(ctx, conn)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(out, "%s: version %d, was %d\n", what, after.Version, before.Version)
+	return err
 }

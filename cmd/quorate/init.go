@@ -33,8 +33,9 @@ nothing is changed in the server.
 
 --peer names the regions with which the cluster begins, in the same order on each of
 them; --region says which one this machine is. One is enough: paxosctl member add and
-quorate join bring the others. If the server has one database beside postgres, that is
-replicated; otherwise --dsn must name one.
+quorate join bring the others. All databases of the server are replicated, except
+postgres and scratch databases. If there are several, --dsn must name the first one, which
+alone has the change feed and shards, and cannot be dropped or renamed.
 
 ` + startHelp + "\n\n" + exitCodesHelp,
 		Example: `  sudo quorate init --region r1 --peer r1=10.1.0.5:7460 --ca-dir /root/ca --start
@@ -192,7 +193,7 @@ func onlyDatabase(ctx context.Context, conn *pgx.Conn) (string, error) {
 	case len(names) == 0:
 		return "", nil
 	case len(names) > 1:
-		return "", &usageError{fmt.Errorf("the server has several databases, and one is replicated: have --dsn name it (%s)", strings.Join(names, ", "))}
+		return "", &usageError{fmt.Errorf("the server has several databases, and all will be replicated: have --dsn name the first one, which cannot be dropped or renamed later (%s)", strings.Join(names, ", "))}
 	}
 	return names[0], nil
 }

@@ -17,7 +17,7 @@ import (
 var threePeers = []string{"--peer", "r1=10.1.0.5:7460", "--peer", "r2=10.2.0.5:7460", "--peer", "r3=10.3.0.5:7460"}
 
 func TestInit(t *testing.T) {
-	server := postgrestest.Start(t, map[string]string{"wal_level": "replica"})
+	server := postgrestest.Start(t, map[string]string{"wal_level": "replica", "max_connections": "100"})
 	admin := postgrestest.Connect(t, server, "postgres")
 	file := filepath.Join(t.TempDir(), "region.yaml")
 	initialise := func(more ...string) (string, error) {
@@ -57,6 +57,14 @@ func TestInit(t *testing.T) {
 	postgrestest.Exec(t, admin, "CREATE DATABASE other")
 	if _, err := initialise(); exitCode(err) != exitUsage || !strings.Contains(err.Error(), "Shop & more, other") {
 		t.Errorf("with two databases: %v", err)
+	}
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "other"), "CREATE TABLE t ()")
+	out, _ = initialise("--dsn", server.DSN("other"), "--out", file+"2")
+	if !strings.Contains(out, `-- the cluster replicates "other" as its first database, and also "Shop & more"`) || strings.Contains(out, "holds tables") {
+		t.Errorf("with the first of two named: %s", out)
+	}
+	if !strings.Contains(out, "-- advice: with max_connections = 100 the cluster's limit of databases is 5; for 8") {
+		t.Errorf("no advice: %s", out)
 	}
 }
 

@@ -40,6 +40,8 @@ type initial struct {
 	founds                        bool              // the file creates a cluster
 	transactionID                 uint64            // that the server must reach before the region can lead; 0: not known
 
+	server preflight.ServerInfo // as ask has found it
+
 	at    site.Site
 	out   string // empty: stdout
 	start bool
@@ -51,7 +53,7 @@ const usualFile = "/etc/quorate/region.yaml"
 func (in *initial) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&in.dataDir, "data-dir", "/var/lib/quorate", "`directory` for the sidecar's state")
-	f.StringVar(&in.dsn, "dsn", localServer, "`URL` of the server, and of the database if it has several; as a superuser")
+	f.StringVar(&in.dsn, "dsn", localServer, "`URL` of the server, and of the first database if it has several; as a superuser")
 	f.StringToStringVar(&in.listen, "listen", nil, "an address of the section listen, as `KEY=HOST:PORT`, such as postgres=0.0.0.0:7464")
 	f.BoolVar(&in.start, "start", false, "also prepare and restart PostgreSQL, and start the systemd unit; needs root")
 	addInstanceFlag(cmd)
@@ -166,6 +168,9 @@ func (in *initial) examine(ctx context.Context, log io.Writer, database string) 
 	if err != nil {
 		return nil, err
 	}
+	if in.founds && len(in.server.Further) > 0 {
+		fmt.Fprintln(log, "--", replicated(in.server))
+	}
 	return lacking, in.reachCounter(ctx, log)
 }
 
@@ -203,8 +208,30 @@ func (in *initial) ask(ctx context.Context, log io.Writer, database string) ([]p
 			return nil, cmp.Or(err, fmt.Errorf("%w: database %s is not empty, and a new region gets all its data from the others: drop it, or use another server", errUnfit, conn.Config().Database))
 		}
 	}
-	_, lacking, err := preflight.Check(ctx, conn, preflight.CheckOptions{Scratch: config.Postgres{}.Scratch()})
-	return lacking, err
+	info, lacking, err := preflight.Check(ctx, conn, preflight.CheckOptions{Scratch: config.Postgres{}.Scratch(), Adopts: in.founds})
+	if err != nil || slices.ContainsFunc(lacking, func(p preflight.Problem) bool { return p.Name == "version" || p.Name == "privileges" }) {
+		return lacking, err
+	}
+	in.server = info
+	advice, err := preflight.Advice(ctx, conn, len(info.Further)+1)
+	return withAdvice(lacking, advice), err
+}
+
+// withAdvice adds advice to what a server lacks. Where both are about one setting, the advised value counts.
+func withAdvice(lacking, advice []preflight.Problem) []preflight.Problem {
+	for _, a := range advice {
+		setting, _, _ := strings.Cut(a.Mend, " = ")
+		known := false
+		for i := range lacking {
+			if strings.HasPrefix(lacking[i].Mend, setting+" = ") {
+				lacking[i].Mend, known = a.Mend, true
+			}
+		}
+		if !known {
+			lacking = append(lacking, a)
+		}
+	}
+	return lacking
 }
 
 // chooseDatabase returns the database that the other regions have or, if they have not said, the server's only one.
@@ -292,7 +319,7 @@ data_dir: %s
 		if parsed, err := pgx.ParseConfig(dsn); err == nil && cmp.Or(parsed.Database, maintenance) == maintenance {
 			dsn = pgserver.WithDatabase(dsn, "app") // a trial, before the server was asked
 		}
-		fmt.Fprintf(&b, "\npostgres:\n  # The one replicated database, as a superuser.\n  dsn: %s\n", quoted(dsn))
+		fmt.Fprintf(&b, "\npostgres:\n  # The first replicated database, as a superuser.\n  dsn: %s\n", quoted(dsn))
 		listen["postgres_read"] = "127.0.0.1:7465"
 	}
 	if in.at.Instance != "" {

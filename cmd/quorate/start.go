@@ -70,12 +70,16 @@ func (in *initial) prepareServer(ctx context.Context, log io.Writer, database st
 	if err := ask(); err != nil {
 		return nil, err
 	}
-	var statements []string
+	var statements, advised []string
 	restart := false
 	for _, p := range lacking {
 		statement, then, _ := strings.Cut(p.Mend, ", then ")
 		switch {
 		case !p.Fatal:
+			// More slots and origins cost nothing. max_connections does, and must be the same in all regions.
+			if strings.HasPrefix(statement, "ALTER SYSTEM SET max_replication_slots ") || strings.HasPrefix(statement, "ALTER SYSTEM SET max_active_replication_origins ") {
+				advised = append(advised, statement)
+			}
 		case !strings.HasPrefix(statement, "ALTER SYSTEM SET "):
 			return lacking, nil // a restart would not help yet
 		default:
@@ -84,6 +88,9 @@ func (in *initial) prepareServer(ctx context.Context, log io.Writer, database st
 	}
 	if len(statements) == 0 {
 		return lacking, nil
+	}
+	if restart { // advice alone is not worth one
+		statements = append(statements, advised...)
 	}
 	var unit string
 	err = asServiceUser(func() error {

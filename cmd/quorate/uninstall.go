@@ -20,14 +20,14 @@ import (
 
 func uninstallCommand() *cobra.Command {
 	var writable bool
-	cmd := command("uninstall", "Remove everything that Quorate installed in the database",
-		`Remove everything that Quorate installed in the database and on the server:
+	cmd := command("uninstall", "Remove everything that Quorate installed in the databases",
+		`Remove everything that Quorate installed in the databases and on the server:
 triggers, schemas, publication, replication slots and origins, and the settings it
 changed. User data stays. Stop the sidecar first.
 
 If the cluster has another region with a database, it may go on without this one. So
-the sessions of this database are ended, no COMMIT that waits is acknowledged, and the
-database is left read-only. --writable says that this copy goes on instead; it can also
+the databases' sessions are ended, no COMMIT that waits is acknowledged, and the
+databases are left read-only. --writable says that this copy goes on instead; it can also
 be given later. With it, in the only region with a database, and in a restored copy,
 clients may go on reading and writing, and COMMIT no longer waits.
 
@@ -54,8 +54,15 @@ func uninstall(ctx context.Context, cfg config.Config, writable bool, out io.Wri
 	defer db.Close()
 	// The sidecar may have closed the database, and nobody else would open it. connect tells what is wrong with the server.
 	shut, _ := db.OpenForSession(ctx)
-	readOnly := false
-	err = withDatabase(ctx, cfg, func(conn *pgx.Conn) (err error) {
+	readOnly, names := false, db.DatabaseName()
+	err = withDatabase(ctx, cfg, func(conn *pgx.Conn) error {
+		further, err := catalog.Databases(ctx, conn)
+		if err != nil {
+			return err
+		}
+		for _, d := range further {
+			names += ", " + d.Name
+		}
 		if readOnly, err = leave(ctx, cfg, db, conn, writable); err != nil {
 			return fmt.Errorf("%w\nRemove the cause, and run this command again: it goes on where it has stopped", err)
 		}
@@ -65,7 +72,7 @@ func uninstall(ctx context.Context, cfg config.Config, writable bool, out io.Wri
 		return err
 	}
 	fmt.Fprintf(out, "uninstalled from database %s\n"+
-		"If the region leaves for good, remove %s as well. If it will be re-seeded, keep that directory: the region still votes with it.\n", db.DatabaseName(), cfg.DataDir)
+		"If the region leaves for good, remove %s as well. If it will be re-seeded, keep that directory: the region still votes with it.\n", names, cfg.DataDir)
 	if readOnly {
 		fmt.Fprintln(out, "The database is read-only, because the cluster may go on without it: take this server out of the applications' lists of hosts.\n"+
 			"Only if this copy goes on instead of the cluster, repeat the command with --writable.")

@@ -14,7 +14,7 @@ region: r1
 data_dir: /var/lib/quorate
 
 postgres:
-  # The one replicated database, as a superuser (or see superuser in docs/reference/configuration.md). It must exist, and not be called postgres.
+  # The first replicated database, as a superuser (or see superuser in docs/reference/configuration.md). It must exist, and not be called postgres.
   dsn: postgres://postgres@127.0.0.1:5432/app
 
 listen:

@@ -25,8 +25,8 @@ BEGIN
     END IF;
     IF made IS NOT NULL THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
-            MESSAGE = format('%s %s would not be replicated: Quorate replicates only database %I of this server', kind, made, replicated),
-            HINT = format('Create it in database %I, or on another server. Temporary and unlogged tables are allowed here. For a test database, choose a name that postgres.scratch_databases matches. For a second application, see docs/guides/second-application.md.', replicated);
+            MESSAGE = format('%s %s would not be replicated: database %I is local to this server', kind, made, current_database()),
+            HINT = format('Create it in a replicated database, such as %I. Temporary and unlogged tables are allowed here. For a test database, choose a name that postgres.scratch_databases matches. For paxosctl database replicate, see docs/guides/databases.md.', replicated);
     END IF;
 END $$;
 
@@ -39,8 +39,8 @@ BEGIN
     IF current_database() <> replicated AND current_database() !~ current_setting('quorate.scratch')
        AND EXISTS (SELECT FROM pg_database d, pg_replication_origin o WHERE d.datname = replicated AND o.roname LIKE 'quorate%') THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
-            MESSAGE = format('table %s is closed to writes: Quorate replicates only database %I of this server', TG_RELID::regclass, replicated),
-            HINT = format('Move database %I to another server. pg_dump can read it.', current_database());
+            MESSAGE = format('table %s is closed to writes: database %I is local to this server', TG_RELID::regclass, current_database()),
+            HINT = 'Replicate the database with paxosctl database replicate, or move its tables with pg_dump: see docs/guides/databases.md.';
     END IF;
     RETURN NULL;
 END $$;

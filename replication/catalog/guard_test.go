@@ -54,7 +54,7 @@ func TestGuard(t *testing.T) {
 		"DO $$ BEGIN CREATE TABLE orders (id int); END $$",
 	} {
 		err := refused(t, shop, "0A000", sql)
-		if !strings.Contains(err.Message, "orders would not be replicated: Quorate replicates only database app of this server") || !strings.Contains(err.Hint, "Create it in database app, or on another server") {
+		if !strings.Contains(err.Message, "is local to this server") || !strings.Contains(err.Hint, "Create it in a replicated database, such as app.") {
 			t.Errorf("%s: %s; %s", sql, err.Message, err.Hint)
 		}
 	}
@@ -98,7 +98,7 @@ func TestGuardClosesTables(t *testing.T) {
 	check(true)
 	writing := postgrestest.Connect(t, s, "shop")
 	postgrestest.Exec(t, writing, "BEGIN", "INSERT INTO orders VALUES (2)")
-	want := []string{"database shop on this server holds tables, which are closed to writes because only database app is replicated"}
+	want := []string{"database shop on this server holds tables, which are closed to writes because it is local and not replicated"}
 	for range 2 {
 		if problems := guard(t, own); !slices.Equal(problems, want) {
 			t.Errorf("problems: %q", problems)

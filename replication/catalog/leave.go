@@ -33,16 +33,20 @@ func HasLeft(ctx context.Context, conn *pgx.Conn) (left bool, err error) {
 	return left, nil
 }
 
-// MarkLeft makes transactions read-only by default in new sessions of this database. It also ends the sessions of
-// all databases whose COMMIT waits, because Uninstall would acknowledge these commits, which no cluster has.
-// The caller has closed the database, and ended its sessions.
+// MarkLeft makes transactions read-only by default in new sessions of this database and of the further ones. It also ends
+// the sessions of all databases whose COMMIT waits, because Uninstall would acknowledge these commits, which no
+// cluster has. The caller has closed the databases, and ended their sessions.
 func MarkLeft(ctx context.Context, conn *pgx.Conn) error {
-	if err := alterOwnDatabase(ctx, conn, "SET "+readOnlyDefault+" = on", "SET "+leftSetting+" = on"); err != nil {
+	further, err := recordedNames(ctx, conn)
+	if err != nil {
+		return err
+	}
+	if err := alterDatabases(ctx, conn, append(further, conn.Config().Database), "SET "+readOnlyDefault+" = on", "SET "+leftSetting+" = on"); err != nil {
 		return fmt.Errorf("make the database read-only: %w", err)
 	}
 	const waits = "a.wait_event = 'SyncRep'"
 	var databases []string
-	err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT a.datname::text FROM pg_stat_activity a WHERE a.backend_type = 'client backend' AND "+waits+")").Scan(&databases)
+	err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT a.datname::text FROM pg_stat_activity a WHERE a.backend_type = 'client backend' AND "+waits+")").Scan(&databases)
 	for _, database := range databases {
 		if err == nil {
 			_, err = endSessions(ctx, conn, database, "a.backend_type = 'client backend' AND "+waits)
@@ -56,17 +60,25 @@ func MarkLeft(ctx context.Context, conn *pgx.Conn) error {
 
 // ClearLeft undoes MarkLeft for new sessions.
 func ClearLeft(ctx context.Context, conn *pgx.Conn) error {
-	if err := alterOwnDatabase(ctx, conn, "RESET "+readOnlyDefault, "RESET "+leftSetting); err != nil {
+	var left []string
+	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT d.datname::text FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
+		WHERE s.setrole = 0 AND $1 = ANY (s.setconfig))`, leftSetting+"=on").Scan(&left)
+	if err == nil {
+		err = alterDatabases(ctx, conn, left, "RESET "+readOnlyDefault, "RESET "+leftSetting)
+	}
+	if err != nil {
 		return fmt.Errorf("make the database writable: %w", err)
 	}
 	return nil
 }
 
-// alterOwnDatabase runs actions of ALTER DATABASE in one transaction.
-func alterOwnDatabase(ctx context.Context, conn *pgx.Conn, actions ...string) error {
+// alterDatabases runs actions of ALTER DATABASE in one transaction.
+func alterDatabases(ctx context.Context, conn *pgx.Conn, databases []string, actions ...string) error {
 	statements := &pgx.Batch{}
-	for _, action := range actions {
-		statements.Queue("ALTER DATABASE " + pgx.Identifier{conn.Config().Database}.Sanitize() + " " + action)
+	for _, database := range databases {
+		for _, action := range actions {
+			statements.Queue("ALTER DATABASE " + pgx.Identifier{database}.Sanitize() + " " + action)
+		}
 	}
 	return commitAllLocally(ctx, conn, statements)
 }

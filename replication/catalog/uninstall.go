@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/pgsession"
 	"quorate/tick"
 )
 
@@ -16,7 +17,7 @@ type UninstallOptions struct {
 	Publication string // "" means DefaultPublication
 }
 
-// Uninstall removes everything that Quorate created in this database and on this
+// Uninstall removes everything that Quorate created in this database, in the further ones and on this
 // server: triggers, event triggers, schemas, publication, replication slots and origins
 // whose names begin with "quorate", settings made with ALTER SYSTEM, and the guard in the
 // other databases. The sidecar
@@ -33,6 +34,20 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 	if err := releaseCommits(ctx, conn); err != nil {
 		return err
 	}
+	further, err := formerlyReplicated(ctx, conn)
+	if err != nil {
+		return err
+	}
+	// Before the first database, which has the list of the others, and the rights that were lent to enter them.
+	err = inEach(ctx, conn, further, func(other *pgx.Conn) error {
+		if err := restoreLimit(ctx, other); err != nil {
+			return err
+		}
+		return disarm(ctx, other, o)
+	})
+	if err != nil {
+		return err
+	}
 	if err := restoreLimit(ctx, conn); err != nil {
 		return err
 	}
@@ -42,7 +57,7 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 	if err := disarm(ctx, conn, o); err != nil {
 		return err
 	}
-	rows, err := conn.Query(ctx, `SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'quorate%' AND database = current_database()`)
+	rows, err := conn.Query(ctx, `SELECT slot_name FROM pg_replication_slots WHERE `+ownSlots)
 	if err != nil {
 		return fmt.Errorf("list replication slots: %w", err)
 	}
@@ -61,7 +76,77 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 	if err := releaseNeighbours(ctx, conn); err != nil {
 		return err
 	}
-	return removeRemnants(ctx, conn) // last, because it may have to wait for clients
+	// Last, because it may have to wait for clients.
+	if err := inEach(ctx, conn, further, func(other *pgx.Conn) error { return removeRemnants(ctx, other) }); err != nil {
+		return err
+	}
+	return removeRemnants(ctx, conn)
+}
+
+// ownSlots is true for the replication slots of this database and of the further ones.
+const ownSlots = `(slot_name LIKE 'quorate%' AND database = current_database() OR slot_name ~ '^quorate_[0-9a-f]+_d[0-9a-f]+$')`
+
+// recordedNames returns the present names of the further databases that the first one records.
+func recordedNames(ctx context.Context, conn *pgx.Conn) (names []string, err error) {
+	recorded, err := Databases(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	oids := make([]uint32, len(recorded))
+	for i, d := range recorded {
+		oids[i] = d.OID
+	}
+	if err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT datname::text FROM pg_database WHERE oid = ANY ($1) AND datconnlimit <> -2 ORDER BY 1)", oids).Scan(&names); err != nil {
+		return nil, fmt.Errorf("list the further databases: %w", err)
+	}
+	return names, nil
+}
+
+// formerlyReplicated returns the further databases, and the others that say that they are one: those that were put
+// aside, or whose creation was interrupted. It needs no slots and no origins, which a backup or pg_upgrade loses.
+func formerlyReplicated(ctx context.Context, conn *pgx.Conn) ([]string, error) {
+	names, err := recordedNames(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	var others []string
+	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn AND NOT datistemplate
+		AND datname <> current_database() AND datname::text <> ALL ($1) ORDER BY 1)`, append([]string{"postgres"}, names...)).Scan(&others)
+	if err != nil {
+		return nil, fmt.Errorf("list the databases: %w", err)
+	}
+	for _, name := range others {
+		// A database that cannot be entered is left as it is: the cluster does not know it.
+		_ = elsewhere(ctx, conn, name, func(ctx context.Context, other *pgx.Conn) error {
+			var is bool
+			err := other.QueryRow(ctx, "SELECT to_regclass('quorate.further') IS NOT NULL").Scan(&is)
+			if err == nil && is {
+				err = other.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.further)").Scan(&is)
+			}
+			if err == nil && is {
+				names = append(names, name)
+			}
+			return err
+		})
+	}
+	return names, ctx.Err()
+}
+
+// inEach runs f in a session with each of some databases of conn's server.
+func inEach(ctx context.Context, conn *pgx.Conn, databases []string, f func(*pgx.Conn) error) error {
+	for _, name := range databases {
+		cfg := conn.Config().Copy()
+		cfg.Database = name
+		other, err := pgsession.Connect(ctx, cfg)
+		if err == nil {
+			err = f(other)
+			pgsession.Close(other)
+		}
+		if err != nil {
+			return fmt.Errorf("database %s: %w", name, err)
+		}
+	}
+	return nil
 }
 
 // slotFreeWithin is how long the server may take to notice that a sidecar was killed.
@@ -73,7 +158,7 @@ func AwaitNoSidecar(ctx context.Context, conn *pgx.Conn) error {
 		var slot string
 		var pid int
 		err := conn.QueryRow(ctx, `SELECT slot_name, active_pid FROM pg_replication_slots
-			WHERE slot_name LIKE 'quorate%' AND database = current_database() AND active_pid IS NOT NULL LIMIT 1`).Scan(&slot, &pid)
+			WHERE `+ownSlots+` AND active_pid IS NOT NULL LIMIT 1`).Scan(&slot, &pid)
 		switch {
 		case errors.Is(err, pgx.ErrNoRows):
 			return nil

@@ -20,6 +20,8 @@ type change struct {
 	text  string // is followed by these names
 	mend  string
 	fatal bool
+
+	ofServer bool // it is the same in every database
 }
 
 const applicationTables = `SELECT format('%I.%I', n.nspname, c.relname) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -56,30 +58,47 @@ var changes = []change{
 		query: "SELECT quote_ident(rolname) FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%'",
 		text:  "roles with an MD5 password cannot log in through the gateway",
 		mend:  "SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD",
+
+		ofServer: true,
 	},
 	{
 		name:  "tablespaces",
 		query: "SELECT quote_ident(spcname) FROM pg_tablespace WHERE oid >= 16384",
 		text:  "tablespaces are not replicated: a copy of the database puts all tables in the default one, and so does a region that lacks the one that a command names",
 		mend:  "CREATE TABLESPACE with the same name on the server of every region",
+
+		ofServer: true,
 	},
 	{
 		name:  "transaction_ids",
 		query: "SELECT '--transaction-id ' || next FROM pg_snapshot_xmax(pg_current_snapshot()) x, LATERAL (SELECT x::text::numeric) n (next) WHERE next > 1e7",
 		text:  "no other region can lead until its server has reached this one's transaction id, which takes about two hours for each billion transaction ids unless it is given",
 		mend:  "give that option to quorate init --start, or to quorate set-counter, on each new server; quorate join --start finds it by itself",
+
+		ofServer: true,
 	},
 }
 
 // Adoption names what will behave differently once Quorate is installed in the database of conn, a
-// superuser's session. It returns nothing for a database that is part of a cluster. It reads the whole
-// catalog, so it is not part of Check, which a sidecar repeats.
-func Adoption(ctx context.Context, conn *pgx.Conn) (problems []Problem, err error) {
+// superuser's session, and in further ones. It returns nothing for a database that is part of a cluster.
+// It reads the whole catalog, so it is not part of Check, which a sidecar repeats.
+func Adoption(ctx context.Context, conn *pgx.Conn, further ...string) (problems []Problem, err error) {
 	var adopted bool
 	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)", catalog.DefaultPublication).Scan(&adopted); err != nil || adopted {
 		return nil, err
 	}
+	if problems, err = findChanges(ctx, conn, true); err != nil {
+		return nil, err
+	}
+	found, err := InFurther(ctx, conn, further, func(ctx context.Context, other *pgx.Conn) ([]Problem, error) { return findChanges(ctx, other, false) })
+	return append(problems, found...), err
+}
+
+func findChanges(ctx context.Context, conn *pgx.Conn, withServer bool) (problems []Problem, err error) {
 	for _, c := range changes {
+		if c.ofServer && !withServer {
+			continue
+		}
 		var names []string
 		if err := conn.QueryRow(ctx, "SELECT ARRAY("+c.query+" ORDER BY 1)").Scan(&names); err != nil {
 			return nil, fmt.Errorf("check the database: %s: %w", c.name, err)

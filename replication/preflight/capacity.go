@@ -102,16 +102,17 @@ func Room(ctx context.Context, conn *pgx.Conn, databases int) ([]Problem, error)
 	})
 }
 
-// Advice returns a warning for each setting that allows fewer than eight databases. The values that it
-// advises leave origins for shards too.
-func Advice(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
+// Advice returns a warning for each setting that allows fewer than eight databases, or fewer than the server
+// has. The values that it advises leave origins for shards too.
+func Advice(ctx context.Context, conn *pgx.Conn, databases int) ([]Problem, error) {
+	databases = min(max(databases, databasesAdvised), DatabasesLimit)
 	advised := map[string]int{"max_replication_slots": 24, "max_active_replication_origins": 24, "max_connections": 200}
 	return shortfalls(ctx, conn, func(b bound) (int, Problem) {
-		if b.allows() >= databasesAdvised {
+		if b.allows() >= databases {
 			return 0, Problem{}
 		}
-		return max(b.needs(databasesAdvised), advised[b.setting]), Problem{Name: "databases",
-			Text: fmt.Sprintf("advice: %s = %d limits the cluster to %d of %d databases; this allows %d or more", b.setting, b.have, max(b.allows(), 1), DatabasesLimit, databasesAdvised)}
+		return max(b.needs(databases), advised[b.setting]), Problem{Name: "databases",
+			Text: fmt.Sprintf("advice: with %s = %d the cluster's limit of databases is %d; for %d, set this in every region", b.setting, b.have, max(b.allows(), 1), databases)}
 	})
 }
 

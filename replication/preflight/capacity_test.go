@@ -33,7 +33,7 @@ func TestDatabasesMax(t *testing.T) {
 			t.Errorf("%d databases: %v, want %q", databases, problems, want)
 		}
 	}
-	if advice, err := preflight.Advice(ctx(t), own); err != nil || len(advice) < 2 {
+	if advice, err := preflight.Advice(ctx(t), own, 1); err != nil || len(advice) < 2 {
 		t.Errorf("advice: %v, %v", advice, err)
 	}
 }
@@ -46,7 +46,7 @@ func TestAdvisedSettings(t *testing.T) {
 	if n, _, err := preflight.DatabasesMax(ctx(t), own); n != 8 || err != nil {
 		t.Errorf("%d databases, %v", n, err)
 	}
-	if advice, err := preflight.Advice(ctx(t), own); len(advice) > 0 || err != nil {
+	if advice, err := preflight.Advice(ctx(t), own, 1); len(advice) > 0 || err != nil {
 		t.Errorf("advice: %v, %v", advice, err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -21,6 +22,7 @@ type ServerInfo struct {
 	Timeline         uint32
 	Database         string
 	Encoding         string
+	Further          []string // the other databases that are replicated, or that a new cluster would replicate
 }
 
 // Problem is something about the server that prevents or impairs replication.
@@ -40,6 +42,7 @@ type CheckOptions struct {
 	Guarded         bool            // the caller uses catalog.GuardNeighbours: the other databases are not checked
 	ServerOnly      bool            // leave out the warnings about tables, which take the longest to find
 	Scratch         catalog.Scratch // other databases that may hold tables
+	Adopts          bool            // a cluster that is created with this server replicates its other databases too
 }
 
 // Check checks the server and database of conn for everything that Quorate relies on.
@@ -55,8 +58,8 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	}
 
 	var version string
-	if err := conn.QueryRow(ctx, "SELECT current_setting('server_version_num'), current_database(), current_setting('server_encoding')").
-		Scan(&version, &info.Database, &info.Encoding); err != nil {
+	if err := conn.QueryRow(ctx, "SELECT current_setting('server_version_num'), current_database(), current_setting('server_encoding'), "+furtherBySlots).
+		Scan(&version, &info.Database, &info.Encoding, &info.Further); err != nil {
 		return fail("version", err)
 	}
 	info.Version, _ = strconv.Atoi(version)
@@ -109,25 +112,22 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	checkSettings(settings, standby, add)
 
 	var senders, slots, origins, connections, reserved int
-	var oursExists bool
+	var serves bool // as a region
 	err = conn.QueryRow(ctx, `SELECT
 		current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication WHERE application_name NOT LIKE $2 || '%'),
-		current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots),
+		current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name NOT LIKE $2 || '%'),
 		coalesce(current_setting('max_active_replication_origins', true), current_setting('max_replication_slots'))::int
 			- (SELECT count(*) FROM pg_replication_origin_status s JOIN pg_replication_origin o ON o.roident = s.local_id WHERE o.roname NOT LIKE $2 || '%'),
 		current_setting('max_connections')::int,
 		current_setting('superuser_reserved_connections')::int,
 		EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 OR $1 = '' AND slot_name LIKE $2 || '%' AND database = current_database())`, o.ReplicationSlot, catalog.ApplicationName).
-		Scan(&senders, &slots, &origins, &connections, &reserved, &oursExists)
+		Scan(&senders, &slots, &origins, &connections, &reserved, &serves)
 	if err != nil {
 		return fail("free resources", err)
 	}
 	if senders < 2 {
 		add(true, "max_wal_senders", fmt.Sprintf("free walsenders: %d, needed: 2", max(senders, 0)),
 			raise(settings, "max_wal_senders", 2-senders))
-	}
-	if oursExists {
-		slots++
 	}
 	if slots < 2 {
 		add(true, "max_replication_slots", fmt.Sprintf("free replication slots: %d, needed: 2 (one for good, one while seeding)", slots),
@@ -145,32 +145,39 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 			mend(settings, "superuser_reserved_connections", "3"))
 	}
 
-	if err := checkWaiting(ctx, conn, add); err != nil {
+	if o.Adopts && !serves {
+		if info.Further, err = Adoptable(ctx, conn, o.Scratch); err != nil {
+			return fail("further databases", err)
+		}
+	}
+	databases := append([]string{info.Database}, info.Further...)
+	if err := checkWaiting(ctx, conn, databases, add); err != nil {
 		return fail(ProblemNotWaiting, err)
 	}
-	if err := checkReadOnly(ctx, conn, add); err != nil {
+	if err := checkReadOnly(ctx, conn, databases, add); err != nil {
 		return fail(readOnlyDefault, err)
 	}
-	if err := checkEventTriggers(ctx, conn, settings, add); err != nil {
+	if err := checkEventTriggers(ctx, conn, settings, databases, add); err != nil {
 		return fail("event triggers", err)
 	}
 	if err := checkSlot(ctx, conn, o.ReplicationSlot, add); err != nil {
 		return fail("replication slot", err)
 	}
 	if !o.ServerOnly {
-		if err := checkVirtualColumns(ctx, conn, add); err != nil {
-			return fail("virtual generated columns", err)
+		if err := checkTables(ctx, conn, add); err != nil {
+			return fail("tables", err)
 		}
-		if err := checkColumnTypes(ctx, conn, add); err != nil {
-			return fail("types of columns", err)
+		found, err := checkFurther(ctx, conn, info.Further, serves)
+		if problems = append(problems, found...); err != nil {
+			return fail("further databases", err)
 		}
 	}
 	if !o.Guarded {
-		if err := checkNeighbours(ctx, conn, info.Database, o.Scratch, add); err != nil {
+		if err := checkNeighbours(ctx, conn, info, o.Scratch, add); err != nil {
 			return fail("other databases", err)
 		}
 	}
-	if err := checkUsers(ctx, conn, standby, add); err != nil {
+	if err := checkUsers(ctx, conn, standby, databases, add); err != nil {
 		return fail("other users of the server", err)
 	}
 	return info, problems, nil
@@ -190,9 +197,10 @@ func checkVersion(num int) (Problem, bool) {
 
 type addProblem func(fatal bool, name, text, mend string)
 
+// checkSlot checks the first database's replication slot, and those of the further databases.
 func checkSlot(ctx context.Context, conn *pgx.Conn, slot string, add addProblem) error {
-	rows, err := conn.Query(ctx, `SELECT slot_name, coalesce(wal_status, ''), database = current_database(), coalesce(plugin, '')
-		FROM pg_replication_slots WHERE slot_name = $1`, slot)
+	rows, err := conn.Query(ctx, `SELECT slot_name, coalesce(wal_status, ''), (database = current_database()) = (slot_name = $1), coalesce(plugin, '')
+		FROM pg_replication_slots WHERE slot_name = $1 OR starts_with(slot_name, $1 || '_d')`, slot)
 	if err != nil {
 		return err
 	}
@@ -210,6 +218,17 @@ func checkSlot(ctx context.Context, conn *pgx.Conn, slot string, add addProblem)
 		}
 	}
 	return rows.Err()
+}
+
+// checkTables finds tables of conn's database that are not replicated as their owners expect.
+func checkTables(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+	if err := checkVirtualColumns(ctx, conn, add); err != nil {
+		return fmt.Errorf("virtual generated columns: %w", err)
+	}
+	if err := checkColumnTypes(ctx, conn, add); err != nil {
+		return fmt.Errorf("types of columns: %w", err)
+	}
+	return nil
 }
 
 // checkVirtualColumns finds tables that PostgreSQL refuses to change once they are
@@ -233,8 +252,8 @@ func checkVirtualColumns(ctx context.Context, conn *pgx.Conn, add addProblem) er
 	return nil
 }
 
-// checkUsers looks for who else could confirm commits of this server, or write to the database.
-func checkUsers(ctx context.Context, conn *pgx.Conn, standby string, add addProblem) error {
+// checkUsers looks for who else could confirm commits of this server, or write to the databases.
+func checkUsers(ctx context.Context, conn *pgx.Conn, standby string, databases []string, add addProblem) error {
 	rows, err := conn.Query(ctx, `SELECT rolname FROM pg_roles WHERE (rolreplication OR rolsuper) AND rolcanlogin AND rolname NOT IN (current_user, session_user) ORDER BY 1`)
 	if err != nil {
 		return err
@@ -248,16 +267,18 @@ func checkUsers(ctx context.Context, conn *pgx.Conn, standby string, add addProb
 			"SELECT * FROM pg_hba_file_rules, then reject their replication connections in pg_hba.conf, or ALTER ROLE … NOREPLICATION NOSUPERUSER")
 	}
 
-	rows, err = conn.Query(ctx, `SELECT subname FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())`)
+	rows, _ = conn.Query(ctx, `SELECT s.subname, d.datname FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid WHERE d.datname = ANY ($1) ORDER BY 2, 1`, databases)
+	var name, database string
+	_, err = pgx.ForEachRow(rows, []any{&name, &database}, func() error {
+		target, drop := "this database", "DROP SUBSCRIPTION "+pgx.Identifier{name}.Sanitize()
+		if database != databases[0] {
+			target, drop = "database "+database, psql(database, drop)
+		}
+		add(true, "subscriptions", fmt.Sprintf("subscription %s writes to %s without going through the log", name, target), drop)
+		return nil
+	})
 	if err != nil {
 		return err
-	}
-	subscriptions, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		return err
-	}
-	for _, name := range subscriptions {
-		add(true, "subscriptions", fmt.Sprintf("subscription %s writes to this database without going through the log", name), "DROP SUBSCRIPTION "+pgx.Identifier{name}.Sanitize())
 	}
 
 	_, err = catalog.IsSynchronous(ctx, conn, standby)
@@ -268,10 +289,11 @@ func checkUsers(ctx context.Context, conn *pgx.Conn, standby string, add addProb
 	return err
 }
 
-// checkNeighbours looks for tables in the other databases of the server.
-func checkNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, scratch catalog.Scratch, add addProblem) error {
-	found, err := catalog.Neighbours(ctx, conn, replicated, scratch)
-	for _, p := range NeighbourProblems(found, replicated) {
+// checkNeighbours looks for tables in the databases that are not replicated.
+func checkNeighbours(ctx context.Context, conn *pgx.Conn, info ServerInfo, scratch catalog.Scratch, add addProblem) error {
+	found, err := catalog.Neighbours(ctx, conn, info.Database, scratch)
+	found = slices.DeleteFunc(found, func(n catalog.Neighbour) bool { return slices.Contains(info.Further, n.Name) })
+	for _, p := range NeighbourProblems(found, info.Database) {
 		add(p.Fatal, p.Name, p.Text, p.Mend)
 	}
 	return err

@@ -2,7 +2,6 @@ package preflight
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -150,9 +149,9 @@ func (g givers) mend() string {
 	return strings.Join(append(steps, "reconnect the sessions (change roles and databases on the leader)"), ", then ")
 }
 
-// startsWith returns whose sessions in this database begin with one of the given values
+// startsWith returns whose sessions in some databases begin with one of the given values
 // of a setting, although this session has another one.
-func startsWith(ctx context.Context, conn *pgx.Conn, name string, values ...string) (givers, error) {
+func startsWith(ctx context.Context, conn *pgx.Conn, databases []string, name string, values ...string) (givers, error) {
 	// No view shows the command line, but a file in the data directory does. pg_settings does not
 	// serve: it shows the value that this session has set, and hides the one beneath.
 	rows, err := conn.Query(ctx, `WITH given (place, who, value, reset) AS (
@@ -165,8 +164,8 @@ func startsWith(ctx context.Context, conn *pgx.Conn, name string, values ...stri
 				CASE WHEN s.setrole = 0 THEN format('ALTER DATABASE %I', d.datname) WHEN s.setdatabase = 0 THEN format('ALTER ROLE %I', r.rolname)
 					ELSE format('ALTER ROLE %I IN DATABASE %I', r.rolname, d.datname) END || format(' RESET %s', $1::text)
 			FROM pg_db_role_setting s CROSS JOIN unnest(s.setconfig) c LEFT JOIN pg_roles r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase
-			WHERE split_part(c, '=', 1) = $1 AND (s.setdatabase = 0 OR d.datname = current_database()))
-		SELECT who, reset FROM given WHERE lower(value) = ANY ($2) ORDER BY place, who`, name, values)
+			WHERE split_part(c, '=', 1) = $1 AND (s.setdatabase = 0 OR d.datname = ANY ($3)))
+		SELECT who, reset FROM given WHERE lower(value) = ANY ($2) ORDER BY place, who`, name, values, databases)
 	if err != nil {
 		return nil, err
 	}
@@ -196,11 +195,11 @@ const ProblemNotWaiting = "synchronous_commit"
 // checkWaiting finds out whose sessions begin with a synchronous_commit with which
 // COMMIT returns before any other region has the transaction. What a session sets for
 // itself is invisible to others.
-func checkWaiting(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+func checkWaiting(ctx context.Context, conn *pgx.Conn, databases []string, add addProblem) error {
 	if err := checkCommandLine(ctx, conn, add); err != nil {
 		return err
 	}
-	who, err := startsWith(ctx, conn, "synchronous_commit", "local", "off", "false", "no", "0")
+	who, err := startsWith(ctx, conn, databases, "synchronous_commit", "local", "off", "false", "no", "0")
 	if err != nil || len(who) == 0 {
 		return err
 	}
@@ -209,18 +208,15 @@ func checkWaiting(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	return nil
 }
 
-// checkReadOnly finds out whether the database itself makes its sessions read-only. It is
+// checkReadOnly finds out whether a database itself makes its sessions read-only. It is
 // often set to end the writes on a server that is moved, and comes along with a dump. A database
 // that waits for its copy is read-only on purpose.
-func checkReadOnly(ctx context.Context, conn *pgx.Conn, add addProblem) error {
-	var database string
-	err := conn.QueryRow(ctx, `SELECT quote_ident(d.datname) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase CROSS JOIN unnest(s.setconfig) c
-		WHERE s.setrole = 0 AND d.datname = current_database() AND split_part(c, '=', 1) = $1 AND split_part(c, '=', 2)::boolean
-		  AND $2 <> ALL (s.setconfig)`, readOnlyDefault, catalog.ReservedSetting+"=on").Scan(&database)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return nil
-	}
-	if err == nil {
+func checkReadOnly(ctx context.Context, conn *pgx.Conn, databases []string, add addProblem) error {
+	rows, _ := conn.Query(ctx, `SELECT quote_ident(d.datname) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase CROSS JOIN unnest(s.setconfig) c
+		WHERE s.setrole = 0 AND d.datname = ANY ($3) AND split_part(c, '=', 1) = $1 AND split_part(c, '=', 2)::boolean
+		  AND $2 <> ALL (s.setconfig) ORDER BY 1`, readOnlyDefault, catalog.ReservedSetting+"=on", databases)
+	readOnly, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	for _, database := range readOnly {
 		add(false, readOnlyDefault, fmt.Sprintf("%s is on for database %s: clients cannot write, even where the region leads", readOnlyDefault, database),
 			fmt.Sprintf("SET %[1]s = off, then ALTER DATABASE %[2]s RESET %[1]s, then reconnect the sessions (run it on the leader)", readOnlyDefault, database))
 	}
@@ -230,11 +226,11 @@ func checkReadOnly(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 // checkEventTriggers finds settings that prevent DDL from being captured, and login
 // event triggers that keep clients out of a region that does not lead. Both exist from
 // version 17 on.
-func checkEventTriggers(ctx context.Context, conn *pgx.Conn, settings map[string]serverSetting, add addProblem) error {
+func checkEventTriggers(ctx context.Context, conn *pgx.Conn, settings map[string]serverSetting, databases []string, add addProblem) error {
 	if _, ok := settings["event_triggers"]; !ok {
 		return nil
 	}
-	who, err := startsWith(ctx, conn, "event_triggers", "off", "false", "no", "0")
+	who, err := startsWith(ctx, conn, databases, "event_triggers", "off", "false", "no", "0")
 	if err != nil {
 		return err
 	}
@@ -245,6 +241,10 @@ func checkEventTriggers(ctx context.Context, conn *pgx.Conn, settings map[string
 			": objects that their DDL creates are neither replicated nor protected from writes in regions that do not lead",
 			who.mend())
 	}
+	return checkLoginTriggers(ctx, conn, add)
+}
+
+func checkLoginTriggers(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	rows, err := conn.Query(ctx, `SELECT quote_ident(t.evtname) || ' (function ' || t.evtfoid::regproc || ')' FROM pg_event_trigger t JOIN pg_proc p ON p.oid = t.evtfoid
 		WHERE t.evtevent = 'login' AND t.evtenabled IN ('O', 'A')
 		AND p.prosrc ~* '\m(insert\s+into|update|delete\s+from|merge\s+into|truncate|copy)\M'

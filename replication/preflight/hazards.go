@@ -27,20 +27,37 @@ const hazardsMax = 10
 // replication now, but holds up replay or VACUUM, fills the disk, or lets writes past
 // the fence. Each Mend begins with a statement or a command. It changes nothing.
 func Hazards(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
-	var problems []Problem
-	for _, look := range []struct {
-		what string
-		find func(context.Context, *pgx.Conn) ([]Problem, error)
-	}{
+	return findHazards(ctx, conn, slices.Concat(serverHazards, databaseHazards))
+}
+
+// DatabaseHazards is the part of Hazards that concerns only the database of conn.
+func DatabaseHazards(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
+	return findHazards(ctx, conn, databaseHazards)
+}
+
+// hazard is one kind of them.
+type hazard struct {
+	what string
+	find func(context.Context, *pgx.Conn) ([]Problem, error)
+}
+
+var (
+	serverHazards = []hazard{
 		{"open transactions", func(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
 			return openTransactions(ctx, conn, idleInTransactionMax, transactionOpenMax)
 		}},
 		{"replication slots", keptWAL},
+	}
+	databaseHazards = []hazard{
 		{"indexes", invalidIndexes},
 		{"collations", ChangedCollations},
 		{"the fence", gapsInFence},
 		{"privileges", wrongPrivileges},
-	} {
+	}
+)
+
+func findHazards(ctx context.Context, conn *pgx.Conn, hazards []hazard) (problems []Problem, err error) {
+	for _, look := range hazards {
 		found, err := look.find(ctx, conn)
 		if err != nil {
 			return problems, fmt.Errorf("look for hazards: %s: %w", look.what, err)

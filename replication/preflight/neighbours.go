@@ -17,7 +17,7 @@ func NeighbourProblems(neighbours []catalog.Neighbour, replicated string) (probl
 		switch {
 		case n.Err != nil:
 			p.Text = fmt.Sprintf("cannot check database %s (%v)", n.Name, n.Err)
-			p.Mend = "make sure that it holds no tables: Quorate replicates one database per server"
+			p.Mend = "make sure that it holds no tables, because it is not replicated"
 			if pg, ok := errors.AsType[*pgconn.PgError](n.Err); ok && pg.Code == "53300" {
 				p.Mend = "repeat the check when clients have left some connections free"
 			}
@@ -25,11 +25,14 @@ func NeighbourProblems(neighbours []catalog.Neighbour, replicated string) (probl
 			p.Name, p.Text = "scratch_databases", fmt.Sprintf("scratch database %s holds tables and is more than a day old: no other region has it", n.Name)
 			p.Mend = "move what must stay to another server, then DROP DATABASE " + pgx.Identifier{n.Name}.Sanitize()
 		case n.Closed:
-			p.Text = fmt.Sprintf("database %s on this server holds tables, which are closed to writes because only database %s is replicated", n.Name, replicated)
-			p.Mend = "move it to another server with pg_dump, then DROP DATABASE " + pgx.Identifier{n.Name}.Sanitize()
+			p.Text = fmt.Sprintf("database %s on this server holds tables, which are closed to writes because it is local and not replicated", n.Name)
+			p.Mend = "paxosctl database replicate -- " + quoted(n.Name) + " # while this region leads; or save it with pg_dump, and drop it"
+			if catalog.AlwaysLocal(n.Name, nil) {
+				p.Mend = "move them to a replicated database, such as " + replicated + ", with pg_dump, and drop them here"
+			}
 		default:
 			p.Text = fmt.Sprintf("database %s on this server holds tables: its commits would be acknowledged without being replicated", n.Name)
-			p.Mend, p.Fatal = "move it to another server (Quorate replicates one database per server): see docs/guides/second-application.md", true
+			p.Mend, p.Fatal = "move its tables to a replicated database, or it to another server: see docs/guides/databases.md#local-databases", true
 		}
 		problems = append(problems, p)
 	}

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -8,7 +9,7 @@ import (
 // SQL returns Mend so that it can be pasted into psql: its steps that are no statements
 // become a comment. A command for the shell stays as it is.
 func (p Problem) SQL() string {
-	if strings.HasPrefix(p.Mend, "psql ") || strings.HasPrefix(p.Mend, "paxosctl ") {
+	if p.mendsInShell() {
 		return p.Mend
 	}
 	steps := strings.Split(p.Mend, ", then ")
@@ -21,6 +22,23 @@ func (p Problem) SQL() string {
 		return "-- " + comment
 	}
 	return strings.Join(steps[:statements], "; ") + "; -- then " + comment
+}
+
+func (p Problem) mendsInShell() bool {
+	return strings.HasPrefix(p.Mend, "psql ") || strings.HasPrefix(p.Mend, "paxosctl ")
+}
+
+// in returns a problem of a further database, whose fix must not be pasted into a session with the first.
+func (p Problem) in(database string) Problem {
+	p.Text = "database " + database + ": " + p.Text
+	switch steps := strings.Split(p.Mend, ", then "); {
+	case p.mendsInShell():
+	case slices.ContainsFunc(steps, func(step string) bool { return !isStatement(step) }):
+		p.Mend = fmt.Sprintf("in database %q: %s", database, p.Mend)
+	default:
+		p.Mend = psql(database, steps...)
+	}
+	return p
 }
 
 // isStatement reports whether a step is SQL and has no gap to be filled in.

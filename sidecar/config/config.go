@@ -87,7 +87,7 @@ type Config struct {
 
 // Postgres is the connection to this region's server.
 type Postgres struct {
-	// DSN is a URL or keyword/value connection string for the replicated database. It
+	// DSN is a URL or keyword/value connection string for the [first database](../guides/databases.md). It
 	// must name one server. The role must be a superuser, unless superuser names one.
 	DSN string `yaml:"dsn"`
 	// Superuser is a superuser role that the role in dsn may take on by SET ROLE. The role
@@ -115,7 +115,7 @@ type Postgres struct {
 	AdvanceTransactionIDs *bool `yaml:"advance_transaction_ids,omitempty"`
 	// ScratchDatabases is a list of the names of databases that may hold tables although
 	// they are not replicated, such as the shadow database of a migration tool. `*` stands
-	// for any text. With `[]` all other databases refuse tables.
+	// for any text. With `[]` no name is that of a scratch database.
 	ScratchDatabases []string `yaml:"scratch_databases,omitempty"`
 	// IntendedDifferences is a list of what may [differ between this server and the others](../guides/maintenance.md#keep-the-servers-alike)
 	// without a note in HEALTH: names of PostgreSQL's settings, pg_hba.conf, pg_ident.conf,

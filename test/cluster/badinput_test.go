@@ -133,7 +133,7 @@ func TestBadServer(t *testing.T) {
 	runOn(t, server.DSN("shop"), "CREATE TABLE orders (id int)")
 
 	// The sidecar reports all problems at once.
-	refused("wal_level is replica", "remove wal_level from the server's command line, and restart the server", "database shop", "move it to another server")
+	refused("wal_level is replica", "remove wal_level from the server's command line, and restart the server", "database shop", "move its tables")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := server.Stop(ctx, syscall.SIGINT); err != nil {
@@ -145,7 +145,7 @@ func TestBadServer(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	refused("database shop on this server holds tables", "move it to another server")
+	refused("database shop on this server holds tables", "move its tables")
 	runOn(t, admin, "DROP DATABASE shop")
 
 	s.awaitWritable()
@@ -163,7 +163,7 @@ func TestBadServer(t *testing.T) {
 	// Somebody wants to use a second database later: he is told, and the region goes on.
 	s.awaitGuard()
 	runOn(t, admin, "CREATE DATABASE shop")
-	mustRefuse(t, server.DSN("shop"), "CREATE TABLE orders (id int)", "public.orders would not be replicated: Quorate replicates only database app of this server")
+	mustRefuse(t, server.DSN("shop"), "CREATE TABLE orders (id int)", "public.orders would not be replicated: database shop is local to this server")
 	s.run("INSERT INTO t VALUES (4)")
 	runOn(t, admin, "DROP DATABASE shop")
 
@@ -225,9 +225,9 @@ func TestSecondDatabaseOnTheLeadersServer(t *testing.T) {
 		runOn(t, s.server.DSN("shop"), "EXPLAIN ANALYZE CREATE TABLE orders AS SELECT 1 AS id")
 	}
 	for _, s := range []*site{r1, r2} {
-		words := []string{"database shop on this server holds tables, which are closed to writes because only database app is replicated"}
+		words := []string{"database shop on this server holds tables, which are closed to writes because it is local and not replicated"}
 		s.await("tells of database shop", func(st standing) bool { return st.Healthy && holds(st.Health, words) })
-		s.awaitLogged(append(words, "move it to another server")...)
+		s.awaitLogged(append(words, "paxosctl database replicate")...)
 		mustHold(t, "its metrics", s.metrics(), "quorate_unreplicated_databases 1")
 		mustRefuse(t, s.server.DSN("shop"), "INSERT INTO orders VALUES (2)", "table public.orders is closed to writes")
 		mustRefuse(t, s.server.DSN("shop"), "CREATE TABLE more (id int)", "public.more would not be replicated")
