@@ -100,7 +100,7 @@ spec:
       annotations:
         quorate/configuration: 7d6c643afc85b769436cf56ff0c1076fa6e7d9242557213591ccf78e9e0aaad4
         quorate/postgres-version: "18"
-        quorate/revision: 2758cc1038f67584
+        quorate/revision: e443cb7003ccb1f6
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -189,6 +189,9 @@ spec:
             - bash
             - --wal_level=logical
             - --listen_addresses=127.0.0.1
+            - "--max_active_replication_origins=24"
+            - "--max_connections=200"
+            - "--max_replication_slots=24"
             - "--shared_preload_libraries=plpgsql"
           env:
             - {name: POSTGRES_DB, value: "app"}

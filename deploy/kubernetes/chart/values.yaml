@@ -42,6 +42,8 @@ postgres:
   upgradeFrom: 0       # while the regions move to a new major version: the old one
   settings:            # for the server's command line
     shared_preload_libraries: plpgsql
+    max_connections: 200       # these two allow eight databases
+    max_replication_slots: 24  # from version 18 on, also the default of max_active_replication_origins here
   resources: {}        # without a request or a limit of yours, it requests cpu: 250m and memory: 512Mi
   storage: 100Gi
 

@@ -41,7 +41,11 @@ resources: {{ set (deepCopy $given) "requests" $requests | toJson }}
 {{- define "quorate.serverArguments" -}}
 - --wal_level=logical
 - --listen_addresses=127.0.0.1
-{{- range $name, $value := .postgres.settings }}
+{{- $settings := deepCopy (.postgres.settings | default dict) }}
+{{- if and (ge (int .postgres.version) 18) $settings.max_replication_slots (not (hasKey $settings "max_active_replication_origins")) }}
+{{- $_ := set $settings "max_active_replication_origins" $settings.max_replication_slots }}
+{{- end }}
+{{- range $name, $value := $settings }}
 - {{ printf "--%s=%s" $name (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
 {{- end }}
 {{- end -}}
