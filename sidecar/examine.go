@@ -141,7 +141,8 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, replicati
 	defer conn.Close(context.WithoutCancel(ctx))
 	problems, err := db.Problems(ctx, conn, preflight.CheckOptions{ReplicationSlot: replicationSlot})
 	hazards, hazardsErr := preflight.Hazards(ctx, conn)
-	for _, p := range append(problems, hazards...) {
+	further, furtherErr := e.further(ctx, conn)
+	for _, p := range slices.Concat(problems, hazards, further) {
 		severity := diagnosis.SeverityWarning
 		if p.Fatal {
 			severity = diagnosis.SeverityError
@@ -153,10 +154,25 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, replicati
 		e.add(diagnosis.SeverityWarning, "programs", "this region can neither be seeded nor seed others: "+lacking.Problem, lacking.Fix())
 		programsErr = nil
 	}
-	if err := errors.Join(err, hazardsErr, programsErr, e.serverDisk(ctx, conn), e.archiving(ctx, conn), e.standIns(ctx, conn), e.typeNumbers(ctx, conn)); err != nil {
+	if err := errors.Join(err, hazardsErr, furtherErr, programsErr, e.serverDisk(ctx, conn), e.archiving(ctx, conn), e.standIns(ctx, conn, ""), e.typeNumbers(ctx, conn, "")); err != nil {
 		fail(err)
 	}
 	return true
+}
+
+// further examines in each further database what belongs to one database.
+func (e *examination) further(ctx context.Context, conn *pgx.Conn) ([]preflight.Problem, error) {
+	names, err := preflight.Further(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	return preflight.InFurther(ctx, conn, names, func(ctx context.Context, other *pgx.Conn) ([]preflight.Problem, error) {
+		name := other.Config().Database
+		if err := errors.Join(e.standIns(ctx, other, name+"."), e.typeNumbers(ctx, other, name+".")); err != nil {
+			return nil, err
+		}
+		return preflight.DatabaseHazards(ctx, other)
+	})
 }
 
 // codeClosed is the SQLSTATE with which a database that is closed refuses connections.
@@ -166,10 +182,11 @@ const codeClosed = "55000"
 func (e *examination) serverDisk(ctx context.Context, conn *pgx.Conn) error {
 	var dir string
 	var bytes int64
-	if err := conn.QueryRow(ctx, "SELECT current_setting('data_directory'), pg_database_size(current_database())").Scan(&dir, &bytes); err != nil {
+	if err := conn.QueryRow(ctx, `SELECT current_setting('data_directory'), sum(pg_database_size(d.oid))::bigint FROM pg_database d WHERE d.datname = current_database()
+		OR d.oid IN (SELECT datoid FROM pg_replication_slots WHERE slot_name ~ '^quorate_[0-9a-f]+_d')`).Scan(&dir, &bytes); err != nil {
 		return fmt.Errorf("find the data directory: %w", err)
 	}
-	e.disk("PostgreSQL", dir, bytes, "a second copy of the database takes %s while the region is seeded")
+	e.disk("PostgreSQL", dir, bytes, "a second copy of the data takes %s while the region is seeded")
 	return nil
 }
 
@@ -191,19 +208,28 @@ func (e *examination) archiving(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// standIns reports tables that still wait for their definition from the leader.
-func (e *examination) standIns(ctx context.Context, conn *pgx.Conn) error {
+// standIns reports tables that still wait for their definition from the leader. prefix names a further database.
+func (e *examination) standIns(ctx context.Context, conn *pgx.Conn, prefix string) error {
 	tables, err := catalog.Unsent(ctx, conn)
 	for _, table := range tables {
-		e.add(diagnosis.SeverityWarning, "stand_in", fmt.Sprintf("table %s was created within EXPLAIN ANALYZE, and the leader has not sent its definition: its owner and types may differ between regions", table),
+		e.add(diagnosis.SeverityWarning, "stand_in", fmt.Sprintf("table %s was created within EXPLAIN ANALYZE, and the leader has not sent its definition: its owner and types may differ between regions", prefix+table),
 			fmt.Sprintf("paxosctl replay seed --region %s # if this lasts, as it does under a leader of an earlier version", e.Region))
 	}
 	return err
 }
 
 // typeNumbers adds what diagnosis.Compare needs to find types whose OIDs differ between regions.
-func (e *examination) typeNumbers(ctx context.Context, conn *pgx.Conn) (err error) {
-	e.TypeOids, e.Leads, err = catalog.ReadTypeNumbers(ctx, conn)
+func (e *examination) typeNumbers(ctx context.Context, conn *pgx.Conn, prefix string) error {
+	oids, leads, err := catalog.ReadTypeNumbers(ctx, conn)
+	if prefix == "" {
+		e.Leads = leads
+	}
+	if e.TypeOids == nil {
+		e.TypeOids = map[string]uint32{}
+	}
+	for name, oid := range oids {
+		e.TypeOids[prefix+name] = oid
+	}
 	return err
 }
 

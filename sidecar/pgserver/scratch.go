@@ -18,9 +18,28 @@ func (db *Server) scratchName() string { return db.base.Database + "_quorate_try
 
 func (db *Server) scratchDir() string { return db.SeedDir() + "-try" }
 
-// TrySchema restores the schema of the replicated database into a scratch database, and drops
+// TrySchema restores the schema of each replicated database into a scratch database, and drops
 // that, also if ctx ends. If the sidecar is killed meanwhile, Tidy does. One caller at a time.
-func (db *Server) TrySchema(ctx context.Context) (err error) {
+func (db *Server) TrySchema(ctx context.Context) error {
+	if err := db.trySchemaOf(ctx, db.base.Database); err != nil {
+		return err
+	}
+	all, err := db.Further(ctx)
+	if err != nil {
+		return err
+	}
+	for _, d := range all {
+		if err := db.trySchemaOf(ctx, d.Name); err != nil {
+			if object, ok := errors.AsType[*snapshot.ObjectError](err); ok {
+				return &snapshot.ObjectError{Object: object.Object + " in database " + d.Name, Reason: object.Reason}
+			}
+			return fmt.Errorf("database %s: %w", d.Name, err)
+		}
+	}
+	return nil
+}
+
+func (db *Server) trySchemaOf(ctx context.Context, name string) (err error) {
 	bin, err := db.BinDir(ctx)
 	if err != nil {
 		return err
@@ -33,14 +52,14 @@ func (db *Server) TrySchema(ctx context.Context) (err error) {
 		defer cancel()
 		err = errors.Join(err, db.dropScratch(ctx))
 	}()
-	return snapshot.TrySchema(ctx, WithDatabase(db.superuserDSN, db.base.Database), snapshot.LoadConfig{
-		ConnString: WithDatabase(db.superuserDSN, db.scratchName()), Name: db.base.Database, BinDir: bin, Dir: db.scratchDir(),
-		Create: db.createScratch, Prepare: catalog.Prepare,
+	return snapshot.TrySchema(ctx, WithDatabase(db.superuserDSN, name), snapshot.LoadConfig{
+		ConnString: WithDatabase(db.superuserDSN, db.scratchName()), Name: name, BinDir: bin, Dir: db.scratchDir(),
+		Create: func(ctx context.Context, m snapshot.Manifest) error { return db.createScratch(ctx, m, name) }, Prepare: catalog.Prepare,
 	})
 }
 
 // createScratch is not interrupted: the server might finish the database after dropScratch has looked.
-func (db *Server) createScratch(ctx context.Context, m snapshot.Manifest) error {
+func (db *Server) createScratch(ctx context.Context, m snapshot.Manifest, of string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropScratchWithin)
 	defer cancel()
 	conn, err := db.connectTo(ctx, maintenanceDatabase, "tidying")
@@ -48,7 +67,7 @@ func (db *Server) createScratch(ctx context.Context, m snapshot.Manifest) error 
 		return err
 	}
 	defer conn.Close(ctx)
-	if err := m.Database.Create(ctx, conn, db.scratchName(), db.base.Database, "ALLOW_CONNECTIONS false"); err != nil {
+	if err := m.Database.Create(ctx, conn, db.scratchName(), of, "ALLOW_CONNECTIONS false"); err != nil {
 		return err
 	}
 	_, err = conn.Exec(ctx, fmt.Sprintf("REVOKE ALL ON DATABASE %[1]s FROM PUBLIC; GRANT CONNECT ON DATABASE %[1]s TO %[2]s; ALTER DATABASE %[1]s ALLOW_CONNECTIONS true",

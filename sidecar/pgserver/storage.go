@@ -28,7 +28,7 @@ const surveyWithin = 5 * time.Second
 // ErrUnwritable says that a tablespace has taken no file.
 var ErrUnwritable = errors.New("the server cannot create a file there")
 
-// Storage tries whether the server can write outside its WAL: in the tablespaces of the replicated database, and in
+// Storage tries whether the server can write outside its WAL: in the tablespaces of the replicated databases, and in
 // the data directory, where a promotion rewrites postgresql.auto.conf. It has the server write a temporary file, which
 // needs no WAL, no catalog and no lock. A server without tablespaces whose disk is seen to have room is not asked.
 // One goroutine at a time may use a Storage.
@@ -102,8 +102,9 @@ func (s *Storage) writeInTablespaces(ctx context.Context) error {
 	if !s.tablespaces {
 		return nil
 	}
-	rows, _ := s.conn.Query(ctx, `SELECT t.oid, t.spcname FROM pg_tablespace t, pg_database d
-		WHERE t.oid >= 16384 AND d.datname = $1 AND d.oid IN (SELECT pg_tablespace_databases(t.oid))`, s.server.DatabaseName())
+	rows, _ := s.conn.Query(ctx, `SELECT DISTINCT t.oid, t.spcname FROM pg_tablespace t, pg_database d
+		WHERE t.oid >= 16384 AND (d.datname = $1 OR d.oid IN (SELECT datoid FROM pg_replication_slots WHERE slot_name ~ '^quorate_[0-9a-f]+_d'))
+		  AND d.oid IN (SELECT pg_tablespace_databases(t.oid))`, s.server.DatabaseName())
 	used, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct {
 		OID  uint32
 		Name string

@@ -19,22 +19,39 @@ const collationsName = "collations"
 // collationsShown bounds the collations that HEALTH names. One library has many.
 const collationsShown = 3
 
-// collations is their state in the replicated database.
+// collations is their state in the replicated databases.
 type collations struct {
 	versions map[string]string // see profilepb.Profile
 	stale    []health.Problem  // one for each collation that has changed under its indexes
 }
 
+// readCollations reads the first database, to which conn leads, and the further ones.
 func readCollations(ctx context.Context, conn *pgx.Conn) (collations, error) {
-	changed, err := preflight.ChangedCollations(ctx, conn)
+	c := collations{versions: map[string]string{}}
+	changed, err := c.read(ctx, conn, "")
 	if err != nil {
 		return collations{}, err
 	}
-	c := collations{versions: map[string]string{}}
-	for _, p := range changed {
+	further, err := preflight.Further(ctx, conn)
+	if err != nil {
+		return collations{}, err
+	}
+	more, err := preflight.InFurther(ctx, conn, further, func(ctx context.Context, other *pgx.Conn) ([]preflight.Problem, error) {
+		return c.read(ctx, other, " in database "+other.Config().Database)
+	})
+	for _, p := range append(changed, more...) {
 		if p.Fatal {
 			c.stale = append(c.stale, health.Of(p.Text, p.SQL()))
 		}
+	}
+	return c, err
+}
+
+// read adds the versions of one database, with a suffix after each name, and returns the collations that have changed.
+func (c collations) read(ctx context.Context, conn *pgx.Conn, suffix string) ([]preflight.Problem, error) {
+	changed, err := preflight.ChangedCollations(ctx, conn)
+	if err != nil {
+		return nil, err
 	}
 	rows, err := conn.Query(ctx, `SELECT name, version FROM (
 			SELECT 'the database''s collation', pg_database_collation_actual_version(oid) FROM pg_database WHERE datname = current_database()
@@ -43,14 +60,14 @@ func readCollations(ctx context.Context, conn *pgx.Conn) (collations, error) {
 			WHERE collprovider <> 'd' AND oid = ANY (ARRAY (SELECT DISTINCT unnest(indcollation::oid[]) FROM pg_index))) c (name, version)
 		WHERE version IS NOT NULL`)
 	if err != nil {
-		return collations{}, err
+		return nil, err
 	}
 	var name, version string
 	_, err = pgx.ForEachRow(rows, []any{&name, &version}, func() error {
-		c.versions[name] = version
+		c.versions[name+suffix] = version
 		return nil
 	})
-	return c, err
+	return changed, err
 }
 
 // compareCollations names collations whose libraries differ. The indexes of both regions may be sound, and ORDER BY

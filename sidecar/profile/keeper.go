@@ -151,8 +151,8 @@ func (k *Keeper) sight(m mark) error {
 	return err
 }
 
-// Examine reads the collations over a connection to the replicated database. The region calls it whenever it has
-// connected to its server, which may have other libraries now.
+// Examine reads the collations over a connection to the first database, and in the further ones.
+// The region calls it whenever it has connected to its server, which may have other libraries now.
 func (k *Keeper) Examine(ctx context.Context, conn *pgx.Conn) error {
 	err := k.examine(ctx, conn, time.Now())
 	select {
