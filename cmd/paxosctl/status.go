@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -81,6 +82,7 @@ func statusCommand(a *addressing) *cobra.Command {
 		Short: "Show the state of every region",
 		Long: `Show the state of every region: its role, what its database is doing, the ballot, the
 remaining lease, up to which slot it has chosen and applied the log, and what is wrong.
+A cluster with several databases lists them below.
 
 The exit code is 0 even if a region is down or none leads; paxosctl leader tells that.
 
@@ -172,6 +174,9 @@ func printStatus(w io.Writer, v admin.ClusterStatus, pasteable func(string) stri
 	}
 	if err := printTable(w, rows); err != nil {
 		return err
+	}
+	if len(v.Databases) > 1 {
+		fmt.Fprintf(w, "databases: %s\n", printable(oneLine.Replace(v.Databases[0]+" (first), "+strings.Join(v.Databases[1:], ", "))))
 	}
 	if v.Backup != nil {
 		fmt.Fprintf(w, "backups: %s\n", summarizeBackups(*v.Backup))

@@ -19,7 +19,7 @@ func verifyCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify [SCHEMA.TABLE ...]",
 		Short: "Compare the regions' databases while they are in use",
-		Long: `Compare every region's database with the leader's while they are in use: the
+		Long: `Compare every region's databases with the leader's while they are in use: the
 definitions of all objects, then the rows, in ranges of up to 10 000. Each range is
 compared at one slot of the log. If a range differs, its rows are compared one by one,
 and the differences are listed by primary key: missing (the region lacks the row), extra
@@ -34,16 +34,20 @@ partitions.
 a row only if the leader has no row with that key. It needs a primary key. To remove
 differences in the schema, or in a table without a key, re-seed the region.
 
+All databases are compared, unless --database names one. Tables that you name are those
+of the first database, or of the one that --database names.
+
 Any region can be asked: it passes the request on to the leader.
 
 With -o json every table is one line of JSON.
 
 ` + addressingHelp + "\n\n" + exitCodesHelp,
-		Example: "  paxosctl verify\n  paxosctl verify public.orders --repair\n  paxosctl verify -o json | jq 'select(any(.regions[]; .equal | not))'",
+		Example: "  paxosctl verify\n  paxosctl verify public.orders --repair\n  paxosctl verify --database shop\n  paxosctl verify -o json | jq 'select(any(.regions[]; .equal | not))'",
 	}
 	a.addFlags(cmd)
 	addReasonFlag(cmd)
 	repair := cmd.Flags().Bool("repair", false, "copy the leader's version of rows that differ")
+	database := cmd.Flags().String("database", "", "compare only the database with this `name`")
 	output := addOutputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, tables []string) error {
 		v, err := a.view(cmd, leaderKnown)
@@ -53,12 +57,15 @@ With -o json every table is one line of JSON.
 		if v.Leader == "" {
 			return coded(exitNoLeader, "no region leads at the moment, so that there is nothing to compare with: see paxosctl status")
 		}
+		if *database != "" && len(v.Databases) == 0 { // it would ignore the name, and repair its first database
+			return coded(exitUsage, "the leader's sidecar is of an older version, which has one database: leave out --database")
+		}
 		conn, err := a.dialLeader(cmd, v.Leader)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
-		stream, err := verifypb.NewVerificationClient(conn).Verify(cmd.Context(), &verifypb.VerifyRequest{Tables: tables, Repair: *repair}, grpc.MaxCallRecvMsgSize(64<<20))
+		stream, err := verifypb.NewVerificationClient(conn).Verify(cmd.Context(), &verifypb.VerifyRequest{Tables: tables, Repair: *repair, Database: *database}, grpc.MaxCallRecvMsgSize(64<<20))
 		if err != nil {
 			return fromRPC("compare", err)
 		}
@@ -79,8 +86,11 @@ func printVerified(w io.Writer, f format, next func() (*verifypb.TableResult, er
 		if err != nil {
 			return fromRPC("compare", err)
 		}
-		v := admin.VerifiedView{Table: r.Table, Rows: r.Rows}
+		v := admin.VerifiedView{Database: r.Database, Table: r.Table, Rows: r.Rows}
 		line := fmt.Sprintf("%s (%s)", r.Table, diagnosis.Counted(r.Rows, map[bool]string{true: "object", false: "row"}[r.Table == "schema"]))
+		if r.Database != "" {
+			line = "database " + printable(oneLine.Replace(r.Database)) + ": " + line
+		}
 		var details []string
 		for _, g := range r.Regions {
 			region := admin.VerifiedRegionView{Region: g.Region, Compared: g.Compared, Equal: g.Equal, Repaired: g.Repaired, Problem: g.Problem}

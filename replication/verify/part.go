@@ -31,6 +31,9 @@ type Part struct {
 	// Names restricts Objects to those with these names. An older version compares all objects.
 	Names []string `json:"names,omitempty"`
 
+	// Database names a further database, for Objects. See In.
+	Database string `json:"database,omitempty"`
+
 	Table *Table `json:"table,omitempty"`
 	// After (exclusive) and Through are the keys that limit the range; nil is the
 	// beginning or the end of the table.
@@ -49,8 +52,19 @@ type Part struct {
 	Vouched bool       `json:"vouched,omitempty"`
 }
 
+// In returns the name of the further database that a part is about; empty for the first database. It is for
+// callers, which choose the connection. In the log a part belongs to the database of its entry.
+func (p *Part) In() string {
+	if p.Table != nil {
+		return p.Table.Database
+	}
+	return p.Database
+}
+
 // Table is a table as the leader sees it.
 type Table struct {
+	Database string `json:"database,omitempty"` // see Part.In
+
 	Schema string   `json:"schema"`
 	Name   string   `json:"name"`
 	Only   bool     `json:"only"` // without the tables that inherit from it
@@ -73,7 +87,7 @@ type Order struct {
 
 func (t *Table) String() string { return t.Schema + "." + t.Name }
 
-// Equal reports whether both are the same table with the same key.
+// Equal reports whether both are the same table with the same key, if they are of one database.
 func (t *Table) Equal(other *Table) bool {
 	return t.Schema == other.Schema && t.Name == other.Name && t.Only == other.Only &&
 		slices.Equal(t.Key, other.Key) && slices.Equal(t.Types, other.Types) && slices.Equal(t.Order, other.Order)

@@ -144,7 +144,7 @@ func CheckShardName(name string) error {
 // GatewayInfo is this sidecar's port for applications that write.
 type GatewayInfo struct {
 	Address  string // host:port at which it listens; empty: there is none
-	Database string // the replicated one; empty in a witness
+	Database string // the first replicated one; empty in a witness
 }
 
 // VersionInfo is the version of the answering build.

@@ -68,8 +68,9 @@ type ClusterStatus struct {
 	Shard             string         `json:"shard,omitempty"`    // whose log the rest is about; empty: main
 	Members           []Member       `json:"-"`                  // as the answering region knows them
 	Regions           []RegionStatus `json:"regions"`
-	Backup            *BackupView    `json:"backup,omitempty"`   // filled in by paxosctl status
-	Condition         Condition      `json:"condition,omitzero"` // filled in by paxosctl status and the console
+	Databases         []string       `json:"databases,omitempty"` // the replicated ones, the first one first; filled in by Compare
+	Backup            *BackupView    `json:"backup,omitempty"`    // filled in by paxosctl status
+	Condition         Condition      `json:"condition,omitzero"`  // filled in by paxosctl status and the console
 }
 
 // Member is a replica that the membership names, whether it answers or not.
@@ -127,6 +128,7 @@ type RegionStatus struct {
 	SilentSince time.Time              `json:"silent_since,omitzero"`  // when the region whose view this is first missed its answer
 	IndexBuilds []IndexBuild           `json:"index_builds,omitempty"` // that it runs beside replay
 	Comparison  Comparison             `json:"comparison,omitzero"`    // of all regions, as this one last heard
+	Databases   []string               `json:"-"`                      // that it replicates, the first one first
 }
 
 // RegionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
@@ -204,7 +206,8 @@ func (r RegionStatus) Obstacle() string {
 // Compare derives from the regions' answers what no single region knows. The leader is
 // the region with the highest ballot among those that claim to lead; if none does, Leader
 // stays as it is. The lag is counted from the highest slot that any region knows to be
-// chosen. What a region that does not answer is comes from Members.
+// chosen. What a region that does not answer is comes from Members. The databases are
+// those of the leader, or else of the region that has applied most.
 func (s *ClusterStatus) Compare() {
 	for _, m := range s.Members {
 		for i := range s.Regions {
@@ -224,6 +227,13 @@ func (s *ClusterStatus) Compare() {
 	if leader.Name != "" {
 		s.Leader = leader.Name
 	}
+	knows := leader
+	for _, r := range s.Regions {
+		if len(leader.Databases) == 0 && len(r.Databases) > 0 && (len(knows.Databases) == 0 || r.Applied > knows.Applied) {
+			knows = r
+		}
+	}
+	s.Databases = knows.Databases
 	for i := range s.Regions {
 		if r := &s.Regions[i]; r.HasDatabase() && r.ReplicaID != 0 {
 			r.LagSlots = uint64(chosen - min(chosen, r.Applied))
@@ -283,6 +293,7 @@ func StatusToProto(s ClusterStatus) *adminpb.StatusResponse {
 			EqualAtNs:     r.Comparison.EqualAtNanoseconds(),
 			RegionsDiffer: r.Comparison.Differ,
 			Comparison:    r.Comparison.Note,
+			Databases:     r.Databases,
 		})
 		if !r.SilentSince.IsZero() {
 			p.Regions[len(p.Regions)-1].SilentSinceNs = r.SilentSince.UnixNano()
@@ -340,6 +351,7 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			IndexBuilds: indexBuildsFromProto(r.GetIndexBuilds()),
 			LogHolds:    logHoldsFromProto(r.GetLogHolds()),
 			Comparison:  ComparisonOf(r),
+			Databases:   r.GetDatabases(),
 		})
 		if since := r.GetSilentSinceNs(); since != 0 {
 			s.Regions[len(s.Regions)-1].SilentSince = time.Unix(0, since).UTC()

@@ -207,9 +207,10 @@ func timeOf(t *timestamppb.Timestamp) *time.Time {
 
 // VerifiedView is one table's comparison.
 type VerifiedView struct {
-	Table   string               `json:"table"` // "schema" for the definitions of all objects
-	Rows    uint64               `json:"rows"`
-	Regions []VerifiedRegionView `json:"regions"`
+	Database string               `json:"database,omitempty"` // missing: the first one
+	Table    string               `json:"table"`              // "schema" for the definitions of all objects
+	Rows     uint64               `json:"rows"`
+	Regions  []VerifiedRegionView `json:"regions"`
 }
 
 // VerifiedRegionView is the result for one region's copy of a table.

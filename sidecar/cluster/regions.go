@@ -327,7 +327,7 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),
 		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill, IndexBuilds: builds, LogHolds: holds,
-		Comparison: admin.ComparisonOf(r), Liveness: liveness.State(r.Liveness), LogRoom: r.LogRoom,
+		Comparison: admin.ComparisonOf(r), Liveness: liveness.State(r.Liveness), LogRoom: r.LogRoom, Databases: r.Databases,
 	}
 }
 
@@ -350,5 +350,6 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax),
 		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill, IndexBuilds: builds, LogHolds: holds,
 		EqualAtNs: s.Comparison.EqualAtNanoseconds(), RegionsDiffer: s.Comparison.Differ, Comparison: s.Comparison.Note, Liveness: string(s.Liveness), LogRoom: s.LogRoom,
+		Databases: s.Databases,
 	}
 }

@@ -86,6 +86,7 @@ func TestRegionReply(t *testing.T) {
 		Lag: time.Millisecond, CaughtUp: true, Healthy: true, Health: "ok, but drained", Problems: health.Kinds{health.Drained}, Incarnation: 7, Kind: "voter", Durable: 8, FeedNext: 5,
 		Discarded: "/lost", LogLevel: 2, LogLevelMax: 3, Unapplied: "slot 4", Decoding: true, Unfit: "behind", Liveness: "slow", StandsStill: true, LogRoom: 1 << 30,
 		IndexBuilds: []admin.IndexBuild{{Token: "a", Index: "i", State: "building", Phase: "scanning", Percent: 40}},
+		Databases:   []string{"app", "shop"},
 		Comparison:  admin.Comparison{EqualAt: time.Unix(60, 0).UTC(), Differ: true, Note: "rows"},
 	}
 	if got := statusOf(ReplyOf(want, time.Second)); !reflect.DeepEqual(got, want) {

@@ -35,9 +35,9 @@ const (
 )
 
 // verify compares the shard's tables in every other region with those in this one, which
-// leads it.
-func (c *Comparer) verify(ctx context.Context, s *shard.Shard, r *verifypb.VerifyRequest, tell func(*verifypb.TableResult) error) error {
-	run, end, err := c.begin(ctx, s)
+// leads it. further names a further database, or is empty for the first.
+func (c *Comparer) verify(ctx context.Context, s *shard.Shard, further string, r *verifypb.VerifyRequest, tell func(*verifypb.TableResult) error) error {
+	run, end, err := c.begin(ctx, s, further)
 	if err != nil {
 		return err
 	}
@@ -73,12 +73,12 @@ func (c *Comparer) verify(ctx context.Context, s *shard.Shard, r *verifypb.Verif
 }
 
 // begin begins a run for a shard that this region leads. The caller must call end.
-func (c *Comparer) begin(ctx context.Context, s *shard.Shard) (run *verifyRun, end func(), err error) {
+func (c *Comparer) begin(ctx context.Context, s *shard.Shard, further string) (run *verifyRun, end func(), err error) {
 	now := s.Snapshot()
 	if now.Session == nil || !now.Writable {
 		return nil, nil, &admin.NotLeaderError{Leader: s.Leader()}
 	}
-	conn, err := now.Session.Server().Connect(ctx, "verify")
+	conn, err := Connect(ctx, now.Session.Server(), further)
 	if err != nil {
 		return nil, nil, err
 	}

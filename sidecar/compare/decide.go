@@ -58,7 +58,7 @@ func (s comparisonsServer) Decide(ctx context.Context, r *verifypb.DecideRequest
 }
 
 func (c *Comparer) decide(ctx context.Context, s *shard.Shard, p verify.Part) ([]*verifypb.RegionResult, error) {
-	run, end, err := c.begin(ctx, s)
+	run, end, err := c.begin(ctx, s, p.In())
 	if err != nil {
 		return nil, err
 	}

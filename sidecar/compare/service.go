@@ -53,7 +53,7 @@ func (s comparisonsServer) VerifyShard(r *verifypb.VerifyRequest, stream grpc.Se
 	if err != nil {
 		return status.Error(codes.NotFound, err.Error())
 	}
-	return statusOfVerify(s.comparer.verify(stream.Context(), x, r, stream.Send))
+	return statusOfVerify(s.comparer.verifyDatabases(stream.Context(), x, r, stream.Send))
 }
 
 // Outcomes implements verifypb.ComparisonsServer.
@@ -104,9 +104,9 @@ func (c *Comparer) verifyWhereLed(ctx context.Context, s *shard.Shard, r *verify
 	case err != nil:
 		return err
 	case conn == nil:
-		return c.verify(ctx, s, r, tell)
+		return c.verifyDatabases(ctx, s, r, tell)
 	}
-	stream, err := verifypb.NewComparisonsClient(conn).VerifyShard(ctx, &verifypb.VerifyRequest{Tables: r.Tables, Repair: r.Repair, Shard: s.Name()}, grpc.MaxCallRecvMsgSize(64<<20))
+	stream, err := verifypb.NewComparisonsClient(conn).VerifyShard(ctx, &verifypb.VerifyRequest{Tables: r.Tables, Repair: r.Repair, Shard: s.Name(), Database: r.Database}, grpc.MaxCallRecvMsgSize(64<<20))
 	if err != nil {
 		return err
 	}

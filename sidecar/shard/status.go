@@ -41,7 +41,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 		Durable: s.role.durable, FeedNext: known.FeedNext, LogBytes: uint64(s.disk.Bytes()), Discarded: known.Discarded,
 		LogLevel: known.LogLevel, LogLevelMax: catalog.LevelMax,
 		Lag: s.view.chosenAt.lag(s.role.applied, s.view.learned, time.Now()), Decoding: s.set.decoding(), Unfit: known.Unfit, IndexBuilds: known.IndexBuilds,
-		Comparison: known.Comparison, Liveness: known.Liveness, LogHolds: s.logHolds(), LogRoom: s.room.own.Load(),
+		Comparison: known.Comparison, Liveness: known.Liveness, LogHolds: s.logHolds(), LogRoom: s.room.own.Load(), Databases: known.Databases,
 	}
 	r.StandsStill = s.session != nil && s.session.replay.StandsStill()
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)

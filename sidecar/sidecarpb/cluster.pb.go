@@ -812,6 +812,7 @@ type RegionReply struct {
 	HealthCodes     []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
 	LogHolds        []*LogHold             `protobuf:"bytes,90,rep,name=log_holds,json=logHolds,proto3" json:"log_holds,omitempty"`
 	LogRoom         int64                  `protobuf:"varint,91,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // how much of its log one transaction may take; 0: not known
+	Databases       []string               `protobuf:"bytes,100,rep,name=databases,proto3" json:"databases,omitempty"`            // that it replicates, the first one first
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1103,6 +1104,13 @@ func (x *RegionReply) GetLogRoom() int64 {
 		return x.LogRoom
 	}
 	return 0
+}
+
+func (x *RegionReply) GetDatabases() []string {
+	if x != nil {
+		return x.Databases
+	}
+	return nil
 }
 
 // LogHold is something that keeps a region's log from being truncated: see admin.LogHold.
@@ -1643,7 +1651,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x88\t\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xa6\t\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1685,7 +1693,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\bliveness\x18F \x01(\tR\bliveness\x12!\n" +
 	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\x125\n" +
 	"\tlog_holds\x18Z \x03(\v2\x18.quorate.sidecar.LogHoldR\blogHolds\x12\x19\n" +
-	"\blog_room\x18[ \x01(\x03R\alogRoom\"~\n" +
+	"\blog_room\x18[ \x01(\x03R\alogRoom\x12\x1c\n" +
+	"\tdatabases\x18d \x03(\tR\tdatabases\"~\n" +
 	"\aLogHold\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

@@ -290,6 +290,7 @@ type RegionStatus struct {
 	Liveness      string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // how promptly it proves what clients need: see liveness.State
 	HealthCodes   []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
 	LogHolds      []*LogHold             `protobuf:"bytes,90,rep,name=log_holds,json=logHolds,proto3" json:"log_holds,omitempty"`
+	Databases     []string               `protobuf:"bytes,100,rep,name=databases,proto3" json:"databases,omitempty"` // that it replicates, the first one first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -572,6 +573,13 @@ func (x *RegionStatus) GetHealthCodes() []string {
 func (x *RegionStatus) GetLogHolds() []*LogHold {
 	if x != nil {
 		return x.LogHolds
+	}
+	return nil
+}
+
+func (x *RegionStatus) GetDatabases() []string {
+	if x != nil {
+		return x.Databases
 	}
 	return nil
 }
@@ -1546,7 +1554,7 @@ func (*GatewayRequest) Descriptor() ([]byte, []int) {
 type GatewayResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`   // listen.postgres of the sidecar that answers; empty: it has none
-	Database      string                 `protobuf:"bytes,2,opt,name=database,proto3" json:"database,omitempty"` // the replicated one; empty in a witness
+	Database      string                 `protobuf:"bytes,2,opt,name=database,proto3" json:"database,omitempty"` // the first replicated one; empty in a witness
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1619,7 +1627,7 @@ const file_admin_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\rR\treplicaId\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"\xe4\b\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\"\x82\t\n" +
 	"\fRegionStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1661,7 +1669,8 @@ const file_admin_proto_rawDesc = "" +
 	"comparison\x12\x1a\n" +
 	"\bliveness\x18F \x01(\tR\bliveness\x12!\n" +
 	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\x126\n" +
-	"\tlog_holds\x18Z \x03(\v2\x19.quorate.admin.v1.LogHoldR\blogHolds\"~\n" +
+	"\tlog_holds\x18Z \x03(\v2\x19.quorate.admin.v1.LogHoldR\blogHolds\x12\x1c\n" +
+	"\tdatabases\x18d \x03(\tR\tdatabases\"~\n" +
 	"\aLogHold\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

@@ -25,9 +25,10 @@ const (
 
 type VerifyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tables        []string               `protobuf:"bytes,1,rep,name=tables,proto3" json:"tables,omitempty"`  // schema.name; none: the schema and all tables
-	Repair        bool                   `protobuf:"varint,2,opt,name=repair,proto3" json:"repair,omitempty"` // make rows that differ the leader's
-	Shard         string                 `protobuf:"bytes,3,opt,name=shard,proto3" json:"shard,omitempty"`    // of VerifyShard
+	Tables        []string               `protobuf:"bytes,1,rep,name=tables,proto3" json:"tables,omitempty"`     // schema.name; none: the schema and all tables
+	Repair        bool                   `protobuf:"varint,2,opt,name=repair,proto3" json:"repair,omitempty"`    // make rows that differ the leader's
+	Shard         string                 `protobuf:"bytes,3,opt,name=shard,proto3" json:"shard,omitempty"`       // of VerifyShard
+	Database      string                 `protobuf:"bytes,4,opt,name=database,proto3" json:"database,omitempty"` // empty: the first one if tables are named, and else all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -83,11 +84,19 @@ func (x *VerifyRequest) GetShard() string {
 	return ""
 }
 
+func (x *VerifyRequest) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
+}
+
 type TableResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"` // "schema" for the definitions of all objects
 	Rows          uint64                 `protobuf:"varint,2,opt,name=rows,proto3" json:"rows,omitempty"`
 	Regions       []*RegionResult        `protobuf:"bytes,3,rep,name=regions,proto3" json:"regions,omitempty"`
+	Database      string                 `protobuf:"bytes,4,opt,name=database,proto3" json:"database,omitempty"` // empty: the first one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -141,6 +150,13 @@ func (x *TableResult) GetRegions() []*RegionResult {
 		return x.Regions
 	}
 	return nil
+}
+
+func (x *TableResult) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
 }
 
 type RegionResult struct {
@@ -715,15 +731,17 @@ var File_verify_proto protoreflect.FileDescriptor
 
 const file_verify_proto_rawDesc = "" +
 	"\n" +
-	"\fverify.proto\x12\x0equorate.verify\"U\n" +
+	"\fverify.proto\x12\x0equorate.verify\"q\n" +
 	"\rVerifyRequest\x12\x16\n" +
 	"\x06tables\x18\x01 \x03(\tR\x06tables\x12\x16\n" +
 	"\x06repair\x18\x02 \x01(\bR\x06repair\x12\x14\n" +
-	"\x05shard\x18\x03 \x01(\tR\x05shard\"o\n" +
+	"\x05shard\x18\x03 \x01(\tR\x05shard\x12\x1a\n" +
+	"\bdatabase\x18\x04 \x01(\tR\bdatabase\"\x8b\x01\n" +
 	"\vTableResult\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x12\n" +
 	"\x04rows\x18\x02 \x01(\x04R\x04rows\x126\n" +
-	"\aregions\x18\x03 \x03(\v2\x1c.quorate.verify.RegionResultR\aregions\"\xcc\x01\n" +
+	"\aregions\x18\x03 \x03(\v2\x1c.quorate.verify.RegionResultR\aregions\x12\x1a\n" +
+	"\bdatabase\x18\x04 \x01(\tR\bdatabase\"\xcc\x01\n" +
 	"\fRegionResult\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1a\n" +
 	"\bcompared\x18\x02 \x01(\bR\bcompared\x12\x18\n" +

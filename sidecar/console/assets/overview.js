@@ -19,6 +19,7 @@ export function showOverview({state, viewer, history}) {
     : unwell ? badge('warn', `${plural(unwell, 'region')} ${unwell === 1 ? 'needs' : 'need'} attention`)
     : badge('good', 'All regions healthy'));
   showCondition(state.condition, viewer);
+  showDatabases(state.databases ?? []);
   showComparison((leader ?? state.regions.find(r => r.name === state.source))?.comparison ?? {});
 
   const {per_second, p50_ms, p99_ms, regions} = state.activity;
@@ -35,6 +36,10 @@ export function showOverview({state, viewer, history}) {
       chart(history, ['per_second'], count)),
     figure('Commit latency, median', duration(p50_ms), p99_ms != null && `p99 ${duration(p99_ms)}`,
       chart(history, ['p50_ms', 'p99_ms'], duration)));
+}
+
+function showDatabases([first, ...further]) {
+  show('databases', first && note(further.length ? `Databases: ${first} (first), ${further.join(', ')}.` : `Database: ${first}.`));
 }
 
 function showComparison({equal_at, differ, note: more}) {
