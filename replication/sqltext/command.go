@@ -14,6 +14,8 @@ const (
 	Other Command = iota
 	// Data is a query or a change of rows. It is within one transaction.
 	Data
+	// OfDatabase creates, alters or drops a database.
+	OfDatabase
 	// Begin opens a transaction block.
 	Begin
 	// Commit and Rollback end the transaction and begin no other.
@@ -64,6 +66,8 @@ func (ts tokens) command() Command {
 		return Begin
 	case first.isAny("select", "insert", "update", "delete", "merge", "with", "values", "table", "("):
 		return Data
+	case ts.isOfDatabase():
+		return OfDatabase
 	}
 	return Other
 }

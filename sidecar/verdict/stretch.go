@@ -77,13 +77,14 @@ func (p *stretch) add(d *paxosgroup.Delivered) error {
 // The prefixes of messages as a body has them.
 var (
 	globalsMessage  = []byte(entry.GlobalsPrefix + "\x00")
+	databaseMessage = []byte(entry.DatabasePrefix + "\x00")
 	ddlMessage      = []byte(entry.DDLPrefix + "\x00")
 	contentsMessage = []byte(entry.ContentsPrefix + "\x00")
 	indexesMessage  = []byte(entry.UnfinishedPrefix + "\x00")
 )
 
 // onBehalf reports whether an entry may do what another session than its writer has asked for. The sidecar
-// writes such entries for commands on roles and settings, and for tables and indexes that no event trigger has reported.
+// writes such entries for commands on roles, settings and databases, and for tables and indexes that no event trigger has reported.
 // A state of roles includes the changes of all sessions, not only those of its sender. Records of replication
 // slots do not count, because a session that may use these slots gets no tag, and so no verdict.
 //
@@ -93,7 +94,7 @@ func onBehalf(p *entry.Payload) bool {
 	has := func(message []byte) bool {
 		return bytes.Contains(p.Body, message) || (p.Type == entry.TypeFragment || p.Type == entry.TypePiece) && cutThrough(p.Body, message)
 	}
-	return has(globalsMessage) || p.Header.Tag == 0 && (has(ddlMessage) || has(contentsMessage) || has(indexesMessage))
+	return has(globalsMessage) || p.Header.Tag == 0 && (has(databaseMessage) || has(ddlMessage) || has(contentsMessage) || has(indexesMessage))
 }
 
 // cutThrough reports whether a fragment ends or begins with half of a text or more. If a text is divided

@@ -25,6 +25,7 @@ type gate struct {
 	applied bool // and that is as for remote_apply, or it is not known
 
 	unannounced bool // the running transaction has run a command that can write without an Announcement
+	database    bool // that was ALTER DATABASE
 	unconfirmed bool // see Unconfirmed
 
 	// The gateway has awaited all commits that came before this position in the server's stream.
@@ -83,10 +84,12 @@ func (g *gate) passed(kind byte, body []byte) (ended bool) {
 			g.inBlock = false
 		case string(tag) == "BEGIN" || string(tag) == "START TRANSACTION":
 			g.inBlock = true
+		case string(tag) == "ALTER DATABASE":
+			g.database = true
 		}
 	}
 	if ended {
-		g.owed, g.applied, g.unannounced = false, false, false
+		g.owed, g.applied, g.unannounced, g.database = false, false, false, false
 	}
 	return ended
 }
@@ -144,7 +147,7 @@ func writesUnannounced(tag []byte, writes bool) bool {
 	switch string(bytes.TrimRight(tag, "\x00")) {
 	case "CREATE ROLE", "ALTER ROLE", "DROP ROLE", "GRANT ROLE", "REVOKE ROLE":
 		return true
-	case "ALTER DATABASE", "CREATE EVENT TRIGGER", "ALTER EVENT TRIGGER", "DROP EVENT TRIGGER", "REASSIGN OWNED", "DROP OWNED",
+	case "CREATE DATABASE", "ALTER DATABASE", "DROP DATABASE", "CREATE EVENT TRIGGER", "ALTER EVENT TRIGGER", "DROP EVENT TRIGGER", "REASSIGN OWNED", "DROP OWNED",
 		"GRANT", "REVOKE", "COMMENT", "SECURITY LABEL", "DO", "CALL":
 		return writes
 	}

@@ -107,6 +107,11 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 		only = commands[0]
 	}
 	plainEnd := bare && !o.tagged && (only == sqltext.Commit || only == sqltext.Rollback)
+	// The sidecar writes the entries for these commands, in steps of its own and without the session's tag.
+	ofDatabase := t.gate.database || slices.Contains(commands, sqltext.OfDatabase)
+	if ofDatabase && (t.status == Idle || ends) && only != sqltext.Rollback {
+		return Plan{Reason: "its request may have created, changed or dropped a database"}
+	}
 	if f.Last >= o.firstID() {
 		return t.inLog(f, commands, plainEnd && only == sqltext.Commit)
 	}

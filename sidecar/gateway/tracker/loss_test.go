@@ -25,3 +25,39 @@ func TestTagWithoutAnnouncement(t *testing.T) {
 		}
 	}
 }
+
+// Whatever the log has, a command on a database is neither sent again nor reported as failed, once it may have committed.
+func TestCommandsOnDatabasesAreNotGuessed(t *testing.T) {
+	for _, tc := range []struct {
+		before []string // tags in a transaction block
+		open   string
+		want   Action
+	}{
+		{nil, "CREATE DATABASE a", End},
+		{nil, "drop database a (force)", End},
+		{nil, "ALTER DATABASE a RENAME TO b", End},
+		{[]string{"BEGIN"}, "ALTER DATABASE a RENAME TO b", Fail},
+		{[]string{"BEGIN", "ALTER DATABASE"}, "COMMIT", End},
+		{[]string{"BEGIN", "ALTER DATABASE"}, "ROLLBACK", Succeed},
+	} {
+		track := New(Options{Writes: true, Keeps: true})
+		for _, tag := range tc.before {
+			track.Sent(encode(t, &pgproto3.Query{String: tag}))
+			track.Received(encode(t, &pgproto3.CommandComplete{CommandTag: []byte(tag)}, &pgproto3.ReadyForQuery{TxStatus: inBlock}))
+		}
+		track.Sent(encode(t, &pgproto3.Query{String: tc.open}))
+		if got := track.AfterLoss(Findings{}); got.Action != tc.want || got.Absent || got.Committed {
+			t.Errorf("%s after %q: the plan is %+v, want action %d", tc.open, tc.before, got, tc.want)
+		}
+	}
+}
+
+func TestCommandsOnDatabasesAreAwaited(t *testing.T) {
+	for _, tag := range []string{"CREATE DATABASE", "DROP DATABASE"} {
+		track := New(Options{Writes: true})
+		track.Sent(encode(t, &pgproto3.Query{String: tag + " a"}))
+		if pass, _, e := track.Received(encode(t, &pgproto3.CommandComplete{CommandTag: []byte(tag)}, &pgproto3.ReadyForQuery{TxStatus: Idle})); len(pass) > 0 || e != Await {
+			t.Errorf("%s: the client gets %q before a majority has it", tag, pass)
+		}
+	}
+}

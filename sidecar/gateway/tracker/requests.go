@@ -207,5 +207,9 @@ func (r *Requests) Head() uint64 { return r.q.head().number }
 // Due reports whether the server owes an answer, or waits for a Sync to finish something.
 func (r *Requests) Due() bool { return r.q.due() }
 
+// Reads reports whether the server will take the next message as a request, as far as its answers show: it neither skips
+// messages after an error, nor waits for the data of a COPY.
+func (r *Requests) Reads() bool { return !r.q.skipping && !r.q.copying && !r.q.unmatched }
+
 // Unmatched reports whether an answer has fitted no message. Then none is matched any more.
 func (r *Requests) Unmatched() bool { return r.q.unmatched }

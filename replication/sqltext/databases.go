@@ -1,0 +1,127 @@
+package sqltext
+
+import (
+	"bytes"
+	"slices"
+	"unicode/utf8"
+)
+
+// DatabaseVerb says what a DatabaseCommand does.
+type DatabaseVerb uint8
+
+// The verbs.
+const (
+	CreateDatabase DatabaseVerb = iota + 1
+	DropDatabase
+	RenameDatabase
+)
+
+// DatabaseCommand is a statement that creates, drops or renames a database. Its names are those that the server sees.
+type DatabaseCommand struct {
+	Verb DatabaseVerb
+	Name string
+
+	Template, Tablespace string // of CreateDatabase; empty: the default
+	Force                bool   // of DropDatabase
+}
+
+// DatabaseCommands returns those that the server would run for a query string, in their order. Creating or dropping a
+// database must be the only statement there. It leaves out names with Unicode escapes, and what routines and DO blocks run.
+func DatabaseCommands(text []byte) (all []DatabaseCommand) {
+	if !mentionsDatabase(text) {
+		return nil
+	}
+	statements := lex(string(text), false).statements()
+	for _, s := range statements {
+		if c, ok := s.databaseCommand(); ok && (len(statements) == 1 || c.Verb == RenameDatabase) {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// mentionsDatabase keeps nearly all texts from the lexer. It looks for the rarest letter of the word.
+func mentionsDatabase(text []byte) bool {
+	const word, before = "database", len("data")
+	for _, letter := range []byte("bB") {
+		for at := before; at < len(text); at++ {
+			n := bytes.IndexByte(text[at:], letter)
+			if n < 0 {
+				break
+			}
+			if at += n; isWord(text[at-before:min(len(text), at-before+len(word))], word) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (s tokens) isOfDatabase() bool {
+	return s.at(1).is("database") && s[0].isAny("create", "alter", "drop")
+}
+
+func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
+	if !s.isOfDatabase() || slices.ContainsFunc(s, func(t token) bool { return t.escaped }) {
+		return c, false
+	}
+	rest := s[2:]
+	if s[0].is("drop") && rest.at(0).is("if") && rest.at(1).is("exists") {
+		rest = rest[2:]
+	}
+	if !rest.at(0).identifier() {
+		return c, false
+	}
+	c.Name, rest = DatabaseName(rest[0].text), rest[1:]
+	switch {
+	case s[0].is("create"):
+		c.Verb = CreateDatabase
+		c.Template, c.Tablespace = rest.option("template"), rest.option("tablespace")
+		return c, true
+	case s[0].is("alter"):
+		c.Verb = RenameDatabase
+		return c, len(rest) == 3 && rest[0].is("rename") && rest[1].is("to") && rest[2].identifier()
+	}
+	if rest.at(0).is("with") {
+		rest = rest[1:]
+	}
+	c.Verb, c.Force = DropDatabase, rest.at(0).is("(") && rest.at(1).is("force") && rest[len(rest)-1].is(")")
+	return c, c.Force || len(rest) == 0
+}
+
+// option returns a name among the options of CREATE DATABASE. Each has a value, which may look like an option's name.
+func (s tokens) option(name string) string {
+	i := 0
+	if s.at(0).is("with") {
+		i++
+	}
+	for i < len(s) {
+		option := s[i]
+		if i++; option.is("connection") && s.at(i).is("limit") {
+			i++
+		}
+		if s.at(i).is("=") {
+			i++
+		}
+		value := s.at(i)
+		if option.identifier() && option.text == name && value.kind != symbol && !value.is("default") {
+			return DatabaseName(value.text)
+		}
+		for i++; value.kind == symbol && s.at(i).kind == symbol; { // the sign and the digits of a number
+			i++
+		}
+	}
+	return ""
+}
+
+// DatabaseName truncates a name as the server does.
+func DatabaseName(name string) string {
+	if len(name) <= identifierMax {
+		return name
+	}
+	end := identifierMax
+	for end > 0 && !utf8.RuneStart(name[end]) {
+		end--
+	}
+	return name[:end]
+}
