@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/globals"
 )
 
 // OpenTransaction is one that a transfer of leadership would end. It has nothing of a statement's text.
@@ -34,6 +36,11 @@ type Writes struct {
 	Alone bool
 }
 
+// furtherWriter is true of a client that has written in a further database. Only a session in that database could tell which
+// lock is the one on its fence.
+const furtherWriter = `(s.backend_xid IS NOT NULL AND s.backend_type = 'client backend' AND s.datid IN (` + globals.FurtherOIDs + `)
+	AND NOT (s.application_name LIKE '` + ApplicationName + `%' AND s.usename = session_user))`
+
 // OpenTransactions lists the transactions that take part in these writes, and those of some further processes,
 // the oldest first. It leaves out those that wait in COMMIT with nothing to follow. A request that commits on its way,
 // as a procedure can, counts as one transaction. So does one that has failed and awaits its ROLLBACK.
@@ -46,6 +53,10 @@ func (w Writes) OpenTransactions(ctx context.Context, conn *pgx.Conn, processes 
 		which = append(which, holdersOfFence)
 	}
 	passed := strings.Join(which, " OR ")
+	elsewhere := "false"
+	if w.Fence {
+		elsewhere = furtherWriter
+	}
 	if w.Alone {
 		which = append(which, writers)
 	}
@@ -54,13 +65,13 @@ func (w Writes) OpenTransactions(ctx context.Context, conn *pgx.Conn, processes 
 		pids[i] = int64(process)
 	}
 	rows, _ := conn.Query(ctx, `SELECT s.pid, began, clock_timestamp() - began, coalesce(s.usename::text, ''), s.application_name, coalesce(s.state, ''), coalesce(s.backend_xid::text, ''),
-		       CASE WHEN s.state LIKE 'idle in transaction%' AND s.pid NOT IN (SELECT c.pid FROM (`+candidates+`(`+passed+`)) c)
+		       CASE WHEN s.state LIKE 'idle in transaction%' AND NOT `+elsewhere+` AND s.pid NOT IN (SELECT c.pid FROM (`+candidates+`(`+passed+`)) c)
 		            THEN clock_timestamp() - s.state_change ELSE '0' END,
 		       s.state IS NOT DISTINCT FROM 'active' AND s.wait_event IS NOT DISTINCT FROM 'ClientRead' AND s.backend_xid IS NULL AND s.pid = ANY ($2::int8[])
 		            AND s.pid NOT IN (SELECT c.pid FROM (`+candidates+`(`+passed+`)) c)
 		  FROM pg_stat_activity s, least(s.xact_start, CASE WHEN s.backend_type = 'client backend' AND s.state IN ('active', 'idle in transaction (aborted)') THEN s.query_start END) began
 		 WHERE began IS NOT NULL AND (s.wait_event IS DISTINCT FROM 'SyncRep' OR s.xact_start > s.query_start OR s.query ~ ';[[:space:]]*[^;[:space:]]')
-		   AND (s.pid = ANY ($2::int8[]) OR s.pid IN (SELECT c.pid FROM (`+candidates+`(`+strings.Join(which, " OR ")+`)) c))
+		   AND (s.pid = ANY ($2::int8[]) OR `+elsewhere+` OR s.pid IN (SELECT c.pid FROM (`+candidates+`(`+strings.Join(which, " OR ")+`)) c))
 		 ORDER BY began`, conn.Config().Database, pids) // CollectRows reports the error
 	open, err := pgx.CollectRows(rows, pgx.RowToStructByPos[OpenTransaction])
 	if err != nil {
