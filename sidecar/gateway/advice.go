@@ -23,8 +23,8 @@ var (
 	adviceToReaders = map[string]string{refusal.CodeAdminShutdown: comeBack, refusal.CodeReadOnly: "Sessions on listen.postgres_read are for reads. To write, connect to listen.postgres: it always reaches the region that leads."}
 )
 
-// reasonsIn returns what the errors of a session must say if its greeting has that warning. The gateway of a witness
-// cannot know by itself which database is replicated.
+// reasonsIn returns what the errors of a session must say if its greeting has that warning. Only the server's
+// region knows which databases are replicated.
 func reasonsIn(greeting []byte) (reasons map[string]string) {
 	pgwire.KeepMessages(greeting, func(kind byte, body []byte) bool {
 		var warning pgproto3.NoticeResponse

@@ -36,7 +36,7 @@ func (g *Gateway) askForTag(o routing.Request) error {
 		return r
 	}
 	switch {
-	case !o.Writes || g.local.Apart(o.Parameters) || g.judge() == nil:
+	case !o.Writes || pgwire.IsReplication(o.Parameters) || g.judge() == nil:
 	case keep != config.KeepOff:
 		o.Parameters[entry.TagSetting] = localserver.WantsTag
 	case value == "":

@@ -14,7 +14,8 @@
 // read ahead of time (remember.go), with the changes that the tracker has followed since, and
 // package verdict says what became of its request (recover.go). Between two transactions a session also
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
-// gateway and the server in the sessions of roles that may use the cluster's replication slots.
+// gateway and the server in the sessions of roles that may use the cluster's replication slots. Package databasecommand
+// has the leader make way for commands on databases. The sessions with one database share surveys and notifications (databases.go).
 //
 // A COMMIT normally waits in the server until a majority has it. Where it has not, four things can hold its
 // answer. The answer meets them in this order, the first three in the server's region:

@@ -8,21 +8,19 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/fdstore"
 	"quorate/sidecar/gateway/localserver"
-	"quorate/sidecar/gateway/notify"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
 )
@@ -60,12 +58,10 @@ type Gateway struct {
 	others   otherRegions
 	writers  writers
 	turns    chan struct{} // holds a token for each session that is being moved
-	surveys  state.Surveys
-	routines atomic.Pointer[state.Survey] // of this region's database; nil: it has none, or was not asked yet
-	traces   state.Traces
 
-	notifications  *notify.Hub
-	listenRoutines listenRoutines
+	first        *database
+	further      databases
+	unreplicated database // stands for all that are not replicated
 
 	listeners []listener
 	serving   sync.WaitGroup
@@ -84,6 +80,7 @@ func New(cfg Config) *Gateway {
 		sessions: newSessions(slices.IndexFunc(cfg.Region.Regions, func(r config.Region) bool { return r.Name == region }), cfg.Region.Gateway)}
 	g.local = localserver.New(localserver.Config{Region: cfg.Region, Database: cfg.Database, Prober: cfg.Prober, Leaders: g.leaders, Pool: g.pool,
 		CancelClient: g.cancelHere, Fresh: func(ctx context.Context, since time.Time) error { return g.new.await(ctx, since) },
+		Routines: func(ctx context.Context, id entry.Database) *localserver.Routines { return &g.database(ctx, id).served },
 		Registry: cfg.Registry, Logger: cfg.Logger})
 	g.router = &routing.Router{Region: region, Leaders: g.leaders, Local: g.local, Dial: cfg.Peers.Conn, HasLeft: cfg.HasLeft,
 		LeaderWait: cmp.Or(cfg.leaderWait, routing.LeaderWait)}
@@ -94,7 +91,8 @@ func New(cfg Config) *Gateway {
 		}
 		return shards.Fresh(ctx)
 	}}
-	g.notifications = g.newHub()
+	g.first = &database{notifications: g.newHub()}
+	g.further = databases{added: make(chan struct{}, 1), all: map[entry.Database]*database{}}
 	g.metrics = newMetrics(cfg.Registry, g.sessions.count)
 	return g
 }
@@ -112,7 +110,7 @@ func (g *Gateway) Local() *localserver.Server { return g.local }
 // Register offers this region's server and its notifications to the other regions' gateways.
 func (g *Gateway) Register(server *grpc.Server) {
 	g.local.Register(server)
-	g.notifications.Register(server)
+	g.first.notifications.Register(server)
 }
 
 // portKeys name the ports in the configuration and in systemd's store.
@@ -155,11 +153,9 @@ func (g *Gateway) close() {
 // Run serves clients until ctx ends, and then ends their sessions.
 func (g *Gateway) Run(ctx context.Context) error {
 	g.serving.Go(func() { g.leaders.Follow(ctx, g.adopt) })
-	g.serving.Go(func() { g.notifications.Run(ctx) })
+	g.serving.Go(func() { g.followDatabase(ctx, g.first) })
+	g.serving.Go(func() { g.followDatabases(ctx) })
 	g.serving.Go(func() { g.dismissWhileDrained(ctx) })
-	if g.cfg.Database != nil && len(g.listeners) > 0 {
-		g.serving.Go(func() { g.watchRoutines(ctx) })
-	}
 	for _, l := range g.listeners {
 		g.serving.Go(func() { g.accept(ctx, l) })
 	}

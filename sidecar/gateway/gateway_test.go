@@ -457,7 +457,7 @@ func TestGateway(t *testing.T) {
 				}
 				warned := false
 				cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-					warned = warned || strings.Contains(n.Message, "only database app")
+					warned = warned || strings.Contains(n.Message, "does not replicate database other")
 				}
 				conn, err := pgx.ConnectConfig(t.Context(), cfg)
 				if err != nil {
@@ -467,7 +467,7 @@ func TestGateway(t *testing.T) {
 				if code(err) != want || warned != (want != "") {
 					t.Errorf("a table in database %s from %s: %v, want %q; the client is warned: %v", database, from, err, want, warned)
 				}
-				const reason = "read-only transaction: Quorate replicates only database app of this server. Create tables in database app, or on another server."
+				const reason = "read-only transaction: Quorate does not replicate database other. Only this server has it."
 				if err != nil && (!strings.Contains(err.Error(), reason) || conn.Ping(t.Context()) != nil) {
 					t.Errorf("in database %s from %s, the message must name the limit, and the session must go on: %v", database, from, err)
 				}

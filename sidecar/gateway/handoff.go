@@ -23,8 +23,8 @@ const hearOutWithin = 5 * time.Second
 
 // leaveServer asks the server of a session that is held for its state. From then on only
 // notifications of the server reach the client. Without a complete answer the session ends.
-func (s *session) leaveServer(ctx context.Context, g *Gateway) (*state.State, error) {
-	surveys, routines := &g.surveys, g.routines.Load() // before formerSetter, which is set before this changes
+func (s *session) leaveServer(ctx context.Context) (*state.State, error) {
+	surveys, routines := &s.database.surveys, s.database.routines.Load() // before formerSetter, which is set before this changes
 	s.mu.Lock()
 	if err := s.holdLocked(ctx); err != nil {
 		s.mu.Unlock()
@@ -129,6 +129,9 @@ func (s *session) enterServer(ctx context.Context, was *state.State) ([]byte, er
 	s.mu.Unlock()
 	if next == nil {
 		return nil, errors.New("it was not opened there")
+	}
+	if err := s.checkDatabase(next); err != nil {
+		return nil, &state.Immovable{Reason: err.Error()}
 	}
 	defer context.AfterFunc(ctx, func() { next.Conn.Close() })()
 	reported, err := was.Restore(next, knows)

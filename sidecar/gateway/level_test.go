@@ -45,7 +45,7 @@ func TestLevelsOfWriters(t *testing.T) {
 	}
 	postgrestest.Exec(t, s.admin, "CREATE FUNCTION read_as(text) RETURNS text LANGUAGE sql AS $$SELECT set_config('quorate.read', $1, false)$$")
 	for _, g := range s.gateways {
-		eventually.True(t, time.Minute, "the routines are surveyed", func() bool { r := g.routines.Load(); return r != nil && len(r.WrittenChangers()) > 0 })
+		eventually.True(t, time.Minute, "the routines are surveyed", func() bool { r := g.first.routines.Load(); return r != nil && len(r.WrittenChangers()) > 0 })
 	}
 	for _, other := range []string{"", "r2"} { // leads another shard
 		s.place("beside", "beside", other)

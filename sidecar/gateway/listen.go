@@ -35,8 +35,8 @@ var (
 const askChannels = `SELECT c, pg_catalog.encode(pg_catalog.convert_to(c, pg_catalog.getdatabaseencoding()), 'hex'),
 	pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.<>) pg_catalog.pg_client_encoding() FROM pg_catalog.pg_listening_channels() c`
 
-// ifReplicated is for a witness, which does not know the name of the replicated database. Sessions with
-// other ones must not hear it.
+// ifReplicated is for a witness, which does not know the name of the first database. Sessions with
+// a database that is not replicated must not hear that.
 const ifReplicated = ` WHERE EXISTS (SELECT FROM pg_catalog.pg_replication_slots
 	WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database() AND pg_catalog.starts_with(slot_name, 'quorate_'))`
 
@@ -64,7 +64,7 @@ func (l *listening) start() {
 	if l.listener != nil || s.flow.Ended() {
 		return
 	}
-	l.listener = l.gateway.notifications.NewListener(s.backend.Region, !s.request.Writes)
+	l.listener = s.database.notifications.NewListener(s.backend.Region, !s.request.Writes)
 	s.movers.Go(func() {
 		defer l.listener.Close()
 		if err := l.listener.Run(l.life, l.wantTurn); err != nil {
@@ -114,7 +114,7 @@ func (l *listening) turn() bool {
 	if doubts.Routines {
 		var found *state.Survey
 		if found, err = state.SurveyRoutines(func(statement string) ([][]string, error) { return server.rows(statement, nil) }); err == nil {
-			l.gateway.learnListeners(found.Listeners(), false)
+			l.gateway.learnListeners(s.database, found.Listeners(), false)
 		}
 	}
 	if err == nil && (doubts.Channels || recheck) {
@@ -177,7 +177,7 @@ func (x *turnExchange) rows(statement string, arguments ...[]string) (rows [][]s
 // the client may have relied on a new one already.
 func (l *listening) subscribe(ctx context.Context, server *turnExchange, late error) error {
 	ask := askChannels
-	if l.gateway.cfg.Database == nil {
+	if l.gateway.cfg.Database == nil && !l.session.replicated {
 		ask += ifReplicated
 	}
 	rows, err := server.rows(ask, nil)

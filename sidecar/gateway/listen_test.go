@@ -115,7 +115,7 @@ func TestListen(t *testing.T) {
 	t.Run("however it is run", func(t *testing.T) {
 		all.exec(t, `CREATE FUNCTION subscribe(c text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('LISTEN %I', c); END $$`,
 			`CREATE PROCEDURE wrapper(c text) LANGUAGE sql AS $$ SELECT subscribe(c) $$`)
-		for words := &all.gateways["r2"].listenRoutines.words; words.Load() == nil || !words.Load().Has("wrapper"); {
+		for words := &all.gateways["r2"].first.listenRoutines.words; words.Load() == nil || !words.Load().Has("wrapper"); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for _, statements := range [][]string{
@@ -242,7 +242,7 @@ func TestListen(t *testing.T) {
 			t.Fatal(err)
 		}
 		all.exec(t, "CREATE OR REPLACE FUNCTION changing() RETURNS void LANGUAGE plpgsql AS 'BEGIN LISTEN c; END'")
-		for words := &all.gateways["r2"].listenRoutines.words; !words.Load().Has("changing"); {
+		for words := &all.gateways["r2"].first.listenRoutines.words; !words.Load().Has("changing"); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		h.must(t, "SELECT pg_sleep(0.1)", "SELECT 1")

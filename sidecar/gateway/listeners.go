@@ -11,17 +11,18 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/entry"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/notify"
 )
 
-// newHub returns what brings other regions' notifications to this gateway.
+// newHub returns what brings other regions' notifications in the first database to this gateway.
 func (g *Gateway) newHub() *notify.Hub {
 	cfg := notify.Config{Region: g.cfg.Region.Region, Leaders: g.notifyingLeaders, Fresh: g.new.await, Early: g.local.EarlyCommits(), Dial: g.cfg.Peers.Conn, Logger: g.cfg.Logger}
 	cfg.Sources = func() []string { return g.cfg.Region.Names(config.Region.HasDatabase) }
-	if g.cfg.Database != nil {
-		cfg.Connect = func(ctx context.Context) (*pgx.Conn, error) { return g.cfg.Database.Connect(ctx, "notifications") }
+	cfg.Connect = func(ctx context.Context, id entry.Database) (*pgx.Conn, error) {
+		return g.local.Connect(ctx, id, "notifications")
 	}
 	return notify.New(cfg)
 }
@@ -65,12 +66,12 @@ func (r *listenRoutines) update(names []string, complete bool) (fresh []string) 
 
 // learnListeners takes the result of a search. Sessions that may have called a new routine already are asked
 // for their channels.
-func (g *Gateway) learnListeners(names []string, complete bool) {
-	fresh := g.listenRoutines.update(names, complete)
+func (g *Gateway) learnListeners(d *database, names []string, complete bool) {
+	fresh := d.listenRoutines.update(names, complete)
 	if len(fresh) == 0 {
 		return
 	}
-	for _, s := range g.sessions.every() {
+	for _, s := range g.sessions.with(d) {
 		s.mu.Lock()
 		if l := s.listening; l != nil && slices.ContainsFunc(fresh, s.track.Usage().Calls.Has) {
 			l.recheck = true
@@ -87,4 +88,9 @@ func (s *sessions) every() []*session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.all))
+}
+
+// with lists the sessions with a database.
+func (s *sessions) with(d *database) []*session {
+	return slices.DeleteFunc(s.every(), func(one *session) bool { return one.database != d })
 }

@@ -62,11 +62,11 @@ func (g *Gateway) serve(ctx context.Context, pending *pendingLogin, writes bool)
 func (g *Gateway) proxy(ctx context.Context, s *session) {
 	life, end := context.WithCancel(ctx)
 	defer end()
-	s.confirm, s.traces = g.router.Confirm, &g.traces
+	s.confirm = g.router.Confirm
 	if s.keeping != nil {
 		s.keeping.life = life
 	}
-	if !g.local.Apart(s.request.Parameters) {
+	if !g.apart(s) {
 		s.mu.Lock()
 		s.listening = &listening{gateway: g, session: s, life: life}
 		s.mu.Unlock()
@@ -111,15 +111,16 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		return nil, err
 	}
 	s := newSession(ctx, c.conn, b, o, clientKey, leader)
-	options := g.tracking(o)
-	if o.Writes && s.replicated && !g.local.Apart(o.Parameters) {
-		options.Watched, options.ChangesWatched = routing.ReadSetting, g.setsLevel
+	s.database = g.databaseOf(ctx, s)
+	options := tracking(s)
+	if o.Writes && s.replicated && !g.apart(s) {
+		options.Watched, options.ChangesWatched = routing.ReadSetting, s.database.setsLevel
 	}
 	options.Warner = oneServer{session: s, ownRole: g.cfg.OwnRole, replicatesRoles: g.cfg.Region.ReplicateRoles}
 	options.Wrapped, options.ClusterSlots = s.replicated, bytes.Contains(b.Greeting, replicationslots.Marker)
 	options.Reasons = reasonsIn(b.Greeting)
-	if !g.local.Apart(o.Parameters) {
-		options.Listeners = g.listenRoutines.words.Load
+	if !g.apart(s) {
+		options.Listeners = s.database.listenRoutines.words.Load
 	}
 	tagged, judge := localserver.TaggingIn(b.Greeting), g.judge()
 	options.Keeps = tagged.Tag != 0 && judge != nil
@@ -187,7 +188,8 @@ func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (ro
 	if writes {
 		parameters[awaitSetting] = "on"
 		o.Shard, o.Place = g.leaders.Seek(parameters)
-		if o.Place == (routing.Place{}) && g.local.Apart(parameters) {
+		// Only the first database has shards. A witness learns from the server's region that this is another one.
+		if o.Place == (routing.Place{}) && (pgwire.IsReplication(parameters) || g.cfg.Database != nil && !g.local.IsFirst(parameters)) {
 			o.Shard, o.Place = routing.MainShard, routing.Place{Shard: routing.MainShard}
 		}
 	}
@@ -221,11 +223,11 @@ const (
 )
 
 // tracking says how a session is tracked.
-func (g *Gateway) tracking(o routing.Request) tracker.Options {
+func tracking(s *session) tracker.Options {
 	switch {
-	case o.Writes:
+	case s.request.Writes:
 		return tracker.Options{Writes: true, Hints: adviceToWriters}
-	case g.local.Replicated(o.Parameters):
+	case s.replicated:
 		return tracker.Options{Watched: routing.ReadSetting, Hints: adviceToReaders}
 	}
 	return tracker.Options{Watched: routing.ReadSetting}

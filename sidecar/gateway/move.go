@@ -109,7 +109,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		ctx, cancelMove = context.WithTimeout(life, moveWithin)
 		defer cancelMove()
 		g.prepare(life, s, to)
-		if was, err = s.leaveServer(ctx, g); err == nil {
+		if was, err = s.leaveServer(ctx); err == nil {
 			// This may fail where replay is behind, and is then tried again.
 			reported, err = s.enterServer(ctx, was)
 			restored = err == nil

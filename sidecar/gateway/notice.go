@@ -110,7 +110,7 @@ func (g *Gateway) find(idle, life context.Context, s *session) {
 	defer cancel()
 	var was *state.State
 	if s.hold(idle) == nil {
-		was, _ = s.leaveServer(ctx, g) // a session that cannot move has a place too
+		was, _ = s.leaveServer(ctx) // a session that cannot move has a place too
 	}
 	if was != nil {
 		s.mu.Lock()

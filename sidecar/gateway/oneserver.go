@@ -31,8 +31,6 @@ func (w oneServer) Warning(tag []byte, ownPassword bool) []byte {
 		hint = everyServer + " paxosctl doctor names settings that differ."
 	case "CREATE TABLESPACE", "ALTER TABLESPACE", "DROP TABLESPACE":
 		hint = everyServer
-	case "CREATE DATABASE", "DROP DATABASE":
-		hint = "Quorate replicates one database of each server."
 	case "REINDEX":
 		hint = "Each region has its own indexes. Run it on the server of every region that needs it."
 	case "ALTER ROLE", "CREATE ROLE", "DROP ROLE", "GRANT ROLE", "REVOKE ROLE":

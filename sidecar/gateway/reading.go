@@ -55,8 +55,8 @@ func (g *Gateway) beginReading(s *session) error {
 }
 
 // setsLevel is tracker.Options.ChangesWatched.
-func (g *Gateway) setsLevel(calls *sqltext.Calls) bool {
-	routines := g.routines.Load()
+func (d *database) setsLevel(calls *sqltext.Calls) bool {
+	routines := d.routines.Load()
 	return routines != nil && routines.SetsLevel(calls)
 }
 

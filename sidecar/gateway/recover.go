@@ -288,13 +288,16 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 
 // admit returns why the session cannot go on with a server.
 func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader routing.Leadership) error {
+	if err := r.session.checkDatabase(next); err != nil {
+		return err
+	}
 	if localserver.TaggingIn(next.Greeting).Defaults != r.defaults {
 		return errors.New("the defaults of its role or database have changed since it began")
 	}
 	if err := state.CheckCommits(next.Conn, r.plan.Committed); err != nil {
 		return err
 	}
-	survey, err := r.gateway.surveys.OfLeader(ctx, leader, next.Conn)
+	survey, err := r.session.database.surveys.OfLeader(ctx, leader, next.Conn)
 	if err != nil {
 		return err
 	}

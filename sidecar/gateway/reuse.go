@@ -35,7 +35,7 @@ func (s *session) cleared() bool { return s.flow.Clearing() && !s.track.Due() }
 func (s *session) passOn() {
 	b := s.backend
 	b.Detach()
-	if conn, ok := b.Conn.(net.Conn); !ok || s.traces.Left(conn, s.track.Usage()) {
+	if conn, ok := b.Conn.(net.Conn); !ok || s.database.traces.Left(conn, s.track.Usage()) {
 		b.Close()
 		return
 	}

@@ -45,56 +45,57 @@ func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
 	return s.found, nil
 }
 
-// watchRoutines follows the routines of this region's database, until ctx ends.
-func (g *Gateway) watchRoutines(ctx context.Context) {
+// watchRoutines follows the routines of a database in this region's server, until ctx ends.
+func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
+	defer d.served.Indifferent.Store(false)
 	var conn *pgx.Conn
 	var search routineSearch
 	due := g.cfg.Database.Catalogs.DueWithin(activity.ScanSkippedMax)
-	for period := routinesEvery; ; {
-		if tick.Wait(ctx, period) == nil && conn != nil && !due() {
+	for period, awaited := routinesEvery, d.id != 0; ; awaited = false {
+		if !awaited && tick.Wait(ctx, period) == nil && conn != nil && !due() {
 			period = tick.Idle // makes up for the time until a change is found in the WAL
 			continue
 		}
 		period = routinesEvery
 		var err error
 		if conn == nil && g.leaders.Joined() != nil {
-			conn, err = g.cfg.Database.Connect(ctx, "notifications")
+			conn, err = g.local.Connect(ctx, d.id, "notifications")
 		}
 		if conn != nil {
 			within, cancel := context.WithTimeout(ctx, askWithin)
 			var found *state.Survey
 			if found, err = search.find(state.AskerOf(within, conn)); err == nil {
-				g.learnListeners(found.Listeners(), true)
-				g.learnChangers(found)
-				g.local.Results().KeepQueries(found.SeesProtocol())
+				g.learnListeners(d, found.Listeners(), true)
+				g.learnChangers(d, found)
+				d.served.Indifferent.Store(!found.SeesProtocol())
 			} else {
 				pgsession.Close(conn)
 				conn, search = nil, routineSearch{}
 			}
 			cancel()
 		}
-		if ctx.Err() != nil && conn == nil {
+		if d.noteSurveyed(); ctx.Err() != nil && conn == nil {
 			return
 		}
 		if err != nil {
-			g.cfg.Logger.Debug("cannot survey the routines of the database", "err", err)
+			g.cfg.Logger.Debug("cannot survey the routines of the database", "database", d.id, "err", err)
 		}
 	}
 }
 
 // learnChangers takes a survey of this region's routines. The next leader knows nothing of a routine that has been
 // dropped or replaced, nor of the former name of a table, so the sessions that may have been changed by one are marked now.
-func (g *Gateway) learnChangers(now *state.Survey) {
-	defer g.routines.Store(now) // until then a recovery asks the last one
-	last := g.routines.Load()
+func (g *Gateway) learnChangers(d *database, now *state.Survey) {
+	defer d.routines.Store(now) // until then a recovery asks the last one
+	last := d.routines.Load()
 	if last == now {
 		return
 	}
-	if g.local.TellChangers(now.WrittenChangers()); last == nil {
+	if d.served.TellChangers(now.WrittenChangers()); last == nil {
 		return
 	}
 	gone := last.ChangersBefore(now)
-	for _, s := range g.sessions.every() {
+	for _, s := range g.sessions.with(d) {
 		s.mu.Lock()
 		if k := s.keeping; k != nil && k.formerChanger == "" {
 			k.formerChanger = gone.Changer(&s.track.Usage().Calls)

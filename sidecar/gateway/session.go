@@ -13,7 +13,6 @@ import (
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -40,14 +39,14 @@ type session struct {
 	request routing.Request
 	proof   []byte // the ClientKey, with which the session is opened again elsewhere
 
-	replicated bool // it is with the replicated database, as its server's region says
+	replicated bool // it is with a replicated database, as its server's region says
+	database   *database
 
 	reading *reading // nil: the session writes, and has nothing to do with shards
-	// listening is nil if the session hears only its own server: it is not with the replicated database.
+	// listening is nil if the session hears only its own server: its database is not replicated.
 	listening *listening
 	keeping   *keeping // nil: the session ends with its server
 	last      *moment  // when the client was last told something; nil: nobody asks
-	traces    *state.Traces
 	// inquire asks another region for the last transaction of its session, after the stream broke.
 	inquire func(routing.Leadership, *routing.Backend) string
 

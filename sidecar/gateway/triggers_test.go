@@ -35,7 +35,7 @@ func TestTriggersCountForTheirWriters(t *testing.T) {
 		var calls sqltext.Calls
 		calls.Add(sqltext.TargetOf(table, true))
 		for _, g := range s.gateways {
-			eventually.True(t, time.Minute, "the trigger is surveyed", func() bool { r := g.routines.Load(); return r != nil && r.Setter(&calls) != "" })
+			eventually.True(t, time.Minute, "the trigger is surveyed", func() bool { r := g.first.routines.Load(); return r != nil && r.Setter(&calls) != "" })
 		}
 	}
 	direct := map[string]bool{

@@ -51,7 +51,7 @@ func (r *recovery) admitState(survey *state.Survey) error {
 // endForState is admitState, and returns the rest of a successful answer for the client.
 func (r *recovery) endForState(survey *state.Survey) (answer []byte, err error) {
 	s := r.session
-	last := r.gateway.routines.Load() // before formerChanger, which is set before this changes
+	last := s.database.routines.Load() // before formerChanger, which is set before this changes
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	calls := &s.track.Usage().Calls

@@ -167,7 +167,7 @@ func (s *keptScene) awaitSurvey(routine string, changes bool) {
 	var calls sqltext.Calls
 	calls.Add(sqltext.NameOf(routine))
 	knows := func(region string) bool {
-		last := s.gateways[region].routines.Load()
+		last := s.gateways[region].first.routines.Load()
 		return last != nil && (last.Changer(&calls) != "") == changes
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {

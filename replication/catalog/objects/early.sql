@@ -90,8 +90,12 @@ BEGIN
         DELETE FROM quorate.early_commit e WHERE e.ctid = queued;
         RAISE INFO USING ERRCODE = /* sqlnotice.EarlyAsked */, MESSAGE = 'early';
         RETURN left(set_config('synchronous_commit', 'off', true) || quorate_pg_logical_emit_message(true, 'quorate.local.unawaited', ''), 0);
-    ELSE
+    ELSIF NOT quorate.is_further() THEN
         RAISE INFO USING ERRCODE = /* sqlnotice.EarlyAsked */, MESSAGE = 'wait';
+    ELSIF current_setting('quorate.early_told', true) IS DISTINCT FROM 'on' THEN -- no permit ever comes here
+        PERFORM set_config('quorate.early_told', 'on', false);
+        RAISE WARNING USING MESSAGE = 'quorate.commit = early has no effect in this database: COMMIT waits for a majority',
+            HINT = 'Only the first database of a cluster commits early.';
     END IF;
     RETURN '';
 END $$;

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"strings"
+	"sync/atomic"
 
 	"quorate/sidecar/pgwire"
 )
@@ -17,8 +18,16 @@ const (
 	changersBytesMax = 8 << 10
 )
 
-// TellChangers takes the names of these routines, as the server's bytes.
-func (h *Server) TellChangers(names []string) {
+// Routines is what the sessions with one database of this region's server need to know of its routines. The zero value
+// knows nothing yet.
+type Routines struct {
+	changers atomic.Pointer[[]byte] // the message of TellChangers
+	// Indifferent says that no routine and no rule can tell a simple query from the extended protocol.
+	Indifferent atomic.Bool
+}
+
+// TellChangers takes the names of the routines that may change a session, as the server's bytes.
+func (r *Routines) TellChangers(names []string) {
 	var list, message []byte
 	for _, name := range names {
 		if len(list) < changersBytesMax {
@@ -28,7 +37,7 @@ func (h *Server) TellChangers(names []string) {
 	if len(list) > 0 {
 		message = pgwire.Frame(pgwire.ParameterStatus, []byte(changersMarker+string(list)+"\x00"))
 	}
-	h.changers.Store(&message)
+	r.changers.Store(&message)
 }
 
 // ChangersIn returns the names in a greeting, in the order in which TellChangers has got them.

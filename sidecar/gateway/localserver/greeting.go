@@ -2,7 +2,10 @@ package localserver
 
 import (
 	"bytes"
+	"fmt"
+	"strconv"
 
+	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
@@ -12,9 +15,33 @@ import (
 // parameters in the session's greeting. Their names begin with "quorate.", by which routing.Backend.ClientGreeting
 // keeps them from the client.
 
-// WrappedMarker is in the greeting of a session with the replicated database. A witness's gateway does not
-// know that database's name.
+// WrappedMarker is in the greeting of a session with a replicated database. Only the server's region knows which those are.
 var WrappedMarker = pgwire.Frame(pgwire.ParameterStatus, []byte("quorate.wrapped\x00on\x00"))
+
+const databaseMarker = "quorate.database\x00"
+
+// markers returns the messages that say what kind of database a session has.
+func (t target) markers() (markers []byte) {
+	if t.replicated {
+		markers = append(markers, WrappedMarker...)
+	}
+	if t.id != 0 {
+		markers = append(markers, pgwire.Frame(pgwire.ParameterStatus, fmt.Appendf(nil, "%s%x\x00", databaseMarker, uint64(t.id)))...)
+	}
+	return markers
+}
+
+// DatabaseIn returns the id of the further database that a greeting names; 0: the session has another kind.
+func DatabaseIn(greeting []byte) (id entry.Database) {
+	pgwire.KeepMessages(greeting, func(kind byte, body []byte) bool {
+		if value, found := bytes.CutPrefix(body, []byte(databaseMarker)); found && kind == pgwire.ParameterStatus {
+			number, _ := strconv.ParseUint(string(bytes.TrimSuffix(value, []byte{0})), 16, 64)
+			id = entry.Database(number)
+		}
+		return false
+	})
+	return id
+}
 
 // ReadOnlySession begins the warning of a leader that has made a session read-only because its database is not replicated.
 const ReadOnlySession = "this session is read-only: "

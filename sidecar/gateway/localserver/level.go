@@ -20,7 +20,7 @@ func (a *localAttempt) leveled(parameters map[string]string) (with map[string]st
 		return parameters, nil
 	}
 	level := routing.LocalLevel
-	if a.local.Replicated(parameters) {
+	if a.target.replicated {
 		level = cmp.Or(a.password.Read, level)
 	}
 	with = maps.Clone(parameters)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/sidecar/gateway/databasecommand"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgserver"
@@ -58,20 +59,20 @@ func (h *Server) begin(ctx context.Context, o routing.Request) (*localAttempt, e
 			return nil, err
 		}
 	}
-	if !o.Writes && h.Replicated(o.Parameters) {
-		// Before the client proves its password: its role may arrive only with the database.
-		if err := h.readable(ctx); err != nil {
+	target := target{name: DatabaseOf(o.Parameters), replicated: h.IsFirst(o.Parameters)}
+	if !o.Writes && (target.replicated || !h.isLocal(target.name) && !pgwire.IsReplication(o.Parameters)) {
+		// Before the client proves its password: its role may arrive only with the first database.
+		if err := h.readable(ctx, h.db.DatabaseName()); err != nil {
 			return nil, err
 		}
+	}
+	if !o.Writes && target.replicated {
 		if err := h.beyondDoubt(ctx, o.Parameters); err != nil {
 			return nil, err
 		}
 	}
 	role := o.Parameters["user"]
-	is, err := h.verifiers.Get(ctx, role, time.Now(), func() (is verification) {
-		is.verifier, is.why, is.err = h.db.Verifier(context.WithoutCancel(ctx), role, h.secret, h.pool.lasting > 0)
-		return is
-	})
+	is, err := h.verify(ctx, h.db.DatabaseName(), role)
 	if err != nil && o.Writes {
 		return nil, err // only this attempt has ended; the gateway goes on looking for the leader
 	}
@@ -81,7 +82,23 @@ func (h *Server) begin(ctx context.Context, o routing.Request) (*localAttempt, e
 	if is.why != "" {
 		h.tell(role, is.why)
 	}
-	return &localAttempt{local: h, request: o, password: is.verifier}, nil
+	return &localAttempt{local: h, request: o, password: is.verifier, target: target}, nil
+}
+
+// in returns the server with a replicated database.
+func (h *Server) in(database string) *pgserver.Server {
+	if database == h.db.DatabaseName() {
+		return h.db
+	}
+	return h.db.In(database)
+}
+
+// verify looks up the verifier of a role, and the role's defaults in a database.
+func (h *Server) verify(ctx context.Context, database, role string) (verification, error) {
+	return h.verifiers.Get(ctx, database+"\x00"+role, time.Now(), func() (is verification) {
+		is.verifier, is.why, is.err = h.in(database).Verifier(context.WithoutCancel(ctx), role, h.secret, h.pool.lasting > 0)
+		return is
+	})
 }
 
 // verification is what pgserver.Server.Verifier returns.
@@ -97,11 +114,11 @@ type unreadable struct {
 	err error
 }
 
-// readable refuses a client while the replicated database has nothing that it should read. Drivers
+// readable refuses a client while a replicated database has nothing that it should read. Drivers
 // that know several hosts take this code for a reason to go on to the next.
-func (h *Server) readable(ctx context.Context) error {
-	is, err := h.contents.Get(ctx, "", time.Now(), func() (is unreadable) {
-		is.why, is.err = h.db.Unreadable(context.WithoutCancel(ctx))
+func (h *Server) readable(ctx context.Context, database string) error {
+	is, err := h.contents.Get(ctx, database, time.Now(), func() (is unreadable) {
+		is.why, is.err = h.in(database).Unreadable(context.WithoutCancel(ctx))
 		return is
 	})
 	if err = cmp.Or(err, is.err); err != nil {
@@ -119,6 +136,7 @@ type localAttempt struct {
 	local    *Server
 	request  routing.Request
 	password pgserver.Verifier
+	target   target // a further database is known only when the client has proved its password
 	begun    func() // is called when the server answers; nil: nobody waits for that
 
 	slots *replicationslots.Admission // nil: the session has the server's own replication slots
@@ -126,6 +144,11 @@ type localAttempt struct {
 
 func (a *localAttempt) Verifier() pgwire.Verifier { return a.password.Verifier }
 func (a *localAttempt) Close()                    {}
+
+// apart reports whether the session has nothing to do with the log: its database is not replicated, or it is a replication connection.
+func (a *localAttempt) apart() bool {
+	return !a.target.replicated || pgwire.IsReplication(a.request.Parameters)
+}
 
 // Login implements routing.Attempt.
 func (a *localAttempt) Login(ctx context.Context, clientKey []byte) (*routing.Backend, error) {
@@ -145,8 +168,16 @@ func (a *localAttempt) login(ctx context.Context, clientKey []byte) (*session, e
 	if !a.password.Matches(clientKey) {
 		return nil, refusal.New(refusal.CodePassword, "password authentication failed for user %q", a.request.Parameters["user"])
 	}
+	if a.target.replicated || a.local.isLocal(a.target.name) {
+		return a.open(ctx, clientKey)
+	}
+	return a.openByName(ctx, clientKey)
+}
+
+// open opens the session with the target, or takes one from the pool.
+func (a *localAttempt) open(ctx context.Context, clientKey []byte) (*session, error) {
 	var err error
-	if a.slots, err = a.local.admitToSlots(ctx, a.request); err != nil {
+	if a.slots, err = a.admitToSlots(ctx); err != nil {
 		return nil, err
 	}
 	if b := a.local.pool.take(a); b != nil {
@@ -268,17 +299,19 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 		return nil, err
 	}
 	b.Greeting = append(b.Greeting, lostMarkers(a.local.prober.Report())...)
-	if a.local.Replicated(a.request.Parameters) {
-		b.Greeting = append(b.Greeting, WrappedMarker...)
+	b.Greeting = append(b.Greeting, a.target.markers()...)
+	if !pgwire.IsReplication(a.request.Parameters) {
+		conn = databasecommand.Watch(conn, commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes}.prepare)
 	}
 	if b.tag != 0 {
-		conn = a.local.results.Watch(conn, b.tag, clientKey)
-		b.Conn = conn
+		b.routines = a.local.routines(ctx, a.target.id)
+		conn = a.local.results.Watch(conn, b.tag, clientKey, &b.routines.Indifferent)
 	}
+	b.Conn = conn
 	guard := func(conn net.Conn) net.Conn { return a.local.earlyCommits.Watch(conn, b.Key.Process) }
 	if a.slots != nil {
 		b.Conn, b.Greeting = a.slots.Attach(conn, b.Key.Process, guard), append(b.Greeting, replicationslots.Marker...)
-	} else if a.local.Replicated(a.request.Parameters) {
+	} else if a.target.replicated {
 		b.Conn = guard(conn)
 	}
 	return b, nil
@@ -288,10 +321,10 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 // session read-only. It does in a database that is not replicated, unless the client asks otherwise:
 // what is written there is in one region only. Programs such as createuser and the scripts of pg_dumpall
 // work in databases postgres and template1.
-func (h *Server) guarded(parameters map[string]string) (with map[string]string, closed bool) {
+func (a *localAttempt) guarded() (with map[string]string, closed bool) {
 	const readOnly = "default_transaction_read_only"
-	name := cmp.Or(parameters["database"], parameters["user"])
-	if _, asked := parameters[readOnly]; asked || !h.Apart(parameters) || pgwire.IsReplication(parameters) || name == "postgres" || name == "template1" || h.scratch(parameters) {
+	parameters, name := a.request.Parameters, a.target.name
+	if _, asked := parameters[readOnly]; asked || a.target.replicated || pgwire.IsReplication(parameters) || name == "postgres" || name == "template1" || a.scratch() {
 		return parameters, false
 	}
 	guarded := maps.Clone(parameters)
@@ -301,10 +334,10 @@ func (h *Server) guarded(parameters map[string]string) (with map[string]string, 
 
 // notReplicated tells a client that has come to write why it cannot. PostgreSQL's error does not, and
 // comes before the guard of the database could.
-func (h *Server) notReplicated() ([]byte, error) {
+func (a *localAttempt) notReplicated() ([]byte, error) {
 	return (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
-		Message: ReadOnlySession + fmt.Sprintf("Quorate replicates only database %s of this server", h.db.DatabaseName()),
-		Hint:    fmt.Sprintf("Create tables in database %s, or on another server. For a second application, see docs/guides/second-application.md.", h.db.DatabaseName())}).Encode(nil)
+		Message: ReadOnlySession + fmt.Sprintf("Quorate does not replicate database %s", a.target.name),
+		Hint:    "Only this server has it. Replicate it with paxosctl database replicate: see docs/guides/databases.md."}).Encode(nil)
 }
 
 // locate finds out where the session belongs, if there is a choice.
@@ -314,7 +347,7 @@ func (a *localAttempt) locate(b *session) error {
 	if !o.Writes || o.Place != (routing.Place{}) {
 		return nil
 	}
-	if a.local.Apart(o.Parameters) {
+	if a.apart() || a.target.id != 0 {
 		b.Place = routing.Place{Shard: routing.MainShard}
 		return nil
 	}
@@ -335,11 +368,11 @@ func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, err
 		}
 		return err
 	}
-	scratch := a.request.Writes && a.local.scratch(a.request.Parameters)
+	scratch := a.request.Writes && a.scratch()
 	if scratch && a.request.Early {
 		return nil, errScratchStays
 	}
-	parameters, closed := a.local.guarded(a.request.Parameters)
+	parameters, closed := a.guarded()
 	if a.slots != nil {
 		parameters = a.slots.Parameters
 	}
@@ -386,7 +419,7 @@ func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, err
 				return b, err
 			}
 			if closed && a.request.Writes && !a.request.Early { // a session that moves has been told
-				why, err := a.local.notReplicated()
+				why, err := a.notReplicated()
 				b.Greeting = append(b.Greeting, why...)
 				return b, err
 			}

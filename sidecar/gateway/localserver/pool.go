@@ -2,7 +2,6 @@ package localserver
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -22,11 +21,12 @@ type Pool struct {
 
 	mu     sync.Mutex
 	closed bool
-	all    []*pooled // the one that was left last is the last
+	all    []*pooled      // the one that was left last is the last
+	barred map[string]int // by database: see bar
 }
 
 // NewPool returns a Pool that keeps a session until it has lasted for some time; 0: it keeps none.
-func NewPool(lasting time.Duration) *Pool { return &Pool{lasting: lasting} }
+func NewPool(lasting time.Duration) *Pool { return &Pool{lasting: lasting, barred: map[string]int{}} }
 
 // Kept says for each session what its last client had asked for. The one that was left last is the last.
 func (s *Pool) Kept() (asked []string) {
@@ -48,6 +48,7 @@ const (
 // pooled is a session that another client may have.
 type pooled struct {
 	of       *Pool
+	database string
 	asked    string // see asks
 	greeting []byte
 	until    time.Time
@@ -58,14 +59,14 @@ type pooled struct {
 // asks identifies what a client asks for: two that ask for the same get sessions that differ in
 // nothing. If the role, its password, rights or settings were changed meanwhile, it is not the same.
 func (a *localAttempt) asks() string {
-	return fmt.Sprintf("%t %q %x %s", a.request.Writes, a.request.Parameters, a.password.StoredKey, a.password.Login)
+	return fmt.Sprintf("%t %d %q %x %s", a.request.Writes, uint64(a.target.id), a.request.Parameters, a.password.StoredKey, a.password.Login)
 }
 
-// lend notes that another client may have a new session later. One with another database than the
-// replicated one would keep that from being dropped or copied.
+// lend notes that another client may have a new session later. One with a database that is not
+// replicated would keep that from being dropped or copied.
 func (s *Pool) lend(a *localAttempt, b *session) {
-	if s.lasting > 0 && !a.request.Early && a.slots == nil && !a.local.Apart(a.request.Parameters) {
-		one := &pooled{of: s, asked: a.asks(), greeting: bytes.Clone(b.Greeting), until: time.Now().Add(s.lasting), backend: b}
+	if s.lasting > 0 && !a.request.Early && a.slots == nil && !a.apart() {
+		one := &pooled{of: s, database: a.target.name, asked: a.asks(), greeting: bytes.Clone(b.Greeting), until: time.Now().Add(s.lasting), backend: b}
 		b.Reuse = one.leave
 	}
 }
@@ -108,7 +109,7 @@ func (one *pooled) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rest := time.Until(one.until)
-	if s.closed || rest <= 0 {
+	if s.closed || rest <= 0 || s.barred[one.database] > 0 {
 		b.Close()
 		return
 	}
@@ -129,15 +130,33 @@ func (one *pooled) expire() {
 
 // Clear ends all sessions, and returns how many there were. The server has their connections back
 // then, unless it is too slow.
-func (s *Pool) Clear() int {
+func (s *Pool) Clear() int { return s.end(func(*pooled) bool { return true }) }
+
+// bar ends the sessions with a database, and keeps none until unbar is called.
+func (s *Pool) bar(database string) (unbar func()) {
 	s.mu.Lock()
-	var all []*pooled
-	for _, one := range s.all {
-		if one.expiry.Stop() {
-			all = append(all, one)
+	s.barred[database]++
+	s.mu.Unlock()
+	s.end(func(one *pooled) bool { return one.database == database })
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.barred[database]--; s.barred[database] == 0 {
+			delete(s.barred, database)
 		}
 	}
-	s.all = nil
+}
+
+// end is Clear for some sessions.
+func (s *Pool) end(unwanted func(*pooled) bool) int {
+	s.mu.Lock()
+	var all []*pooled
+	s.all = slices.DeleteFunc(s.all, func(one *pooled) bool {
+		if unwanted(one) && one.expiry.Stop() {
+			all = append(all, one)
+		}
+		return unwanted(one)
+	})
 	s.mu.Unlock()
 	for _, one := range all {
 		_, _ = one.backend.Conn.Write(pgwire.Goodbye) // it may have ended
@@ -161,10 +180,7 @@ func (s *Pool) Close() {
 }
 
 // isFull reports whether the server refused a client because there are too many sessions.
-func isFull(err error) bool {
-	var r *refusal.Error
-	return errors.As(err, &r) && r.Raw != nil && pgwire.ErrorCode(r.Raw[pgwire.HeaderBytes:]) == refusal.CodeTooMany
-}
+func isFull(err error) bool { return serversCode(err) == refusal.CodeTooMany }
 
 // socket returns the connection with this region's server; nil if there is none, or it has unread bytes.
 func (b *session) socket() net.Conn {

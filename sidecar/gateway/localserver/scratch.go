@@ -1,7 +1,6 @@
 package localserver
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -14,9 +13,8 @@ import (
 var errScratchStays = refusal.New(refusal.CodeNotSupported, "its database is a scratch database, which only the old region has")
 
 // scratch reports whether a client asks for a scratch database, which takes writes and is not replicated.
-func (h *Server) scratch(parameters map[string]string) bool {
-	return h.db != nil && !h.Replicated(parameters) && !pgwire.IsReplication(parameters) &&
-		h.db.Scratch().Matches(cmp.Or(parameters["database"], parameters["user"]))
+func (a *localAttempt) scratch() bool {
+	return !a.target.replicated && !pgwire.IsReplication(a.request.Parameters) && a.local.db.Scratch().Matches(a.target.name)
 }
 
 // scratchWarning tells a client that what it writes there is promised less than elsewhere.

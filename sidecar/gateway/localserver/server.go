@@ -1,12 +1,12 @@
 package localserver
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -37,7 +37,9 @@ type Config struct {
 	// this region's gateway has the session.
 	CancelClient func(context.Context, pgwire.CancelKey) (found bool)
 	// Fresh returns when the database shows every commit that was acknowledged before a time.
-	Fresh    func(ctx context.Context, since time.Time) error
+	Fresh func(ctx context.Context, since time.Time) error
+	// Routines returns what is known of those of a replicated database.
+	Routines func(context.Context, entry.Database) *Routines
 	Registry prometheus.Registerer
 	Logger   *slog.Logger
 }
@@ -55,12 +57,14 @@ type Server struct {
 
 	cancelClient func(context.Context, pgwire.CancelKey) bool
 	fresh        func(context.Context, time.Time) error
+	routines     func(context.Context, entry.Database) *Routines
 	carried      prometheus.Gauge
 
 	earlyCommits *earlycommit.Keeper
 	results      results.Board
-	changers     atomic.Pointer[[]byte]                   // the message of TellChangers; nil: the routines are not known yet
 	slots        atomic.Pointer[replicationslots.Service] // nil: the sidecar has not joined the cluster yet
+	databases    atomic.Pointer[Databases]                // the same
+	preparing    sync.Map                                 // has a context.CancelCauseFunc under the key of each session whose command is being prepared
 
 	clients   leaderClients
 	inDoubt   *inDoubtTransactions
@@ -76,10 +80,9 @@ type Server struct {
 // New returns a Server without sessions.
 func New(cfg Config) *Server {
 	h := &Server{db: cfg.Database, region: cfg.Region.Region, leaders: cfg.Leaders, prober: cfg.Prober, log: cfg.Logger,
-		cancelClient: cfg.CancelClient, fresh: cfg.Fresh, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
+		cancelClient: cfg.CancelClient, fresh: cfg.Fresh, routines: cfg.Routines, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
 		clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}},
 		inDoubt: newInDoubtTransactions(), logins: make(queue, loginsMax), pool: cfg.Pool}
-	h.results.KeepQueries(true) // until the routines are known
 	h.carried = prometheus.NewGauge(prometheus.GaugeOpts{Name: "quorate_gateway_peer_sessions",
 		Help: "Sessions with this region's PostgreSQL whose clients are connected to other regions' gateways."})
 	cfg.Registry.MustRegister(h.carried)
@@ -103,8 +106,9 @@ func (h *Server) Results() *results.Board { return &h.results }
 // session is one with this region's server.
 type session struct {
 	routing.Backend
-	tag     entry.Tag // 0: none
-	commits *commitWatch
+	tag      entry.Tag // 0: none
+	commits  *commitWatch
+	routines *Routines // of its database; nil: it has no tag
 }
 
 func (h *Server) newSession(conn net.Conn, tag entry.Tag) *session {
@@ -112,17 +116,6 @@ func (h *Server) newSession(conn net.Conn, tag entry.Tag) *session {
 	b.Commits = b.commits.read
 	b.Notices = func(follow routing.NoticeFunc) func() { return h.clients.add(follow, b.Place, b.Key.Process) }
 	return b
-}
-
-// Replicated reports whether a client asks for the replicated database.
-func (h *Server) Replicated(parameters map[string]string) bool {
-	return h.db != nil && cmp.Or(parameters["database"], parameters["user"]) == h.db.DatabaseName()
-}
-
-// Apart reports whether a session has nothing to do with shards: it is with another database
-// than the replicated one, or with none.
-func (h *Server) Apart(parameters map[string]string) bool {
-	return pgwire.IsReplication(parameters) || h.db != nil && !h.Replicated(parameters)
 }
 
 // AwaitWritable waits, while this region is being promoted, until it takes writes.
@@ -139,6 +132,7 @@ func (h *Server) Cancel(ctx context.Context, key pgwire.CancelKey) error {
 		return nil
 	}
 	defer h.earlyCommits.Cancel(key.Process)
+	h.cancelPreparation(key)
 	if slots := h.slots.Load(); slots != nil {
 		slots.Cancel(key.Process)
 	}

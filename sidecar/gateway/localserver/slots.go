@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/replicationslots"
 )
 
@@ -13,9 +12,10 @@ import (
 func (h *Server) ServeSlots(s *replicationslots.Service) { h.slots.Store(s) }
 
 // admitToSlots returns nil unless the session is to have the cluster's replication slots.
-func (h *Server) admitToSlots(ctx context.Context, o routing.Request) (*replicationslots.Admission, error) {
+func (a *localAttempt) admitToSlots(ctx context.Context) (*replicationslots.Admission, error) {
+	h, o := a.local, a.request
 	slots := h.slots.Load()
-	if slots == nil || !o.Writes || !h.Replicated(o.Parameters) {
+	if slots == nil || !o.Writes || !a.target.replicated {
 		return nil, nil
 	}
 	admission, err := slots.Admit(ctx, o.Parameters)

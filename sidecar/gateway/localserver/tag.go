@@ -44,7 +44,7 @@ func (a *localAttempt) tagged(parameters map[string]string) (map[string]string, 
 	}
 	parameters = maps.Clone(parameters)
 	delete(parameters, TagIfChosen)
-	if !wanted || a.slots != nil || a.local.Apart(parameters) {
+	if !wanted || a.slots != nil || a.apart() {
 		delete(parameters, entry.TagSetting)
 		return parameters, 0
 	}
@@ -73,7 +73,7 @@ func (a *localAttempt) tellTag(b *session, reused bool) {
 	}
 	if b.tag != 0 {
 		b.Greeting = append(b.Greeting, pgwire.Frame(pgwire.ParameterStatus, fmt.Appendf(nil, "%s%s %t %s\x00", tagMarker, b.tag, reused, a.password.Defaults))...)
-		if changers := a.local.changers.Load(); changers != nil {
+		if changers := b.routines.changers.Load(); changers != nil {
 			b.Greeting = append(b.Greeting, *changers...)
 		}
 	}

@@ -3,7 +3,8 @@
 // A session that needs other regions has a Listener, through which it also hears its own server, its
 // home, so that notifications keep their order. The Hub keeps one stream to each region, for the channels of all its listeners;
 // that region listens on its own server and sends what it hears. Streams go to followers too, so
-// that they are in place before a follower leads.
+// that they are in place before a follower leads. Each replicated database has a Hub and streams of its own, so
+// a notification never reaches a session with another database.
 //
 // What is always true, from when Listen has returned:
 //

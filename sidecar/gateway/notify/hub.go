@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
 
+	"quorate/replication/entry"
 	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/notify/notifypb"
 	"quorate/tick"
@@ -27,7 +28,7 @@ type Config struct {
 	Leaders func() Leaders
 	// Fresh returns when this region shows every commit that was acknowledged before a time.
 	Fresh   func(ctx context.Context, since time.Time) error
-	Connect func(context.Context) (*pgx.Conn, error) // to the replicated database; nil in a witness
+	Connect func(context.Context, entry.Database) (*pgx.Conn, error) // to this region's server
 	Early   *earlycommit.Keeper
 	Dial    func(region string) (*grpc.ClientConn, error)
 	Logger  *slog.Logger
@@ -40,9 +41,12 @@ type Leaders struct {
 	Changed <-chan struct{} // closed when any of this may have changed
 }
 
-// Hub serves this region's listeners, and other regions' hubs.
+// Hub serves this region's listeners in one database. That of the first database also sends to the hubs of all
+// databases and regions, because only it has seen since when this region leads or does not.
 type Hub struct {
-	cfg Config
+	cfg      Config
+	database entry.Database
+	first    *Hub
 
 	mu        sync.Mutex
 	listeners map[*Listener]bool
@@ -57,11 +61,21 @@ type Hub struct {
 	sourcesRead time.Time // a region that was no source then has taken no writes before
 }
 
-// New returns a Hub that has started nothing.
+// New returns the Hub of the first database, which has started nothing.
 func New(cfg Config) *Hub {
 	h := &Hub{cfg: cfg, listeners: map[*Listener]bool{}, channels: map[string]map[*Listener]bool{}, streams: map[string]*stream{}, changed: make(chan struct{})}
+	h.first = h
 	h.addStreams()
 	return h
+}
+
+// In returns a new Hub for a further database, which has started nothing.
+func (h *Hub) In(database entry.Database) *Hub {
+	further := New(h.cfg)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	further.database, further.first, further.sharded = database, h, h.sharded
+	return further
 }
 
 // addStreams adds a stream for each new source. The listeners have not heard it so far, so they

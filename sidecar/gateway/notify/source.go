@@ -2,7 +2,6 @@ package notify
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/doubt"
 	"quorate/sidecar/gateway/earlycommit"
@@ -42,6 +42,19 @@ func (s *service) Fresh(ctx context.Context, _ *notifypb.FreshRequest) (*notifyp
 
 // Listen implements notifypb.NotificationsServer.
 func (s *service) Listen(stream notifypb.Notifications_ListenServer) error {
+	return s.listen(stream, 0)
+}
+
+// ListenIn implements notifypb.NotificationsServer.
+func (s *service) ListenIn(stream notifypb.Notifications_ListenInServer) error {
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	return s.listen(stream, entry.Database(first.Database))
+}
+
+func (s *service) listen(stream notifypb.Notifications_ListenServer, database entry.Database) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	changes := make(chan *notifypb.Change)
@@ -59,15 +72,12 @@ func (s *service) Listen(stream notifypb.Notifications_ListenServer) error {
 			}
 		}
 	}()
-	return status.Error(codes.Unavailable, s.hub.serve(ctx, changes, stream.Send).Error())
+	return status.Error(codes.Unavailable, s.hub.serve(ctx, database, changes, stream.Send).Error())
 }
 
 // serve is the sending end of one stream. It returns why that ended.
-func (h *Hub) serve(ctx context.Context, changes <-chan *notifypb.Change, emit func(*notifypb.Event) error) error {
-	if h.cfg.Connect == nil {
-		return errors.New("a witness has no database")
-	}
-	conn, err := h.cfg.Connect(ctx)
+func (h *Hub) serve(ctx context.Context, database entry.Database, changes <-chan *notifypb.Change, emit func(*notifypb.Event) error) error {
+	conn, err := h.cfg.Connect(ctx, database)
 	if err != nil {
 		return err
 	}

@@ -76,7 +76,7 @@ func (h *Hub) receive(ctx context.Context, s *stream) error {
 	}
 	var err error
 	if s.region == h.cfg.Region {
-		err = h.serve(ctx, changes, take)
+		err = h.first.serve(ctx, h.database, changes, take)
 	} else {
 		err = h.call(ctx, s.region, changes, take)
 	}
@@ -93,7 +93,7 @@ func (h *Hub) call(ctx context.Context, region string, changes <-chan *notifypb.
 	defer sending.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	call, err := notifypb.NewNotificationsClient(conn).Listen(ctx)
+	call, err := h.open(ctx, notifypb.NewNotificationsClient(conn))
 	if err != nil {
 		return err
 	}
@@ -116,6 +116,18 @@ func (h *Hub) call(ctx context.Context, region string, changes <-chan *notifypb.
 			return err
 		}
 	}
+}
+
+// open begins a stream for the hub's database.
+func (h *Hub) open(ctx context.Context, client notifypb.NotificationsClient) (notifypb.Notifications_ListenClient, error) {
+	if h.database == 0 {
+		return client.Listen(ctx)
+	}
+	call, err := client.ListenIn(ctx)
+	if err == nil {
+		_ = call.Send(&notifypb.Change{Database: uint64(h.database)}) // Recv tells why it failed
+	}
+	return call, err
 }
 
 // sendChanges keeps the channels of a stream those of the hub, while that has listeners.

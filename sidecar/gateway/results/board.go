@@ -20,16 +20,17 @@ const (
 
 // Board has the sessions with a tag that this region's server runs. The zero value is ready.
 type Board struct {
-	keepsQueries atomic.Bool
-	inVain       atomic.Pointer[time.Time] // when the last wait has run out; nil: none has
+	inVain atomic.Pointer[time.Time] // when the last wait has run out; nil: none has
 
 	mu       sync.RWMutex
 	sessions map[entry.Tag]*Conn
 }
 
-// Watch wraps the connection of a session. clientKey has proved the password of its role.
-func (b *Board) Watch(conn net.Conn, tag entry.Tag, clientKey []byte) *Conn {
-	c := &Conn{Conn: conn, board: b, tag: tag, aead: sealer(clientKey, tag), exchange: exchange{status: idle, keepsQueries: &b.keepsQueries}}
+// Watch wraps the connection of a session. clientKey has proved the password of its role. Unless indifferent is
+// set, a routine or a rule of the database may tell the protocols apart. Then simple queries reach the server as they are, and
+// have no results in the log.
+func (b *Board) Watch(conn net.Conn, tag entry.Tag, clientKey []byte, indifferent *atomic.Bool) *Conn {
+	c := &Conn{Conn: conn, board: b, tag: tag, aead: sealer(clientKey, tag), exchange: exchange{status: idle, indifferent: indifferent}}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.sessions == nil {
@@ -38,10 +39,6 @@ func (b *Board) Watch(conn net.Conn, tag entry.Tag, clientKey []byte) *Conn {
 	b.sessions[tag] = c
 	return c
 }
-
-// KeepQueries says whether simple queries must reach the server as they are, because a routine or a rule of the
-// database could make a difference. Then they have no results in the log.
-func (b *Board) KeepQueries(keep bool) { b.keepsQueries.Store(keep) }
 
 func (b *Board) forget(c *Conn) {
 	b.mu.Lock()

@@ -127,7 +127,7 @@ func (x *exchange) asExtended(body []byte) []byte {
 	r := &x.request
 	text, rest, terminated := bytes.Cut(body, []byte{0})
 	r.runs = statementOf(text)
-	if !x.statements.mayWrite(r.runs) || !terminated || len(rest) > 0 || len(body) > statementBytesMax || x.keepsQueries.Load() ||
+	if !x.statements.mayWrite(r.runs) || !terminated || len(rest) > 0 || len(body) > statementBytesMax || !x.indifferent.Load() ||
 		x.defines || !sqltext.IsSingle(text) || asksForItsTime(text) {
 		r.spoilt = true
 		return nil

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,7 +66,7 @@ func TestPatience(t *testing.T) {
 		defer server.Close()
 		go func() { _, _ = io.Copy(io.Discard, server) }()
 		board := &Board{}
-		c := &client{t: t, conn: board.Watch(near, testTag, testKey)}
+		c := &client{t: t, conn: board.Watch(near, testTag, testKey, indifferent())}
 		c.send(1<<20, &pgproto3.Query{String: "DELETE FROM t"})
 		began := time.Now()
 		for range 3 {
@@ -208,7 +209,7 @@ func testConversations(t *testing.T, server *postgres.Server) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		r, board := rand.New(rand.NewPCG(seed, 0)), &Board{}
 		watched, plain := newClient(t, server, "watched"), newClient(t, server, "plain")
-		watched.conn = board.Watch(choppy{watched.conn, pick(r, 7, 100, 1<<20, 1<<20)}, testTag, testKey)
+		watched.conn = board.Watch(choppy{watched.conn, pick(r, 7, 100, 1<<20, 1<<20)}, testTag, testKey, indifferent())
 		history, idle := []string{fmt.Sprintf("replay: -results.seed=%d -results.seeds=1", seed)}, true
 		results := map[uint64][]byte{} // of the requests that were one transaction
 		failf := func(format string, args ...any) {
@@ -270,11 +271,18 @@ func testConversations(t *testing.T, server *postgres.Server) {
 	}
 }
 
+// indifferent stands for a database whose routines cannot tell the protocols apart.
+func indifferent() *atomic.Bool {
+	is := &atomic.Bool{}
+	is.Store(true)
+	return is
+}
+
 // A commit waits for a lock. Its answer is there for the log, and the client has only the announcement.
 func testBeforeCommit(t *testing.T, server *postgres.Server, admin *pgx.Conn) {
 	const insert = "INSERT INTO t VALUES (1, 'late wait') RETURNING n"
-	board, c := &Board{}, newClient(t, server, "watched")
-	c.conn = board.Watch(c.conn, testTag, testKey)
+	board, c, routines := &Board{}, newClient(t, server, "watched"), indifferent()
+	c.conn = board.Watch(c.conn, testTag, testKey, routines)
 	defer c.conn.Close()
 	for _, request := range [][]pgproto3.FrontendMessage{
 		{&pgproto3.Query{String: insert}},
@@ -303,12 +311,12 @@ func testBeforeCommit(t *testing.T, server *postgres.Server, admin *pgx.Conn) {
 			t.Error("the answer can be read without the key, or for another session or transaction")
 		}
 	}
-	board.KeepQueries(true)
+	routines.Store(false)
 	c.send(1<<20, &pgproto3.Query{String: "INSERT INTO t VALUES (1)"})
 	if c.answer(); board.Take(testTag, c.xids[len(c.xids)-1]) != nil {
 		t.Error("a query was not sent as it is")
 	}
-	board.KeepQueries(false)
+	routines.Store(true)
 	c.send(1<<20, &pgproto3.Query{String: "INSERT INTO t VALUES (1) RETURNING now() = Statement_Timestamp()"})
 	if _, result := c.answer(); !bytes.Contains(result, []byte("\x00\x01\x00\x00\x00\x01t")) {
 		t.Errorf("the time of a query is not that of its transaction: %q", result)

@@ -29,13 +29,13 @@ type exchange struct {
 	unsynced bool             // the client has sent a part of a request
 	status   byte
 
-	announced    uint64 // the highest id of a transaction of the session
-	statements   statements
-	request      request // the last one that the server has begun, of those that are followed
-	next         request // one that the client has sent behind others, as a pool does behind its reset
-	leftover     leftover
-	keepsQueries *atomic.Bool // see Board.KeepQueries
-	defines      bool         // the session may have created a reason for that, of which the Board hears too late
+	announced   uint64 // the highest id of a transaction of the session
+	statements  statements
+	request     request // the last one that the server has begun, of those that are followed
+	next        request // one that the client has sent behind others, as a pool does behind its reset
+	leftover    leftover
+	indifferent *atomic.Bool // see Board.Watch
+	defines     bool         // the session may have created a routine or a rule that is not, of which that tells too late
 }
 
 // leftover is the unnamed statement that a simple query has left because it was sent as Parse. A Query leaves none.

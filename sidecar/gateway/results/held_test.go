@@ -78,7 +78,7 @@ func testAfterOthers(t *testing.T, server *postgres.Server) {
 		{"BEGIN", nil, [][]pgproto3.FrontendMessage{query("BEGIN")}, false},
 	} {
 		board, c := &Board{}, newClient(t, server, "watched")
-		c.conn = board.Watch(c.conn, testTag, testKey)
+		c.conn = board.Watch(c.conn, testTag, testKey, indifferent())
 		if test.before != nil {
 			test.before(c)
 		}

@@ -27,7 +27,8 @@ type Change struct {
 	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // rises with each change
 	Listen        [][]byte               `protobuf:"bytes,2,rep,name=listen,proto3" json:"listen,omitempty"`
 	Unlisten      [][]byte               `protobuf:"bytes,3,rep,name=unlisten,proto3" json:"unlisten,omitempty"`
-	Readers       bool                   `protobuf:"varint,4,opt,name=readers,proto3" json:"readers,omitempty"` // some listener is on listen.postgres_read; if not, nothing is sent while main is the only shard
+	Readers       bool                   `protobuf:"varint,4,opt,name=readers,proto3" json:"readers,omitempty"`    // some listener is on listen.postgres_read; if not, nothing is sent while main is the only shard
+	Database      uint64                 `protobuf:"fixed64,5,opt,name=database,proto3" json:"database,omitempty"` // see ListenIn
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -88,6 +89,13 @@ func (x *Change) GetReaders() bool {
 		return x.Readers
 	}
 	return false
+}
+
+func (x *Change) GetDatabase() uint64 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
 }
 
 type Event struct {
@@ -378,12 +386,13 @@ var File_notify_proto protoreflect.FileDescriptor
 
 const file_notify_proto_rawDesc = "" +
 	"\n" +
-	"\fnotify.proto\x12\x0equorate.notify\"p\n" +
+	"\fnotify.proto\x12\x0equorate.notify\"\x8c\x01\n" +
 	"\x06Change\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06listen\x18\x02 \x03(\fR\x06listen\x12\x1a\n" +
 	"\bunlisten\x18\x03 \x03(\fR\bunlisten\x12\x18\n" +
-	"\areaders\x18\x04 \x01(\bR\areaders\"\x9c\x01\n" +
+	"\areaders\x18\x04 \x01(\bR\areaders\x12\x1a\n" +
+	"\bdatabase\x18\x05 \x01(\x06R\bdatabase\"\x9c\x01\n" +
 	"\x05Event\x12B\n" +
 	"\fnotification\x18\x01 \x01(\v2\x1c.quorate.notify.NotificationH\x00R\fnotification\x12-\n" +
 	"\x05state\x18\x02 \x01(\v2\x15.quorate.notify.StateH\x00R\x05state\x12\x18\n" +
@@ -399,9 +408,10 @@ const file_notify_proto_rawDesc = "" +
 	"\x0fidle_for_micros\x18\x03 \x01(\x03R\ridleForMicros\"\x0e\n" +
 	"\fFreshRequest\"\f\n" +
 	"\n" +
-	"FreshReply2\x8f\x01\n" +
+	"FreshReply2\xce\x01\n" +
 	"\rNotifications\x12;\n" +
-	"\x06Listen\x12\x16.quorate.notify.Change\x1a\x15.quorate.notify.Event(\x010\x01\x12A\n" +
+	"\x06Listen\x12\x16.quorate.notify.Change\x1a\x15.quorate.notify.Event(\x010\x01\x12=\n" +
+	"\bListenIn\x12\x16.quorate.notify.Change\x1a\x15.quorate.notify.Event(\x010\x01\x12A\n" +
 	"\x05Fresh\x12\x1c.quorate.notify.FreshRequest\x1a\x1a.quorate.notify.FreshReplyB)Z'quorate/sidecar/gateway/notify/notifypbb\x06proto3"
 
 var (
@@ -429,11 +439,13 @@ var file_notify_proto_depIdxs = []int32{
 	2, // 0: quorate.notify.Event.notification:type_name -> quorate.notify.Notification
 	3, // 1: quorate.notify.Event.state:type_name -> quorate.notify.State
 	0, // 2: quorate.notify.Notifications.Listen:input_type -> quorate.notify.Change
-	4, // 3: quorate.notify.Notifications.Fresh:input_type -> quorate.notify.FreshRequest
-	1, // 4: quorate.notify.Notifications.Listen:output_type -> quorate.notify.Event
-	5, // 5: quorate.notify.Notifications.Fresh:output_type -> quorate.notify.FreshReply
-	4, // [4:6] is the sub-list for method output_type
-	2, // [2:4] is the sub-list for method input_type
+	0, // 3: quorate.notify.Notifications.ListenIn:input_type -> quorate.notify.Change
+	4, // 4: quorate.notify.Notifications.Fresh:input_type -> quorate.notify.FreshRequest
+	1, // 5: quorate.notify.Notifications.Listen:output_type -> quorate.notify.Event
+	1, // 6: quorate.notify.Notifications.ListenIn:output_type -> quorate.notify.Event
+	5, // 7: quorate.notify.Notifications.Fresh:output_type -> quorate.notify.FreshReply
+	5, // [5:8] is the sub-list for method output_type
+	2, // [2:5] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
 	2, // [2:2] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name

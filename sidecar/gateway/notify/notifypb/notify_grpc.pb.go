@@ -19,8 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Notifications_Listen_FullMethodName = "/quorate.notify.Notifications/Listen"
-	Notifications_Fresh_FullMethodName  = "/quorate.notify.Notifications/Fresh"
+	Notifications_Listen_FullMethodName   = "/quorate.notify.Notifications/Listen"
+	Notifications_ListenIn_FullMethodName = "/quorate.notify.Notifications/ListenIn"
+	Notifications_Fresh_FullMethodName    = "/quorate.notify.Notifications/Fresh"
 )
 
 // NotificationsClient is the client API for Notifications service.
@@ -30,8 +31,10 @@ const (
 // Notifications lets other regions' gateways hear NOTIFY on this region's server. Channels and
 // payloads are in the database's encoding.
 type NotificationsClient interface {
-	// Listen streams what one session of the server hears. It ends with that session.
+	// Listen streams what one session with the first database hears. It ends with that session.
 	Listen(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Change, Event], error)
+	// ListenIn is Listen for a further database. The first Change has nothing but its id.
+	ListenIn(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Change, Event], error)
 	// Fresh answers when the region shows every commit that was acknowledged before the call.
 	Fresh(ctx context.Context, in *FreshRequest, opts ...grpc.CallOption) (*FreshReply, error)
 }
@@ -57,6 +60,19 @@ func (c *notificationsClient) Listen(ctx context.Context, opts ...grpc.CallOptio
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Notifications_ListenClient = grpc.BidiStreamingClient[Change, Event]
 
+func (c *notificationsClient) ListenIn(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Change, Event], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Notifications_ServiceDesc.Streams[1], Notifications_ListenIn_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[Change, Event]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Notifications_ListenInClient = grpc.BidiStreamingClient[Change, Event]
+
 func (c *notificationsClient) Fresh(ctx context.Context, in *FreshRequest, opts ...grpc.CallOption) (*FreshReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FreshReply)
@@ -74,8 +90,10 @@ func (c *notificationsClient) Fresh(ctx context.Context, in *FreshRequest, opts 
 // Notifications lets other regions' gateways hear NOTIFY on this region's server. Channels and
 // payloads are in the database's encoding.
 type NotificationsServer interface {
-	// Listen streams what one session of the server hears. It ends with that session.
+	// Listen streams what one session with the first database hears. It ends with that session.
 	Listen(grpc.BidiStreamingServer[Change, Event]) error
+	// ListenIn is Listen for a further database. The first Change has nothing but its id.
+	ListenIn(grpc.BidiStreamingServer[Change, Event]) error
 	// Fresh answers when the region shows every commit that was acknowledged before the call.
 	Fresh(context.Context, *FreshRequest) (*FreshReply, error)
 	mustEmbedUnimplementedNotificationsServer()
@@ -90,6 +108,9 @@ type UnimplementedNotificationsServer struct{}
 
 func (UnimplementedNotificationsServer) Listen(grpc.BidiStreamingServer[Change, Event]) error {
 	return status.Error(codes.Unimplemented, "method Listen not implemented")
+}
+func (UnimplementedNotificationsServer) ListenIn(grpc.BidiStreamingServer[Change, Event]) error {
+	return status.Error(codes.Unimplemented, "method ListenIn not implemented")
 }
 func (UnimplementedNotificationsServer) Fresh(context.Context, *FreshRequest) (*FreshReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Fresh not implemented")
@@ -121,6 +142,13 @@ func _Notifications_Listen_Handler(srv interface{}, stream grpc.ServerStream) er
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Notifications_ListenServer = grpc.BidiStreamingServer[Change, Event]
+
+func _Notifications_ListenIn_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(NotificationsServer).ListenIn(&grpc.GenericServerStream[Change, Event]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Notifications_ListenInServer = grpc.BidiStreamingServer[Change, Event]
 
 func _Notifications_Fresh_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(FreshRequest)
@@ -156,6 +184,12 @@ var Notifications_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Listen",
 			Handler:       _Notifications_Listen_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "ListenIn",
+			Handler:       _Notifications_ListenIn_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

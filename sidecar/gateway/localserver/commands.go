@@ -1,0 +1,109 @@
+package localserver
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/replication/catalog"
+	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/databasecommand"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/pgwire"
+)
+
+// prepareWithin bounds the preparation of a command on a database.
+const prepareWithin = 2 * time.Minute
+
+var errCancelled = &pgconn.PgError{Code: "57014", Message: "canceling statement due to user request"}
+
+// commands prepares those of one session that create, drop or rename a database.
+type commands struct {
+	local    *Server
+	key      pgwire.CancelKey
+	database string // of the session
+	writes   bool
+}
+
+// prepare implements databasecommand.PrepareFunc.
+func (c commands) prepare(ctx context.Context, command sqltext.DatabaseCommand) (prepared databasecommand.Prepared, err error) {
+	h := c.local
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	h.preparing.Store(c.key, cancel)
+	defer h.preparing.Delete(c.key)
+	ctx, stop := context.WithTimeout(ctx, prepareWithin)
+	defer stop()
+	if prepared.End, err = c.makeWay(ctx, command); err == nil {
+		prepared.Warning = c.warning(command)
+	}
+	if context.Cause(ctx) != error(errCancelled) {
+		return prepared, err
+	}
+	if prepared.End != nil {
+		prepared.End()
+	}
+	return databasecommand.Prepared{}, errCancelled
+}
+
+// cancelPreparation interrupts that of a session, if there is one.
+func (h *Server) cancelPreparation(key pgwire.CancelKey) {
+	if cancel, found := h.preparing.Load(key); found {
+		cancel.(context.CancelCauseFunc)(errCancelled)
+	}
+}
+
+// makeWay returns the region's refusal of a command, or has the region release the database that the command needs for itself.
+func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) (end func(), err error) {
+	h, creates := c.local, command.Verb == sqltext.CreateDatabase
+	databases, shards := h.databases.Load(), h.leaders.Joined()
+	switch {
+	case databases == nil || shards == nil || !utf8.ValidString(command.Name+command.Template+command.Tablespace):
+		return nil, nil
+	case !creates && command.Name == c.database: // the server refuses that
+		return nil, nil
+	case shards.TakesWrites(routing.MainShard):
+	case !c.writes || h.isLocal(command.Name): // as on a direct connection
+		return nil, nil
+	default:
+		return nil, &pgconn.PgError{Code: refusal.CodeReadOnly, Message: fmt.Sprintf("region %s cannot create, drop or rename a database: it does not lead shard main", h.region),
+			Hint: "Connect to database postgres through listen.postgres, and run the command there."}
+	}
+	release := Release{Name: command.Name, Process: c.key.Process, Force: command.Force}
+	if creates {
+		err := (*databases).CheckCreation(ctx, Creation{Name: command.Name, Template: command.Template, Tablespace: command.Tablespace})
+		if err != nil || command.Template == "" {
+			return nil, err
+		}
+		release.Name, release.Copy = command.Template, true
+	}
+	if h.isLocal(release.Name) {
+		return nil, nil
+	}
+	unbar := h.pool.bar(release.Name)
+	if end, err = (*databases).ReleaseDatabase(ctx, release); err != nil {
+		unbar()
+		return nil, err
+	}
+	return sync.OnceFunc(func() { end(); unbar() }), nil
+}
+
+// warning tells a client that its command concerns a database which is not replicated; nil: it does not.
+func (c commands) warning(command sqltext.DatabaseCommand) []byte {
+	h := c.local
+	tag := map[sqltext.DatabaseVerb]string{sqltext.CreateDatabase: "CREATE DATABASE", sqltext.DropDatabase: "DROP DATABASE"}[command.Verb]
+	_, further := h.listed(func(d catalog.Database) bool { return d.Name == command.Name })
+	if databases := h.connected(); tag == "" || further || databases != nil && !databases.IsLocalDatabase(command.Name) {
+		return nil
+	}
+	warning, _ := (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
+		Message: fmt.Sprintf("%s changes only the server of region %s", tag, h.region),
+		Hint:    "A database of this name is local: see docs/guides/databases.md."}).Encode(nil) // only a message of gigabytes fails
+	return warning
+}
