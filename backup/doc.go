@@ -1,4 +1,4 @@
-// Package backup writes and reads a cluster's archive: images of the database, and the logs of all
+// Package backup writes and reads a cluster's archive: images of the databases, and the logs of all
 // shards. It knows the formats; package store holds the bytes, and sidecar/archiver decides what is
 // written when.
 //
@@ -43,4 +43,9 @@
 // The body of a log object is the entries of its pieces, in the header's order: see AppendEntries.
 // The body of a manifest is a snapshotpb.Manifest. A note has none. A part is only a body, of any
 // size: snapshotpb.Chunk messages, each after its length as an unsigned varint.
+//
+// # Format 2
+//
+// Only the manifest of an image with further databases has this number. The parts of the first database are followed by
+// those of each further one, in the order of the manifest. The header counts the databases, and does not name them.
 package backup

@@ -141,7 +141,7 @@ func (s *source) Complete(context.Context, *snapshotpb.CompleteRequest) (*snapsh
 func fetchImage(ctx context.Context, a *Archive, img Image) (m *snapshotpb.Manifest, parts [][]byte, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	client := snapshotpb.NewSnapshotClient(a.ImageClient(img))
+	client := snapshotpb.NewSnapshotClient(a.ImageClient(img, 0))
 	opened, err := client.Open(ctx, &snapshotpb.OpenRequest{Level: 2})
 	if err == nil {
 		m, err = opened.Recv()

@@ -11,10 +11,11 @@ import (
 
 	"quorate/backup/store"
 	"quorate/paxosgroup"
+	"quorate/replication/entry"
 	"quorate/snapshot/snapshotpb"
 )
 
-// Image describes a complete image of the database.
+// Image describes a complete image of all replicated databases.
 type Image struct {
 	ID string
 	Writer
@@ -23,7 +24,8 @@ type Image struct {
 	Logs          []ImageLog
 	ServerVersion uint32 // server_version_num of its source
 	Bytes         int64  // as stored
-	Parts         []Body // the schema is first
+	Parts         []Body // see partsOf
+	Further       int    // how many databases it has beside the first
 
 	hash       string
 	recipients string
@@ -47,6 +49,7 @@ type imageHeader struct {
 	ServerVersion uint32     `json:"server_version_num"`
 	Parts         []Body     `json:"parts"`
 	Recipients    string     `json:"recipients,omitempty"` // see Keys.fingerprint
+	Further       int        `json:"further_databases,omitempty"`
 }
 
 // Cut returns the slots that the image holds.
@@ -83,6 +86,7 @@ func imageOf(h *header, manifestBytes int64) Image {
 	img := Image{
 		ID: h.Image.ID, Writer: Writer{h.Cluster, h.Region}, Time: h.Image.Time, Finished: h.Written, Logs: h.Image.Logs,
 		ServerVersion: h.Image.ServerVersion, Bytes: manifestBytes, Parts: h.Image.Parts, hash: h.hash, recipients: h.Image.Recipients,
+		Further: h.Image.Further,
 	}
 	for _, p := range img.Parts {
 		img.Bytes += p.Bytes
@@ -141,11 +145,37 @@ func (a *Archive) ForOtherRecipients(img *Image) bool {
 func (a *Archive) Manifest(ctx context.Context, img Image) (*snapshotpb.Manifest, error) {
 	name, m := a.manifestName(img.ID), &snapshotpb.Manifest{}
 	raw, err := a.read(ctx, name, img.hash, true)
-	if err == nil && (proto.Unmarshal(raw, m) != nil || len(m.Parts)+1 != len(img.Parts)) {
+	if err == nil && (proto.Unmarshal(raw, m) != nil || countParts(m) != len(img.Parts) || len(m.Further) != img.Further) {
 		err = damaged("its content is not the manifest that its header describes")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return m, nil
+}
+
+// databaseParts says where an image has the parts of one database: its schema, and then those of its manifest.
+type databaseParts struct {
+	database entry.Database
+	manifest *snapshotpb.Manifest
+	first    int
+}
+
+func (d databaseParts) count() int { return len(d.manifest.GetParts()) + 1 }
+
+// partsOf returns the parts of each database of an image, beginning with the first database.
+func partsOf(m *snapshotpb.Manifest) []databaseParts {
+	all := []databaseParts{{manifest: m}}
+	for _, d := range m.Further {
+		before := all[len(all)-1]
+		all = append(all, databaseParts{entry.Database(d.Id), d.Manifest, before.first + before.count()})
+	}
+	return all
+}
+
+func countParts(m *snapshotpb.Manifest) (n int) {
+	for _, d := range partsOf(m) {
+		n += d.count()
+	}
+	return n
 }

@@ -6,24 +6,32 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
 
+	"quorate/replication/entry"
 	"quorate/snapshot/snapshotpb"
 )
 
 // chunkBytesMax bounds an encoded chunk.
 const chunkBytesMax = 4 << 20
 
-// ImageClient returns a connection that answers from a stored image, for snapshot.LoadConfig.Client.
-func (a *Archive) ImageClient(img Image) grpc.ClientConnInterface { return &imageClient{a, img} }
+// ImageClient returns a connection that answers from a stored image, for snapshot.LoadConfig.Client. It shows one
+// of the image's databases, as if there were no other.
+func (a *Archive) ImageClient(img Image, database entry.Database) grpc.ClientConnInterface {
+	return &imageClient{archive: a, image: img, database: database}
+}
 
 type imageClient struct {
-	archive *Archive
-	image   Image
+	archive  *Archive
+	image    Image
+	database entry.Database
+	opened   atomic.Pointer[databaseParts]
 }
 
 // Invoke answers Complete. The source had confirmed the image before its manifest was written.
@@ -74,6 +82,14 @@ func (c *imageClient) open(ctx context.Context, r *snapshotpb.OpenRequest) (func
 	if m.Level > r.Level {
 		return nil, fmt.Errorf("image %s: %w", c.image.ID, ErrFormat)
 	}
+	all := partsOf(m)
+	i := slices.IndexFunc(all, func(d databaseParts) bool { return d.database == c.database && d.manifest != nil })
+	if i < 0 {
+		return nil, fmt.Errorf("image %s has no database %s", c.image.ID, c.database)
+	}
+	c.opened.Store(&all[i])
+	m = all[i].manifest
+	m.Further = nil
 	sent := false
 	return func(into proto.Message) error {
 		if sent { // like a source, keep the image until the caller is done
@@ -87,9 +103,11 @@ func (c *imageClient) open(ctx context.Context, r *snapshotpb.OpenRequest) (func
 }
 
 func (c *imageClient) fetch(ctx context.Context, part int) (func(proto.Message) error, error) {
-	if part >= len(c.image.Parts) {
-		return nil, fmt.Errorf("image %s has no part %d", c.image.ID, part)
+	of := c.opened.Load()
+	if of == nil || part >= of.count() {
+		return nil, fmt.Errorf("image %s is not open, or has no part %d", c.image.ID, part)
 	}
+	part += of.first
 	name := c.archive.partName(c.image.ID, part)
 	content, err := c.archive.store.Get(ctx, name)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -84,20 +85,12 @@ func (a *Archive) writeImage(ctx context.Context, by Writer, source snapshotpb.S
 	}
 	h := &header{Image: &imageHeader{
 		ID: now.Format(nameTime) + "-" + rand.Text()[:8], Time: now, Logs: stands, ServerVersion: m.ServerVersionNum, Recipients: a.keys.fingerprint(),
+		Further: len(m.Further),
 	}}
 	if _, err := a.sealReadable(h, by, nil); err != nil { // before hours are spent on the parts
 		return Image{}, err
 	}
-	for part := range len(m.Parts) + 1 {
-		body, err := a.writePart(ctx, a.partName(h.Image.ID, part), stalled, func(ctx context.Context, send func(*snapshotpb.Chunk) error) error {
-			return source.Fetch(&snapshotpb.FetchRequest{Image: m.Image, Part: uint32(part)}, sender[snapshotpb.Chunk]{ctx: ctx, send: send})
-		})
-		if err != nil {
-			return Image{ID: h.Image.ID}, fmt.Errorf("part %d: %w", part, err)
-		}
-		h.Image.Parts = append(h.Image.Parts, body)
-	}
-	if _, err := source.Complete(ctx, &snapshotpb.CompleteRequest{Image: m.Image}); err != nil {
+	if h.Image.Parts, err = a.writeParts(ctx, h.Image.ID, source, m, stalled); err != nil {
 		return Image{ID: h.Image.ID}, err
 	}
 	raw, err := proto.Marshal(m)
@@ -110,6 +103,37 @@ func (a *Archive) writeImage(ctx context.Context, by Writer, source snapshotpb.S
 	}
 	defer time.AfterFunc(stallMax, stalled).Stop()
 	return imageOf(h, int64(len(object))), a.store.Put(ctx, a.manifestName(h.Image.ID), bytes.NewReader(object))
+}
+
+// writeParts stores the parts of all databases, and has the source confirm them. The schemas come first, because a
+// schema change may void an image until they are read. The first database comes last, because it ends the image.
+func (a *Archive) writeParts(ctx context.Context, id string, source snapshotpb.SnapshotServer, m *snapshotpb.Manifest, stalled func()) ([]Body, error) {
+	bodies, databases := make([]Body, countParts(m)), partsOf(m)
+	write := func(d databaseParts, part int) (err error) {
+		bodies[d.first+part], err = a.writePart(ctx, a.partName(id, d.first+part), stalled, func(ctx context.Context, send func(*snapshotpb.Chunk) error) error {
+			return source.Fetch(&snapshotpb.FetchRequest{Image: d.manifest.Image, Part: uint32(part)}, sender[snapshotpb.Chunk]{ctx: ctx, send: send})
+		})
+		if err != nil {
+			return fmt.Errorf("part %d: %w", d.first+part, err)
+		}
+		return nil
+	}
+	for _, d := range databases {
+		if err := write(d, 0); err != nil {
+			return nil, err
+		}
+	}
+	for _, d := range slices.Backward(databases) {
+		for part := 1; part < d.count(); part++ {
+			if err := write(d, part); err != nil {
+				return nil, err
+			}
+		}
+		if _, err := source.Complete(ctx, &snapshotpb.CompleteRequest{Image: d.manifest.Image}); err != nil {
+			return nil, err
+		}
+	}
+	return bodies, nil
 }
 
 // logsOf returns where the image of a manifest stands in each log.

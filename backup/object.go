@@ -20,6 +20,8 @@ import (
 const (
 	magic  = "QUORATE\n"
 	format = 1
+	// formatDatabases is that of the manifest of an image with further databases, which earlier releases cannot restore.
+	formatDatabases = 2
 
 	headerBytesMax    = 16 << 20
 	signatureBytesMax = 64 << 10
@@ -70,7 +72,7 @@ func (a *Archive) seal(h *header, by Writer, raw []byte) ([]byte, error) {
 	if len(text) > headerBytesMax {
 		return nil, fmt.Errorf("a header of %d bytes is too large", len(text))
 	}
-	object := appendField(binary.BigEndian.AppendUint16([]byte(magic), format), text)
+	object := appendField(binary.BigEndian.AppendUint16([]byte(magic), h.format()), text)
 	h.hash = nameHash(object)
 	signed, err := a.keys.sign(object)
 	if err != nil {
@@ -161,7 +163,7 @@ func (a *Archive) readHeader(r io.Reader) (*header, error) {
 		return nil, damaged("the checksum of its header does not match")
 	}
 	// Later formats keep the frame up to here, so that they are told from damage.
-	if binary.BigEndian.Uint16(start[len(magic):]) != format {
+	if f := binary.BigEndian.Uint16(start[len(magic):]); f != format && f != formatDatabases {
 		return nil, ErrFormat
 	}
 	h := &header{hash: nameHash(message)}
@@ -234,4 +236,12 @@ func (a *Archive) read(ctx context.Context, name, hash string, decode bool) ([]b
 		return nil, err
 	}
 	return content.Bytes(), nil
+}
+
+// format returns the oldest one that can hold an object.
+func (h *header) format() uint16 {
+	if h.Image != nil && h.Image.Further > 0 {
+		return formatDatabases
+	}
+	return format
 }

@@ -202,7 +202,7 @@ func TestNewerFormat(t *testing.T) {
 	f.image(1)
 	o := f.log(0, 1)
 	f.image(1)
-	f.rewrite(o.Name, func(b []byte) []byte { b[len(magic)+1]++; return resum(b) })
+	f.rewrite(o.Name, func(b []byte) []byte { b[len(magic)+1] = formatDatabases + 1; return resum(b) })
 	if err := f.use(f.Archive); !errors.Is(err, ErrFormat) {
 		t.Errorf("a restore gets %v", err)
 	}

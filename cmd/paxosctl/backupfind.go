@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -38,6 +39,7 @@ is 6 if a part of the log could not be searched.
 	var filter restore.Filter
 	f.StringVar(&filter.Table, "table", "", "only changes of this `[SCHEMA.]TABLE`, and schema changes that name it")
 	f.StringVar(&filter.Shard, "shard", "", "only the log of this `shard` (default: all)")
+	f.StringVar(&filter.Database, "database", "", "only the further database that had this `name`, with its creation and its drop (default: all databases)")
 	f.Uint64Var(&filter.RowsMin, "min-rows", 0, "only if it changed at least this `number` of rows of one table")
 	f.IntVar(&filter.Limit, "limit", 20, "list at most this `number`; 0: all")
 	op := f.String("op", "", "only this `operation`: insert, update, delete (which includes truncate), truncate or ddl")
@@ -110,15 +112,23 @@ type foundView struct {
 func (v foundView) print(w io.Writer, filter restore.Filter) error {
 	const changesRunesMax = 200
 	shards := slices.ContainsFunc(v.Commits, func(c restore.Commit) bool { return c.Shard != admin.MainShard })
-	rows := [][]string{{"SHARD", "SLOT", "COMMITTED", "REGION", "CHANGES"}}
+	databases := slices.ContainsFunc(v.Commits, func(c restore.Commit) bool { return c.DatabaseID != entry.FirstDatabase })
+	rows := [][]string{{"SHARD", "SLOT", "COMMITTED", "REGION", "DATABASE", "CHANGES"}}
 	for _, c := range v.Commits {
 		changes := []rune(strings.Join(strings.Fields(c.Changes()), " "))
 		if len(changes) > changesRunesMax {
 			changes = append(changes[:changesRunesMax], '…')
 		}
-		rows = append(rows, []string{c.Shard, strconv.FormatUint(uint64(c.Slot), 10), backup.FormatTime(c.Time), c.Region, printable(string(changes))})
+		database := "-"
+		if c.DatabaseID != entry.FirstDatabase {
+			database = printable(cmp.Or(c.Database, c.DatabaseID.String()))
+		}
+		rows = append(rows, []string{c.Shard, strconv.FormatUint(uint64(c.Slot), 10), backup.FormatTime(c.Time), c.Region, database, printable(string(changes))})
 	}
 	for i := range rows {
+		if !databases {
+			rows[i] = slices.Delete(rows[i], 4, 5)
+		}
 		if !shards {
 			rows[i] = rows[i][1:]
 		}

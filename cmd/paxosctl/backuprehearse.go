@@ -26,6 +26,7 @@ type rehearsalView struct {
 	Image   string   `json:"image"`
 	Digests int      `json:"digests"`
 	Notes   []string `json:"notes"`
+	Further []string `json:"further_databases,omitempty"` // that were restored with the first
 
 	reached string
 }
@@ -48,6 +49,9 @@ func (r *rehearsalFlags) run(cmd *cobra.Command, archive *backup.Archive) (*rehe
 		return nil, err
 	}
 	v := &rehearsalView{Image: done.Plan.Image.ID, Digests: done.Digests, Notes: append([]string{}, done.Notes...), reached: done.Plan.Describe(done.Plan.Cut)}
+	for _, d := range done.Plan.Further() {
+		v.Further = append(v.Further, d.Name)
+	}
 	if err := archive.RecordVerification(cmd.Context(), backup.Verification{Image: v.Image, To: done.Plan.Cut, Digests: v.Digests}); err != nil {
 		return v, fmt.Errorf("the restore has succeeded, but status will not show it: %w", err)
 	}
@@ -65,5 +69,9 @@ func (v *rehearsalView) lines() (lines []string) {
 	if v.Digests == 0 {
 		compared = "no rows were compared, because paxosctl verify has not run in that time"
 	}
-	return append(lines, fmt.Sprintf("restored image %s and the log up to %s; %s", v.Image, v.reached, compared))
+	reached := v.reached
+	if len(v.Further) > 0 {
+		reached += fmt.Sprintf(", in all %d databases", 1+len(v.Further))
+	}
+	return append(lines, fmt.Sprintf("restored image %s and the log up to %s; %s", v.Image, reached, compared))
 }

@@ -23,6 +23,7 @@ func addArchiveFlags(cmd *cobra.Command) *archiveFlags {
 	a, f := &archiveFlags{}, cmd.Flags()
 	a.source.AddFlags(f)
 	f.StringVar(&a.shard, "shard", "", "the `shard` whose log has the slot (default main)")
+	f.StringVar(&a.cfg.Databases.Named, "database", "", "the `name` of a further database of the cluster, as it was at the target (default: the first database)")
 	f.IntVarP(&a.cfg.Jobs, "jobs", "j", 0, "`number` of parts loaded, and indexes built, at the same time (default 3 and 2)")
 	f.StringVar(&a.cfg.BinDir, "bin-dir", "", "`directory` of pg_restore (default: that of the server's version)")
 	return a
@@ -90,13 +91,17 @@ up to the target. No region has to run, and the store is only read.
 DSN is a superuser's, on a PostgreSQL of the cluster's version or a newer one that is no region's.
 The result is a plain database. With --roles it can be the first region of a new cluster.
 
+Of a cluster with several databases it restores the first one, or the one that --database names.
+With --all-databases, DSN names the first one, and the others get the names that they had.
+
 The database gets its name when it is complete. After an interruption, also by kill -9, run the
 same command again: it goes on. If the target cannot be reached, the error names one that can.
 
 ` + exitCodesHelp,
 		Example: `  quorate restore --from /mnt/backups/shop --identity backup.key --ca ca.crt --into 'host=spare dbname=shop' --latest --roles
   quorate restore … --time '2026-12-25 20:14:00+01'
-  quorate restore … --before 88412 --table public.orders --copy-to "$DSN"`,
+  quorate restore … --before 88412 --table public.orders --copy-to "$DSN"
+  quorate restore … --before 88412 --database billing --into 'host=spare dbname=billing'`,
 		Args: noArgs,
 	}
 	a, f := addArchiveFlags(cmd), cmd.Flags()
@@ -108,6 +113,7 @@ same command again: it goes on. If the target cannot be reached, the error names
 	f.StringVar(&to.image, "image", "", "start from the image with this `id`; without another target, replay no log")
 	f.StringArrayVar(&a.cfg.Tables, "table", nil, "only the rows of this `SCHEMA.TABLE` are needed; may be repeated")
 	f.BoolVar(&a.cfg.Roles, "roles", false, "give the server the cluster's roles, with their passwords and settings")
+	f.BoolVar(&a.cfg.Databases.All, "all-databases", false, "restore all databases of the cluster, to the same moment")
 	into := f.String("into", "", "connection string (`DSN`) of the database to create")
 	copyTo := f.String("copy-to", "", "then create the tables of --table, with their partitions, in the database of this connection string (`DSN`)")
 	dryRun := f.Bool("dry-run", false, "only check that the archive reaches the target; needs no --into")
@@ -118,6 +124,8 @@ same command again: it goes on. If the target cannot be reached, the error names
 		switch {
 		case *copyTo != "" && len(a.cfg.Tables) == 0:
 			err = errors.New("--copy-to needs --table")
+		case a.cfg.Databases.All && (a.cfg.Databases.Named != "" || len(a.cfg.Tables) > 0):
+			err = errors.New("--all-databases excludes --database and --table")
 		case *into != "":
 			a.cfg, err = a.cfg.Into(*into)
 		case !*dryRun:
@@ -132,10 +140,13 @@ same command again: it goes on. If the target cannot be reached, the error names
 		}
 		if *dryRun {
 			plan, err := restore.Choose(cmd.Context(), cfg.Archive, cfg.Target)
+			if err == nil {
+				_, err = plan.Select(cfg.Databases)
+			}
 			if err != nil {
 				return err
 			}
-			warn(cmd.ErrOrStderr(), plan.Notes)
+			warn(cmd.ErrOrStderr(), append(plan.Notes, leftOut(plan, cfg.Databases)...))
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "would restore image %s and the log up to %s\n", plan.Image.ID, plan.Reaches())
 			return err
 		}
@@ -143,8 +154,12 @@ same command again: it goes on. If the target cannot be reached, the error names
 		if err != nil {
 			return err
 		}
-		warn(cmd.ErrOrStderr(), l.Notes)
-		if _, err := fmt.Fprintf(cmd.OutOrStdout(), "restored database %s up to %s\n", cfg.Name, l.Plan.Reaches()); err != nil || *copyTo == "" {
+		warn(cmd.ErrOrStderr(), append(l.Remarks(), leftOut(l.Plan, cfg.Databases)...))
+		restored := cfg.Name
+		if len(l.Further) > 0 {
+			restored += ", and with it " + restore.Names(l.Plan.Further()) + ","
+		}
+		if _, err := fmt.Fprintf(cmd.OutOrStdout(), "restored database %s up to %s\n", restored, l.Plan.Reaches()); err != nil || *copyTo == "" {
 			return err
 		}
 		copied, err := l.CopyTables(cmd.Context(), cfg.Tables, *copyTo)
@@ -154,6 +169,15 @@ same command again: it goes on. If the target cannot be reached, the error names
 		return printCopied(cmd.OutOrStdout(), copied, cfg.Name)
 	}
 	return cmd
+}
+
+// leftOut returns a note if a restore that selects nothing leaves out further databases.
+func leftOut(plan *restore.Plan, selected restore.Selection) []string {
+	further := plan.Further()
+	if selected != (restore.Selection{}) || len(further) == 0 {
+		return nil
+	}
+	return []string{"this is the cluster's first database alone, without " + restore.Names(further) + ": see --database and --all-databases"}
 }
 
 func printCopied(w io.Writer, c restore.Copied, database string) error {

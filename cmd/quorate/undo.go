@@ -22,6 +22,8 @@ changed since, or if a foreign key would break.
 The old rows come from a restore of the transaction's tables. DSN is a superuser's, on a server
 that is no region's and has room for them twice. The database that is made there is dropped again.
 
+A commit in a further database needs --database, and its script runs only in that database.
+
 Schema changes and large objects cannot be undone: use quorate restore --before.
 
 ` + exitCodesHelp,

@@ -57,13 +57,17 @@ func plan(have, want State, known Known, here string) []step {
 	if want.QuorateSettings != nil {
 		p.settings(quorateSettings, have.QuorateSettings, want.QuorateSettings)
 	}
-	p.database()
+	if !want.RolesOnly {
+		p.database()
+	}
 	if !want.WithoutRoles {
 		p.parameters()
 		p.otherDatabases()
 	}
-	p.connectionLimit()
-	p.eventTriggers()
+	if !want.RolesOnly {
+		p.connectionLimit()
+		p.eventTriggers()
+	}
 	return p.steps
 }
 
@@ -404,6 +408,9 @@ func (p *planner) settings(kind settingKind, mine, theirs []Setting) {
 	}
 	keyOf := func(s *Setting) key { return key{deref(s.Role), s.Here} }
 	applies := func(s *Setting) bool {
+		if s.Here && p.want.RolesOnly {
+			return false
+		}
 		if p.want.Further {
 			return s.Here && p.exists(deref(s.Role)) && !p.own(deref(s.Role))
 		}

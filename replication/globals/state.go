@@ -52,6 +52,9 @@ type State struct {
 	// DatabaseOnly is set where it is applied, together with WithoutRoles: settings that hold in all
 	// databases of the server stay as they are.
 	DatabaseOnly bool `json:"-"`
+	// RolesOnly is set where a restore applies it in another database than the sender's: all that belongs to that
+	// database alone is left out.
+	RolesOnly bool `json:"-"`
 	// RoleSettingsHere is set where it is applied: the settings of roles in this database are applied despite WithoutRoles.
 	RoleSettingsHere bool `json:"-"`
 }

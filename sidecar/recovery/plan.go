@@ -219,8 +219,8 @@ func (p *plan) errNoDatabase(reports []*report) error {
 		return errors.New(strings.Join(append(lines, "The cluster has no backup store. Make a database usable and plan again, or begin a new cluster from a backup of your own"), "\n"))
 	}
 	return errors.New(strings.Join(append(lines,
-		"To begin a new cluster from the backup store, stop all sidecars, and move their data_dir and logs away. Then restore on the first region's server, which must not have the database, nor Quorate installed:",
-		fmt.Sprintf("  quorate restore --from %s --cluster-id %s --identity FILE --ca FILE --latest --roles --into DSN", p.summary.Store, p.summary.ClusterID),
+		"To begin a new cluster from the backup store, stop all sidecars, and move their data_dir and logs away. Then restore on the first region's server, which must not have the databases, nor Quorate installed:",
+		fmt.Sprintf("  quorate restore --from %s --cluster-id %s --identity FILE --ca FILE --latest --all-databases --roles --into DSN", p.summary.Store, p.summary.ClusterID),
 		"Then start the sidecars of the new cluster, with empty databases in the other regions. Commits that are not in the store are lost"), "\n"))
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -171,14 +172,50 @@ func (r *Region) applied(ctx context.Context, id *cluster.Identity) (map[paxosgr
 	if err != nil {
 		return nil, err
 	}
+	further, err := r.furthestOfFurther(ctx, conn, st.Origin())
+	if err != nil {
+		return nil, err
+	}
 	positions, err := catalog.Positions(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
-	applied := map[paxosgroup.GroupID]paxosgroup.Slot{merge.Main: paxosgroup.Slot(main)}
+	applied := map[paxosgroup.GroupID]paxosgroup.Slot{merge.Main: paxosgroup.Slot(max(main, further))}
 	for _, shard := range id.Shards {
 		g := paxosgroup.GroupID(shard.Number)
 		applied[g] = paxosgroup.Slot(positions[seeding.PositionName(st.Incarnation, g)])
 	}
 	return applied, nil
+}
+
+// furthestOfFurther returns the last slot that a further database has applied, or why one cannot go on. It is beyond the
+// first database's if a batch was interrupted, and the recovered log must not use these slots for other entries.
+func (r *Region) furthestOfFurther(ctx context.Context, first *pgx.Conn, instance string) (furthest uint64, _ error) {
+	recorded, err := catalog.Databases(ctx, first)
+	if err != nil || len(recorded) == 0 {
+		return 0, err
+	}
+	present, err := r.cfg.Database.Further(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, d := range recorded {
+		i := slices.IndexFunc(present, func(p catalog.Database) bool { return p.ID == d.ID })
+		if i < 0 && d.Released { // a client has dropped it
+			continue
+		}
+		if i < 0 {
+			return 0, fmt.Errorf("its server lacks database %q", d.Name)
+		}
+		conn, err := r.cfg.Database.In(present[i].Name).Connect(ctx, "recovery")
+		if err != nil {
+			return 0, err
+		}
+		slot, err := replay.Progress(ctx, conn, d.Origin(instance), true)
+		if err = errors.Join(err, conn.Close(context.WithoutCancel(ctx))); err != nil {
+			return 0, fmt.Errorf("database %q: %w", d.Name, err)
+		}
+		furthest = max(furthest, slot)
+	}
+	return furthest, nil
 }

@@ -31,6 +31,13 @@ type history struct {
 	read      func(group paxosgroup.GroupID, from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error)
 }
 
+// group returns one of the logs.
+func (h *history) group(group paxosgroup.GroupID) backup.GroupLog {
+	return func(from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error) {
+		return h.read(group, from, maxBytes)
+	}
+}
+
 // shards returns the names of all logs.
 func (h *history) shards() map[paxosgroup.GroupID]string {
 	names := make(map[paxosgroup.GroupID]string)
@@ -56,9 +63,15 @@ type Plan struct {
 	Placements []Placement // after the image and within the cut
 	Notes      []string    // warnings
 
-	marks   []entry.Mark // beyond the cut: the lowest and the highest of each sequence
-	history history
-	log     *backup.Log
+	marks    map[entry.Database][]entry.Mark // beyond the cut: the lowest and the highest of each sequence
+	history  history
+	log      *backup.Log
+	mentions mentions
+
+	// See readDatabases.
+	imageRoles     []byte // the first database's globals.State
+	imageDatabases []Database
+	changes        []databaseChange
 }
 
 // Placement is an entry that says where a shard's commits are ordered.
@@ -81,7 +94,7 @@ var errImagePast = errors.New("the image is past the target")
 
 // choose returns the cut for a target. It reads every entry up to there.
 func choose(h history, t Target) (*Plan, error) {
-	s := &survey{h: h, target: t, shards: h.shards(), logs: make(map[paxosgroup.GroupID]*surveyed), marks: make(map[[2]string][2]int64)}
+	s := &survey{h: h, target: t, shards: h.shards(), logs: make(map[paxosgroup.GroupID]*surveyed), marks: make(map[sequenceName][2]int64)}
 	from := h.image.Cut()
 	for group := range s.shards {
 		s.logs[group] = &surveyed{reach: from[group]}
@@ -119,10 +132,16 @@ type survey struct {
 
 	logs       map[paxosgroup.GroupID]*surveyed
 	placements []Placement
-	marks      map[[2]string][2]int64
+	marks      map[sequenceName][2]int64
+	mentions   mentions
 	complete   time.Time // every commit that was acknowledged before has been read
 
 	datedLater paxosgroup.Slot // a commit that precedes the one which the target names, and is dated after it
+}
+
+type sequenceName struct {
+	database     entry.Database
+	schema, name string
 }
 
 // surveyed is one log in a survey.
@@ -269,6 +288,9 @@ func (s *survey) take(group paxosgroup.GroupID, l *surveyed, d paxosgroup.Delive
 	if d.Verdict == paxosgroup.Effective {
 		l.runs.Learn(&d, &p)
 	}
+	if group == backup.MainGroup {
+		s.mentions.learn(d.Slot, &p)
+	}
 	if p.Type == entry.TypeCommit && l.runs.Lacks(d.Slot, 0) {
 		return fmt.Errorf("the archive lacks the beginning of the transaction in slot %d of shard %s", d.Slot, s.shards[group])
 	}
@@ -296,11 +318,8 @@ func (s *survey) take(group paxosgroup.GroupID, l *surveyed, d paxosgroup.Delive
 	case p.Type == entry.TypePlacement:
 		s.placements = append(s.placements, Placement{group, d.Slot, *p.Placement})
 	case p.Type == entry.TypeMarks && l.ended:
-		if p.Header.Database != entry.FirstDatabase {
-			break
-		}
 		for _, m := range p.Marks {
-			name := [2]string{m.Schema, m.Name}
+			name := sequenceName{p.Header.Database, m.Schema, m.Name}
 			span, seen := s.marks[name]
 			if !seen {
 				span = [2]int64{m.Value, m.Value}
@@ -379,7 +398,7 @@ func (s *survey) nearest() Target {
 }
 
 func (s *survey) plan() *Plan {
-	plan := &Plan{Target: s.target, Image: s.h.image, Cut: s.needed(), Complete: s.complete, Shards: s.shards, history: s.h}
+	plan := &Plan{Target: s.target, Image: s.h.image, Cut: s.needed(), Complete: s.complete, Shards: s.shards, history: s.h, mentions: s.mentions}
 	cut := plan.Cut
 	for group, l := range s.logs {
 		if l.ended {
@@ -423,8 +442,11 @@ func (s *survey) plan() *Plan {
 			plan.Needs[group] = l.runs.Needs(slot)
 		}
 	}
-	for name, span := range s.marks {
-		plan.marks = append(plan.marks, entry.Mark{Schema: name[0], Name: name[1], Value: span[0]}, entry.Mark{Schema: name[0], Name: name[1], Value: span[1]})
+	plan.marks = make(map[entry.Database][]entry.Mark)
+	for of, span := range s.marks {
+		for _, value := range span {
+			plan.marks[of.database] = append(plan.marks[of.database], entry.Mark{Schema: of.schema, Name: of.name, Value: value})
+		}
 	}
 	return plan
 }

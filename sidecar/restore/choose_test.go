@@ -264,9 +264,9 @@ func (w *world) checkOrder(p *Plan) error {
 		}
 		return nil
 	}
-	err := p.order(at, apply)
+	err := p.order([]receiver{{from: maps.Clone(at)}}, apply)
 	if err == crash {
-		err = p.order(at, apply)
+		err = p.order([]receiver{{from: maps.Clone(at)}}, apply)
 	}
 	if err == nil && !maps.EqualFunc(got, want, slices.Equal) {
 		err = fmt.Errorf("replay gives\n%v\ninstead of\n%v", got, want)
@@ -369,7 +369,7 @@ func TestMarksAfterTheCut(t *testing.T) {
 	for _, d := range w.logs[mainLog][w.image.Cut()[mainLog]:w.archived[mainLog]] {
 		if p, _ := entry.Decode(d.Entry.Payload); p.Type == entry.TypeMarks {
 			plan, err := choose(w.history, Target{Kind: Before, group: mainLog, Slot: d.Slot})
-			if err != nil || !slices.Contains(plan.marks, p.Marks[0]) {
+			if err != nil || !slices.Contains(plan.marks[entry.FirstDatabase], p.Marks[0]) {
 				t.Fatalf("the mark in slot %d is not taken: %v", d.Slot, err)
 			}
 			return

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/backup"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
@@ -19,6 +21,7 @@ import (
 type Filter struct {
 	Since, Until time.Time
 	Shard        string
+	Database     string   // a further one, as it was called at the commit
 	Table        string   // schema.name, or its beginning and a *; a schema change matches if it has the name in its text
 	Op           entry.Op // Insert, Update, Delete, Truncate or DDL
 	RowsMin      uint64   // of that table and operation
@@ -36,9 +39,13 @@ type Commit struct {
 	Region     string          `json:"region"`
 	Xid        uint64          `json:"xid"`
 	Tables     []TableChanges  `json:"tables"`
-	Statements []string        `json:"statements"` // schema changes
+	Statements []string        `json:"statements"` // schema changes, and those of databases
+	// DatabaseID is set in a further database. Database is its name at the commit, unless the archive lacks that.
+	DatabaseID entry.Database `json:"database_id,omitzero"`
+	Database   string         `json:"database,omitempty"`
 
-	group paxosgroup.GroupID
+	group   paxosgroup.GroupID
+	changed []string // the names of the databases that it creates, renames or drops
 }
 
 // TableChanges counts what a transaction did to one table.
@@ -64,7 +71,7 @@ func Find(ctx context.Context, a *backup.Archive, f Filter) (found []Commit, unr
 			unread = append(unread, errors.New(gap.String()))
 		}
 	}
-	s := &search{Filter: f, log: log, reader: entry.NewReader(entry.NewRelationCache())}
+	s := &search{Filter: f, log: log, names: names{archive: a}, reader: entry.NewReader(entry.NewRelationCache())}
 	type span struct{ after, last paxosgroup.Slot }
 	searched := make(map[paxosgroup.GroupID][]span) // objects may overlap, but only with their neighbours
 	keyFits := false                                // the later objects; earlier ones may be for other recipients
@@ -113,6 +120,7 @@ func sortCommits(all []Commit) {
 type search struct {
 	Filter
 	log    *backup.Log
+	names  names
 	reader *entry.Reader
 }
 
@@ -133,7 +141,15 @@ func (s *search) piece(ctx context.Context, p backup.Piece, seen func(paxosgroup
 			if err != nil {
 				return found, fmt.Errorf("slot %d of shard %s: %w", d.Slot, p.Shard, err)
 			}
-			if ok && s.matches(&c) {
+			if !ok || !s.matches(&c) {
+				continue
+			}
+			if c.DatabaseID != entry.FirstDatabase && s.xid == 0 {
+				if c.Database, err = s.names.at(ctx, c.DatabaseID, d.Slot, p.Last); err != nil {
+					return found, err
+				}
+			}
+			if s.Database == "" || s.Database == c.Database || slices.Contains(c.changed, s.Database) {
 				c.Shard, c.group = p.Shard, p.Group
 				found = append(found, c)
 			}
@@ -157,9 +173,16 @@ func (s *search) describeWhole(ctx context.Context, group paxosgroup.GroupID, d 
 	}
 }
 
+// databaseStatements show the changes of databases. The log has only one name for each.
+var databaseStatements = map[catalog.DatabaseStep]string{
+	catalog.DatabaseCreated: "CREATE DATABASE %s",
+	catalog.DatabaseRenamed: "ALTER DATABASE … RENAME TO %s",
+	catalog.DatabaseDropped: "DROP DATABASE %s",
+}
+
 // describe counts the changes of an entry, if it is a commit whose header matches.
 func (s *search) describe(log backup.GroupLog, d paxosgroup.Delivered) (c Commit, ok bool, err error) {
-	tx, err := shardlog.ReplayTransaction(log, d, entry.FirstDatabase)
+	tx, err := shardlog.ReplayTransaction(log, d, entry.DatabaseOf(d.Entry.Payload))
 	if err != nil || tx == nil || tx.Payload.Type != entry.TypeTransaction && tx.Payload.Type != entry.TypeCommit {
 		return c, false, err
 	}
@@ -167,15 +190,18 @@ func (s *search) describe(log backup.GroupLog, d paxosgroup.Delivered) (c Commit
 	if h.CommitTime.Before(s.Since) || !s.Until.IsZero() && h.CommitTime.After(s.Until) || s.xid != 0 && (h.Xid != s.xid || d.Entry.Incarnation != s.incarnation) {
 		return c, false, nil
 	}
+	c = Commit{Slot: d.Slot, Time: h.CommitTime.UTC(), Region: d.Entry.Region, Xid: h.Xid, DatabaseID: h.Database, Tables: []TableChanges{}, Statements: []string{}}
 	var totals entry.Totals
-	s.reader.Reset()
-	count := func(body []byte) error { return totals.AddBody(s.reader, body) }
-	if tx.Fragments != nil {
-		err = tx.Fragments(count)
-	} else {
-		err = count(tx.Payload.Body)
-	}
-	c = Commit{Slot: d.Slot, Time: h.CommitTime.UTC(), Region: d.Entry.Region, Xid: h.Xid, Tables: []TableChanges{}, Statements: []string{}}
+	err = Changes(s.reader, tx, func(change *entry.Change) error {
+		if totals.Add(change); change.Op != entry.Message || change.Prefix != entry.DatabasePrefix {
+			return nil
+		}
+		did, err := catalog.DecodeDatabaseChange(change.Content)
+		if form := databaseStatements[did.Step]; form != "" {
+			c.Statements, c.changed = append(c.Statements, fmt.Sprintf(form, pgx.Identifier{did.Name}.Sanitize())), append(c.changed, did.Name)
+		}
+		return err
+	})
 	for _, t := range totals.Tables {
 		c.Tables = append(c.Tables, TableChanges{t.Schema + "." + t.Name, t.Inserts, t.Updates, t.Deletes, t.Truncates > 0})
 	}

@@ -16,6 +16,8 @@ import (
 	"quorate/backup"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/replication/globals"
 	"quorate/replication/pgsession"
 	"quorate/replication/verify"
 	"quorate/sidecar/config"
@@ -27,6 +29,9 @@ import (
 type Config struct {
 	Archive *backup.Archive
 	Target  Target
+	// Databases says which of the cluster's are restored. With all of them, Database and Name are the first one's, and
+	// Tables and Create must not be set.
+	Databases Selection
 
 	Server   string // connection string of a superuser; the database that it names is not used
 	Database string // is created, or dropped and created again unless its load can be resumed
@@ -46,7 +51,7 @@ type Config struct {
 	Brings   func(roles []string) error                     // as in snapshot.LoadConfig
 	Accept   func(*Plan) error                              // is asked before anything is loaded
 	Progress func(Progress)                                 // must be quick, and safe for concurrent use
-	Compared func(verify.Part, verify.Outcome)              // has the digests in the log evaluated
+	Compared func(Database, verify.Part, verify.Outcome)    // has the digests in the log evaluated
 	Say      func(line string)                              // is told when the restore resumes or starts over
 	Logger   *slog.Logger
 
@@ -56,6 +61,7 @@ type Config struct {
 // Progress is how far a restore is.
 type Progress struct {
 	Phase             string // of the image, or PhaseLog
+	Database          string // the further one whose image it is
 	Image             snapshot.Progress
 	Slots, SlotsTotal uint64 // of all logs after the image
 }
@@ -67,12 +73,16 @@ const PhaseLog = "log"
 // its fence is closed.
 type Loaded struct {
 	Plan     *Plan
+	Database Database          // of the cluster
+	Further  []*Loaded         // that are restored with the first one
 	Manifest snapshot.Manifest // of the image, with the roles and settings of the cut
 	Resumed  bool
-	Notes    []string // warnings
+	Notes    []string // warnings; see Remarks
 
 	cfg     Config
-	omitted []uint32 // tables without their rows
+	omitted []uint32      // tables without their rows
+	loaded  bool          // its image is
+	roles   globals.State // of the cluster, at the time of the database's image
 }
 
 // attempt is what a database was begun with. It is the key of the load's journal.
@@ -81,10 +91,17 @@ type attempt struct {
 	Region               string
 	Roles                bool
 	Tables               []string
+	Database             entry.Database `json:",omitzero"`
+	All                  bool           `json:",omitzero"`
 }
 
-func (c *Config) attempt(image string) attempt {
-	return attempt{c.Archive.ClusterID(), image, c.Name, c.Region, c.Roles, slices.Sorted(slices.Values(c.Tables))}
+func (l *Loaded) attempt() attempt {
+	c := &l.cfg
+	name := c.Name
+	if l.Database.ID != entry.FirstDatabase && c.Databases.All { // its name depends on the target
+		name = ""
+	}
+	return attempt{c.Archive.ClusterID(), l.Plan.Image.ID, name, c.Region, c.Roles, slices.Sorted(slices.Values(c.Tables)), l.Database.ID, c.Databases.All}
 }
 
 // Load makes cfg.Database hold the target. It goes on with an earlier call's work if that is a
@@ -125,13 +142,13 @@ func (s *server) load(ctx context.Context, cfg Config) (_ *Loaded, err error) {
 			return nil, err
 		}
 		var why string
-		switch err = l.loadImage(ctx, s); {
+		switch err = l.loadImages(ctx, s); {
 		case err != nil && ctx.Err() == nil && (lasting(err) || errors.Is(err, snapshot.ErrCorrupt)):
 			damaged, why = append(damaged, l.Plan.Image.ID), fmt.Sprintf("image %s is left out: %v", l.Plan.Image.ID, err)
 		case err != nil:
 			return nil, err
 		default:
-			err = l.replay(ctx)
+			err = l.replay(ctx, s)
 			if err == nil {
 				err = l.checkTables(ctx, cfg.Tables)
 			}
@@ -175,8 +192,11 @@ func (s *server) begin(ctx context.Context, cfg Config, damaged []string) (*Load
 		return nil, err
 	}
 	if l == nil {
-		l = &Loaded{cfg: cfg}
-		if l.Plan, err = chooseAvoiding(ctx, cfg.Archive, cfg.Target, damaged); err != nil {
+		plan, err := chooseAvoiding(ctx, cfg.Archive, cfg.Target, damaged)
+		if err == nil {
+			l, err = newLoaded(cfg, plan)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -192,23 +212,20 @@ func (s *server) begin(ctx context.Context, cfg Config, damaged []string) (*Load
 	return l, nil
 }
 
-// resumable returns the restore that goes on in the database; nil if there is none.
-func (s *server) resumable(ctx context.Context, cfg Config) (*Loaded, error) {
-	if exists, err := s.has(ctx, cfg.Database); err != nil || !exists {
-		return nil, err
-	}
-	if err := s.endSessions(ctx); err != nil {
-		return nil, err
-	}
-	conn, err := connect(ctx, cfg.Server, cfg.Database)
-	if pgserver.IsCode(err, "55000") { // an interrupted DROP DATABASE leaves it invalid
-		return nil, nil
-	}
+// newLoaded returns the databases that cfg selects from a plan. Nothing is loaded yet.
+func newLoaded(cfg Config, plan *Plan) (*Loaded, error) {
+	databases, err := plan.Select(cfg.Databases)
 	if err != nil {
 		return nil, err
 	}
-	defer pgsession.Close(conn)
-	key, err := snapshot.Interrupted(ctx, conn)
+	l := &Loaded{Plan: plan, Database: databases[0], cfg: cfg}
+	l.addFurther(databases[1:])
+	return l, nil
+}
+
+// resumable returns the restore that goes on in the database; nil if there is none.
+func (s *server) resumable(ctx context.Context, cfg Config) (*Loaded, error) {
+	key, at, err := s.interrupted(ctx, cfg.Database)
 	var was attempt
 	if err != nil || json.Unmarshal([]byte(key), &was) != nil {
 		return nil, err
@@ -216,28 +233,67 @@ func (s *server) resumable(ctx context.Context, cfg Config) (*Loaded, error) {
 	if len(was.Tables) == 0 {
 		cfg.Tables = nil // it has these too
 	}
-	if cfg.attempt(was.Image).key() != key || cfg.Target.Image != "" && cfg.Target.Image != was.Image {
+	if was.Cluster != cfg.Archive.ClusterID() || cfg.Target.Image != "" && cfg.Target.Image != was.Image {
 		return nil, nil
 	}
 	target := cfg.Target
 	target.Image = was.Image
+	var l *Loaded
 	plan, err := Choose(ctx, cfg.Archive, target)
+	if err == nil {
+		l, err = newLoaded(cfg, plan)
+	}
 	if _, unreachable := errors.AsType[*UnreachableError](err); unreachable {
 		return nil, nil // perhaps from another image
 	}
+	if err != nil || l.attempt().key() != key || !plan.Cut.Covers(at) {
+		return nil, err
+	}
+	if l.Resumed, err = s.resumeFurther(ctx, l, at); !l.Resumed {
+		return nil, err
+	}
+	return l, err
+}
+
+// interrupted returns the key of the load that can be resumed in a database, and how far replay is there. The key is
+// empty if there is none.
+func (s *server) interrupted(ctx context.Context, database string) (key string, at backup.Cut, _ error) {
+	if exists, err := s.has(ctx, database); err != nil || !exists {
+		return "", nil, err
+	}
+	if err := s.endSessions(ctx, database); err != nil {
+		return "", nil, err
+	}
+	conn, err := connect(ctx, s.dsn, database)
+	if pgserver.IsCode(err, "55000") { // an interrupted DROP DATABASE leaves it invalid
+		return "", nil, nil
+	}
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
-	at, err := positions(ctx, conn)
-	if err != nil || !plan.Cut.Covers(at) {
-		return nil, err
+	defer pgsession.Close(conn)
+	if key, err = snapshot.Interrupted(ctx, conn); err != nil || key == "" {
+		return "", nil, err
 	}
-	return &Loaded{Plan: plan, Resumed: true, cfg: cfg}, nil
+	at, err = positions(ctx, conn)
+	return key, at, err
 }
 
 func (a attempt) key() string {
 	text, _ := json.Marshal(a) // of strings only
 	return string(text)
+}
+
+// loadImages loads all databases except those that replay comes to create.
+func (l *Loaded) loadImages(ctx context.Context, s *server) error {
+	for _, one := range l.all() {
+		if one == l || one.Resumed || one.Database.created == 0 {
+			if err := one.loadImage(ctx, s); err != nil {
+				return one.named(err)
+			}
+		}
+	}
+	return nil
 }
 
 func (l *Loaded) loadImage(ctx context.Context, s *server) error {
@@ -248,11 +304,11 @@ func (l *Loaded) loadImage(ctx context.Context, s *server) error {
 	}
 	defer os.RemoveAll(dir)
 	load := snapshot.LoadConfig{
-		Client: cfg.Archive.ImageClient(l.Plan.Image), ClusterID: cfg.Archive.ClusterID(), Resume: cfg.attempt(l.Plan.Image.ID).key(),
+		Client: cfg.Archive.ImageClient(l.Plan.Image, l.Database.ID), ClusterID: cfg.Archive.ClusterID(), Resume: l.attempt().key(),
 		ConnString: withDatabase(cfg.Server, cfg.Database), Name: cfg.Name, BinDir: cfg.BinDir, Dir: filepath.Join(dir, "schema"),
 		Streams: cfg.Jobs, Jobs: cfg.Jobs, WithoutRoles: !cfg.Roles, DatabaseOnly: !cfg.Roles, Logger: cfg.Logger,
 		Brings: cfg.Brings, Prepare: catalog.Prepare, Found: l.install,
-		Progress: func(p snapshot.Progress) { cfg.Progress(Progress{Phase: p.Phase, Image: p}) },
+		Progress: func(p snapshot.Progress) { cfg.Progress(Progress{Phase: p.Phase, Database: l.Database.Name, Image: p}) },
 		Create: func(ctx context.Context, m snapshot.Manifest) error {
 			switch {
 			case l.Resumed:
@@ -260,13 +316,33 @@ func (l *Loaded) loadImage(ctx context.Context, s *server) error {
 			case cfg.Create != nil:
 				return cfg.Create(ctx, m.Database)
 			}
-			return m.Database.Create(ctx, s.conn, cfg.Database, maintenanceDatabase, "")
+			if err := m.Database.Create(ctx, s.conn, cfg.Database, maintenanceDatabase, ""); err != nil || !l.needsRoles() {
+				return err
+			}
+			return l.bringRoles(ctx)
 		},
+	}
+	if l.Database.ID != entry.FirstDatabase {
+		if err := l.readRoles(); err != nil {
+			return err
+		}
+		load.AsFurther = cfg.Roles
+	}
+	if l.Database.created != 0 {
+		image, err := l.unpack(filepath.Join(dir, "image"))
+		if err != nil {
+			return err
+		}
+		defer image.Close()
+		load.Client = image
 	}
 	if len(cfg.Tables) > 0 {
 		load.Omit = l.omit
 	}
-	l.Manifest, err = snapshot.Load(ctx, load)
+	if l.Manifest, err = snapshot.Load(ctx, load); l.Database.ID == entry.FirstDatabase {
+		l.roles = l.Manifest.Globals
+	}
+	l.loaded = err == nil
 	return err
 }
 
@@ -280,6 +356,9 @@ func (l *Loaded) install(ctx context.Context, m snapshot.Manifest) error {
 	err = catalog.Install(ctx, conn, catalog.Options{ClusterID: m.ClusterID, Region: cmp.Or(l.cfg.Region, "restore"), Level: cmp.Or(l.cfg.Level, catalog.LevelMax)})
 	if err == nil {
 		err = catalog.KeepPositions(ctx, conn)
+	}
+	if l.Database.ID != entry.FirstDatabase {
+		m.Globals = l.roles
 	}
 	if err == nil {
 		_, err = catalog.KeepGlobals(ctx, conn, m.Globals, nil)
@@ -323,7 +402,7 @@ func (l *Loaded) Settle(ctx context.Context) error {
 		return err
 	}
 	defer s.close()
-	if err := s.endSessions(ctx); err != nil { // replay's holds the origin until it has exited
+	if err := s.endSessions(ctx, s.database); err != nil { // replay's holds the origin until it has exited
 		return err
 	}
 	conn, err := l.Connect(ctx)
@@ -337,7 +416,7 @@ func (l *Loaded) Settle(ctx context.Context) error {
 	if _, err := conn.Exec(ctx, drop); err != nil {
 		return fmt.Errorf("drop the journal of the restore: %w", err)
 	}
-	return s.dropOrigin(ctx)
+	return s.dropOrigin(ctx, s.database)
 }
 
 // remember replaces a step of the journal.

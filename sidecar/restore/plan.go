@@ -70,10 +70,14 @@ func chooseAvoiding(ctx context.Context, a *backup.Archive, t Target, damaged []
 			}
 		}
 		// Without this a plan that needs no entry would not show whether the key fits.
-		if _, err := a.Manifest(ctx, image); lasting(err) {
+		manifest, err := a.Manifest(ctx, image)
+		if lasting(err) {
 			badImages, unfit = append(badImages, backup.Problem{Name: "image " + image.ID, Err: err}), err
 			continue
 		} else if err != nil {
+			return nil, err
+		}
+		if err := plan.readDatabases(manifest); err != nil {
 			return nil, err
 		}
 		plan.log = log

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"quorate/backup"
+	"quorate/replication/entry"
 	"quorate/replication/verify"
 )
 
@@ -22,23 +23,30 @@ type Rehearsal struct {
 var ErrDiffers = errors.New("the restored rows differ from the leader's")
 
 // Rehearse restores the last image but one up to the end of the archive, so that the log of a whole
-// interval is replayed, and evaluates the digests in that log. It ignores cfg.Target.
+// interval is replayed, and evaluates the digests in that log. It ignores cfg.Target and cfg.Databases: it
+// restores all databases that exist at the end.
 func Rehearse(ctx context.Context, cfg Config) (*Rehearsal, error) {
 	target, err := rehearsalTarget(ctx, cfg.Archive)
 	if err != nil {
 		return nil, err
 	}
+	cfg.Databases = Selection{All: true}
 	type partID struct {
-		run    string
-		number int
+		database entry.Database
+		run      string
+		number   int
 	}
 	differs := make(map[partID]string) // a batch that is tried again compares again
-	cfg.Compared = func(p verify.Part, o verify.Outcome) {
+	cfg.Compared = func(d Database, p verify.Part, o verify.Outcome) {
 		// The schema's digests depend on roles, and on commands in flight.
-		if id := (partID{p.Run, p.Number}); p.Kind == verify.Rows && o.Equal {
+		if id := (partID{d.ID, p.Run, p.Number}); p.Kind == verify.Rows && o.Equal {
 			differs[id] = ""
 		} else if p.Kind == verify.Rows {
-			differs[id] = "table " + p.Table.String() + ": " + cmp.Or(o.Problem, "a digest differs")
+			table := "table " + p.Table.String()
+			if d.ID != entry.FirstDatabase {
+				table += fmt.Sprintf(" in database %q", d.Name)
+			}
+			differs[id] = table + ": " + cmp.Or(o.Problem, "a digest differs")
 		}
 	}
 	r := &Rehearsal{}
@@ -50,8 +58,8 @@ func Rehearse(ctx context.Context, cfg Config) (*Rehearsal, error) {
 		if err != nil {
 			return err
 		}
-		err = l.makePlain(ctx)
-		r.Plan, r.Notes = l.Plan, l.Notes
+		err = l.makeAllPlain(ctx)
+		r.Plan, r.Notes = l.Plan, l.Remarks()
 		return err
 	})
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"quorate/backup"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/replay"
 	"quorate/replication/verify"
@@ -43,48 +44,49 @@ func positions(ctx context.Context, conn *pgx.Conn) (backup.Cut, error) {
 	return at, nil
 }
 
-// replay applies the logs from where the database is up to the cut.
-func (l *Loaded) replay(ctx context.Context) error {
-	conn, err := l.Connect(ctx)
-	if err != nil {
-		return err
+// replay applies the logs from where the databases are up to the cut.
+func (l *Loaded) replay(ctx context.Context, s *server) error {
+	var receivers []receiver
+	replayers := make(map[entry.Database]*replayer)
+	for _, one := range l.all() {
+		r := &replayer{loaded: one, sessions: make(map[paxosgroup.GroupID]*replay.Session), ahead: make(chan batch)}
+		defer r.close()
+		from := backup.Cut{backup.MainGroup: one.Database.created - 1}
+		if one.loaded {
+			var err error
+			if from, err = r.open(ctx); err != nil {
+				return one.named(err)
+			}
+		}
+		receivers, replayers[one.Database.ID] = append(receivers, receiver{one.Database, from, one.needsRoles()}), r
 	}
-	defer pgsession.Close(conn)
-	from, err := positions(ctx, conn)
-	if err != nil {
-		return err
-	}
-	progress, image := Progress{Phase: PhaseLog}, l.Plan.Image.Cut()
+	progress, image, start := Progress{Phase: PhaseLog}, l.Plan.Image.Cut(), l.Plan.start(receivers)
 	for group, last := range l.Plan.Cut {
-		from[group] = max(from[group], image[group])
-		progress.Slots += uint64(from[group] - image[group])
+		progress.Slots += uint64(start[group] - image[group])
 		progress.SlotsTotal += uint64(last - image[group])
 	}
 	l.cfg.Progress(progress)
-	if err := recall(ctx, conn, stepOmitted, &l.omitted); err != nil {
-		return err
-	}
-	roles := &roleKeeper{carry: l.cfg.Roles, ofImage: l.Manifest.Globals}
-	if err := roles.prepare(ctx, conn); err != nil {
-		return fmt.Errorf("create the cluster's roles: %w", err)
-	}
-	r, err := l.newReplayer(roles)
-	if err != nil {
-		return err
-	}
-	defer r.close()
-	batches, ahead := make(chan batch), make(chan batch) // the next one is read while one is applied
+	batches := make(chan batch) // the next one is read while one is applied
 	g, working := errgroup.WithContext(ctx)
-	g.Go(func() error {
-		l.prefetch(working, ahead, &r.schema)
-		return nil
-	})
+	prefetch := func(r *replayer) {
+		g.Go(func() error {
+			r.loaded.prefetch(working, r.ahead, &r.schema)
+			return nil
+		})
+	}
+	for _, r := range replayers {
+		if r.loaded.loaded {
+			prefetch(r)
+		}
+	}
 	g.Go(func() error {
 		defer close(batches)
-		defer close(ahead)
-		return l.Plan.order(from, func(b batch) error {
+		for _, r := range replayers {
+			defer close(r.ahead)
+		}
+		return l.Plan.order(receivers, func(b batch) error {
 			select {
-			case ahead <- b:
+			case replayers[b.database].ahead <- b:
 			default: // replay never waits for a prefetch
 			}
 			select {
@@ -97,8 +99,15 @@ func (l *Loaded) replay(ctx context.Context) error {
 	})
 	g.Go(func() error {
 		for b := range batches {
+			r := replayers[b.database]
+			if b.create {
+				if err := r.create(working, s); err != nil {
+					return r.loaded.named(err)
+				}
+				prefetch(r)
+			}
 			if err := r.applyBesidePrefetch(working, b); err != nil {
-				return err
+				return r.loaded.named(err)
 			}
 			progress.Slots += b.slots
 			l.cfg.Progress(progress)
@@ -108,47 +117,108 @@ func (l *Loaded) replay(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	last, err := roles.recall(ctx, conn)
-	l.Manifest.Globals, l.Notes = last.State, slices.Concat(l.Notes, last.Notes, last.Renames)
-	return err
+	for _, r := range replayers {
+		if err := r.finish(ctx); err != nil {
+			return r.loaded.named(err)
+		}
+	}
+	return nil
 }
 
-// replayer applies the batches of all logs over one connection, so that a crash leaves a prefix of
+// replayer applies the batches of all logs to one database. It has one connection, so that a crash leaves a prefix of
 // their order.
 type replayer struct {
-	plan     *Plan
+	loaded   *Loaded
+	roles    *roleKeeper
 	cfg      replay.Config
 	sessions map[paxosgroup.GroupID]*replay.Session
-	schema   sync.Mutex // see prefetch
+	ahead    chan batch // see prefetch
+	schema   sync.Mutex // the same
 	source   sourceName
 }
 
-func (l *Loaded) newReplayer(roles *roleKeeper) (r *replayer, err error) {
-	r = &replayer{plan: l.Plan, sessions: make(map[paxosgroup.GroupID]*replay.Session)}
-	r.cfg = shardlog.ReplayConfig(replay.Config{
-		ConnString: withDatabase(l.cfg.Server, l.cfg.Database), Origin: originOf(l.cfg.Database), ApplicationName: applicationName + " replay",
-		Shard: mainShard, Omitted: make(map[uint32]bool), Logger: l.cfg.Logger,
-	}, shardlog.ReplayHandlers{
+// create loads a database that is younger than the image.
+func (r *replayer) create(ctx context.Context, s *server) error {
+	err := r.loaded.loadImage(ctx, s)
+	if err == nil {
+		_, err = r.open(ctx)
+	}
+	return err
+}
+
+// open prepares the replay into a loaded database, and returns the slots that it holds.
+func (r *replayer) open(ctx context.Context) (backup.Cut, error) {
+	l := r.loaded
+	conn, err := l.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer pgsession.Close(conn)
+	from, err := positions(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	for group, slot := range l.start() {
+		from[group] = max(from[group], slot)
+	}
+	if err := recall(ctx, conn, stepOmitted, &l.omitted); err != nil {
+		return nil, err
+	}
+	r.roles = &roleKeeper{carry: l.cfg.Roles, further: l.Database.ID != entry.FirstDatabase, ofImage: l.roles}
+	if err := r.roles.prepare(ctx, conn); err != nil {
+		return nil, fmt.Errorf("create the cluster's roles: %w", err)
+	}
+	return from, r.configure()
+}
+
+func (r *replayer) configure() (err error) {
+	l := r.loaded
+	handlers := shardlog.ReplayHandlers{
 		Compare: l.compare,
-		Globals: roles.apply,
+		Globals: r.roles.apply,
 		Level: func(ctx context.Context, conn *pgx.Conn, content []byte) error {
 			_, err := catalog.ReplayLevel(ctx, conn, content)
 			return err
 		},
-	})
-	r.cfg.DDL = roles.around(l.withoutOmitted(r.source.around(r.cfg.DDL)))
+	}
+	if r.roles.further {
+		handlers.Globals = r.roles.applyOwn
+	}
+	r.cfg = shardlog.ReplayConfig(replay.Config{
+		ConnString: withDatabase(l.cfg.Server, l.cfg.Database), Origin: originOf(l.cfg.Database), ApplicationName: applicationName + " replay",
+		Shard: mainShard, Omitted: make(map[uint32]bool), Logger: l.cfg.Logger,
+	}, handlers)
+	if r.roles.further {
+		r.cfg.States[rolesState] = r.roles.apply
+	}
+	r.cfg.DDL = r.roles.around(l.withoutOmitted(r.source.around(r.cfg.DDL)))
 	for _, oid := range l.omitted {
 		r.cfg.Omitted[oid] = true
 	}
 	r.cfg.Shared, err = replay.NewShared(r.cfg)
-	return r, err
+	return err
+}
+
+// finish takes the roles of the cut from the journal, with their notes.
+func (r *replayer) finish(ctx context.Context) error {
+	l := r.loaded
+	conn, err := l.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	last, err := r.roles.recall(ctx, conn)
+	l.Manifest.Globals, l.Notes = last.State, slices.Concat(l.Notes, last.Notes, last.OwnNotes, last.Renames)
+	return err
 }
 
 func (r *replayer) close() {
 	for session := range maps.Values(r.sessions) {
 		session.Close()
 	}
-	r.cfg.Shared.Close()
+	if r.cfg.Shared != nil {
+		r.cfg.Shared.Close()
+	}
 }
 
 func (r *replayer) applyBesidePrefetch(ctx context.Context, b batch) error {
@@ -166,7 +236,7 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 	session := r.sessions[b.group]
 	if session == nil {
 		cfg := r.cfg
-		cfg.Origin, cfg.Shard = fmt.Sprint(positionPrefix, uint64(b.group)), r.plan.Shards[b.group]
+		cfg.Origin, cfg.Shard = fmt.Sprint(positionPrefix, uint64(b.group)), r.loaded.Plan.Shards[b.group]
 		if session, err = replay.Connect(ctx, cfg); err != nil {
 			return err
 		}
@@ -181,10 +251,10 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 			return err
 		}
 		half := len(b.work) / 2
-		if err := r.apply(ctx, batch{group: b.group, work: b.work[:half]}); err != nil {
+		if err := r.apply(ctx, batch{lane: b.lane, work: b.work[:half]}); err != nil {
 			return err
 		}
-		return r.apply(ctx, batch{group: b.group, work: b.work[half:]})
+		return r.apply(ctx, batch{lane: b.lane, work: b.work[half:]})
 	}
 	if r.source.learn(b.work[0].Slot, err) {
 		if err := session.Reopen(ctx); err != nil {
@@ -192,7 +262,7 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 		}
 		return r.apply(ctx, b)
 	}
-	slot, shard := paxosgroup.Slot(b.work[0].Slot), r.plan.Shards[b.group]
+	slot, shard := paxosgroup.Slot(b.work[0].Slot), r.loaded.Plan.Shards[b.group]
 	return &UnreachableError{
 		Why:     fmt.Errorf("the database refuses slot %d of shard %s. Remove the cause and run the command again, or choose a target after the next image: %w", slot, shard, pgsession.RedactError(err)),
 		Nearest: Target{Kind: Before, Shard: shard, Slot: slot},
@@ -211,7 +281,7 @@ func (l *Loaded) compare(ctx context.Context, conn *pgx.Conn, content []byte) er
 	}
 	outcome, err := verify.Compare(ctx, conn, content)
 	if err == nil && l.cfg.Compared != nil {
-		l.cfg.Compared(part, outcome)
+		l.cfg.Compared(l.Database, part, outcome)
 	}
 	return err
 }

@@ -25,8 +25,8 @@ func (cfg Config) Reporting(w io.Writer) Config {
 	cfg.Progress = func(p Progress) {
 		mu.Lock()
 		defer mu.Unlock()
-		if p.Phase != phase || time.Since(last) >= reportEvery {
-			phase, last = p.Phase, time.Now()
+		if now := p.Phase + " " + p.Database; now != phase || time.Since(last) >= reportEvery {
+			phase, last = now, time.Now()
 			fmt.Fprintln(w, p)
 		}
 	}
@@ -46,11 +46,15 @@ func (p *Plan) Reaches() string {
 }
 
 func (p Progress) String() string {
+	image := "image"
+	if p.Database != "" {
+		image = fmt.Sprintf("image of database %q", p.Database)
+	}
 	switch {
 	case p.Phase == PhaseLog:
 		return fmt.Sprintf("log: %d of %d slots", p.Slots, p.SlotsTotal)
 	case p.Phase == "data" && p.Image.Parts > 0:
-		return fmt.Sprintf("image: data, %d of %d parts, %d %%", p.Image.PartsDone, p.Image.Parts, 100*p.Image.BytesDone/max(p.Image.BytesEstim, 1))
+		return fmt.Sprintf("%s: data, %d of %d parts, %d %%", image, p.Image.PartsDone, p.Image.Parts, 100*p.Image.BytesDone/max(p.Image.BytesEstim, 1))
 	}
-	return "image: " + p.Phase
+	return image + ": " + p.Phase
 }

@@ -18,6 +18,7 @@ const stepRoles = "roles"
 // their attributes, passwords and memberships, and what they own outside the database.
 type roleKeeper struct {
 	carry   bool
+	further bool // the database is not the one that has sent the States which apply gets
 	ofImage globals.State
 }
 
@@ -26,6 +27,8 @@ type keptRoles struct {
 	State   globals.State
 	Notes   []string
 	Renames []string // notes about all roles that were renamed in the cluster, but not here
+	// OwnNotes are about the last State of a further database itself.
+	OwnNotes []string `json:",omitempty"`
 }
 
 func (k *roleKeeper) recall(ctx context.Context, conn *pgx.Conn) (keptRoles, error) {
@@ -47,7 +50,7 @@ func (k *roleKeeper) prepare(ctx context.Context, conn *pgx.Conn) error {
 	return createRoles(ctx, conn, kept.State)
 }
 
-// apply is the handler of a State.
+// apply is the handler of the first database's States.
 func (k *roleKeeper) apply(ctx context.Context, conn *pgx.Conn, content []byte) error {
 	want, err := globals.Decode(content)
 	if err != nil {
@@ -60,7 +63,10 @@ func (k *roleKeeper) apply(ctx context.Context, conn *pgx.Conn, content []byte) 
 	if want.Only != nil {
 		want = earlier.State.With(want)
 	}
-	kept := keptRoles{Renames: earlier.Renames}
+	if k.further {
+		want.RolesOnly, want.Reassigned, want.Indexes, want.EventTriggers = true, nil, nil, nil
+	}
+	kept := keptRoles{Renames: earlier.Renames, OwnNotes: earlier.OwnNotes}
 	var outcome globals.Outcome
 	apply := func() (err error) {
 		_, outcome, err = catalog.ApplyGlobals(ctx, conn, want, nil, false)

@@ -28,19 +28,24 @@ func (cfg Config) Into(dsn string) (Config, error) {
 	return cfg, nil
 }
 
-// Run restores the target as a plain database called cfg.Name, which must not exist.
+// Run restores the target as a plain database called cfg.Name, which must not exist. The further databases that are
+// restored with the first one get the names that they have at the target.
 func Run(ctx context.Context, cfg Config) (_ *Loaded, err error) {
 	s, err := openOutsideCluster(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer s.close()
-	exists, err := s.has(ctx, cfg.Name)
-	if err == nil && exists {
-		err = fmt.Errorf("database %s exists: a restore creates its database, so name another one, or drop it", cfg.Name)
-	}
-	if err != nil {
+	if err := s.refuseExisting(ctx, cfg.Name, "name another one, or drop it"); err != nil {
 		return nil, err
+	}
+	if accept := cfg.Accept; cfg.Databases.All {
+		cfg.Accept = func(p *Plan) error {
+			if err := s.checkNames(ctx, cfg.Name, p.Further()); err != nil || accept == nil {
+				return err
+			}
+			return accept(p)
+		}
 	}
 	defer func() {
 		if err != nil {
@@ -48,22 +53,57 @@ func Run(ctx context.Context, cfg Config) (_ *Loaded, err error) {
 		}
 	}()
 	l, err := s.load(ctx, cfg)
+	if err == nil {
+		err = l.makeAllPlain(ctx)
+	}
+	if err == nil {
+		err = s.giveNames(ctx, l.all())
+	}
 	if err != nil {
 		return nil, err
 	}
-	if err := l.makePlain(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.endSessions(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.dropOrigin(ctx); err != nil {
-		return nil, err
-	}
-	if _, err := s.conn.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{cfg.Database}.Sanitize()+" RENAME TO "+pgx.Identifier{cfg.Name}.Sanitize()); err != nil {
-		return nil, fmt.Errorf("database %s is complete, but cannot get its name: %w", cfg.Database, err)
-	}
 	return l, nil
+}
+
+func (s *server) refuseExisting(ctx context.Context, database, advice string) error {
+	exists, err := s.has(ctx, database)
+	if err == nil && exists {
+		err = fmt.Errorf("database %s exists: a restore creates its database, so %s", database, advice)
+	}
+	return err
+}
+
+// checkNames returns an error unless the names of further databases are free.
+func (s *server) checkNames(ctx context.Context, first string, further []Database) error {
+	for _, d := range further {
+		if d.Name == first {
+			return fmt.Errorf("the cluster has a further database %s: name another one for its first database", d.Name)
+		}
+		if err := s.refuseExisting(ctx, d.Name, "rename or drop it, or restore each database by itself"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// giveNames renames complete databases, all or none.
+func (s *server) giveNames(ctx context.Context, all []*Loaded) error {
+	for _, l := range all {
+		if err := s.endSessions(ctx, l.cfg.Database); err != nil {
+			return err
+		}
+		if err := s.dropOrigin(ctx, l.cfg.Database); err != nil {
+			return err
+		}
+	}
+	return pgx.BeginFunc(ctx, s.conn, func(tx pgx.Tx) error {
+		for _, l := range all {
+			if _, err := tx.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{l.cfg.Database}.Sanitize()+" RENAME TO "+pgx.Identifier{l.cfg.Name}.Sanitize()); err != nil {
+				return fmt.Errorf("database %s is complete, but cannot get its name: %w", l.cfg.Database, err)
+			}
+		}
+		return nil
+	})
 }
 
 // leftBehind adds to the error of a restore where its unfinished database is, if there is one.
@@ -80,6 +120,9 @@ func leftBehind(ctx context.Context, cfg Config, failure error) error {
 	defer pgsession.Close(conn)
 	if exists, _ := (&server{conn: conn}).has(ctx, cfg.Database); !exists {
 		return failure
+	}
+	if cfg.Databases.All {
+		return fmt.Errorf("%w\nThe work so far is in the databases whose names begin with %s: the next restore into %s goes on with it. To give up, drop them", failure, cfg.Database, cfg.Name)
 	}
 	return fmt.Errorf("%w\nThe work so far is in database %s: the next restore into %s goes on with it. To give up, drop it", failure, cfg.Database, cfg.Name)
 }
@@ -117,6 +160,15 @@ func openOutsideCluster(ctx context.Context, cfg Config) (*server, error) {
 	return s, nil
 }
 
+func (l *Loaded) makeAllPlain(ctx context.Context) error {
+	for _, one := range l.all() {
+		if err := one.makePlain(ctx); err != nil {
+			return one.named(err)
+		}
+	}
+	return nil
+}
+
 // makePlain moves the sequences past all values in use, and removes Quorate.
 func (l *Loaded) makePlain(ctx context.Context) error {
 	conn, err := l.Connect(ctx)
@@ -124,7 +176,7 @@ func (l *Loaded) makePlain(ctx context.Context) error {
 		return err
 	}
 	defer pgsession.Close(conn)
-	if err := raiseSequences(ctx, conn, l.Plan.marks); err != nil {
+	if err := raiseSequences(ctx, conn, l.Plan.marks[l.Database.ID]); err != nil {
 		return err
 	}
 	if err := sequence.Restore(ctx, conn, sequence.Schemas{}); err != nil {

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"quorate/backup"
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/sidecar/shardlog"
@@ -37,6 +38,9 @@ func (s *survey) runsBetween(group paxosgroup.GroupID, after, last paxosgroup.Sl
 				}
 			}
 			runs.Learn(&d, &p)
+			if group == backup.MainGroup && !p.Type.IsCommit() { // the image has the effects of commits
+				s.mentions.learn(d.Slot, &p)
+			}
 		}
 	}
 	return runs, nil

@@ -109,49 +109,74 @@ func (s *server) has(ctx context.Context, database string) (exists bool, err err
 	return exists, nil
 }
 
-// refuseRegion returns an error if the server is a region's. Its sidecar would take the restore
-// for divergent commits, and carry roles to all regions.
+// refuseRegion returns an error if the server is a region's. Its sidecar would carry the roles of the past to all
+// regions. It would also take the restored database for a new one, and every commit would wait until that is in the log.
 func (s *server) refuseRegion(ctx context.Context) error {
 	var region bool
 	err := s.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name LIKE 'quorate\_%')
 		OR starts_with(btrim(current_setting('synchronous_standby_names'), '"'), $1)`, catalog.ApplicationName).Scan(&region)
 	if err == nil && region {
-		err = errors.New("this server belongs to a region of a cluster: restore into another one. If the cluster is given up, stop the sidecar and run quorate uninstall first")
+		err = errors.New("this server belongs to a region of a cluster: restore into another one, and load the result into the cluster with pg_dump. If the cluster is given up, stop the sidecar and run quorate uninstall first")
 	}
 	return err
 }
 
-// endSessions ends all sessions in the database, and waits for them: one of a killed restore may
+// endSessions ends all sessions in a database, and waits for them: one of a killed restore may
 // be about to commit.
-func (s *server) endSessions(ctx context.Context) error {
+func (s *server) endSessions(ctx context.Context, database string) error {
 	const sessions = " FROM pg_stat_activity WHERE datname = $1::name AND backend_type = 'client backend'"
 	var left int
-	_, err := s.conn.Exec(ctx, "SELECT pg_terminate_backend(pid, 60000)"+sessions, s.database)
+	_, err := s.conn.Exec(ctx, "SELECT pg_terminate_backend(pid, 60000)"+sessions, database)
 	if err == nil {
-		err = s.conn.QueryRow(ctx, "SELECT count(*)"+sessions, s.database).Scan(&left)
+		err = s.conn.QueryRow(ctx, "SELECT count(*)"+sessions, database).Scan(&left)
 	}
 	if err == nil && left > 0 {
 		err = fmt.Errorf("%d are still there: try again", left)
 	}
 	if err != nil {
-		return fmt.Errorf("end the sessions in database %s: %w", s.database, err)
+		return fmt.Errorf("end the sessions in database %s: %w", database, err)
 	}
 	return nil
 }
 
-func (s *server) dropOrigin(ctx context.Context) error {
-	if _, err := s.conn.Exec(ctx, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname = $1", originOf(s.database)); err != nil {
+func (s *server) dropOrigin(ctx context.Context, database string) error {
+	if _, err := s.conn.Exec(ctx, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname = $1", originOf(database)); err != nil {
 		return fmt.Errorf("drop the replication origin of the restore: %w", err)
 	}
 	return nil
 }
 
-// discard removes all that a restore has left.
+// discard removes all that a restore has left. The first database goes first, because it says that the restore can go on.
 func (s *server) discard(ctx context.Context) error {
-	if _, err := s.conn.Exec(ctx, "DROP DATABASE IF EXISTS "+pgx.Identifier{s.database}.Sanitize()+" WITH (FORCE)"); err != nil {
-		return fmt.Errorf("drop database %s: %w", s.database, err)
+	if err := s.drop(ctx, s.database); err != nil {
+		return err
 	}
-	return s.dropOrigin(ctx)
+	return s.discardFurther(ctx, nil)
+}
+
+// discardFurther drops the further databases that were being restored beside the first one, except some.
+func (s *server) discardFurther(ctx context.Context, kept []string) error {
+	rows, _ := s.conn.Query(ctx, `SELECT datname::text FROM pg_database WHERE starts_with(datname, $1) AND substr(datname, length($1) + 1) ~ '^_[0-9a-f]{16}$'`, s.database)
+	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return fmt.Errorf("list the databases of the restore: %w", err)
+	}
+	for _, name := range names {
+		if slices.Contains(kept, name) {
+			continue
+		}
+		if err := s.drop(ctx, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *server) drop(ctx context.Context, database string) error {
+	if _, err := s.conn.Exec(ctx, "DROP DATABASE IF EXISTS "+pgx.Identifier{database}.Sanitize()+" WITH (FORCE)"); err != nil {
+		return fmt.Errorf("drop database %s: %w", database, err)
+	}
+	return s.dropOrigin(ctx, database)
 }
 
 // Discard drops the database and the replication origin that Load has made.

@@ -197,6 +197,9 @@ func leadsToPresent(p *restore.Plan, view admin.BackupView, breaks []backup.Brea
 			return fmt.Errorf("after image %s, %v", p.Image.ID, b)
 		}
 	}
+	if further := p.Further(); len(further) > 0 {
+		return fmt.Errorf("the cluster has further databases (%s), which only a region supplies", restore.Names(further))
+	}
 	if n := len(view.Restorable); n == 0 || view.OpenBreaks > 0 || p.Complete.Before(view.Restorable[n-1].To) {
 		return fmt.Errorf("the log after image %s cannot be read up to the present: run paxosctl backup verify", p.Image.ID)
 	}

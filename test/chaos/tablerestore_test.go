@@ -11,7 +11,7 @@ var mutantsOfRestores = []mutant{
 	{
 		name:   "a restore skips large transactions",
 		breaks: "a restore does not replay a transaction that came in fragments",
-		edits:  []edit{{"sidecar/restore/order.go", "\tif b.slots++; tx != nil {\n", "\tif b.slots++; tx != nil && !(ON && tx.Fragments != nil) {\n"}},
+		edits:  []edit{{"sidecar/restore/order.go", "\t\tif err == nil && tx != nil {\n", "\t\tif err == nil && tx != nil && !(ON && tx.Fragments != nil) {\n"}},
 		tests:  []string{"test/cluster TestRestore/targets"},
 	},
 	{

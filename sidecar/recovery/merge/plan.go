@@ -16,7 +16,8 @@ import (
 type Holder struct {
 	Name string
 	Logs map[paxosgroup.GroupID]*Log
-	// Database: the holder has one that is fit to go on. Applied is how far it is in each log.
+	// Database: the holder has one that is fit to go on. Applied is how far it is in each log: with
+	// further databases, how far the foremost one is.
 	Database bool
 	Applied  map[paxosgroup.GroupID]paxosgroup.Slot
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/backup"
+	"quorate/replication/entry"
 	"quorate/replication/sqltext"
 )
 
@@ -23,7 +24,7 @@ var apply string
 // statementBytes is about how many bytes of rows one INSERT of the script has.
 const statementBytes = 1 << 20
 
-const preamble = `-- Takes back slot %d of shard %s, which committed in region %s at %s.
+const preamble = `-- Takes back slot %d of shard %s, which committed in region %s at %s, in %s.
 -- Run it as a superuser: psql -f FILE. It changes nothing if one of its rows has changed since.
 -- Writers of these tables wait until it ends. To leave a row as it is, delete its line.
 
@@ -36,6 +37,18 @@ SET LOCAL constraint_exclusion = off;
 SET LOCAL jit = off;
 `
 
+// checkDatabase keeps a script out of another database of the cluster, which may have been copied from the same template.
+const checkDatabase = `
+DO $$ DECLARE here text := '%[1]s'; BEGIN
+    IF to_regclass('quorate.further') IS NOT NULL THEN
+        here := coalesce((SELECT id FROM quorate.further), '%[2]s');
+    END IF;
+    IF here <> '%[1]s' THEN
+        RAISE 'the transaction was made in another database: see the first lines of the script';
+    END IF;
+END $$;
+`
+
 const tables = `
 CREATE TEMPORARY TABLE undo_table (number int, name text, columns text, same_key text, key_columns name[], key_operators regoperator[],
                                    restarted bool) ON COMMIT DROP;
@@ -44,12 +57,17 @@ CREATE TEMPORARY TABLE undo_row (number int, before text, after text, equal_rows
 
 func writeScript(ctx context.Context, conn *pgx.Conn, tx *transaction, to io.Writer) (all []Counts, _ error) {
 	w := bufio.NewWriter(to) // keeps its first error
-	fmt.Fprintf(w, preamble, tx.slot, oneLine(tx.shard), oneLine(tx.region), backup.FormatTime(tx.committed))
+	database := "the cluster's first database"
+	if tx.database.ID != entry.FirstDatabase {
+		database = "database " + oneLine(tx.database.Name)
+	}
+	fmt.Fprintf(w, preamble, tx.slot, oneLine(tx.shard), oneLine(tx.region), backup.FormatTime(tx.committed), database)
 	settings := sqltext.TextFormSettings()
 	settings["search_path"] = "pg_catalog, pg_temp"
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		fmt.Fprintf(w, "SET LOCAL %s = %s;\n", name, settingValue(name, settings[name]))
 	}
+	fmt.Fprintf(w, checkDatabase, tx.database.ID, entry.FirstDatabase)
 	w.WriteString(tables)
 	for _, t := range tx.tables {
 		counts, err := t.write(ctx, conn, w)

@@ -44,6 +44,9 @@ func Write(ctx context.Context, cfg restore.Config, w io.Writer) (Result, error)
 		return Result{}, err
 	}
 	tx, err := read(ctx, plan)
+	if err == nil {
+		err = tx.checkDatabase(cfg.Databases.Named)
+	}
 	if err != nil {
 		return Result{}, err
 	}
@@ -84,6 +87,7 @@ func Write(ctx context.Context, cfg restore.Config, w io.Writer) (Result, error)
 // transaction is what the log says about the commit to undo.
 type transaction struct {
 	shard, region string
+	database      restore.Database
 	slot          paxosgroup.Slot
 	committed     time.Time
 	tables        []*table
@@ -100,7 +104,7 @@ func read(ctx context.Context, plan *restore.Plan) (*transaction, error) {
 	if len(entries) == 0 {
 		return nil, &restore.UnreachableError{Why: fmt.Errorf("slot %d is not archived: run paxosctl backup now --log-only", tx.slot)}
 	}
-	work, err := shardlog.ReplayTransaction(log, entries[0], entry.FirstDatabase)
+	work, err := shardlog.ReplayTransaction(log, entries[0], entry.DatabaseOf(entries[0].Entry.Payload))
 	if err != nil {
 		return nil, err
 	}
@@ -108,27 +112,34 @@ func read(ctx context.Context, plan *restore.Plan) (*transaction, error) {
 		return nil, fmt.Errorf("slot %d of shard %s is no commit: name one that paxosctl backup find prints", tx.slot, tx.shard)
 	}
 	tx.region, tx.committed = entries[0].Entry.Region, work.CommitTime
-	r := entry.NewReader(entry.NewRelationCache())
-	each := func(body []byte) error {
-		for r.Feed(body); ; {
-			change, ok, err := r.Next()
-			if err != nil || !ok {
-				return err
-			}
-			if err := tx.add(&change); err != nil {
-				return fmt.Errorf("slot %d cannot be undone, because %w. To get back what was there, use quorate restore %s", tx.slot, err, plan.Target)
-			}
+	flags, id := plan.Target.String(), work.Payload.Header.Database
+	if tx.database = (restore.Database{ID: id, Name: plan.NameAt(id, tx.slot)}); id != entry.FirstDatabase {
+		flags += fmt.Sprintf(" --database %q", tx.database.Name)
+	}
+	err = restore.Changes(entry.NewReader(entry.NewRelationCache()), work, func(change *entry.Change) error {
+		if err := tx.add(change); err != nil {
+			return fmt.Errorf("slot %d cannot be undone, because %w. To get back what was there, use quorate restore %s", tx.slot, err, flags)
 		}
-	}
-	if work.Fragments != nil {
-		err = work.Fragments(each)
-	} else {
-		err = each(work.Payload.Body)
-	}
+		return nil
+	})
 	if err == nil && len(tx.tables) == 0 {
 		err = fmt.Errorf("slot %d of shard %s has changed no rows", tx.slot, tx.shard)
 	}
 	return tx, err
+}
+
+// checkDatabase returns an error unless the commit is in the database that the operator means.
+func (tx *transaction) checkDatabase(named string) error {
+	switch d := tx.database; {
+	case d.ID != entry.FirstDatabase && d.Name == "":
+		return &restore.UnreachableError{Why: fmt.Errorf("slot %d is a commit in database %s, whose beginning the archive lacks", tx.slot, d.ID)}
+	case d.Name == named:
+		return nil
+	case d.ID == entry.FirstDatabase:
+		return fmt.Errorf("slot %d is a commit in the cluster's first database: leave out --database", tx.slot)
+	default:
+		return fmt.Errorf("slot %d is a commit in database %q: name that with --database, and run the script there", tx.slot, d.Name)
+	}
 }
 
 // harmless are the prefixes of Quorate's messages that leave nothing to undo.
@@ -147,6 +158,8 @@ func (tx *transaction) add(c *entry.Change) error {
 	case c.Op != entry.Message:
 		tx.table(c.Relation)
 	case slices.Contains(harmless, c.Prefix):
+	case c.Prefix == entry.DatabasePrefix:
+		return errors.New("it creates, renames or drops a database")
 	case c.Prefix == entry.LargeObjectPrefix:
 		return errors.New("it changes a large object")
 	case strings.HasPrefix(c.Prefix, entry.ReservedPrefix):
