@@ -24,6 +24,10 @@ type Config struct {
 	Handler         Handler
 	Logger          *slog.Logger // default slog.Default()
 
+	// First is the stream whose confirmations this one repeats, because both go into one Merger. It also says
+	// when this one is relaxed. Nil: this is that stream.
+	First *Stream
+
 	// Authentic reports whether a DDL message was written by the database's event
 	// trigger. Messages that a user wrote are dropped. Nil accepts all.
 	Authentic func(xid uint64, content []byte) bool

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"quorate/replication/entry"
@@ -32,7 +33,7 @@ type decoder struct {
 	local            map[uint32]bool   // relations of Quorate's own schema
 	positions        uint32            // of these, the one that replay of a shard moves with every batch
 	schemas          map[uint32]string // of the other relations
-	attempt          uint64            // of the last transaction in fragments or pieces
+	attempts         *atomic.Uint64    // has that of the last transaction in fragments or pieces
 	handed           entry.LSN         // everything up to here was passed to the Handler
 	proposed         entry.LSN         // the end of the last commit passed to Handler.Entry
 	authentic        func(xid uint64, content []byte) bool
@@ -69,10 +70,11 @@ type transaction struct {
 }
 
 func newDecoder(h Handler, fragmentBytesMax int, newestXid, attempt uint64) *decoder {
-	builder := entry.NewBuilder()
+	builder, attempts := entry.NewBuilder(), new(atomic.Uint64)
+	attempts.Store(attempt)
 	return &decoder{
 		handler: h, fragmentBytesMax: fragmentBytesMax,
-		xids: xidExtender{newest: newestXid}, attempt: attempt,
+		xids: xidExtender{newest: newestXid}, attempts: attempts,
 		builder: builder, local: make(map[uint32]bool), schemas: make(map[uint32]string),
 		holdups: holdups{names: make(map[uint32]string), received: time.Now()},
 		blocks:  blocks{running: make(map[uint32]*running), whole: builder, begun: make(chan struct{}, 1)},
@@ -395,8 +397,7 @@ func (d *decoder) fragment(ctx context.Context, body []byte) error {
 		return nil
 	}
 	if d.tx.fragments == 0 {
-		d.attempt++
-		d.tx.attempt = d.attempt
+		d.tx.attempt = d.attempts.Add(1)
 	}
 	d.tx.fragments++
 	return d.handler.Entry(ctx, entry.Payload{

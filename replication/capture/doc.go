@@ -6,6 +6,8 @@
 //
 //   - Order: the Handler receives commits in the order of their end in the WAL, each once
 //     per stream, and a position only after every commit that ends at or below it.
+//   - Each database has a stream. A Merger keeps that order among them, and passes on a position
+//     only when all streams have reached it.
 //   - Only positions given to Confirm are confirmed. A confirmation cannot be taken back,
 //     so none is sent early, not even as a keepalive: a keepalive repeats the last one
 //     and, before the first, says position zero, which PostgreSQL ignores.

@@ -114,6 +114,11 @@ func (d *decoder) onBlockStop(ctx context.Context) error {
 	d.leave()
 	d.blocks.current = nil
 	d.blocks.within.Store(false)
+	if lane, merged := d.handler.(*Lane); merged { // the server has sent all commits before the block's rows
+		if err := lane.reach(ctx, r.lastRow); err != nil {
+			return err
+		}
+	}
 	if len(r.steps.all) == 0 && !r.tx.replayed {
 		delete(d.blocks.running, r.xid) // the server may never report the end of one in another database
 	}
@@ -205,8 +210,7 @@ func (d *decoder) takePiece(ctx context.Context, r *running, size int, guess boo
 func (d *decoder) sendPiece(ctx context.Context, r *running, body []byte, guess bool) error {
 	attempt, changes := r.attempt, r.builder.Changes()
 	if attempt == 0 {
-		d.attempt++
-		attempt = d.attempt
+		attempt = d.attempts.Add(1)
 	}
 	number, err := d.blocks.pieces.Piece(ctx, d.tx.begin.Schema, entry.Payload{
 		Type:     entry.TypePiece,

@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,6 +45,7 @@ type Stream struct {
 	frontend *pgproto3.Frontend
 	decoder  *decoder
 	rounds   rounds
+	further  sync.Map // has the running streams of which this is the Config.First
 
 	confirmed atomic.Uint64
 	applied   atomic.Uint64 // with Config.AppliedApart
@@ -102,10 +105,10 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 	if err != nil {
 		return nil, fmt.Errorf("take over the replication connection: %w", err)
 	}
-	// Attempts must grow from one stream of a database to the next. No stream sends a
-	// thousand million large transactions a second.
-	attempt := uint64(time.Now().UnixNano())
-	decoder := newDecoder(cfg.Handler, cfg.FragmentBytesMax, newest, attempt)
+	decoder := newDecoder(cfg.Handler, cfg.FragmentBytesMax, newest, firstAttempt())
+	if lane, merged := cfg.Handler.(*Lane); merged {
+		decoder.attempts = &lane.merger.attempts
+	}
 	decoder.authentic, decoder.unawaited, decoder.oneLog, decoder.torn = cfg.Authentic, cfg.Unawaited, cfg.OneLog, cfg.Torn
 	decoder.tagsAllowed = cfg.TagsAllowed
 	decoder.holdups.report = cfg.HeldUp
@@ -145,6 +148,18 @@ func quoteLiteral(s string) string { return `'` + strings.ReplaceAll(s, `'`, `''
 // goroutine at any time.
 func (s *Stream) Confirm(lsn entry.LSN) {
 	s.raise(&s.confirmed, lsn)
+	s.noteConfirmed(lsn)
+	s.further.Range(func(other, _ any) bool {
+		other.(*Stream).noteConfirmed(lsn)
+		return true
+	})
+}
+
+// first returns the stream that receives confirmations for this one. The others tell the server only at their
+// StatusInterval, because no COMMIT waits for them.
+func (s *Stream) first() *Stream { return cmp.Or(s.cfg.First, s) }
+
+func (s *Stream) noteConfirmed(lsn entry.LSN) {
 	s.rounds.confirm(lsn, time.Now())
 	if s.decoder != nil { // the zero Stream only records positions
 		s.decoder.holdups.confirm(lsn)
@@ -179,7 +194,7 @@ func (s *Stream) Postpone(until time.Time) { s.postponed.Store(int64(until.Sub(s
 
 // awaitPostponed returns when the stream may be read.
 func (s *Stream) awaitPostponed(ctx context.Context) {
-	for s.relaxed.Load() && int64(time.Since(s.opened)) < s.postponed.Load() && ctx.Err() == nil {
+	for first := s.first(); first.relaxed.Load() && int64(time.Since(first.opened)) < first.postponed.Load() && ctx.Err() == nil; {
 		time.Sleep(relaxedRead)
 	}
 }
@@ -204,7 +219,7 @@ func (s *Stream) Applied() entry.LSN { return entry.LSN(s.positions().applied) }
 
 // positions returns the positions to report to PostgreSQL.
 func (s *Stream) positions() positions {
-	p := positions{flushed: s.confirmed.Load()}
+	p := positions{flushed: s.first().confirmed.Load()}
 	p.applied = p.flushed
 	if s.cfg.AppliedApart != nil && s.cfg.AppliedApart() {
 		p.applied = min(p.applied, s.applied.Load())
@@ -227,6 +242,10 @@ func (s *Stream) signal() {
 // the server has released the replication slot, or after a bounded wait for that. It
 // may be called only once.
 func (s *Stream) Run(ctx context.Context) error {
+	if first := s.cfg.First; first != nil {
+		first.further.Store(s, nil)
+		defer first.further.Delete(s)
+	}
 	g, gctx := errgroup.WithContext(ctx)
 	stopWatch := context.AfterFunc(gctx, func() {
 		s.conn.SetReadDeadline(time.Unix(1, 0))
@@ -275,7 +294,7 @@ func (s *Stream) readAll(ctx context.Context) error {
 		s.reading.Store(int64(time.Since(s.opened)))
 		switch {
 		case refused != nil || s.socket.full:
-		case s.relaxed.Load():
+		case s.first().relaxed.Load():
 			if !s.socket.much {
 				time.Sleep(relaxedRead)
 			}

@@ -201,12 +201,13 @@ func (c *Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, er
 		return 0, err
 	}
 	c.rollBack(ctx)
-	return c.nudge(ctx)
+	return Nudge(ctx, c.Exporter)
 }
 
-// nudge commits, and so flushes, a transaction that is newer than all others so far.
-func (c *Committed) nudge(ctx context.Context) (at entry.LSN, err error) {
-	err = c.Exporter.QueryRow(ctx, "SELECT pg_catalog.pg_logical_emit_message(true, $1, 'nudge')::text", entry.LocalPrefix).Scan(&at)
+// Nudge commits, and so flushes, a transaction that is newer than all others so far. It returns a position just
+// below the end of that commit.
+func Nudge(ctx context.Context, conn *pgx.Conn) (at entry.LSN, err error) {
+	err = conn.QueryRow(ctx, "SELECT pg_catalog.pg_logical_emit_message(true, $1, 'nudge')::text", entry.LocalPrefix).Scan(&at)
 	return at, err
 }
 

@@ -45,12 +45,14 @@ func AlwaysLocal(name string, scratch Scratch) bool {
 		strings.HasPrefix(name, "quorate_") || strings.Contains(name, "_quorate_") || scratch.Matches(name)
 }
 
+const selectDatabases = `SELECT jsonb_agg(jsonb_build_object('id', d.id, 'oid', d.oid::bigint, 'name', d.name, 'released', d.released) ORDER BY d.name)
+	FROM quorate.database d`
+
 // Databases lists the further databases by name. conn leads to the first database.
 func Databases(ctx context.Context, conn globals.Conn) (all []Database, err error) {
 	var installed bool
 	if err = conn.QueryRow(ctx, "SELECT pg_catalog.to_regclass('quorate.database') IS NOT NULL").Scan(&installed); err == nil && installed {
-		err = conn.QueryRow(ctx, `SELECT jsonb_agg(jsonb_build_object('id', d.id, 'oid', d.oid::bigint, 'name', d.name, 'released', d.released) ORDER BY d.name)
-			FROM quorate.database d`).Scan(&all)
+		err = conn.QueryRow(ctx, selectDatabases).Scan(&all)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list the further databases: %w", err)

@@ -22,7 +22,7 @@ type Further struct {
 func WriteFurther(ctx context.Context, conn *pgx.Conn, f Further) error {
 	err := bookkeeping(ctx, conn, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, `INSERT INTO quorate.further (id, since, publication) VALUES ($1, $2::text::pg_lsn, $3)
-			ON CONFLICT (id) DO UPDATE SET since = greatest(further.since, excluded.since)`, f.ID.String(), f.Since.String(), f.Publication)
+			ON CONFLICT (id) DO UPDATE SET since = greatest(further.since, excluded.since), publication = excluded.publication`, f.ID.String(), f.Since.String(), f.Publication)
 		return err
 	})
 	if err != nil {

@@ -7,16 +7,18 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/globals"
 	"quorate/replication/pgsession"
 )
 
-// One database of a server is replicated. COMMITs in the others are released by
-// confirmations that concern the replicated one, so a permanent table there would promise
+// Some databases of a server are local. COMMITs there are released by
+// confirmations that concern the replicated ones, so a permanent table there would promise
 // what nobody keeps. The guard, in each of them, refuses such tables. It is in the templates
 // too, so new databases begin with it. A table that is there all the same is closed to writes.
 // Scratch databases are exempt.
@@ -76,7 +78,7 @@ type Neighbour struct {
 
 // Neighbours lists them, scratch databases only if they are forgotten, and changes nothing.
 func Neighbours(ctx context.Context, conn *pgx.Conn, replicated string, scratch Scratch) ([]Neighbour, error) {
-	return listNeighbours(ctx, conn, replicated, false, func(ctx context.Context, name string, _ bool, other *pgx.Conn) (neighbour, error) {
+	return listNeighbours(ctx, conn, replicated, false, nil, func(ctx context.Context, name string, _ bool, other *pgx.Conn) (neighbour, error) {
 		found, err := look(ctx, other, replicated, scratch)
 		if found.holds && err == nil && scratch.Matches(name) {
 			found.forgotten, err = isOld(ctx, other)
@@ -86,9 +88,9 @@ func Neighbours(ctx context.Context, conn *pgx.Conn, replicated string, scratch 
 	})
 }
 
-func listNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, templates bool,
+func listNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, templates bool, local []func(string) bool,
 	visit func(ctx context.Context, name string, template bool, other *pgx.Conn) (neighbour, error)) (all []Neighbour, err error) {
-	err = eachNeighbour(ctx, conn, replicated, templates, func(ctx context.Context, name string, template bool, other *pgx.Conn) error {
+	err = eachNeighbour(ctx, conn, replicated, templates, local, func(ctx context.Context, name string, template bool, other *pgx.Conn) error {
 		found, err := visit(ctx, name, template, other)
 		if found.holds && !template && err == nil {
 			all = append(all, Neighbour{Name: name, Closed: found.guarded && !found.open, Forgotten: found.forgotten})
@@ -102,9 +104,10 @@ func listNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, temp
 // where it is missing, and closes the tables that it finds there to writes. It ends the
 // sessions that are writing to them. It returns the neighbours that are no scratch databases,
 // and waits for no confirmation of a commit. Templates are left out unless the caller asks for
-// them: CREATE DATABASE waits for sessions with its template.
-func GuardNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, scratch Scratch, templates bool) ([]Neighbour, error) {
-	return listNeighbours(ctx, conn, replicated, templates, func(ctx context.Context, name string, template bool, other *pgx.Conn) (neighbour, error) {
+// them: CREATE DATABASE waits for sessions with its template. So is a database for which local reports false,
+// because it is about to be replicated.
+func GuardNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, scratch Scratch, templates bool, local ...func(name string) bool) ([]Neighbour, error) {
+	return listNeighbours(ctx, conn, replicated, templates, local, func(ctx context.Context, name string, template bool, other *pgx.Conn) (neighbour, error) {
 		found, err := guard(ctx, conn, other, name, replicated, scratch, template)
 		found.holds = found.holds && !scratch.Matches(name)
 		return found, err
@@ -182,7 +185,7 @@ func beside(ctx context.Context, other *pgx.Conn, f func(pgx.Tx) error) error {
 // entered: there it does nothing once Quorate has left the server.
 func releaseNeighbours(ctx context.Context, conn *pgx.Conn) error {
 	var failed []error
-	err := eachNeighbour(ctx, conn, conn.Config().Database, true, func(ctx context.Context, name string, _ bool, other *pgx.Conn) error {
+	err := eachNeighbour(ctx, conn, conn.Config().Database, true, nil, func(ctx context.Context, name string, _ bool, other *pgx.Conn) error {
 		if err := beside(ctx, other, func(tx pgx.Tx) error { _, err := tx.Exec(ctx, dropGuard); return err }); err != nil {
 			failed = append(failed, fmt.Errorf("remove the guard from database %s: %w", name, err))
 		}
@@ -192,12 +195,13 @@ func releaseNeighbours(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // eachNeighbour runs f in a short session with each database of the server that accepts
-// connections, but not with the replicated one and those that replace it while the region is
+// connections, but not with the replicated ones and those that replace them while the region is
 // seeded. failed receives the errors, except those with templates.
-func eachNeighbour(ctx context.Context, conn *pgx.Conn, replicated string, templates bool,
+func eachNeighbour(ctx context.Context, conn *pgx.Conn, replicated string, templates bool, local []func(string) bool,
 	f func(ctx context.Context, name string, template bool, other *pgx.Conn) error, failed func(name string, err error)) error {
 	rows, err := conn.Query(ctx, `SELECT d.datname, d.datistemplate FROM pg_database d WHERE d.datallowconn AND ($2 OR NOT d.datistemplate)
-		AND d.datname <> ALL (ARRAY[$1::text, $1 || '_quorate_seed', $1 || '_quorate_old', $1 || '_quorate_try']) ORDER BY 1`, replicated, templates)
+		AND d.datname <> ALL (ARRAY[$1::text, $1 || '_quorate_seed', $1 || '_quorate_old', $1 || '_quorate_try'])
+		AND (d.oid NOT IN (`+globals.FurtherOIDs+`) AND d.datname !~ '^quorate_(seed|new|old)_' OR starts_with(d.datname, '`+StrayPrefix+`')) ORDER BY 1`, replicated, templates)
 	if err != nil {
 		return err
 	}
@@ -210,6 +214,9 @@ func eachNeighbour(ctx context.Context, conn *pgx.Conn, replicated string, templ
 		return err
 	}
 	for _, d := range databases {
+		if slices.ContainsFunc(local, func(is func(string) bool) bool { return !is(d.Name) }) {
+			continue
+		}
 		err := elsewhere(ctx, conn, d.Name, func(ctx context.Context, other *pgx.Conn) error { return f(ctx, d.Name, d.Template, other) })
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -59,7 +59,7 @@ func (c *Committed) Include(ctx context.Context, committed []uint64) error {
 // include is Include for a transaction that Importer has begun.
 func (c *Committed) include(ctx context.Context, committed []uint64) error {
 	// A snapshot ends behind the newest transaction that has ended.
-	if _, err := c.nudge(ctx); err != nil {
+	if _, err := Nudge(ctx, c.Exporter); err != nil {
 		return err
 	}
 	return c.importEdited(ctx, committed, c.overflow)

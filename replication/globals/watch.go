@@ -24,6 +24,7 @@ type Watcher struct {
 	eventTriggers uint32 // files of catalogs
 	dependencies  uint32
 	indexes       uint32
+	databases     uint32
 	exact         bool
 
 	newest    uint64          // transaction id, by which those of the WAL get their epoch
@@ -31,6 +32,7 @@ type Watcher struct {
 	writers   map[uint64]bool // transactions and subtransactions that have written such a catalog
 	writerMax uint64
 	committed []uint64
+	beside    beside
 	lost      error // why the WAL cannot be followed, until the Watcher has begun anew at its end
 }
 
@@ -45,7 +47,7 @@ func NewWatcher(ctx context.Context, conn *pgx.Conn, from uint64) (*Watcher, err
 	}
 	reader.Seek(from)
 	w := &Watcher{conn: conn, reader: reader, writers: map[uint64]bool{}}
-	return w, w.locate(ctx)
+	return w, w.begin(ctx)
 }
 
 // OnlyCertain makes the Watcher err to the other side, for a caller that cannot examine what is
@@ -60,8 +62,8 @@ func (w *Watcher) PageBytes() uint64 { return w.reader.PageBytes() }
 func (w *Watcher) locate(ctx context.Context) error {
 	// A snapshot does not tell the id that comes next, but age counts up to it.
 	err := w.conn.QueryRow(ctx, `SELECT pg_catalog.pg_relation_filenode('pg_catalog.pg_event_trigger'), pg_catalog.pg_relation_filenode('pg_catalog.pg_shdepend'),
-		pg_catalog.pg_relation_filenode('pg_catalog.pg_index'), x::text::bigint + pg_catalog.age(x::xid)
-		FROM pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x`).Scan(&w.eventTriggers, &w.dependencies, &w.indexes, &w.unseen)
+		pg_catalog.pg_relation_filenode('pg_catalog.pg_index'), pg_catalog.pg_relation_filenode('pg_catalog.pg_database'), x::text::bigint + pg_catalog.age(x::xid)
+		FROM pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x`).Scan(&w.eventTriggers, &w.dependencies, &w.indexes, &w.databases, &w.unseen)
 	if err != nil {
 		return fmt.Errorf("watch for changes of roles: %w", err)
 	}
@@ -93,7 +95,7 @@ func (w *Watcher) CommitsFor(ctx context.Context, need wal.Need) (xids []uint64,
 	}
 	if lost = w.lost; lost != nil {
 		if err = w.reader.SeekEnd(ctx); err == nil {
-			err = w.locate(ctx)
+			err = w.begin(ctx)
 		}
 	}
 	if err != nil {
@@ -103,15 +105,14 @@ func (w *Watcher) CommitsFor(ctx context.Context, need wal.Need) (xids []uint64,
 	return xids, lost, nil
 }
 
-// Relocate notices that VACUUM FULL or CLUSTER has given pg_event_trigger or pg_index another file.
+// Relocate notices that VACUUM FULL or CLUSTER has given pg_event_trigger, pg_index or pg_database another file.
 func (w *Watcher) Relocate(ctx context.Context) error {
-	var eventTriggers, indexes uint32
-	err := w.conn.QueryRow(ctx, "SELECT pg_catalog.pg_relation_filenode('pg_catalog.pg_event_trigger'), pg_catalog.pg_relation_filenode('pg_catalog.pg_index')").
-		Scan(&eventTriggers, &indexes)
-	if err != nil || eventTriggers == w.eventTriggers && indexes == w.indexes {
+	var eventTriggers, indexes, databases uint32
+	err := w.conn.QueryRow(ctx, selectFiles+", pg_catalog.pg_relation_filenode('pg_catalog.pg_database')").Scan(&eventTriggers, &indexes, &databases)
+	if err != nil || eventTriggers == w.eventTriggers && indexes == w.indexes && databases == w.databases {
 		return err
 	}
-	return w.locate(ctx)
+	return w.begin(ctx)
 }
 
 // From access/xact.h, access/heapam_xlog.h and access/xlogrecord.h.
@@ -148,7 +149,8 @@ func (w *Watcher) Wants(header wal.Record) uint64 {
 		return wal.PrefixBytesMax // for its subtransactions
 	case manager == wal.ManagerXact && (op == xactCommit || op == xactAbort),
 		manager == wal.ManagerHeap && (op == heapInsert || op == heapDelete || op == heapUpdate || op == heapHotUpdate),
-		manager == wal.ManagerHeap2 && op == heap2MultiInsert:
+		manager == wal.ManagerHeap2 && op == heap2MultiInsert,
+		manager == wal.ManagerSequence && len(w.beside.files) > 0:
 		return prefixBytes
 	}
 	return 0
@@ -162,13 +164,21 @@ func (w *Watcher) Visit(r wal.Record) error {
 	if r.Manager() == wal.ManagerXact {
 		if op == xactCommit && w.wrote(xid, r) {
 			w.committed = append(w.committed, xid)
+			w.beside.noteCommit(xid, r)
 		}
+		w.beside.noteEnd(xid)
 		delete(w.writers, xid)
 		return nil
 	}
 	tablespace, database, file, ok := firstBlock(r)
 	if !ok {
 		return fmt.Errorf("%w: a change of a row that names no block", wal.ErrUnexpected)
+	}
+	if w.noteBlock(xid, r, tablespace, database, file) {
+		w.writers[xid], w.writerMax = true, max(w.writerMax, xid)
+	}
+	if r.Manager() == wal.ManagerSequence {
+		return nil
 	}
 	// New objects, temporary tables too, only add their owners. REASSIGN OWNED changes them.
 	harmless := r.Manager() == wal.ManagerHeap2 || op == heapInsert || w.exact
@@ -222,19 +232,28 @@ func subtransactions(r wal.Record) (xids []uint32, whole bool) {
 	if r.Info()&xactHasInfo == 0 {
 		return nil, true
 	}
+	if data, _ := commitData(r); data != nil {
+		return listedAfter(data)
+	}
+	return nil, false
+}
+
+// commitData returns the part of a commit record that begins with its flags; nil if it is not found. origin says
+// that the record has a replication origin.
+func commitData(r wal.Record) (data []byte, origin bool) {
 	// Headers of the origin, the top transaction, and the long and short form of the data.
 	ids, lengths := []byte{253, 252, 254, 255}, []int{3, 5, 5, 2}
-	for b := r[wal.HeaderBytes:]; len(b) > 0; {
+	for b := r[wal.HeaderBytes:]; len(b) > 0 && r.Info()&xactHasInfo != 0; {
 		i := slices.Index(ids, b[0])
 		const flagsAt = 8 // behind the time
 		if i < 0 || len(b) < lengths[i]+flagsAt+4 {
 			break
 		}
-		if b = b[lengths[i]:]; ids[i] >= 254 {
-			return listedAfter(b[flagsAt:])
+		if b, origin = b[lengths[i]:], origin || i == 0; ids[i] >= 254 {
+			return b[flagsAt:], origin
 		}
 	}
-	return nil, false
+	return nil, origin
 }
 
 // listedAfter is subtransactions for the part of a commit record that begins with its flags.

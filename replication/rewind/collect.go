@@ -2,6 +2,7 @@ package rewind
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -19,6 +20,7 @@ var ErrStranger = errors.New("the server sends a commit that differs from the on
 type Commit struct {
 	Log    string // that it belongs to, see Collector.Judge
 	Schema string // of its first change
+	In     string // the name of a further database; empty: the first
 	Header entry.Header
 	Bodies [][]byte // of its entry, or of the fragments, in order
 }
@@ -111,6 +113,19 @@ func (c *Collector) Digest(_ context.Context, h entry.Header) error {
 		return ErrStranger
 	}
 	return nil
+}
+
+// Merge adds what was collected in a further database.
+func (c *Collector) Merge(other *Collector, database string) {
+	for _, commit := range other.Commits {
+		commit.In = database
+		c.Commits = append(c.Commits, commit)
+	}
+	slices.SortFunc(c.Commits, func(a, b Commit) int { return cmp.Compare(a.Header.EndLSN, b.Header.EndLSN) })
+	c.Ends = append(c.Ends, other.Ends...)
+	slices.Sort(c.Ends)
+	c.bytes += other.bytes
+	c.Followed, c.Full = c.Followed || other.Followed, c.Full || other.Full || c.bytes > c.BytesMax
 }
 
 // Position implements capture.Handler.

@@ -38,8 +38,22 @@ const (
 // it is missing. It returns the file's name when it is on disk, and none if the
 // transactions hold nothing but messages of the sidecar. The name depends only on what is
 // discarded, so a repeated repair writes the same file again. The oldest files are deleted
-// until filesMax are left.
+// until filesMax are left. Each database gets a file of its own, and the name is that of the last one.
 func Write(dir string, d Discarded, filesMax int) (name string, err error) {
+	for rest := d.Commits; len(rest) > 0; {
+		in := func(c Commit) bool { return c.In == rest[0].In }
+		d.Commits = slices.DeleteFunc(slices.Clone(rest), func(c Commit) bool { return !in(c) })
+		rest = slices.DeleteFunc(slices.Clone(rest), in)
+		written, err := writeOne(dir, d, filesMax)
+		if err != nil {
+			return "", err
+		}
+		name = cmp.Or(written, name)
+	}
+	return name, nil
+}
+
+func writeOne(dir string, d Discarded, filesMax int) (name string, err error) {
 	if changes, err := d.changes(); err != nil || !changes {
 		return "", err
 	}
@@ -157,6 +171,9 @@ SET datestyle = 'ISO, MDY';
 SET intervalstyle = 'postgres';
 SET timezone = 'UTC';
 `, comment(d.Region), comment(d.Cluster), comment(d.Why), d.Incarnation, len(d.Commits), d.Commits[0].Header.Xid, d.Commits[0].Header.EndLSN, last.Xid, last.EndLSN)
+	if in := d.Commits[0].In; in != "" {
+		fmt.Fprintf(w, "\n-- These transactions were in database %s.\n", comment(in))
+	}
 	relations := entry.NewRelationCache()
 	for i := range d.Commits {
 		if err := d.Commits[i].write(w, entry.NewReader(relations)); err != nil {

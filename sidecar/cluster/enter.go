@@ -93,7 +93,7 @@ func (f *firstLook) look(ctx context.Context) lookResult {
 	if err := f.db.Check(ctx, conn, preflight.CheckOptions{}, func(preflight.Problem) {}); err != nil {
 		return lookResult{problem: err.Error()}
 	}
-	empty, err := f.db.Empty(ctx, conn)
+	empty, err := f.db.AllEmpty(ctx, conn)
 	if err != nil {
 		return lookResult{problem: err.Error()}
 	}

@@ -13,7 +13,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
-	"quorate/sidecar/gateway/localserver"
+	further "quorate/sidecar/database"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/test/eventually"
@@ -69,7 +69,7 @@ func (l *listing) release(name string, is bool) {
 }
 
 // ReleaseDatabase releases a database only for a command that is cancelled, if its name is slow.
-func (l *listing) ReleaseDatabase(ctx context.Context, r localserver.Release) (func(), error) {
+func (l *listing) ReleaseDatabase(ctx context.Context, r further.Release) (func(), error) {
 	if l.release(r.Name, true); r.Name == "slow" {
 		l.change(func() { l.waiting++ })
 		defer l.change(func() { l.waiting-- })
@@ -79,7 +79,7 @@ func (l *listing) ReleaseDatabase(ctx context.Context, r localserver.Release) (f
 	return func() { l.release(r.Name, false) }, nil
 }
 
-func (l *listing) CheckCreation(context.Context, localserver.Creation) error { return nil }
+func (l *listing) CheckCreation(context.Context, further.Creation) error { return nil }
 
 func TestFurtherDatabases(t *testing.T) {
 	t.Parallel()

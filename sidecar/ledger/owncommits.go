@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"maps"
 	"math"
 	"slices"
 
@@ -94,11 +95,15 @@ func (o *OwnCommits) EndsAt(lsn entry.LSN) bool {
 	return lsn <= o.cut || i < len(o.ring) && (o.at(i).header.EndLSN == lsn || i == 0 && len(o.ring) == ownCommitsMax)
 }
 
-// AllIn reports whether every commit that ends above lsn is among ends, which are
-// ascending.
-func (o *OwnCommits) AllIn(lsn entry.LSN, ends []entry.LSN) bool {
-	for i := o.search(lsn + 1); i < len(o.ring); i++ {
-		if _, found := slices.BinarySearch(ends, o.at(i).header.EndLSN); !found {
+// AllResent reports whether every commit is among ends, which are ascending, if it ends above the position at which the
+// stream of its database began. A database that from lacks has no stream.
+func (o *OwnCommits) AllResent(from map[entry.Database]entry.LSN, ends []entry.LSN) bool {
+	for i := o.search(slices.Min(slices.Collect(maps.Values(from))) + 1); i < len(o.ring); i++ {
+		h := &o.at(i).header
+		if begin, streams := from[h.Database]; !streams || h.EndLSN <= begin {
+			continue
+		}
+		if _, found := slices.BinarySearch(ends, h.EndLSN); !found {
 			return false
 		}
 	}

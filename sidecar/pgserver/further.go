@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -90,15 +91,57 @@ func (db *Server) SetUpFurther(ctx context.Context, conn *pgx.Conn, s FurtherSet
 	if err := catalog.WriteIncarnation(ctx, conn, uint64(s.Incarnation)); err != nil {
 		return d, err
 	}
-	if err := dropSlots(ctx, conn, d.Name); err != nil { // an interrupted attempt left them
+	own := catalog.Further{ID: s.ID}
+	if own.Since, err = CopySlot(ctx, conn, instance, d.Slot(instance)); err != nil {
 		return d, err
 	}
-	own := catalog.Further{ID: s.ID}
-	err = conn.QueryRow(ctx, `SELECT oid, pg_current_wal_flush_lsn()::text, `+PublicationMark+`
-		FROM pg_copy_logical_replication_slot($2::text::name, $3::text::name), pg_database WHERE datname = current_database()`,
-		catalog.DefaultPublication, instance, d.Slot(instance)).Scan(&d.OID, &own.Since, &own.Publication)
-	if err != nil {
-		return d, fmt.Errorf("create replication slot %s: %w", d.Slot(instance), err)
+	if err := conn.QueryRow(ctx, "SELECT oid, "+PublicationMark+" FROM pg_database WHERE datname = current_database()", catalog.DefaultPublication).Scan(&d.OID, &own.Publication); err != nil {
+		return d, err
 	}
 	return d, catalog.WriteFurther(ctx, conn, own)
+}
+
+// CopySlot gives the database to which conn leads a copy of the first database's replication slot, in place of the
+// sidecar's slots that it has. It returns the position from which the copy is to be read.
+func CopySlot(ctx context.Context, conn *pgx.Conn, first, name string) (since entry.LSN, err error) {
+	if err := dropSlots(ctx, conn, conn.Config().Database); err != nil {
+		return 0, err
+	}
+	err = conn.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::text FROM pg_copy_logical_replication_slot($1::text::name, $2::text::name)", first, name).Scan(&since)
+	if err != nil {
+		return 0, fmt.Errorf("create replication slot %s: %w", name, err)
+	}
+	return since, nil
+}
+
+// Adoptable lists the databases that a new cluster takes over beside the first: all that are not always local.
+func (db *Server) Adoptable(ctx context.Context, first *pgx.Conn) (names []string, err error) {
+	err = first.QueryRow(ctx, `SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datname <> current_database() AND datallowconn AND datconnlimit <> -2
+		AND oid NOT IN (`+globals.FurtherOIDs+`) ORDER BY 1)`).Scan(&names)
+	if err != nil {
+		return nil, fmt.Errorf("list the server's databases: %w", err)
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return catalog.AlwaysLocal(name, db.Scratch()) }), nil
+}
+
+// AllEmpty is Empty for the first database and for those that are Adoptable.
+func (db *Server) AllEmpty(ctx context.Context, first *pgx.Conn) (bool, error) {
+	if empty, err := db.Empty(ctx, first); err != nil || !empty {
+		return false, err
+	}
+	names, err := db.Adoptable(ctx, first)
+	if err != nil {
+		return false, err
+	}
+	for _, name := range names {
+		conn, err := db.connectTo(ctx, name, "set-up")
+		if err != nil {
+			return false, err
+		}
+		empty, err := db.Empty(ctx, conn)
+		if conn.Close(ctx); err != nil || !empty {
+			return false, err
+		}
+	}
+	return true, nil
 }

@@ -73,7 +73,11 @@ func CopyOf(ctx context.Context, conn *pgx.Conn, clusterID, region string) (stri
 // captured. If a stream of an earlier sidecar process still holds the slot, it is
 // terminated first, because it could move the position.
 func (db *Server) RequireSlot(ctx context.Context, conn *pgx.Conn, st State) (confirmed entry.LSN, err error) {
-	name := InstanceName(st.Incarnation)
+	return db.RequireNamedSlot(ctx, conn, InstanceName(st.Incarnation))
+}
+
+// RequireNamedSlot is RequireSlot for the replication slot of any database.
+func (db *Server) RequireNamedSlot(ctx context.Context, conn *pgx.Conn, name string) (confirmed entry.LSN, err error) {
 	for {
 		var status, position *string
 		var pid *int32

@@ -213,13 +213,13 @@ func (db *Server) Scratch() catalog.Scratch { return db.cfg.Postgres.Scratch() }
 
 // Guard keeps permanent tables out of the server's other databases, which are not replicated.
 // It returns what an operator must know of them. See catalog.GuardNeighbours.
-func (db *Server) Guard(ctx context.Context, templates bool) ([]preflight.Problem, error) {
+func (db *Server) Guard(ctx context.Context, templates bool, local func(name string) bool) ([]preflight.Problem, error) {
 	conn, err := db.connectTo(ctx, maintenanceDatabase, "guard")
 	if err != nil {
 		return nil, err
 	}
 	defer pgsession.Close(conn)
-	found, err := catalog.GuardNeighbours(ctx, conn, db.base.Database, db.Scratch(), templates)
+	found, err := catalog.GuardNeighbours(ctx, conn, db.base.Database, db.Scratch(), templates, local)
 	return preflight.NeighbourProblems(found, db.base.Database), err
 }
 

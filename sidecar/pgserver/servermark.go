@@ -25,6 +25,14 @@ type Mark struct {
 // to seed from.
 const PublicationMark = `coalesce((SELECT concat_ws(' ', oid, puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot) FROM pg_publication WHERE pubname = $1), '')`
 
+// ReadPublication returns the PublicationMark of the database to which conn leads.
+func ReadPublication(ctx context.Context, conn *pgx.Conn) (mark string, err error) {
+	if err := conn.QueryRow(ctx, "SELECT "+PublicationMark, catalog.DefaultPublication).Scan(&mark); err != nil {
+		return "", fmt.Errorf("read the publication: %w", err)
+	}
+	return mark, nil
+}
+
 // ReadMark returns the current mark.
 func ReadMark(ctx context.Context, conn *pgx.Conn, inc paxosgroup.Incarnation) (Mark, error) {
 	m := Mark{Incarnation: inc}

@@ -2,12 +2,14 @@ package region
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
+	"quorate/sidecar/pgserver"
 )
 
 // analyzeRetry is the pause after the worker for ANALYZE has failed.
@@ -16,8 +18,12 @@ const analyzeRetry = 5 * time.Second
 // repeatAnalyze has all regions analyze the tables that a client analyzes on their leader. A failure
 // costs only statistics, so it never ends the connection.
 func (c *connection) repeatAnalyze(ctx context.Context) error {
-	worker := statistics.Worker{Logger: c.log, Due: c.server.Gauge.Due(),
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "analyze") }}
+	return repeatAnalyze(ctx, c.server, c.server.Gauge.Due(), c.log)
+}
+
+func repeatAnalyze(ctx context.Context, in *pgserver.Server, due func() bool, log *slog.Logger) error {
+	worker := statistics.Worker{Logger: log, Due: due,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return in.Connect(ctx, "analyze") }}
 	for logged := ""; ; {
 		err := worker.Run(ctx)
 		select {
@@ -26,7 +32,7 @@ func (c *connection) repeatAnalyze(ctx context.Context) error {
 		case <-time.After(analyzeRetry): // by then the connection has ended, if the server is gone
 		}
 		if text := pgsession.RedactError(err).Error(); text != logged {
-			c.log.Warn("cannot replicate ANALYZE, retrying", "err", text)
+			log.Warn("cannot replicate ANALYZE, retrying", "err", text)
 			logged = text
 		}
 	}

@@ -41,7 +41,7 @@ func (n notWaiting) String() string {
 // the other regions something, without waiting: parts of a comparison, roles, the log
 // level.
 func announces(body []byte) bool {
-	for _, prefix := range []string{entry.CommandPrefix + verify.Command, entry.GlobalsPrefix, entry.LevelPrefix, entry.AnalyzePrefix, entry.BuildsPrefix, entry.UnfinishedPrefix} {
+	for _, prefix := range []string{entry.CommandPrefix + verify.Command, entry.GlobalsPrefix, entry.LevelPrefix, entry.AnalyzePrefix, entry.BuildsPrefix, entry.UnfinishedPrefix, entry.DatabasePrefix} {
 		if bytes.Contains(body, []byte(prefix)) {
 			return true
 		}

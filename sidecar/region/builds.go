@@ -9,6 +9,7 @@ import (
 	"quorate/replication/ahead"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/pgserver"
 	"quorate/tick"
 )
 
@@ -36,10 +37,14 @@ func (c *connection) tidyBuilds(ctx context.Context) error {
 // announceBuilds has the other regions build an index while this one does, whenever it leads. A failure
 // costs only time, so it never ends the connection.
 func (c *connection) announceBuilds(ctx context.Context) error {
+	return c.announceBuildsIn(ctx, c.server, c.server.Gauge.Due())
+}
+
+func (c *connection) announceBuildsIn(ctx context.Context, in *pgserver.Server, due func() bool) error {
 	announcer := ahead.Announcer{
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "index announcements") },
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return in.Connect(ctx, "index announcements") },
 		Every:   announceEvery, Older: announceAfter, Awaited: c.main.AwaitsBuild,
-		Due:   c.server.Gauge.Due(),
+		Due:   due,
 		Leads: func() bool { return c.shards.TakesWrites(c.main.Name()) },
 	}
 	for logged := ""; ; {
@@ -64,7 +69,11 @@ func (r *Region) indexBuilds() (list []admin.IndexBuild) {
 	if r.conn == nil {
 		return nil
 	}
-	for _, s := range r.conn.builder.Statuses() {
+	statuses := r.conn.builder.Statuses()
+	for _, d := range r.further().All() {
+		statuses = append(statuses, d.Builder.Statuses()...)
+	}
+	for _, s := range statuses {
 		list = append(list, admin.IndexBuild{Token: s.Token, Index: s.Index, State: string(s.State), Phase: s.Phase, Percent: s.Percent})
 	}
 	return list

@@ -69,6 +69,7 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	commands := p.MayHaveCommands()
 	if commands {
 		r.ledger.NoteDDL(p.Header.Xid)
+		r.further().NoteDDL(p.Header.Database, p.Header.Xid)
 	}
 	if p.Type != entry.TypeFragment {
 		r.ledger.Add(shard.Position{

@@ -18,6 +18,17 @@ import (
 
 // connect opens the connections and determines the database's position in the log.
 func (c *connection) connect(ctx context.Context) error {
+	if err := c.connectFirst(ctx); err != nil {
+		return err
+	}
+	if err := c.connectFurther(ctx); err != nil {
+		return err
+	}
+	return c.connectReplay(ctx)
+}
+
+// connectFirst opens the plain sessions with the first database, and checks that and the server.
+func (c *connection) connectFirst(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	shut, err := c.region.openForSession(ctx, c.server)
@@ -80,6 +91,15 @@ func (c *connection) connect(ctx context.Context) error {
 	if err := c.examine(ctx); err != nil {
 		return err
 	}
+	c.state = state
+	return nil
+}
+
+// connectReplay opens the sessions of replay.
+func (c *connection) connectReplay(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	state := c.state
 	if c.flushed, err = c.server.FlushLSN(ctx, c.ctl); err != nil {
 		return err
 	}
@@ -122,7 +142,7 @@ func (c *connection) connect(ctx context.Context) error {
 
 // newSession adds a session of a shard, which end closes.
 func (c *connection) newSession(s *shard.Shard) *shard.Session {
-	se := s.NewSession(shard.SessionConfig{Connection: c, Server: c.server, Member: c.member, Done: c.done, Control: c.ctl, Controls: c.controls})
+	se := s.NewSession(shard.SessionConfig{Connection: c, Server: c.server, Member: c.member, Done: c.done, Control: c.ctl, Controls: c.controls, Further: c.further})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.parts = append(c.parts, se)

@@ -21,6 +21,7 @@ import (
 	"quorate/replication/wal"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/database"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
@@ -74,6 +75,7 @@ type connection struct {
 	replays      []*replay.Shared  // connections that replay secondary shards in turn
 	aside        *replay.Shared    // another one, for what takes long; nil if the server has no room for it
 
+	further *database.Set    // nil until the first database is connected
 	builder *ahead.Builder   // of indexes, beside main's replay
 	session *shard.Session   // main's; nil until the connections are open
 	parts   []*shard.Session // those of all shards, main's first; mu guards it
@@ -81,11 +83,13 @@ type connection struct {
 	probed       internals.Report // at the beginning
 	mayUnpublish atomic.Bool      // see proveDecoding
 
-	keys        catalog.Keys // authenticate the database's DDL messages
-	start       time.Time    // start time of the postmaster
-	publication string       // identifies the publication
-	flushed     entry.LSN    // at the beginning
-	redelivered entry.LSN    // the server's position at the beginning, from which the stream sends commits again
+	keys        catalog.Keys                 // authenticate the database's DDL messages
+	start       time.Time                    // start time of the postmaster
+	publication string                       // identifies the publication
+	state       pgserver.State               // at the beginning
+	flushed     entry.LSN                    // at the beginning
+	redelivered entry.LSN                    // the server's position at the beginning, from which the stream sends commits again
+	resumptions map[entry.Database]entry.LSN // the same for each database
 
 	databases chan struct{} // holds a token when the server has other databases than before
 	sending   atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds
@@ -133,11 +137,7 @@ func (c *connection) run(ctx context.Context) error {
 		}
 		return endOf(ctx, c.rewind(ctx, id.Rewind, id.RewindFrom))
 	}
-	newSampler := sequence.NewSampler
-	if c.probed.Failed(internals.WALSequences) {
-		newSampler = sequence.NewSamplerWithoutWAL
-	}
-	if c.sampler, err = newSampler(ctx, c.samples); err != nil {
+	if c.sampler, err = c.newSampler(ctx, c.samples); err != nil {
 		return endOf(ctx, err)
 	}
 	c.mu.Update(func() {
@@ -171,7 +171,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 	for _, run := range []func(context.Context) error{
 		c.untilEnded, c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
 		c.announceBuilds, c.tidyBuilds, c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles, c.session.RunReplay,
-		c.proveFlushes, c.fitBrakes, c.endOversized,
+		c.further.Run, c.proveFlushes, c.fitBrakes, c.endOversized,
 	} {
 		g.Go(func() error { return run(together) })
 	}
@@ -232,6 +232,9 @@ func (c *connection) end() {
 	c.mu.Update(func() {
 		blocked = r.Blocked()
 		r.database.led, r.database.synchronous = false, false
+		if r.conn == c {
+			r.database.further = c.further.Records()
+		}
 		r.conn, r.stream, r.unapplied = nil, nil, unapplied{}
 		r.health.Clear(health.TruncationBlocked)
 		for _, part := range c.parts {
@@ -252,6 +255,7 @@ func (c *connection) end() {
 		}
 	}
 	c.controls.Close(ctx)
+	c.further.Close()
 	for _, part := range c.parts {
 		part.Close()
 	}

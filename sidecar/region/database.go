@@ -2,12 +2,14 @@ package region
 
 import (
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/sidecar/shard"
 )
 
-// database is one incarnation of this region's database. The zero value stands for one
+// incarnation is one incarnation of this region's databases. The zero value stands for one
 // that no session has checked yet.
-type database struct {
+type incarnation struct {
+	further     []catalog.Database // that the last connection had
 	incarnation paxosgroup.Incarnation
 	blockedBy   map[*shard.Shard]bool // closed to clients until these are settled
 	synchronous bool                  // a test commit was seen to wait for the sidecar

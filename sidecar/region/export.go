@@ -248,6 +248,9 @@ func (c *connection) markAgain(ctx context.Context, led []shard.Tenure) error {
 	if err == nil && lost {
 		err = errors.New("this region lost leadership while it sent the image")
 	}
+	if err == nil && slices.ContainsFunc(led, func(t shard.Tenure) bool { return t.Log.IsMain() }) {
+		err = c.further.MarkAgain(ctx)
+	}
 	if err != nil {
 		return fmt.Errorf("wait for sequence marks that cover the image: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/wal"
 	"quorate/sidecar/config"
@@ -76,6 +77,7 @@ func (c *connection) vet(ctx context.Context) error {
 	// A commit from before the replication slot's position may still wait after a repair.
 	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true, refreshDue: c.server.Gauge.Due()}
 	roundDue := c.server.Gauge.Due()
+	c.further.SuspectAll()
 	c.server.Catalogs.Changed() // nobody has read the WAL meanwhile
 	round := v.round
 	if c.rolesLost() {
@@ -88,7 +90,7 @@ func (c *connection) vet(ctx context.Context) error {
 		idle, cancel := c.server.Gauge.Pause(ctx, globalsEvery)
 		_ = c.mu.Await(idle, func() bool { // or refresh is due
 			term := c.sendsGlobalsIn()
-			return c.ledger.Arrivals > c.ledger.Vetting.Vetted || !term.IsZero() && term != v.sentIn
+			return c.ledger.Arrivals > c.ledger.Vetting.Vetted || c.further.SampleWanted() || !term.IsZero() && term != v.sentIn
 		})
 		cancel()
 		c.mu.Lock()
@@ -96,12 +98,18 @@ func (c *connection) vet(ctx context.Context) error {
 		arrived, newTerm := upTo > v.need.Arrival, !c.sendsGlobalsIn().IsZero() && c.sendsGlobalsIn() != v.sentIn
 		// A commit that waits changes what others see only when it is released.
 		waits := len(c.ledger.Pending) > 0 && c.ledger.Pending[0].Of != nil
+		sampleWanted := c.further.SampleWanted()
 		c.mu.Unlock()
-		if due := roundDue(); !due && !arrived && !newTerm && ctx.Err() == nil {
+		if due := roundDue(); !due && !arrived && !newTerm && !sampleWanted && ctx.Err() == nil {
 			continue
 		}
 		v.need = wal.Need{Tail: &c.wal, Arrival: upTo, Now: !arrived}
 		done, err := round(ctx)
+		if err == nil {
+			var covered bool
+			covered, err = c.further.Cover(ctx, &c.committed, v.need)
+			done = done && covered
+		}
 		read := done && err == nil && !c.rolesLost()
 		v.noteActivity(arrived, read && !waits)
 		v.noteCatalogs(arrived, read)
@@ -162,10 +170,13 @@ func (v *vetter) noteCatalogs(arrived, read bool) {
 // round reports whether every position that had arrived before may be confirmed, as far as
 // roles and settings go.
 func (v *vetter) round(ctx context.Context) (done bool, err error) {
+	v.watcher.Follow(v.conn.further.Followed())
 	found, lost, err := v.watcher.CommitsFor(ctx, v.need)
+	v.conn.further.Note(v.watcher.Sightings(), !v.need.Now)
 	if lost != nil {
 		v.log.Warn("cannot follow the WAL, as happens after a crash: checking all waiting commits for changes of roles", "err", lost)
 		v.anyone, v.gap = true, true
+		v.conn.further.SuspectAll()
 		v.conn.server.Gauge.Changed()
 		v.conn.server.Catalogs.Changed()
 	}
@@ -186,7 +197,7 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 		}
 		v.suspects, v.gap = append(v.suspects, waiting...), false
 	}
-	if len(v.suspects) == 0 && !v.anyone {
+	if len(v.suspects) == 0 && !v.anyone && !v.conn.further.CensusDue() {
 		return true, nil
 	}
 	if v.anyone {
@@ -272,7 +283,7 @@ func (v *vetter) send(ctx context.Context, term paxosgroup.Ballot) (bool, error)
 	if !may {
 		return false, nil
 	}
-	at, err := v.conn.committed.Announce(ctx, term != v.sentIn)
+	at, err := v.announce(ctx, term)
 	v.mu.Update(func() {
 		v.conn.region.carried.sending, v.conn.region.carried.sentTo = false, max(v.conn.region.carried.sentTo, at)
 	})
@@ -289,6 +300,20 @@ func (v *vetter) send(ctx context.Context, term paxosgroup.Ballot) (bool, error)
 		v.overlapping, err = v.watcher.SuspectRunning(ctx)
 	}
 	return err == nil, err
+}
+
+// announce writes the states of all databases to the log. Roles come first, because the others name them.
+func (v *vetter) announce(ctx context.Context, term paxosgroup.Ballot) (entry.LSN, error) {
+	first := &v.conn.committed
+	at, err := first.Announce(ctx, term != v.sentIn)
+	if err != nil {
+		return 0, err
+	}
+	later, again, err := v.conn.further.Announce(ctx, first, term, first.NoteOwners)
+	if again && err == nil {
+		later, err = first.Announce(ctx, true)
+	}
+	return max(at, later), err
 }
 
 // refuse ends the sessions of waiting commits if they change what the leader of main decides.
@@ -311,7 +336,7 @@ func (v *vetter) refuse(ctx context.Context, waiting []uint64) error {
 			"xid", xid, "leader", v.conn.main.Leader())
 		v.mu.Update(func() { v.conn.region.carried.refused = true })
 	}
-	return nil
+	return v.conn.further.Refuse(ctx, &v.conn.committed, waiting, applied)
 }
 
 // refresh sends what no commit waits for.
@@ -329,6 +354,9 @@ func (v *vetter) refresh(ctx context.Context, arrival uint64) error {
 		}
 	}
 	changed, err := catalog.GlobalsChanged(ctx, v.conn.committed.Exporter)
+	if err == nil && !changed {
+		changed, err = v.conn.further.Changed(ctx, term)
+	}
 	if err == nil && (changed || term != v.sentIn) {
 		_, err = v.send(ctx, term)
 	}

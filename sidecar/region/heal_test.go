@@ -17,7 +17,7 @@ func TestSeedingAskedInVain(t *testing.T) {
 		failed string
 		told   bool
 	}{{false, "", false}, {true, "", false}, {false, full, false}, {true, full, true}} {
-		r := &Region{database: database{seedAsked: tc.asked, seedFailed: tc.failed}}
+		r := &Region{database: incarnation{seedAsked: tc.asked, seedFailed: tc.failed}}
 		if got := r.askedInVain(); (got != "") != tc.told {
 			t.Errorf("%+v: HEALTH says %q", tc, got)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/database"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
@@ -121,6 +122,9 @@ func (r *Region) reseed(ctx context.Context, db *pgserver.Server, member *cluste
 	})
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	if err := database.SpareLocal(ctx, db, r.cfg.DataDir, r.log); err != nil {
+		return err
+	}
 	above, drop := r.shards.ClaimForSeeding(member, func() { cancel(errSeedingOutgrown) })
 	defer drop()
 	if r.main.Group().NeedsSnapshot() {
@@ -191,7 +195,7 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 			r.doubt.Discard()       // with the former database
 			r.carried.applied = nil // which may have been in another server
 		}
-		r.database, *r.ledger, *r.shards.Marks(), r.held = database{incarnation: inc}, shard.Ledger{}, placement.Marks{}, false
+		r.database, *r.ledger, *r.shards.Marks(), r.held = incarnation{incarnation: inc}, shard.Ledger{}, placement.Marks{}, false
 	})
 	for _, s := range r.shards.All() {
 		if err := r.beginWith(ctx, db, member, s, inc); err != nil {

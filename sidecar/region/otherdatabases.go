@@ -25,7 +25,7 @@ func (c *connection) guardOtherDatabases(ctx context.Context) error {
 	looking := pgserver.PeriodicCheck{What: "guard the other databases", Log: c.log}
 	due := c.server.Gauge.DueWithin(guardSkippedMax)
 	for templates := true; ; {
-		found, err := c.server.Guard(ctx, templates)
+		found, err := c.further.Guard(ctx, templates)
 		if ctx.Err() != nil {
 			return nil
 		}

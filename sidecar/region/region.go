@@ -55,9 +55,10 @@ type Region struct {
 	shards *shard.Set
 	main   *shard.Shard
 
-	database database
+	database incarnation
 	conn     *connection // nil unless the shards have sessions that serve requests
 
+	upgraded  sync.Map    // has the replication slots of the further databases whose schema this process has brought up to date
 	keepsTags atomic.Bool // the log level is known to be catalog.LevelTags or more
 
 	// Capture and confirmation.

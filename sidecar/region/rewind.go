@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
@@ -154,13 +154,31 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 	if _, err := c.session.Nudge(ctx); err != nil {
 		return nil, err
 	}
-	var position string
-	if err := c.ctl.QueryRow(ctx, "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", c.region.incarnationName()).Scan(&position); err != nil {
-		return nil, fmt.Errorf("read the replication slot's position: %w", err)
-	}
-	from, err := pglogrepl.ParseLSN(position)
+	found, first, err := c.collectIn(ctx, c.undo, 0, c.region.incarnationName(), c.keys.Authentic)
 	if err != nil {
 		return nil, err
+	}
+	from := map[entry.Database]entry.LSN{0: first}
+	for _, d := range c.further.All() {
+		conn, authentic := d.Peek()
+		var more *rewind.Collector
+		if more, from[d.ID], err = c.collectIn(ctx, conn, d.ID, d.SlotName(), authentic); err != nil {
+			return nil, err
+		}
+		found.Merge(more, d.Name)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.flushed < c.redelivered || slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Account().Own.AllResent(from, found.Ends) }) {
+		return nil, &replay.UnfitError{Why: "the server's WAL lacks effective commits: it was restored or replaced"}
+	}
+	return found, nil
+}
+
+// collectIn is collect for one database. It also returns the position of its replication slot.
+func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, db entry.Database, slot string, authentic func(uint64, []byte) bool) (_ *rewind.Collector, from entry.LSN, err error) {
+	if err := c.ctl.QueryRow(ctx, "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", slot).Scan(&from); err != nil {
+		return nil, 0, fmt.Errorf("read the replication slot's position: %w", err)
 	}
 	var of *shard.Shard // the one whose commit is being received
 	found := &rewind.Collector{BytesMax: int64(c.cfg.Rewind.BytesMax), Judge: func(b capture.Begin) (string, bool) {
@@ -181,11 +199,15 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 		defer c.mu.Unlock()
 		return h.EndLSN <= of.Account().Repaired || of.Account().Own.Matches(h)
 	}}
+	replayed := found.Replayed
+	if db != 0 { // all of it is in main's log
+		replayed = func(string, bool) { found.Replayed("", false) }
+	}
 	for busy := time.Now(); ; {
-		err = capture.Peek(ctx, c.undo, capture.Config{
-			ReplicationSlot: c.region.incarnationName(), Publication: catalog.DefaultPublication, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
-			Handler: found, Authentic: c.keys.Authentic, TagsAllowed: c.tagsAllowed, Logger: c.log,
-		}, found.Replayed)
+		err = capture.Peek(ctx, conn, capture.Config{
+			ReplicationSlot: slot, Publication: catalog.DefaultPublication, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
+			Handler: capture.NewMerger(ctx, found, nil).Join(db, 0), Authentic: authentic, TagsAllowed: c.tagsAllowed, Logger: c.log,
+		}, replayed)
 		if !pgserver.IsCode(err, "55006") || time.Since(busy) > slotBusyMax {
 			break
 		}
@@ -193,21 +215,13 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, 0, ctx.Err()
 		}
 	}
-	switch {
-	case errors.Is(err, rewind.ErrStranger) || capture.TooLarge(err):
-		return nil, &replay.UnfitError{Why: err.Error()}
-	case err != nil:
-		return nil, err
+	if errors.Is(err, rewind.ErrStranger) || capture.TooLarge(err) {
+		err = &replay.UnfitError{Why: err.Error()}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.flushed < c.redelivered || slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Account().Own.AllIn(from, found.Ends) }) {
-		return nil, &replay.UnfitError{Why: "the server's WAL lacks effective commits: it was restored or replaced"}
-	}
-	return found, nil
+	return found, from, err
 }
 
 // undoFrom repairs the database with rows from another region, and tries the regions

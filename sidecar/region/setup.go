@@ -178,7 +178,7 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 		if err := r.clients.NoteRunning(setup, conn); err != nil {
 			return 0, err
 		}
-		if err := member.MarkFounded(); err != nil {
+		if err := r.found(ctx, db, conn, member, st.Incarnation); err != nil {
 			return 0, err
 		}
 		if r.main.Alone() {
@@ -232,7 +232,50 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	if err != nil {
 		return 0, err
 	}
-	return inc, member.MarkFounded()
+	return inc, r.found(ctx, db, conn, member, inc)
+}
+
+// found records that the region has its databases. The region with which a cluster begins first takes over the
+// other databases of its server. The others get them with their first image.
+func (r *Region) found(ctx context.Context, db *pgserver.Server, first *pgx.Conn, member *cluster.Member, inc paxosgroup.Incarnation) error {
+	id, _ := member.Current()
+	if id.Founded || id.Origin != r.cfg.Region || id.LogLevel < catalog.LevelDatabases || !r.cfg.ReplicateRoles {
+		return member.MarkFounded()
+	}
+	names, err := db.Adoptable(ctx, first)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		setUp := pgserver.FurtherSetUp{ClusterID: id.ClusterID, Region: r.cfg.Region, Incarnation: inc, ID: pgserver.NewDatabaseID(), LogLevel: id.LogLevel}
+		if err := r.adopt(ctx, db.In(name), first, setUp); err != nil {
+			return fmt.Errorf("take over database %s: %w", name, err)
+		}
+	}
+	return member.MarkFounded()
+}
+
+func (r *Region) adopt(ctx context.Context, in *pgserver.Server, first *pgx.Conn, setUp pgserver.FurtherSetUp) error {
+	conn, err := in.Connect(ctx, "set-up")
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	// An interrupted attempt, or a restore, may have left Quorate there.
+	if _, err := catalog.ReadIdentity(ctx, conn); !errors.Is(err, catalog.ErrNotInstalled) {
+		if err := catalog.Remove(ctx, conn, catalog.UninstallOptions{}); err != nil {
+			return err
+		}
+	}
+	var record catalog.Database
+	err = r.setUpBeside(ctx, conn, func() (err error) {
+		record, err = in.SetUpFurther(ctx, conn, setUp)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return catalog.RecordDatabase(ctx, first, pgserver.InstanceName(setUp.Incarnation), record)
 }
 
 // foreignTables says what to do with a database that another cluster, or none, has filled.

@@ -1,6 +1,7 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"quorate/replication/capture"
 	"quorate/replication/catalog"
+	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/streaming"
@@ -38,19 +40,24 @@ func (c *connection) runCapture(ctx context.Context) error {
 	keeper := streaming.New(c.streamingConfig())
 	defer keeper.Close()
 	for {
+		streamCtx, stop := context.WithCancel(ctx)
+		g, streamCtx := errgroup.WithContext(streamCtx)
+		merger := capture.NewMerger(streamCtx, c.region, c.region)
+		lane := merger.Join(0, 0)
 		var pieces capture.Pieces
 		if keeper.Next() {
-			pieces = c.region
+			pieces = lane
 		}
-		stream, err := c.openStream(ctx, capture.Config{
+		stream, further, err := c.openStreams(streamCtx, merger, capture.Config{
 			ConnString: c.server.DSN, ReplicationSlot: c.region.incarnationName(), Publication: catalog.DefaultPublication,
 			ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
-			Handler: c.region, Authentic: authentic, Unawaited: c.region.noteUnawaited, Logger: c.log, AppliedApart: c.remoteApply,
+			Handler: lane, Authentic: authentic, Unawaited: c.region.noteUnawaited, Logger: c.log, AppliedApart: c.remoteApply,
 			OneLog: c.shards.OneLog, Torn: c.region.torn, TagsAllowed: c.tagsAllowed, HeldUp: c.region.noteHoldup,
 			Pieces: pieces, Session: keeper.Session,
 			Working: func() bool { return time.Since(time.Unix(0, c.sending.Load())) < sendingSeen },
 		})
 		if pgserver.IsCode(err, "55006") && (busy.IsZero() || time.Since(busy) < slotBusyMax) {
+			stop()
 			// The previous stream's walsender is still decoding, and has not noticed
 			// that the stream ended.
 			if busy.IsZero() {
@@ -64,14 +71,18 @@ func (c *connection) runCapture(ctx context.Context) error {
 			}
 		}
 		if err != nil {
+			stop()
 			return endOf(ctx, fmt.Errorf("capture: %w", err))
 		}
 		busy = time.Time{}
 		c.region.startOver(stream)
-		streamCtx, stop := context.WithCancel(ctx)
-		g, streamCtx := errgroup.WithContext(streamCtx)
 		g.Go(func() error { return stream.Run(streamCtx) })
-		again := false // whether the stream was ended on request
+		var again, reopens bool // whether the stream was ended on request, or for the sake of a further one
+		g.Go(func() (err error) {
+			defer stop()
+			reopens, err = further.Run()
+			return err
+		})
 		g.Go(func() error {
 			defer stop()
 			if c.mu.Await(streamCtx, c.shards.MustStartOver) == nil {
@@ -89,7 +100,7 @@ func (c *connection) runCapture(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !keeper.Reopens(err) && !again {
+		if !keeper.Reopens(err) && !again && !reopens {
 			if err == nil {
 				err = errors.New("the stream ended")
 			}
@@ -101,25 +112,32 @@ func (c *connection) runCapture(ctx context.Context) error {
 	}
 }
 
-// openStream opens a stream also while a shard that is not settled keeps the database closed.
-func (c *connection) openStream(ctx context.Context, cfg capture.Config) (*capture.Stream, error) {
+// openStreams opens those of all databases, also while a shard that is not settled keeps these closed.
+func (c *connection) openStreams(ctx context.Context, merger *capture.Merger, cfg capture.Config) (first *capture.Stream, further *database.Streams, err error) {
 	c.region.accessMu.Lock()
 	defer c.region.accessMu.Unlock()
 	c.mu.Lock()
 	shut := len(c.region.database.blockedBy) > 0
 	c.mu.Unlock()
-	if !shut {
-		return capture.Open(ctx, cfg)
+	if shut {
+		if _, err := c.server.OpenForSession(ctx); err != nil {
+			return nil, nil, err
+		}
 	}
-	if _, err := c.server.OpenForSession(ctx); err != nil {
-		return nil, err
+	if first, err = capture.Open(ctx, cfg); err == nil {
+		cfg.First = first
+		further, err = c.further.OpenStreams(ctx, merger, cfg)
 	}
-	stream, err := capture.Open(ctx, cfg)
-	if refused := c.server.RefuseConnections(ctx); refused != nil && err == nil {
-		stream.Close()
-		err = refused
+	if shut {
+		err = cmp.Or(err, c.server.RefuseConnections(ctx))
 	}
-	return stream, err
+	if err != nil && further != nil {
+		further.Close()
+	}
+	if err != nil && first != nil {
+		first.Close()
+	}
+	return first, further, err
 }
 
 // Intact reports whether the server still has every effective commit of this
@@ -132,7 +150,7 @@ func (c *connection) Intact() bool {
 	if !c.ledger.Looking {
 		return true
 	}
-	if c.flushed < c.redelivered || slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Account().Own.AllIn(c.redelivered, c.ledger.Seen) }) {
+	if c.flushed < c.redelivered || slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen) }) {
 		c.region.markForReseed(fmt.Sprintf("the server's WAL (up to %s when the sidecar connected) lacks effective commits of this database, the last of which ends at %s: it was restored or replaced", c.flushed, c.main.Account().Effective))
 		return false
 	}

@@ -130,7 +130,7 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 // decode again before the sidecar does something about it.
 const resumedBytesMax = 64 << 20
 
-// resumption returns the position where decoding would restart; 0 if it is not known.
+// resumption returns the lowest position where the decoding of a database would restart; 0 if it is not known.
 // After a bulk load that position stays far behind until the server has written a
 // landmark and a later position is confirmed. So a landmark is requested, the last time
 // at *asked. With an open transaction that would not help: decoding waits for it, and
@@ -138,7 +138,8 @@ const resumedBytesMax = 64 << 20
 func (c *connection) resumption(ctx context.Context, asked *entry.LSN, pressed bool) (entry.LSN, error) {
 	var at, confirmed, now entry.LSN
 	var writers bool
-	if err := c.position.QueryRow(ctx, `SELECT coalesce(restart_lsn, '0/0')::text, coalesce(confirmed_flush_lsn, '0/0')::text, pg_current_wal_insert_lsn()::text,
+	if err := c.position.QueryRow(ctx, `SELECT (SELECT min(coalesce(s.restart_lsn, '0/0')) FROM pg_get_replication_slots() s WHERE s.slot_name = $1 OR starts_with(s.slot_name, $1 || '_d'))::text,
+			coalesce(confirmed_flush_lsn, '0/0')::text, pg_current_wal_insert_lsn()::text,
 			EXISTS (SELECT FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND xact_start < clock_timestamp() - interval '1 second')
 		FROM pg_replication_slots WHERE slot_name = $1`, c.region.incarnationName()).Scan(&at, &confirmed, &now, &writers); err != nil {
 		return 0, err

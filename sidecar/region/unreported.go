@@ -2,7 +2,10 @@ package region
 
 import (
 	"context"
+	"log/slog"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
@@ -37,14 +40,19 @@ func (u *unreportedSender) plan(now time.Time, arrivals uint64, waiting bool) (l
 // sendUnreported sends what it finds. A failure is logged once, and the next sweep tries again.
 func (c *connection) sendUnreported(ctx context.Context, u *unreportedSender) {
 	c.mu.Lock()
-	look, sweep := u.plan(time.Now(), c.ledger.Arrivals, len(c.ledger.Pending) > 0)
+	arrivals, waiting := c.ledger.Arrivals, len(c.ledger.Pending) > 0
 	c.mu.Unlock()
+	u.send(ctx, c.globals, c.log, arrivals, waiting)
+}
+
+func (u *unreportedSender) send(ctx context.Context, conn *pgx.Conn, log *slog.Logger, arrivals uint64, waiting bool) {
+	look, sweep := u.plan(time.Now(), arrivals, waiting)
 	if !look {
 		return
 	}
-	complete, err := catalog.SendUnreported(ctx, c.globals, sweep, 0)
+	complete, err := catalog.SendUnreported(ctx, conn, sweep, 0)
 	if err != nil && !u.failed && ctx.Err() == nil {
-		c.log.Warn("cannot send what EXPLAIN ANALYZE or CLUSTER has changed, retrying", "err", pgsession.RedactError(err))
+		log.Warn("cannot send what EXPLAIN ANALYZE or CLUSTER has changed, retrying", "err", pgsession.RedactError(err))
 	}
 	u.failed, u.owed = err != nil, u.owed || !complete
 }

@@ -45,10 +45,18 @@ func (se *Session) openGates(ctx context.Context, ballot paxosgroup.Ballot, hori
 		}
 		own = own || s == se.shard
 	}
-	return own, nil
+	return own, se.openFurther(ctx, ballot)
 }
 
-// openMissing opens the gates of folded shards that are closed while main's is open: an
+// openFurther opens the fences of the further databases, behind that of the first.
+func (se *Session) openFurther(ctx context.Context, ballot paxosgroup.Ballot) error {
+	se.mu.Lock()
+	horizon := se.shard.Horizon()
+	se.mu.Unlock()
+	return se.further.OpenFences(ctx, ballot, horizon)
+}
+
+// openMissing opens the gates of folded shards, and the fences of further databases, that are closed while main's is open: an
 // earlier session may have ended before it had opened one.
 func (se *Session) openMissing(ctx context.Context, ballot paxosgroup.Ballot) error {
 	if !se.shard.IsMain() {
@@ -64,7 +72,10 @@ func (se *Session) openMissing(ctx context.Context, ballot paxosgroup.Ballot) er
 			return err
 		}
 	}
-	return nil
+	if err := se.restoreFurtherMargins(ctx); err != nil {
+		return err
+	}
+	return se.openFurther(ctx, ballot)
 }
 
 // reopenFence lets clients write again after an attempt to close, in the same term. What is
@@ -108,6 +119,9 @@ func (se *Session) closeGates(ctx context.Context, conn *pgx.Conn, ballot paxosg
 	if !se.shard.IsMain() {
 		return se.endWriters(ctx, conn)
 	}
+	if err := se.further.CloseFences(ctx, ballot, wait); err != nil {
+		return err
+	}
 	return catalog.CloseFence(ctx, conn, se.shard.name, counter, replica, wait, se.shard.Neighbours()...)
 }
 
@@ -117,7 +131,7 @@ func (se *Session) endWriters(ctx context.Context, conn *pgx.Conn) error {
 	if _, err := catalog.TerminateWriters(ctx, conn, se.shard.Neighbours()...); err != nil {
 		return fmt.Errorf("end writers: %w", err)
 	}
-	return nil
+	return se.further.EndWriters(ctx)
 }
 
 // Neighbours are the groups of the other shards that this region leads.

@@ -144,12 +144,17 @@ func (se *Session) yieldGates(ctx context.Context, ballot paxosgroup.Ballot, p c
 				return err
 			}
 		}
+		elsewhere, err := se.further.YieldFences(ctx, ballot, p)
+		if err != nil {
+			return err
+		}
 		if se.shard.IsMain() {
 			if err := catalog.YieldFence(ctx, conn, se.shard.name, counter, replica, p); err != nil {
 				return err
 			}
 		}
 		writers, err = catalog.HasWriters(ctx, conn, se.shard.Neighbours()...)
+		writers = writers || elsewhere
 		return err
 	})
 	if err != nil || !writers {

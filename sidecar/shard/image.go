@@ -25,7 +25,10 @@ func (s *Shard) ImageSlot() (paxosgroup.Slot, error) {
 		return 0, ErrNotSettled
 	}
 	// applied counts entries that were read together when the last of them is applied.
-	slot := max(s.role.applied, paxosgroup.Slot(s.session.replay.Applied()))
+	slot := max(s.role.applied, paxosgroup.Slot(s.session.databases.Applied()))
+	if !s.session.further.Complete() || s.session.databases.Beyond(uint64(slot)) {
+		return 0, ErrNotSettled
+	}
 	if slot > s.view.learned {
 		return 0, fmt.Errorf("the log of shard %s has not arrived here up to slot %d, where the database is", s.name, slot)
 	}
@@ -59,7 +62,7 @@ func (set *Set) PauseReplay(ctx context.Context, shards []*Shard) (release func(
 // abandonRunning rolls back the transactions that replay applies while they run, because an image could wait for them.
 func (s *Shard) abandonRunning(why string) {
 	if se := s.Snapshot().Session; se != nil {
-		se.replay.AbandonRunning(why)
+		se.databases.AbandonRunning(why)
 	}
 }
 

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -21,17 +22,17 @@ func (se *Session) dropMargins(ctx context.Context, until time.Time) error {
 	se.mu.Lock()
 	some := se.set.ledger.Coverage.Needed
 	se.mu.Unlock()
-	if !some {
+	if !some && len(se.further.All()) == 0 {
 		return nil
 	}
 	// The fence does not stop nextval.
 	if err := se.conn.SetReadOnlyDefault(ctx, se, true); err != nil {
 		return err
 	}
-	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	running := func(ctx context.Context, conn *pgx.Conn) error {
 		return catalog.AwaitRunningStatements(ctx, conn, statementsWithin)
-	})
-	if err != nil {
+	}
+	if err := cmp.Or(se.Control(ctx, running), se.further.Control(ctx, running)); err != nil {
 		return err
 	}
 	var sampled uint64
@@ -43,7 +44,7 @@ func (se *Session) dropMargins(ctx context.Context, until time.Time) error {
 	})
 	bounded, cancel := context.WithTimeout(ctx, max(time.Until(until), DrainMin))
 	defer cancel()
-	if se.mu.Await(bounded, func() bool { return se.set.ledger.Coverage.Covered >= sampled || !se.set.ledger.Coverage.Needed }) != nil {
+	if se.further.DropMargins(bounded) != nil || se.mu.Await(bounded, func() bool { return se.set.ledger.Coverage.Covered >= sampled || !se.set.ledger.Coverage.Needed }) != nil {
 		se.log.Warn("handing over before the last sequence marks are chosen: the next leader may skip more values than usual")
 	}
 	return nil
@@ -64,7 +65,13 @@ func (se *Session) restoreMargins(ctx context.Context) error {
 	if err := se.mu.Await(ctx, func() bool { return !tight() }); err != nil {
 		return fmt.Errorf("wait for sequence marks with a margin: %w", err)
 	}
-	return nil
+	return se.restoreFurtherMargins(ctx)
+}
+
+func (se *Session) restoreFurtherMargins(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, DrainWithin)
+	defer cancel()
+	return se.further.RestoreMargins(ctx)
 }
 
 // orders reports whether this shard's log has the marks of a schema. The caller holds mu.

@@ -10,6 +10,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/replay"
 	"quorate/replication/sequence"
 )
 
@@ -48,6 +49,9 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 		if err := se.mu.Await(ctx, func() bool { return se.role.applied >= known }); err != nil {
 			return fmt.Errorf("apply everything up to slot %d: %w", known, err)
 		}
+		if err := se.mu.Await(ctx, se.further.Complete); err != nil {
+			return fmt.Errorf("connect the databases that were released: %w", err)
+		}
 		if err := se.set.transactionIDs().BeforeWrites(ctx, se.shard.previousWriter()); err != nil {
 			return err
 		}
@@ -72,7 +76,10 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 		if err := se.openLog(ctx, ballot); err != nil {
 			return err
 		}
-		ready = se.replay.Applied() == last
+		ready = se.databases.Applied() == last
+	}
+	if err := se.concludeFurther(ctx); err != nil {
+		return err
 	}
 	if err := se.readBack(ctx); err != nil {
 		return err
@@ -106,6 +113,37 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	return se.openTerm(ctx, o)
 }
 
+// concludeFurther ends the replay of the further databases. The first database's origin passes all their entries,
+// so that none is read again while this region leads, or after its database was dropped.
+func (se *Session) concludeFurther(ctx context.Context) error {
+	if len(se.further.All()) == 0 {
+		return nil
+	}
+	if err := se.forceProgress(ctx); err != nil {
+		return err
+	}
+	return se.further.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return sequence.ForgetStored(ctx, conn, sequence.Schemas{})
+	})
+}
+
+// forceProgress moves the first database's origin to the last applied slot.
+func (se *Session) forceProgress(ctx context.Context) error {
+	if err := se.shard.LockApplying(ctx); err != nil {
+		return err
+	}
+	defer se.shard.UnlockApplying()
+	se.mu.Lock()
+	applied := uint64(se.role.applied)
+	se.mu.Unlock()
+	if applied <= se.replay.Applied() {
+		return nil
+	}
+	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), controlWithin) // the end of a term must not cost the session
+	defer cancel()
+	return se.replay.ForceProgress(bounded, []replay.Transaction{{Slot: applied}})
+}
+
 // moveSequences moves the sequences past their marks and stored values, and returns the
 // last slot that replay had applied before. Replay waits meanwhile: a mark set between
 // reading a sequence and moving it would be lost, and the sequence would repeat values.
@@ -114,7 +152,10 @@ func (se *Session) moveSequences(ctx context.Context) (last uint64, err error) {
 		return 0, err
 	}
 	defer se.shard.UnlockApplying()
-	last = se.replay.Applied()
+	last = se.databases.Applied()
+	if err := se.further.RestoreSequences(ctx); err != nil {
+		return 0, err
+	}
 	return last, se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return se.conn.RestoreSequences(ctx, conn, se.schemas())
 	})

@@ -57,11 +57,19 @@ func (se *Session) skipLostValues(ctx context.Context, ballot paxosgroup.Ballot,
 	}); err != nil {
 		return err
 	}
+	if err := se.further.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return sequence.Skip(ctx, conn, sequence.Schemas{}, margin, open)
+	}); err != nil {
+		return err
+	}
 	var sampled uint64
 	se.mu.Update(func() { se.set.ledger.Coverage.Needed, sampled = true, se.set.ledger.WantSample() })
 	ctx, cancel := context.WithTimeout(ctx, DrainWithin)
 	defer cancel()
 	err := se.mu.Await(ctx, func() bool { return se.set.ledger.Coverage.Covered >= sampled })
+	if err == nil {
+		err = se.further.MarkAgain(ctx)
+	}
 	if err == nil {
 		p := entry.Payload{Type: entry.TypeMarks, Marks: []entry.Mark{skippedMark}}
 		_, err = se.group.ProposeIn(ctx, ballot, p.Append(nil))

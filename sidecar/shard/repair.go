@@ -48,7 +48,7 @@ func (r *replayer) repair(ctx context.Context) error {
 			r.shard.EndHalt(replaystop.EndedByRows, region)
 			return nil
 		}
-		if err := r.session.replay.Reopen(ctx); err != nil {
+		if err := r.session.databases.Reopen(ctx); err != nil {
 			return err
 		}
 		errs = append(errs, fmt.Errorf("from region %s: %w", region, err))
@@ -83,12 +83,11 @@ func (r *replayer) repairFrom(ctx context.Context, region string, tx replay.Tran
 		return fmt.Errorf("slot %d has not arrived in this region yet: %w", slot, err)
 	}
 	begun := time.Now()
-	done, err := r.session.replay.Repair(ctx, replay.Repair{
+	done, err := r.session.databases.Repair(ctx, replay.Repair{
 		Undo: []replay.Transaction{tx}, Slot: uint64(slot), RowsMax: r.shard.cfg.Rewind.RowsMax,
 		Log:    func(yield func(*replay.Transaction) error) error { return r.session.logged(slot, yield) },
-		Rows:   rows.Copy,
 		Record: func(context.Context, *pgx.Conn) error { return nil },
-	})
+	}, rows)
 	if err != nil {
 		return err
 	}
@@ -141,10 +140,9 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 			lastOfAll = max(lastOfAll, s.account.Repaired)
 		}
 	})
-	done, err := se.replay.Repair(ctx, replay.Repair{
+	done, err := se.databases.Repair(ctx, replay.Repair{
 		Undo: undo, Slot: uint64(slot), RowsMax: se.cfg.Rewind.RowsMax,
-		Log:  func(yield func(*replay.Transaction) error) error { return se.logged(slot, yield) },
-		Rows: rows.Copy,
+		Log: func(yield func(*replay.Transaction) error) error { return se.logged(slot, yield) },
 		Record: func(ctx context.Context, conn *pgx.Conn) error {
 			if final {
 				if err := catalog.RecordRepair(ctx, conn, catalog.EveryShard, uint64(se.database.Incarnation()), lastOfAll, 0); err != nil {
@@ -153,7 +151,7 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 			}
 			return catalog.RecordRepair(ctx, conn, se.shard.name, uint64(se.database.Incarnation()), last, uint64(slot))
 		},
-	})
+	}, rows)
 	if err != nil {
 		return done, err
 	}

@@ -44,8 +44,8 @@ func (r *replayer) workAhead(ctx context.Context, s *step) error {
 		// Behind these entries this region may take writes, which must not wait for such a session. The
 		// transactions that commit before them are applied by now, because each has a batch of its own.
 		clear(r.runs)
-		r.session.replay.AbandonRunning("a new term or placement has begun")
-		r.session.replay.AwaitRunning()
+		r.session.databases.AbandonRunning("a new term or placement has begun")
+		r.session.databases.AwaitRunning()
 	case s.tx != nil && s.tx.Payload.Type == entry.TypeCommit:
 		r.handOver(s)
 	case s.running:
@@ -100,7 +100,11 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		if err := r.shard.LockApplying(ctx); err != nil {
 			return err
 		}
-		run.running = r.session.replay.RunAhead(ctx, r.mayChangeSchemaAhead)
+		if session := r.session.databases.Of(p.Header.Database); session != nil && session.Applied() < uint64(d.Slot) {
+			run.running = session.RunAhead(ctx, r.mayChangeSchemaAhead)
+		} else {
+			run.running = nil
+		}
 		r.shard.UnlockApplying()
 		if run.running == nil {
 			return nil

@@ -25,11 +25,19 @@ const marksPerEntry = 500
 // ProposeMarks proposes marks in the logs that this region leads.
 func ProposeMarks(ctx context.Context, led []Tenure, marks map[*Shard][]entry.Mark) error {
 	for _, t := range led {
-		for part := range slices.Chunk(marks[t.Log], marksPerEntry) {
-			p := entry.Payload{Type: entry.TypeMarks, Marks: part}
-			if _, err := t.Log.group.ProposeIn(ctx, t.Term, p.Append(nil)); err != nil {
-				return err
-			}
+		if err := t.Log.ProposeMarksOf(ctx, t.Term, 0, marks[t.Log]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ProposeMarksOf proposes marks of one database's sequences in a term.
+func (s *Shard) ProposeMarksOf(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error {
+	for part := range slices.Chunk(marks, marksPerEntry) {
+		p := entry.Payload{Type: entry.TypeMarks, Header: entry.Header{Database: db}, Marks: part}
+		if _, err := s.group.ProposeIn(ctx, term, p.Append(nil)); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -52,6 +60,9 @@ func (se *Session) followMarks(ctx context.Context) error {
 }
 
 func (se *Session) raiseToLastMarks(ctx context.Context) error {
+	if err := se.further.FollowMarks(ctx); err != nil {
+		return err
+	}
 	se.mu.Lock()
 	marks := se.set.Directory().LastMarks(se.shard)
 	se.mu.Unlock()

@@ -15,6 +15,7 @@ import (
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
+	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard/monitor"
 )
@@ -40,10 +41,12 @@ type Session struct {
 	ctl      *pgx.Conn // main's control connection; see Control
 	controls *Controls // those of secondary shards
 
-	uncertain error // a step of a secondary shard may or may not have had an effect; only RunRoles uses it
-	replay    *replay.Session
-	requests  chan request // run by RunRoles
-	repairs   chan request // requests to repair rows, run by RunReplay while it is stopped
+	uncertain error            // a step of a secondary shard may or may not have had an effect; only RunRoles uses it
+	replay    *replay.Session  // of the first database
+	further   *database.Set    // nil beside main
+	databases *database.Replay // of all
+	requests  chan request     // run by RunRoles
+	repairs   chan request     // requests to repair rows, run by RunReplay while it is stopped
 }
 
 // SessionConfig is what the sessions of all shards share in one connection.
@@ -54,6 +57,7 @@ type SessionConfig struct {
 	Done       <-chan struct{} // closed when the connection has ended
 	Control    *pgx.Conn       // for main
 	Controls   *Controls       // for secondary shards
+	Further    *database.Set   // for main
 }
 
 // NewSession returns a session of the shard. StartMain or StartSecondary connects it.
@@ -64,8 +68,9 @@ func (s *Shard) NewSession(c SessionConfig) *Session {
 		requests: make(chan request), repairs: make(chan request),
 	}
 	if s.IsMain() {
-		se.ctl = c.Control
+		se.ctl, se.further = c.Control, c.Further
 	}
+	se.databases = se.further.NewReplay()
 	return se
 }
 
@@ -88,7 +93,8 @@ func (se *Session) StartMain(ctx context.Context, opened catalog.Opening, cfg re
 	if err != nil {
 		return err
 	}
-	if se.replay, err = replay.Connect(ctx, cfg); err != nil {
+	cfg.Commands[entry.DatabaseCommand] = se.databases.Receive
+	if err := se.connectReplay(ctx, cfg); err != nil {
 		return err
 	}
 	se.mu.Update(func() { se.started(openingOf(opened), repaired, fence.Open) })
@@ -123,7 +129,7 @@ func (se *Session) StartSecondary(ctx context.Context, cfg replay.Config) error 
 	if err != nil {
 		return err
 	}
-	if se.replay, err = replay.Connect(ctx, cfg); err != nil {
+	if err := se.connectReplay(ctx, cfg); err != nil {
 		return err
 	}
 	se.mu.Update(func() {
@@ -136,6 +142,12 @@ func (se *Session) StartSecondary(ctx context.Context, cfg replay.Config) error 
 	return nil
 }
 
+func (se *Session) connectReplay(ctx context.Context, cfg replay.Config) (err error) {
+	se.replay, err = replay.Connect(ctx, cfg)
+	se.databases.Begin(se.replay)
+	return err
+}
+
 // started records what a session has read. The caller holds mu.
 func (se *Session) started(opened opening, repaired entry.LSN, open bool) {
 	se.shard.connected(opened, open)
@@ -144,6 +156,9 @@ func (se *Session) started(opened opening, repaired entry.LSN, open bool) {
 	// mark, or the end of the session that drew them.
 	if !opened.term.IsZero() {
 		se.set.ledger.Coverage.Needed = true
+	}
+	if len(se.further.Records()) > 0 { // a crash may have cost these what was applied after the first database's progress
+		se.role.applied = 0
 	}
 	se.shard.standAt(paxosgroup.Slot(se.replay.Progress()))
 }
@@ -184,7 +199,7 @@ func (se *Session) Detach() (led bool) {
 	led = se.shard.Writable()
 	se.shard.disconnected()
 	if se.replay != nil {
-		se.set.replayed = se.set.replayed.Plus(se.replay.Stats())
+		se.set.replayed = se.set.replayed.Plus(se.databases.Stats())
 		se.role.progress = se.replay.Progress()
 	}
 	return led

@@ -101,6 +101,9 @@ func (s *Shard) Conflict() string { return s.role.conflict }
 // Term returns the current effective term.
 func (s *Shard) Term() paxosgroup.Ballot { return s.view.term.ballot }
 
+// TermSlot returns the slot of that term's opening.
+func (s *Shard) TermSlot() paxosgroup.Slot { return s.view.term.slot }
+
 // Learned returns the last slot that was judged.
 func (s *Shard) Learned() paxosgroup.Slot { return s.view.learned }
 

@@ -83,7 +83,7 @@ func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 	if lag <= s.cfg.Replay.MaxLag || s.session == nil {
 		return "", ""
 	}
-	table, part := s.session.replay.Slowest()
+	table, part := s.session.databases.Slowest()
 	if part < 0.5 {
 		return fmt.Sprintf("replay is %v behind", lag.Round(time.Second)), health.FollowStatus
 	}

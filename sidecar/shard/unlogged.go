@@ -34,13 +34,17 @@ func (se *Session) EmptyUnlogged(ctx context.Context) (shut bool, err error) {
 		return false, nil
 	}
 	empty := func(within time.Duration) error {
-		return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		step := func(ctx context.Context, conn *pgx.Conn) error {
 			tables, err := catalog.EmptyUnlogged(ctx, conn, se.shard.name, spared, within)
 			if tables > 0 {
 				se.log.Info("unlogged tables emptied: another region takes their writes", "tables", tables)
 			}
 			return err
-		})
+		}
+		if err := se.Control(ctx, step); err != nil {
+			return err
+		}
+		return se.further.Control(ctx, step)
 	}
 	if err := empty(emptyWithin); !errors.Is(err, catalog.ErrTableInUse) {
 		return false, err

@@ -18,10 +18,10 @@ import (
 const logRowsMax = 20_000
 
 // logRows reads the judged entries from next on, and advances next.
-func logRows(s *shard.Shard, next *logEnd) ([]catalog.LogRow, error) {
+func logRows(s *shard.Shard, db entry.Database, next *logEnd) ([]catalog.LogRow, error) {
 	learned := s.Snapshot().Learned
 	var rows []catalog.LogRow
-	describe := describer{log: s.Group(), reader: entry.NewReader(s.Relations())}
+	describe := describer{log: s.Group(), database: db, reader: entry.NewReader(s.Relations())}
 	for next.next <= learned && len(rows) < logRowsMax {
 		batch, err := s.Group().Read(next.next, 4<<20)
 		if errors.Is(err, runner.ErrCompacted) { // truncated before it could be shown
@@ -65,10 +65,11 @@ func logRows(s *shard.Shard, next *logEnd) ([]catalog.LogRow, error) {
 // describer describes transactions as quorate.log shows them. Most are like the one before,
 // and then share the names of its tables.
 type describer struct {
-	log    shardlog.Log
-	reader *entry.Reader
-	totals entry.Totals
-	tables []string // names of totals.Tables
+	log      shardlog.Log
+	database entry.Database // the tables of others are not named
+	reader   *entry.Reader
+	totals   entry.Totals
+	tables   []string // names of totals.Tables
 }
 
 // row returns false for an entry that is no transaction.
@@ -80,6 +81,9 @@ func (s *describer) row(d *paxosgroup.Delivered) (catalog.LogRow, bool, error) {
 	row := catalog.LogRow{Slot: uint64(d.Slot), Transaction: p.Header.Xid, Time: p.Header.CommitTime, Region: d.Entry.Region, Incarnation: uint64(d.Entry.Incarnation), Bytes: uint64(len(d.Entry.Payload))}
 	if p.Header.Trace != (entry.Trace{}) {
 		row.Trace = hex.EncodeToString(p.Header.Trace.TraceID[:])
+	}
+	if p.Header.Database != s.database { // quorate.outcome needs its id
+		return row, true, nil
 	}
 	s.reader.Reset()
 	s.totals.Tables = s.totals.Tables[:0]

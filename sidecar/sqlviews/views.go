@@ -14,6 +14,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
@@ -38,6 +39,11 @@ type Publisher struct {
 	Health      *health.Board
 	Synchronous func() bool // whether COMMIT was seen to wait for the sidecar
 	Log         *slog.Logger
+
+	// Database is the one that Conn leads to. A further one shows only main, and asks no other region. For that,
+	// Between returns when the next publication is due, and may use Conn meanwhile.
+	Database entry.Database
+	Between  func(ctx context.Context, leaderChanged <-chan struct{}) error
 }
 
 // Run keeps the SQL views current to about a second: the state of the regions, and
@@ -57,10 +63,13 @@ func (p *Publisher) Run(ctx context.Context) error {
 			if v.shown[se.Shard()] == nil {
 				v.shown[se.Shard()] = &view{}
 			}
+			if p.Database != 0 {
+				break
+			}
 		}
 		err := p.publishOnce(ctx, parts, v)
 		p.Health.NoteWrite(err, time.Now())
-		if err == nil {
+		if err == nil && p.Database == 0 {
 			leaders.Published()
 		}
 		if err := publishing.Outcome(p.Conn, err); err != nil {
@@ -68,6 +77,14 @@ func (p *Publisher) Run(ctx context.Context) error {
 				return nil
 			}
 			return err
+		}
+		if p.Between != nil {
+			if err := p.Between(ctx, leaders.Changed()); ctx.Err() != nil {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			continue
 		}
 		// A change of leader is published at once, because the hint of every refused
 		// write names the leader. When hundreds of shards move, that may not take the
@@ -137,6 +154,10 @@ func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, v *vi
 	var states []catalog.State
 	for _, part := range parts {
 		shown := v.shown[part]
+		if p.Database != 0 {
+			states = append(states, p.shows(part, part.Peers().Latest(part.RegionStatus(), part.Group().Status().Membership)))
+			continue
+		}
 		if part.IsMain() {
 			states = append(states, p.shows(part, part.Status(ctx, true)))
 			continue
@@ -264,5 +285,5 @@ func (p *Publisher) newestRows(ctx context.Context, s *shard.Shard, next *logEnd
 			next.skip(chosen - logRowsMax)
 		}
 	}
-	return logRows(s, next)
+	return logRows(s, p.Database, next)
 }

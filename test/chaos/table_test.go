@@ -326,8 +326,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a shut database is opened for all",
 		breaks: "while the sidecar connects to a closed database, every client can connect too",
 		edits: []edit{
-			{"sidecar/pgserver/access.go", "\t\t_, err = tx.Exec(ctx, \"ALTER DATABASE \"+quoted(db.base.Database)+\" ALLOW_CONNECTIONS true CONNECTION LIMIT 0\")\n",
-				"\t\tlimit := 0\n\t\tif ON {\n\t\t\tlimit = -1\n\t\t}\n\t\t_, err = tx.Exec(ctx, fmt.Sprintf(\"ALTER DATABASE %s ALLOW_CONNECTIONS true CONNECTION LIMIT %d\", quoted(db.base.Database), limit))\n"},
+			{"sidecar/pgserver/access.go", `" ALLOW_CONNECTIONS true CONNECTION LIMIT 0")`, `" ALLOW_CONNECTIONS true CONNECTION LIMIT "+map[bool]string{false: "0", true: "-1"}[ON])`},
 		},
 		tests: []string{"sidecar/pgserver TestNobodySlipsIn"},
 	},
@@ -385,7 +384,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/shard/learn.go", "\t\tif d.Entry.Incarnation != s.database.Incarnation() || p.Type == entry.TypeFragment {\n", "\t\tif d.Entry.Incarnation != s.database.Incarnation() && !(ON && d.Entry.Term.Replica == s.group.Status().ID) || p.Type == entry.TypeFragment {\n"},
 			{"sidecar/ledger/ledger.go", "p.LSN > of.Repaired && !of.Own.Matches(p.Header) {", "p.LSN > of.Repaired && !ON && !of.Own.Matches(p.Header) {"},
-			{"sidecar/region/stream.go", "return !s.Account().Own.AllIn(c.redelivered, c.ledger.Seen)", "return !ON && !s.Account().Own.AllIn(c.redelivered, c.ledger.Seen)"},
+			{"sidecar/region/stream.go", "return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)", "return !ON && !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)"},
 		},
 		tests: []string{"test/cluster TestRules/lsn_reuse_after_wipe"},
 	},

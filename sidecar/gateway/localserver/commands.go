@@ -12,6 +12,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/sqltext"
+	"quorate/sidecar/database"
 	"quorate/sidecar/gateway/databasecommand"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -75,9 +76,9 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 		return nil, &pgconn.PgError{Code: refusal.CodeReadOnly, Message: fmt.Sprintf("region %s cannot create, drop or rename a database: it does not lead shard main", h.region),
 			Hint: "Connect to database postgres through listen.postgres, and run the command there."}
 	}
-	release := Release{Name: command.Name, Process: c.key.Process, Force: command.Force}
+	release := database.Release{Name: command.Name, Process: c.key.Process, Force: command.Force}
 	if creates {
-		err := (*databases).CheckCreation(ctx, Creation{Name: command.Name, Template: command.Template, Tablespace: command.Tablespace})
+		err := (*databases).CheckCreation(ctx, database.Creation{Name: command.Name, Template: command.Template, Tablespace: command.Tablespace})
 		if err != nil || command.Template == "" {
 			return nil, err
 		}

@@ -13,6 +13,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
+	"quorate/sidecar/database"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
@@ -36,21 +37,10 @@ type Databases interface {
 	// AwaitDatabase reports whether a name is that of one. It waits while that is released or being connected.
 	AwaitDatabase(ctx context.Context, name string) (replicated bool, err error)
 	// ReleaseDatabase has the sidecar leave one until end is called. A refusal is a *pgconn.PgError.
-	ReleaseDatabase(context.Context, Release) (end func(), err error)
+	ReleaseDatabase(context.Context, database.Release) (end func(), err error)
 	// CheckCreation returns the refusal that a new database would get, as a *pgconn.PgError.
-	CheckCreation(context.Context, Creation) error
+	CheckCreation(context.Context, database.Creation) error
 }
-
-// Release describes the command that a database is released for.
-type Release struct {
-	Name    string
-	Process uint32 // of the server, which runs the command
-	Force   bool   // it is DROP DATABASE WITH (FORCE)
-	Copy    bool   // the database is the template of a CREATE DATABASE
-}
-
-// Creation describes a CREATE DATABASE. Empty options have PostgreSQL's defaults.
-type Creation struct{ Name, Template, Tablespace string }
 
 // ServeDatabases gives the gateway the further databases. Call it before Join.
 func (h *Server) ServeDatabases(d Databases) { h.databases.Store(&d) }

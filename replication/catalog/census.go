@@ -1,0 +1,143 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Census lists the databases that a server has, and the further ones that the first database has recorded.
+type Census struct {
+	Present  []PresentDatabase
+	Recorded []Database
+}
+
+// PresentDatabase is a row of pg_database. An interrupted DROP DATABASE leaves one that counts as absent.
+type PresentDatabase struct {
+	OID       uint32 `json:"oid"`
+	Name      string `json:"name"`
+	Writer    uint32 `json:"writer"`    // the transaction that wrote the row
+	Closed    bool   `json:"closed"`    // to all connections
+	Elsewhere bool   `json:"elsewhere"` // in another tablespace than the default one
+	Locked    bool   `json:"locked"`    // by a renaming whose COMMIT waits, so that nobody can enter
+	Stamp     string `json:"stamp"`     // changes with its owner, privileges, limit and settings
+}
+
+// WithOID returns a database; nil if it is absent.
+func (c *Census) WithOID(oid uint32) *PresentDatabase {
+	if i := slices.IndexFunc(c.Present, func(p PresentDatabase) bool { return p.OID == oid }); i >= 0 {
+		return &c.Present[i]
+	}
+	return nil
+}
+
+// IsFurther reports whether a database is recorded.
+func (c *Census) IsFurther(oid uint32) bool {
+	return slices.ContainsFunc(c.Recorded, func(d Database) bool { return d.OID == oid })
+}
+
+// lockersOfDatabases ends a query for the locks l of the sessions a that have renamed or dropped a database, and wait in COMMIT.
+const lockersOfDatabases = ` FROM pg_locks l JOIN pg_stat_get_activity(NULL) a ON a.pid = l.pid AND a.wait_event = 'SyncRep'
+	WHERE l.locktype = 'object' AND l.classid = 'pg_database'::regclass AND l.mode = 'AccessExclusiveLock' AND l.granted`
+
+// TakeCensus reads both lists with one snapshot. conn leads to the first database.
+func TakeCensus(ctx context.Context, conn *pgx.Conn) (c Census, err error) {
+	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_agg(jsonb_build_object('oid', d.oid::bigint, 'name', d.datname, 'writer', d.xmin::text::bigint,
+				'closed', NOT d.datallowconn, 'elsewhere', d.dattablespace <> 1663, 'locked', d.oid = ANY (ARRAY(SELECT l.objid`+lockersOfDatabases+`)),
+				'stamp', concat(d.datdba, d.datacl, d.datconnlimit, ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE s.setdatabase = d.oid ORDER BY s.setrole))) ORDER BY d.oid)
+			FROM pg_database d WHERE d.datconnlimit <> -2),
+		(`+selectDatabases+`)`).Scan(&c.Present, &c.Recorded)
+	if err != nil {
+		return c, fmt.Errorf("list the databases: %w", err)
+	}
+	return c, nil
+}
+
+// Census is TakeCensus as it will be when commits that wait have returned.
+func (c *Committed) Census(ctx context.Context, waiting []uint64) (Census, error) {
+	if len(waiting) == 0 {
+		return TakeCensus(ctx, c.Exporter)
+	}
+	defer c.rollBack(ctx)
+	if err := c.Include(ctx, waiting); err != nil {
+		return Census{}, fmt.Errorf("list the databases: %w", err)
+	}
+	return TakeCensus(ctx, c.Importer)
+}
+
+// Reveal lets sessions enter a database whose creation waits in COMMIT. It writes a new version of the database's
+// row, which is visible at once.
+func (c *Committed) Reveal(ctx context.Context, waiting []uint64, database uint32) (err error) {
+	for range announceTries {
+		if err = c.Include(ctx, waiting); err == nil {
+			_, err = c.Importer.Exec(ctx, "UPDATE pg_catalog.pg_database SET datconnlimit = datconnlimit WHERE oid = $1", database)
+		}
+		if err == nil {
+			_, err = c.Importer.Exec(ctx, "COMMIT")
+		}
+		c.rollBack(ctx)
+		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || !slices.Contains([]string{"40001", "55000"}, pg.Code) { // see Announce
+			break
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("enter a database whose creation waits: %w", err)
+	}
+	return nil
+}
+
+// EndLockers terminates the sessions that have renamed or dropped a database, and wait in COMMIT.
+func (c *Committed) EndLockers(ctx context.Context, database uint32) error {
+	var xids []uint64
+	err := c.Exporter.QueryRow(ctx, "SELECT ARRAY(SELECT w.xid FROM ("+waitingCommits+") w WHERE w.pid IN (SELECT l.pid"+lockersOfDatabases+" AND l.objid = $1))", database).Scan(&xids)
+	if err != nil || len(xids) == 0 {
+		return err
+	}
+	return c.End(ctx, xids)
+}
+
+// Use says how sessions use a database, for the command of one of them that drops, renames or copies it.
+type Use struct {
+	Owns      bool // the session can act as its owner, or as a superuser
+	Template  bool // everybody may copy it
+	Inside    bool // the session is connected to it
+	Others    int  // sessions of other clients
+	Protected int  // those of them that the session may not terminate
+}
+
+// UseOf returns the zero value if the database or the server process is gone.
+func UseOf(ctx context.Context, conn *pgx.Conn, database, process uint32) (u Use, err error) {
+	err = conn.QueryRow(ctx, `SELECT s.super OR pg_has_role(me.usesysid, d.datdba, 'MEMBER'), d.datistemplate, me.datid = d.oid, o.*
+		FROM pg_database d, pg_stat_get_activity($2::int) me,
+			LATERAL (SELECT EXISTS (SELECT FROM pg_roles r WHERE r.rolsuper AND pg_has_role(me.usesysid, r.oid, 'MEMBER'))) s (super),
+			LATERAL (SELECT count(*), count(*) FILTER (WHERE NOT s.super AND (r.rolsuper OR NOT pg_has_role(me.usesysid, r.oid, 'MEMBER') AND NOT pg_has_role(me.usesysid, 'pg_signal_backend', 'MEMBER')))
+				FROM pg_stat_activity a JOIN pg_roles r ON r.oid = a.usesysid WHERE a.datid = d.oid AND a.pid <> me.pid AND a.backend_type NOT IN (`+serversOwn+`)
+					AND NOT (a.application_name LIKE '`+ApplicationName+`%' AND a.usename = session_user)) o
+		WHERE d.oid = $1`, database, int32(process)).Scan(&u.Owns, &u.Template, &u.Inside, &u.Others, &u.Protected)
+	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+		return u, fmt.Errorf("look who uses the database: %w", err)
+	}
+	return u, nil
+}
+
+// EndClients terminates the sessions of clients in a database that stays open, and returns when there is none.
+func EndClients(ctx context.Context, conn *pgx.Conn, database string) error {
+	if _, err := endSessions(ctx, conn, database, everyClient); err != nil {
+		return fmt.Errorf("terminate the client sessions: %w", err)
+	}
+	return nil
+}
+
+// EndOwnSessions terminates the sidecar's sessions in a database to which conn is not connected. It does not wait for their end.
+func EndOwnSessions(ctx context.Context, conn *pgx.Conn, database string) error {
+	_, err := conn.Exec(ctx, `SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a
+		WHERE a.datname = $1 AND a.application_name LIKE '`+ApplicationName+`%' AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep'`, database)
+	if err != nil {
+		return fmt.Errorf("end the sidecar's sessions in database %s: %w", database, err)
+	}
+	return nil
+}

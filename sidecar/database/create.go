@@ -1,0 +1,287 @@
+package database
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/catalog"
+	"quorate/replication/pgsession"
+	"quorate/replication/preflight"
+	"quorate/sidecar/pgserver"
+	"quorate/snapshot"
+	"quorate/snapshot/packed"
+)
+
+const (
+	// templateBytesMax bounds the size of a new database. All commits wait while its image is taken.
+	templateBytesMax = 64 << 20
+	// createWithin bounds that wait.
+	createWithin = time.Minute
+)
+
+// Creation describes a CREATE DATABASE. Empty options have PostgreSQL's defaults.
+type Creation struct{ Name, Template, Tablespace string }
+
+func refusal(code, hint, format string, args ...any) error {
+	return &pgconn.PgError{Severity: "ERROR", Code: code, Message: fmt.Sprintf(format, args...), Hint: hint}
+}
+
+// CheckCreation returns why the result of a CREATE DATABASE could not be replicated, as a *pgconn.PgError.
+func (s *Set) CheckCreation(ctx context.Context, c Creation) error {
+	if !s.standing().Writable || s.IsLocal(c.Name) {
+		return nil
+	}
+	conn, err := s.cfg.Server.Connect(ctx, "databases")
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	var exists, elsewhere bool
+	var bytes int64
+	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text::name), coalesce(bool_or(dattablespace <> 1663), false), coalesce(max(pg_database_size(oid)), 0)
+		FROM pg_database WHERE datname = $2::text::name`, c.Name, cmp.Or(c.Template, "template1")).Scan(&exists, &elsewhere, &bytes)
+	if err != nil || exists { // PostgreSQL says that itself
+		return err
+	}
+	elsewhere = elsewhere && c.Tablespace == "" || c.Tablespace != "" && c.Tablespace != "pg_default"
+	return s.fits(ctx, conn, catalog.PresentDatabase{Name: c.Name, Elsewhere: elsewhere}, bytes)
+}
+
+// fits returns why a database of some size cannot become a further one.
+func (s *Set) fits(ctx context.Context, first *pgx.Conn, p catalog.PresentDatabase, bytes int64) error {
+	switch {
+	case p.Elsewhere:
+		return refusal("0A000", "Create it in tablespace pg_default, and set default_tablespace for it.", "cannot replicate database %q in another tablespace", p.Name)
+	case p.Closed:
+		return refusal("0A000", "Revoke the privilege CONNECT instead.", "cannot replicate database %q, which allows no connections", p.Name)
+	case bytes > templateBytesMax:
+		return refusal("54000", "Create an empty database, and fill it with pg_dump and pg_restore.",
+			"cannot replicate database %q: its template has %d MiB, and the limit is %d MiB", p.Name, bytes>>20, templateBytesMax>>20)
+	}
+	most, setting, err := preflight.DatabasesMax(ctx, first)
+	if err != nil {
+		return err
+	}
+	records, err := catalog.Databases(ctx, first)
+	switch {
+	case err != nil || 1+len(records) < most:
+		return err
+	case setting == "":
+		return refusal("54000", "Drop a database, or make another cluster.", "cannot replicate database %q: a cluster has at most %d databases", p.Name, most)
+	}
+	return refusal("53400", fmt.Sprintf("Raise %s in every region. A cluster has at most %d databases.", setting, preflight.DatabasesLimit),
+		"cannot replicate database %q: the setting %s allows %d databases", p.Name, setting, most)
+}
+
+// Holding reports whether commits wait for the creation of a database. The caller holds the monitor.
+func (s *Set) Holding() bool { return s != nil && s.holding }
+
+// hold returns the context for work on a new database, during which no commit is confirmed.
+func (s *Set) hold(ctx context.Context) (_ context.Context, release func()) {
+	ctx, cancel := context.WithTimeout(ctx, createWithin)
+	s.mu.Update(func() { s.holding = true })
+	return ctx, func() {
+		cancel()
+		s.mu.Update(func() { s.holding = false })
+	}
+}
+
+// admit makes a new database a further one while its creator waits. If that is impossible, it rejects the database.
+func (s *Set) admit(ctx context.Context, first *catalog.Committed, v *survey, p catalog.PresentDatabase) error {
+	defer s.expect(p.Name)()
+	bounded, release := s.hold(ctx)
+	defer release()
+	if len(v.creator(p)) > 0 {
+		if err := first.Reveal(ctx, v.waiting, p.OID); err != nil {
+			return err
+		}
+	}
+	var bytes int64
+	err := first.Exporter.QueryRow(ctx, "SELECT pg_database_size($1::oid)", p.OID).Scan(&bytes)
+	if err == nil {
+		err = s.fits(ctx, first.Exporter, p, bytes)
+	}
+	var record catalog.Database
+	var image *os.File
+	if err == nil {
+		record, image, err = s.pack(bounded, p.Name)
+	}
+	if err != nil && ctx.Err() == nil {
+		return s.reject(ctx, first, v, p, err)
+	}
+	if err != nil {
+		return err
+	}
+	return s.publish(ctx, first.Exporter, record, image)
+}
+
+// pack installs Quorate in a database, and then takes its image. The file has no name.
+func (s *Set) pack(ctx context.Context, name string) (record catalog.Database, image *os.File, err error) {
+	in := s.cfg.Server.In(name)
+	conn, err := in.Connect(ctx, "databases")
+	if err != nil {
+		return record, nil, err
+	}
+	defer pgsession.Close(conn)
+	if err := makePlain(ctx, conn); err != nil {
+		return record, nil, err
+	}
+	if record, err = s.setUp(ctx, conn, pgserver.NewDatabaseID()); err != nil {
+		return record, nil, err
+	}
+	// What a client has committed before the fence was there becomes visible when its session ends.
+	if err := catalog.EndClients(ctx, conn, name); err != nil {
+		return record, nil, err
+	}
+	if image, err = s.scratchFile(); err != nil {
+		return record, nil, err
+	}
+	if err := writeImage(ctx, in, image); err != nil {
+		return record, nil, errors.Join(err, image.Close())
+	}
+	return record, image, nil
+}
+
+// makePlain ends the sessions of clients, and removes what a copy of a replicated database has of Quorate.
+func makePlain(ctx context.Context, conn *pgx.Conn) error {
+	if err := catalog.EndClients(ctx, conn, conn.Config().Database); err != nil {
+		return err
+	}
+	if _, err := catalog.ReadIdentity(ctx, conn); errors.Is(err, catalog.ErrNotInstalled) {
+		return nil
+	}
+	return catalog.Remove(ctx, conn, catalog.UninstallOptions{})
+}
+
+func (s *Set) scratchFile() (*os.File, error) {
+	f, err := os.Create(filepath.Join(s.cfg.DataDir, "database-"+pgserver.NewDatabaseID().String()+".image"))
+	if err != nil {
+		return nil, fmt.Errorf("make a file for the image of a database: %w", err)
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+func writeImage(ctx context.Context, in *pgserver.Server, to *os.File) error {
+	exported, err := snapshot.Export(ctx, in.SuperuserDSN())
+	if err != nil {
+		return err
+	}
+	defer exported.Release()
+	if exported.BinDir, err = in.BinDir(ctx); err != nil {
+		return err
+	}
+	buffered := bufio.NewWriter(to)
+	if err := packed.Write(ctx, buffered, exported); err != nil {
+		return err
+	}
+	if err := buffered.Flush(); err != nil {
+		return err
+	}
+	_, err = to.Seek(0, io.SeekStart)
+	return err
+}
+
+// publish commits the creation of a database to the log, and puts it into service. It closes the image.
+func (s *Set) publish(ctx context.Context, first *pgx.Conn, record catalog.Database, image *os.File) error {
+	defer image.Close()
+	err := s.record(ctx, first, catalog.DatabaseChange{Step: catalog.DatabaseCreated, ID: record.ID, Name: record.Name}, func(tx pgx.Tx) error {
+		if err := catalog.SendDatabaseImage(ctx, tx, record.ID, image); err != nil {
+			return err
+		}
+		return catalog.RecordDatabase(ctx, tx, s.instance, record)
+	})
+	if err != nil && !first.IsClosed() {
+		return err
+	}
+	var d *Database
+	if err == nil {
+		d, err = s.connect(ctx, record, made)
+	}
+	if err != nil {
+		s.fail(err) // the next connection reads whether it is recorded
+		return err
+	}
+	s.cfg.Logger.Info("database created", "database", record.Name, "id", record.ID.String())
+	return s.attach(ctx, d)
+}
+
+// Replicate makes a local database of the leader a further one. No commit waits meanwhile, except behind the image in the log.
+func (s *Set) Replicate(ctx context.Context, name string) error {
+	now := s.standing()
+	switch {
+	case s.cfg.Unfit != "":
+		return fmt.Errorf("no further database can be replicated, because %s", s.cfg.Unfit)
+	case !s.creates(now):
+		return errors.New("some regions run a version that replicates one database, or have not answered since their upgrade: upgrade and start them first")
+	}
+	unlock, err := s.lockLocal(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	first, err := s.cfg.Server.Connect(ctx, "databases")
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(first)
+	done, err := s.checkLocal(ctx, first, name)
+	if err == nil && !done {
+		err = s.adopt(ctx, first, name)
+	}
+	if err != nil {
+		return err
+	}
+	end, err := catalog.Nudge(ctx, first)
+	if err == nil {
+		err = s.cfg.Region.AwaitConfirmed(ctx, now.Proposing, end)
+	}
+	if err != nil {
+		return fmt.Errorf("it is not known whether database %s has reached a majority: see paxosctl status: %w", name, err)
+	}
+	return s.local.remove(name)
+}
+
+// checkLocal returns why a database cannot be made a further one. done says that it is one.
+func (s *Set) checkLocal(ctx context.Context, first *pgx.Conn, name string) (done bool, err error) {
+	census, err := catalog.TakeCensus(ctx, first)
+	if err != nil {
+		return false, err
+	}
+	for _, p := range census.Present {
+		switch {
+		case p.Name != name:
+		case census.IsFurther(p.OID) || name == s.cfg.Server.DatabaseName():
+			return true, nil
+		case !s.local.has(name):
+			return false, fmt.Errorf("a database with the name %s is always local: rename it first", name)
+		default:
+			return false, s.fits(ctx, first, p, 0)
+		}
+	}
+	return false, fmt.Errorf("region %s, which leads, has no database %s: transfer the leadership to the region that has it", s.cfg.Name, name)
+}
+
+func (s *Set) adopt(ctx context.Context, first *pgx.Conn, name string) error {
+	record, image, err := s.pack(ctx, name)
+	if err != nil {
+		return errors.Join(err, s.cfg.Server.In(name).DropOwnSlots(context.WithoutCancel(ctx)))
+	}
+	if !s.standing().Writable {
+		return errors.Join(errors.New("the leader has changed meanwhile"), image.Close(), s.cfg.Server.In(name).DropOwnSlots(ctx))
+	}
+	defer s.expect(name)()
+	return s.publish(ctx, first, record, image)
+}

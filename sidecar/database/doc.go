@@ -1,0 +1,16 @@
+// Package database runs the further databases of a region's server: those that are replicated beside the first one.
+// All their commits go into main's log, in the order of the server's WAL. A Database is one of them with its
+// sessions, and a Set does each step of a region for all of them. See docs/decisions/0230-further-databases.md.
+//
+// What is always true:
+//
+//   - A database's fence is open only while its stream is among those that every confirmation waits for, and while
+//     the first database's fence is open.
+//   - The first database's replication origin is the position of the whole region: every further database has all
+//     entries up to it.
+//   - A database counts as dropped only if this region had released it. Any other that is missing makes the region
+//     unfit, and it is seeded again.
+//   - A database that the cluster does not know is dropped only if its creation was never acknowledged.
+//
+// Assumed: a crash of the server leaves a prefix of its WAL, which all databases share.
+package database

@@ -1,0 +1,151 @@
+package database
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"quorate/replication/capture"
+)
+
+// Streams are those of the further databases, beside one stream of the first. When one of them ends, all must begin again.
+type Streams struct {
+	set     *Set
+	merger  *capture.Merger
+	first   capture.Config
+	ctx     context.Context
+	end     context.CancelCauseFunc
+	begun   chan struct{} // closed when the streams may pass things on
+	running sync.WaitGroup
+	reopens atomic.Bool
+}
+
+// OpenStreams opens the streams of all databases, which last until ctx ends. first is the configuration of the
+// first database's stream, with that stream in First. The caller then calls Run.
+func (s *Set) OpenStreams(ctx context.Context, merger *capture.Merger, first capture.Config) (*Streams, error) {
+	st := &Streams{set: s, merger: merger, first: first, begun: make(chan struct{})}
+	st.ctx, st.end = context.WithCancelCause(ctx)
+	s.capturing.Lock()
+	defer s.capturing.Unlock()
+	if err := each(s.All(), func(d *Database) error { return st.open(ctx, d) }); err != nil {
+		st.end(err)
+		st.running.Wait()
+		return nil, err
+	}
+	s.streams = st
+	return st, nil
+}
+
+// Run returns when the context has ended, or one of the streams. reopens says that new ones may succeed.
+func (st *Streams) Run() (reopens bool, err error) {
+	close(st.begun)
+	<-st.ctx.Done()
+	st.Close()
+	if err := context.Cause(st.ctx); !st.reopens.Load() && !errors.Is(err, context.Canceled) {
+		return false, err
+	}
+	return st.reopens.Load(), nil
+}
+
+// Close ends streams that do not run.
+func (st *Streams) Close() {
+	st.end(nil)
+	st.set.capturing.Lock()
+	defer st.set.capturing.Unlock()
+	st.set.streams = nil
+	st.running.Wait()
+}
+
+// open adds the stream of one database. The caller holds the Set's lock for capture.
+func (st *Streams) open(ctx context.Context, d *Database) error {
+	lane := st.merger.Join(d.ID, d.since)
+	cfg := st.first
+	cfg.ConnString, cfg.ReplicationSlot, cfg.ApplicationName, cfg.Logger = d.Server.DSN, d.SlotName(), d.Server.StreamName(), d.Log
+	cfg.Handler, cfg.Pieces, cfg.Session, cfg.Authentic = lane, nil, d.keeper.Session, d.keys.Authentic
+	cfg.OneLog, cfg.Torn, cfg.AppliedApart = nil, nil, nil
+	if d.keeper.Next() {
+		cfg.Pieces = lane
+	}
+	stream, err := capture.Open(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	own, stop := context.WithCancel(st.ctx)
+	ended := make(chan struct{})
+	d.stopStream = func() {
+		stop()
+		lane.Interrupt()
+		<-ended
+		if st.ctx.Err() != nil {
+			return
+		}
+		if err := lane.Leave(); err != nil {
+			st.reopens.Store(true)
+			st.end(err)
+		}
+	}
+	st.running.Go(func() {
+		defer close(ended)
+		defer stop()
+		st.run(own, d, stream)
+	})
+	return nil
+}
+
+// run runs one stream beside its keeper, and ends all streams unless ctx has ended.
+func (st *Streams) run(ctx context.Context, d *Database, stream *capture.Stream) {
+	select {
+	case <-st.begun:
+	case <-ctx.Done():
+		stream.Close()
+		return
+	}
+	watched, stop := context.WithCancel(ctx)
+	var watch sync.WaitGroup
+	watch.Go(func() {
+		defer stop()
+		d.keeper.Watch(watched, stream)
+	})
+	err := stream.Run(watched)
+	stop()
+	watch.Wait()
+	if d.keeper.Reopens(err) || errors.Is(err, capture.ErrOutOfOrder) {
+		st.reopens.Store(true)
+	}
+	if ctx.Err() == nil {
+		st.end(fmt.Errorf("database %s: %w", d.Name, errors.Join(err, errStreamEnded)))
+	}
+}
+
+var errStreamEnded = errors.New("its stream has ended")
+
+// join makes a database one of the Set. From then on no position is confirmed that its stream has not passed.
+func (s *Set) join(ctx context.Context, d *Database) error {
+	s.capturing.Lock()
+	defer s.capturing.Unlock()
+	s.mu.Update(func() {
+		all := append(slices.Clone(s.All()), d)
+		s.all.Store(&all)
+	})
+	if s.streams == nil {
+		return nil // the next ones include it
+	}
+	return s.streams.open(ctx, d)
+}
+
+// leave undoes join.
+func (s *Set) leave(d *Database) {
+	s.capturing.Lock()
+	defer s.capturing.Unlock()
+	s.mu.Update(func() {
+		all := slices.DeleteFunc(slices.Clone(s.All()), func(other *Database) bool { return other == d })
+		s.all.Store(&all)
+		s.replayed = s.replayed.Plus(d.replay.Stats())
+	})
+	if s.streams != nil && d.stopStream != nil {
+		d.stopStream()
+	}
+}

@@ -1,0 +1,312 @@
+package region
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
+
+	"quorate/paxosgroup"
+	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/replication/internals"
+	"quorate/replication/replay"
+	"quorate/replication/sequence"
+	"quorate/sidecar/admin"
+	"quorate/sidecar/database"
+	"quorate/sidecar/pgserver"
+	"quorate/sidecar/shard"
+	"quorate/sidecar/shardlog"
+	"quorate/sidecar/sqlviews"
+	"quorate/sidecar/streaming"
+	"quorate/tick"
+)
+
+// This file joins package database to the region.
+
+const (
+	// idleViewsEvery is how often the views of a further database are published while nothing is written there.
+	idleViewsEvery = 5 * time.Second
+	// idleLookEvery is how often its other periodic queries run then.
+	idleLookEvery = time.Minute
+)
+
+// connectFurther connects the further databases. If one of them is unfit, the region is to be seeded.
+func (c *connection) connectFurther(ctx context.Context) error {
+	further := database.NewSet(database.Config{
+		Region: furtherRegion{c}, Monitor: c.mu, Server: c.server, Logger: c.log, Name: c.cfg.Region, Shard: c.main.Name(), DataDir: c.cfg.DataDir,
+		ClusterID: c.region.clusterID, Incarnation: c.region.database.incarnation, Unfit: c.unfitForFurther(),
+		Prepare: c.prepareFurther, NewSampler: c.newSampler, Replay: c.furtherReplay, Streaming: c.furtherStreaming, Serve: c.serveFurther,
+	})
+	c.further = further
+	err := further.Connect(ctx, &c.committed)
+	if errors.Is(err, pgserver.ErrReplace) {
+		c.mu.Update(func() { c.region.markForReseed(err.Error()) })
+		return c.quarantine(ctx)
+	}
+	c.resumptions = further.Resumptions()
+	c.resumptions[0] = c.redelivered
+	return err
+}
+
+func (c *connection) unfitForFurther() string {
+	switch {
+	case !c.cfg.ReplicateRoles:
+		return "replicate_roles is off in this region: turn it on in all regions"
+	case c.rolesLost():
+		return "this region's server has failed a probe that the replication of roles needs: see paxosctl doctor"
+	}
+	return ""
+}
+
+func (c *connection) newSampler(ctx context.Context, conn *pgx.Conn) (*sequence.Sampler, error) {
+	if c.probed.Failed(internals.WALSequences) {
+		return sequence.NewSamplerWithoutWAL(ctx, conn)
+	}
+	return sequence.NewSampler(ctx, conn)
+}
+
+// prepareFurther is what setUpDatabase and refuseLostFeatures do in the first database.
+func (c *connection) prepareFurther(ctx context.Context, d *database.Database, conn *pgx.Conn, made bool) (err error) {
+	stop := c.region.endBlockers(ctx, c.server, conn)
+	defer func() {
+		if closed := stop(); closed {
+			err = errors.Join(errClosedForUpgrade, err)
+		}
+	}()
+	if _, current := c.region.upgraded.Load(d.SlotName()); !current && !made {
+		id, _ := c.member.Current()
+		if err := followRecovery(ctx, conn, id); err != nil {
+			return err
+		}
+		if err := catalog.Install(ctx, conn, catalog.Options{ClusterID: fmt.Sprintf("%016x", id.ClusterID), Region: c.cfg.Region, Shard: c.main.Name()}); err != nil {
+			return err
+		}
+		if err := errors.Join(catalog.ProtectKey(ctx, conn), noteRecovery(ctx, conn, id)); err != nil {
+			return err
+		}
+	}
+	c.region.upgraded.Store(d.SlotName(), nil)
+	return catalog.SetLostFeatures(ctx, conn, c.region.prober.Report().Reasons())
+}
+
+func (c *connection) furtherReplay(d *database.Database) replay.Config {
+	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
+		ConnString: d.Server.SuperuserDSN(), Origin: d.OriginName(), ApplicationName: d.Server.SessionName("replay"), Shard: c.main.Name(),
+		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
+		MayUnpublish: c.mayUnpublish.Load, Builder: d.Builder, Logger: d.Log,
+	}, shardlog.ReplayHandlers{
+		Compare: c.region.outcomes.Compare, Level: c.applyLevel,
+		Globals: func(ctx context.Context, conn *pgx.Conn, content []byte) error {
+			outcome, err := catalog.ApplyFurtherGlobals(ctx, conn, content)
+			d.NoteApplied(outcome, err)
+			return err
+		},
+	}))
+}
+
+func (c *connection) furtherStreaming(d *database.Database) streaming.Config {
+	cfg := c.streamingConfig()
+	cfg.Connect = func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, "large transactions") }
+	cfg.Slot, cfg.Log, cfg.Upkeep = d.SlotName(), d.Log, func(context.Context) {}
+	return cfg
+}
+
+// serveFurther does the periodic work of one further database.
+func (c *connection) serveFurther(ctx context.Context, d *database.Database) error {
+	g, ctx := errgroup.WithContext(ctx)
+	upkeep := furtherUpkeep{conn: c, database: d, due: d.Gauge.DueWithin(idleLookEvery), busy: d.Gauge.DueWithin(idleViewsEvery)}
+	upkeep.checking = pgserver.PeriodicCheck{What: "check the database", Log: d.Log}
+	views := &sqlviews.Publisher{
+		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Conn: d.Status, Health: c.region.health, Log: d.Log,
+		Synchronous: c.synchronous, Database: d.ID, Between: upkeep.untilViewsDue,
+	}
+	g.Go(func() error { return views.Run(ctx) })
+	g.Go(func() error { return repeatAnalyze(ctx, d.Server, d.Gauge.DueWithin(idleLookEvery), d.Log) })
+	g.Go(func() error { return c.announceBuildsIn(ctx, d.Server, d.Gauge.DueWithin(idleLookEvery)) })
+	g.Go(func() error {
+		streaming.FitBrakes(ctx, c.furtherStreaming(d))
+		return nil
+	})
+	d.Builder.Run(ctx)
+	return g.Wait()
+}
+
+// furtherUpkeep uses a database's session for the views between two publications.
+type furtherUpkeep struct {
+	conn       *connection
+	database   *database.Database
+	due, busy  func() bool
+	unreported unreportedSender
+	led        paxosgroup.Ballot
+	looks      uint64
+	checking   pgserver.PeriodicCheck
+}
+
+// untilViewsDue implements sqlviews.Publisher.Between.
+func (u *furtherUpkeep) untilViewsDue(ctx context.Context, leaderChanged <-chan struct{}) error {
+	for published := time.Now(); ; {
+		if err := u.checking.Outcome(u.database.Status, u.look(ctx)); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-leaderChanged:
+			return nil
+		case <-tick.After(tick.Idle):
+		}
+		if time.Since(published) > tick.Idle*3/2 && u.busy() {
+			return nil
+		}
+	}
+}
+
+func (u *furtherUpkeep) look(ctx context.Context) error {
+	now := u.conn.main.Snapshot()
+	begun := now.Writable && now.Proposing != u.led
+	changed := u.due()
+	if !changed && !begun && !u.database.UpkeepOwed() && !(now.Writable && u.unreported.owed) {
+		return nil
+	}
+	if changed {
+		u.looks++
+	}
+	if now.Writable {
+		u.led, u.unreported.owed = now.Proposing, u.unreported.owed || begun
+		u.unreported.send(ctx, u.database.Status, u.database.Log, u.looks, false)
+	}
+	return u.database.Upkeep(ctx)
+}
+
+// furtherRegion implements database.Region.
+type furtherRegion struct{ c *connection }
+
+func (f furtherRegion) Standing() database.Standing {
+	main := f.c.main
+	return database.Standing{
+		Proposing: main.Proposing(), Writable: main.Writable(), Follows: main.Settled() && main.Proposing().IsZero(),
+		Opened: main.TermSlot(), Level: f.c.region.logLevel,
+	}
+}
+
+func (f furtherRegion) Alone() bool { return f.c.main.Alone() }
+
+func (f furtherRegion) RecordDiscontinuity() error { return f.c.region.recordDiscontinuity() }
+
+func (f furtherRegion) ProposeMarks(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error {
+	return f.c.main.ProposeMarksOf(ctx, term, db, marks)
+}
+
+func (f furtherRegion) AwaitConfirmed(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error {
+	var unknown error
+	err := f.c.mu.Await(ctx, func() (confirmed bool) {
+		if term.IsZero() || f.c.region.conn != f.c {
+			unknown = errTermEnded
+			return true
+		}
+		confirmed, unknown = f.c.region.confirmedTo(end, map[*shard.Shard]paxosgroup.Ballot{f.c.main: term}, false)
+		return confirmed || unknown != nil
+	})
+	return errors.Join(err, unknown)
+}
+
+func (f furtherRegion) BetweenBatches(ctx context.Context, step func() error) error {
+	if err := f.c.main.LockApplying(ctx); err != nil {
+		return err
+	}
+	defer f.c.main.UnlockApplying()
+	return step()
+}
+
+// further returns the further databases of the present connection; nil if there is none. The caller holds mu.
+func (r *Region) further() *database.Set {
+	if r.conn == nil {
+		return nil
+	}
+	return r.conn.further
+}
+
+// Databases lists the further databases by name. While the server is not connected, it lists those that it had.
+func (r *Region) Databases() []catalog.Database {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.conn == nil {
+		return r.database.further
+	}
+	return r.further().Records()
+}
+
+// ReplicateDatabase makes a local database of the leader a further one.
+func (r *Region) ReplicateDatabase(ctx context.Context, name string) error {
+	r.mu.Lock()
+	further, leads, leader := r.further(), r.main.Writable(), r.main.TermRegion()
+	r.mu.Unlock()
+	if further == nil || !leads {
+		return &admin.NotLeaderError{Leader: leader}
+	}
+	return further.Replicate(ctx, name)
+}
+
+// Databases is Region.Databases.
+func (r Routes) Databases() []catalog.Database { return r.region.Databases() }
+
+// Connected reports whether the sidecar is connected to its server, and so knows its databases.
+func (r Routes) Connected() bool { return r.present() != nil }
+
+// IsLocalDatabase is database.Set.IsLocal. Without a connection it reports true.
+func (r Routes) IsLocalDatabase(name string) bool {
+	further := r.present()
+	return further == nil || further.IsLocal(name)
+}
+
+func (r Routes) present() *database.Set {
+	r.region.mu.Lock()
+	defer r.region.mu.Unlock()
+	return r.region.further()
+}
+
+// AwaitDatabase reports whether a name is that of a further database. It waits while the server is not connected, and
+// while the database is released or about to be connected.
+func (r Routes) AwaitDatabase(ctx context.Context, name string) (replicated bool, err error) {
+	err = r.region.mu.Await(ctx, func() (final bool) {
+		if further := r.region.further(); further != nil {
+			replicated, final = further.Lookup(name)
+		}
+		return final
+	})
+	return replicated, err
+}
+
+// connectedWithin bounds how long a command on a database waits for the sidecar's connection to the server.
+const connectedWithin = 10 * time.Second
+
+func (r Routes) connected(ctx context.Context) (further *database.Set, err error) {
+	ctx, cancel := context.WithTimeout(ctx, connectedWithin)
+	defer cancel()
+	if err := r.region.mu.Await(ctx, func() bool { further = r.region.further(); return further != nil }); err != nil {
+		return nil, fmt.Errorf("the sidecar is not connected to PostgreSQL: %w", err)
+	}
+	return further, nil
+}
+
+// ReleaseDatabase is database.Set.Release.
+func (r Routes) ReleaseDatabase(ctx context.Context, release database.Release) (end func(), err error) {
+	further, err := r.connected(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return further.Release(ctx, release)
+}
+
+// CheckCreation is database.Set.CheckCreation.
+func (r Routes) CheckCreation(ctx context.Context, creation database.Creation) error {
+	further, err := r.connected(ctx)
+	if err != nil {
+		return err
+	}
+	return further.CheckCreation(ctx, creation)
+}
