@@ -206,6 +206,7 @@ func (b *backend) register(server *grpc.Server) {
 	adminpb.RegisterReplayServer(server, &control.ReplayService{Name: b.cfg.Region, Serving: partOf(b, func(p *parts) control.Region {
 		return control.Region{Shards: p.region.Shards(), Stoppages: p.region.Stoppages(), AskSeeding: p.region.AskSeeding}
 	})})
+	adminpb.RegisterDatabasesServer(server, &control.DatabasesService{Serving: partOf(b, func(p *parts) control.Databases { return p.region })})
 	archiverpb.RegisterBackupsServer(server, &archiver.Service{Serving: partOf(b, func(p *parts) *archiver.Archiver { return p.archiver })})
 	slotspb.RegisterReplicationSlotsServer(server, &replicationslots.OperatorService{Serving: partOf(b, func(p *parts) *replicationslots.Service { return p.slots })})
 	controlpb.RegisterShardChangesServer(server, &control.ChangeService{Serving: partOf(b, func(p *parts) *control.Placer { return p.placer })})

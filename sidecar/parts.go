@@ -60,6 +60,9 @@ func (p *process) newParts(c shard.Config) *parts {
 	patrolling := patrol.New(patrol.Config{Region: p.cfg, ClusterID: c.ClusterID, Shards: shards, Database: r, Doubt: p.gateway.Local().Doubt(),
 		Comparer: comparer, Registry: p.registry, Logger: p.log})
 	shards.AddToStatus(patrolling.AddToStatus)
+	if p.db != nil {
+		shards.AddToStatus(func(_ string, s *admin.RegionStatus) { s.Databases = control.DatabaseNames(p.db.DatabaseName(), r) })
+	}
 	r.Health().AddSource(patrolling.ReportHealth)
 	return &parts{
 		cfg: p.cfg, clusterID: c.ClusterID, region: r, main: shards.Main(), feed: feed,

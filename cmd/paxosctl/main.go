@@ -67,6 +67,7 @@ func newRootCommand() *cobra.Command {
 		leaderCommand(&a),
 		memberCommand(&a),
 		clusterCommand(&a),
+		databaseCommand(&a),
 		shardCommand(&a),
 		historyCommand(&a),
 		slotCommand(&a),

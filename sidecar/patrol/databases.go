@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/verify"
+	"quorate/sidecar/compare"
 	"quorate/sidecar/compare/verifypb"
 )
 
@@ -34,12 +35,12 @@ const (
 )
 
 // openReader opens a Reader for a short time. A standing connection would be in the way of seeding and repair.
-func (p *Patrol) openReader(ctx context.Context) (*verify.Reader, error) {
+func (p *Patrol) openReader(ctx context.Context, further string) (*verify.Reader, error) {
 	session := p.cfg.Shards.Main().Snapshot().Session
 	if session == nil {
 		return nil, errors.New("its PostgreSQL is not connected")
 	}
-	return verify.NewReader(ctx, func(ctx context.Context) (*pgx.Conn, error) { return session.Server().Connect(ctx, "verify") })
+	return verify.NewReader(ctx, func(ctx context.Context) (*pgx.Conn, error) { return compare.Connect(ctx, session.Server(), further) })
 }
 
 func (p *Patrol) awaitFresh(ctx context.Context) error {
@@ -67,9 +68,10 @@ func (p *Patrol) readAll(ctx context.Context, r *verify.Reader, parts []verify.P
 // liveDatabases implements databases. Only Look may be called by several goroutines, each for another region than
 // this one.
 type liveDatabases struct {
-	patrol *Patrol
-	reader *verify.Reader // nil: not open
-	took   time.Duration  // by the longest reading here in this turn
+	patrol   *Patrol
+	reader   *verify.Reader // nil: not open
+	readerIn string         // its further database
+	took     time.Duration  // by the longest reading here in this turn
 
 	mu    sync.Mutex
 	spent map[string]time.Duration // by region
@@ -102,15 +104,20 @@ func (d *liveDatabases) Spent() (longest time.Duration) {
 	return longest
 }
 
-// here reads this region's database.
-func (d *liveDatabases) here(ctx context.Context, read func(context.Context, *verify.Reader) error) (err error) {
+// here reads a further database of this region, or its first one.
+func (d *liveDatabases) here(ctx context.Context, further string, read func(context.Context, *verify.Reader) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, readWithin)
 	defer cancel()
 	began := time.Now()
+	if d.reader != nil && d.readerIn != further {
+		d.reader.Close()
+		d.reader = nil
+	}
 	if d.reader == nil {
-		if d.reader, err = d.patrol.openReader(ctx); err != nil {
+		if d.reader, err = d.patrol.openReader(ctx, further); err != nil {
 			return err
 		}
+		d.readerIn = further
 	}
 	err = read(ctx, d.reader)
 	d.took = max(d.took, time.Since(began))
@@ -122,8 +129,15 @@ func (d *liveDatabases) here(ctx context.Context, read func(context.Context, *ve
 	return err
 }
 
-func (d *liveDatabases) Tables(ctx context.Context) (tables []verify.Table, err error) {
-	err = d.here(ctx, func(ctx context.Context, r *verify.Reader) error {
+func (d *liveDatabases) Further() (names []string) {
+	for _, one := range d.patrol.cfg.Database.Databases() {
+		names = append(names, one.Name)
+	}
+	return names
+}
+
+func (d *liveDatabases) Tables(ctx context.Context, further string) (tables []verify.Table, err error) {
+	err = d.here(ctx, further, func(ctx context.Context, r *verify.Reader) error {
 		tables, err = r.Tables(ctx)
 		return err
 	})
@@ -131,7 +145,7 @@ func (d *liveDatabases) Tables(ctx context.Context) (tables []verify.Table, err 
 }
 
 func (d *liveDatabases) Next(ctx context.Context, t verify.Table, after []string, rowsMax int) (p verify.Part, err error) {
-	err = d.here(ctx, func(ctx context.Context, r *verify.Reader) error {
+	err = d.here(ctx, t.Database, func(ctx context.Context, r *verify.Reader) error {
 		p, err = r.Next(ctx, t, after, rowsMax)
 		return err
 	})
@@ -144,7 +158,7 @@ func (d *liveDatabases) Look(ctx context.Context, region string, parts ...verify
 		if err := d.patrol.awaitFresh(ctx); err != nil { // other regions may lead shards
 			return nil, err
 		}
-		err = d.here(ctx, func(ctx context.Context, r *verify.Reader) error {
+		err = d.here(ctx, parts[0].In(), func(ctx context.Context, r *verify.Reader) error {
 			readings, err = d.patrol.readAll(ctx, r, parts)
 			return err
 		})
@@ -190,8 +204,8 @@ func plainly(err error) error {
 
 func (d *liveDatabases) Decide(ctx context.Context, p verify.Part) (leader string, regions []*verifypb.RegionResult, err error) {
 	log := d.patrol.cfg.Shards.Main().Name()
-	if p.Table != nil {
-		err = d.here(ctx, func(ctx context.Context, r *verify.Reader) error {
+	if p.Table != nil && p.In() == "" {
+		err = d.here(ctx, "", func(ctx context.Context, r *verify.Reader) error {
 			log, err = r.Log(ctx, p.Table)
 			return err
 		})

@@ -23,6 +23,7 @@ type fake struct {
 	self     string
 	leader   string // of the log that decides
 	tables   []verify.Table
+	further  []string
 	rows     map[string]map[string]map[string]string // by region, table and key
 	servers  map[string]int
 	releases map[string]string
@@ -80,14 +81,14 @@ func (f *fake) write(table, key, value string) {
 
 func (f *fake) list(region string, p verify.Part) (each []verify.Row) {
 	if p.Table == nil {
-		for _, name := range slices.Sorted(maps.Keys(f.rows[region][definitions])) {
-			if digest := f.rows[region][definitions][name]; p.Names == nil || slices.Contains(p.Names, name) {
+		for _, name := range slices.Sorted(maps.Keys(f.rows[region][p.In()+definitions])) {
+			if digest := f.rows[region][p.In()+definitions][name]; p.Names == nil || slices.Contains(p.Names, name) {
 				each = append(each, verify.Row{Key: []string{"relation", name}, Digest: digest, Portable: digest})
 			}
 		}
 		return each
 	}
-	rows := f.rows[region][p.Table.Name]
+	rows := f.rows[region][p.In()+p.Table.Name]
 	for k, v := range rows {
 		if (p.After == nil || k > p.After[0]) && (p.Through == nil || k <= p.Through[0]) {
 			each = append(each, verify.Row{Key: []string{k}, Digest: v})
@@ -111,7 +112,10 @@ func (f *fake) charge(region string) {
 	}
 }
 
-func (f *fake) Tables(context.Context) ([]verify.Table, error) { return f.tables, nil }
+func (f *fake) Further() []string { return f.further }
+
+// Tables returns the same ones for each database. The rows of a further one are under its name and the table's.
+func (f *fake) Tables(context.Context, string) ([]verify.Table, error) { return f.tables, nil }
 
 func (f *fake) Next(_ context.Context, t verify.Table, after []string, rowsMax int) (verify.Part, error) {
 	f.charge(f.self)
@@ -138,6 +142,9 @@ func (f *fake) Look(_ context.Context, region string, parts ...verify.Part) (rea
 		return nil, errors.New("it does not answer")
 	}
 	for _, p := range parts {
+		if p.In() != parts[0].In() {
+			panic("parts of two databases")
+		}
 		f.charge(region)
 		each := f.list(region, p)
 		readings = append(readings, verify.Reading{Count: int64(len(each)), Digest: total(each), Each: each, Server: f.servers[region], Release: f.releases[region], Unsettled: f.invalid[region]})

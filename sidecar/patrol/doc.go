@@ -1,6 +1,6 @@
 // Package patrol has the cluster compare itself. The region that leads main compares the definitions of all
-// objects after each change, and all rows in one pass after the other. It reads its own database, and asks each
-// other region to read the same once that shows all acknowledged commits.
+// objects after each change, and all rows in one pass after the other. It reads its own databases, one after the other,
+// and asks each other region to read the same once that shows all acknowledged commits.
 //
 // Invariants:
 //

@@ -31,10 +31,13 @@ const (
 
 // databases are those of all regions, as the region that leads main reaches them.
 type databases interface {
+	// Further returns the names of the further databases. The first database has the empty name here.
+	Further() []string
 	// Tables and Next are those of a verify.Reader in this region.
-	Tables(ctx context.Context) ([]verify.Table, error)
+	Tables(ctx context.Context, further string) ([]verify.Table, error)
 	Next(ctx context.Context, t verify.Table, after []string, rowsMax int) (verify.Part, error)
 	// Look returns a Reading for each part, which shows all commits that were acknowledged before the call.
+	// There is at least one part, and all are of one database.
 	Look(ctx context.Context, region string, parts ...verify.Part) ([]verify.Reading, error)
 	// Decide is that of compare.Comparer, in the log that the part belongs to.
 	Decide(ctx context.Context, p verify.Part) (leader string, regions []*verifypb.RegionResult, err error)
@@ -225,23 +228,23 @@ func sides(leader string, results []*verifypb.RegionResult, differs func(*verify
 	return same, differing
 }
 
-// schema judges the definitions of all objects in some regions. known is the finding about them, or nil.
-func (j *judge) schema(ctx context.Context, regions []string, known *Finding) (*Finding, error) {
-	all, names, gap, err := j.survey(ctx, regions)
+// schema judges the definitions of all objects of one database in some regions. known is the finding about them, or nil.
+func (j *judge) schema(ctx context.Context, further string, regions []string, known *Finding) (*Finding, error) {
+	all, names, gap, err := j.survey(ctx, further, regions)
 	if err != nil {
 		return nil, err
 	}
 	if known != nil && known.Suspected == j.summaryOfObjects(all) {
 		return known, nil
 	}
-	p := verify.Part{Kind: verify.Objects, Names: names}
+	p := verify.Part{Kind: verify.Objects, Database: further, Names: names}
 	if err := j.rounds(ctx, p, all); err != nil {
 		return nil, err
 	}
 	if len(all) == 0 {
 		return nil, gap
 	}
-	found := &Finding{Suspected: j.summaryOfObjects(all)}
+	found := &Finding{Database: further, Suspected: j.summaryOfObjects(all)}
 	if known != nil && known.Suspected == found.Suspected {
 		return known, nil
 	}
@@ -278,14 +281,14 @@ func (j *judge) schema(ctx context.Context, regions []string, known *Finding) (*
 
 // survey reads all definitions once in each region. It returns the first objects that differ, with their names. gap
 // says why the regions need not be equal even if these objects are.
-func (j *judge) survey(ctx context.Context, regions []string) (all suspicions, names []string, gap, err error) {
-	own, err := j.read(ctx, j.self, verify.Part{Kind: verify.Objects})
+func (j *judge) survey(ctx context.Context, further string, regions []string) (all suspicions, names []string, gap, err error) {
+	own, err := j.read(ctx, j.self, verify.Part{Kind: verify.Objects, Database: further})
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	all = suspicions{}
 	for _, region := range regions {
-		theirs, err := j.read(ctx, region, verify.Part{Kind: verify.Objects, Digest: own.Digest})
+		theirs, err := j.read(ctx, region, verify.Part{Kind: verify.Objects, Database: further, Digest: own.Digest})
 		if err != nil {
 			return nil, nil, nil, err
 		}

@@ -98,7 +98,8 @@ func (w *walker) passOver(p verify.Part) {
 	}
 }
 
-// nextRanges reads the next ranges in this region. It stops at a table that it cannot read, and returns that.
+// nextRanges reads the next ranges in this region, all in one database. It stops at a table that it cannot read, and
+// returns that.
 func (w *walker) nextRanges(ctx context.Context) (parts []verify.Part, failed *verify.Table, err error) {
 	var at int
 	var after []string
@@ -112,6 +113,9 @@ func (w *walker) nextRanges(ctx context.Context) (parts []verify.Part, failed *v
 		}
 	}
 	for began := time.Now(); at < len(w.tables) && len(parts) < stepRanges && time.Since(began) < stepTime; {
+		if len(parts) > 0 && parts[0].In() != w.tables[at].Database {
+			break
+		}
 		if after == nil || w.rowsMax == 0 {
 			w.rowsMax = rowsFirst
 		}

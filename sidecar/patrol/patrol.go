@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/compare"
 	"quorate/sidecar/compare/verifypb"
@@ -37,8 +38,9 @@ const (
 	leadershipEvery = time.Second
 )
 
-// Database is this region's.
+// Database is this region's first one.
 type Database interface {
+	Databases() []catalog.Database // the further ones
 	SchemaChanges() uint64
 	RolesNotApplied() string
 }

@@ -30,7 +30,18 @@ func (f *Finding) String() string {
 	case f.Role != "":
 		what = "roles or settings (" + f.Role + ")"
 	}
+	if further := f.further(); further != "" {
+		what += " (database " + further + ")"
+	}
 	return fmt.Sprintf("%s in %s are not those in %s", what, strings.Join(f.Differing, ", "), strings.Join(f.Same, ", "))
+}
+
+// further returns the name of the finding's database, unless that is the first.
+func (f *Finding) further() string {
+	if f.Table != nil {
+		return f.Table.Database
+	}
+	return f.Database
 }
 
 // wayOut is the command to type. Which side is right is the operator's decision.
@@ -39,6 +50,9 @@ func (f *Finding) wayOut() string {
 		return "journalctl -u quorate --since -10min # on the machine of " + f.Differing[0] + ": says why; the region tries again when the cause is gone"
 	}
 	command, remedy := "paxosctl verify", "paxosctl replay seed --region REGION on the machine of each region that is wrong"
+	if further := f.further(); further != "" {
+		command += " --database=" + strings.TrimPrefix(shellWord(further), "-- ")
+	}
 	if f.Table != nil {
 		command += " " + shellWord(f.Table.String())
 		if len(f.Table.Key) > 0 {

@@ -3,6 +3,7 @@ package patrol
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -35,6 +36,9 @@ func (s service) Look(ctx context.Context, r *verifypb.LookRequest) (*verifypb.L
 	if err := json.Unmarshal(r.Parts, &parts); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
+	if len(parts) == 0 || slices.ContainsFunc(parts, func(part verify.Part) bool { return part.In() != parts[0].In() }) {
+		return nil, status.Error(codes.InvalidArgument, "the parts of one call must be of one database")
+	}
 	if p.cfg.Shards.Main().Snapshot().Session == nil {
 		return nil, status.Error(codes.FailedPrecondition, "its database is out of service")
 	}
@@ -42,7 +46,10 @@ func (s service) Look(ctx context.Context, r *verifypb.LookRequest) (*verifypb.L
 		return nil, status.Error(codes.FailedPrecondition, "its replay is behind, or stopped")
 	}
 	began := time.Now()
-	reader, err := p.openReader(ctx)
+	reader, err := p.openReader(ctx, parts[0].In())
+	if err != nil && parts[0].In() != "" {
+		return nil, status.Errorf(codes.FailedPrecondition, "it cannot enter database %s", parts[0].In())
+	}
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, "its PostgreSQL does not answer")
 	}

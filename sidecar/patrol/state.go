@@ -35,7 +35,7 @@ type State struct {
 	Findings []Finding `json:"findings,omitempty"`
 }
 
-// Pass is one comparison of everything: the definitions, then the tables in the order of their names.
+// Pass is one comparison of everything: the definitions, then the tables in the order of their databases and names.
 type Pass struct {
 	Began   time.Time     `json:"began"`
 	Schema  bool          `json:"schema,omitempty"` // the definitions are done
@@ -58,11 +58,12 @@ func (p *Pass) leaveOut(what string, why error) {
 
 // Finding is a difference: in the rows of Table, in the definitions of Objects, or in a Role.
 type Finding struct {
-	Table   *verify.Table `json:"table,omitempty"`
-	After   []string      `json:"after,omitempty"` // the range in which it was found
-	Through []string      `json:"through,omitempty"`
-	Objects []string      `json:"objects,omitempty"` // each with its kind
-	Role    string        `json:"role,omitempty"`
+	Table    *verify.Table `json:"table,omitempty"`
+	After    []string      `json:"after,omitempty"` // the range in which it was found
+	Through  []string      `json:"through,omitempty"`
+	Objects  []string      `json:"objects,omitempty"`  // each with its kind
+	Database string        `json:"database,omitempty"` // of Objects, unless it is the first
+	Role     string        `json:"role,omitempty"`
 
 	Same      []string `json:"same"`                // the leader at that time, then the regions that agree with it
 	Differing []string `json:"differing"`           // the regions that do not
@@ -81,12 +82,20 @@ func (f *Finding) subject() string {
 	case f.Role != "":
 		return rolesSubject(f.Differing[0])
 	}
-	return schemaSubject
+	return schemaSubject + in(f.Database)
 }
 
 const schemaSubject = "the definitions"
 
-func tableSubject(t *verify.Table) string { return "table " + t.String() }
+func tableSubject(t *verify.Table) string { return "table " + t.String() + in(t.Database) }
+
+// in names a further database after one of its objects.
+func in(further string) string {
+	if further == "" {
+		return ""
+	}
+	return " in database " + further
+}
 
 func rolesSubject(region string) string { return "the roles of " + region }
 

@@ -1,8 +1,10 @@
 package patrol
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -54,6 +56,7 @@ type walker struct {
 
 	tables     []verify.Table // sorted; nil: they must be listed
 	tablesSeen uint64         // the count of schema changes before they were listed
+	tablesOf   []string       // the databases then
 	rowsMax    int            // for the next range of the pass's table
 	judged     string         // the subject of the pass's last finding: a table is locked once in a pass
 	failures   int            // turns in which the pass has not got past its place
@@ -115,27 +118,51 @@ func (w *walker) watchRoles(a attendance) {
 	w.rolesSince = since
 }
 
-// compareSchema returns why it has no result.
+// compareSchema compares the definitions in all databases. It returns why one of them has no result.
 func (w *walker) compareSchema(ctx context.Context, a attendance, paying *budget) error {
-	changes, known := w.all.SchemaChanges(), w.state.finding(schemaSubject)
-	found, err := w.schema(ctx, a.present(), known)
+	changes, names := w.all.SchemaChanges(), w.databaseNames()
+	for _, f := range slices.Clone(w.state.Findings) {
+		if !slices.Contains(names, f.Database) { // it was dropped or renamed
+			w.state.withdraw(f.subject())
+		}
+	}
+	var failed, gap error
+	differs := false
+	for _, further := range names {
+		subject := schemaSubject + in(further)
+		known := w.state.finding(subject)
+		found, err := w.schema(ctx, further, a.present(), known)
+		if err != nil && further != "" {
+			err = fmt.Errorf("database %s: %w", further, err)
+		}
+		if err != nil && !errors.Is(err, errOtherMajor) {
+			failed = cmp.Or(failed, err)
+			continue
+		}
+		if gap = cmp.Or(gap, err); found != nil {
+			differs = true
+			w.state.record(*found)
+		} else if known != nil && a.hears(known) {
+			w.state.withdraw(subject)
+		}
+	}
 	spent := w.all.Spent()
 	paying.spend(spent)
-	if err != nil && !errors.Is(err, errOtherMajor) {
-		return err
+	if failed != nil {
+		return failed
 	}
 	w.schemaSeen, w.schemaDue = changes, time.Now().Add(max(min(schemaApart, w.every), schemaRest*spent))
-	if found != nil {
+	if differs {
 		w.schemaDue = time.Time{} // so that the alarm ends soon after seeding
-		w.state.record(*found)
-	} else if known != nil && a.hears(known) {
-		w.state.withdraw(schemaSubject)
 	}
-	if err == nil && len(a.absent) == 0 && w.state.Pass != nil {
+	if gap == nil && len(a.absent) == 0 && w.state.Pass != nil {
 		w.state.Pass.Schema = true
 	}
-	return err
+	return gap
 }
+
+// databaseNames returns the empty name of the first database, and those of the further ones.
+func (w *walker) databaseNames() []string { return append([]string{""}, w.all.Further()...) }
 
 // review reads the ranges of findings again, so that an alarm ends soon after a repair. It goes on to the next
 // finding for as long as they end.
@@ -163,7 +190,7 @@ func (w *walker) reviewOne(ctx context.Context, a attendance, known *Finding) (*
 	if err := w.listTables(ctx); err != nil {
 		return nil, err
 	}
-	at := slices.IndexFunc(w.tables, func(t verify.Table) bool { return t.Equal(known.Table) })
+	at := slices.IndexFunc(w.tables, func(t verify.Table) bool { return t.Database == known.Table.Database && t.Equal(known.Table) })
 	if at < 0 {
 		return nil, nil // it was dropped, renamed or given another key
 	}
@@ -183,19 +210,26 @@ func (w *walker) reviewOne(ctx context.Context, a attendance, known *Finding) (*
 
 // listTables brings the list of tables up to date.
 func (w *walker) listTables(ctx context.Context) error {
-	changes := w.all.SchemaChanges()
-	if w.tables != nil && changes == w.tablesSeen {
+	changes, names := w.all.SchemaChanges(), w.databaseNames()
+	if w.tables != nil && changes == w.tablesSeen && slices.Equal(names, w.tablesOf) {
 		return nil
 	}
-	tables, err := w.all.Tables(ctx)
-	if err != nil {
-		return err
+	all := []verify.Table{}
+	for _, further := range names {
+		tables, err := w.all.Tables(ctx, further)
+		if err != nil {
+			return err
+		}
+		for _, t := range tables {
+			t.Database = further
+			all = append(all, t)
+		}
 	}
-	w.tables, w.tablesSeen = append([]verify.Table{}, tables...), changes
+	w.tables, w.tablesSeen, w.tablesOf = all, changes, names
 	slices.SortFunc(w.tables, byName)
 	return nil
 }
 
 func byName(a, b verify.Table) int {
-	return strings.Compare(a.Schema+"\x00"+a.Name, b.Schema+"\x00"+b.Name)
+	return cmp.Or(strings.Compare(a.Database, b.Database), strings.Compare(a.Schema, b.Schema), strings.Compare(a.Name, b.Name))
 }

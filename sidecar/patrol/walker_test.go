@@ -77,6 +77,29 @@ func (s *scene) wantNote(part string) {
 	}
 }
 
+func TestFurtherDatabases(t *testing.T) {
+	play(t, "differences are found in their own database, and end with it", func(s *scene) {
+		s.create("t", 10, true)
+		s.further = []string{"my shop", "wiki"}
+		s.rows["r2"]["my shopt"] = map[string]string{key(1): "only here"}
+		s.rows["r3"]["wiki"] = map[string]string{"public.extra": "only here"}
+		s.run(5 * time.Minute)
+		var found []string
+		for _, f := range s.w.state.Findings {
+			command, _, _ := strings.Cut(f.wayOut(), " #")
+			found = append(found, f.String()+": "+command)
+		}
+		const want = "the definitions of relation public.extra (database wiki) in r3 are not those in r1, r2: paxosctl verify --database=wiki\n" +
+			"rows of public.t (database my shop) in r2 are not those in r1, r3: paxosctl verify --database='my shop' public.t"
+		if got := strings.Join(found, "\n"); got != want || !s.w.state.EqualAt.IsZero() {
+			s.t.Errorf("found:\n%s", got)
+		}
+		s.further = nil
+		s.run(10 * time.Minute)
+		s.want("ok", true)
+	})
+}
+
 func TestRows(t *testing.T) {
 	play(t, "rows that are written all the time cause no lock", func(s *scene) {
 		s.create("t", 1500, true)
@@ -176,7 +199,7 @@ func TestSchema(t *testing.T) {
 		s.beforeLook = func(string) { s.write(definitions, "public.t", strconv.FormatBool(dice.IntN(3) == 0)) } // the worst odds
 		s.beforeDecide = func() { s.rows["r2"][definitions]["public.t"] = "in flight" }
 		for range 5000 {
-			if found, _ := s.w.schema(s.t.Context(), []string{"r2"}, nil); found != nil {
+			if found, _ := s.w.schema(s.t.Context(), "", []string{"r2"}, nil); found != nil {
 				s.t.Fatalf("found that %s", found)
 			}
 		}
