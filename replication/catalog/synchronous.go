@@ -119,7 +119,7 @@ func reload(ctx context.Context, conn *pgx.Conn) error {
 		if err := conn.QueryRow(ctx, "SELECT pg_conf_load_time()").Scan(&now); err != nil {
 			return fmt.Errorf("wait for the configuration to be reloaded: %w", err)
 		}
-		if now.After(before) {
+		if !now.Equal(before) { // It is earlier if the server's clock was set back since the last reload.
 			return nil
 		}
 		if err := tick.Sleep(ctx, 2*time.Millisecond); err != nil {

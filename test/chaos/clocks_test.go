@@ -8,10 +8,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"testing"
 	"time"
 
+	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/replication/catalog/catalogtest"
 )
 
 // Each region has its own wall clock, which the file "clock" in its directory sets
@@ -89,5 +94,37 @@ func setClock(direction int) injection {
 			_ = os.Remove(r.clock(region)) // an error: it was set right with another step
 			return nil
 		}, os.Rename(r.clock(region)+".new", r.clock(region))
+	}
+}
+
+// A region reloads its server's configuration at each change of its role. That ends also if the clock was ahead the last time.
+func TestReloadAfterTheClockWasAhead(t *testing.T) {
+	postgrestest.SkipIfShort(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	bin := buildServers(t)
+	port, err := ports.Free()
+	s, clock := &postgres.Server{BinDir: bin, Dir: filepath.Join(bin, "server"), Port: port}, filepath.Join(bin, "clock")
+	if err := errors.Join(err, os.WriteFile(clock, []byte("3600"), 0o644), s.Init(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := s.Stop(context.Background(), syscall.SIGQUIT); err != nil {
+			t.Error(err)
+		}
+	})
+	if _, err := s.Start(ctx); err != nil {
+		t.Fatal(err)
+	}
+	own := catalogtest.Sidecar(t, s, "postgres")
+	if err := errors.Join(catalog.Install(ctx, own, catalog.Options{ClusterID: "c", Region: "r1"}), os.Remove(clock)); err != nil {
+		t.Fatal(err)
+	}
+	var ahead bool
+	if err := own.QueryRow(ctx, "SELECT pg_conf_load_time() > clock_timestamp()").Scan(&ahead); err != nil || !ahead {
+		t.Fatalf("the server's clock was not set back: %v", err)
+	}
+	if err := catalog.SetReadOnlyDefault(ctx, own, true); err != nil {
+		t.Error(err)
 	}
 }
