@@ -12,6 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
+	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/archiver"
@@ -187,7 +188,15 @@ func (b *backend) ReadLog(ctx context.Context, name string, from uint64, limit i
 	if err != nil {
 		return err
 	}
-	return s.ReadLog(ctx, from, limit, changes, yield)
+	further := p.region.Databases()
+	return s.ReadLog(ctx, from, limit, changes, func(e admin.LogEntry) error {
+		for _, d := range further {
+			if d.ID == entry.Database(e.Database) {
+				e.DatabaseName = d.Name
+			}
+		}
+		return yield(e)
+	})
 }
 
 // Gateway implements admin.Backend.

@@ -143,7 +143,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	p.diagnose = newDiagnoser(p.back)
 	p.profiles = p.newProfileKeeper()
 	p.history = p.openHistory()
-	first := cluster.NewFirstLook(p.db, cfg.Region)
+	first := cluster.NewFirstLook(p.db, cfg.Region, cfg.ReplicateRoles)
 	p.member = cluster.NewMember(&cfg, id, p.peers, log, first.State)
 	p.back.member = p.member
 	p.member.Directory, p.member.Database = p.directory, p.back.Gateway().Database

@@ -36,10 +36,11 @@ func Enter(ctx context.Context, cfg *config.Config, access *Access, member *Memb
 
 // firstLook determines what the database holds before the sidecar belongs to a cluster.
 type firstLook struct {
-	db   *pgserver.Server
-	own  string // name of this region
-	mu   sync.Mutex
-	last lookResult
+	db     *pgserver.Server
+	own    string // name of this region
+	adopts bool   // see preflight.CheckOptions
+	mu     sync.Mutex
+	last   lookResult
 }
 
 type lookResult struct {
@@ -47,11 +48,11 @@ type lookResult struct {
 	problem string // why the region cannot join yet
 }
 
-func NewFirstLook(db *pgserver.Server, own string) *firstLook {
+func NewFirstLook(db *pgserver.Server, own string, adopts bool) *firstLook {
 	if db == nil { // a witness has no problem with its database, and no data to start from
 		return &firstLook{last: lookResult{empty: true}}
 	}
-	return &firstLook{db: db, own: own, last: lookResult{problem: "its database has not been checked yet"}}
+	return &firstLook{db: db, own: own, adopts: adopts, last: lookResult{problem: "its database has not been checked yet"}}
 }
 
 func (f *firstLook) State() (empty bool, problem string) {
@@ -90,10 +91,14 @@ func (f *firstLook) look(ctx context.Context) lookResult {
 	if err := f.db.RequireOwner(ctx, conn, "", f.own); err != nil {
 		return lookResult{problem: err.Error()}
 	}
-	if err := f.db.Check(ctx, conn, preflight.CheckOptions{}, func(preflight.Problem) {}); err != nil {
+	if err := f.db.Check(ctx, conn, preflight.CheckOptions{Adopts: f.adopts}, func(preflight.Problem) {}); err != nil {
 		return lookResult{problem: err.Error()}
 	}
-	empty, err := f.db.AllEmpty(ctx, conn)
+	isEmpty := f.db.Empty
+	if f.adopts {
+		isEmpty = f.db.AllEmpty
+	}
+	empty, err := isEmpty(ctx, conn)
 	if err != nil {
 		return lookResult{problem: err.Error()}
 	}

@@ -13,6 +13,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/replication/preflight"
 )
 
 // In returns the same server, with a further database in the place of the first.
@@ -114,14 +115,15 @@ func CopySlot(ctx context.Context, conn *pgx.Conn, first, name string) (since en
 	return since, nil
 }
 
-// Adoptable lists the databases that a new cluster takes over beside the first: all that are not always local.
+// Adoptable lists the databases that a new cluster has yet to take over beside the first.
 func (db *Server) Adoptable(ctx context.Context, first *pgx.Conn) (names []string, err error) {
-	err = first.QueryRow(ctx, `SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datname <> current_database() AND datallowconn AND datconnlimit <> -2
-		AND oid NOT IN (`+globals.FurtherOIDs+`) ORDER BY 1)`).Scan(&names)
-	if err != nil {
+	if names, err = preflight.Adoptable(ctx, first, db.Scratch()); err != nil {
 		return nil, fmt.Errorf("list the server's databases: %w", err)
 	}
-	return slices.DeleteFunc(names, func(name string) bool { return catalog.AlwaysLocal(name, db.Scratch()) }), nil
+	taken, err := further(ctx, first)
+	return slices.DeleteFunc(names, func(name string) bool {
+		return slices.ContainsFunc(taken, func(d catalog.Database) bool { return d.Name == name })
+	}), err
 }
 
 // AllEmpty is Empty for the first database and for those that are Adoptable.

@@ -16,11 +16,7 @@ import (
 
 // CreateFurther creates the empty database into which the image of a further one is loaded.
 func (db *Server) CreateFurther(ctx context.Context, conn *pgx.Conn, source snapshot.Database, name string) error {
-	if err := source.Create(ctx, conn, name, db.base.Database, ""); err != nil || db.cfg.Postgres.Superuser == "" {
-		return err
-	}
-	_, err := conn.Exec(ctx, "GRANT CONNECT ON DATABASE "+quoted(name)+" TO "+quoted(db.base.User)) // the image may bring that PUBLIC cannot
-	return err
+	return db.createSeed(ctx, conn, name, source, "")
 }
 
 // signalEvery is the interval at which Rename terminates the sessions that are in its way.

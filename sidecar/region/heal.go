@@ -11,6 +11,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/database"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/replaystop"
@@ -273,6 +274,9 @@ func (r *Region) exchange(ctx context.Context, db *pgserver.Server, member *clus
 		r.main.BeginSeeding()
 		r.health.Clear(health.OutOfService)
 	})
+	if err := database.SpareLocal(ctx, db, r.cfg.DataDir, r.log); err != nil {
+		return err
+	}
 	if err := r.seeder(db, member).Place(ctx, ready.image); err != nil {
 		return err
 	}

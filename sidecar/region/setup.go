@@ -129,7 +129,7 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	st, unread := db.ReadState(setup, conn)
 	stop()
 	// A region that was in service does not stop because of another database: see guard.
-	if err := db.Check(setup, conn, preflight.CheckOptions{Guarded: st.Incarnation != 0}, func(preflight.Problem) {}); err != nil {
+	if err := db.Check(setup, conn, preflight.CheckOptions{Guarded: st.Incarnation != 0, Adopts: r.adopts(member)}, func(preflight.Problem) {}); err != nil {
 		return 0, err
 	}
 	if unread != nil {
@@ -235,11 +235,17 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	return inc, r.found(ctx, db, conn, member, inc)
 }
 
+// adopts reports whether the cluster begins with all databases of this region's server, and has not taken them over yet.
+func (r *Region) adopts(member *cluster.Member) bool {
+	id, _ := member.Current()
+	return !id.Founded && id.Origin == r.cfg.Region && id.LogLevel >= catalog.LevelDatabases && r.cfg.ReplicateRoles
+}
+
 // found records that the region has its databases. The region with which a cluster begins first takes over the
 // other databases of its server. The others get them with their first image.
 func (r *Region) found(ctx context.Context, db *pgserver.Server, first *pgx.Conn, member *cluster.Member, inc paxosgroup.Incarnation) error {
 	id, _ := member.Current()
-	if id.Founded || id.Origin != r.cfg.Region || id.LogLevel < catalog.LevelDatabases || !r.cfg.ReplicateRoles {
+	if !r.adopts(member) {
 		return member.MarkFounded()
 	}
 	names, err := db.Adoptable(ctx, first)

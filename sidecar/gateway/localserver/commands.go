@@ -88,11 +88,12 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 		return nil, nil
 	}
 	unbar := h.pool.bar(release.Name)
-	if end, err = (*databases).ReleaseDatabase(ctx, release); err != nil {
+	takeBack, err := (*databases).ReleaseDatabase(ctx, release)
+	if err != nil {
 		unbar()
 		return nil, err
 	}
-	return sync.OnceFunc(func() { end(); unbar() }), nil
+	return sync.OnceFunc(func() { takeBack(); unbar() }), nil
 }
 
 // warning tells a client that its command concerns a database which is not replicated; nil: it does not.
