@@ -129,11 +129,12 @@ func TestBadServer(t *testing.T) {
 	}
 
 	refused("not a superuser", "ALTER ROLE")
-	runOn(t, admin, "ALTER ROLE sidecar SUPERUSER", "CREATE DATABASE shop")
-	runOn(t, server.DSN("shop"), "CREATE TABLE orders (id int)")
+	// A new cluster takes the other databases of its server, but not one whose name makes it local.
+	runOn(t, admin, "ALTER ROLE sidecar SUPERUSER", "CREATE DATABASE quorate_shop")
+	runOn(t, server.DSN("quorate_shop"), "CREATE TABLE orders (id int)")
 
 	// The sidecar reports all problems at once.
-	refused("wal_level is replica", "remove wal_level from the server's command line, and restart the server", "database shop", "move its tables")
+	refused("wal_level is replica", "remove wal_level from the server's command line, and restart the server", "database quorate_shop", "move its tables")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := server.Stop(ctx, syscall.SIGINT); err != nil {
@@ -145,8 +146,8 @@ func TestBadServer(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	refused("database shop on this server holds tables", "move its tables")
-	runOn(t, admin, "DROP DATABASE shop")
+	refused("database quorate_shop on this server holds tables", "move its tables")
+	runOn(t, admin, "DROP DATABASE quorate_shop")
 
 	s.awaitWritable()
 	s.run("INSERT INTO t VALUES (3)")
@@ -160,33 +161,44 @@ func TestBadServer(t *testing.T) {
 		t.Errorf("paxosctl version: %v: %s", err, out)
 	}
 
-	// Somebody wants to use a second database later: he is told, and the region goes on.
+	// Somebody wants to use a local database later: he is told, and the region goes on.
 	s.awaitGuard()
-	runOn(t, admin, "CREATE DATABASE shop")
-	mustRefuse(t, server.DSN("shop"), "CREATE TABLE orders (id int)", "public.orders would not be replicated: database shop is local to this server")
+	runOn(t, admin, "CREATE DATABASE quorate_shop")
+	mustRefuse(t, server.DSN("quorate_shop"), "CREATE TABLE orders (id int)", "public.orders would not be replicated: database quorate_shop is local to this server")
 	s.run("INSERT INTO t VALUES (4)")
-	runOn(t, admin, "DROP DATABASE shop")
+	runOn(t, admin, "DROP DATABASE quorate_shop")
 
-	// The role loses its privileges: told at the next start at the latest. Somebody makes a second
-	// database meanwhile, which does not keep the region from coming back.
+	// The role loses its privileges: told at the next start at the latest. Somebody makes two
+	// databases meanwhile, which do not keep the region from coming back: it replicates one, and closes the local one.
 	runOn(t, app, "ALTER ROLE sidecar NOSUPERUSER")
 	s.kill()
 	const local = "?options=-csynchronous_commit%3Dlocal"
-	runOn(t, admin+local, "CREATE DATABASE meanwhile TEMPLATE template0")
-	runOn(t, server.DSN("meanwhile")+local, "CREATE TABLE orders (id int)")
+	for _, name := range []string{"meanwhile", "quorate_meanwhile"} {
+		runOn(t, admin+local, "CREATE DATABASE "+name+" TEMPLATE template0")
+		runOn(t, server.DSN(name)+local, "CREATE TABLE orders (id int PRIMARY KEY)")
+	}
 	s.start()
 	s.awaitComplaint("not a superuser", "ALTER ROLE")
 	runOn(t, admin+local, "ALTER ROLE sidecar SUPERUSER")
 	s.awaitWritable()
-	s.await("tells of the second database", func(st standing) bool { return holds(st.Health, []string{"database meanwhile", "closed to writes"}) })
+	s.await("tells of the local database", func(st standing) bool {
+		return holds(st.Health, []string{"database quorate_meanwhile", "closed to writes"})
+	})
 	s.run("INSERT INTO t VALUES (5)")
+	s.awaitLogged("database created", "meanwhile")
+	runOn(t, server.DSN("meanwhile"), "INSERT INTO orders VALUES (1)")
 	s.rows(1, 2, 3, 4, 5)
 }
 
-// leaderAndFollower returns two regions, of which the first leads, with a row in table t.
-func leaderAndFollower(t *testing.T) (r1, r2 *site) {
+// leaderAndFollower returns two regions, of which the first leads, with a row in table t. Each server
+// has the local databases, which are empty, from before the cluster.
+func leaderAndFollower(t *testing.T, local ...string) (r1, r2 *site) {
 	t.Helper()
 	r1, r2 = newSite(t, "demo", "r1", newServer(t, nil)), newSite(t, "demo", "r2", newServer(t, nil))
+	for _, name := range local {
+		runOn(t, r1.server.DSN("postgres"), "CREATE DATABASE "+name)
+		runOn(t, r2.server.DSN("postgres"), "CREATE DATABASE "+name)
+	}
 	together(r1, r2)
 	firstLeads(r1, r2)
 	r2.start()
@@ -213,15 +225,14 @@ func TestLeadersServerBecomesUnfit(t *testing.T) {
 	stopsWithoutQuorum(t, r2, r1)
 }
 
-// A script makes the same second database on each server, with a table that PostgreSQL does not
+// Each server has the same local database. A script makes a table there that PostgreSQL does not
 // report to the guard. No region stops: the table is closed to writes instead.
 func TestSecondDatabaseOnTheLeadersServer(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
-	r1, r2 := leaderAndFollower(t)
+	r1, r2 := leaderAndFollower(t, "shop")
 	for _, s := range []*site{r1, r2} {
-		s.awaitGuard()
-		runOn(t, s.server.DSN("postgres"), "CREATE DATABASE shop")
+		awaitGuardOf(t, s.server.DSN("shop"))
 		runOn(t, s.server.DSN("shop"), "EXPLAIN ANALYZE CREATE TABLE orders AS SELECT 1 AS id")
 	}
 	for _, s := range []*site{r1, r2} {
@@ -239,10 +250,10 @@ func TestSecondDatabaseOnTheLeadersServer(t *testing.T) {
 	awaitSame(t, r1, r2)
 	r2.rows(1, 2)
 
-	// Without a quorum the guard still comes to a new database.
+	// Without a quorum the guard still comes to a new local database.
 	r2.kill()
-	runOn(t, r1.server.DSN("postgres")+"?synchronous_commit=local", "CREATE DATABASE late TEMPLATE template0")
-	awaitGuardOf(t, r1.server.DSN("late"))
+	runOn(t, r1.server.DSN("postgres")+"?synchronous_commit=local", "CREATE DATABASE quorate_late TEMPLATE template0")
+	awaitGuardOf(t, r1.server.DSN("quorate_late"))
 	runOn(t, r1.server.DSN("postgres")+"?synchronous_commit=local", "DROP DATABASE shop")
 	r1.await("has forgotten database shop", func(st standing) bool { return !strings.Contains(st.Health, "shop") })
 }
