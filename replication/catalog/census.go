@@ -23,6 +23,7 @@ type PresentDatabase struct {
 	Writer    uint32 `json:"writer"`    // the transaction that wrote the row
 	Closed    bool   `json:"closed"`    // to all connections
 	Elsewhere bool   `json:"elsewhere"` // in another tablespace than the default one
+	NotUTF8   bool   `json:"not_utf8"`  // has another encoding
 	Locked    bool   `json:"locked"`    // by a renaming whose COMMIT waits, so that nobody can enter
 	Stamp     string `json:"stamp"`     // changes with its owner, privileges, limit and settings
 }
@@ -47,7 +48,8 @@ const lockersOfDatabases = ` FROM pg_locks l JOIN pg_stat_get_activity(NULL) a O
 // TakeCensus reads both lists with one snapshot. conn leads to the first database.
 func TakeCensus(ctx context.Context, conn *pgx.Conn) (c Census, err error) {
 	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_agg(jsonb_build_object('oid', d.oid::bigint, 'name', d.datname, 'writer', d.xmin::text::bigint,
-				'closed', NOT d.datallowconn, 'elsewhere', d.dattablespace <> 1663, 'locked', d.oid = ANY (ARRAY(SELECT l.objid`+lockersOfDatabases+`)),
+				'closed', NOT d.datallowconn, 'elsewhere', d.dattablespace <> 1663, 'not_utf8', d.encoding <> pg_char_to_encoding('UTF8'),
+				'locked', d.oid = ANY (ARRAY(SELECT l.objid`+lockersOfDatabases+`)),
 				'stamp', concat(d.datdba, d.datacl, d.datconnlimit, ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE s.setdatabase = d.oid ORDER BY s.setrole))) ORDER BY d.oid)
 			FROM pg_database d WHERE d.datconnlimit <> -2),
 		(`+selectDatabases+`)`).Scan(&c.Present, &c.Recorded)

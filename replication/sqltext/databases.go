@@ -21,8 +21,8 @@ type DatabaseCommand struct {
 	Verb DatabaseVerb
 	Name string
 
-	Template, Tablespace string // of CreateDatabase; empty: the default
-	Force                bool   // of DropDatabase
+	Template, Tablespace, Encoding string // of CreateDatabase; empty: the default
+	Force                          bool   // of DropDatabase
 }
 
 // DatabaseCommands returns those that the server would run for a query string, in their order. Creating or dropping a
@@ -76,7 +76,7 @@ func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
 	switch {
 	case s[0].is("create"):
 		c.Verb = CreateDatabase
-		c.Template, c.Tablespace = rest.option("template"), rest.option("tablespace")
+		c.Template, c.Tablespace, c.Encoding = rest.option("template"), rest.option("tablespace"), rest.option("encoding")
 		return c, true
 	case s[0].is("alter"):
 		c.Verb = RenameDatabase

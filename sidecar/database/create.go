@@ -30,7 +30,7 @@ const (
 )
 
 // Creation describes a CREATE DATABASE. Empty options have PostgreSQL's defaults.
-type Creation struct{ Name, Template, Tablespace string }
+type Creation struct{ Name, Template, Tablespace, Encoding string }
 
 func refusal(code, hint, format string, args ...any) error {
 	return &pgconn.PgError{Severity: "ERROR", Code: code, Message: fmt.Sprintf(format, args...), Hint: hint}
@@ -46,15 +46,16 @@ func (s *Set) CheckCreation(ctx context.Context, c Creation) error {
 		return err
 	}
 	defer pgsession.Close(conn)
-	var exists, elsewhere bool
+	var exists, notUTF8, elsewhere bool
 	var bytes int64
-	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text::name), coalesce(bool_or(dattablespace <> 1663), false), coalesce(max(pg_database_size(oid)), 0)
-		FROM pg_database WHERE datname = $2::text::name`, c.Name, cmp.Or(c.Template, "template1")).Scan(&exists, &elsewhere, &bytes)
+	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text::name),
+			coalesce(nullif(pg_char_to_encoding($3::text::name), -1), max(encoding)) <> pg_char_to_encoding('UTF8') IS TRUE, coalesce(bool_or(dattablespace <> 1663), false), coalesce(max(pg_database_size(oid)), 0)
+		FROM pg_database WHERE datname = $2::text::name`, c.Name, cmp.Or(c.Template, "template1"), c.Encoding).Scan(&exists, &notUTF8, &elsewhere, &bytes)
 	if err != nil || exists { // PostgreSQL says that itself
 		return err
 	}
 	elsewhere = elsewhere && c.Tablespace == "" || c.Tablespace != "" && c.Tablespace != "pg_default"
-	return s.fits(ctx, conn, catalog.PresentDatabase{Name: c.Name, Elsewhere: elsewhere}, bytes)
+	return s.fits(ctx, conn, catalog.PresentDatabase{Name: c.Name, Elsewhere: elsewhere, NotUTF8: notUTF8}, bytes)
 }
 
 // fits returns why a database of some size cannot become a further one.
@@ -62,6 +63,8 @@ func (s *Set) fits(ctx context.Context, first *pgx.Conn, p catalog.PresentDataba
 	switch {
 	case p.Elsewhere:
 		return refusal("0A000", "Create it in tablespace pg_default, and set default_tablespace for it.", "cannot replicate database %q in another tablespace", p.Name)
+	case p.NotUTF8:
+		return refusal("0A000", "Create it with ENCODING 'UTF8'. Clients may use any client_encoding.", "cannot replicate database %q, whose encoding is not UTF8", p.Name)
 	case p.Closed:
 		return refusal("0A000", "Revoke the privilege CONNECT instead.", "cannot replicate database %q, which allows no connections", p.Name)
 	case bytes > templateBytesMax:

@@ -123,7 +123,7 @@ func TestSeedSeveralDatabases(t *testing.T) {
 	seeded, follower := c.Others(leader)[0], c.Others(leader)[1]
 	c.names = []string{c.Connect(leader).Config().Database, "shop", `it's "odd"/é`}
 	c.Exec(leader, "CREATE ROLE shopkeeper", "CREATE DATABASE shop OWNER shopkeeper CONNECTION LIMIT 60",
-		"CREATE DATABASE "+pgx.Identifier{c.names[2]}.Sanitize()+" TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'")
+		"CREATE DATABASE "+pgx.Identifier{c.names[2]}.Sanitize()+" TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C'")
 	for _, name := range c.names {
 		c.Do("create tables", func(ctx context.Context) error {
 			_, err := c.ask(ctx, leader, name, `CREATE TYPE mood AS ENUM ('fine'); CREATE TABLE item (id bigserial PRIMARY KEY, m mood DEFAULT 'fine');

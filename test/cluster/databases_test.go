@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/pgserver"
+)
+
+// connectIn opens a direct session with one database of a region.
+func (c *Cluster) connectIn(region, database string) *pgx.Conn {
+	c.t.Helper()
+	conn, err := pgx.Connect(c.t.Context(), pgserver.WithDatabase(c.DSN(region), database))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { conn.Close(context.Background()) })
+	return conn
+}
+
+// awaitIn waits until a query gives one text in a database of each region.
+func (c *Cluster) awaitIn(database, sql, want string, regions ...string) {
+	c.t.Helper()
+	for _, region := range regions {
+		c.Eventually(2*time.Minute, region+": "+sql, func(ctx context.Context) error {
+			got, err := queryIn[string](ctx, pgserver.WithDatabase(c.DSN(region), database), "SELECT ("+sql+")::text")
+			if err == nil && got != want {
+				err = fmt.Errorf("got %q, want %q", got, want)
+			}
+			return err
+		})
+	}
+}
+
+// TestFurtherDatabases has the promises of the first database hold in another one, on direct connections.
+func TestFurtherDatabases(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3, OrdinaryRole: true})
+	leader := c.Leader()
+	c.Exec(leader, "CREATE TABLE item (n int)", "CREATE DATABASE shop")
+	postgrestest.Exec(t, c.connectIn(leader, "shop"), "BEGIN; CREATE ROLE clerk; CREATE TABLE item (id bigserial PRIMARY KEY, note text); GRANT SELECT ON item TO clerk; COMMIT",
+		"INSERT INTO item (note) VALUES ('first')", "ALTER DATABASE shop SET work_mem = '5MB'",
+		"CREATE TABLE bulk AS SELECT 0 AS n, '' AS filler", "INSERT INTO bulk SELECT n, repeat('x', 200) FROM generate_series(1, 30000) n")
+	c.awaitIn("shop", "concat_ws(' ', (SELECT count(*) FROM bulk), has_table_privilege('clerk', 'item', 'SELECT'), current_setting('work_mem'))", "30001 t 5MB", c.Names...)
+
+	c.scenario(t, "a follower refuses", followerRefusesDatabases)
+	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
+	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
+	c.scenario(t, "a missing database is no dropped one", missingDatabaseIsSeeded)
+}
+
+func followerRefusesDatabases(t *testing.T, c *Cluster) {
+	follower := c.Others(c.Leader())[0]
+	for _, sql := range []string{"CREATE DATABASE here", "ALTER DATABASE shop SET work_mem = '6MB'", "SELECT nextval('item_id_seq')", "INSERT INTO bulk VALUES (-1)"} {
+		conn := c.connectIn(follower, "shop")
+		postgrestest.Exec(t, conn, "SET default_transaction_read_only = off")
+		if _, err := conn.Exec(t.Context(), sql); err == nil {
+			t.Errorf("%s succeeds in a follower", sql)
+		}
+	}
+	c.awaitIn("shop", "concat_ws(' ', current_setting('work_mem'), (SELECT count(*) FROM pg_database WHERE oid >= 16384))", "5MB 2", follower)
+}
+
+// The first database's stream passes the commit at once, and its confirmation would release it.
+func commitWaitsForItsStream(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	writer := c.connectIn(leader, "shop")
+	sender := query[int](c, leader, "SELECT active_pid FROM pg_replication_slots WHERE database = 'shop'")
+	if err := syscall.Kill(sender, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() {
+		_, err := writer.Exec(t.Context(), "INSERT INTO item (note) VALUES ('waited')")
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		t.Errorf("a COMMIT has returned that no stream has sent: %v", err)
+		done <- nil
+	case <-time.After(time.Second):
+	}
+	if err := syscall.Kill(sender, syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	c.awaitIn("shop", "SELECT count(*) FROM item", "2", c.Names...)
+}
+
+func furtherDatabaseIsRepaired(t *testing.T, c *Cluster) {
+	former := c.Leader()
+	incarnation, lost := c.replica(former).Incarnation, c.connectIn(former, "shop")
+	var drawn, next int64
+	if err := lost.QueryRow(t.Context(), "SELECT max(nextval('item_id_seq')) FROM generate_series(1, 5000)").Scan(&drawn); err != nil {
+		t.Fatal(err)
+	}
+	c.Do("partition", func(ctx context.Context) error { return c.Partition(ctx, former) })
+	done := make(chan error, 1)
+	go func() {
+		_, err := lost.Exec(t.Context(), "UPDATE item SET note = 'lost'")
+		done <- err
+	}()
+	leader := c.Leader(c.Others(former)...)
+	if err := c.connectIn(leader, "shop").QueryRow(t.Context(), "INSERT INTO item (note) VALUES ('later') RETURNING id").Scan(&next); err != nil || next <= drawn {
+		t.Errorf("the new leader hands out %d after %d: %v", next, drawn, err)
+	}
+	c.Exec(leader, "INSERT INTO item VALUES (1)")
+	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
+	if <-done == nil {
+		t.Error("a COMMIT has returned that no majority had")
+	}
+	c.AwaitEqual()
+	c.awaitIn("shop", "SELECT string_agg(note, ' ' ORDER BY id) FROM item", "first waited later", c.Names...)
+	if text := c.discarded(former); c.replica(former).Incarnation != incarnation || !strings.Contains(text, "in database shop") {
+		t.Errorf("%s was seeded, or has not saved what it discarded: %s", former, text)
+	}
+}
+
+func missingDatabaseIsSeeded(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	damaged, crashed := c.Others(leader)[0], c.Others(leader)[1]
+	postgrestest.Exec(t, c.connectIn(leader, "shop"), "DELETE FROM bulk WHERE n > 10")
+	c.awaitIn("shop", "SELECT count(*) FROM bulk", "11", crashed)
+	c.KillNow(crashed, sandbox.Both)
+	c.StartAgain(crashed)
+	c.awaitIn("shop", "SELECT count(*) FROM bulk", "11", crashed)
+
+	c.AllowCopy(damaged)
+	c.KillNow(damaged, sandbox.Sidecar)
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_replication_slots WHERE active", "0", damaged)
+	postgrestest.Exec(t, c.connectIn(damaged, "postgres"), "SET default_transaction_read_only = off", "SET synchronous_commit = local", "DROP DATABASE shop WITH (FORCE)")
+	c.StartAgain(damaged)
+	c.awaitIn("shop", "SELECT count(*) FROM bulk", "11", c.Names...)
+	c.HandOver(damaged)
+	postgrestest.Exec(t, c.connectIn(damaged, "shop"), "INSERT INTO item (note) VALUES ('last')")
+	c.awaitIn("shop", "SELECT count(*) FROM item", "4", c.Names...)
+}
