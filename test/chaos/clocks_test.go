@@ -26,7 +26,7 @@ import (
 // clockEdits are where a sidecar looks at the wall clock and acts on it.
 var clockEdits = []edit{
 	{"paxosgroup/runner/clock.go", "\twall = wall.Round(0) //", "\twall = wall.Round(0).Add(chaosClock()) //"},
-	{"replication/capture/stream.go", "\tattempt := uint64(time.Now().UnixNano())\n", "\tattempt := uint64(time.Now().Add(chaosClock()).UnixNano())\n"},
+	{"replication/capture/merger.go", "uint64(time.Now().UnixNano())", "uint64(time.Now().Add(chaosClock()).UnixNano())"},
 }
 
 const clockSource = `

@@ -26,7 +26,7 @@ var mutantsOfTheArchive = []mutant{
 	{
 		name:   "an image is not confirmed",
 		breaks: "an image gets its manifest although its source has not confirmed it",
-		edits:  []edit{{"backup/imagewriter.go", "{Image: m.Image}); err != nil {", "{Image: m.Image}); !ON && err != nil {"}},
+		edits:  []edit{{"backup/imagewriter.go", "{Image: d.manifest.Image}); err != nil {", "{Image: d.manifest.Image}); !ON && err != nil {"}},
 		tests:  []string{"backup TestNoManifestForHalfAnImage"},
 	},
 	{

@@ -27,6 +27,7 @@ type archivedDatabases struct {
 // TestDatabasesInBackups has an image of the databases app, shop and gone. After it young is copied from gone, shop
 // becomes store, gone is dropped, and the role that owns them all is renamed.
 func TestDatabasesInBackups(t *testing.T) {
+	t.Parallel()
 	c := Start(t, Options{Regions: 3, Backup: true, Feed: true, Settings: map[string]string{"capture.fragment_bytes_max": "64KiB"}})
 	spare, moments := Spare(t), map[string]moment{}
 	scenario := func(name string, f func(*testing.T, archivedDatabases)) {

@@ -73,6 +73,7 @@ func (g *gatewayClient) gets(sql, want string) *gatewayClient {
 
 // TestDatabasesThroughGateways has a witness, whose gateway knows no database by itself.
 func TestDatabasesThroughGateways(t *testing.T) {
+	t.Parallel()
 	c := Start(t, Options{Regions: 3, Witnesses: []string{"r3"}, Settings: map[string]string{"gateway.reuse_sessions": "1m"}})
 	const witness, writes, reads = "r3", "gateway", "gateway_read"
 	leader := c.Leader()

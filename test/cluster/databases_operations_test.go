@@ -11,6 +11,7 @@ import (
 
 // An operator's commands see every database, from status to uninstall.
 func TestDatabasesForOperators(t *testing.T) {
+	t.Parallel()
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"verify.every": "2s"}})
 	leader := c.Leader()
 	follower := c.other(leader)
