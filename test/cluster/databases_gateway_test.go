@@ -121,7 +121,7 @@ func TestDatabasesThroughGateways(t *testing.T) {
 	kept.run("COMMIT")
 	transfer.ends(t, "")
 	kept.gets("SHOW work_mem", "7MB").run("INSERT INTO t VALUES (6)")
-	c.AwaitEqual()
+	c.AwaitEqual(leader, follower)
 	c.KillNow(follower, sandbox.Both)
 	c.Leader(leader)
 	kept.gets("INSERT INTO t VALUES (7) RETURNING current_setting('work_mem')", "7MB").gets("SELECT count(*) FROM t", "7")
