@@ -31,8 +31,8 @@ func replicateCommand(a *addressing) *cobra.Command {
 		Long: `Make a local database of the leader's server a replicated one. A database is local if the
 server had it before the cluster could replicate several. Let that server's region lead first.
 
-The database's sessions are ended, and all commits wait while it is copied into the log. It may
-have 64 MiB at most. Move a larger one with pg_dump: see docs/guides/databases.md.
+The database's sessions are ended, and its content goes through the log as one transaction.
+See docs/guides/databases.md.
 
 ` + addressingHelp + "\n\n" + exitCodesHelp,
 		Example: "  paxosctl database replicate shop",

@@ -167,7 +167,7 @@ func flagError(cmd *cobra.Command, err error) error {
 var called = "paxosctl"
 
 // ownCommand matches a command of this program that has no path yet.
-var ownCommand = regexp.MustCompile(`(^|[^/])\bpaxosctl (backup|cert|cluster|console|dev|doctor|history|leader|log|member|recover|replay|shard|slot|status|trace|verify|version)\b`)
+var ownCommand = regexp.MustCompile(`(^|[^/])\bpaxosctl (backup|cert|cluster|console|database|dev|doctor|history|leader|log|member|recover|replay|shard|slot|status|trace|verify|version)\b`)
 
 // asCalled returns a text whose commands of this program, such as "paxosctl status", can be
 // pasted into the shell.

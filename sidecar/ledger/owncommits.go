@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"maps"
 	"math"
 	"slices"
 
@@ -98,7 +97,11 @@ func (o *OwnCommits) EndsAt(lsn entry.LSN) bool {
 // AllResent reports whether every commit is among ends, which are ascending, if it ends above the position at which the
 // stream of its database began. A database that from lacks has no stream.
 func (o *OwnCommits) AllResent(from map[entry.Database]entry.LSN, ends []entry.LSN) bool {
-	for i := o.search(slices.Min(slices.Collect(maps.Values(from))) + 1); i < len(o.ring); i++ {
+	lowest := from[0]
+	for _, begin := range from {
+		lowest = min(lowest, begin)
+	}
+	for i := o.search(lowest + 1); i < len(o.ring); i++ {
 		h := &o.at(i).header
 		if begin, streams := from[h.Database]; !streams || h.EndLSN <= begin {
 			continue

@@ -87,7 +87,7 @@ func (db *Server) DropPutAside(ctx context.Context) error {
 		}
 	}
 	for _, name := range old {
-		if _, err := conn.Exec(ctx, "UPDATE pg_database SET datistemplate = false WHERE datname = $1 AND datistemplate", name); err != nil { // PostgreSQL drops no template
+		if _, err := conn.Exec(ctx, "ALTER DATABASE "+quoted(name)+" IS_TEMPLATE false"); err != nil && conn.IsClosed() { // PostgreSQL drops no template, and the drop reports other errors
 			return fmt.Errorf("drop database %s: %w", name, err)
 		}
 		if err := dropDatabase(ctx, conn, name); err != nil {

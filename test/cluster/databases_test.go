@@ -55,6 +55,20 @@ func TestFurtherDatabases(t *testing.T) {
 	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
 	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
 	c.scenario(t, "a missing database is no dropped one", missingDatabaseIsSeeded)
+	c.scenario(t, "a local database is replicated on request", localDatabaseIsReplicated)
+}
+
+func localDatabaseIsReplicated(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	c.Exec(leader, "CREATE DATABASE test_old")
+	old := c.connectIn(leader, "test_old")
+	postgrestest.Exec(t, old, "CREATE TABLE kept AS SELECT generate_series(1, 7) AS n")
+	old.Close(t.Context())
+	c.Exec(leader, "ALTER DATABASE test_old RENAME TO legacy")
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_replication_slots WHERE database = 'legacy'", "0", leader)
+	c.Command("database", "replicate", "legacy")
+	postgrestest.Exec(t, c.connectIn(leader, "legacy"), "INSERT INTO kept VALUES (8)")
+	c.awaitIn("legacy", "SELECT count(*) FROM kept", "8", c.Names...)
 }
 
 func followerRefusesDatabases(t *testing.T, c *Cluster) {

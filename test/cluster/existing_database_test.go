@@ -49,6 +49,8 @@ func Test_existing_database(t *testing.T) {
 		if id := query[int](c, c.Leader(), "INSERT INTO used (v) VALUES ('newer') RETURNING id"); id <= 20_001 {
 			t.Errorf("the next id after 20001 is %d", id)
 		}
+		postgrestest.Exec(t, c.connectIn(c.Leader(), "shop"), "INSERT INTO sold DEFAULT VALUES")
+		c.awaitIn("shop", "SELECT count(*) FROM sold", "101", c.Names...)
 		c.Exec(c.Leader(), awkward.Upkeep, "INSERT INTO small.t1000 DEFAULT VALUES")
 		c.AwaitEqual()
 	})
@@ -167,6 +169,8 @@ func prepare(t *testing.T, inUse ...string) (dir string, s *sandbox.Supervisor) 
 		fill(t, ctx, r.DSN(), "CREATE TABLE used (id serial PRIMARY KEY, v text)", "CREATE INDEX ON used (v)",
 			"INSERT INTO used (v) SELECT 'row ' || n FROM generate_series(1, 20000) n", "CREATE VIEW few AS SELECT * FROM used WHERE id < 10")
 		if len(inUse) == 1 {
+			fill(t, ctx, server.DSN("postgres"), "CREATE DATABASE shop")
+			fill(t, ctx, server.DSN("shop"), "CREATE TABLE sold (id serial PRIMARY KEY)", "INSERT INTO sold SELECT FROM generate_series(1, 100)")
 			// So many sequences are not read at a promotion.
 			awkward.Load(t, postgrestest.Connect(t, server, "app"), awkward.Grown)
 		}

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -181,7 +182,7 @@ func connect(ctx context.Context, dsn string) (*pgconn.PgConn, error) {
 	if err != nil {
 		return nil, errors.Join(err, conn.Close(ctx))
 	}
-	parts.Conn = new(results.Board).Watch(parts.Conn, entry.NewTag(), nil)
+	parts.Conn = new(results.Board).Watch(parts.Conn, entry.NewTag(), nil, new(atomic.Bool))
 	return pgconn.Construct(parts)
 }
 
