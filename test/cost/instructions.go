@@ -182,7 +182,9 @@ func connect(ctx context.Context, dsn string) (*pgconn.PgConn, error) {
 	if err != nil {
 		return nil, errors.Join(err, conn.Close(ctx))
 	}
-	parts.Conn = new(results.Board).Watch(parts.Conn, entry.NewTag(), nil, new(atomic.Bool))
+	var indifferent atomic.Bool
+	indifferent.Store(true)
+	parts.Conn = new(results.Board).Watch(parts.Conn, entry.NewTag(), nil, &indifferent)
 	return pgconn.Construct(parts)
 }
 
