@@ -49,8 +49,6 @@ func Test_existing_database(t *testing.T) {
 		if id := query[int](c, c.Leader(), "INSERT INTO used (v) VALUES ('newer') RETURNING id"); id <= 20_001 {
 			t.Errorf("the next id after 20001 is %d", id)
 		}
-		postgrestest.Exec(t, c.connectIn(c.Leader(), "shop"), "INSERT INTO sold DEFAULT VALUES")
-		c.awaitIn("shop", "SELECT count(*) FROM sold", "101", c.Names...)
 		c.Exec(c.Leader(), awkward.Upkeep, "INSERT INTO small.t1000 DEFAULT VALUES")
 		c.AwaitEqual()
 	})
@@ -91,6 +89,21 @@ func Test_existing_database(t *testing.T) {
 	})
 }
 
+// A cluster begins with the server whose second database has tables, although its first one is empty.
+func TestSeveralDatabasesAreAdopted(t *testing.T) {
+	postgrestest.SkipIfShort(t)
+	t.Parallel()
+	dir, s := prepareWith(t, func(ctx context.Context, server *postgres.Server) {
+		fill(t, ctx, server.DSN("postgres"), "CREATE DATABASE shop")
+		fill(t, ctx, server.DSN("shop"), "CREATE TABLE sold (id serial PRIMARY KEY)", "INSERT INTO sold SELECT FROM generate_series(1, 100)")
+	}, "r2")
+	c := startPrepared(t, dir, s)
+	c.AwaitEqual()
+	c.HandOver(c.other(c.Leader()))
+	postgrestest.Exec(t, c.connectIn(c.Leader(), "shop"), "INSERT INTO sold DEFAULT VALUES")
+	c.awaitIn("shop", "SELECT count(*) FROM sold", "101", c.Names...)
+}
+
 func firstLine(s string) string {
 	line, _, _ := strings.Cut(s, "\n")
 	return line
@@ -101,6 +114,11 @@ func firstLine(s string) string {
 func startOver(t *testing.T, inUse ...string) *Cluster {
 	t.Helper()
 	dir, s := prepare(t, inUse...)
+	return startPrepared(t, dir, s)
+}
+
+func startPrepared(t *testing.T, dir string, s *sandbox.Supervisor) *Cluster {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	err := s.Start(ctx)
@@ -118,6 +136,19 @@ func startOver(t *testing.T, inUse ...string) *Cluster {
 
 // prepare creates a sandbox without starting it, and databases in use in it.
 func prepare(t *testing.T, inUse ...string) (dir string, s *sandbox.Supervisor) {
+	t.Helper()
+	return prepareWith(t, func(ctx context.Context, server *postgres.Server) {
+		fill(t, ctx, server.DSN("app"), "CREATE TABLE used (id serial PRIMARY KEY, v text)", "CREATE INDEX ON used (v)",
+			"INSERT INTO used (v) SELECT 'row ' || n FROM generate_series(1, 20000) n", "CREATE VIEW few AS SELECT * FROM used WHERE id < 10")
+		if len(inUse) == 1 {
+			// So many sequences are not read at a promotion.
+			awkward.Load(t, postgrestest.Connect(t, server, "app"), awkward.Grown)
+		}
+	}, inUse...)
+}
+
+// prepareWith is prepare for servers that use fills. They have an empty database app.
+func prepareWith(t *testing.T, use func(context.Context, *postgres.Server), inUse ...string) (dir string, s *sandbox.Supervisor) {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
 	dir, err := os.MkdirTemp("/tmp", "quorate-cluster-")
@@ -166,14 +197,7 @@ func prepare(t *testing.T, inUse ...string) (dir string, s *sandbox.Supervisor) 
 			t.Fatal(err)
 		}
 		fill(t, ctx, server.DSN("postgres"), "CREATE DATABASE app")
-		fill(t, ctx, r.DSN(), "CREATE TABLE used (id serial PRIMARY KEY, v text)", "CREATE INDEX ON used (v)",
-			"INSERT INTO used (v) SELECT 'row ' || n FROM generate_series(1, 20000) n", "CREATE VIEW few AS SELECT * FROM used WHERE id < 10")
-		if len(inUse) == 1 {
-			fill(t, ctx, server.DSN("postgres"), "CREATE DATABASE shop")
-			fill(t, ctx, server.DSN("shop"), "CREATE TABLE sold (id serial PRIMARY KEY)", "INSERT INTO sold SELECT FROM generate_series(1, 100)")
-			// So many sequences are not read at a promotion.
-			awkward.Load(t, postgrestest.Connect(t, server, "app"), awkward.Grown)
-		}
+		use(ctx, server)
 		if err := server.Stop(ctx, syscall.SIGINT); err != nil {
 			t.Fatal(err)
 		}
