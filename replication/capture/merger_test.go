@@ -20,7 +20,9 @@ type merged struct {
 func (m *merged) Begin(Begin) Disposition       { return Digest }
 func (m *merged) Drained(context.Context) error { return nil }
 
-func (m *merged) Entry(context.Context, entry.Payload) error { return errors.New("nothing is proposed") }
+func (m *merged) Entry(context.Context, entry.Payload) error {
+	return errors.New("nothing is proposed")
+}
 
 func (m *merged) Digest(_ context.Context, h entry.Header) error {
 	if len(m.want) == 0 || h.EndLSN != m.want[0].EndLSN || h.Database != m.want[0].Database {
