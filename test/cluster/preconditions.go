@@ -171,6 +171,32 @@ func (c *Cluster) awaitLeaders() {
 	})
 }
 
+// awaitPreferred waits until no shard will go back to its preferred region any more, in the view of a region.
+func (c *Cluster) awaitPreferred(region string) {
+	c.t.Helper()
+	c.Eventually(time.Minute, "each shard in its preferred region", func(ctx context.Context) error {
+		r, err := c.desc.Region(region)
+		if err != nil {
+			return err
+		}
+		conn, err := c.dialAdmin(r)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		list, err := adminpb.NewShardsClient(conn).List(ctx, &adminpb.ShardListRequest{})
+		if err != nil {
+			return err
+		}
+		for _, shard := range list.GetShards() {
+			if shard.Apart && shard.PreferredLeader != "" && shard.Leader != shard.PreferredLeader {
+				return fmt.Errorf("%q leads shard %s, which prefers %s", shard.Leader, shard.Name, shard.PreferredLeader)
+			}
+		}
+		return c.shardsUnled(ctx, region)
+	})
+}
+
 // shardsUnled returns an error unless each shard with a log of its own takes writes where a region believes it to.
 func (c *Cluster) shardsUnled(ctx context.Context, region string) error {
 	r, err := c.desc.Region(region)

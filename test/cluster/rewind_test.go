@@ -349,6 +349,7 @@ func foldedBeforeTheRepair(t *testing.T, c *Cluster) {
 			return nil
 		})
 	}
+	c.awaitPreferred(leader) // A region that hands a shard back ends the sessions in it.
 	reader, writer := c.Connect(region), c.Connect(region)
 	must(t, reader, "BEGIN", "LOCK TABLE behind IN SHARE MODE")
 	c.Exec(leader, "INSERT INTO behind VALUES (1)")
