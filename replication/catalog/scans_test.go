@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 )
 
 // Two looks that nearly always find nothing must not visit the catalogs once for each table.
@@ -47,5 +48,23 @@ func TestFruitlessLooksDoNotGrowWithTheSchema(t *testing.T) {
 		if n := counted(own, pages, "SELECT quorate.send_unreported(true)") - idle; n >= tables {
 			t.Errorf("after %s: the search for what was not reported reads %d pages of the catalogs", statistics, n)
 		}
+	}
+}
+
+// An upgrade, a restore and an uninstallation release Quorate's objects, the first while it holds locks that stop writers.
+// The catalogs' statistics are those from before the installation.
+func TestReleasingTheObjectsListsThemOnce(t *testing.T) {
+	t.Parallel()
+	own := sidecar(t, postgrestest.Start(t, nil))
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	const rowsRead = "SELECT pg_stat_get_xact_tuples_returned('pg_depend_reference_index'::regclass)"
+	objects := query[int64](t, own, "SELECT count(*) FROM quorate.own_objects")
+	postgrestest.Exec(t, own, "BEGIN")
+	before := query[int64](t, own, rowsRead)
+	postgrestest.Exec(t, own, "SELECT quorate.show_to_dumps()")
+	if n := query[int64](t, own, rowsRead) - before; n < objects/2 || n > 10*objects {
+		t.Errorf("%d rows of pg_depend were read to release %d objects", n, objects)
 	}
 }

@@ -67,9 +67,9 @@ BEGIN
     SELECT p.objoid, p.classoid, p.objsubid, 'i', p.acl FROM quorate.dumped_privileges p WHERE NOT p.has_initial;
 END $$;
 
--- hide_new_objects hides what was created since hide_from_dumps. That includes a function that was replaced, which loses its
--- dependencies. New objects also get their privileges, and tables their guard. It only reads if there is no such object.
-CREATE OR REPLACE FUNCTION quorate.hide_new_objects() RETURNS void
+-- hide_shown_objects hides the objects that a dump would have: new ones, and a function that was replaced, which loses its
+-- dependencies and keeps its privileges. It only reads if there is no such object.
+CREATE OR REPLACE FUNCTION quorate.hide_shown_objects() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     shown CONSTANT pg_depend[] := ARRAY(
@@ -79,6 +79,13 @@ BEGIN
     IF cardinality(shown) > 0 THEN
         INSERT INTO pg_depend SELECT * FROM unnest(shown);
     END IF;
+END $$;
+
+-- hide_new_objects also gives new objects their privileges, and new tables their guard. That takes ten times as long.
+CREATE OR REPLACE FUNCTION quorate.hide_new_objects() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM quorate.hide_shown_objects();
     PERFORM quorate.guard_tables(), quorate.set_privileges(), quorate.hide_privileges();
 END $$;
 
@@ -103,9 +110,12 @@ BEGIN
     IF extension IS NULL THEN
         RETURN;
     END IF;
-    DELETE FROM pg_init_privs i USING quorate.own_objects o WHERE i.classoid = o.classid AND i.objoid = o.objid;
-    DELETE FROM pg_depend d USING quorate.own_objects o
-     WHERE d.classid = o.classid AND d.objid = o.objid AND d.refclassid = 'pg_extension'::regclass AND d.refobjid = extension;
+    -- Each object's rows are looked up by the index. For a join the planner would list all objects again for each row.
+    DELETE FROM pg_init_privs WHERE ctid = ANY (ARRAY(SELECT i.ctid FROM quorate.own_objects o, LATERAL (
+        SELECT i.ctid FROM pg_init_privs i WHERE i.classoid = o.classid AND i.objoid = o.objid OFFSET 0) i));
+    DELETE FROM pg_depend WHERE ctid = ANY (ARRAY(SELECT d.ctid FROM quorate.own_objects o, LATERAL (
+        SELECT d.ctid, d.refclassid, d.refobjid FROM pg_depend d WHERE d.classid = o.classid AND d.objid = o.objid OFFSET 0) d
+         WHERE d.refclassid = 'pg_extension'::regclass AND d.refobjid = extension));
     DELETE FROM pg_depend d WHERE d.classid = 'pg_extension'::regclass AND d.objid = extension AND d.deptype = 'i';
     UPDATE pg_attribute a SET atttypid = 'oid'::regtype WHERE a.attrelid = 'quorate.stops_pg_upgrade'::regclass AND a.attnum = 1;
 END $$;

@@ -48,11 +48,17 @@ $$ SELECT current_setting('quorate.announced', true) IS NOT NULL $$;
 -- command's body already, and runs with the same rights and settings.
 CREATE OR REPLACE FUNCTION quorate.ensure_function(signature text, command text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $ensure$
+DECLARE
+    present CONSTANT oid := to_regprocedure(signature);
 BEGIN
-    IF NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure(signature) AND strpos(command, '$' || p.prosrc || '$') > 0
+    IF NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = present AND strpos(command, '$' || p.prosrc || '$') > 0
                       AND p.prosecdef = (strpos(command, 'SECURITY DEFINER') > 0) AND p.proconfig IS NULL) THEN
         EXECUTE command;
-        PERFORM quorate.hide_new_objects();
+        IF present IS NULL THEN
+            PERFORM quorate.hide_new_objects();
+        ELSE
+            PERFORM quorate.hide_shown_objects();
+        END IF;
     END IF;
 END $ensure$;
 
