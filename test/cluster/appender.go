@@ -41,13 +41,13 @@ type Load struct {
 	Schema  string        // of the tables; empty: public
 	Gateway bool          // the clients connect to the regions' gateways instead of their servers
 	Pause   time.Duration // of each client after each commit
-	// Yielding makes each client rest after each attempt for twice as long as the attempt took. A third of
+	// Yielding makes each client rest after each attempt for four times as long as the attempt took. A fifth of
 	// the clients are then in a transaction on any machine, and the regions keep processor time for their work.
 	Yielding bool
 }
 
 // restMax bounds the rest of a yielding client, so that a commit that has waited for a leader does not idle it.
-const restMax = 100 * time.Millisecond
+const restMax = 200 * time.Millisecond
 
 // fullSpeed keeps the clients of StartAppender from yielding. The flag -speed sets it.
 var fullSpeed bool
@@ -144,7 +144,7 @@ func (a *Appender) client(ctx context.Context, id int) {
 // rest pauses a client after an attempt that began at the given time.
 func (a *Appender) rest(ctx context.Context, begun time.Time, least time.Duration) {
 	if a.load.Yielding {
-		least = max(least, min(2*time.Since(begun), restMax))
+		least = max(least, min(4*time.Since(begun), restMax))
 	}
 	if least > 0 {
 		sleep(ctx, least)
