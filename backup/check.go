@@ -30,14 +30,14 @@ type Report struct {
 	Misdated   []string // times that contradict the order of the archive
 }
 
-// checksMax bounds how often Check begins anew.
+// checksMax bounds how often Check starts over.
 const checksMax = 3
 
 var errAllExpired = errors.New("all images have expired while they were checked: raise backup.keep")
 
 // Check reads the whole archive, and checks checksums, signatures, continuity and links. If it has the
 // private key, or needs none, it also decodes the log and compares objects that overlap.
-// It leaves out the images that expire meanwhile, and begins anew if none is left.
+// It leaves out the images that expire meanwhile, and starts over if none is left.
 func (a *Archive) Check(ctx context.Context) (r Report, err error) {
 	for range checksMax {
 		if r, err = a.check(ctx); !errors.Is(err, errAllExpired) {

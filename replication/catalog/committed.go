@@ -207,8 +207,10 @@ func (c *Committed) announce(ctx context.Context, anyway bool) (at entry.LSN, er
 // Nudge commits, and so flushes, a transaction that is newer than all others so far. It returns a position just
 // below the end of that commit.
 func Nudge(ctx context.Context, conn *pgx.Conn) (at entry.LSN, err error) {
-	err = conn.QueryRow(ctx, "SELECT pg_catalog.pg_logical_emit_message(true, $1, 'nudge')::text", entry.LocalPrefix).Scan(&at)
-	return at, err
+	if err := conn.QueryRow(ctx, "SELECT pg_catalog.pg_logical_emit_message(true, $1, 'nudge')::text", entry.LocalPrefix).Scan(&at); err != nil {
+		return 0, fmt.Errorf("write a bookkeeping message: %w", err)
+	}
+	return at, nil
 }
 
 // sendersWithin is how long a transaction may take from quorate.send_globals_again to its commit.

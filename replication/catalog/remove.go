@@ -207,3 +207,11 @@ func dropSchemas(ctx context.Context, conn *pgx.Conn) error {
 		return "", nil
 	})
 }
+
+// RemoveIfInstalled is Remove for a database that may be plain already.
+func RemoveIfInstalled(ctx context.Context, conn *pgx.Conn) error {
+	if _, err := ReadIdentity(ctx, conn); errors.Is(err, ErrNotInstalled) {
+		return nil
+	}
+	return Remove(ctx, conn, UninstallOptions{})
+}

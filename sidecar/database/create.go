@@ -160,10 +160,7 @@ func makePlain(ctx context.Context, conn *pgx.Conn) error {
 	if err := catalog.EndClients(ctx, conn, conn.Config().Database); err != nil {
 		return err
 	}
-	if _, err := catalog.ReadIdentity(ctx, conn); errors.Is(err, catalog.ErrNotInstalled) {
-		return nil
-	}
-	return catalog.Remove(ctx, conn, catalog.UninstallOptions{})
+	return catalog.RemoveIfInstalled(ctx, conn)
 }
 
 func (s *Set) scratchFile() (*os.File, error) {

@@ -380,8 +380,5 @@ func (s *Set) freeCopy(ctx context.Context, first *catalog.Committed, v *survey,
 		return err
 	}
 	defer pgsession.Close(conn)
-	if _, err := catalog.ReadIdentity(ctx, conn); errors.Is(err, catalog.ErrNotInstalled) {
-		return nil
-	}
-	return catalog.Remove(ctx, conn, catalog.UninstallOptions{})
+	return catalog.RemoveIfInstalled(ctx, conn)
 }

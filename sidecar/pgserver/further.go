@@ -16,7 +16,7 @@ import (
 	"quorate/replication/preflight"
 )
 
-// In returns the same server, with a further database in the place of the first.
+// In returns the same server, with a further database instead of the first.
 func (db *Server) In(name string) *Server {
 	base := db.base.Copy()
 	base.Database = name

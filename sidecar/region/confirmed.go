@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/shard"
@@ -28,7 +29,7 @@ func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) err
 	connect := func(ctx context.Context) (*pgx.Conn, error) { return se.Server().Connect(ctx, "confirmation") }
 	var end entry.LSN
 	err := r.confirmations.Do(ctx, connect, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		end, err = shard.Nudge(ctx, conn)
+		end, err = catalog.Nudge(ctx, conn)
 		return err
 	})
 	if err != nil {

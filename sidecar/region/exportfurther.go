@@ -14,7 +14,7 @@ import (
 )
 
 // An image has the further databases that the first one records in the image's snapshot. A session in each holds a
-// snapshot there. No database is dropped or renamed while it has a session, so whoever does that must end the
+// snapshot there. No database is dropped or renamed while it has a session, so such a command must end the
 // session, and with it an image that has not read the database yet.
 
 // heldDatabases are the sessions that hold the snapshots of further databases.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/prover"
 	"quorate/sidecar/shard"
@@ -51,7 +52,7 @@ func (c *connection) proveFlushes(ctx context.Context) error {
 	}
 	committing := pgserver.PeriodicCheck{What: "commit a message that proves that the server flushes its WAL", Log: c.log}
 	return c.region.proofs.ProveFlushes(ctx, func(ctx context.Context) (bool, error) {
-		_, err := shard.Nudge(ctx, c.syncTestConn)
+		_, err := catalog.Nudge(ctx, c.syncTestConn)
 		return err == nil, endOf(ctx, committing.Outcome(c.syncTestConn, err))
 	})
 }

@@ -268,10 +268,8 @@ func (r *Region) adopt(ctx context.Context, in *pgserver.Server, first *pgx.Conn
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	// An interrupted attempt, or a restore, may have left Quorate there.
-	if _, err := catalog.ReadIdentity(ctx, conn); !errors.Is(err, catalog.ErrNotInstalled) {
-		if err := catalog.Remove(ctx, conn, catalog.UninstallOptions{}); err != nil {
-			return err
-		}
+	if err := catalog.RemoveIfInstalled(ctx, conn); err != nil {
+		return err
 	}
 	var record catalog.Database
 	err = r.setUpBeside(ctx, conn, func() (err error) {

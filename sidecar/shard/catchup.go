@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
@@ -211,7 +212,7 @@ func (se *Session) PredecodeWAL(ctx context.Context) error {
 			return err
 		}
 		defer pgsession.Close(conn)
-		end, err := Nudge(ctx, conn)
+		end, err := catalog.Nudge(ctx, conn)
 		if err != nil {
 			return err
 		}

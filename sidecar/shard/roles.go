@@ -262,17 +262,10 @@ func (se *Session) rehearse(ctx context.Context) {
 // everything committed earlier. It returns the position just below that commit's end.
 func (se *Session) Nudge(ctx context.Context) (lsn entry.LSN, err error) {
 	err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		lsn, err = Nudge(ctx, conn)
+		lsn, err = catalog.Nudge(ctx, conn)
 		return err
 	})
 	return lsn, err
-}
-
-func Nudge(ctx context.Context, conn *pgx.Conn) (lsn entry.LSN, err error) {
-	if err := conn.QueryRow(ctx, "SELECT pg_logical_emit_message(true, $1, 'nudge')::text", entry.LocalPrefix).Scan(&lsn); err != nil {
-		return 0, fmt.Errorf("write a bookkeeping message: %w", err)
-	}
-	return lsn, nil
 }
 
 // renew continues in a new term of this region, if no other region's term came since

@@ -124,7 +124,7 @@ func hidesFurtherDatabases(t *testing.T, a archivedDatabases) {
 	}
 	_, err := pgconn.Connect(t.Context(), pgserver.WithDatabase(a.ConsumerDSN("copier", a.Leader()), "store")+"&replication=database")
 	if wantCode(t, "a consumer in a further database", err, "0A000"); !strings.Contains(err.Error(), "only in its first database") {
-		t.Errorf("it is told: %v", err)
+		t.Errorf("unexpected error: %v", err)
 	}
 	log := a.ctl("log", "read", "--changes")
 	for _, want := range []string{`create database "young"`, `rename database "store"`, `drop database "gone"`, "in database young, public.orders: 10"} {
