@@ -90,6 +90,10 @@ GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential .
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
 HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
+# The longest of the other clusters, in two halves of equal length. make test-long runs both, unless HALF names one.
+CLUSTERS_A := ^Test(Restore|Rules|Shards|SeedSeveralDatabases|_existing_database|Operations|EndingsAcrossFailover|StartBesideWaitingCommit|Pieces|RealTimeOrderAcrossShards|Restarts|HoldsYieldBeforeTheDiskIsFull|Guard|SubscriberOfAShard|BusyIsNotDead|Operating|RolesUnderFaults|SessionsFollowTheirShard|ShardCommands|FullDiskAndLostLogOfOneRegion)$$
+CLUSTERS_B := ^Test(DatabasesInBackups|Heal|Rewind|LogIsCut|RulesOfShards|Maintenance|GentleTransfer|ShardIndexes|LostFeatures|ClusterRecord|RolesOfFailedLoad|SubscriberSurvivesLeaders|Recovery|RolesWhereOnlyAShardIsLed|ServersThatDiffer|CommitInDoubt|WhatTheLeaderDoesBesideRows|FullDataDir|PgxOutlastsLeaders|WhatNoEventReports)$$
+OTHER_HALF = $(if $(filter A,$(HALF)),$(CLUSTERS_B))$(if $(filter B,$(HALF)),$(CLUSTERS_A))
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
 LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
@@ -150,9 +154,10 @@ test-long: versions build ## the other tests that need no foreign program, and u
 	@deploy/setup.sh plpgsql_check
 	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools)
 	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
+	$(if $(OTHER_HALF),@echo 'NOT RUN quorate/test/cluster $(OTHER_HALF): make test-long without HALF runs these too')
 
 step-cluster:
-	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)' ./test/cluster
+	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_HALF),|$(OTHER_HALF))' ./test/cluster
 step-others:
 	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED),$(LONG))
 step-sampled:
