@@ -21,9 +21,13 @@ type DatabaseCommand struct {
 	Verb DatabaseVerb
 	Name string
 
-	Template, Tablespace, Encoding string // of CreateDatabase; empty: the default
-	Force                          bool   // of DropDatabase
+	Template, Tablespace, Encoding string        // of CreateDatabase; empty: the default
+	Locale                         LocaleOptions // of CreateDatabase
+	Force                          bool          // of DropDatabase
 }
+
+// LocaleOptions are those of CREATE DATABASE that not every server may know. An empty one was not given.
+type LocaleOptions struct{ Locale, Collate, Ctype, Provider, ICURules string }
 
 // DatabaseCommands returns those that the server would run for a query string, in their order. Creating or dropping a
 // database must be the only statement there. It leaves out names with Unicode escapes, and what routines and DO blocks run.
@@ -77,6 +81,7 @@ func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
 	case s[0].is("create"):
 		c.Verb = CreateDatabase
 		c.Template, c.Tablespace, c.Encoding = rest.option("template"), rest.option("tablespace"), rest.option("encoding")
+		c.Locale = LocaleOptions{rest.option("locale"), rest.option("lc_collate"), rest.option("lc_ctype"), rest.option("locale_provider"), rest.option("icu_rules")}
 		return c, true
 	case s[0].is("alter"):
 		c.Verb = RenameDatabase

@@ -13,6 +13,8 @@ func TestDatabaseCommands(t *testing.T) {
 		`/* a */ CREATE DATABASE "a ""B";`:     {{Verb: CreateDatabase, Name: `a "B`}},
 		"CREATE DATABASE a TEMPLATE = DEFAULT": {{Verb: CreateDatabase, Name: "a"}},
 		"CREATE DATABASE a WITH OWNER template CONNECTION LIMIT = -12 TEMPLATE 'B' TABLESPACE = Fast": {{Verb: CreateDatabase, Name: "a", Template: "B", Tablespace: "fast"}},
+		"CREATE DATABASE a LOCALE 'de_DE.UTF-8' LC_CTYPE = 'C' LOCALE_PROVIDER icu ICU_LOCALE 'de'": {{Verb: CreateDatabase, Name: "a",
+			Locale: LocaleOptions{Locale: "de_DE.UTF-8", Ctype: "C", Provider: "icu"}}},
 		"DROP DATABASE a":                          {{Verb: DropDatabase, Name: "a"}},
 		"DROP DATABASE if":                         {{Verb: DropDatabase, Name: "if"}},
 		"DROP DATABASE IF EXISTS force":            {{Verb: DropDatabase, Name: "force"}},

@@ -17,6 +17,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/pgserver"
 	"quorate/snapshot"
 	"quorate/snapshot/packed"
@@ -30,7 +31,10 @@ const (
 )
 
 // Creation describes a CREATE DATABASE. Empty options have PostgreSQL's defaults.
-type Creation struct{ Name, Template, Tablespace, Encoding string }
+type Creation struct {
+	Name, Template, Tablespace, Encoding string
+	Locale                               sqltext.LocaleOptions
+}
 
 func refusal(code, hint, format string, args ...any) error {
 	return &pgconn.PgError{Severity: "ERROR", Code: code, Message: fmt.Sprintf(format, args...), Hint: hint}
@@ -55,7 +59,10 @@ func (s *Set) CheckCreation(ctx context.Context, c Creation) error {
 		return err
 	}
 	elsewhere = elsewhere && c.Tablespace == "" || c.Tablespace != "" && c.Tablespace != "pg_default"
-	return s.fits(ctx, conn, catalog.PresentDatabase{Name: c.Name, Elsewhere: elsewhere, NotUTF8: notUTF8}, bytes)
+	if err := s.fits(ctx, conn, catalog.PresentDatabase{Name: c.Name, Elsewhere: elsewhere, NotUTF8: notUTF8}, bytes); err != nil {
+		return err
+	}
+	return s.creationFitsElsewhere(ctx, conn, c)
 }
 
 // fits returns why a database of some size cannot become a further one.
@@ -117,7 +124,12 @@ func (s *Set) admit(ctx context.Context, first *catalog.Committed, v *survey, p 
 	var record catalog.Database
 	var image *os.File
 	if err == nil {
-		record, image, err = s.pack(bounded, p.Name)
+		elsewhere := s.askElsewhere(bounded, first.Exporter, p.Name)
+		if record, image, err = s.pack(bounded, p.Name); err == nil {
+			if err = elsewhere(); err != nil {
+				image.Close()
+			}
+		}
 	}
 	if err != nil && ctx.Err() == nil {
 		return s.reject(ctx, first, v, p, err)
@@ -268,7 +280,10 @@ func (s *Set) checkLocal(ctx context.Context, first *pgx.Conn, name string) (don
 		case !s.local.has(name):
 			return false, fmt.Errorf("a database with the name %s is always local: rename it first", name)
 		default:
-			return false, s.fits(ctx, first, p, 0)
+			if err := s.fits(ctx, first, p, 0); err != nil {
+				return false, err
+			}
+			return false, s.askElsewhere(ctx, first, name)()
 		}
 	}
 	return false, fmt.Errorf("region %s, which leads, has no database %s: transfer the leadership to the region that has it", s.cfg.Name, name)

@@ -16,6 +16,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/replication/preflight"
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
 	"quorate/sidecar/pgserver"
@@ -61,6 +62,8 @@ type Config struct {
 	Incarnation paxosgroup.Incarnation
 	// Unfit says why this region can have no further database; empty: it can.
 	Unfit string
+	// ObstacleElsewhere returns another region whose server cannot have a database, and the reason; nil if there is none.
+	ObstacleElsewhere func(context.Context, preflight.Newcomer) (region string, _ *preflight.Obstacle)
 
 	// Prepare brings what is installed in a database up to date. made says that it was installed a moment ago.
 	Prepare    func(ctx context.Context, d *Database, conn *pgx.Conn, made bool) error

@@ -38,7 +38,7 @@ const (
 func (c *connection) connectFurther(ctx context.Context) error {
 	further := database.NewSet(database.Config{
 		Region: furtherRegion{c}, Monitor: c.mu, Server: c.server, Logger: c.log, Name: c.cfg.Region, Shard: c.main.Name(), DataDir: c.cfg.DataDir,
-		ClusterID: c.region.clusterID, Incarnation: c.region.database.incarnation, Unfit: c.unfitForFurther(),
+		ClusterID: c.region.clusterID, Incarnation: c.region.database.incarnation, Unfit: c.unfitForFurther(), ObstacleElsewhere: c.region.obstacleElsewhere,
 		Prepare: c.prepareFurther, NewSampler: c.newSampler, Replay: c.furtherReplay, Streaming: c.furtherStreaming, Serve: c.serveFurther,
 	})
 	c.further = further

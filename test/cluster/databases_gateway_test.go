@@ -101,6 +101,8 @@ func TestDatabasesThroughGateways(t *testing.T) {
 	// Refusals are ordinary errors. Neither a listener elsewhere nor a session that is kept for reuse is in the way.
 	admin.gets("DROP DATABASE shop", "55006").gets("CREATE DATABASE far TABLESPACE elsewhere", "0A000")
 	admin.gets("CREATE DATABASE latin TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'", "0A000")
+	admin.gets("CREATE DATABASE nowhere TEMPLATE template0 LOCALE 'xx_XX.UTF-8'", "42809")
+	withoutRoom(c, follower, func() { admin.gets("CREATE DATABASE crowded", "53400") })
 	shop.run("INSERT INTO t VALUES (3)").leave()
 	c.gatewayClient(leader, writes, "shop", "").gets("SELECT count(*) FROM t", "3").leave()
 	admin.gets("CREATE DATABASE copy TEMPLATE shop", "").gets("ALTER DATABASE shop RENAME TO store", "")

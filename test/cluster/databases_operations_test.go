@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"bytes"
 	"os/exec"
 	"strings"
 	"testing"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/pgserver"
 )
 
@@ -35,6 +37,8 @@ func TestDatabasesForOperators(t *testing.T) {
 	c.awaitOutput(`rows of public.orders \(database my shop\) in `+follower, "status")
 	mustHold(t, "the repair", c.ctl("verify", "--database=my shop", "public.orders", "--repair"), follower+": 1 row repaired")
 
+	c.scenario(t, "a server is loaded from its dumps", serverIsLoadedFromDumps)
+
 	c.KillNow(follower, sandbox.Sidecar)
 	uninstall := func(flags ...string) {
 		t.Helper()
@@ -45,8 +49,48 @@ func TestDatabasesForOperators(t *testing.T) {
 	}
 	uninstall()
 	const readOnly = "(SELECT count(*) FROM pg_db_role_setting WHERE 'default_transaction_read_only=on' = ANY (setconfig))"
-	runOn(t, in(follower, "my shop"), "DO $$ BEGIN ASSERT "+readOnly+" = 2, 'not both databases are read-only'; END $$")
+	runOn(t, in(follower, "my shop"), "DO $$ BEGIN ASSERT "+readOnly+" = 4, 'not all databases are read-only'; END $$")
 	uninstall("--writable")
 	runOn(t, in(follower, "my shop"), "INSERT INTO orders VALUES (3)", "CREATE TABLE plain ()", `DO $$ BEGIN ASSERT `+readOnly+` = 0
 		AND to_regnamespace('quorate') IS NULL AND NOT EXISTS (SELECT FROM pg_event_trigger) AND NOT EXISTS (SELECT FROM pg_replication_slots), 'the database is not plain'; END $$`)
+}
+
+// serverIsLoadedFromDumps runs the two pipelines of docs/guides/databases.md through a follower's gateway.
+func serverIsLoadedFromDumps(t *testing.T, c *Cluster) {
+	old := postgrestest.Start(t, nil)
+	admin := postgrestest.Connect(t, old, "postgres")
+	fill := func(database string) {
+		postgrestest.Exec(t, admin, "CREATE DATABASE "+database+" OWNER editor TEMPLATE template0 LOCALE 'C' CONNECTION LIMIT 50", "ALTER DATABASE "+database+" SET work_mem = '9MB'",
+			"COMMENT ON DATABASE "+database+" IS 'pages'", "REVOKE TEMPORARY ON DATABASE "+database+" FROM PUBLIC")
+		postgrestest.Exec(t, postgrestest.Connect(t, old, database), "SET ROLE editor", "CREATE TABLE pages (id serial PRIMARY KEY, title text UNIQUE)",
+			"INSERT INTO pages (title) SELECT 'page ' || n FROM generate_series(1, 100) n", "GRANT SELECT ON pages TO visitors")
+	}
+	gateway := pgserver.WithDatabase(c.GatewayAt(c.other(c.Leader()), "gateway", ""), "postgres")
+	pipe := func(from, to []string) string {
+		dump, err := exec.CommandContext(t.Context(), from[0], from[1:]...).Output()
+		if err != nil {
+			t.Fatalf("%s: %v", from[0], err)
+		}
+		load := exec.CommandContext(t.Context(), to[0], to[1:]...)
+		var complaints strings.Builder
+		load.Stdin, load.Stderr = bytes.NewReader(dump), &complaints
+		if err := load.Run(); err != nil {
+			t.Fatalf("%s: %v: %s", to[0], err, &complaints)
+		}
+		return strings.TrimSpace(complaints.String())
+	}
+	postgrestest.Exec(t, admin, "CREATE ROLE visitors", "CREATE ROLE editor LOGIN PASSWORD 'secret' IN ROLE visitors")
+	fill("wiki")
+	if said := pipe([]string{"pg_dumpall", "-d", old.DSN("postgres")}, []string{"psql", "-X", gateway}); said != `ERROR:  role "postgres" already exists` {
+		t.Errorf("psql says: %s", said)
+	}
+	fill("blog")
+	if said := pipe([]string{"pg_dump", "-Fc", old.DSN("blog")}, []string{"pg_restore", "-C", "-d", gateway}); said != "" {
+		t.Errorf("pg_restore says: %s", said)
+	}
+	for _, database := range []string{"wiki", "blog"} {
+		c.awaitIn(database, `SELECT concat_ws(' ', (SELECT count(*) FROM pages), has_table_privilege('visitors', 'pages', 'SELECT'), has_database_privilege('visitors', oid, 'TEMPORARY'),
+			datdba::regrole, datcollate, datconnlimit, current_setting('work_mem'), shobj_description(oid, 'pg_database')) FROM pg_database WHERE datname = current_database()`,
+			"100 t f editor C 50 9MB pages", c.Names...)
+	}
 }

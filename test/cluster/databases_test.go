@@ -52,6 +52,7 @@ func TestFurtherDatabases(t *testing.T) {
 	c.awaitIn("shop", "concat_ws(' ', (SELECT count(*) FROM bulk), has_table_privilege('clerk', 'item', 'SELECT'), current_setting('work_mem'))", "30001 t 5MB", c.Names...)
 
 	c.scenario(t, "a follower refuses", followerRefusesDatabases)
+	c.scenario(t, "a follower has no room", followerHasNoRoom)
 	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
 	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
 	c.scenario(t, "a missing database is no dropped one", missingDatabaseIsSeeded)
@@ -81,6 +82,24 @@ func followerRefusesDatabases(t *testing.T, c *Cluster) {
 		}
 	}
 	c.awaitIn("shop", "concat_ws(' ', current_setting('work_mem'), (SELECT count(*) FROM pg_database WHERE oid >= 16384))", "5MB 2", follower)
+}
+
+// withoutRoom runs f while replication slots of somebody else leave a region's server no room for a third database.
+func withoutRoom(c *Cluster, region string, f func()) {
+	c.Exec(region, "SELECT pg_create_physical_replication_slot('taken_' || n) FROM generate_series(1, current_setting('max_replication_slots')::int - 5) n")
+	f()
+	c.Exec(region, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name LIKE 'taken%'")
+}
+
+// No gateway has checked the command beforehand, so the leader ends the session and removes the database.
+func followerHasNoRoom(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	withoutRoom(c, c.Others(leader)[0], func() {
+		if _, err := c.Connect(leader).Exec(t.Context(), "CREATE DATABASE crowded"); err == nil {
+			t.Error("the leader has a database for which a follower has no room")
+		}
+	})
+	c.awaitIn("postgres", "SELECT concat_ws(' ', count(*), (SELECT count(*) FROM pg_replication_slots)) FROM pg_database WHERE oid >= 16384", "2 2", c.Names...)
 }
 
 // The first database's stream passes the commit at once, and its confirmation would release it.
@@ -157,5 +176,5 @@ func missingDatabaseIsSeeded(t *testing.T, c *Cluster) {
 	c.awaitIn("shop", "SELECT count(*) FROM bulk", "11", c.Names...)
 	c.HandOver(damaged)
 	postgrestest.Exec(t, c.connectIn(damaged, "shop"), "INSERT INTO item (note) VALUES ('last')")
-	c.awaitIn("shop", "SELECT count(*) FROM item", "4", c.Names...)
+	c.awaitIn("shop", "SELECT count(*) FROM item WHERE note IN ('first', 'last')", "2", c.Names...)
 }

@@ -65,7 +65,7 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 	h, creates := c.local, command.Verb == sqltext.CreateDatabase
 	databases, shards := h.databases.Load(), h.leaders.Joined()
 	switch {
-	case databases == nil || shards == nil || !utf8.ValidString(command.Name+command.Template+command.Tablespace+command.Encoding):
+	case databases == nil || shards == nil || !utf8.ValidString(command.Name+command.Template+command.Tablespace+command.Encoding+fmt.Sprint(command.Locale)):
 		return nil, nil
 	case !creates && command.Name == c.database: // the server refuses that
 		return nil, nil
@@ -78,7 +78,7 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 	}
 	release := database.Release{Name: command.Name, Process: c.key.Process, Force: command.Force}
 	if creates {
-		err := (*databases).CheckCreation(ctx, database.Creation{Name: command.Name, Template: command.Template, Tablespace: command.Tablespace, Encoding: command.Encoding})
+		err := (*databases).CheckCreation(ctx, database.Creation{Name: command.Name, Template: command.Template, Tablespace: command.Tablespace, Encoding: command.Encoding, Locale: command.Locale})
 		if err != nil || command.Template == "" {
 			return nil, err
 		}

@@ -21,6 +21,144 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Database is what a new database needs of a server.
+type Database struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Collate       string                 `protobuf:"bytes,1,opt,name=collate,proto3" json:"collate,omitempty"`
+	Ctype         string                 `protobuf:"bytes,2,opt,name=ctype,proto3" json:"ctype,omitempty"`
+	Provider      string                 `protobuf:"bytes,3,opt,name=provider,proto3" json:"provider,omitempty"` // libc, icu or builtin
+	IcuRules      bool                   `protobuf:"varint,4,opt,name=icu_rules,json=icuRules,proto3" json:"icu_rules,omitempty"`
+	Databases     uint32                 `protobuf:"varint,5,opt,name=databases,proto3" json:"databases,omitempty"` // that the cluster has with it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Database) Reset() {
+	*x = Database{}
+	mi := &file_profile_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Database) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Database) ProtoMessage() {}
+
+func (x *Database) ProtoReflect() protoreflect.Message {
+	mi := &file_profile_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Database.ProtoReflect.Descriptor instead.
+func (*Database) Descriptor() ([]byte, []int) {
+	return file_profile_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Database) GetCollate() string {
+	if x != nil {
+		return x.Collate
+	}
+	return ""
+}
+
+func (x *Database) GetCtype() string {
+	if x != nil {
+		return x.Ctype
+	}
+	return ""
+}
+
+func (x *Database) GetProvider() string {
+	if x != nil {
+		return x.Provider
+	}
+	return ""
+}
+
+func (x *Database) GetIcuRules() bool {
+	if x != nil {
+		return x.IcuRules
+	}
+	return false
+}
+
+func (x *Database) GetDatabases() uint32 {
+	if x != nil {
+		return x.Databases
+	}
+	return 0
+}
+
+// Obstacle says why a server cannot have a database.
+type Obstacle struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"` // SQLSTATE; empty: it can
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Hint          string                 `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Obstacle) Reset() {
+	*x = Obstacle{}
+	mi := &file_profile_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Obstacle) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Obstacle) ProtoMessage() {}
+
+func (x *Obstacle) ProtoReflect() protoreflect.Message {
+	mi := &file_profile_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Obstacle.ProtoReflect.Descriptor instead.
+func (*Obstacle) Descriptor() ([]byte, []int) {
+	return file_profile_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Obstacle) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Obstacle) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Obstacle) GetHint() string {
+	if x != nil {
+		return x.Hint
+	}
+	return ""
+}
+
 type WatchRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -29,7 +167,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_profile_proto_msgTypes[0]
+	mi := &file_profile_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -41,7 +179,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[0]
+	mi := &file_profile_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -54,7 +192,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{0}
+	return file_profile_proto_rawDescGZIP(), []int{2}
 }
 
 // Profile is what clients would notice of a region's PostgreSQL server, beside its data.
@@ -76,7 +214,7 @@ type Profile struct {
 
 func (x *Profile) Reset() {
 	*x = Profile{}
-	mi := &file_profile_proto_msgTypes[1]
+	mi := &file_profile_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -88,7 +226,7 @@ func (x *Profile) String() string {
 func (*Profile) ProtoMessage() {}
 
 func (x *Profile) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[1]
+	mi := &file_profile_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -101,7 +239,7 @@ func (x *Profile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Profile.ProtoReflect.Descriptor instead.
 func (*Profile) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{1}
+	return file_profile_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Profile) GetMajor() uint32 {
@@ -188,7 +326,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_profile_proto_msgTypes[2]
+	mi := &file_profile_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -200,7 +338,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[2]
+	mi := &file_profile_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -213,7 +351,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{2}
+	return file_profile_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Setting) GetName() string {
@@ -262,7 +400,7 @@ type Rule struct {
 
 func (x *Rule) Reset() {
 	*x = Rule{}
-	mi := &file_profile_proto_msgTypes[3]
+	mi := &file_profile_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -274,7 +412,7 @@ func (x *Rule) String() string {
 func (*Rule) ProtoMessage() {}
 
 func (x *Rule) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[3]
+	mi := &file_profile_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +425,7 @@ func (x *Rule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rule.ProtoReflect.Descriptor instead.
 func (*Rule) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{3}
+	return file_profile_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Rule) GetText() string {
@@ -316,7 +454,7 @@ type Password struct {
 
 func (x *Password) Reset() {
 	*x = Password{}
-	mi := &file_profile_proto_msgTypes[4]
+	mi := &file_profile_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +466,7 @@ func (x *Password) String() string {
 func (*Password) ProtoMessage() {}
 
 func (x *Password) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[4]
+	mi := &file_profile_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +479,7 @@ func (x *Password) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Password.ProtoReflect.Descriptor instead.
 func (*Password) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{4}
+	return file_profile_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Password) GetDigest() []byte {
@@ -369,7 +507,17 @@ var File_profile_proto protoreflect.FileDescriptor
 
 const file_profile_proto_rawDesc = "" +
 	"\n" +
-	"\rprofile.proto\x12\x0fquorate.profile\"\x0e\n" +
+	"\rprofile.proto\x12\x0fquorate.profile\"\x91\x01\n" +
+	"\bDatabase\x12\x18\n" +
+	"\acollate\x18\x01 \x01(\tR\acollate\x12\x14\n" +
+	"\x05ctype\x18\x02 \x01(\tR\x05ctype\x12\x1a\n" +
+	"\bprovider\x18\x03 \x01(\tR\bprovider\x12\x1b\n" +
+	"\ticu_rules\x18\x04 \x01(\bR\bicuRules\x12\x1c\n" +
+	"\tdatabases\x18\x05 \x01(\rR\tdatabases\"J\n" +
+	"\bObstacle\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x0e\n" +
 	"\fWatchRequest\"\xeb\x03\n" +
 	"\aProfile\x12\x14\n" +
 	"\x05major\x18\x01 \x01(\rR\x05major\x124\n" +
@@ -401,9 +549,10 @@ const file_profile_proto_rawDesc = "" +
 	"\bPassword\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x14\n" +
 	"\x05round\x18\x02 \x01(\rR\x05round\x12\x19\n" +
-	"\bsince_ns\x18\x03 \x01(\x03R\asinceNs2N\n" +
+	"\bsince_ns\x18\x03 \x01(\x03R\asinceNs2\x95\x01\n" +
 	"\bProfiles\x12B\n" +
-	"\x05Watch\x12\x1d.quorate.profile.WatchRequest\x1a\x18.quorate.profile.Profile0\x01B#Z!quorate/sidecar/profile/profilepbb\x06proto3"
+	"\x05Watch\x12\x1d.quorate.profile.WatchRequest\x1a\x18.quorate.profile.Profile0\x01\x12E\n" +
+	"\rCheckDatabase\x12\x19.quorate.profile.Database\x1a\x19.quorate.profile.ObstacleB#Z!quorate/sidecar/profile/profilepbb\x06proto3"
 
 var (
 	file_profile_proto_rawDescOnce sync.Once
@@ -417,25 +566,29 @@ func file_profile_proto_rawDescGZIP() []byte {
 	return file_profile_proto_rawDescData
 }
 
-var file_profile_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_profile_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_profile_proto_goTypes = []any{
-	(*WatchRequest)(nil), // 0: quorate.profile.WatchRequest
-	(*Profile)(nil),      // 1: quorate.profile.Profile
-	(*Setting)(nil),      // 2: quorate.profile.Setting
-	(*Rule)(nil),         // 3: quorate.profile.Rule
-	(*Password)(nil),     // 4: quorate.profile.Password
-	nil,                  // 5: quorate.profile.Profile.CollationsEntry
+	(*Database)(nil),     // 0: quorate.profile.Database
+	(*Obstacle)(nil),     // 1: quorate.profile.Obstacle
+	(*WatchRequest)(nil), // 2: quorate.profile.WatchRequest
+	(*Profile)(nil),      // 3: quorate.profile.Profile
+	(*Setting)(nil),      // 4: quorate.profile.Setting
+	(*Rule)(nil),         // 5: quorate.profile.Rule
+	(*Password)(nil),     // 6: quorate.profile.Password
+	nil,                  // 7: quorate.profile.Profile.CollationsEntry
 }
 var file_profile_proto_depIdxs = []int32{
-	2, // 0: quorate.profile.Profile.settings:type_name -> quorate.profile.Setting
-	3, // 1: quorate.profile.Profile.hba:type_name -> quorate.profile.Rule
-	3, // 2: quorate.profile.Profile.ident:type_name -> quorate.profile.Rule
-	4, // 3: quorate.profile.Profile.password:type_name -> quorate.profile.Password
-	5, // 4: quorate.profile.Profile.collations:type_name -> quorate.profile.Profile.CollationsEntry
-	0, // 5: quorate.profile.Profiles.Watch:input_type -> quorate.profile.WatchRequest
-	1, // 6: quorate.profile.Profiles.Watch:output_type -> quorate.profile.Profile
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
+	4, // 0: quorate.profile.Profile.settings:type_name -> quorate.profile.Setting
+	5, // 1: quorate.profile.Profile.hba:type_name -> quorate.profile.Rule
+	5, // 2: quorate.profile.Profile.ident:type_name -> quorate.profile.Rule
+	6, // 3: quorate.profile.Profile.password:type_name -> quorate.profile.Password
+	7, // 4: quorate.profile.Profile.collations:type_name -> quorate.profile.Profile.CollationsEntry
+	2, // 5: quorate.profile.Profiles.Watch:input_type -> quorate.profile.WatchRequest
+	0, // 6: quorate.profile.Profiles.CheckDatabase:input_type -> quorate.profile.Database
+	3, // 7: quorate.profile.Profiles.Watch:output_type -> quorate.profile.Profile
+	1, // 8: quorate.profile.Profiles.CheckDatabase:output_type -> quorate.profile.Obstacle
+	7, // [7:9] is the sub-list for method output_type
+	5, // [5:7] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
 	5, // [5:5] is the sub-list for extension extendee
 	0, // [0:5] is the sub-list for field type_name
@@ -452,7 +605,7 @@ func file_profile_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_profile_proto_rawDesc), len(file_profile_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

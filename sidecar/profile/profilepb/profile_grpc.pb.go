@@ -19,7 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Profiles_Watch_FullMethodName = "/quorate.profile.Profiles/Watch"
+	Profiles_Watch_FullMethodName         = "/quorate.profile.Profiles/Watch"
+	Profiles_CheckDatabase_FullMethodName = "/quorate.profile.Profiles/CheckDatabase"
 )
 
 // ProfilesClient is the client API for Profiles service.
@@ -30,6 +31,8 @@ const (
 type ProfilesClient interface {
 	// Watch sends the region's profile as soon as it has one, and again whenever it changes.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Profile], error)
+	// CheckDatabase says whether the region's server could have one more database.
+	CheckDatabase(ctx context.Context, in *Database, opts ...grpc.CallOption) (*Obstacle, error)
 }
 
 type profilesClient struct {
@@ -59,6 +62,16 @@ func (c *profilesClient) Watch(ctx context.Context, in *WatchRequest, opts ...gr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Profiles_WatchClient = grpc.ServerStreamingClient[Profile]
 
+func (c *profilesClient) CheckDatabase(ctx context.Context, in *Database, opts ...grpc.CallOption) (*Obstacle, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Obstacle)
+	err := c.cc.Invoke(ctx, Profiles_CheckDatabase_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ProfilesServer is the server API for Profiles service.
 // All implementations must embed UnimplementedProfilesServer
 // for forward compatibility.
@@ -67,6 +80,8 @@ type Profiles_WatchClient = grpc.ServerStreamingClient[Profile]
 type ProfilesServer interface {
 	// Watch sends the region's profile as soon as it has one, and again whenever it changes.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[Profile]) error
+	// CheckDatabase says whether the region's server could have one more database.
+	CheckDatabase(context.Context, *Database) (*Obstacle, error)
 	mustEmbedUnimplementedProfilesServer()
 }
 
@@ -79,6 +94,9 @@ type UnimplementedProfilesServer struct{}
 
 func (UnimplementedProfilesServer) Watch(*WatchRequest, grpc.ServerStreamingServer[Profile]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
+}
+func (UnimplementedProfilesServer) CheckDatabase(context.Context, *Database) (*Obstacle, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckDatabase not implemented")
 }
 func (UnimplementedProfilesServer) mustEmbedUnimplementedProfilesServer() {}
 func (UnimplementedProfilesServer) testEmbeddedByValue()                  {}
@@ -112,13 +130,36 @@ func _Profiles_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Profiles_WatchServer = grpc.ServerStreamingServer[Profile]
 
+func _Profiles_CheckDatabase_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(Database)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ProfilesServer).CheckDatabase(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Profiles_CheckDatabase_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ProfilesServer).CheckDatabase(ctx, req.(*Database))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Profiles_ServiceDesc is the grpc.ServiceDesc for Profiles service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var Profiles_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "quorate.profile.Profiles",
 	HandlerType: (*ProfilesServer)(nil),
-	Methods:     []grpc.MethodDesc{},
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "CheckDatabase",
+			Handler:    _Profiles_CheckDatabase_Handler,
+		},
+	},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "Watch",
