@@ -34,6 +34,7 @@ type cluster struct {
 type region struct {
 	sandbox.RegionStatus
 	observer *pgx.Conn // its own queries are not counted
+	only     string    // the database whose queries are counted; empty: all
 }
 
 // startCluster starts a sandbox. track is the value of pg_stat_statements.track.
@@ -67,7 +68,7 @@ func startCluster(ctx context.Context, dir, program, track string) (_ *cluster, 
 		if err != nil {
 			return nil, err
 		}
-		c.regions = append(c.regions, region{r, observer})
+		c.regions = append(c.regions, region{RegionStatus: r, observer: observer})
 	}
 	gateway, err := url.Parse(status.GatewayDSN)
 	if err != nil {

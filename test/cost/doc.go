@@ -12,6 +12,8 @@
 //     statement, as a multiple of those in a database without Quorate. The schema changes are rolled
 //     back, so this figure leaves out what they do at COMMIT. A session with a tag sends its requests
 //     through package results, as the leader's sidecar does.
+//   - In a sandbox with a further database that no client uses: the queries that this database gets in a minute,
+//     and while the first database commits.
 //   - In another sandbox, for one command of a mixed migration: the statements that each server runs, also
 //     within functions, and the pages that the command uses. `-only migration` counts only this, and `-tables 10000`
 //     puts the second migration beside that many tables instead of 1 000.

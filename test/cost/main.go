@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/pacing"
 )
@@ -24,6 +26,7 @@ const (
 	regionsPart      = "regions"
 	instructionsPart = "instructions"
 	migrationPart    = "migration"
+	furtherPart      = "further"
 )
 
 // options are the flags.
@@ -39,7 +42,7 @@ func (o options) counts(part string) bool { return o.only == "" || o.only == par
 func main() {
 	var o options
 	flag.StringVar(&o.program, "quorate", "bin/quorate", "the sidecar's program")
-	flag.StringVar(&o.only, "only", "", "count only one part: "+regionsPart+", "+instructionsPart+" or "+migrationPart)
+	flag.StringVar(&o.only, "only", "", "count only one part: "+regionsPart+", "+instructionsPart+", "+furtherPart+" or "+migrationPart)
 	flag.IntVar(&o.tables, "tables", 1000, "how many other tables the database has at the second migration")
 	flag.BoolVar(&o.verbose, "v", false, "list the queries behind each figure")
 	flag.Parse()
@@ -53,8 +56,8 @@ func main() {
 }
 
 func run(ctx context.Context, o options) (err error) {
-	if !o.counts(regionsPart) && !o.counts(instructionsPart) && !o.counts(migrationPart) {
-		return fmt.Errorf("-only is %s, %s or %s, not %q", regionsPart, instructionsPart, migrationPart, o.only)
+	if !o.counts(regionsPart) && !o.counts(instructionsPart) && !o.counts(furtherPart) && !o.counts(migrationPart) {
+		return fmt.Errorf("-only is %s, %s, %s or %s, not %q", regionsPart, instructionsPart, furtherPart, migrationPart, o.only)
 	}
 	valgrind, err := exec.LookPath("valgrind")
 	if err != nil && o.counts(instructionsPart) {
@@ -74,10 +77,27 @@ func run(ctx context.Context, o options) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, runMax)
 	defer cancel()
 
-	if o.only != migrationPart {
-		if err := inDirectory(func(dir string) error { return countCommits(ctx, dir, valgrind, o, report) }); err != nil {
-			return err
-		}
+	// These two sandboxes mostly wait, so they run side by side.
+	var waiting errgroup.Group
+	var further furtherCost
+	if o.counts(regionsPart) || o.counts(instructionsPart) {
+		waiting.Go(func() error {
+			return inDirectory(func(dir string) error { return countCommits(ctx, dir, valgrind, o, report) })
+		})
+	}
+	if o.counts(furtherPart) {
+		waiting.Go(func() error {
+			return inDirectory(func(dir string) (err error) {
+				further, err = countFurther(ctx, dir, o.program)
+				return err
+			})
+		})
+	}
+	if err := waiting.Wait(); err != nil {
+		return err
+	}
+	if o.counts(furtherPart) {
+		further.report(report, o.verbose)
 	}
 	if o.counts(migrationPart) { // in a sandbox of its own, so that its tables and its tracking change no other figure
 		err := inDirectory(func(dir string) error {

@@ -180,7 +180,8 @@ func (r region) counters(ctx context.Context) (work, error) {
 	w := work{counts: map[string]float64{}, statements: map[string]float64{}, pages: map[string]float64{}}
 	var text string
 	var calls, pages, wal float64
-	rows, _ := r.observer.Query(ctx, "SELECT query, calls, shared_blks_hit + shared_blks_read FROM pg_stat_statements")
+	rows, _ := r.observer.Query(ctx, `SELECT query, calls, shared_blks_hit + shared_blks_read FROM pg_stat_statements
+		WHERE $1 = '' OR dbid = (SELECT oid FROM pg_database WHERE datname = $1)`, r.only)
 	if _, err := pgx.ForEachRow(rows, []any{&text, &calls, &pages}, func() error {
 		w.counts[allStatements] += calls
 		w.pages[text] += pages
