@@ -181,7 +181,7 @@ step-short-parity:
 	@$(GO_TEST) -timeout 10m ./test/parity
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements differential-mutants parity race-units race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants parity race-units race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -191,6 +191,8 @@ step-generating:
 	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
 step-many-statements:
 	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=10m -differential.kills
+step-further-statements:
+	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=5m -differential.kills -differential.further
 step-differential-mutants:
 	@$(GO_TEST) -timeout 1h -run '^TestMutants$$' ./test/differential -differential.mutants
 step-parity:

@@ -24,6 +24,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/pgserver"
 	"quorate/test/checkout"
 	"quorate/test/eventually"
 )
@@ -73,6 +74,8 @@ type Cluster struct {
 	Gateways []string // the regions of kind gateway
 
 	client *sandbox.Client // where another program is the supervisor; see Attach
+
+	further string // the database to which DSN leads; empty: the first
 
 	guard   *guard
 	subtest bool // subtest is true if t shares the cluster with other subtests.
@@ -258,7 +261,28 @@ func (c *Cluster) DSN(region string) string {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	if c.further != "" {
+		return pgserver.WithDatabase(r.DSN(), c.further)
+	}
 	return r.DSN()
+}
+
+// InFurther creates a further database, and returns the cluster with that one in its URLs.
+func (c *Cluster) InFurther(name string) *Cluster {
+	c.t.Helper()
+	c.Exec(c.Leader(), "CREATE DATABASE "+name)
+	in := *c
+	in.further = name
+	for _, region := range c.Names {
+		c.Eventually(time.Minute, "database "+name+" in "+region, func(ctx context.Context) error {
+			conn, err := pgx.Connect(ctx, in.DSN(region))
+			if err == nil {
+				conn.Close(ctx)
+			}
+			return err
+		})
+	}
+	return &in
 }
 
 // Connect opens a session that ends with the test at the latest.

@@ -20,6 +20,7 @@ var (
 	kept     = flag.String("differential.turns", "", "play only the turns with these numbers, separated by commas")
 	reducing = flag.Bool("differential.reduce", false, "after a failure, look for fewer turns that fail too")
 	kills    = flag.Bool("differential.kills", false, "kill the leader in every fifth try")
+	further  = flag.Bool("differential.further", false, "play in a further database")
 	within   = flag.Duration("differential.within", time.Minute, "how long to wait for the followers to become equal")
 )
 

@@ -36,11 +36,22 @@ type world struct {
 	sampled moment
 }
 
+// database returns the name of the one in which the tries play.
+func database() string {
+	if *further {
+		return "further"
+	}
+	return "app"
+}
+
 func start(t *testing.T, totals *tally) *world {
 	options := cluster.Options{Regions: 3, Backup: true, Postgres: map[string]string{"deadlock_timeout": "200ms"}}
 	// Even moderate transactions are sent while they run.
 	options.Settings = map[string]string{"capture.fragment_bytes_max": "16KiB", "capture.brake": "true"}
 	w := &world{Cluster: cluster.Start(t, options), t: t, tally: totals, observers: map[string]*pgx.Conn{}}
+	if *further {
+		w.Cluster = w.InFurther(database())
+	}
 	w.Exec(w.Leader(), "CREATE SCHEMA marker", "CREATE TABLE marker.marker (n bigint PRIMARY KEY)", "DROP SCHEMA public")
 	w.Backup(true)
 	servers = pgversion.Major(w.observer(w.Leader()).PgConn().ParameterStatus("server_version"))

@@ -47,7 +47,10 @@ func (w *world) restores() {
 		flags []string
 		roles bool
 	}{{w.sampled, []string{"--slot", w.sampled.id}, false}, {last, []string{"--latest", "--roles"}, true}} {
-		dsn := cluster.Spare(t).DSN("app")
+		dsn := cluster.Spare(t).DSN(database())
+		if *further {
+			to.flags = append(to.flags, "--database", database())
+		}
 		_, err := w.RestoreLongLog(*duration, dsn, to.flags...)
 		if err == nil {
 			err = to.state.Differences(t.Context(), dsn, to.roles)

@@ -17,7 +17,7 @@ func ownersObjects(owner string) []string {
 	}
 	name := pgx.Identifier{owner}.Sanitize()
 	return []string{
-		"CREATE ROLE " + name + " LOGIN IN ROLE dt_app, dt_reader", "CREATE SCHEMA AUTHORIZATION " + name, "GRANT CREATE ON DATABASE app TO " + name + ", dt_app",
+		"CREATE ROLE " + name + " LOGIN IN ROLE dt_app, dt_reader", "CREATE SCHEMA AUTHORIZATION " + name, "GRANT CREATE ON DATABASE " + database() + " TO " + name + ", dt_app",
 		"GRANT ALL ON SCHEMA " + name + " TO dt_app, dt_reader", "CREATE TABLE public.present0 (id int PRIMARY KEY)", "CREATE TABLE public.t2 (id int PRIMARY KEY, a int)",
 	}
 }

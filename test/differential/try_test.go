@@ -139,6 +139,9 @@ func (t try) command() string {
 	if *kills {
 		command += " -differential.kills"
 	}
+	if *further {
+		command += " -differential.further"
+	}
 	if t.reduced {
 		numbers := make([]string, len(t.turns))
 		for i, turn := range t.turns {

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/sidecar/pgserver"
 	"quorate/test/cluster"
 )
 
@@ -108,6 +109,30 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 	r.AwaitEqual()
 	r.writers.Check(t)
 	bulk.check(ctx)
+	r.takesSecondDatabase(ctx)
+}
+
+// takesSecondDatabase checks that an upgraded cluster replicates a new database.
+func (r *rolling) takesSecondDatabase(ctx context.Context) {
+	r.t.Helper()
+	inSecond := func(ctx context.Context, region, sql string) error {
+		conn, err := pgx.Connect(ctx, pgserver.WithDatabase(r.DSN(region), "second"))
+		if err != nil {
+			return err
+		}
+		defer conn.Close(ctx)
+		_, err = conn.Exec(ctx, sql)
+		return err
+	}
+	r.exec("CREATE DATABASE second")
+	if err := inSecond(ctx, r.Leader(), "CREATE TABLE notes (id serial PRIMARY KEY); INSERT INTO notes DEFAULT VALUES"); err != nil {
+		r.t.Fatal(err)
+	}
+	for _, region := range r.Names {
+		r.Eventually(time.Minute, "the second database in "+region, func(ctx context.Context) error {
+			return inSecond(ctx, region, "DO $$ BEGIN ASSERT (SELECT count(*) FROM notes) = 1; END $$")
+		})
+	}
 }
 
 // hasReleasedFormats reports whether an upgraded region still has the schema and the log level of the newest release.
