@@ -214,6 +214,9 @@ func (r *run) prepare() {
 	if r.features.has(withAwkward) {
 		r.loadAwkward()
 	}
+	if r.features.has(withDatabases) {
+		r.createFurther()
+	}
 	for _, s := range r.shards {
 		statements := []string{"SET search_path = " + s.schema()}
 		for _, w := range s.works {

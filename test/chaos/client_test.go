@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	membership "quorate/sidecar/cluster"
+	"quorate/sidecar/pgserver"
 	"quorate/test/cluster"
 )
 
@@ -66,6 +67,8 @@ type client struct {
 
 	gaveUp bool // it has run out of patience with the transaction
 
+	database string // a further one; empty: the first
+
 	gateway   bool // it goes through a gateway
 	early     bool // and has quorate.commit = early
 	permitted bool // the transaction is known to commit early
@@ -116,10 +119,18 @@ func (c *client) ready(ctx context.Context) bool {
 	return false
 }
 
+// inDatabase returns a URL with the client's database.
+func (c *client) inDatabase(dsn string) string {
+	if c.database == "" {
+		return dsn
+	}
+	return pgserver.WithDatabase(dsn, c.database)
+}
+
 // connectToMember opens a session in the client's region. A wiped server is a plain one until its sidecar has met the
 // cluster, which it has when it is given an identity. From then on the clients try it, long before it has its copy.
 func (c *client) connectToMember(ctx context.Context) (*pgx.Conn, error) {
-	conn, err := connect(ctx, c.run.tables(c.region), &c.warned)
+	conn, err := connect(ctx, c.inDatabase(c.run.tables(c.region)), &c.warned)
 	if err != nil || c.run.Cluster == nil {
 		return conn, err
 	}
@@ -145,7 +156,7 @@ func (c *client) readyAtGateway(ctx context.Context) bool {
 	}
 	for ctx.Err() == nil && (c.conn == nil || c.conn.IsClosed()) {
 		var err error
-		if c.conn, err = connect(ctx, c.run.gateway(c.run.someGateway(c.rng), "gateway", "")+commit, &c.warned); err != nil {
+		if c.conn, err = connect(ctx, c.inDatabase(c.run.gateway(c.run.someGateway(c.rng), "gateway", "")+commit), &c.warned); err != nil {
 			sleep(ctx, 50*time.Millisecond)
 		}
 	}

@@ -16,38 +16,40 @@ var chosenFeatures = flag.String("chaos.features", "", "these features, separate
 type feature string
 
 const (
-	withFiveRegions  feature = "five-regions"
-	withShards       feature = "shards"
-	withMembers      feature = "members"
-	withEarlyCommits feature = "early"
-	withReads        feature = "reads"
-	withSequences    feature = "sequences"
-	withOutcomes     feature = "outcomes"
-	withFragments    feature = "large-transactions"
-	withShapes       feature = "shapes"
-	withPgbench      feature = "pgbench"
-	withRoles        feature = "roles"
-	withManyRoles    feature = "many-roles"
-	withLeftovers    feature = "leftovers"
-	withOwners       feature = "owners"
-	withDDL          feature = "ddl"
-	withLargeObjects feature = "large-objects"
-	withListeners    feature = "listeners"
-	withSubscriber   feature = "subscriber"
-	withFeed         feature = "feed"
-	withBackups      feature = "backups"
-	withUpkeep       feature = "upkeep"
-	withAwkward      feature = "awkward"
-	withComparison   feature = "comparison"
-	withKeptSessions feature = "kept-sessions"
-	withSmallDisks   feature = "small-disks"
+	withFiveRegions      feature = "five-regions"
+	withShards           feature = "shards"
+	withMembers          feature = "members"
+	withEarlyCommits     feature = "early"
+	withReads            feature = "reads"
+	withSequences        feature = "sequences"
+	withOutcomes         feature = "outcomes"
+	withFragments        feature = "large-transactions"
+	withShapes           feature = "shapes"
+	withPgbench          feature = "pgbench"
+	withRoles            feature = "roles"
+	withManyRoles        feature = "many-roles"
+	withLeftovers        feature = "leftovers"
+	withOwners           feature = "owners"
+	withDDL              feature = "ddl"
+	withLargeObjects     feature = "large-objects"
+	withListeners        feature = "listeners"
+	withSubscriber       feature = "subscriber"
+	withFeed             feature = "feed"
+	withBackups          feature = "backups"
+	withUpkeep           feature = "upkeep"
+	withAwkward          feature = "awkward"
+	withComparison       feature = "comparison"
+	withKeptSessions     feature = "kept-sessions"
+	withSmallDisks       feature = "small-disks"
+	withDatabases        feature = "databases"
+	withDatabaseCommands feature = "database-commands"
 )
 
 // everyFeature has them all. README.md describes each.
 var everyFeature = features{
 	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,
-	withComparison, withKeptSessions, withSmallDisks,
+	withComparison, withKeptSessions, withSmallDisks, withDatabases, withDatabaseCommands,
 }
 
 // features are those that are switched on.

@@ -55,7 +55,7 @@ func changes(t testing.TB) (o *overlay.Overlay, switches string) {
 			o.ApplySQL(m.name, overlay.Edit(e), variable)
 		}
 	}
-	for _, e := range slices.Concat(pointEdits, memberEdits, clockEdits) {
+	for _, e := range slices.Concat(pointEdits, memberEdits, databaseEdits, clockEdits) {
 		o.Apply("a point", overlay.Edit(e), "")
 	}
 	return o, switches

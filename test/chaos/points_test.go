@@ -103,6 +103,11 @@ func pointKinds(on features) []kind {
 	for _, p := range due {
 		out = append(out, kind{"at " + p.name, 2, []role{p.role}, atPoint(p, momentWithin)})
 	}
+	if on.has(withDatabaseCommands) {
+		for _, p := range databasePoints() {
+			out = append(out, kind{"at " + p.name, 2, []role{p.role}, atPoint(p, databaseMomentWithin)})
+		}
+	}
 	return out
 }
 

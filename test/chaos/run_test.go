@@ -278,6 +278,8 @@ func workloads(r *run) []workload {
 		{withUpkeep, mainOnly, func() workload { return upkeep{} }},
 		{withAwkward, mainOnly, func() workload { return awkwardRows{r} }},
 		{withSmallDisks, mainOnly, func() workload { return filler{} }},
+		{withDatabases, mainOnly, func() workload { return newFurtherRows(r) }},
+		{withDatabaseCommands, mainOnly, func() workload { return &databaseCommands{run: r} }},
 		{withBackups, everyShard, func() workload { return &moments{run: r} }},
 	} {
 		if r.features.has(w.feature) && (!w.mainOnly || r.shard == mainShard) {
