@@ -5,7 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net"
+	"net/url"
 	"os/exec"
 	"strings"
 	"sync"
@@ -36,7 +36,7 @@ type application interface {
 	restore(t *testing.T)
 }
 
-// everybody has the users of all programs. Those of the database's owner come first.
+// everybody has the users of all programs.
 type everybody []*users
 
 func TestApplications(t *testing.T) {
@@ -47,7 +47,8 @@ func TestApplications(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Regions: 3})
 	first, second := c.Names[0], c.Names[1]
 	c.HandOver(first)
-	all := admit(t, c, programs, c.Region(c.Names[2]).Addresses["gateway"])
+	all := choose(t, programs, c.GatewayAt(c.Names[2], "gateway", ""))
+	all.each(t, "admit", func(t *testing.T, u *users) { u.home().admit(t) })
 	all.each(t, "install", func(t *testing.T, u *users) { u.install(t) })
 	awaitReplay(c, first) // The regions are compared at the end, because Zabbix writes for as long as it runs.
 
@@ -61,19 +62,17 @@ func TestApplications(t *testing.T) {
 	}, logErrors)
 	rejoin(c, first)
 
-	// As on a plain server, the owner can dump the whole database only if it may read every schema. So it is
-	// alone from its backup to its restore.
 	all.each(t, "stop", func(t *testing.T, u *users) { u.home().stop(t) })
-	all[1:].each(t, "back up", func(t *testing.T, u *users) { u.backUp(t) })
-	all[:1].each(t, "back up", func(t *testing.T, u *users) { u.backUp(t) })
-	for i := range all {
-		all[i:i+1].each(t, "restore", func(t *testing.T, u *users) { u.restore(t) })
-	}
+	all.each(t, "back up", func(t *testing.T, u *users) { u.backUp(t) })
+	all.each(t, "restore", func(t *testing.T, u *users) { u.restore(t) })
 	all.each(t, "start", func(t *testing.T, u *users) { u.start(t) })
 	all.during(t, "restored", func() {}, wantNoErrors)
 	all.each(t, "stop at the end", func(t *testing.T, u *users) { u.home().stop(t) })
-	if err := c.Differences(t.Context(), hangsAfter); err != nil {
-		t.Error(err)
+	for _, u := range all {
+		name := u.home().role
+		if err := c.In(name).Differences(t.Context(), hangsAfter); err != nil {
+			t.Errorf("database %s: %v", name, err)
+		}
 	}
 }
 
@@ -93,16 +92,17 @@ func fetch(t *testing.T) (programs string) {
 	return strings.TrimSpace(string(out))
 }
 
-// admit gives each program a role, which is all that a superuser does for them.
-func admit(t *testing.T, c *cluster.Cluster, programs, gateway string) (all everybody) {
-	_, port, err := net.SplitHostPort(gateway)
+// choose returns the programs that are to run, each with its directory.
+func choose(t *testing.T, programs, gateway string) (all everybody) {
+	superuser, err := url.Parse(gateway)
 	if err != nil {
 		t.Fatal(err)
 	}
+	superuser.Path = "/postgres" // where createdb and dropdb go by default
 	for _, a := range []application{
-		&gitea{site: site{role: "gitea", table: "public.issue"}},
-		&powerDNS{site: site{role: "pdns", table: "pdns.records"}},
-		&zabbix{site: site{role: "zabbix", table: "zabbix.history_uint"}},
+		&gitea{site: site{role: "gitea", table: "issue", options: giteaDatabase}},
+		&powerDNS{site: site{role: "pdns", table: "records"}},
+		&zabbix{site: site{role: "zabbix", table: "history_uint", options: zabbixDatabase}},
 		&graphile{site: site{role: "graphile_worker", table: "graphile_worker._private_jobs"}},
 	} {
 		s := a.home()
@@ -110,17 +110,11 @@ func admit(t *testing.T, c *cluster.Cluster, programs, gateway string) (all ever
 			t.Run(s.role, func(t *testing.T) { skip.Because(t, skip.NotAsked, "it is named in -applications.without") })
 			continue
 		}
-		right := "GRANT CREATE ON DATABASE app TO "
-		if len(all) == 0 {
-			right = "ALTER DATABASE app OWNER TO "
-		}
-		c.Exec(c.Leader(), fmt.Sprintf("CREATE ROLE %s LOGIN PASSWORD '%s'", s.role, password), right+s.role)
-		s.open(t, programs, port)
+		s.open(t, programs, superuser)
 		u := &users{application: a}
 		t.Cleanup(u.rest)
 		all = append(all, u)
 	}
-	c.AwaitEqual()
 	return all
 }
 
@@ -166,15 +160,14 @@ func logErrors(t *testing.T, errs []error) {
 // blockWrites returns when each program waits for a lock in the leader, so that a failover is sure to lose a
 // transaction of each.
 func (all everybody) blockWrites(t *testing.T, c *cluster.Cluster, leader string) {
-	watcher := c.Connect(leader)
 	for _, u := range all {
 		table := u.home().table
-		if _, err := c.Connect(leader).Exec(t.Context(), "BEGIN; LOCK "+table+" IN SHARE MODE"); err != nil {
+		if _, err := c.In(u.home().role).Connect(leader).Exec(t.Context(), "BEGIN; LOCK "+table+" IN SHARE MODE"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, u := range all {
-		table := u.home().table
+		table, watcher := u.home().table, c.In(u.home().role).Connect(leader)
 		c.Eventually(hangsAfter, "a write waits for "+table, func(ctx context.Context) error {
 			return watcher.QueryRow(ctx, "SELECT FROM pg_locks WHERE relation = $1::text::regclass AND mode = 'RowExclusiveLock' AND NOT granted", table).Scan()
 		})

@@ -2,9 +2,9 @@
 // graphile-worker. make test-applications runs it.
 //
 // Each program is installed by the steps of its own guide, through a follower's gateway and with a role that
-// is no superuser. Only CREATE DATABASE is left out: Gitea owns the replicated database, and each of the
-// others has a schema in it. Users then work with all programs during a transfer and two failovers. Whatever
-// a program has accepted, it must show once, also after it was restored from its own backup.
+// is no superuser. Each has a database of its own. Users then work with all programs during a transfer and
+// two failovers. Whatever a program has accepted, it must show once, also after its database was dropped and
+// restored from its own backup.
 //
 // The programs listen on loopback only, and everything with which they would call out is switched off.
 package applications

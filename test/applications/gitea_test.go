@@ -14,7 +14,7 @@ import (
 	"quorate/test/child"
 )
 
-// gitea owns the database. Its users open issues.
+// gitea hosts a repository. Its users open issues.
 type gitea struct {
 	site
 	api api
@@ -37,11 +37,13 @@ ROOT = repositories
 [database]
 DB_TYPE = postgres
 HOST = 127.0.0.1:%s
-NAME = app
-USER = %s
+NAME = %[4]s
+USER = %[4]s
 PASSWD = %s
 `
-	repository = "/api/v1/repos/ada/notes"
+	// The guide names the locale en_US.UTF-8, which not every machine has.
+	giteaDatabase = "--template template0 --encoding UTF8 --lc-collate C.UTF-8 --lc-ctype C.UTF-8"
+	repository    = "/api/v1/repos/ada/notes"
 )
 
 func (g *gitea) program() string { return filepath.Join(g.programs, "gitea/bin/gitea") }
@@ -103,11 +105,10 @@ func (g *gitea) shown(ctx context.Context) (titles []string, _ error) {
 }
 
 // backUp follows Gitea's guide: gitea dump for the files, and pg_dump of the whole database. It then
-// destroys the repositories and the issues.
+// destroys the repositories and the database.
 func (g *gitea) backUp(t *testing.T) {
 	g.gitea(t, "dump", "--file", "backup.zip", "--tempdir", g.dir)
-	g.run(t, "pg_dump", "-Fc", "-f", "backup.dump", g.url())
-	g.psql(t, "-c", "DELETE FROM issue")
+	g.site.backUp(t)
 	if err := os.RemoveAll(g.file("repositories")); err != nil {
 		t.Fatal(err)
 	}

@@ -34,8 +34,8 @@ webserver-address=127.0.0.1
 webserver-port=%d
 gpgsql-host=127.0.0.1
 gpgsql-port=%s
-gpgsql-dbname=app
-gpgsql-user=%s
+gpgsql-dbname=%[7]s
+gpgsql-user=%[7]s
 gpgsql-password=%s
 `
 	zone     = "example.test."
@@ -50,7 +50,7 @@ func (p *powerDNS) install(t *testing.T) {
 	}}
 	modules := filepath.Dir(p.find(t, "usr/lib/*/pdns/libgpgsqlbackend.so"))
 	p.write(t, "pdns.conf", powerDNSConfig, modules, p.dir, port, p.api.token, p.api.port, p.port, p.role, password)
-	p.psql(t, "-c", "CREATE SCHEMA "+p.role, "-f", p.debian("usr/share/pdns-backend-pgsql/schema/schema.pgsql.sql"))
+	p.psql(t, "-f", p.debian("usr/share/pdns-backend-pgsql/schema/schema.pgsql.sql"))
 	p.run(t, p.debian("usr/bin/pdnsutil"), "--config-dir="+p.dir, "create-zone", zone, "ns."+zone)
 	p.start(t)
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,13 +28,15 @@ const (
 	hangsAfter = 5 * time.Minute
 )
 
-// site is where one program is installed: its role, its files and its processes.
+// site is where one program is installed: its role, its database, its files and its processes.
 type site struct {
-	role     string // role is also the name of the program's schema, if it has one.
-	table    string // table is one that each request writes to.
-	port     string // port is that of the gateway.
-	programs string // programs is the directory that fetch.sh has filled.
-	dir      string
+	role      string // role is also the name of the program's database.
+	options   string // options are those that the program's guide gives to createdb.
+	table     string // table is one that each request writes to.
+	port      string // port is that of the gateway.
+	superuser string // superuser is the URL with which an administrator uses the gateway.
+	programs  string // programs is the directory that fetch.sh has filled.
+	dir       string
 
 	env     []string
 	account *syscall.Credential // account is nil for the test's own.
@@ -48,12 +51,12 @@ type server struct {
 func (s *site) home() *site { return s }
 
 // open makes the site's directory, which is kept if the test fails.
-func (s *site) open(t *testing.T, programs, port string) {
+func (s *site) open(t *testing.T, programs string, superuser *url.URL) {
 	dir, err := os.MkdirTemp("/tmp", "quorate-"+s.role+"-")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.programs, s.port, s.dir = programs, port, dir
+	s.programs, s.port, s.superuser, s.dir = programs, superuser.Port(), superuser.String(), dir
 	libraries, _ := filepath.Glob(s.debian("usr/lib/*-linux-gnu*")) // The pattern is valid.
 	s.env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir, "LANG=C.UTF-8", "LD_LIBRARY_PATH=" + strings.Join(libraries, ":")}
 	t.Cleanup(func() {
@@ -66,8 +69,18 @@ func (s *site) open(t *testing.T, programs, port string) {
 	})
 }
 
+// admit gives the program a role and a database, which is all that a superuser does for it.
+func (s *site) admit(t *testing.T) {
+	s.run(t, "psql", "-d", s.superuser, "-Xc", fmt.Sprintf("CREATE ROLE %s LOGIN PASSWORD '%s'", s.role, password))
+	s.createDatabase(t)
+}
+
+func (s *site) createDatabase(t *testing.T) {
+	s.run(t, "createdb", append(strings.Fields(s.options), "--maintenance-db", s.superuser, "--owner", s.role, s.role)...)
+}
+
 func (s *site) url() string {
-	return fmt.Sprintf("postgres://%s:%s@127.0.0.1:%s/app", s.role, password, s.port)
+	return fmt.Sprintf("postgres://%s:%s@127.0.0.1:%s/%[1]s", s.role, password, s.port)
 }
 
 func (s *site) debian(path string) string { return filepath.Join(s.programs, "debian", path) }
@@ -155,15 +168,16 @@ func (s *site) stop(t *testing.T) {
 	s.servers = nil
 }
 
-// backUp dumps the program's schema, and then drops it. PowerDNS, Zabbix and graphile-worker leave
-// their backups to PostgreSQL's tools.
+// backUp dumps the program's database, and then drops it. All four programs leave that backup to
+// PostgreSQL's tools.
 func (s *site) backUp(t *testing.T) {
-	s.run(t, "pg_dump", "-Fc", "-n", s.role, "-f", "backup.dump", s.url())
-	s.psql(t, "-c", "DROP SCHEMA "+s.role+" CASCADE")
+	s.run(t, "pg_dump", "-Fc", "-f", "backup.dump", s.url())
+	s.run(t, "dropdb", "--maintenance-db", s.superuser, s.role)
 }
 
 func (s *site) restore(t *testing.T) {
-	s.run(t, "pg_restore", "--clean", "--if-exists", "-d", s.url(), "backup.dump")
+	s.createDatabase(t)
+	s.run(t, "pg_restore", "-d", s.url(), "backup.dump")
 }
 
 func freePort(t *testing.T) int {

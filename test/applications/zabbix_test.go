@@ -20,6 +20,8 @@ type zabbix struct {
 	auth, item string
 }
 
+const zabbixDatabase = "--encoding Unicode --template template0"
+
 // The server starts no process that would poll, discover or alert anything.
 const (
 	zabbixConfig = `ListenIP=127.0.0.1
@@ -32,8 +34,7 @@ AllowRoot=1
 AllowUnsupportedDBVersions=1
 DBHost=127.0.0.1
 DBPort=%s
-DBName=app
-DBSchema=%[4]s
+DBName=%[4]s
 DBUser=%[4]s
 DBPassword=%s
 StartPollers=0
@@ -45,7 +46,7 @@ StartPingers=0
 StartDiscoverers=0
 `
 	zabbixFrontendConfig = `<?php
-$DB = ['TYPE' => 'POSTGRESQL', 'SERVER' => '127.0.0.1', 'PORT' => '%s', 'DATABASE' => 'app', 'SCHEMA' => '%[2]s', 'USER' => '%[2]s', 'PASSWORD' => '%s'];
+$DB = ['TYPE' => 'POSTGRESQL', 'SERVER' => '127.0.0.1', 'PORT' => '%s', 'DATABASE' => '%[2]s', 'USER' => '%[2]s', 'PASSWORD' => '%s'];
 $ZBX_SERVER = '127.0.0.1';
 $ZBX_SERVER_PORT = '%d';
 `
@@ -58,7 +59,6 @@ func (z *zabbix) install(t *testing.T) {
 	// Debian's frontend has no setting for the place of its configuration.
 	z.run(t, "sed", "-i", "s|/etc/zabbix/|"+z.dir+"/|", "frontend/include/classes/core/CConfigFile.php")
 	z.write(t, "zabbix.conf.php", zabbixFrontendConfig, z.port, z.role, password, z.trapper)
-	z.psql(t, "-c", "CREATE SCHEMA "+z.role)
 	for _, name := range []string{"schema", "images", "data"} {
 		script := z.run(t, "zcat", z.debian("usr/share/zabbix-server-pgsql/"+name+".sql.gz"))
 		if name == "data" {

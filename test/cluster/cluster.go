@@ -267,12 +267,18 @@ func (c *Cluster) DSN(region string) string {
 	return r.DSN()
 }
 
+// In returns the cluster with a further database in its URLs.
+func (c *Cluster) In(database string) *Cluster {
+	in := *c
+	in.further = database
+	return &in
+}
+
 // InFurther creates a further database, and returns the cluster with that one in its URLs.
 func (c *Cluster) InFurther(name string) *Cluster {
 	c.t.Helper()
 	c.Exec(c.Leader(), "CREATE DATABASE "+name)
-	in := *c
-	in.further = name
+	in := c.In(name)
 	for _, region := range c.Names {
 		c.Eventually(time.Minute, "database "+name+" in "+region, func(ctx context.Context) error {
 			conn, err := pgx.Connect(ctx, in.DSN(region))
@@ -282,7 +288,7 @@ func (c *Cluster) InFurther(name string) *Cluster {
 			return err
 		})
 	}
-	return &in
+	return in
 }
 
 // Connect opens a session that ends with the test at the latest.
