@@ -71,4 +71,15 @@
 // Not modelled: the creation of a shard, truncation, images (a new database replays its logs from
 // the beginning), large transactions, roles, marks that setval or a planned transfer lowers on
 // purpose, and SQL itself.
+//
+// # Databases
+//
+// TestDatabasesUnderFaults gives the servers of such runs two further databases, with the same checks.
+// Each database has a stream that lags by itself, and a replication slot that a crash sets back by
+// itself. The shipped capture.Order decides what reaches the ledger. When one stream breaks, all begin
+// again, each at its own slot. The stream of a released database ends and joins while the others go on.
+// A follower commits a batch database by database, and faults strike in between (databasePoints).
+//
+// Not modelled: the creation, renaming and dropping of a database, and the sequences of further ones.
+// A further database shares main's gate, and a repair undoes the commits of all databases in one step.
 package sim

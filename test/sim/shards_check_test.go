@@ -21,21 +21,22 @@ type shardCheck struct {
 	seen         [shardCount]int // slots of each log
 
 	// By shard.
-	head         [shardCount]*transaction    // the last effective commit
-	acknowledged [shardCount]*transaction    // the newest
-	log          [shardCount]int             // which may order its commits; noLog between two
-	decided      [shardCount]paxosgroup.Slot // of main's log: the last fold or unfold
-	mark         [shardCount]int64
-	given        [shardCount]map[int64]*transaction
-	openAt       [shardCount]time.Duration // when some gate was last seen open
+	log    [shardCount]int // which may order its commits; noLog between two
+	mark   [shardCount]int64
+	given  [shardCount]map[int64]*transaction
+	openAt [shardCount]time.Duration // when some gate was last seen open
 
-	owner [shardCount]int // by schema
+	// By schema.
+	head         [schemaCount]*transaction    // the last effective commit
+	acknowledged [schemaCount]*transaction    // the newest
+	decided      [schemaCount]paxosgroup.Slot // of main's log: the last fold or unfold
+	owner        [schemaCount]int
 
 	openings [shardCount][]paxosgroup.Delivered // by log
 }
 
 func newShardCheck(w *world) *shardCheck {
-	c := &shardCheck{w: w, did: map[string]int{}, owner: [shardCount]int{0, 1, 2}}
+	c := &shardCheck{w: w, did: map[string]int{}, owner: [schemaCount]int{0, 1, 2}}
 	for shard := range c.given {
 		c.given[shard] = map[int64]*transaction{}
 	}
@@ -158,9 +159,12 @@ func (c *shardCheck) committed(log int, d paxosgroup.Delivered, t *transaction) 
 	}
 	t.effective, c.head[t.shard] = true, t
 	c.give(t)
-	if log != mainShard {
+	switch {
+	case log != mainShard:
 		c.did["commits apart"]++
-	} else if t.shard != mainShard {
+	case t.database() != 0:
+		c.did["commits in further databases"]++
+	case t.shard != mainShard:
 		c.did["commits folded"]++
 	}
 }
@@ -230,10 +234,13 @@ func (c *shardCheck) undo(t *transaction) {
 	c.trace("%v is undone", t)
 	t.undone = true
 	c.did["commits undone"]++
+	if t.database() != 0 {
+		c.did["commits undone in further databases"]++
+	}
 }
 
 // read checks a linearizable read, given what was acknowledged when it began.
-func (c *shardCheck) read(db *database, before [shardCount]*transaction) {
+func (c *shardCheck) read(db *database, before [schemaCount]*transaction) {
 	c.did["reads"]++
 	for shard, t := range before {
 		if !db.visible(shard).contains(t) {

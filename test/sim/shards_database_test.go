@@ -31,7 +31,7 @@ type transaction struct {
 	id     int
 	db     *database
 	xid    uint64
-	shard  int             // or rather the schema that began there
+	shard  int             // or rather the schema that began there, or that of a further database
 	gate   int             // that it has passed
 	log    int             // which its gate named; noLog if it only calls nextval
 	named  paxosgroup.Slot // a slot of that log before the transaction, as in quorate.transaction_id
@@ -55,15 +55,20 @@ func (t *transaction) String() string {
 	if t == nil {
 		return "the empty state"
 	}
+	if t.database() != 0 {
+		return fmt.Sprintf("transaction %d of r%d in further database %d", t.id, t.db.region, t.database())
+	}
 	return fmt.Sprintf("transaction %d of r%d in %s", t.id, t.db.region, shardNames[t.shard])
 }
 
+func (t *transaction) database() entry.Database { return databaseOf(t.shard) }
+
 func (t *transaction) header() entry.Header {
-	return entry.Header{Xid: t.xid, EndLSN: t.end, CommitTime: time.UnixMicro(int64(t.id)).UTC()}
+	return entry.Header{Database: t.database(), Xid: t.xid, EndLSN: t.end, CommitTime: time.UnixMicro(int64(t.id)).UTC()}
 }
 
 func (t *transaction) schema() string {
-	if t.ddl {
+	if t.ddl || t.database() != 0 {
 		return ""
 	}
 	return shardSchema[t.shard]
@@ -93,14 +98,16 @@ type database struct {
 	blocked     bool // to clients
 	mixed       bool // replay has written on top of a divergent commit, so that only a new database helps
 
-	wal       []*transaction // record i ends at position 10(i+1); nil: a record without a commit
-	slot      entry.LSN      // of the replication slot: a stream begins here
-	savedSlot entry.LSN      // to which a crash sets it back
-	nextXid   uint64
-	sessions  []*transaction // that are running, or wait in COMMIT
+	wal      []*transaction // record i ends at position 10(i+1); nil: a record without a commit
+	nextXid  uint64
+	sessions []*transaction // that are running, or wait in COMMIT
+
+	// By the number of a database of this server.
+	slot      [databaseCount]entry.LSN       // of the replication slot: a stream begins here
+	savedSlot [databaseCount]entry.LSN       // to which a crash sets it back
+	origin    [databaseCount]paxosgroup.Slot // of replay in a further database; the first has progress
 
 	// By shard.
-	head     [shardCount]*transaction
 	sequence [shardCount]int64
 	lastMark [shardCount]int64
 	gate     [shardCount]int // the log for which it is open
@@ -108,9 +115,10 @@ type database struct {
 	decided  [shardCount]paxosgroup.Slot
 
 	// By schema.
-	owner  [shardCount]int             // the shard whose fence it has
-	moved  [shardCount]paxosgroup.Slot // the last decision about a shard that it had or has
-	locked [shardCount]bool            // its fence is being changed
+	head   [schemaCount]*transaction
+	owner  [schemaCount]int             // the shard whose fence it has
+	moved  [schemaCount]paxosgroup.Slot // the last decision about a shard that it had or has
+	locked [schemaCount]bool            // its fence is being changed
 
 	// By log.
 	opening   [shardCount]promotion
@@ -123,7 +131,7 @@ type database struct {
 func newDatabase(check *shardCheck, region paxosgroup.ReplicaID, number int) *database {
 	return &database{
 		check: check, region: region, incarnation: paxosgroup.Incarnation(uint64(region)<<40 + uint64(number)),
-		nextXid: 1, gate: [shardCount]int{noLog, noLog, noLog}, owner: [shardCount]int{0, 1, 2},
+		nextXid: 1, gate: [shardCount]int{noLog, noLog, noLog}, owner: [schemaCount]int{0, 1, 2},
 	}
 }
 
@@ -141,9 +149,12 @@ func (db *database) begin(t *transaction, values int64) {
 	if t.log != noLog {
 		t.named = db.published[t.log]
 	}
-	t.first = db.sequence[t.shard] + 1
-	db.sequence[t.shard] += values
-	t.last = db.sequence[t.shard]
+	t.first, t.last = 1, 0 // none
+	if t.database() == 0 {
+		t.first = db.sequence[t.shard] + 1
+		db.sequence[t.shard] += values
+		t.last = db.sequence[t.shard]
+	}
 	db.sessions = append(db.sessions, t)
 }
 
@@ -162,9 +173,15 @@ func (db *database) commit(t *transaction) {
 	t.end = db.write(t)
 }
 
-// confirm releases the sessions that wait for a position up to lsn.
+// apply replays another region's commit.
+func (db *database) apply(t *transaction) {
+	db.check.replayed(db, t)
+	db.head[t.shard] = t
+}
+
+// confirm releases the sessions of all databases that wait for a position up to lsn.
 func (db *database) confirm(lsn entry.LSN) {
-	db.slot = max(db.slot, lsn)
+	db.slot[0] = max(db.slot[0], lsn)
 	db.terminate(func(t *transaction) bool {
 		if t.end == 0 || t.end > lsn {
 			return false
@@ -187,7 +204,7 @@ func (db *database) blockClients() {
 	db.terminate(func(*transaction) bool { return true })
 }
 
-// crash loses the sessions, the gates, and the newest position of the replication slot.
+// crash loses the sessions, the gates, and the newest positions of the replication slots.
 func (db *database) crash() {
 	db.down, db.slot, db.gate = true, db.savedSlot, [shardCount]int{noLog, noLog, noLog}
 	db.terminate(func(*transaction) bool { return true })
@@ -241,7 +258,7 @@ func (db *database) applyMarks(marks []entry.Mark) {
 
 // advanceSequences is sequence.Restore, after replay has called sequence.NoteStored.
 func (db *database) advanceSequences(in sequence.Schemas) {
-	for shard, head := range db.head {
+	for shard, head := range db.head[:shardCount] {
 		if !selects(in, shard) {
 			continue
 		}

@@ -216,6 +216,9 @@ func (s *shard) promote(t *task, ballot paxosgroup.Ballot) {
 		ready = s.applications == before
 	}
 	sc.query(t, "")
+	if s.index == mainShard && sc.r.c.plan.further > 0 { // No entry of a further database is read again while this region leads.
+		db.progress[mainShard] = s.applied
+	}
 	db.published[s.index] = s.term.Slot
 	t.await(func() bool { return s.group().LeaseUntil() > sc.r.h.clock() })
 	if sc.divergent || s.unresolved() > 0 || s.ballot() != ballot {
@@ -336,8 +339,8 @@ func (sc *sidecar) repair(t *task) {
 	}
 	t.await(func() bool { return !slices.ContainsFunc(sc.shards, func(s *shard) bool { return !dir.MayRepair(s) }) })
 	sc.query(t, "repairing")
-	for _, tx := range db.wal[db.slot/recordBytes:] {
-		if tx == nil {
+	for _, tx := range db.wal {
+		if tx == nil || tx.end <= db.slot[tx.database()] {
 			continue
 		}
 		s := dir.LogOfCommit(tx.schema(), commitOf(tx))

@@ -59,7 +59,7 @@ func (s *shard) redefine(t *task, x *shard, schemas []string, ballot paxosgroup.
 }
 
 // own records that a shard has exactly these schemas. Those that it had besides belong to main.
-func own(owner *[shardCount]int, shard int, schemas []string) {
+func own(owner *[schemaCount]int, shard int, schemas []string) {
 	for schema := 1; schema < shardCount; schema++ {
 		if slices.Contains(schemas, shardSchema[schema]) {
 			owner[schema] = shard

@@ -298,20 +298,30 @@ func (sc *sidecar) capture(t *task) {
 			}
 			s.restart = paxosgroup.Ballot{}
 		}
-		for next := int(db.slot / recordBytes); ; {
-			t.await(func() bool { return next < len(db.wal) || sc.restarting() })
-			if sc.restarting() {
-				break
-			}
-			sc.query(t, "")
-			for end := len(db.wal); next < end; next++ {
-				sc.receive(t, db.wal[next], entry.LSN((next+1)*recordBytes))
-				sc.confirm()
-			}
+		if sc.r.c.plan.further > 0 {
+			sc.runStreams(t)
+		} else {
+			sc.runStream(t)
 		}
 		t.await(func() bool {
 			return !slices.ContainsFunc(sc.shards, func(s *shard) bool { return s.account.InFlight(s.proposing, s.ballot(), s.number) })
 		})
+	}
+}
+
+// runStream runs the stream of a server with one database, until it must begin again.
+func (sc *sidecar) runStream(t *task) {
+	db := sc.db
+	for next := int(db.slot[0] / recordBytes); ; {
+		t.await(func() bool { return next < len(db.wal) || sc.restarting() })
+		if sc.restarting() {
+			return
+		}
+		sc.query(t, "")
+		for end := len(db.wal); next < end; next++ {
+			sc.receive(t, db.wal[next], entry.LSN((next+1)*recordBytes))
+			sc.confirm()
+		}
 	}
 }
 
@@ -473,7 +483,12 @@ func (s *shard) replay(t *task) {
 	for {
 		t.await(func() bool { return s.learned > s.applied })
 		t.sleep(c.w.random(c.plan.replayRest))
-		for _, d := range s.read(s.applied+1, s.learned) {
+		entries := s.read(s.applied+1, s.learned)
+		var nextBatch paxosgroup.Slot
+		for i, d := range entries {
+			if c.plan.further > 0 && s.index == mainShard && d.Slot >= nextBatch {
+				nextBatch = s.replayFurther(t, entries[i:])
+			}
 			if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData {
 				s.applied = d.Slot
 				continue
@@ -496,15 +511,17 @@ func (s *shard) replay(t *task) {
 				t.sleep(c.check.transactionOf(p).replay)
 			}
 			t.await(func() bool { return s.settled })
+			if p.Header.Database != 0 {
+				s.applied = d.Slot
+				continue
+			}
 			switch p.Type {
 			case entry.TypePlacement:
 				x.record()
 			case entry.TypeMarks:
 				db.applyMarks(p.Marks)
 			default:
-				tx := c.check.transactionOf(p)
-				c.check.replayed(db, tx)
-				db.head[tx.shard] = tx
+				db.apply(c.check.transactionOf(p))
 			}
 			db.progress[s.index], s.applied = d.Slot, d.Slot
 			s.applications++

@@ -30,6 +30,9 @@ type shardPlan struct {
 
 	redefines bool // the operator moves schemas between shards, and drops shards
 
+	further   int           // databases beside the first
+	streamLag time.Duration // how long the stream of one database stands still at times
+
 	faults     []string // the kinds; empty: all
 	faultEvery time.Duration
 	faultLasts time.Duration
@@ -125,9 +128,9 @@ var points = func() []string {
 // reach springs the trap, as soon as the task waits. Clients also aim at the steps of role changes and moves.
 func (c *cluster) reach(r *region, point string) {
 	c.check.trace("r%d: %s", r.h.id, point)
-	if point != "captured" && point != "marking" && !c.quiet && c.w.rng.IntN(c.plan.aimEvery) == 0 {
+	if point != "captured" && point != "marking" && point != "held behind a stream" && !c.quiet && c.w.rng.IntN(c.plan.aimEvery) == 0 {
 		c.w.after(0, func() {
-			c.write(c.w.rng.IntN(shardCount))
+			c.write(c.anySchema())
 			c.drawIn(r)
 			c.read()
 		})
@@ -300,6 +303,10 @@ func (c *cluster) write(shard int) *transaction {
 		return nil
 	}
 	t := &transaction{shard: shard, gate: r.db.owner[shard], log: r.db.gate[r.db.owner[shard]]}
+	if t.database() != 0 {
+		c.start(r, t, 0)
+		return t
+	}
 	if head := r.db.head[shard]; shard != mainShard && t.log == mainShard {
 		drops := head != nil && head.joined
 		t.joined = !drops && !c.quiet && c.w.rng.IntN(12) == 0
@@ -429,7 +436,7 @@ func (c *cluster) runUntil(d time.Duration, ok func() bool) bool {
 // finish checks that the cluster heals: each shard takes a commit, and all databases become equal.
 func (c *cluster) finish() {
 	c.quiet = true
-	var last [shardCount]*transaction
+	last := make([]*transaction, shardCount+c.plan.further)
 	healed := false
 	c.actors.spawn(func(t *task) {
 		for !healed {
@@ -480,6 +487,9 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 		c.plan.calm = false
 		narrow(&c.plan)
 	}
+	if c.plan.further > 0 {
+		c.plan.drawDatabases(w)
+	}
 	w.shared, w.segmentBytes, w.delayMin, w.delayMax = true, 64<<10, 200*time.Microsecond, c.plan.networkMax
 	defer func() {
 		if x := recover(); x != nil {
@@ -507,10 +517,10 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 	if c.plan.watch != nil {
 		c.plan.watch(w, c.check.did)
 	}
-	c.every(c.plan.writeEvery, func() { c.write(w.rng.IntN(shardCount)) })
+	c.every(c.plan.writeEvery, func() { c.write(c.anySchema()) })
 	c.every(2*c.plan.writeEvery, func() { c.drawIn(c.anyRegion()) })
 	c.every(c.plan.readEvery, c.read)
-	c.every(c.plan.saveEvery, func() { db := c.anyRegion().db; db.savedSlot = db.slot })
+	c.every(c.plan.saveEvery, c.saveSlot)
 	switch {
 	case c.plan.blackouts:
 		c.every(300*ms, c.blackout)
@@ -614,8 +624,9 @@ func TestShardsUnderFaults(t *testing.T) {
 }
 
 func TestSameSeedSameShards(t *testing.T) {
-	for seed := uint64(1); seed <= 3; seed++ {
-		if a, b := runShards(seed, nil), runShards(seed, nil); a.trace != b.trace || a.steps != b.steps || !maps.Equal(a.did, b.did) {
+	for i, narrow := range []func(*shardPlan){nil, nil, nil, withDatabases} {
+		seed := uint64(i + 1)
+		if a, b := runShards(seed, narrow), runShards(seed, narrow); a.trace != b.trace || a.steps != b.steps || !maps.Equal(a.did, b.did) {
 			t.Errorf("seed %d: two runs differ", seed)
 		}
 	}

@@ -17,7 +17,7 @@ type mutant struct {
 
 type edit overlay.Edit
 
-var table = slices.Concat(consensusMutants, shardMutants, recoveryMutants)
+var table = slices.Concat(consensusMutants, shardMutants, databaseMutants, recoveryMutants)
 
 const timingsTest = "TestTimingsChange"
 
