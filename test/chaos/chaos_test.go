@@ -562,6 +562,10 @@ const (
 // behind.
 func (r *run) normal(ctx context.Context) error {
 	var errs []error
+	replicated := 1
+	if r.features.has(withDatabases) {
+		replicated += len(furtherDatabases)
+	}
 	for _, region := range r.Names {
 		var slots, idle, databases int
 		var retained int64
@@ -570,7 +574,7 @@ func (r *run) normal(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", region, err)
 		}
-		if slots != 1 || idle != 0 || databases != 2 {
+		if slots != replicated || idle != 0 || databases != replicated+1 {
 			errs = append(errs, fmt.Errorf("%s has %d replication slots, %d of them idle, and %d databases", region, slots, idle, databases))
 		}
 		if retained > normalWALBytes {

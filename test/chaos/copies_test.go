@@ -140,10 +140,11 @@ var beyondRepair = regexp.MustCompile(`the schema was changed|table \S*\btwin\b\
 
 // beyondRepairWith matches the further limits that some features reach. The rows of CREATE TABLE AS precede its command.
 var beyondRepairWith = map[feature]*regexp.Regexp{
-	withLargeObjects: regexp.MustCompile(`it changed a large object`),
-	withDDL:          regexp.MustCompile(`a command refilled a relation|table \S*\baltered\b\S*o_\d+\S* (has no key|does not exist)`),
-	withKeptSessions: regexp.MustCompile(`table \S*\bunkeyed\b\S* has no key`),
-	withUpkeep:       regexp.MustCompile(`a command refilled a relation`),
+	withLargeObjects:     regexp.MustCompile(`it changed a large object`),
+	withDDL:              regexp.MustCompile(`a command refilled a relation|table \S*\baltered\b\S*o_\d+\S* (has no key|does not exist)`),
+	withKeptSessions:     regexp.MustCompile(`table \S*\bunkeyed\b\S* has no key`),
+	withUpkeep:           regexp.MustCompile(`a command refilled a relation`),
+	withDatabaseCommands: regexp.MustCompile(`a database was being dropped, renamed or copied|a command refilled a relation|table \S*\bstamp\b\S* (has no key|does not exist)`),
 }
 
 func (h history) isBeyondRepair(reason string) bool {
@@ -154,6 +155,9 @@ func (h history) isBeyondRepair(reason string) bool {
 
 // mismatchMsg begins the line in which a sidecar says what is wrong with its own database.
 const mismatchMsg = "database does not match the log"
+
+// droppedAlone matches the report of a leader that has failed between a DROP DATABASE and its entry.
+var droppedAlone = regexp.MustCompile(`database (made|renamed)_\d+ was dropped in this region alone`)
 
 var slotGone = regexp.MustCompile(`replication slot \S+ is gone`)
 
@@ -170,6 +174,8 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 		switch text := line.Err + line.Reason; {
 		case own && slotGone.MatchString(text):
 			explained = slices.Contains(h.causes, slotDropped)
+		case own && droppedAlone.MatchString(text):
+			explained = h.features.has(withDatabaseCommands)
 		case own && strings.Contains(text, "needs more of the log than"):
 			explained = slices.Contains(h.causes, oversized)
 		case own && strings.Contains(text, "would have filled the disk"), strings.HasPrefix(line.Msg, "database given up, because the log"):
