@@ -567,15 +567,16 @@ func (r *run) normal(ctx context.Context) error {
 		replicated += len(furtherDatabases)
 	}
 	for _, region := range r.Names {
-		var slots, idle, databases int
+		var slots, idle int
+		var databases []string
 		var retained int64
 		err := r.maintenance(ctx, region, `SELECT count(*), count(*) FILTER (WHERE NOT active), coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)), 0)::bigint,
-			(SELECT count(*) FROM pg_database WHERE NOT datistemplate) FROM pg_replication_slots`, &slots, &idle, &retained, &databases)
+			ARRAY(SELECT datname::text FROM pg_database WHERE NOT datistemplate) FROM pg_replication_slots`, &slots, &idle, &retained, &databases)
 		if err != nil {
 			return fmt.Errorf("%s: %w", region, err)
 		}
-		if slots != replicated || idle != 0 || databases != replicated+1 {
-			errs = append(errs, fmt.Errorf("%s has %d replication slots, %d of them idle, and %d databases", region, slots, idle, databases))
+		if slots != replicated || idle != 0 || len(databases) != replicated+1 {
+			errs = append(errs, fmt.Errorf("%s has %d replication slots, %d of them idle, and the databases %q", region, slots, idle, databases))
 		}
 		if retained > normalWALBytes {
 			errs = append(errs, fmt.Errorf("a replication slot of %s retains %d bytes of WAL", region, retained))

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"quorate/replication/catalog"
 )
 
 const (
@@ -116,9 +114,6 @@ func (w *databaseCommands) check(ctx context.Context, r *run, _ *pgx.Conn) error
 			}
 		}
 	}
-	if err := w.dropStrays(ctx, r); err != nil {
-		return err
-	}
 	w.lives = nil
 	for _, name := range first {
 		if err := dropDatabase(ctx, r.GatewayAt(r.Names[0], "gateway", ""), name); err != nil {
@@ -128,33 +123,7 @@ func (w *databaseCommands) check(ctx context.Context, r *run, _ *pgx.Conn) error
 	return nil
 }
 
-// dropStrays does what HEALTH asks of an operator. A region keeps a database under another name if its creator's session
-// was gone before the cluster knew of it. So each needs a creation whose outcome is unknown.
-func (w *databaseCommands) dropStrays(ctx context.Context, r *run) error {
-	allowed := 0
-	for _, l := range w.lives {
-		if slices.Equal(l.possible, []string{"", l.made()}) {
-			allowed++
-		}
-	}
-	for _, region := range r.Names {
-		strays, err := ask[[]string](r, region, "SELECT ARRAY(SELECT datname::text FROM pg_database WHERE starts_with(datname, $1))", catalog.StrayPrefix)
-		if err != nil {
-			return err
-		}
-		if allowed -= len(strays); allowed < 0 && len(strays) > 0 {
-			r.violate("%s has put aside %q, which no interrupted creation explains", region, strays)
-		}
-		for _, name := range strays {
-			if err := dropDatabase(ctx, r.DSN(region), name); err != nil {
-				return fmt.Errorf("%s: %w", region, err)
-			}
-		}
-	}
-	return nil
-}
-
-// dropDatabase drops one through the server or the gateway of a URL.
+// dropDatabase drops one through the gateway of a URL.
 func dropDatabase(ctx context.Context, dsn, name string) error {
 	return inDatabase(ctx, dsn, "postgres", func(conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)"); err != nil {

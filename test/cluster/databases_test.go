@@ -52,6 +52,7 @@ func TestFurtherDatabases(t *testing.T) {
 	c.awaitIn("shop", "concat_ws(' ', (SELECT count(*) FROM bulk), has_table_privilege('clerk', 'item', 'SELECT'), current_setting('work_mem'))", "30001 t 5MB", c.Names...)
 
 	c.scenario(t, "a follower refuses", followerRefusesDatabases)
+	c.scenario(t, "an empty stray is dropped", emptyStrayIsDropped)
 	c.scenario(t, "a follower has no room", followerHasNoRoom)
 	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
 	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
@@ -82,6 +83,13 @@ func followerRefusesDatabases(t *testing.T, c *Cluster) {
 		}
 	}
 	c.awaitIn("shop", "concat_ws(' ', current_setting('work_mem'), (SELECT count(*) FROM pg_database WHERE oid >= 16384))", "5MB 2", follower)
+}
+
+// A crash within CREATE DATABASE leaves the same: a database that the cluster lacks, and for which no session waits.
+func emptyStrayIsDropped(t *testing.T, c *Cluster) {
+	follower := c.Others(c.Leader())[0]
+	c.Exec(follower, "SET default_transaction_read_only = off", "SET synchronous_commit = local", "CREATE DATABASE unawaited")
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_database WHERE oid >= 16384", "2", follower)
 }
 
 // withoutRoom runs f while replication slots of somebody else leave a region's server no room for a third database.
