@@ -87,9 +87,6 @@ func (db *Server) DropPutAside(ctx context.Context) error {
 		}
 	}
 	for _, name := range old {
-		if _, err := conn.Exec(ctx, "ALTER DATABASE "+quoted(name)+" IS_TEMPLATE false"); err != nil && conn.IsClosed() { // PostgreSQL drops no template, and the drop reports other errors
-			return fmt.Errorf("drop database %s: %w", name, err)
-		}
 		if err := dropDatabase(ctx, conn, name); err != nil {
 			return err
 		}

@@ -85,7 +85,16 @@ func dropDatabase(ctx context.Context, conn *pgx.Conn, name string) error {
 	if err := dropSlots(ctx, conn, name); err != nil {
 		return err
 	}
-	if _, err := conn.Exec(ctx, "DROP DATABASE IF EXISTS "+quoted(name)+" WITH (FORCE)"); err != nil {
+	// PostgreSQL drops no template. It also ends a session that alters a database whose drop was interrupted.
+	var template bool
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text::name AND datistemplate)", name).Scan(&template)
+	if err == nil && template {
+		_, err = conn.Exec(ctx, "ALTER DATABASE "+quoted(name)+" IS_TEMPLATE false")
+	}
+	if err == nil {
+		_, err = conn.Exec(ctx, "DROP DATABASE IF EXISTS "+quoted(name)+" WITH (FORCE)")
+	}
+	if err != nil {
 		return fmt.Errorf("drop database %s: %w", name, err)
 	}
 	return nil

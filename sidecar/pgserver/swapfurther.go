@@ -123,22 +123,14 @@ func dropFurtherSlots(ctx context.Context, conn *pgx.Conn) error {
 // dropFurtherLeftovers drops the further databases that a seeding has loaded in vain, and those that were
 // replaced or dropped.
 func dropFurtherLeftovers(ctx context.Context, conn *pgx.Conn) error {
-	rows, _ := conn.Query(ctx, `SELECT datname::text, datistemplate FROM pg_database WHERE datname ~ ('^(' || $1 || '[0-9a-f]{16}|' || $2 || '[0-9]+)$') ORDER BY 1`,
+	rows, _ := conn.Query(ctx, `SELECT datname::text FROM pg_database WHERE datname ~ ('^(' || $1 || '[0-9a-f]{16}|' || $2 || '[0-9]+)$') ORDER BY 1`,
 		catalog.SeedPrefix, catalog.OldPrefix)
-	left, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct {
-		Name     string
-		Template bool
-	}])
+	left, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return fmt.Errorf("list the databases that are left over: %w", err)
 	}
-	for _, d := range left {
-		if d.Template { // PostgreSQL drops none
-			if _, err := conn.Exec(ctx, "ALTER DATABASE "+quoted(d.Name)+" IS_TEMPLATE false"); err != nil {
-				return fmt.Errorf("drop database %s: %w", d.Name, err)
-			}
-		}
-		if err := dropDatabase(ctx, conn, d.Name); err != nil {
+	for _, name := range left {
+		if err := dropDatabase(ctx, conn, name); err != nil {
 			return err
 		}
 	}
