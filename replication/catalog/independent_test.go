@@ -30,6 +30,7 @@ func TestIndependentWork(t *testing.T) {
 	}
 	t.Run("beside a publication", o.besidePublication)
 	t.Run("partition jobs", o.partitionJobs)
+	t.Run("locked partition", o.lockedPartition)
 	t.Run("serializable", o.serializableTenants)
 	t.Run("materialized views", o.materializedViews)
 	t.Run("after a crash", o.afterCrash)
@@ -162,6 +163,27 @@ func (o *overlapping) partitionJobs(t *testing.T) {
 		t.Errorf("the build returned %v, and waited: %t", err, waits)
 	}
 	o.sameCatalogs(t, "partition jobs")
+}
+
+// A command that concerns only a partitioned table, or one of its partitions, does not wait for another partition.
+func (o *overlapping) lockedPartition(t *testing.T) {
+	o.reset(t)
+	postgrestest.Exec(t, o.client, `DROP PUBLICATION pub; CREATE TABLE a.day1 PARTITION OF parted FOR VALUES IN (1); CREATE INDEX by_v ON parted (v)`)
+	for _, command := range []string{
+		"CREATE INDEX ON ONLY parted (v)",
+		"ALTER TABLE parted ENABLE ROW LEVEL SECURITY",
+		"CREATE TRIGGER once BEFORE UPDATE ON parted EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+		"COMMENT ON INDEX by_v IS 'noted'",
+		"ALTER INDEX by_v RENAME TO by_value",
+	} {
+		postgrestest.Exec(t, o.client, "BEGIN", "TRUNCATE day1")
+		waits, ends := o.start(t, o.other, command)
+		postgrestest.Exec(t, o.client, "ROLLBACK")
+		if err := ends(); err != nil || waits {
+			t.Errorf("%s returned %v, and waited: %t", command, err, waits)
+		}
+	}
+	o.sameCatalogs(t, "a locked partition")
 }
 
 // A transaction that keeps its snapshot sends no facts about the partitions of a table that another one has renamed or dropped.

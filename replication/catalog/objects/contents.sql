@@ -362,7 +362,7 @@ BEGIN
            LATERAL (SELECT c.oid FROM pg_class c WHERE c.relkind = 'p' AND c.oid = coalesce(
                (SELECT x.indrelid FROM pg_index x WHERE d.classid = 'pg_class'::regclass AND x.indexrelid = d.objid LIMIT 1),
                (SELECT t.tgrelid FROM pg_trigger t WHERE d.classid = 'pg_trigger'::regclass AND t.oid = d.objid LIMIT 1), d.objid) OFFSET 0) c,
-           LATERAL pg_partition_tree(c.oid) p, LATERAL (SELECT * FROM pg_inherits i WHERE i.inhparent = p.relid AND i.inhdetachpending AND NOT p.isleaf OFFSET 0) i
+           unnest(quorate.family(c.oid)) p (relid), LATERAL (SELECT * FROM pg_inherits i WHERE i.inhparent = p.relid AND i.inhdetachpending OFFSET 0) i
      LIMIT 1;
     IF FOUND THEN
         RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = format('cannot replicate %s of %s: its partition %s is half detached', tag, parent, partition),

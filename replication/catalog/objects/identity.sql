@@ -2,7 +2,7 @@
 
 -- family returns a table and its descendants. It returns an array, so that the server
 -- looks them up in an index: for a recursive query the planner expects many rows and
--- reads whole catalogs.
+-- reads whole catalogs. Unlike pg_partition_tree, it locks none of them.
 CREATE OR REPLACE FUNCTION quorate.family(relation oid) RETURNS oid[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN

@@ -140,7 +140,7 @@ DECLARE
     invalid regclass;
 BEGIN
     SELECT c.objid, t.relation INTO made, invalid
-      FROM pg_event_trigger_ddl_commands() c, LATERAL (SELECT c.objid UNION SELECT p.relid FROM pg_partition_tree(c.objid) p) t (relation)
+      FROM pg_event_trigger_ddl_commands() c, unnest(CASE WHEN pg_partition_root(c.objid) IS NULL THEN ARRAY[c.objid] ELSE quorate.family(c.objid) END) t (relation)
      WHERE c.object_type = 'index' AND (SELECT r.relkind FROM pg_class r WHERE r.oid = t.relation LIMIT 1) = 'i'
        AND NOT (SELECT i.indisvalid FROM pg_index i WHERE i.indexrelid = t.relation) LIMIT 1;
     IF made <> invalid AND tag IN ('CREATE INDEX', 'ALTER INDEX') THEN

@@ -298,7 +298,10 @@ BEGIN
     ELSIF tag = 'CREATE TABLE' THEN
         involved := ARRAY(SELECT t.relation::oid FROM quorate.copied_tables(statement, quorate.path_of(caller)) t WHERE t.with_indexes);
     ELSIF tag = 'CREATE INDEX' THEN -- replay corrects the name of this index, but not those that it gets in partitions
-        involved := ARRAY(SELECT p.relid::oid FROM pg_index i, pg_partition_tree(i.indrelid) p WHERE i.indexrelid = ANY (indexes) AND p.level > 0);
+        -- pg_partition_tree locks the partitions, which the command has not done if it says ON ONLY.
+        involved := ARRAY(SELECT p.relid::oid FROM (
+            SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = ANY (indexes) AND EXISTS (SELECT FROM pg_inherits h WHERE h.inhparent = i.indexrelid OFFSET 0) OFFSET 0) i,
+            pg_partition_tree(i.indrelid) p WHERE p.level > 0);
     ELSIF tag = 'ALTER TABLE' AND tables IS NOT NULL THEN
         involved := ARRAY(SELECT quorate.family(tables));
     ELSE
