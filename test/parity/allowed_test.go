@@ -32,7 +32,7 @@ var allowed = []allowance{
 		return renaming.MatchString(d.session.last()) && d.quorate.waits() || d.waitsFor(func(s *session) bool { return s.has(renaming) })
 	}},
 	{"A command that depends on an unfinished index", "`40001`", func(d *difference) bool {
-		unfinished := d.waiter != nobody && concurrentCommand.MatchString(d.sessions[d.waiter].last()) || d.session.missedBuild && d.isolation != "read committed"
+		unfinished := d.besideConcurrentCommand() || d.session.missedBuild && d.isolation != "read committed"
 		return d.layout == shared && unfinished && d.fails("40001", `a concurrent command has not finished`)
 	}},
 	{"Two changes of one table while there is a publication", "a wait, or `40001`", func(d *difference) bool {
@@ -42,6 +42,26 @@ var allowed = []allowance{
 	{"A change of a table whose partition is half detached", "`55000`", func(d *difference) bool {
 		return d.layout == shared && d.fails("55000", `is half detached`)
 	}},
+	{"A serializable schema change beside a concurrent command", "`40001`", func(d *difference) bool {
+		return d.isolation == "serializable" && d.session.has(schemaChange) &&
+			(d.session.missedBuild || d.besideConcurrentCommand()) && d.fails("40001", `read/write dependencies`)
+	}},
+	{"A table's first trigger or its replica identity, beside a `GRANT`", "no wait", func(d *difference) bool {
+		beside := func(own, other *regexp.Regexp) bool {
+			return own.MatchString(d.session.last()) && slices.ContainsFunc(d.plain.blockers, func(n int) bool { return d.sessions[n].has(other) })
+		}
+		return d.layout == shared && d.plain.lock == "transactionid ShareLock" && d.quorate.err == nil && (beside(setsFlag, grant) || beside(grant, setsFlag))
+	}},
+}
+
+var (
+	// setsFlag matches the commands that may write to a table's row in pg_class what Quorate has written there already.
+	setsFlag = regexp.MustCompile(`^CREATE OR REPLACE TRIGGER|REFERENCES|REPLICA IDENTITY FULL`)
+	grant    = regexp.MustCompile(`^(GRANT|REVOKE) `)
+)
+
+func (d *difference) besideConcurrentCommand() bool {
+	return d.waiter != nobody && concurrentCommand.MatchString(d.sessions[d.waiter].last())
 }
 
 // endsChecks matches the statements at which a transaction's schema changes may be checked: its last, or an early check.

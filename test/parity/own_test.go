@@ -14,7 +14,7 @@ var jobs = []string{
 	ALTER TABLE t@ ADD extra {int|int DEFAULT 1|timestamptz DEFAULT now()|float8 DEFAULT random()|serial|int GENERATED ALWAYS AS (id + 1) STORED}
 	{UPDATE t@ SET note = 'new' WHERE id < 5|DELETE FROM t@ WHERE id > 15|TRUNCATE t@|SELECT id FROM t@ ORDER BY id FOR UPDATE}
 	ALTER TABLE t@ {ALTER v TYPE bigint|ALTER note TYPE int USING length(note)|ALTER v SET NOT NULL|RENAME note TO remark|DROP extra|REPLICA IDENTITY FULL|SET (fillfactor = 70)|OWNER TO team}
-	{COMMENT ON TABLE t@ IS 'rename the schema'|ANALYZE t@|!VACUUM {|FULL }t@|LOCK t@|REINDEX TABLE t@|}
+	{COMMENT ON TABLE t@ IS 'rename the schema'|ANALYZE t@|!VACUUM {|FULL }t@|LOCK t@; SELECT 1|REINDEX TABLE t@|}
 	SELECT count(*), sum(v) FROM t@
 	{DROP TABLE t@|ALTER TABLE t@ RENAME TO old@|ALTER TABLE t@ RENAME TO old#; ALTER TABLE old# SET SCHEMA attic|}`,
 

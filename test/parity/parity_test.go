@@ -82,7 +82,10 @@ func (w *world) check(seed uint64) *difference {
 		}
 	}
 	returned = true
-	if d != nil && d.allowance() != "" {
+	if d == nil || d.isDeadlockOnBoth() {
+		return nil
+	}
+	if d.allowance() != "" {
 		w.tally.allowed[d.allowance()]++
 		return nil
 	}

@@ -45,6 +45,12 @@ func (d *difference) String() string {
 	return fmt.Sprintf("%s\n  PostgreSQL: %s\n  Quorate: %s%s", d.session.last(), d.plain, d.quorate, d.clue)
 }
 
+// isDeadlockOnBoth reports whether one server has noticed a deadlock at once, for which the other needs its timer. That depends
+// on whether a lock was among the first sixteen of its transaction.
+func (d *difference) isDeadlockOnBoth() bool {
+	return d.quorate.result == "40P01" && slices.Contains(d.plain.blockers, d.waiter) || d.plain.result == "40P01" && slices.Contains(d.quorate.blockers, d.waiter)
+}
+
 // player plays one try on both servers.
 type player struct {
 	*world
