@@ -165,16 +165,20 @@ func (o *overlapping) partitionJobs(t *testing.T) {
 	o.sameCatalogs(t, "partition jobs")
 }
 
-// A command that concerns only a partitioned table, or one of its partitions, does not wait for another partition.
+// A command that concerns only a partition's parent, or a view of it, does not wait for the partition.
 func (o *overlapping) lockedPartition(t *testing.T) {
 	o.reset(t)
-	postgrestest.Exec(t, o.client, `DROP PUBLICATION pub; CREATE TABLE a.day1 PARTITION OF parted FOR VALUES IN (1); CREATE INDEX by_v ON parted (v)`)
+	postgrestest.Exec(t, o.client, `DROP PUBLICATION pub; CREATE TABLE a.day1 PARTITION OF parted FOR VALUES IN (1); CREATE INDEX by_v ON parted (v);
+		CREATE VIEW a.first_day AS TABLE day1`)
 	for _, command := range []string{
 		"CREATE INDEX ON ONLY parted (v)",
 		"ALTER TABLE parted ENABLE ROW LEVEL SECURITY",
 		"CREATE TRIGGER once BEFORE UPDATE ON parted EXECUTE FUNCTION suppress_redundant_updates_trigger()",
 		"COMMENT ON INDEX by_v IS 'noted'",
 		"ALTER INDEX by_v RENAME TO by_value",
+		"CREATE VIEW a.above AS TABLE first_day",
+		"ALTER VIEW first_day SET (security_barrier)",
+		"CREATE FUNCTION a.looks() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM above; END'",
 	} {
 		postgrestest.Exec(t, o.client, "BEGIN", "TRUNCATE day1")
 		waits, ends := o.start(t, o.other, command)

@@ -78,8 +78,26 @@ DECLARE
 BEGIN
     WHILE visited < cardinality(objects) LOOP
         visited := visited + 1;
+        IF visited > 8 THEN
+            RETURN true;
+        ELSIF quorate.class_of(objects[visited]) = 'pg_rewrite'::regclass THEN -- to print a view would lock its tables
+            IF EXISTS (SELECT FROM pg_rewrite r WHERE r.oid = quorate.id_of(objects[visited]) AND r.ev_action::text ~ format(
+                    ':funcid (?:%s|%s) ', 'current_setting(text)'::regprocedure::oid, 'current_setting(text, boolean)'::regprocedure::oid)) THEN
+                RETURN true;
+            END IF;
+            objects := objects || ARRAY(
+                SELECT DISTINCT n.object FROM pg_depend d, LATERAL (
+                    SELECT quorate.object_number(d.refclassid, d.refobjid) WHERE d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass)
+                    UNION ALL
+                    SELECT quorate.object_number(t.tableoid, t.oid) FROM pg_type t
+                     WHERE d.refclassid = 'pg_type'::regclass AND t.typtype = 'd' AND t.oid = ANY (ARRAY[d.refobjid, (SELECT a.typelem FROM pg_type a WHERE a.oid = d.refobjid LIMIT 1)])
+                    UNION ALL
+                    SELECT quorate.object_number(r.tableoid, r.oid) FROM pg_rewrite r WHERE d.refclassid = 'pg_class'::regclass AND r.ev_class = d.refobjid OFFSET 0) n (object)
+                 WHERE d.classid = 'pg_rewrite'::regclass AND d.objid = quorate.id_of(objects[visited]) AND d.deptype = 'n' AND n.object <> ALL (objects));
+            CONTINUE;
+        END IF;
         source := quorate.source_of(quorate.class_of(objects[visited]), quorate.id_of(objects[visited]));
-        IF visited > 8 OR source ~* 'current_setting|show\s' THEN
+        IF source ~* 'current_setting|show\s' THEN
             RETURN true;
         END IF;
         objects := objects || ARRAY(SELECT quorate.object_number(n.class, n.object) FROM quorate.named_in(source) n
