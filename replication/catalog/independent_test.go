@@ -40,7 +40,8 @@ func (o *overlapping) awaitedWriters(t *testing.T) {
 	o.reset(t)
 	postgrestest.Exec(t, o.client, `CREATE DOMAIN a.tables regclass[]; CREATE TABLE a.moody (m moods); CREATE TABLE b.registry (r regclass); CREATE TABLE b.lists (l tables);
 		CREATE TABLE b.calls (f regprocedure CONSTRAINT once UNIQUE CONSTRAINT known CHECK (f IS NOT NULL)); CREATE TABLE b.elsewhere (m mood);
-		CREATE TABLE b.kinds (t regtype); CREATE VIEW b.shown AS SELECT 1 AS n`)
+		CREATE TABLE b.kinds (t regtype); CREATE VIEW b.shown AS SELECT 1 AS n;
+		CREATE DOMAIN b.weight int; CREATE TABLE b.item (id int, w weight); CREATE TABLE b.book () INHERITS (item); CREATE TABLE b.audit (old book[], seen shown)`)
 	for _, tc := range []struct {
 		written, command string
 		waits            bool
@@ -69,6 +70,11 @@ func (o *overlapping) awaitedWriters(t *testing.T) {
 		{"registry", "ALTER TABLE u RENAME TO u2", true},
 		{"lists", "ALTER SEQUENCE seq SET SCHEMA b", true},
 		{"calls", "ALTER FUNCTION f RENAME TO g", true},
+		{"audit", "ALTER TABLE item ADD note text", true},
+		{"audit", "ALTER TABLE item DROP id", true},
+		{"audit", "DROP DOMAIN weight CASCADE", true},
+		{"audit", "CREATE OR REPLACE VIEW b.shown AS SELECT 1 AS n, 2 AS m", true},
+		{"audit", "CREATE OR REPLACE VIEW b.shown AS SELECT 2 AS n; ALTER TABLE book ADD CHECK (id > 0); ALTER TABLE book ALTER w SET DEFAULT 1", false},
 	} {
 		postgrestest.Exec(t, o.client, "BEGIN", "LOCK "+tc.written+" IN ROW EXCLUSIVE MODE")
 		waits, ends := o.start(t, o.other, "BEGIN; "+tc.command)

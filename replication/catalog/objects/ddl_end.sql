@@ -547,7 +547,9 @@ BEGIN
     ELSIF tag LIKE 'ALTER %' AND text_of ~* '\m(?:rename|schema|attribute)\M' THEN
         PERFORM quorate.await_writers(tag, text_of);
     END IF;
-    IF tag = 'CREATE INDEX' AND current_setting('quorate.overtaken', true) = 'true' THEN
+    IF tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'CREATE VIEW') AND text_of ~* '\m(?:add|replace)\M' THEN
+        PERFORM quorate.await_widened();
+    ELSIF tag = 'CREATE INDEX' AND current_setting('quorate.overtaken', true) = 'true' THEN
         PERFORM set_config('quorate.overtaken', '', true);
         SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
     END IF;

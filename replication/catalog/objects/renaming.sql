@@ -91,6 +91,34 @@ BEGIN
     END IF;
 END $$;
 
+-- await_holders does the same after relations have gained or lost a column, for the tables that have values of their row types.
+CREATE OR REPLACE FUNCTION quorate.await_holders(relations oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    used CONSTANT oid[] := ARRAY( -- usually none
+        SELECT t.oid FROM unnest(relations) r,
+               LATERAL (SELECT t.oid, t.typarray FROM pg_type t WHERE t.oid = (SELECT c.reltype FROM pg_class c WHERE c.oid = r LIMIT 1) OFFSET 0) t
+         WHERE EXISTS (SELECT FROM unnest(ARRAY[t.oid, t.typarray]) y, LATERAL (
+                   SELECT FROM pg_depend d WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = y AND d.deptype = 'n' OFFSET 0) d));
+    relation regclass;
+BEGIN
+    IF used <> '{}' THEN
+        FOR relation IN SELECT quorate.tables_with(used) ORDER BY 1 LOOP
+            EXECUTE format('LOCK TABLE ONLY %s IN SHARE MODE', relation);
+        END LOOP;
+    END IF;
+END $$;
+
+-- await_widened calls await_holders for the relations of a command whose last column this transaction has written, and for their descendants.
+CREATE OR REPLACE FUNCTION quorate.await_widened() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM quorate.await_holders(CASE WHEN c.relhassubclass THEN quorate.family(c.oid) ELSE ARRAY[c.oid] END)
+       FROM pg_event_trigger_ddl_commands() d, LATERAL (SELECT c.oid, c.relnatts, c.relhassubclass FROM pg_class c WHERE c.oid = d.objid OFFSET 0) c
+      WHERE d.object_type IN ('table', 'foreign table', 'view') AND EXISTS (
+            SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = c.relnatts AND CASE WHEN age(a.xmin) <= 0 THEN quorate.is_own(a.xmin) END OFFSET 0);
+END $$;
+
 -- record_values adds to the footprint of a command what the text of the rows depends on that it has sent of some relations.
 CREATE OR REPLACE FUNCTION quorate.record_values(tag text, relations oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
