@@ -21,6 +21,7 @@ func TestCustomSettingsOfFunctions(t *testing.T) {
 		function("computed", "LANGUAGE sql AS $$ SELECT v || current_setting('app' || '.salt') $$"),
 		"CREATE FUNCTION show_salt(OUT v text) LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SHOW app.salt' INTO v; END $$", function("shown", "LANGUAGE sql RETURN v || show_salt()"),
 		"CREATE VIEW salt AS SELECT current_setting('app.salt') AS s", function("viewed", "LANGUAGE sql AS $$ SELECT v || s FROM salt $$"),
+		"CREATE VIEW above AS TABLE salt; CREATE VIEW calling AS SELECT salted('') AS s",
 		"CREATE OPERATOR !# (rightarg = text, function = salted)", function("operated", "LANGUAGE sql AS $$ SELECT !# v $$"),
 		function("fixed", "LANGUAGE sql SET app.salt = 'always' AS $$ SELECT public.salted(v) $$"),
 		function("zoned", "LANGUAGE sql AS $$ SELECT v || current_setting('TimeZone') $$"),
@@ -36,6 +37,7 @@ func TestCustomSettingsOfFunctions(t *testing.T) {
 		"CREATE INDEX ON person (id) WHERE salted(mail) > ''", "CREATE INDEX ON person ((!# mail))",
 		function("deep", "LANGUAGE sql AS $$ SELECT salted(v) $$"), "ALTER FUNCTION fixed RESET ALL",
 		"CREATE INDEX ON person ((mail::unsalted))", "ALTER DOMAIN short ADD CHECK (salted(VALUE) <> '')",
+		function("deep", "LANGUAGE sql AS 'TABLE above'"), function("deep", "LANGUAGE sql AS 'TABLE calling'"),
 		"DROP FUNCTION deep; ALTER FUNCTION lenient RENAME TO deep",
 	}
 	for _, name := range []string{"salted", "lenient", `"Outer"`, "outermost", "computed", "shown", "viewed", "operated"} {
