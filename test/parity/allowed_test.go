@@ -42,9 +42,12 @@ var allowed = []allowance{
 	{"A change of a table whose partition is half detached", "`55000`", func(d *difference) bool {
 		return d.layout == shared && d.fails("55000", `is half detached`)
 	}},
-	{"A serializable schema change beside a concurrent command", "`40001`", func(d *difference) bool {
-		return d.isolation == "serializable" && d.session.has(schemaChange) &&
-			(d.session.missedBuild || d.besideConcurrentCommand()) && d.fails("40001", `read/write dependencies`)
+	{"Schema changes under SERIALIZABLE", "`40001`", func(d *difference) bool {
+		besideBuild := d.session.has(schemaChange) && (d.session.missedBuild || d.besideConcurrentCommand())
+		return d.isolation == "serializable" && (d.session.overtaken || besideBuild) && d.fails("40001", `read/write dependencies`)
+	}},
+	{"A new primary key or a renamed schema, with an old snapshot", "`40001`", func(d *difference) bool {
+		return d.layout == shared && d.isolation != "read committed" && d.fails("40001", `(?s)concurrent (update|delete).*quorate\.(identified|await_writers)\(`)
 	}},
 	{"A table's first trigger or its replica identity, beside a `GRANT`", "no wait", func(d *difference) bool {
 		beside := func(own, other *regexp.Regexp) bool {
