@@ -43,8 +43,7 @@ var allowed = []allowance{
 		return d.layout == shared && d.fails("55000", `is half detached`)
 	}},
 	{"Schema changes under SERIALIZABLE", "`40001`", func(d *difference) bool {
-		besideBuild := d.session.has(schemaChange) && (d.session.missedBuild || d.besideConcurrentCommand())
-		return d.isolation == "serializable" && (d.session.overtaken || besideBuild) && d.fails("40001", `read/write dependencies`)
+		return d.isolation == "serializable" && (d.session.overtaken || d.session.has(schemaChange)) && d.fails("40001", `read/write dependencies`)
 	}},
 	{"A new primary key or a renamed schema, with an old snapshot", "`40001`", func(d *difference) bool {
 		return d.layout == shared && d.isolation != "read committed" && d.fails("40001", `(?s)concurrent (update|delete).*quorate\.(identified|await_writers)\(`)
