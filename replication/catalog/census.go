@@ -25,7 +25,7 @@ type PresentDatabase struct {
 	Elsewhere bool   `json:"elsewhere"` // in another tablespace than the default one
 	NotUTF8   bool   `json:"not_utf8"`  // has another encoding
 	Locked    bool   `json:"locked"`    // by a renaming whose COMMIT waits, so that nobody can enter
-	Stamp     string `json:"stamp"`     // changes with its owner, privileges, limit and settings
+	Stamp     string `json:"stamp"`     // changes with all that its globals.State has from the catalogs of the whole server
 }
 
 // WithOID returns a database; nil if it is absent.
@@ -50,7 +50,8 @@ func TakeCensus(ctx context.Context, conn *pgx.Conn) (c Census, err error) {
 	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_agg(jsonb_build_object('oid', d.oid::bigint, 'name', d.datname, 'writer', d.xmin::text::bigint,
 				'closed', NOT d.datallowconn, 'elsewhere', d.dattablespace <> 1663, 'not_utf8', d.encoding <> pg_char_to_encoding('UTF8'),
 				'locked', d.oid = ANY (ARRAY(SELECT l.objid`+lockersOfDatabases+`)),
-				'stamp', concat(d.datdba, d.datacl, d.datconnlimit, ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE s.setdatabase = d.oid ORDER BY s.setrole))) ORDER BY d.oid)
+				'stamp', concat(d.datdba, d.datacl, d.datconnlimit, d.datistemplate, shobj_description(d.oid, 'pg_database'),
+					ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE s.setdatabase = d.oid ORDER BY s.setrole))) ORDER BY d.oid)
 			FROM pg_database d WHERE d.datconnlimit <> -2),
 		(`+selectDatabases+`)`).Scan(&c.Present, &c.Recorded)
 	if err != nil {
@@ -100,6 +101,26 @@ func (c *Committed) EndLockers(ctx context.Context, database uint32) error {
 		return err
 	}
 	return c.End(ctx, xids)
+}
+
+// holders selects the sessions that keep all others from entering a database, because they drop, rename or copy it.
+const holders = `SELECT a.pid, a.backend_start, a.backend_type FROM pg_locks l JOIN pg_stat_get_activity(NULL) a ON a.pid = l.pid
+	WHERE l.locktype = 'object' AND l.classid = 'pg_database'::regclass AND l.objid = $1::text::oid AND l.mode IN ('ShareLock', 'AccessExclusiveLock') AND l.granted`
+
+// IsHeld reports whether a database has such a session.
+func IsHeld(ctx context.Context, conn *pgx.Conn, database uint32) (held bool, err error) {
+	if err := conn.QueryRow(ctx, "SELECT EXISTS ("+holders+")", fmt.Sprint(database)).Scan(&held); err != nil {
+		return false, fmt.Errorf("look for sessions that have locked a database: %w", err)
+	}
+	return held, nil
+}
+
+// EndHolders terminates these sessions. It does not wait for their end.
+func EndHolders(ctx context.Context, conn *pgx.Conn, database uint32) error {
+	if _, err := signalled.signal(ctx, conn, signalEach+" FROM ("+holders+" OFFSET 0) t, "+nameOfEach, fmt.Sprint(database)); err != nil {
+		return fmt.Errorf("terminate the sessions that have locked a database: %w", err)
+	}
+	return nil
 }
 
 // Use says how sessions use a database, for the command of one of them that drops, renames or copies it.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -58,29 +57,38 @@ func (v *survey) creator(p catalog.PresentDatabase) []uint64 {
 	return slices.DeleteFunc(slices.Clone(v.waiting), func(xid uint64) bool { return uint32(xid) != p.Writer })
 }
 
-// survey lists the databases as they will be when the waiting commits have returned, and keeps the local list current.
+// takeSurvey lists the databases as they will be when the waiting commits have returned.
+func takeSurvey(ctx context.Context, first *catalog.Committed) (v survey, err error) {
+	if v.waiting, err = first.Waiting(ctx, nil); err == nil {
+		v.Census, err = first.Census(ctx, v.waiting)
+	}
+	return v, err
+}
+
+// survey also finds the unknown ones, and keeps the local list current.
 func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, err error) {
 	if !s.creates(s.standing()) {
 		return v, nil
 	}
-	if v.waiting, err = first.Waiting(ctx, nil); err != nil {
-		return v, err
-	}
-	if v.Census, err = first.Census(ctx, v.waiting); err != nil {
+	if v, err = takeSurvey(ctx, first); err != nil {
 		return v, err
 	}
 	var local []string
+	var known []uint32
 	for _, p := range v.Present {
 		switch {
 		case s.local.has(p.Name): // also while it is being made a further one
 			local = append(local, p.Name)
 		case p.Name == s.cfg.Server.DatabaseName() || v.IsFurther(p.OID) || catalog.AlwaysLocal(p.Name, s.cfg.Server.Scratch()):
-		case p.Locked || !s.local.known() && len(v.creator(p)) == 0: // a local one under a new name, or from before the log level
+		case p.Locked || slices.Contains(s.due.known, p.OID) || !s.local.known() && len(v.creator(p)) == 0: // a local one under a new name, or from before the log level
 			local = append(local, p.Name)
 		default:
 			v.unknown = append(v.unknown, p)
+			continue
 		}
+		known = append(known, p.OID)
 	}
+	s.due.known = known
 	return v, s.local.keep(local)
 }
 
@@ -90,14 +98,8 @@ func (s *Set) announceDatabases(ctx context.Context, first *catalog.Committed) (
 	if err != nil {
 		return false, err
 	}
-	for _, record := range v.Recorded {
-		if !record.Released {
-			continue // its stream keeps every client from dropping or renaming it
-		}
-		changed, err := s.announceReleased(ctx, first, record, v.WithOID(record.OID))
-		if sent = sent || changed; err != nil {
-			return sent, err
-		}
+	if sent, err = s.announceReleased(ctx, first, &v); err != nil {
+		return sent, err
 	}
 	if err := s.freeScratchCopies(ctx, first, &v); err != nil {
 		return sent, err
@@ -111,35 +113,41 @@ func (s *Set) announceDatabases(ctx context.Context, first *catalog.Committed) (
 	return sent, nil
 }
 
-// announceReleased sends that a released database was dropped or renamed. present is nil if it is gone.
-func (s *Set) announceReleased(ctx context.Context, first *catalog.Committed, record catalog.Database, present *catalog.PresentDatabase) (sent bool, err error) {
-	switch {
-	case present == nil:
-		err := s.record(ctx, first.Exporter, catalog.DatabaseChange{Step: catalog.DatabaseDropped, ID: record.ID, Name: record.Name},
-			func(tx pgx.Tx) error { return catalog.ForgetDatabase(ctx, tx, s.instance, record) })
-		if err == nil {
-			s.cfg.Logger.Info("database dropped", "database", record.Name)
-			s.noteRecord(catalog.Database{ID: record.ID})
-			s.wantTidy()
+// announceReleased sends which released databases were dropped or renamed.
+func (s *Set) announceReleased(ctx context.Context, first *catalog.Committed, v *survey) (sent bool, err error) {
+	var renamed []renaming
+	for _, record := range v.Recorded {
+		switch present := v.WithOID(record.OID); {
+		case !record.Released: // its stream keeps every client from dropping or renaming it
+		case present == nil:
+			sent, err = true, s.announceDrop(ctx, first.Exporter, record)
+		case present.Name == record.Name:
+		case catalog.AlwaysLocal(present.Name, nil):
+			if err = first.EndLockers(ctx, record.OID); err == nil {
+				err = s.renameBack(ctx, first.Exporter, present.Name, record.Name)
+			}
+		default:
+			renamed = append(renamed, renaming{record, present.Name})
 		}
-		return true, err
-	case present.Name == record.Name:
-		return false, s.requireUnchanged(record, present)
-	case strings.HasPrefix(present.Name, "quorate_") || strings.Contains(present.Name, "_quorate_"):
-		if err := first.EndLockers(ctx, record.OID); err != nil {
-			return false, err
+		if err != nil {
+			return sent, err
 		}
-		return false, s.renameBack(ctx, first.Exporter, present.Name, record.Name)
 	}
-	former := record.Name
-	record.Name = present.Name
-	err = s.record(ctx, first.Exporter, catalog.DatabaseChange{Step: catalog.DatabaseRenamed, ID: record.ID, Name: record.Name},
-		func(tx pgx.Tx) error { return catalog.UpdateDatabase(ctx, tx, record) })
+	if len(renamed) == 0 {
+		return sent, nil
+	}
+	return true, s.announceRenamings(ctx, first.Exporter, renamed)
+}
+
+func (s *Set) announceDrop(ctx context.Context, first *pgx.Conn, record catalog.Database) error {
+	err := s.record(ctx, first, catalog.DatabaseChange{Step: catalog.DatabaseDropped, ID: record.ID, Name: record.Name},
+		func(tx pgx.Tx) error { return catalog.ForgetDatabase(ctx, tx, s.instance, record) })
 	if err == nil {
-		s.cfg.Logger.Info("database renamed", "database", record.Name, "former_name", former)
-		s.noteRecord(record)
+		s.cfg.Logger.Info("database dropped", "database", record.Name)
+		s.noteRecord(catalog.Database{ID: record.ID})
+		s.wantTidy()
 	}
-	return true, err
+	return err
 }
 
 // record commits a change to the log, together with its effect on the first database's list.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
 	"quorate/sidecar/pgserver"
@@ -29,6 +31,10 @@ const (
 	// takeBackRetry is the pause after a database could not be connected again, and takeBackWithin bounds those attempts.
 	takeBackRetry  = 100 * time.Millisecond
 	takeBackWithin = 30 * time.Second
+	// holdersWithin is how long a session may keep the sidecar out of a database after the end of its release.
+	holdersWithin = time.Second
+	// recallWithin bounds one wait of the vetting for the return of a database.
+	recallWithin = 3 * time.Second
 )
 
 // Release describes the command that a database is released for.
@@ -41,10 +47,8 @@ type Release struct {
 
 // release is one that a command of this connection has asked for. The monitor guards it.
 type release struct {
-	unvetted bool     // the sidecar's sessions no longer look at the database
-	stamp    string   // see catalog.PresentDatabase
-	copied   bool     // see Release.Copy
-	present  []uint32 // the server's databases before the command, and the copies that were dealt with
+	copied  bool     // see Release.Copy
+	present []uint32 // the server's databases before the command, and the copies that were dealt with
 }
 
 // Release disconnects from a further database until end is called. A refusal is a *pgconn.PgError. It does nothing for
@@ -76,7 +80,7 @@ func (s *Set) Release(ctx context.Context, r Release) (end func(), err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), takeBackWithin)
 		defer cancel()
 		_ = s.mu.Await(ctx, func() bool { // otherwise clients are refused for a little longer
-			return s.releases[d.ID] != nil || !slices.ContainsFunc(s.records, func(other catalog.Database) bool { return other.ID == d.ID && other.Released })
+			return s.releases[d.ID] != nil || !s.isReleased(d.ID)
 		})
 	}, nil
 }
@@ -131,7 +135,7 @@ func (s *Set) release(ctx context.Context, d *Database, own *release, r Release)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseWithin)
 	defer cancel()
 	s.mu.Update(func() {
-		own.unvetted, own.stamp = true, census.WithOID(d.OID).Stamp
+		s.unvetted[d.ID] = census.WithOID(d.OID).Stamp
 		for _, p := range census.Present {
 			own.present = append(own.present, p.OID)
 		}
@@ -239,8 +243,12 @@ func (s *Set) letGo(ctx context.Context, first *pgx.Conn, d *Database, term paxo
 		err = catalog.CloseFence(ctx, d.control, s.cfg.Shard, state.Counter, state.Replica, 0)
 	}
 	s.unlock()
+	var end entry.LSN
 	if err == nil {
-		err = s.drain(ctx, first, term)
+		end, err = catalog.Nudge(ctx, first)
+	}
+	if err == nil { // a confirmation may be waiting for this database to return: see recallChanged
+		err = s.cfg.Region.AwaitEffective(ctx, term, end)
 	}
 	record := d.Database
 	if record.Released = true; err == nil {
@@ -296,9 +304,12 @@ func (s *Set) takeBack(ctx context.Context, record catalog.Database) (done bool,
 	if err != nil {
 		return false, err
 	}
-	if present := census.WithOID(record.OID); present == nil || present.Locked || present.Name != record.Name {
+	if present := census.WithOID(record.OID); present == nil || present.Name != record.Name && !present.Locked {
 		s.due.census.Store(true)
 		_, err := catalog.Nudge(ctx, first)
+		return false, err
+	}
+	if held, err := s.endHolders(ctx, first, record); held || census.WithOID(record.OID).Locked || err != nil {
 		return false, err
 	}
 	d, err := s.connect(ctx, record, returned)
@@ -317,16 +328,70 @@ func (s *Set) takeBack(ctx context.Context, record catalog.Database) (done bool,
 	return true, s.attach(ctx, d)
 }
 
-// requireUnchanged returns an error if the settings of a released database have changed, and ends its release. Only
-// the sessions in that database can send them.
-func (s *Set) requireUnchanged(record catalog.Database, present *catalog.PresentDatabase) (err error) {
+// endHolders terminates the sessions that are still renaming or copying a database after its release. Their COMMIT
+// may wait for what only a session in that database can send. It reports whether there were any.
+func (s *Set) endHolders(ctx context.Context, first *pgx.Conn, record catalog.Database) (held bool, err error) {
+	for begun := time.Now(); time.Since(begun) < holdersWithin; held = true {
+		if still, err := catalog.IsHeld(ctx, first, record.OID); !still || err != nil {
+			return held, err
+		}
+		if err := tick.Sleep(ctx, takeBackRetry); err != nil {
+			return true, err
+		}
+	}
+	s.cfg.Logger.Warn("terminating a session that renames or copies a database, because the sidecar must send that database's settings: change them before or after such a command",
+		"database", record.Name)
+	return true, catalog.EndHolders(ctx, first, record.OID)
+}
+
+// isUnvetted reports whether the sidecar's sessions do not look at a database. The caller holds the monitor.
+func (s *Set) isUnvetted(record catalog.Database) bool {
+	_, letGo := s.unvetted[record.ID]
+	return letGo || record.Released
+}
+
+// recallChanged ends the release of a database whose settings may have changed meanwhile, because only its own sessions
+// can send them. Unless there is none, it returns with vetDue.attached set, and is to be called again.
+func (s *Set) recallChanged(ctx context.Context, first *catalog.Committed) error {
+	s.mu.Lock()
+	away, stamps := slices.DeleteFunc(slices.Clone(s.records), func(d catalog.Database) bool { return !s.isUnvetted(d) }), maps.Clone(s.unvetted)
+	s.mu.Unlock()
+	if len(away) == 0 {
+		return nil
+	}
+	v, err := takeSurvey(ctx, first)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, recallWithin)
+	defer cancel()
+	for _, record := range away {
+		if present := v.WithOID(record.OID); present == nil || present.Stamp == stamps[record.ID] {
+			continue
+		}
+		if err := s.recall(ctx, record.ID); err != nil {
+			return fmt.Errorf("database %s is released, and its settings are sent when it is connected again", record.Name)
+		}
+	}
+	return nil
+}
+
+// recall ends the release of a database, and returns when some database has come into service.
+func (s *Set) recall(ctx context.Context, id entry.Database) error {
+	if err := s.mu.Await(ctx, func() bool { return s.isReleased(id) || s.due.attached.Load() }); err != nil {
+		return err
+	}
 	s.mu.Update(func() {
-		if r := s.releases[record.ID]; r == nil || r.stamp != present.Stamp {
-			delete(s.releases, record.ID)
-			err = fmt.Errorf("database %s is released, and its settings are sent when it is connected again", record.Name)
+		if !s.due.attached.Load() { // otherwise the release may be a later one
+			delete(s.releases, id)
 		}
 	})
-	return err
+	return s.mu.Await(ctx, s.due.attached.Load)
+}
+
+// isReleased needs the monitor held.
+func (s *Set) isReleased(id entry.Database) bool {
+	return slices.ContainsFunc(s.records, func(d catalog.Database) bool { return d.ID == id && d.Released })
 }
 
 // endReleasedDraws ends the clients of released databases in which a sequence has moved. No mark covers that.
@@ -352,7 +417,7 @@ func (s *Set) freeScratchCopies(ctx context.Context, first *catalog.Committed, v
 		copied := false
 		s.mu.Update(func() {
 			for _, r := range s.releases {
-				if r.copied && r.unvetted && !slices.Contains(r.present, p.OID) {
+				if r.copied && r.present != nil && !slices.Contains(r.present, p.OID) {
 					copied, r.present = true, append(r.present, p.OID)
 				}
 			}

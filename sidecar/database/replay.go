@@ -241,7 +241,7 @@ func (s *Set) await(ctx context.Context, id entry.Database) (d *Database, err er
 	}
 	err = s.mu.Await(ctx, func() bool {
 		d = s.withID(id)
-		return d != nil || !slices.ContainsFunc(s.records, func(other catalog.Database) bool { return other.ID == id && other.Released })
+		return d != nil || !s.isReleased(id)
 	})
 	if d == nil && err == nil {
 		err = fmt.Errorf("it has no database %s", id)

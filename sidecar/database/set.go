@@ -36,6 +36,8 @@ type Region interface {
 	ProposeMarks(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error
 	// AwaitConfirmed returns when all commits up to a position are effective, in a term that goes on.
 	AwaitConfirmed(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error
+	// AwaitEffective is the same, but it does not wait for the vetting of these commits.
+	AwaitEffective(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error
 	// BetweenBatches runs a step while replay rests.
 	BetweenBatches(ctx context.Context, step func() error) error
 }
@@ -98,8 +100,9 @@ type Set struct {
 	// The monitor guards these.
 	records  []catalog.Database
 	releases map[entry.Database]*release
-	arriving map[string]int // names that are about to be those of further databases
-	holding  bool           // commits wait for a creation
+	unvetted map[entry.Database]string // the stamp of each database that this connection has let go of: see catalog.PresentDatabase
+	arriving map[string]int            // names that are about to be those of further databases
+	holding  bool                      // commits wait for a creation
 	marking  marking
 	replayed replay.Stats // of the databases that have left
 }
@@ -109,7 +112,7 @@ func NewSet(cfg Config) *Set {
 	return &Set{
 		cfg: cfg, mu: cfg.Monitor, instance: pgserver.InstanceName(cfg.Incarnation), local: loadLocal(cfg.DataDir, cfg.Logger),
 		failed: make(chan error, 1), untidy: make(chan struct{}, 1), changing: make(chan struct{}, 1), guarding: make(chan struct{}, 1),
-		releases: make(map[entry.Database]*release), arriving: make(map[string]int),
+		releases: make(map[entry.Database]*release), unvetted: make(map[entry.Database]string), arriving: make(map[string]int),
 	}
 }
 
@@ -307,12 +310,18 @@ func (s *Set) noteRecords(records []catalog.Database) {
 	s.mu.Update(func() { s.records = records })
 }
 
-// noteRecord replaces the record of a database, or adds it. One without a name is removed.
-func (s *Set) noteRecord(record catalog.Database) {
+// noteRecord replaces the records of some databases, or adds them. One without a name is removed.
+func (s *Set) noteRecord(changed ...catalog.Database) {
 	s.mu.Update(func() {
-		records := slices.DeleteFunc(slices.Clone(s.records), func(d catalog.Database) bool { return d.ID == record.ID })
-		if record.Name != "" {
-			records = append(records, record)
+		records := slices.Clone(s.records)
+		for _, record := range changed {
+			records = slices.DeleteFunc(records, func(d catalog.Database) bool { return d.ID == record.ID })
+			if record.Name != "" {
+				records = append(records, record)
+			}
+			if !record.Released {
+				delete(s.unvetted, record.ID)
+			}
 		}
 		slices.SortFunc(records, func(a, b catalog.Database) int { return strings.Compare(a.Name, b.Name) })
 		s.records = records
@@ -379,6 +388,7 @@ func (s *Set) attach(ctx context.Context, d *Database) (err error) {
 		}
 	}
 	s.serve(d)
+	s.due.attached.Store(true)
 	s.noteRecord(d.Database)
 	return nil
 }

@@ -17,8 +17,10 @@ import (
 // vetDue is what those searches have found, and is not dealt with yet.
 type vetDue struct {
 	census    atomic.Bool // the list of the databases must be looked at
+	attached  atomic.Bool // a database has come into service, and may have sent its state
 	inFurther bool        // see globals.Sightings
 	drew      []uint32    // released databases in which a sequence has moved
+	known     []uint32    // the databases of the last survey, which a new name does not make new ones
 }
 
 // Followed returns what globals.Watcher.Follow needs.
@@ -62,7 +64,7 @@ func (s *Set) Note(found globals.Sightings, arrived bool) {
 	defer s.mu.Unlock()
 	census := found.Databases || !s.local.known() && s.creates(s.cfg.Region.Standing())
 	for _, record := range s.records {
-		if r := s.releases[record.ID]; record.Released || r != nil && r.unvetted {
+		if s.isUnvetted(record) {
 			census = census || found.Shared
 			if found.In[record.OID].Drew {
 				s.due.drew = append(s.due.drew, record.OID)
@@ -119,13 +121,21 @@ func (s *Set) Announce(ctx context.Context, first *catalog.Committed, term paxos
 			return 0, false, err
 		}
 	}
-	err = each(s.All(), func(d *Database) error {
-		some, err := d.announce(ctx, term, noteOwners)
-		if some {
+	for due := true; due && err == nil; {
+		err = each(s.All(), func(d *Database) error {
+			some, err := d.announce(ctx, term, noteOwners)
+			if some {
+				sent.Store(true)
+			}
+			return err
+		})
+		if err == nil {
+			err = s.recallChanged(ctx, first)
+		}
+		if due = s.due.attached.Swap(false); due {
 			sent.Store(true)
 		}
-		return err
-	})
+	}
 	if err == nil && sent.Load() {
 		at, err = catalog.Nudge(ctx, first.Exporter)
 	}

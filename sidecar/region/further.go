@@ -214,6 +214,18 @@ func (f furtherRegion) AwaitConfirmed(ctx context.Context, term paxosgroup.Ballo
 	return errors.Join(err, unknown)
 }
 
+func (f furtherRegion) AwaitEffective(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error {
+	ended := false
+	err := f.c.mu.Await(ctx, func() bool {
+		ended = term.IsZero() || f.c.region.conn != f.c || f.c.main.Proposing() != term
+		return ended || f.c.effectiveTo(end)
+	})
+	if ended {
+		return errTermEnded
+	}
+	return err
+}
+
 func (f furtherRegion) BetweenBatches(ctx context.Context, step func() error) error {
 	if err := f.c.main.LockApplying(ctx); err != nil {
 		return err

@@ -255,10 +255,7 @@ func (v *vetter) replicate(ctx context.Context, term paxosgroup.Ballot) (effecti
 	lost := false
 	err = v.mu.Await(ctx, func() bool {
 		lost = !v.conn.main.NoForeignTermSinceOpen() || v.conn.region.database.divergent != ""
-		first := slices.IndexFunc(v.ledger.Pending, func(p shard.Position) bool {
-			return p.Of == v.conn.main.Account() && p.LSN > v.conn.main.Account().Judged()
-		})
-		effective = v.ledger.Captured >= v.conn.region.carried.sentTo && !v.ledger.Full && (first < 0 || v.ledger.Pending[first].LSN > v.conn.region.carried.sentTo)
+		effective = v.conn.effectiveTo(v.conn.region.carried.sentTo)
 		return effective || lost
 	})
 	if effective || !lost {
@@ -268,6 +265,14 @@ func (v *vetter) replicate(ctx context.Context, term paxosgroup.Ballot) (effecti
 	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	return false, v.conn.committed.End(ending, v.suspects)
+}
+
+// effectiveTo reports whether main's commits up to a position are captured and effective. The caller holds mu.
+func (c *connection) effectiveTo(end entry.LSN) bool {
+	first := slices.IndexFunc(c.ledger.Pending, func(p shard.Position) bool {
+		return p.Of == c.main.Account() && p.LSN > c.main.Account().Judged()
+	})
+	return c.ledger.Captured >= end && !c.ledger.Full && (first < 0 || c.ledger.Pending[first].LSN > end)
 }
 
 // send puts the state into the log if it has changed, and once in each term, because what was

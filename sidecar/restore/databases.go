@@ -108,7 +108,7 @@ func (p *Plan) Select(s Selection) ([]Database, error) {
 		return further[i : i+1], nil
 	}
 	for _, c := range slices.Backward(p.changes) {
-		if indexOf(p.furtherAt(c.slot-1), s.Named) < 0 {
+		if p.NameAt(c.ID, c.slot-1) != s.Named {
 			continue
 		}
 		why := fmt.Errorf("database %q was dropped in slot %d", s.Named, c.slot)

@@ -106,6 +106,7 @@ func TestDatabasesThroughGateways(t *testing.T) {
 	shop.run("INSERT INTO t VALUES (3)").leave()
 	c.gatewayClient(leader, writes, "shop", "").gets("SELECT count(*) FROM t", "3").leave()
 	admin.gets("CREATE DATABASE copy TEMPLATE shop", "").gets("ALTER DATABASE shop RENAME TO store", "")
+	exchangeNames(c, admin, follower)
 	idle := c.gatewayClient(follower, writes, "copy", "").gets("SELECT count(*) FROM t", "3")
 	c.gatewayClient(leader, writes, "template1", "").run("DROP DATABASE copy WITH (FORCE)", "DROP DATABASE IF EXISTS copy").leave()
 	if idle.Ping(t.Context()) == nil {
@@ -127,4 +128,19 @@ func TestDatabasesThroughGateways(t *testing.T) {
 	c.KillNow(follower, sandbox.Both)
 	c.Leader(leader)
 	kept.gets("INSERT INTO t VALUES (7) RETURNING current_setting('work_mem')", "7MB").gets("SELECT count(*) FROM t", "7")
+}
+
+// exchangeNames has the databases copy and store, whose rows are equal, exchange their names.
+func exchangeNames(c *Cluster, admin *gatewayClient, follower string) {
+	admin.run("ALTER DATABASE copy SET lock_timeout = '71s'",
+		"BEGIN; ALTER DATABASE store RENAME TO third; ALTER DATABASE copy RENAME TO store; ALTER DATABASE third RENAME TO copy; COMMIT")
+	c.awaitIn("store", "current_setting('lock_timeout')", "71s", follower)
+
+	// No session can send the setting while this COMMIT waits. It must neither succeed nor hold up the others.
+	both := c.gatewayClient(follower, "gateway", "postgres", "")
+	if both.PgConn().Exec(c.t.Context(), "ALTER DATABASE store RENAME TO third; ALTER DATABASE third SET lock_timeout = '72s'; ALTER DATABASE third RENAME TO store").Close() == nil {
+		c.t.Error("a setting was acknowledged before it was sent")
+	}
+	admin.run("CREATE ROLE later")
+	c.awaitIn("store", "current_setting('lock_timeout')", "72s", follower)
 }

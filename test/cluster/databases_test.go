@@ -66,7 +66,7 @@ func localDatabaseIsReplicated(t *testing.T, c *Cluster) {
 	old := c.connectIn(leader, "test_old")
 	postgrestest.Exec(t, old, "CREATE TABLE kept AS SELECT generate_series(1, 7) AS n")
 	old.Close(t.Context())
-	c.Exec(leader, "ALTER DATABASE test_old RENAME TO legacy")
+	c.Exec(leader, "BEGIN; SET LOCAL synchronous_commit = local; ALTER DATABASE test_old RENAME TO older; COMMIT", "CREATE ROLE vetted", "ALTER DATABASE older RENAME TO legacy")
 	c.awaitIn("postgres", "SELECT count(*) FROM pg_replication_slots WHERE database = 'legacy'", "0", leader)
 	c.Command("database", "replicate", "legacy")
 	postgrestest.Exec(t, c.connectIn(leader, "legacy"), "INSERT INTO kept VALUES (8)")
