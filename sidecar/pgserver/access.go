@@ -225,8 +225,9 @@ func (db *Server) OpenForSession(ctx context.Context) (shut bool, err error) {
 // Crowded reports whether err says that clients have used up max_connections.
 func Crowded(err error) bool { return IsCode(err, "53300") }
 
-// roomNeeded is the number of connections that a sidecar needs at most, while it is seeded.
-const roomNeeded = 25
+// roomNeeded is the number of connections that a sidecar needs at most, while it is seeded. Each further
+// database adds roomNeededFurther.
+const roomNeeded, roomNeededFurther = 25, 8
 
 // MakeRoom ends clients' sessions on a crowded server, so that the sidecar can connect.
 // superuser_reserved_connections let it in for that, but are too few for the rest. It ends no
@@ -236,10 +237,14 @@ func (db *Server) MakeRoom(ctx context.Context) (ended int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		others, err := further(ctx, conn)
+		if err != nil {
+			return err
+		}
 		return conn.QueryRow(ctx, `SELECT count(*) FILTER (WHERE pg_terminate_backend(pid)) FROM (
 			SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' AND NOT starts_with(application_name, $1)
 			ORDER BY state_change LIMIT (SELECT greatest($2 + count(*) - current_setting('max_connections')::int, 0) FROM pg_stat_activity WHERE backend_type = 'client backend')) idle`,
-			db.app, roomNeeded).Scan(&ended)
+			db.app, roomNeeded+roomNeededFurther*len(others)).Scan(&ended)
 	})
 	if err != nil {
 		return ended, fmt.Errorf("end idle sessions: %w", err)

@@ -280,7 +280,8 @@ func TestStandingBy(t *testing.T) {
 // and the client that is in a transaction stays.
 func TestMakeRoom(t *testing.T) {
 	server := postgrestest.Start(t, map[string]string{"max_connections": "40"})
-	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE ROLE client LOGIN")
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE ROLE client LOGIN", "CREATE DATABASE shop",
+		"SELECT pg_replication_origin_create('quorate_1_d0000000000000001_' || oid) FROM pg_database WHERE datname = 'shop'")
 	ctx := t.Context()
 	dsn := strings.Replace(server.DSN("postgres"), "postgres@", "client@", 1)
 	var clients []*pgx.Conn
@@ -304,8 +305,8 @@ func TestMakeRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	connect := func() error { // as a session with the replicated database does
-		for range 12 {
+	connect := func() error { // as a region with a further database does
+		for range 28 {
 			conn, err := db.Connect(ctx, "control")
 			if err != nil {
 				return err
@@ -319,7 +320,7 @@ func TestMakeRoom(t *testing.T) {
 		if err == nil && tries > 0 {
 			break
 		}
-		if !Crowded(err) {
+		if !Crowded(err) || tries > 20 {
 			t.Fatalf("the sidecar connects to a full server: %v", err)
 		}
 		if _, err := db.MakeRoom(ctx); err != nil {
