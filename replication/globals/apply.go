@@ -111,6 +111,9 @@ func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, er
 			return Outcome{}, err
 		}
 	}
+	if err := a.template(here, want.Template); err != nil {
+		return Outcome{}, err
+	}
 	for _, x := range want.Indexes {
 		var there bool
 		err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -177,6 +180,22 @@ func (a *application) rename(want State, known Known) error {
 			a.only = slices.AppendSeq(a.only, maps.Values(aside))
 		}
 	}
+	return err
+}
+
+// template sets IS_TEMPLATE of the current database, unless want is nil.
+func (a *application) template(here string, want *bool) error {
+	if want == nil {
+		return nil
+	}
+	var is bool
+	if err := a.conn.QueryRow(a.ctx, "SELECT datistemplate FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()").Scan(&is); err != nil {
+		return fmt.Errorf("look whether the database is a template: %w", err)
+	}
+	if is == *want {
+		return nil
+	}
+	_, err := a.run(step{"IS_TEMPLATE of the database", []statement{{sql: "ALTER DATABASE " + quote(here) + " IS_TEMPLATE " + boolean(*want)}}})
 	return err
 }
 

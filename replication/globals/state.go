@@ -27,7 +27,8 @@ type State struct {
 	Comment       *string        `json:"comment"`
 	Privileges    []Privilege    `json:"privileges"` // on the database
 	EventTriggers []EventTrigger `json:"event_triggers"`
-	Server        *Server        `json:"server,omitempty"` // nil below log level 6
+	Server        *Server        `json:"server,omitempty"`   // nil below log level 6
+	Template      *bool          `json:"template,omitempty"` // IS_TEMPLATE; only the sender of a further database's State adds it
 	// QuorateSettings are like Settings, for settings such as quorate.commit. They are a list of their own,
 	// because earlier versions can neither send nor store them. nil: the sender is such a version.
 	QuorateSettings []Setting `json:"quorate_settings"`

@@ -173,6 +173,9 @@ func (s *server) discardFurther(ctx context.Context, kept []string) error {
 }
 
 func (s *server) drop(ctx context.Context, database string) error {
+	if _, err := s.conn.Exec(ctx, "UPDATE pg_catalog.pg_database SET datistemplate = false WHERE datname = $1 AND datistemplate", database); err != nil { // PostgreSQL drops no template
+		return fmt.Errorf("drop database %s: %w", database, err)
+	}
 	if _, err := s.conn.Exec(ctx, "DROP DATABASE IF EXISTS "+pgx.Identifier{database}.Sanitize()+" WITH (FORCE)"); err != nil {
 		return fmt.Errorf("drop database %s: %w", database, err)
 	}

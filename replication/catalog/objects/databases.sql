@@ -12,6 +12,12 @@ CREATE OR REPLACE FUNCTION quorate.is_further() RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
 $$ BEGIN RETURN EXISTS (SELECT FROM quorate.further); END $$;
 
+-- further_properties returns the part of a state that the first database does not have.
+CREATE OR REPLACE FUNCTION quorate.further_properties() RETURNS jsonb
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((SELECT jsonb_build_object('template', d.datistemplate) FROM pg_database d WHERE d.datname = current_database() AND quorate.is_further()), '{}')
+$$;
+
 -- renamed_unsent returns both names of each role that was renamed since the sidecar has sent the roles.
 CREATE OR REPLACE FUNCTION quorate.renamed_unsent() RETURNS TABLE (name text, writer xid)
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -55,7 +61,7 @@ BEGIN
     END IF;
     state := quorate.globals_of(added || ARRAY(SELECT a.rolname::text FROM pg_db_role_setting s JOIN pg_authid a ON a.oid = s.setrole
                                                  JOIN pg_database d ON d.oid = s.setdatabase WHERE d.datname = current_database()));
-    RETURN (state - 'parameters') || jsonb_build_object('further', true, 'without_roles', true, 'provisional', client,
+    RETURN (state - 'parameters') || quorate.further_properties() || jsonb_build_object('further', true, 'without_roles', true, 'provisional', client,
         'server', jsonb_build_object('connection_limit', state #> '{server,connection_limit}'),
         'settings', jsonb_path_query_array(state, '$.settings[*] ? (@.here == true)'),
         'quorate_settings', jsonb_path_query_array(state, '$.quorate_settings[*] ? (@.here == true)'),

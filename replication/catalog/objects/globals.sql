@@ -15,7 +15,8 @@ OFFSET 0) s (state)
 $state$;
 
 CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS 'SELECT quorate.globals_of(NULL)';
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
+$$ BEGIN RETURN quorate.globals_of(NULL) || quorate.further_properties(); END $$;
 
 -- standing has a value that changes whenever a row of these catalogs is written. Of each row it
 -- reads only the position and the transaction that wrote it.
