@@ -446,8 +446,8 @@ func pid(n int) string {
 func devDSNCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "dsn [REGION]",
-		Short: "Print the URL of the replicated database",
-		Long: `Print the URL with which a superuser connects to the replicated database: through
+		Short: "Print the URL of the first database",
+		Long: `Print the URL with which a superuser connects to the first database: through
 the gateways, which take the session to the leader, or with a region to that region's
 own server.`,
 		Example: `  psql "$(paxosctl dev dsn)"

@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/globals"
 )
 
 // Census lists the databases that a server has, and the further ones that the first database has recorded.
@@ -22,6 +24,8 @@ type PresentDatabase struct {
 	Name      string `json:"name"`
 	Writer    uint32 `json:"writer"`    // the transaction that wrote the row
 	Closed    bool   `json:"closed"`    // to all connections
+	Cramped   bool   `json:"cramped"`   // see Cramps
+	Limit     int    `json:"limit"`     // of its connections
 	Elsewhere bool   `json:"elsewhere"` // in another tablespace than the default one
 	NotUTF8   bool   `json:"not_utf8"`  // has another encoding
 	Locked    bool   `json:"locked"`    // by a renaming whose COMMIT waits, so that nobody can enter
@@ -49,6 +53,7 @@ const lockersOfDatabases = ` FROM pg_locks l JOIN pg_stat_get_activity(NULL) a O
 func TakeCensus(ctx context.Context, conn *pgx.Conn) (c Census, err error) {
 	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_agg(jsonb_build_object('oid', d.oid::bigint, 'name', d.datname, 'writer', d.xmin::text::bigint,
 				'closed', NOT d.datallowconn, 'elsewhere', d.dattablespace <> 1663, 'not_utf8', d.encoding <> pg_char_to_encoding('UTF8'),
+				'limit', d.datconnlimit, 'cramped', `+cramping("d.datconnlimit")+`,
 				'locked', d.oid = ANY (ARRAY(SELECT l.objid`+lockersOfDatabases+`)),
 				'stamp', concat(d.datdba, d.datacl, d.datconnlimit, d.datistemplate, shobj_description(d.oid, 'pg_database'),
 					ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE s.setdatabase = d.oid ORDER BY s.setrole))) ORDER BY d.oid)
@@ -89,6 +94,65 @@ func (c *Committed) Reveal(ctx context.Context, waiting []uint64, database uint3
 	}
 	if err != nil {
 		return fmt.Errorf("enter a database whose creation waits: %w", err)
+	}
+	return nil
+}
+
+// Cramps reports whether a database's connection limit is too low for the sidecar. No limit holds for a superuser.
+func Cramps(ctx context.Context, conn *pgx.Conn, limit int) (cramps bool, err error) {
+	if err := conn.QueryRow(ctx, "SELECT "+cramping("$1::bigint"), limit).Scan(&cramps); err != nil {
+		return false, fmt.Errorf("check a connection limit: %w", err)
+	}
+	return cramps, nil
+}
+
+func cramping(limit string) string {
+	return fmt.Sprintf("%s BETWEEN 0 AND %d AND NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = session_user)", limit, globals.SidecarSessionsMax-1)
+}
+
+// UndoLockOut opens a database that is closed or cramped, after it has terminated the session whose waiting commit
+// has made it so. It fails if the database was changed again since p was read, which the sidecar itself may have done.
+func (c *Committed) UndoLockOut(ctx context.Context, waiting []uint64, p PresentDatabase) error {
+	visible, err := c.Census(ctx, nil)
+	if err != nil {
+		return err
+	}
+	before := visible.WithOID(p.OID)
+	if before == nil {
+		return nil
+	}
+	if before.Writer != p.Writer {
+		if err := c.endWriter(ctx, waiting, p); err != nil {
+			return err
+		}
+	}
+	switch {
+	case p.Cramped && before.Cramped: // its commit has not waited, so the former limit is not known
+		p.Limit = -1
+	case p.Cramped:
+		p.Limit = before.Limit
+	}
+	tag, err := c.Exporter.Exec(ctx, `UPDATE pg_catalog.pg_database SET datallowconn = true, datconnlimit = $3
+		WHERE oid = (SELECT oid FROM pg_catalog.pg_database WHERE oid = $1 AND xmin = $2 FOR NO KEY UPDATE SKIP LOCKED)`, p.OID, p.Writer, p.Limit)
+	if err == nil && tag.RowsAffected() == 0 {
+		return errors.New("another transaction has changed it meanwhile")
+	}
+	return err
+}
+
+// endWriter terminates the session whose waiting commit has written a database's row, perhaps in a subtransaction.
+func (c *Committed) endWriter(ctx context.Context, waiting []uint64, p PresentDatabase) error {
+	if i := slices.IndexFunc(waiting, func(xid uint64) bool { return uint32(xid) == p.Writer }); i >= 0 {
+		return c.End(ctx, waiting[i:i+1])
+	}
+	for _, xid := range waiting {
+		with, err := c.Census(ctx, []uint64{xid})
+		if err != nil {
+			return err
+		}
+		if its := with.WithOID(p.OID); its != nil && its.Writer == p.Writer {
+			return c.End(ctx, []uint64{xid})
+		}
 	}
 	return nil
 }

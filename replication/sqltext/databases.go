@@ -3,6 +3,8 @@ package sqltext
 import (
 	"bytes"
 	"slices"
+	"strconv"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -14,9 +16,13 @@ const (
 	CreateDatabase DatabaseVerb = iota + 1
 	DropDatabase
 	RenameDatabase
+	RestrictDatabase // ALTER DATABASE with AccessOptions
 )
 
-// DatabaseCommand is a statement that creates, drops or renames a database. Its names are those that the server sees.
+// RunsAlone reports whether the server refuses such a command in a transaction block, and commits it at once.
+func (v DatabaseVerb) RunsAlone() bool { return v == CreateDatabase || v == DropDatabase }
+
+// DatabaseCommand is a statement that creates, drops, renames or restricts a database. Its names are those that the server sees.
 type DatabaseCommand struct {
 	Verb DatabaseVerb
 	Name string
@@ -24,6 +30,15 @@ type DatabaseCommand struct {
 	Template, Tablespace, Encoding string        // of CreateDatabase; empty: the default
 	Locale                         LocaleOptions // of CreateDatabase
 	Force                          bool          // of DropDatabase
+	NewName                        string        // of RenameDatabase
+	Access                         AccessOptions // of CreateDatabase and RestrictDatabase
+}
+
+// AccessOptions are those that keep sessions out of a database. The zero value keeps none out.
+type AccessOptions struct {
+	Closed  bool // ALLOW_CONNECTIONS false
+	Limited bool // CONNECTION LIMIT is Limit
+	Limit   int
 }
 
 // LocaleOptions are those of CREATE DATABASE that not every server may know. An empty one was not given.
@@ -37,7 +52,7 @@ func DatabaseCommands(text []byte) (all []DatabaseCommand) {
 	}
 	statements := lex(string(text), false).statements()
 	for _, s := range statements {
-		if c, ok := s.databaseCommand(); ok && (len(statements) == 1 || c.Verb == RenameDatabase) {
+		if c, ok := s.databaseCommand(); ok && (len(statements) == 1 || !c.Verb.RunsAlone()) {
 			all = append(all, c)
 		}
 	}
@@ -79,13 +94,16 @@ func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
 	c.Name, rest = DatabaseName(rest[0].text), rest[1:]
 	switch {
 	case s[0].is("create"):
-		c.Verb = CreateDatabase
+		c.Verb, c.Access = CreateDatabase, rest.access()
 		c.Template, c.Tablespace, c.Encoding = rest.option("template"), rest.option("tablespace"), rest.option("encoding")
 		c.Locale = LocaleOptions{rest.option("locale"), rest.option("lc_collate"), rest.option("lc_ctype"), rest.option("locale_provider"), rest.option("icu_rules")}
 		return c, true
+	case s[0].is("alter") && rest.at(0).is("rename"):
+		c.Verb, c.NewName = RenameDatabase, DatabaseName(rest.at(2).text)
+		return c, len(rest) == 3 && rest[1].is("to") && rest[2].identifier()
 	case s[0].is("alter"):
-		c.Verb = RenameDatabase
-		return c, len(rest) == 3 && rest[0].is("rename") && rest[1].is("to") && rest[2].identifier()
+		c.Verb, c.Access = RestrictDatabase, rest.access()
+		return c, !rest.at(0).isAny("set", "reset", "owner") && c.Access != AccessOptions{}
 	}
 	if rest.at(0).is("with") {
 		rest = rest[1:]
@@ -94,7 +112,15 @@ func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
 	return c, c.Force || len(rest) == 0
 }
 
-// option returns a name among the options of CREATE DATABASE. Each has a value, which may look like an option's name.
+func (s tokens) access() (a AccessOptions) {
+	a.Closed = slices.Contains([]string{"false", "off", "0"}, strings.ToLower(s.option("allow_connections")))
+	if limit, err := strconv.Atoi(s.option("connection_limit")); err == nil && limit >= 0 {
+		a.Limited, a.Limit = true, limit
+	}
+	return a
+}
+
+// option returns a name or a number among the options of a database. Each has a value, which may look like an option's name.
 func (s tokens) option(name string) string {
 	i := 0
 	if s.at(0).is("with") {
@@ -103,17 +129,18 @@ func (s tokens) option(name string) string {
 	for i < len(s) {
 		option := s[i]
 		if i++; option.is("connection") && s.at(i).is("limit") {
+			option.text = "connection_limit"
 			i++
 		}
 		if s.at(i).is("=") {
 			i++
 		}
 		value := s.at(i)
-		if option.identifier() && option.text == name && value.kind != symbol && !value.is("default") {
-			return DatabaseName(value.text)
+		for i++; value.kind == symbol && i < len(s) && s[i].kind == symbol; i++ { // the sign and the digits of a number
+			value.text += s[i].text
 		}
-		for i++; value.kind == symbol && s.at(i).kind == symbol; { // the sign and the digits of a number
-			i++
+		if option.identifier() && option.text == name && !value.is("default") {
+			return DatabaseName(value.text)
 		}
 	}
 	return ""

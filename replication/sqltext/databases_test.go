@@ -21,7 +21,11 @@ func TestDatabaseCommands(t *testing.T) {
 		"DROP DATABASE IF EXISTS a WITH (FORCE)":   {{Verb: DropDatabase, Name: "a", Force: true}},
 		"-- a\ndrop database a(force);;":           {{Verb: DropDatabase, Name: "a", Force: true}},
 		"DROP DATABASE " + strings.Repeat("ä", 40): {{Verb: DropDatabase, Name: strings.Repeat("ä", 31)}},
-		"BEGIN; ALTER DATABASE a RENAME TO b; ALTER DATABASE c RENAME TO a; COMMIT": {{Verb: RenameDatabase, Name: "a"}, {Verb: RenameDatabase, Name: "c"}},
+		"BEGIN; ALTER DATABASE a RENAME TO b; ALTER DATABASE c RENAME TO a; COMMIT": {{Verb: RenameDatabase, Name: "a", NewName: "b"}, {Verb: RenameDatabase, Name: "c", NewName: "a"}},
+
+		"SELECT; ALTER DATABASE a WITH IS_TEMPLATE 1 ALLOW_CONNECTIONS = 'Off'": {{Verb: RestrictDatabase, Name: "a", Access: AccessOptions{Closed: true}}},
+		"CREATE DATABASE a CONNECTION LIMIT 12 ALLOW_CONNECTIONS 0":             {{Verb: CreateDatabase, Name: "a", Access: AccessOptions{true, true, 12}}},
+		"ALTER DATABASE a ALLOW_CONNECTIONS true CONNECTION LIMIT=-1":           nil,
 
 		// The server refuses these, or they do something else.
 		"DROP DATABASE a (FORCE); SELECT 1": nil,

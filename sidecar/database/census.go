@@ -95,6 +95,9 @@ func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, e
 // announceDatabases sends what has become of released databases, and makes new ones further ones. It reports whether it has sent anything.
 func (s *Set) announceDatabases(ctx context.Context, first *catalog.Committed) (sent bool, err error) {
 	v, err := s.survey(ctx, first)
+	if err == nil {
+		err = s.undoLockOuts(ctx, first, &v)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -163,6 +166,9 @@ func (s *Set) record(ctx context.Context, conn *pgx.Conn, change catalog.Databas
 // refuseDatabases takes back what was done to the list of the databases in a region that follows.
 func (s *Set) refuseDatabases(ctx context.Context, first *catalog.Committed) error {
 	v, err := s.survey(ctx, first)
+	if err == nil {
+		err = s.undoLockOuts(ctx, first, &v)
+	}
 	if err != nil {
 		return err
 	}

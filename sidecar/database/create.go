@@ -34,6 +34,7 @@ const (
 type Creation struct {
 	Name, Template, Tablespace, Encoding string
 	Locale                               sqltext.LocaleOptions
+	Access                               sqltext.AccessOptions
 }
 
 func refusal(code, hint, format string, args ...any) error {
@@ -58,6 +59,9 @@ func (s *Set) CheckCreation(ctx context.Context, c Creation) error {
 	if err != nil || exists { // PostgreSQL says that itself
 		return err
 	}
+	if err := checkAccess(ctx, conn, c.Name, c.Access); err != nil {
+		return err
+	}
 	elsewhere = elsewhere && c.Tablespace == "" || c.Tablespace != "" && c.Tablespace != "pg_default"
 	if err := s.fits(ctx, conn, catalog.PresentDatabase{Name: c.Name, Elsewhere: elsewhere, NotUTF8: notUTF8}, bytes); err != nil {
 		return err
@@ -72,8 +76,8 @@ func (s *Set) fits(ctx context.Context, first *pgx.Conn, p catalog.PresentDataba
 		return refusal("0A000", "Create it in tablespace pg_default, and set default_tablespace for it.", "cannot replicate database %q in another tablespace", p.Name)
 	case p.NotUTF8:
 		return refusal("0A000", "Create it with ENCODING 'UTF8'. Clients may use any client_encoding.", "cannot replicate database %q, whose encoding is not UTF8", p.Name)
-	case p.Closed:
-		return refusal("0A000", "Revoke the privilege CONNECT instead.", "cannot replicate database %q, which allows no connections", p.Name)
+	case p.Closed || p.Cramped:
+		return lockOutRefusal(p)
 	case bytes > templateBytesMax:
 		return refusal("54000", "Create an empty database, and fill it with pg_dump and pg_restore.",
 			"cannot replicate database %q: its template has %d MiB, and the limit is %d MiB", p.Name, bytes>>20, templateBytesMax>>20)

@@ -41,6 +41,7 @@ const (
 type Release struct {
 	Name    string
 	Process uint32 // of the server, which runs the command
+	NewName string // it is a renaming
 	Force   bool   // it is DROP DATABASE WITH (FORCE)
 	Copy    bool   // the database is the template of a CREATE DATABASE
 }
@@ -154,6 +155,10 @@ func mayRelease(ctx context.Context, first *pgx.Conn, d *Database, r Release) (b
 		switch {
 		case err != nil || !use.Owns && !(r.Copy && use.Template) || use.Inside && !r.Copy:
 			return false, err
+		case use.Template && !r.Copy && r.NewName == "": // PostgreSQL drops no template
+			return false, nil
+		case catalog.AlwaysLocal(r.NewName, nil):
+			return false, refusal("42939", "Choose another name: see docs/guides/databases.md.", "cannot rename database %q to %q, which is a name for local databases", d.Name, r.NewName)
 		case r.Force && use.Protected > 0:
 			return false, refusal("42501", "", "permission denied to terminate the sessions of database %q", d.Name)
 		case r.Force || use.Others == 0:

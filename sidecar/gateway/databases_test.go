@@ -13,6 +13,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/replication/sqltext"
 	further "quorate/sidecar/database"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -80,6 +81,8 @@ func (l *listing) ReleaseDatabase(ctx context.Context, r further.Release) (func(
 }
 
 func (l *listing) CheckCreation(context.Context, further.Creation) error { return nil }
+
+func (l *listing) CheckAccess(context.Context, string, sqltext.AccessOptions) error { return nil }
 
 func TestFurtherDatabases(t *testing.T) {
 	t.Parallel()

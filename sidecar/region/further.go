@@ -15,6 +15,7 @@ import (
 	"quorate/replication/internals"
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
@@ -321,4 +322,12 @@ func (r Routes) CheckCreation(ctx context.Context, creation database.Creation) e
 		return err
 	}
 	return further.CheckCreation(ctx, creation)
+}
+
+// CheckAccess is database.Set.CheckAccess. Without a connection it leaves the command to the vetting of its commit.
+func (r Routes) CheckAccess(ctx context.Context, name string, a sqltext.AccessOptions) error {
+	if further := r.present(); further != nil {
+		return further.CheckAccess(ctx, name, a)
+	}
+	return nil
 }

@@ -47,10 +47,11 @@ func TestFurtherDatabases(t *testing.T) {
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE item (n int)", "CREATE DATABASE shop")
 	postgrestest.Exec(t, c.connectIn(leader, "shop"), "BEGIN; CREATE ROLE clerk; CREATE TABLE item (id bigserial PRIMARY KEY, note text); GRANT SELECT ON item TO clerk; COMMIT",
-		"INSERT INTO item (note) VALUES ('first')", "ALTER DATABASE shop SET work_mem = '5MB'",
+		"INSERT INTO item (note) VALUES ('first')", "ALTER DATABASE shop SET work_mem = '5MB'", "ALTER DATABASE shop IS_TEMPLATE true CONNECTION LIMIT 50",
 		"CREATE TABLE bulk AS SELECT 0 AS n, '' AS filler", "INSERT INTO bulk SELECT n, repeat('x', 200) FROM generate_series(1, 30000) n")
 	c.awaitIn("shop", "concat_ws(' ', (SELECT count(*) FROM bulk), has_table_privilege('clerk', 'item', 'SELECT'), current_setting('work_mem'))", "30001 t 5MB", c.Names...)
 
+	c.scenario(t, "no client keeps the sidecar out", sidecarIsNotKeptOut)
 	c.scenario(t, "a follower refuses", followerRefusesDatabases)
 	c.scenario(t, "an empty stray is dropped", emptyStrayIsDropped)
 	c.scenario(t, "a follower has no room", followerHasNoRoom)
@@ -73,6 +74,18 @@ func localDatabaseIsReplicated(t *testing.T, c *Cluster) {
 	c.awaitIn("legacy", "SELECT count(*) FROM kept", "8", c.Names...)
 }
 
+const propertiesOfShop = "SELECT concat_ws(' ', datistemplate, datallowconn, datconnlimit) FROM pg_database WHERE datname = 'shop'"
+
+func sidecarIsNotKeptOut(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	for _, sql := range []string{"ALTER DATABASE shop ALLOW_CONNECTIONS false", "BEGIN; SAVEPOINT s; ALTER DATABASE shop CONNECTION LIMIT 1; COMMIT"} {
+		if _, err := c.connectIn(leader, "postgres").Exec(t.Context(), sql); err == nil {
+			t.Errorf("%s succeeds", sql)
+		}
+		c.awaitIn("postgres", propertiesOfShop, "t t 50", c.Names...)
+	}
+}
+
 func followerRefusesDatabases(t *testing.T, c *Cluster) {
 	follower := c.Others(c.Leader())[0]
 	for _, sql := range []string{"CREATE DATABASE here", "ALTER DATABASE shop SET work_mem = '6MB'", "SELECT nextval('item_id_seq')", "INSERT INTO bulk VALUES (-1)"} {
@@ -83,6 +96,13 @@ func followerRefusesDatabases(t *testing.T, c *Cluster) {
 		}
 	}
 	c.awaitIn("shop", "concat_ws(' ', current_setting('work_mem'), (SELECT count(*) FROM pg_database WHERE oid >= 16384))", "5MB 2", follower)
+	for _, option := range []string{"IS_TEMPLATE", "ALLOW_CONNECTIONS"} {
+		conn := c.connectIn(follower, "postgres")
+		if _, err := conn.Exec(t.Context(), "BEGIN READ WRITE; ALTER DATABASE shop "+option+" false; COMMIT"); err == nil {
+			t.Errorf("a follower changes %s", option)
+		}
+		c.awaitIn("postgres", propertiesOfShop, "t t 50", follower)
+	}
 }
 
 // A crash within CREATE DATABASE leaves the same: a database that the cluster lacks, and for which no session waits.
@@ -179,9 +199,11 @@ func missingDatabaseIsSeeded(t *testing.T, c *Cluster) {
 	c.AllowCopy(damaged)
 	c.KillNow(damaged, sandbox.Sidecar)
 	c.awaitIn("postgres", "SELECT count(*) FROM pg_replication_slots WHERE active", "0", damaged)
-	postgrestest.Exec(t, c.connectIn(damaged, "postgres"), "SET default_transaction_read_only = off", "SET synchronous_commit = local", "DROP DATABASE shop WITH (FORCE)")
+	postgrestest.Exec(t, c.connectIn(damaged, "postgres"), "SET default_transaction_read_only = off", "SET synchronous_commit = local",
+		"ALTER DATABASE shop IS_TEMPLATE false", "DROP DATABASE shop WITH (FORCE)")
 	c.StartAgain(damaged)
 	c.awaitIn("shop", "SELECT count(*) FROM bulk", "11", c.Names...)
+	c.awaitIn("postgres", propertiesOfShop, "t t 50", damaged)
 	c.HandOver(damaged)
 	postgrestest.Exec(t, c.connectIn(damaged, "shop"), "INSERT INTO item (note) VALUES ('last')")
 	c.awaitIn("shop", "SELECT count(*) FROM item WHERE note IN ('first', 'last')", "2", c.Names...)

@@ -71,7 +71,7 @@ func (x *client) runs(head []byte, whole bool) (commands []sqltext.DatabaseComma
 	batched = x.batched
 	switch head[0] {
 	case pgwire.Execute: // the server commits a creation or a drop at once
-		x.batched = x.batched || commands == nil || commands[0].Verb == sqltext.RenameDatabase
+		x.batched = x.batched || commands == nil || !commands[0].Verb.RunsAlone()
 	case pgwire.Sync, pgwire.Query, pgwire.FunctionCall:
 		x.batched = false
 	}
@@ -153,11 +153,11 @@ func (c *Conn) send(before, message []byte, commands []sqltext.DatabaseCommand, 
 		c.changed.Wait()
 	}
 	inBlock := batched || c.status != tracker.Idle
-	if c.over || !c.requests.Reads() || c.status == tracker.Failed || inBlock && commands[0].Verb != sqltext.RenameDatabase {
+	if c.over || !c.requests.Reads() || c.status == tracker.Failed || inBlock && commands[0].Verb.RunsAlone() {
 		commands = nil
 	}
 	commands = slices.DeleteFunc(slices.Clone(commands), func(command sqltext.DatabaseCommand) bool {
-		return slices.ContainsFunc(c.held, func(h hold) bool { return h.command == command })
+		return slices.ContainsFunc(c.held, func(h hold) bool { return sameNeed(h.command, command) })
 	})
 	c.stop = stop
 	c.mu.Unlock()
@@ -188,10 +188,16 @@ func (c *Conn) send(before, message []byte, commands []sqltext.DatabaseCommand, 
 	return err
 }
 
+// sameNeed reports whether one preparation serves two commands. A second one would wait for the end of the first.
+func sameNeed(a, b sqltext.DatabaseCommand) bool {
+	a.NewName = b.NewName
+	return a == b
+}
+
 // prepareAll prepares all commands of a request, or none.
 func (c *Conn) prepareAll(ctx context.Context, commands []sqltext.DatabaseCommand) (held []hold, result outcome) {
 	for i, command := range commands {
-		if slices.Contains(commands[:i], command) {
+		if slices.ContainsFunc(commands[:i], func(earlier sqltext.DatabaseCommand) bool { return sameNeed(earlier, command) }) {
 			continue
 		}
 		prepared, err := c.prepare(ctx, command)

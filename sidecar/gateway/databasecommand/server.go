@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 
-	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/pgwire"
 )
@@ -109,7 +108,7 @@ func (c *Conn) finished(over []hold, head []byte) []hold {
 	}
 	c.held = slices.DeleteFunc(c.held, func(h hold) bool {
 		// The server had no earlier request, so each ReadyForQuery follows the command.
-		ends := ready && c.status == tracker.Idle || done == h.request && h.command.Verb != sqltext.RenameDatabase
+		ends := ready && c.status == tracker.Idle || done == h.request && h.command.Verb.RunsAlone()
 		if ends {
 			over = append(over, h)
 		}

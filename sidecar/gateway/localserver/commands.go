@@ -67,6 +67,8 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 	switch {
 	case databases == nil || shards == nil || !utf8.ValidString(command.Name+command.Template+command.Tablespace+command.Encoding+fmt.Sprint(command.Locale)):
 		return nil, nil
+	case command.Verb == sqltext.RestrictDatabase:
+		return nil, (*databases).CheckAccess(ctx, command.Name, command.Access)
 	case !creates && command.Name == c.database: // the server refuses that
 		return nil, nil
 	case shards.TakesWrites(routing.MainShard):
@@ -76,9 +78,9 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 		return nil, &pgconn.PgError{Code: refusal.CodeReadOnly, Message: fmt.Sprintf("region %s cannot create, drop or rename a database: it does not lead shard main", h.region),
 			Hint: "Connect to database postgres through listen.postgres, and run the command there."}
 	}
-	release := database.Release{Name: command.Name, Process: c.key.Process, Force: command.Force}
+	release := database.Release{Name: command.Name, Process: c.key.Process, Force: command.Force, NewName: command.NewName}
 	if creates {
-		err := (*databases).CheckCreation(ctx, database.Creation{Name: command.Name, Template: command.Template, Tablespace: command.Tablespace, Encoding: command.Encoding, Locale: command.Locale})
+		err := (*databases).CheckCreation(ctx, database.Creation{Name: command.Name, Template: command.Template, Tablespace: command.Tablespace, Encoding: command.Encoding, Locale: command.Locale, Access: command.Access})
 		if err != nil || command.Template == "" {
 			return nil, err
 		}
@@ -99,13 +101,17 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 // warning tells a client that its command concerns a database which is not replicated; nil: it does not.
 func (c commands) warning(command sqltext.DatabaseCommand) []byte {
 	h := c.local
-	tag := map[sqltext.DatabaseVerb]string{sqltext.CreateDatabase: "CREATE DATABASE", sqltext.DropDatabase: "DROP DATABASE"}[command.Verb]
+	tag := map[sqltext.DatabaseVerb]string{sqltext.CreateDatabase: "CREATE DATABASE", sqltext.DropDatabase: "DROP DATABASE", sqltext.RenameDatabase: "ALTER DATABASE"}[command.Verb]
 	_, further := h.listed(func(d catalog.Database) bool { return d.Name == command.Name })
 	if databases := h.connected(); tag == "" || further || databases != nil && !databases.IsLocalDatabase(command.Name) {
 		return nil
 	}
+	hint := "A database of this name is local: see docs/guides/databases.md."
+	if command.Verb == sqltext.RenameDatabase {
+		hint = "A local database stays local under its new name, until you run paxosctl database replicate: see docs/guides/databases.md."
+	}
 	warning, _ := (&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
 		Message: fmt.Sprintf("%s changes only the server of region %s", tag, h.region),
-		Hint:    "A database of this name is local: see docs/guides/databases.md."}).Encode(nil) // only a message of gigabytes fails
+		Hint:    hint}).Encode(nil) // only a message of gigabytes fails
 	return warning
 }

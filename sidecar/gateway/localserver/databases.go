@@ -40,6 +40,8 @@ type Databases interface {
 	ReleaseDatabase(context.Context, database.Release) (end func(), err error)
 	// CheckCreation returns the refusal that a new database would get, as a *pgconn.PgError.
 	CheckCreation(context.Context, database.Creation) error
+	// CheckAccess returns such a refusal for options that would keep the sidecar out of a further database.
+	CheckAccess(ctx context.Context, name string, _ sqltext.AccessOptions) error
 }
 
 // ServeDatabases gives the gateway the further databases. Call it before Join.
@@ -62,9 +64,14 @@ func (h *Server) IsFirst(parameters map[string]string) bool {
 	return h.db != nil && DatabaseOf(parameters) == h.db.DatabaseName()
 }
 
-// isLocal reports whether a name alone shows that its database is not replicated.
+// isLocal reports whether a name shows that its database is not replicated. A further database that gets a scratch
+// name stays replicated.
 func (h *Server) isLocal(name string) bool {
-	return name != h.db.DatabaseName() && catalog.AlwaysLocal(name, h.db.Scratch())
+	if name == h.db.DatabaseName() || !catalog.AlwaysLocal(name, h.db.Scratch()) {
+		return false
+	}
+	_, further := h.listed(func(d catalog.Database) bool { return d.Name == name })
+	return !further
 }
 
 // listed returns the further database that fits, if the region knows one.
