@@ -57,6 +57,13 @@ type release struct {
 func (s *Set) Release(ctx context.Context, r Release) (end func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, releaseWithin)
 	defer cancel()
+	defer context.AfterFunc(s.ended, cancel)()
+	defer func() {
+		if err != nil && s.ended.Err() != nil {
+			err = refusal("40001", "Repeat the command. To end the sessions of a database, use DROP DATABASE WITH (FORCE): pg_terminate_backend would end the sidecar's too.",
+				"cannot drop, rename or copy database %q, because the sidecar has lost its connection to the server", r.Name)
+		}
+	}()
 	if r.Name == s.cfg.Server.DatabaseName() {
 		return nil, refusal("55006", "It is the database of postgres.dsn, which has the cluster's own records. Use pg_dump to copy it.",
 			"cannot drop, rename or copy database %q, which is the first one of the cluster", r.Name)
@@ -78,7 +85,7 @@ func (s *Set) Release(ctx context.Context, r Release) (end func(), err error) {
 	}
 	return func() {
 		giveUp()
-		ctx, cancel := context.WithTimeout(context.Background(), takeBackWithin)
+		ctx, cancel := context.WithTimeout(s.ended, takeBackWithin)
 		defer cancel()
 		_ = s.mu.Await(ctx, func() bool { // otherwise clients are refused for a little longer
 			return s.releases[d.ID] != nil || !s.isReleased(d.ID)
@@ -133,7 +140,7 @@ func (s *Set) release(ctx context.Context, d *Database, own *release, r Release)
 		return false, errors.Join(err, s.reopen(d))
 	}
 	// From here on there is no way back but a new connection. It is not for the client to cause that.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseWithin)
+	ctx, cancel := context.WithTimeout(s.ended, releaseWithin)
 	defer cancel()
 	s.mu.Update(func() {
 		s.unvetted[d.ID] = census.WithOID(d.OID).Stamp
@@ -210,7 +217,7 @@ func (s *Set) yield(ctx context.Context, d *Database, force bool) error {
 
 // reopen undoes yield.
 func (s *Set) reopen(d *Database) error {
-	ctx, cancel := context.WithTimeout(context.Background(), releaseWithin)
+	ctx, cancel := context.WithTimeout(s.ended, releaseWithin)
 	defer cancel()
 	err := s.lock(ctx)
 	if err == nil {

@@ -82,7 +82,9 @@ type Set struct {
 	mu       *monitor.Monitor
 	instance string // names the first database's replication slot
 	all      atomic.Pointer[[]*Database]
-	failed   chan error    // has the first error that ends the connection
+	failed   chan error      // has the first error that ends the connection
+	ended    context.Context // is cancelled by that error, or when the connection ends otherwise
+	end      context.CancelFunc
 	untidy   chan struct{} // holds a token when a database was put aside
 	local    *localList
 	due      vetDue
@@ -109,7 +111,9 @@ type Set struct {
 
 // NewSet returns a Set without databases. It is to be closed.
 func NewSet(cfg Config) *Set {
+	ended, end := context.WithCancel(context.Background())
 	return &Set{
+		ended: ended, end: end,
 		cfg: cfg, mu: cfg.Monitor, instance: pgserver.InstanceName(cfg.Incarnation), local: loadLocal(cfg.DataDir, cfg.Logger),
 		failed: make(chan error, 1), untidy: make(chan struct{}, 1), changing: make(chan struct{}, 1), guarding: make(chan struct{}, 1),
 		releases: make(map[entry.Database]*release), unvetted: make(map[entry.Database]string), arriving: make(map[string]int),
@@ -191,6 +195,7 @@ func (s *Set) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
 	defer func() {
+		s.end()
 		cancel()
 		background.Wait()
 		s.changing <- struct{}{}
@@ -248,6 +253,7 @@ func (s *Set) Close() {
 	if s == nil {
 		return
 	}
+	s.end()
 	s.changing <- struct{}{} // for good, so that a request which is late gets nowhere
 	for _, d := range s.All() {
 		d.close()
@@ -256,6 +262,7 @@ func (s *Set) Close() {
 
 // fail ends the connection.
 func (s *Set) fail(err error) {
+	defer s.end()
 	select {
 	case s.failed <- err:
 	default:

@@ -76,7 +76,7 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 		return nil, nil
 	default:
 		return nil, &pgconn.PgError{Code: refusal.CodeReadOnly, Message: fmt.Sprintf("region %s cannot create, drop or rename a database: it does not lead shard main", h.region),
-			Hint: "Connect to database postgres through listen.postgres, and run the command there."}
+			Hint: "Connect to database postgres through listen.postgres, and run the command there. If you have, the leader is changing: repeat the command."}
 	}
 	release := database.Release{Name: command.Name, Process: c.key.Process, Force: command.Force, NewName: command.NewName}
 	if creates {
