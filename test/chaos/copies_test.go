@@ -181,7 +181,7 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 		case own && strings.Contains(text, "would have filled the disk"), strings.HasPrefix(line.Msg, "database given up, because the log"):
 			explained = slices.Contains(h.causes, diskFilled) || slices.Contains(h.causes, oversized)
 		case strings.HasPrefix(line.Msg, "cannot repair the database row by row"):
-			explained = h.isBeyondRepair(text)
+			explained = h.isBeyondRepair(text) || slices.Contains(h.causes, oversized) && strings.Contains(text, "larger than rewind.bytes_max")
 		case strings.HasPrefix(line.Msg, "region too far behind"):
 			explained = truncated || slices.Contains(h.causes, wiped)
 		case strings.HasPrefix(line.Msg, "database must be re-seeded"):
