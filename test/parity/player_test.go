@@ -119,10 +119,13 @@ func (p *player) turn(n int) *difference {
 		p.quorate.cancel(n)
 		waiting, d = p.compare(n)
 	}
+	if d != nil {
+		return d // Its allowance may depend on the waiter.
+	}
 	if p.waiter = nobody; len(waiting) > 0 {
 		p.waiter = waiting[0]
 	}
-	return d
+	return nil
 }
 
 // compare looks at the statement of the session whose turn it is, and at the one that has been waiting. It returns those that wait now.
