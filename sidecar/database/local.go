@@ -15,6 +15,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/durable"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/pgserver"
 )
 
@@ -97,17 +98,26 @@ func SpareLocal(ctx context.Context, server *pgserver.Server, dataDir string, lo
 		if !local.has(d.Name) {
 			continue
 		}
-		conn, err := server.ConnectToServer(ctx, "databases")
-		if err != nil {
-			return err
-		}
 		kept := catalog.StrayPrefix + strconv.FormatUint(uint64(d.OID), 10)
-		err = server.Rename(ctx, conn, d.Name, kept)
-		conn.Close(ctx)
-		if err != nil {
+		if err := server.KeepAs(ctx, d.Name, kept); err != nil {
 			return err
 		}
 		log.Warn("the replication of a local database was interrupted: it is kept under another name", "database", d.Name, "kept_as", kept)
+		if err := makeLocal(ctx, server.In(kept)); err != nil { // HEALTH reports it, and the region need not wait
+			log.Warn("cannot remove Quorate from a database that was kept", "database", kept, "err", pgsession.RedactError(err))
+		}
 	}
 	return nil
+}
+
+// makeLocal removes Quorate from a database, so that it can get the guard of a local one.
+func makeLocal(ctx context.Context, in *pgserver.Server) error {
+	ctx, cancel := context.WithTimeout(ctx, createWithin)
+	defer cancel()
+	conn, err := in.Connect(ctx, "databases")
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	return makePlain(ctx, conn)
 }

@@ -42,6 +42,25 @@ func (db *Server) Rename(ctx context.Context, conn *pgx.Conn, from, to string) e
 	return nil
 }
 
+// KeepAs gives a further database a local name, and opens it. It may have been closed together with the others,
+// and nothing opens it under that name.
+func (db *Server) KeepAs(ctx context.Context, name, kept string) error {
+	conn, err := db.ConnectToServer(ctx, "databases")
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		if err := db.Rename(ctx, conn, name, kept); err != nil {
+			return err
+		}
+		if err := db.In(kept).open(ctx, tx); err != nil {
+			return fmt.Errorf("open database %s: %w", kept, err)
+		}
+		return nil
+	})
+}
+
 // DropUnrecorded removes what an interrupted creation of further databases has left of an instance: it drops their
 // replication slots, and puts aside those that replay was loading. It reports whether DropPutAside has work.
 func (db *Server) DropUnrecorded(ctx context.Context, conn *pgx.Conn, instance string, recorded []catalog.Database) (untidy bool, err error) {
