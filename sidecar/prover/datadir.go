@@ -21,12 +21,7 @@ func (p *Prover) proveDataDir() {
 	if leads {
 		reserved = append(reserved, doubt.Marker(dir))
 	}
-	refused := tryNewFile(dir)
-	for _, path := range reserved {
-		if refused == nil {
-			refused = durable.Reserve(path)
-		}
-	}
+	refused := keepRoom(dir, reserved)
 	var full, unwritable health.Problem
 	switch show := "df -h " + dir + "; df -i " + dir; {
 	case refused == nil:
@@ -42,8 +37,30 @@ func (p *Prover) proveDataDir() {
 	}
 }
 
+// keepRoom gives files their spares, and returns why the directory has no room beyond that.
+func keepRoom(dir string, reserved []string) error {
+	refused := tryNewFile(dir, 1)
+	for _, path := range reserved {
+		if refused == nil {
+			refused = durable.Reserve(path)
+		}
+	}
+	if refused == nil && nearlyFull(dir) {
+		refused = tryNewFile(dir, scarceBytes)
+	}
+	return refused
+}
+
+// scarceBytes is more than all spares give back when they are used. On a full disk that room comes and goes.
+const scarceBytes = 256 << 10
+
+func nearlyFull(dir string) bool {
+	var disk unix.Statfs_t
+	return unix.Statfs(dir, &disk) == nil && disk.Blocks > 0 && disk.Bavail*uint64(disk.Bsize) < scarceBytes
+}
+
 // tryNewFile writes to a file that nobody sees, where the file system allows that.
-func tryNewFile(dir string) error {
+func tryNewFile(dir string, bytes int) error {
 	f, err := os.OpenFile(dir, os.O_WRONLY|unix.O_TMPFILE, 0o600)
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		if f, err = os.CreateTemp(dir, "proof-"); err == nil {
@@ -53,7 +70,7 @@ func tryNewFile(dir string) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write([]byte{0})
+	_, err = f.Write(make([]byte, bytes))
 	return errors.Join(err, f.Close())
 }
 
