@@ -98,6 +98,10 @@ func NewReader(ctx context.Context, conn *pgconn.PgConn) (*Reader, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
+	// An earlier Reader may have used the session. The server does not mind if there is no such statement.
+	if err := conn.Deallocate(ctx, readStatement); err != nil {
+		return nil, err
+	}
 	_, err := conn.Prepare(ctx, readStatement, `SELECT lsn, pg_catalog.pg_read_binary_file('pg_wal/' || $1::text, $2::int8, least(greatest(lsn - $3::int8, 0), $4::int8), true)
 		FROM (SELECT (pg_catalog.pg_current_wal_flush_lsn() - '0/0')::int8 AS lsn) flushed`, nil)
 	return w, err
