@@ -165,6 +165,15 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 		if more, from[d.ID], err = c.collectIn(ctx, conn, d.ID, d.SlotName(), authentic); err != nil {
 			return nil, err
 		}
+		// The first database is repaired last. If that was interrupted, this one has had its repair on top of the same
+		// commits. To undo them once more only copies their rows again.
+		repaired, err := catalog.ReadRepaired(ctx, conn, c.main.Name(), uint64(c.region.database.incarnation))
+		if err != nil {
+			return nil, err
+		}
+		if n := len(more.Commits); n > 0 && more.Commits[n-1].Header.EndLSN <= repaired {
+			more.Followed = false
+		}
 		found.Merge(more, d.Name)
 	}
 	c.mu.Lock()

@@ -114,6 +114,9 @@ func (se *Session) AwaitRowsAt(ctx context.Context, slot paxosgroup.Slot) error 
 	if slot < lowest {
 		return fmt.Errorf("it is at slot %d of shard %s, below %d", slot, se.shard.name, lowest)
 	}
+	if se.databases.Beyond(uint64(slot)) {
+		return fmt.Errorf("it is at slot %d, which a further database has passed in this region", slot)
+	}
 	if err := se.mu.Await(ctx, func() bool { return se.view.learned >= slot }); err != nil {
 		return fmt.Errorf("slot %d has not arrived in this region yet: %w", slot, err)
 	}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
 )
 
@@ -158,6 +160,22 @@ func commitWaitsForItsStream(t *testing.T, c *Cluster) {
 	c.awaitIn("shop", "SELECT count(*) FROM item", "2", c.Names...)
 }
 
+// connectAsSidecar opens a session that the sidecar takes for its own, and so does not end before a repair.
+func (c *Cluster) connectAsSidecar(region string) *pgx.Conn {
+	c.t.Helper()
+	cfg, err := config.Load(filepath.Join(c.Dir, region, "region.yaml"))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	conn, err := pgx.Connect(c.t.Context(), cfg.Postgres.DSN)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { conn.Close(context.Background()) })
+	postgrestest.Exec(c.t, conn, "SET application_name = 'quorate test'", "SET ROLE postgres")
+	return conn
+}
+
 func furtherDatabaseIsRepaired(t *testing.T, c *Cluster) {
 	former := c.Leader()
 	incarnation, lost := c.replica(former).Incarnation, c.connectIn(former, "shop")
@@ -176,10 +194,15 @@ func furtherDatabaseIsRepaired(t *testing.T, c *Cluster) {
 		t.Errorf("the new leader hands out %d after %d: %v", next, drawn, err)
 	}
 	c.Exec(leader, "INSERT INTO item VALUES (1)")
+	// The repair is interrupted after the further database, in the first one.
+	holder := c.connectAsSidecar(former)
+	postgrestest.Exec(t, holder, "BEGIN READ WRITE", "LOCK quorate.repair IN SHARE MODE")
 	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
 	if <-done == nil {
 		t.Error("a COMMIT has returned that no majority had")
 	}
+	c.awaitIn("postgres", fmt.Sprintf("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE pg_blocking_pids(pid) = '{%d}'", holder.PgConn().PID()), "1", former)
+	holder.Close(t.Context())
 	c.AwaitEqual()
 	c.awaitIn("shop", "SELECT string_agg(note, ' ' ORDER BY id) FROM item", "first waited later", c.Names...)
 	if text := c.discarded(former); c.replica(former).Incarnation != incarnation || !strings.Contains(text, "in database shop") {
