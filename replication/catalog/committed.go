@@ -218,7 +218,7 @@ func Nudge(ctx context.Context, conn *pgx.Conn) (at entry.LSN, err error) {
 const sendersWithin = time.Second
 
 // awaitSenders returns when no client is about to commit a state that lacks what is sent next.
-// One that does not get there, after SET CONSTRAINTS ALL IMMEDIATE for example, is ended.
+// One that does not get there, because of a slow deferred trigger for example, is ended.
 func (c *Committed) awaitSenders(ctx context.Context) error {
 	const senders = `FROM (SELECT a.pid, a.backend_start, a.backend_type FROM pg_catalog.pg_stat_get_activity(NULL) a
 		WHERE a.wait_event IS DISTINCT FROM 'SyncRep' AND a.pid IN (

@@ -34,6 +34,7 @@ func TestIndependentWork(t *testing.T) {
 	t.Run("serializable", o.serializableTenants)
 	t.Run("materialized views", o.materializedViews)
 	t.Run("after a crash", o.afterCrash)
+	t.Run("roles and an early check", o.rolesAndEarlyCheck)
 }
 
 func (o *overlapping) awaitedWriters(t *testing.T) {
@@ -271,6 +272,22 @@ func (o *overlapping) materializedViews(t *testing.T) {
 	}
 	together(t, sessions, "READ COMMITTED", "DROP SCHEMA @ CASCADE")
 	captured(t, o.own)
+}
+
+// A transaction that has sent the roles and run SET CONSTRAINTS outlasts another change of roles, and sends them again at its COMMIT.
+func (o *overlapping) rolesAndEarlyCheck(t *testing.T) {
+	const change, check = "ALTER ROLE reader CONNECTION LIMIT 7; COMMENT ON SCHEMA a IS 'noted';", "SET CONSTRAINTS ALL IMMEDIATE;"
+	for i, statements := range []string{change + check + check, check + change, change + "SAVEPOINT s;" + check + "ROLLBACK TO s"} {
+		postgrestest.Exec(t, o.client, "BEGIN", statements)
+		role := fmt.Sprint("latecomer", i)
+		postgrestest.Exec(t, o.other, "CREATE ROLE "+role)
+		o.announce(t)
+		postgrestest.Exec(t, o.client, "COMMIT")
+		if !query[bool](t, o.own, "SELECT EXISTS (SELECT FROM quorate.sent_by_clients s, jsonb_each_text(s.roles) r WHERE r.value = '"+role+"')") {
+			t.Errorf("%s: the state that it sent last lacks the new role", statements)
+		}
+	}
+	postgrestest.Exec(t, o.client, "BEGIN", change, check, "SET TRANSACTION READ ONLY", "COMMIT")
 }
 
 // A crash empties the unlogged tables.

@@ -279,7 +279,11 @@ BEGIN
                 LOCK quorate.sent_with_ddl IN ROW SHARE MODE;
             END IF;
             BEGIN
-                PERFORM FROM quorate.globals FOR SHARE; -- waits while the sidecar sends
+                IF current_setting('transaction_read_only') = 'on' AND NOT quorate.keeps_snapshot() THEN
+                    LOCK quorate.globals IN ROW SHARE MODE; -- it may lock no row
+                ELSE
+                    PERFORM FROM quorate.globals FOR SHARE; -- waits while the sidecar sends
+                END IF;
                 RAISE SQLSTATE 'QR001'; -- gives the lock back
             EXCEPTION WHEN SQLSTATE 'QR001' THEN
             END;
@@ -339,10 +343,35 @@ BEGIN
     RETURN true;
 END $$;
 
+-- queue_at_commit has the trigger at_commit fire for a row that does not stay, and whose id no transaction has.
+CREATE OR REPLACE FUNCTION quorate.queue_at_commit(roles jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
+DECLARE
+    queued tid;
+BEGIN
+    INSERT INTO quorate.sent_with_ddl VALUES ((pg_current_xact_id()::text::bigint | (1::bigint << 62))::text::xid8, roles) RETURNING ctid INTO queued;
+    DELETE FROM quorate.sent_with_ddl s WHERE s.ctid = queued;
+END $$;
+
 -- What a transaction has sent may be outdated when it commits. Then it sends the state again.
+--
+-- The sidecar ends a session that does not commit soon after this. So if SET CONSTRAINTS has fired the trigger, it is
+-- queued again. That is the case if a further row fires it at once too.
 CREATE OR REPLACE FUNCTION quorate.send_globals_again() RETURNS trigger
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    PERFORM set_config('quorate.fired_at_once', (NEW.roles = 'null')::text, true);
+    IF NEW.roles = 'null' THEN
+        RETURN NULL;
+    ELSIF current_setting('transaction_read_only') = 'off' THEN
+        PERFORM quorate.queue_at_commit('null');
+        IF current_setting('quorate.fired_at_once')::boolean THEN
+            SET CONSTRAINTS quorate.at_commit DEFERRED;
+            PERFORM quorate.queue_at_commit('{}');
+            RETURN NULL;
+        END IF;
+    END IF;
     PERFORM quorate.await_sent(true);
     PERFORM quorate.send_globals();
     RETURN NULL;
