@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -47,6 +48,18 @@ func further(ctx context.Context, conn globals.Conn) (all []catalog.Database, er
 		return nil, fmt.Errorf("list the further databases: %w", err)
 	}
 	return all, nil
+}
+
+// EndHolders terminates the sessions that drop, rename or copy a further database. Nobody can enter it before their
+// COMMIT has returned, and that waits for a sidecar which has entered all databases.
+func (db *Server) EndHolders(ctx context.Context) error {
+	return db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		all, err := further(ctx, conn)
+		for _, d := range all {
+			err = errors.Join(err, catalog.EndHolders(ctx, conn, d.OID))
+		}
+		return err
+	})
 }
 
 // replicated returns the server with each database that it stands for: the first one, and then all further ones.

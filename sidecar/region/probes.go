@@ -40,6 +40,9 @@ func (r *Region) openForSession(ctx context.Context, db *pgserver.Server) (shut 
 	if err == nil && closed {
 		err = r.probeClosed(ctx, db)
 	}
+	if err == nil {
+		err = db.EndHolders(ctx)
+	}
 	if err != nil {
 		return false, err
 	}

@@ -59,6 +59,7 @@ func TestFurtherDatabases(t *testing.T) {
 	c.scenario(t, "a follower has no room", followerHasNoRoom)
 	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
 	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
+	c.scenario(t, "a sidecar starts beside a waiting renaming", startBesideWaitingRenaming)
 	c.scenario(t, "a missing database is no dropped one", missingDatabaseIsSeeded)
 	c.scenario(t, "a local database is replicated on request", localDatabaseIsReplicated)
 }
@@ -208,6 +209,27 @@ func furtherDatabaseIsRepaired(t *testing.T, c *Cluster) {
 	if text := c.discarded(former); c.replica(former).Incarnation != incarnation || !strings.Contains(text, "in database shop") {
 		t.Errorf("%s was seeded, or has not saved what it discarded: %s", former, text)
 	}
+}
+
+// The renaming keeps everybody out of the database, and waits for the sidecar.
+func startBesideWaitingRenaming(t *testing.T, c *Cluster) {
+	follower := c.Others(c.Leader())[0]
+	c.KillNow(follower, sandbox.Sidecar)
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_stat_activity WHERE datname = 'shop'", "0", follower)
+	renamer := c.connectIn(follower, "postgres")
+	postgrestest.Exec(t, renamer, asOperator)
+	done := make(chan error, 1)
+	go func() {
+		_, err := renamer.Exec(t.Context(), "ALTER DATABASE shop RENAME TO store")
+		done <- err
+	}()
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query ~ 'RENAME'", "1", follower)
+	c.StartAgain(follower)
+	c.AwaitEqual()
+	if <-done == nil {
+		t.Error("a follower has acknowledged a renaming")
+	}
+	c.awaitIn("shop", "SELECT current_database()", "shop", follower)
 }
 
 func missingDatabaseIsSeeded(t *testing.T, c *Cluster) {
