@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 const (
@@ -155,6 +158,31 @@ func (l *databaseLife) check(ctx context.Context, r *run, region string, names [
 		}
 		return nil
 	})
+}
+
+// TestKilledAtEachStepOfDatabaseCommands has a round for each of the databasePoints. The other regions must take writes
+// before the killed one is back.
+func TestKilledAtEachStepOfDatabaseCommands(t *testing.T) {
+	postgrestest.SkipIfShort(t)
+	needRelease(t, "builds a second sidecar")
+	r := startWithPoints(t, 3)
+	defer r.report()
+	r.features = features{withDatabaseCommands}
+	r.prepare()
+	for i, p := range databasePoints() {
+		kill := func(ctx context.Context, _ time.Time) bool {
+			r.killAtStep(ctx, p)
+			return r.broken() == 0
+		}
+		t.Run(p.name, func(t *testing.T) {
+			if !r.roundWith(uint64(i), kill) || !r.resetAll(t.Context()) {
+				t.Fail()
+			}
+		})
+		if t.Failed() {
+			return
+		}
+	}
 }
 
 // databasePoints are the steps of a creation, a renaming and a drop.

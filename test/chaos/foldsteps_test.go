@@ -23,14 +23,19 @@ func TestKilledAtEachStepOfFold(t *testing.T) {
 	killAtEachStep(t, 3, shardPoints, func(*run) {})
 }
 
-// killAtEachStep goes through points in a cluster with two shards, which prepare gets first.
-func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)) {
+// startWithPoints starts a cluster whose sidecars can be killed at the points.
+func startWithPoints(t *testing.T, regions int) *run {
 	o := options()
 	o.Regions = regions
 	if o.Quorate = cmp.Or(*quorate, os.Getenv(cluster.DaemonVariable)); o.Quorate == "" {
 		o.Quorate = buildOverlay(t, t.TempDir())
 	}
-	r := startUnderFaults(t, o)
+	return startUnderFaults(t, o)
+}
+
+// killAtEachStep goes through points in a cluster with two shards, which prepare gets first.
+func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)) {
+	r := startWithPoints(t, regions)
 	defer r.report()
 	prepare(r)
 	r.split(2)

@@ -198,8 +198,8 @@ func atPoint(p point, wait time.Duration) injection {
 		}
 		mends = append(mends, r.startRegion(region))
 		if f.n%2 == 0 {
-			return mend, r.Kill(ctx, region, sandbox.Postgres)
+			return mend, r.Kill(ctx, region, sandbox.Both)
 		}
-		return mend, nil
+		return mend, r.Kill(ctx, region, sandbox.Sidecar) // it is ending itself, and can be started only when it is gone
 	}
 }
