@@ -22,7 +22,6 @@ var mutantsOfDatabases = []mutant{
 			"\tif mine := slices.DeleteFunc(slices.Clone(batch), func(tx replay.Transaction) bool { return tx.Payload.Header.Database != 0 }); ON && len(mine) > 0 && len(mine) < len(batch) {\n" +
 				"\t\terr := r.first.Apply(ctx, mine)\n\t\tif err != nil {\n\t\t\tr.failed = append(r.failed, r.first)\n\t\t} else if _, err = r.applyFurther(ctx, batch); err == nil {\n" +
 				"\t\t\tr.whole.Store(batch[len(batch)-1].Slot)\n\t\t}\n\t\treturn err\n\t}\n\town, err := r.applyFurther(ctx, batch)\n"}},
-		faults:   "kill sidecar",
-		features: features{withDatabases},
+		tests: []string{"test/cluster TestFurtherDatabases/a_follower_is_killed_within_a_batch"},
 	},
 }

@@ -58,8 +58,9 @@ func TestFurtherDatabases(t *testing.T) {
 	c.scenario(t, "an empty stray is dropped", emptyStrayIsDropped)
 	c.scenario(t, "a follower has no room", followerHasNoRoom)
 	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
-	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
+	c.scenario(t, "a follower is killed within a batch", killedWithinABatch)
 	c.scenario(t, "a sidecar starts beside a waiting renaming", startBesideWaitingRenaming)
+	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
 	c.scenario(t, "a missing database is no dropped one", missingDatabaseIsSeeded)
 	c.scenario(t, "a local database is replicated on request", localDatabaseIsReplicated)
 }
@@ -209,6 +210,38 @@ func furtherDatabaseIsRepaired(t *testing.T, c *Cluster) {
 	if text := c.discarded(former); c.replica(former).Incarnation != incarnation || !strings.Contains(text, "in database shop") {
 		t.Errorf("%s was seeded, or has not saved what it discarded: %s", former, text)
 	}
+}
+
+// One batch has a row of the further database, and a later one of the first. The sidecar is killed while the earlier
+// row waits for a lock. If the first database had committed by then, replay would go on behind both.
+func killedWithinABatch(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	follower := c.Others(leader)[0]
+	c.AwaitEqual()
+	inFirst, inShop := c.Connect(follower), c.connectIn(follower, "shop")
+	postgrestest.Exec(t, inFirst, "BEGIN READ WRITE", "LOCK item IN SHARE MODE")
+	postgrestest.Exec(t, inShop, "BEGIN READ WRITE", "LOCK bulk IN SHARE MODE")
+	awaitReplayBehind := func(holder *pgx.Conn) {
+		c.awaitIn("postgres", fmt.Sprintf("SELECT count(*) FROM pg_stat_activity WHERE pg_blocking_pids(pid) = '{%d}' AND application_name ~ 'replay'", holder.PgConn().PID()), "1", follower)
+	}
+	c.Exec(leader, "INSERT INTO item VALUES (2)")
+	awaitReplayBehind(inFirst)
+	postgrestest.Exec(t, c.connectIn(leader, "shop"), "INSERT INTO bulk VALUES (40000)")
+	c.Exec(leader, "INSERT INTO item VALUES (3)")
+	chosen := c.Region(leader).Chosen
+	c.Eventually(time.Minute, "both rows in the log of "+follower, func(context.Context) error {
+		if has := c.Region(follower).Chosen; has < chosen {
+			return fmt.Errorf("it has slot %d of %d", has, chosen)
+		}
+		return nil
+	})
+	inFirst.Close(t.Context())
+	awaitReplayBehind(inShop)
+	c.KillNow(follower, sandbox.Sidecar)
+	inShop.Close(t.Context())
+	c.StartAgain(follower)
+	c.AwaitEqual()
+	postgrestest.Exec(t, c.connectIn(follower, "shop"), "DO $$ BEGIN ASSERT (SELECT count(*) FROM bulk WHERE n = 40000) = 1, 'the row is lost or doubled'; END $$")
 }
 
 // The renaming keeps everybody out of the database, and waits for the sidecar.
