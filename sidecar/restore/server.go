@@ -173,7 +173,12 @@ func (s *server) discardFurther(ctx context.Context, kept []string) error {
 }
 
 func (s *server) drop(ctx context.Context, database string) error {
-	if _, err := s.conn.Exec(ctx, "UPDATE pg_catalog.pg_database SET datistemplate = false WHERE datname = $1 AND datistemplate", database); err != nil { // PostgreSQL drops no template
+	var template bool
+	err := s.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = $1 AND datistemplate)", database).Scan(&template)
+	if err == nil && template { // PostgreSQL drops none
+		_, err = s.conn.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{database}.Sanitize()+" IS_TEMPLATE false")
+	}
+	if err != nil {
 		return fmt.Errorf("drop database %s: %w", database, err)
 	}
 	if _, err := s.conn.Exec(ctx, "DROP DATABASE IF EXISTS "+pgx.Identifier{database}.Sanitize()+" WITH (FORCE)"); err != nil {
