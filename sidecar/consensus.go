@@ -39,7 +39,8 @@ func (c *consensus) diskOf(group paxosgroup.GroupID) shard.Disk {
 			room := slots.Room(group)
 			return room.Free, room.Disk
 		},
-		Room: func() (full, low bool) { return roomOf(slots, group) },
+		Room:      func() (full, low bool) { return roomOf(slots, group) },
+		Exhausted: func() bool { return slots.Room(group).Exhausted },
 	}
 }
 

@@ -66,6 +66,8 @@ func (l *Log) Kept(g paxosgroup.GroupID, after paxosgroup.Slot) (kept int64) {
 type Room struct {
 	Free int64 // by which Space can grow
 	Disk int64 // the size of the file system; 0 if it is not known
+	// Exhausted says that the file system has no room for a new file. Free then counts files that the log has already.
+	Exhausted bool
 }
 
 // Room returns what the disk has for the log that the group is in.
@@ -74,7 +76,7 @@ func (l *Log) Room(paxosgroup.GroupID) Room {
 	if _, real := l.cfg.FS.(osFS); !real || unix.Statfs(l.cfg.Dir, &st) != nil {
 		return Room{}
 	}
-	room := Room{Disk: int64(st.Blocks) * int64(st.Bsize)}
+	room := Room{Disk: int64(st.Blocks) * int64(st.Bsize), Exhausted: int64(st.Bavail)*int64(st.Bsize) < l.cfg.SegmentBytes}
 	if !l.Low() { // otherwise what is free is of no use, or a quota withholds it
 		room.Free = int64(st.Bavail)*int64(st.Bsize) + (1+l.pooled.Load())*l.cfg.SegmentBytes
 	}

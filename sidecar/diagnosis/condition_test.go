@@ -43,6 +43,7 @@ func TestCondition(t *testing.T) {
 		{func(r regions) { r[1].State, r[2].State = admin.StateStopped, admin.StateRepairing }, ConditionNoSuccessor, "r2 is stopped, r3 is repairing", "paxosctl doctor", 0},
 		{func(r regions) { r[1].Healthy, r[2].Reachable = false, false }, ConditionNoSuccessor, "r2 has a fault, which its HEALTH names, r3 does not answer", "paxosctl doctor", 0},
 		{func(r regions) { r[1].Liveness, r[1].Health = liveness.LogStalled, "stalled" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 0},
+		{func(r regions) { r[1].Problems, r[1].Health = health.Kinds{health.LogDiskFull}, "full" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 0},
 		{func(r regions) { r[0].Liveness, r[0].Health = liveness.LogStalled, "stalled" }, ConditionAttention, "a problem in r1", "paxosctl doctor", 0},
 		{func(r regions) { r[1].Liveness, r[1].Health = liveness.ServerStalled, "stalled" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},
 		{func(r regions) { r[1].Liveness, r[2].Liveness = liveness.ServerStalled, liveness.ServerStalled }, ConditionNoSuccessor, "r2 is stalled, r3 is stalled", "paxosctl doctor", 0},

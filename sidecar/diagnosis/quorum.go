@@ -21,13 +21,14 @@ type Quorum struct {
 }
 
 // QuorumOf counts who takes part: a region that follows no leader, or another one, is cut
-// off, and one whose log's disk hangs accepts nothing. The kind of a region that does not
+// off, and one whose log's disk hangs or is full accepts nothing. The kind of a region that does not
 // answer may be unknown; then it counts as a voter with a database.
 func QuorumOf(v admin.ClusterStatus, reports []*diagnosispb.Report) Quorum {
 	q := Quorum{Voters: v.Voters, Phase1: v.Phase1, Phase2: v.Phase2, status: v}
 	for _, r := range v.Regions {
 		silent := slices.ContainsFunc(reports, func(p *diagnosispb.Report) bool { return p.GetRegion() == r.Name && p.GetSilent() })
-		takesPart := r.Reachable && !silent && r.Liveness != liveness.LogStalled && v.Leader != "" && r.Leader == v.Leader
+		stores := r.Liveness != liveness.LogStalled && !r.Problems.Has(health.LogDiskFull)
+		takesPart := r.Reachable && !silent && stores && v.Leader != "" && r.Leader == v.Leader
 		if takesPart && (r.Kind == config.KindVoter || r.Kind == config.KindWitness) {
 			q.Voting++
 		}
@@ -64,7 +65,7 @@ func (q Quorum) Findings() []*diagnosispb.Finding {
 	}
 	f := &diagnosispb.Finding{Severity: SeverityError, Check: "quorum", Fix: "paxosctl status"}
 	switch {
-	case q.Voting == 0: // regions take part by following the leader
+	case q.Voting == 0 && q.status.Leader == "": // regions take part by following the leader
 		f.Problem = "no region leads, so that writes wait: an election takes about two seconds, if a majority of the regions answers"
 		return []*diagnosispb.Finding{f}
 	case now < 0:

@@ -7,6 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/health"
+	"quorate/sidecar/shardlog"
 	"quorate/tick"
 )
 
@@ -59,6 +60,18 @@ func (s *Shard) handOverWhileDiskFull(ctx context.Context) error {
 			next = time.Now().Add(roomWait)
 		}
 	}
+}
+
+// reportedRoom is Disk.Room for HEALTH. A truncation gives the log a few of its own files back. That ends no shortage
+// while another program has the rest of the disk, and leaves the log less than its budget.
+func (s *Shard) reportedRoom() (full, low bool) {
+	if full, low = s.disk.Room(); !low && s.room.low.Load() && s.disk.Exhausted() {
+		size := s.disk.Bytes()
+		free, disk := s.disk.Free()
+		low = size+free <= shardlog.BudgetOf(int64(s.cfg.Log.MaxBytes), size, free, disk).Bytes
+	}
+	s.room.low.Store(low)
+	return full, low
 }
 
 const serverFull paxosgroup.Reason = "the disk of its PostgreSQL is full"

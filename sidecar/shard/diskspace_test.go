@@ -39,3 +39,28 @@ func TestServerWithoutRoom(t *testing.T) {
 		}
 	})
 }
+
+func TestRecycledFilesEndNoShortage(t *testing.T) {
+	cfg := &config.Config{}
+	cfg.Log.MaxBytes = 64
+	s := newMain(cfg)
+	for _, step := range []struct {
+		what                 string
+		size, free           int64
+		low, exhausted, want bool
+	}{
+		{"another program fills the disk", 10, 0, true, true, true},
+		{"a truncation recycles two files", 8, 2, false, true, true},
+		{"that program makes room", 8, 56, false, false, false},
+		{"the log itself fills the disk", 64, 0, true, true, true},
+		{"the log is truncated", 60, 4, false, true, false},
+	} {
+		s.disk = Disk{
+			Bytes: func() int64 { return step.size }, Free: func() (free, disk int64) { return step.free, 64 },
+			Room: func() (full, low bool) { return false, step.low }, Exhausted: func() bool { return step.exhausted },
+		}
+		if _, low := s.reportedRoom(); low != step.want {
+			t.Errorf("%s: a shortage is reported: %t, want %t", step.what, low, step.want)
+		}
+	}
+}

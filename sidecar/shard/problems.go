@@ -53,7 +53,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 		}
 	}
 	room := seeding.Mebibytes(float64(s.cfg.Log.SegmentBytes))
-	switch full, low := s.disk.Room(); {
+	switch full, low := s.reportedRoom(); {
 	case full:
 		p.Add(health.LogDiskFull, health.Of("the disk of "+s.cfg.Log.Where()+" is full: this region neither votes nor leads until "+room+" are free there; it then continues by itself", s.showDisk()))
 	case low:

@@ -33,6 +33,7 @@ const (
 // room is what a shard knows of the room in its logs.
 type room struct {
 	own atomic.Int64 // for the other regions
+	low atomic.Bool  // as last reported
 
 	// Only the check of the budget uses these.
 	measuredAt time.Time

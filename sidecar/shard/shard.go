@@ -103,6 +103,8 @@ type Disk struct {
 	Kept  func(after paxosgroup.Slot) int64 // see slotlog.Log.Kept
 	Free  func() (free, disk int64)         // see slotlog.Room
 	Room  func() (full, low bool)
+
+	Exhausted func() bool // see slotlog.Room
 }
 
 // Join gives the shard its consensus group. The replica cannot be elected before its
