@@ -85,9 +85,14 @@ func dropDatabase(ctx context.Context, conn *pgx.Conn, name string) error {
 	if err := dropSlots(ctx, conn, name); err != nil {
 		return err
 	}
+	return ForceDrop(ctx, conn, name)
+}
+
+// ForceDrop drops a database if it exists, also one that is a template or has sessions.
+func ForceDrop(ctx context.Context, conn *pgx.Conn, name string) error {
 	// PostgreSQL drops no template. It also ends a session that alters a database whose drop was interrupted.
 	var template bool
-	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text::name AND datistemplate)", name).Scan(&template)
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = $1::text::name AND datistemplate)", name).Scan(&template)
 	if err == nil && template {
 		_, err = conn.Exec(ctx, "ALTER DATABASE "+quoted(name)+" IS_TEMPLATE false")
 	}

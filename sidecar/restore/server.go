@@ -14,6 +14,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
+	"quorate/sidecar/pgserver"
 )
 
 // maintenanceDatabase is where databases are created, renamed and dropped from.
@@ -173,16 +174,8 @@ func (s *server) discardFurther(ctx context.Context, kept []string) error {
 }
 
 func (s *server) drop(ctx context.Context, database string) error {
-	var template bool
-	err := s.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = $1 AND datistemplate)", database).Scan(&template)
-	if err == nil && template { // PostgreSQL drops none
-		_, err = s.conn.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{database}.Sanitize()+" IS_TEMPLATE false")
-	}
-	if err != nil {
-		return fmt.Errorf("drop database %s: %w", database, err)
-	}
-	if _, err := s.conn.Exec(ctx, "DROP DATABASE IF EXISTS "+pgx.Identifier{database}.Sanitize()+" WITH (FORCE)"); err != nil {
-		return fmt.Errorf("drop database %s: %w", database, err)
+	if err := pgserver.ForceDrop(ctx, s.conn, database); err != nil {
+		return err
 	}
 	return s.dropOrigin(ctx, database)
 }
