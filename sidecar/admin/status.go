@@ -195,6 +195,8 @@ func (r RegionStatus) Obstacle() string {
 		return "is stalled"
 	case r.Role == RoleLeader:
 		return ""
+	case r.State == StateDemoting:
+		return "is finding out whether it needs a repair"
 	case r.Unfit != "":
 		return "is far behind in transaction ids"
 	case !r.Healthy && r.Role == RoleFollower && r.Leader != "": // the lack of a leader is a fault too, and no obstacle

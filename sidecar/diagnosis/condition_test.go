@@ -41,6 +41,8 @@ func TestCondition(t *testing.T) {
 		{func(r regions) { r[2].Reachable, r[2].Standing = false, admin.StandingInvited }, ConditionJoining, "r3 is invited", "quorate join", 0},
 		{func(r regions) { r[1].Unfit, r[2].State = "behind", admin.StateSeeding }, ConditionNoSuccessor, "r2 is far behind in transaction ids, r3 is seeding", "paxosctl doctor", 0},
 		{func(r regions) { r[1].State, r[2].State = admin.StateStopped, admin.StateRepairing }, ConditionNoSuccessor, "r2 is stopped, r3 is repairing", "paxosctl doctor", 0},
+		{func(r regions) { r[1].State, r[2].State = admin.StateStarting, admin.StateDemoting }, ConditionNoSuccessor, "r3 is finding out whether it needs a repair", "paxosctl doctor", 0},
+		{func(r regions) { r[0].State, r[2].State = admin.StateDemoting, admin.StateDemoting }, ConditionOK, "healthy", "", 1},
 		{func(r regions) { r[1].Healthy, r[2].Reachable = false, false }, ConditionNoSuccessor, "r2 has a fault, which its HEALTH names, r3 does not answer", "paxosctl doctor", 0},
 		{func(r regions) { r[1].Liveness, r[1].Health = liveness.LogStalled, "stalled" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 0},
 		{func(r regions) { r[1].Problems, r[1].Health = health.Kinds{health.LogDiskFull}, "full" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 0},

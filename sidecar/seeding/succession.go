@@ -31,7 +31,7 @@ func (s *Succession) Urgent(v admin.ClusterStatus, voter, leader string, now tim
 	for _, r := range v.Regions {
 		switch {
 		case r.Name == voter || r.Name == leader || r.Kind != config.KindVoter || gone(r, now) || r.Problems.Has(health.Unseedable):
-		case r.CouldLead() || r.State == admin.StateSeeding:
+		case r.CouldLead() || r.State == admin.StateSeeding || r.State == admin.StateDemoting && r.Healthy: // most demotions need no repair
 			s.covered = now
 			return false
 		case r.Name < voter:
