@@ -247,13 +247,7 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 
 // finish does all that precedes the position and the COMMIT.
 func (a *applier) finish() error {
-	if err := a.sendRuns(); err != nil {
-		return err
-	}
-	if err := a.sendMarks(); err != nil {
-		return err
-	}
-	if err := a.putBack(); err != nil {
+	if err := a.sendHeld(); err != nil {
 		return err
 	}
 	// Set the position only after all answers have arrived and are as expected, because

@@ -43,16 +43,21 @@ func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []by
 	return a.restoreSession()
 }
 
-// beforeCommand is settle, and gives the tables and the planner back what replay has taken from them. For a
-// command that begins its transaction, that is one round trip.
-func (a *applier) beforeCommand() error {
+// sendHeld sends the rows and marks that were held back, and gives the tables back what replay has taken from them.
+func (a *applier) sendHeld() error {
 	if err := a.sendRuns(); err != nil {
 		return err
 	}
 	if err := a.sendMarks(); err != nil {
 		return err
 	}
-	if err := a.putBack(); err != nil {
+	return a.putBack()
+}
+
+// beforeCommand is settle, and gives the tables and the planner back what replay has taken from them. For a
+// command that begins its transaction, that is one round trip.
+func (a *applier) beforeCommand() error {
+	if err := a.sendHeld(); err != nil {
 		return err
 	}
 	if err := a.pl.query(planningDefault, nil, expectation{anyRows: true}); err != nil {
