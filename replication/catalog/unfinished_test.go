@@ -84,6 +84,18 @@ func TestValidityIsSentWhileCommitWaits(t *testing.T) {
 	}
 }
 
+// A client's command settles other tables first, and must not fail because one of them has just been dropped.
+func TestTableIsDroppedWhileItIsSettled(t *testing.T) {
+	own, client := leader(t, postgrestest.Start(t, nil), "app")
+	postgrestest.Exec(t, client, "CREATE TABLE t (n int)")
+	postgrestest.Exec(t, own, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+	table := query[uint32](t, own, "SELECT 'public.t'::regclass::oid")
+	postgrestest.Exec(t, client, "DROP TABLE t")
+	if got := query[string](t, own, fmt.Sprintf("SELECT quorate.settle_table(%d, true)", table)); got != "later" {
+		t.Errorf("got %q, want later", got)
+	}
+}
+
 // indexStates lists what messages say about indexes.
 func indexStates(t *testing.T, messages [][]string) (states []string) {
 	t.Helper()

@@ -39,13 +39,16 @@ DECLARE
 BEGIN
     FOR attempt IN 1..10 LOOP
         name := relation::text;
+        IF name = relation::oid::text THEN
+            RAISE serialization_failure USING MESSAGE = format('could not serialize access: the table with OID %s was dropped', name);
+        END IF;
         BEGIN
             EXECUTE format('PREPARE quorate_%1$s AS SELECT FROM ONLY %2$s; DEALLOCATE quorate_%1$s', pg_current_xact_id(), name);
             IF to_regclass(name) = relation THEN
                 RETURN;
             END IF;
         EXCEPTION WHEN undefined_table OR invalid_schema_name THEN
-            NULL; -- it was renamed meanwhile
+            NULL; -- it was renamed or dropped meanwhile
         END;
     END LOOP;
     RAISE serialization_failure USING MESSAGE = format('could not serialize access: table %s was renamed again and again', relation),
