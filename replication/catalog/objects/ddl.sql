@@ -133,7 +133,7 @@ BEGIN
     IF tag = 'REINDEX' OR coalesce(current_setting('quorate.bookkeeping', true), '') = 'on' AND quorate.is_bookkeeping() THEN
         RETURN; -- REINDEX fires events since PostgreSQL 17; each region reindexes by itself
     END IF;
-    IF tag <> 'ALTER TABLE' AND tag ~ '^(DROP|ALTER) ' AND current_query() ~* '\m(drop|alter)\M.*\mquorate(_fence)?\M' THEN
+    IF tag <> 'ALTER TABLE' AND tag ~ '^(DROP|ALTER) ' AND (tag = 'ALTER SCHEMA' OR current_query() ~* '\m(drop|alter)\M.*\mquorate(_fence)?\M') THEN
         -- Check before the command, which removes the objects that a check after it
         -- would need. The first three lines of the context lead here from the event trigger.
         GET DIAGNOSTICS context = PG_CONTEXT;
