@@ -39,6 +39,18 @@ func TestNamesOfUncommittedValues(t *testing.T) {
 		postgrestest.Exec(t, writer, "DROP TABLE closed.audit")
 	})
 
+	postgrestest.Exec(t, client, "CREATE TABLE parted (id int) PARTITION BY LIST (id)", "CREATE TABLE part PARTITION OF parted DEFAULT",
+		"CREATE INDEX first_index ON parted (id)", "ALTER TABLE parted ADD CONSTRAINT first_key UNIQUE (id)")
+	postgrestest.Exec(t, writer, "BEGIN", write)
+	postgrestest.Exec(t, client, "DROP INDEX first_index", "ALTER TABLE parted DROP CONSTRAINT first_key")
+	// Only the indexes of the partition get their former names.
+	again := []string{"CREATE INDEX second_index ON parted (id)", "ALTER TABLE parted ADD CONSTRAINT second_key UNIQUE (id)"}
+	for _, sql := range again {
+		refused(t, client, "55P03", sql)
+	}
+	postgrestest.Exec(t, writer, "COMMIT")
+	postgrestest.Exec(t, client, again...)
+
 	for _, c := range []struct{ create, drop string }{
 		{"CREATE TABLE t (id int)", "DROP TABLE t"},
 		{`CREATE TABLE "Filled" AS SELECT 1`, `DROP TABLE "Filled"`},

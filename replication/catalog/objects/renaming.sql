@@ -251,7 +251,11 @@ BEGIN
             UNION ALL -- the sequences of new columns, and the new members of an extension
             SELECT d.classid, d.objid FROM pg_depend d
              WHERE NOT names AND d.refclassid = quorate.class_of(c) AND d.refobjid = quorate.id_of(c) AND d.deptype IN ('a', 'i', 'e') AND age(d.xmin) <= 0
-            UNION ALL -- indexes that the server does not report
+            UNION ALL -- the indexes of partitions
+            SELECT p.tableoid, i.indexrelid FROM pg_class p, unnest(quorate.family(p.oid)) member,
+                   LATERAL (SELECT i.indexrelid FROM pg_index i WHERE (i.indrelid = member OR i.indexrelid = member) AND age(i.xmin) <= 0 OFFSET 0) i
+             WHERE p.oid = quorate.id_of(c) AND p.relkind IN ('p', 'I')
+            UNION ALL -- other indexes that the server does not report
             SELECT 'pg_class'::regclass::oid, i.indexrelid FROM pg_index i WHERE i.indrelid = quorate.id_of(c) AND age(i.xmin) <= 0 OFFSET 0) o (class, id)
     LOOP
         IF made.identity IS NOT NULL AND quorate.take_freed(quorate.name_hash(made.class, made.identity)) THEN
