@@ -332,11 +332,16 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 	defer se.shard.UnlockApplying()
 	se.mu.Lock()
 	settled, holds := se.role.settled && !se.role.halt.replaced, se.shard.holdsSchemaChanges()
+	halt := se.role.halt
 	se.mu.Unlock()
 	if !settled {
 		// This region was promoted in the meantime: in its own term there is nothing to
 		// apply from others, unless the term is over already.
 		return fmt.Errorf("replay slot %d: %w", work[0].Slot, ErrNotSettled)
+	}
+	if halt.imageRoles && halt.missingRole != nil {
+		se.shard.stopAt(halt.missingRole, paxosgroup.Slot(work[0].Slot)) // seeding waits for a second attempt
+		return halt.missingRole
 	}
 	if holds && slices.ContainsFunc(work, changesSchema) {
 		return errHeld

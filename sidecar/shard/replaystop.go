@@ -28,6 +28,19 @@ type Halt struct {
 	loading  bool             // an image is being loaded
 	replaced bool             // an image is about to replace this database: apply nothing more to it
 	broken   paxosgroup.Slot  // where a session with the server has ended under replay
+
+	// An image brings its roles to the server before it is complete. An entry that lacks a role would find one of
+	// these, and keep its OID when the load is given up and the role is dropped. So it is not tried again then.
+	missingRole error // the last refusal, if it was for that reason
+	imageRoles  bool  // a load may have brought roles since the stop
+}
+
+// missingRole returns err if it says that a role does not exist, and otherwise nil.
+func missingRole(err error) error {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42704" && (pg.Routine == "get_role_oid" || pg.Routine == "regrolein") {
+		return err
+	}
+	return nil
 }
 
 // Replay retries a refused entry twice a second at first, so that it resumes soon after
@@ -108,7 +121,7 @@ func (s *Shard) stopAt(err error, slot paxosgroup.Slot) {
 		if !same {
 			s.role.halt = Halt{Tries: 1, Refused: replaystop.Refused(err)}
 		}
-		s.role.halt.Stop = &now
+		s.role.halt.Stop, s.role.halt.missingRole = &now, missingRole(err)
 		if s.role.halt.Refused {
 			s.role.conflict = now.Problem
 		}
@@ -199,6 +212,9 @@ func (set *Set) SetAid(aid string, loading bool) {
 	for _, s := range set.running {
 		if s.role.halt.Stop != nil && aid != "" {
 			s.role.halt.Aid, s.role.halt.loading = aid, loading
+			if loading && s.IsMain() && s.cfg.ReplicateRoles {
+				s.role.halt.imageRoles = true
+			}
 		}
 	}
 }

@@ -35,3 +35,26 @@ func TestRolesRenamedBesideTheirValues(t *testing.T) {
 	must(t, writer, "DELETE FROM duty", `CREATE ROLE "Clerk"; INSERT INTO duty VALUES (2, '"Clerk"')`)
 	c.AwaitEqual()
 }
+
+// A row that precedes the renaming of its role stops replay. The load of an image then creates a role of that name, which is
+// dropped if the load is given up. So replay must not go on with that role.
+func TestStoppedRowTakesNoRoleOfAnImage(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3})
+	leader := c.Leader()
+	c.Exec(leader, "CREATE ROLE clerk", "CREATE TABLE duty (id int PRIMARY KEY, who regrole)",
+		// The index makes each load outlast a retry of replay.
+		`CREATE FUNCTION slow_in_seed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep((current_database() ~ ''seed'')::int); RETURN $1; END'`,
+		"CREATE INDEX ON duty (slow_in_seed(id))")
+	c.AwaitEqual()
+	followers := c.others(leader)
+	c.AllowStop(followers...)
+	c.AllowCopy(followers...)
+	const database = "SELECT oid FROM pg_database WHERE datname = current_database()"
+	before := query[uint32](c, followers[0], database)
+	must(t, c.Connect(leader), "ALTER ROLE clerk RENAME TO teller; INSERT INTO duty VALUES (1, 'teller')")
+	c.AwaitEqual()
+	if query[uint32](c, followers[0], database) == before {
+		t.Errorf("%s went on without the image", followers[0])
+	}
+}
