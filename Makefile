@@ -260,7 +260,7 @@ bench-failover: setup build ## failover, transfer and repair times
 bench-replay: setup build ## replay beside native logical replication; migrations beside a physical standby
 	go run ./test/bench -only '^(replay|migration)$$'
 
-# Bulk statements with 6 million rows, without and with delays between the regions. SHORT=1: 600 000 rows, without delays.
+# Bulk statements with 6 million rows, without and with delays between the regions; 100 GB of disk. SHORT=1: 150 000 rows, without delays.
 bench-jobs: setup build ## what bulk statements cost other commits, beside a physical standby
 	go run ./test/bench -only '^$(if $(filter 1,$(SHORT)),,(wan)?)jobs$$'
 

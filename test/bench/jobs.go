@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -55,7 +56,8 @@ func (b *bench) jobs(ctx context.Context, wan string) error {
 		return err
 	}
 	defer c.stop()
-	q, err := startQuorumCommit(ctx, filepath.Join(b.dir, name, "peer"), b.pgBin, wan, 0, 3)
+	peerDir := filepath.Join(b.dir, name, "peer")
+	q, err := startQuorumCommit(ctx, peerDir, b.pgBin, wan, 0, 3)
 	if err != nil {
 		return fmt.Errorf("start the peer: %w", err)
 	}
@@ -86,6 +88,9 @@ func (b *bench) jobs(ctx context.Context, wan string) error {
 	b.report.add(figure{name: name + "_duration", quorate: took[0].Seconds(), peer: took[1].Seconds(), target: "<=5", unit: "s",
 		peerIs: fmt.Sprintf("%s; all jobs, with %d rows", standbyIs, b.jobRows)})
 	q.stop()
+	if err := os.RemoveAll(peerDir); err != nil { // the next steps need the room
+		return err
+	}
 	if wan != sandbox.WANNone {
 		return nil
 	}
