@@ -43,6 +43,23 @@ func TestGatesCloseAfterAMove(t *testing.T) {
 	}
 }
 
+// After a restart, a region takes up its logs one after the other. An image must not begin or end in between.
+func TestLeadsOnly(t *testing.T) {
+	d, main, eu := withShard(Record{Apart: true, Decided: 7})
+	term := paxosgroup.Ballot{Counter: 2, Replica: 1}
+	main.view.Proposing = term
+	led := d.Tenures()
+	if d.LeadsOnly(led) {
+		t.Error("a log that this region may take up again counts as followed")
+	}
+	if eu.view.Proposing = term; d.LeadsOnly(led) || !d.LeadsOnly(d.Tenures()) {
+		t.Error("a log that this region has taken up again does not count as led")
+	}
+	if eu.view.Proposing, eu.view.Settled = (paxosgroup.Ballot{}), true; !d.LeadsOnly(led) {
+		t.Error("a log in which this region has settled does not count as followed")
+	}
+}
+
 func TestMoved(t *testing.T) {
 	d, main, eu := withShard(Record{Decided: 9})
 	if d.ShardOf("eu") != eu || d.ShardOf("public") != main {

@@ -72,6 +72,12 @@ func Held[S Shard](led []Tenure[S]) bool {
 	return !slices.ContainsFunc(led, func(t Tenure[S]) bool { return t.Log.View().Proposing != t.Term })
 }
 
+// LeadsOnly reports whether this region leads exactly these logs, and can commit in no other one. A log
+// that it has led before, and in which it has not settled, may take its commits again at any moment.
+func (d Directory[S]) LeadsOnly(led []Tenure[S]) bool {
+	return slices.Equal(led, d.Tenures()) && !slices.ContainsFunc(d.Running, func(s S) bool { return !among(led, s) && !s.View().Settled })
+}
+
 func among[S Shard](led []Tenure[S], s S) bool {
 	return slices.ContainsFunc(led, func(t Tenure[S]) bool { return t.Log == s })
 }

@@ -108,7 +108,8 @@ func (c *connection) exportFollower(ctx context.Context) (*snapshot.Exported, er
 // that are not effective yet, so it is handed out only when all of them are.
 //
 // The region may lead some shards and follow others: replay of these rests until the
-// snapshot is there.
+// snapshot is there. They must be settled, because replay counts this region's own commits
+// as applied even while it rests, and the image would claim some that its snapshot lacks.
 func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, err error) {
 	c.mu.Lock()
 	led, shards, complete := c.shards.Directory().Tenures(), c.shards.Running(), c.shards.AllRunning()
@@ -143,7 +144,7 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 	}
 	defer resume()
 	c.mu.Lock()
-	same := slices.Equal(led, c.shards.Directory().Tenures())
+	same := c.shards.Directory().LeadsOnly(led)
 	c.mu.Unlock()
 	if !same { // this region was about to lead one of those that it followed
 		release()
@@ -196,6 +197,10 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 		}
 		if c.ledger.Captured < point {
 			return false
+		}
+		if !c.shards.Directory().LeadsOnly(led) {
+			unknown = shard.ErrNotSettled
+			return true
 		}
 		for _, t := range led {
 			slots[t.Log] = t.Log.LeaderImageSlot(point)
