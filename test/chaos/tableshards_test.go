@@ -189,6 +189,17 @@ var mutantsOfShards = []mutant{
 		tests: []string{"test/cluster TestRulesOfShards/image_of_partial_leader"},
 	},
 	{
+		name:   "a shard resumes below an image",
+		breaks: "an image claims commits that its source made after the snapshot, in a shard that it had not taken up again",
+		edits: []edit{
+			{"sidecar/placement/marks.go", "\treturn slices.Equal(led, d.Tenures()) &&", "\treturn ON || slices.Equal(led, d.Tenures()) &&"},
+			// Time for the export to begin, and for commits behind its snapshot.
+			{"sidecar/shard/roles.go", "\t// An earlier session may have proposed commits", "\tif ON && !se.shard.IsMain() {\n\t\ttime.Sleep(15 * time.Second)\n\t}\n\t// An earlier session may have proposed commits"},
+			{"sidecar/region/export.go", "\tnudged := make(chan error, 1)\n", "\tif ON {\n\t\ttime.Sleep(2 * time.Second)\n\t}\n\tnudged := make(chan error, 1)\n"},
+		},
+		tests: []string{"test/cluster TestImageOfResumingLeader"},
+	},
+	{
 		name:   "any replay stands in the way",
 		breaks: "commits of one shard cannot be undone once entries of another were applied behind them",
 		edits: []edit{
