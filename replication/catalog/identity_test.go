@@ -182,3 +182,17 @@ func TestUninstallReturnsIdentities(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// A table whose key is newer than the snapshot does not count as one without a key.
+func TestKeyThatTheSnapshotLacks(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, nil)
+	_, client := leader(t, s, "app")
+	postgrestest.Exec(t, client, "CREATE TABLE keyed (id int)", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
+	postgrestest.Exec(t, postgrestest.Connect(t, s, "app"), "ALTER TABLE keyed ADD PRIMARY KEY (id)")
+	postgrestest.Exec(t, client, "ALTER TABLE keyed ADD CHECK (id > 0)", "CREATE TABLE keyless (id int)", "COMMIT")
+	const identities = "SELECT string_agg(relreplident::text, ' ' ORDER BY relname) FROM pg_class WHERE relname IN ('keyed', 'keyless')"
+	if got := query[string](t, client, identities); got != "d f" {
+		t.Errorf("the replica identities are %q, want the default and FULL", got)
+	}
+}

@@ -46,6 +46,11 @@ DECLARE
 BEGIN
     SELECT array_agg(u.relation), array_agg(u.relation) FILTER (WHERE u.by_default) INTO lacking, marked FROM quorate.unidentified(relations) u;
     IF lacking IS NOT NULL THEN
+        IF quorate.keeps_snapshot() THEN -- It may not show a new key. The transaction that has made that has seen to the identity.
+            lacking := ARRAY(SELECT r FROM unnest(lacking) r, pg_get_replica_identity_index(r) key
+                              WHERE key IS NULL OR EXISTS (SELECT FROM pg_index i WHERE i.indexrelid = key));
+            marked := ARRAY(SELECT unnest(marked) INTERSECT SELECT unnest(lacking));
+        END IF;
         UPDATE pg_trigger t SET tginitdeferred = true WHERE t.tgrelid = ANY (marked) AND t.tgname = 'quorate_fence' AND t.tgisinternal;
         UPDATE pg_class c SET relreplident = 'f' WHERE c.oid = ANY (lacking);
     END IF;
