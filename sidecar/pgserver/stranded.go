@@ -22,8 +22,8 @@ const strandedEvery = 500 * time.Millisecond
 // knows that no stream will confirm them. Such a commit waits for ever, also when its client has
 // gone, and keeps the whole server from creating a replication slot or dropping a database.
 //
-// A test commit, which an earlier connection of the sidecar has left, only loses its wait. If a
-// client waits, the database is closed first, so that no other client reads what it has written.
+// A test commit, which an earlier connection of the sidecar has left in any database, only loses its wait.
+// If a client waits, the database is closed first, so that no other client reads what it has written.
 func (db *Server) endStranded(ctx context.Context) error {
 	var clients bool
 	err := db.withMaintenance(ctx, func(conn *pgx.Conn) error {
@@ -34,10 +34,11 @@ func (db *Server) endStranded(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return conn.QueryRow(ctx, `WITH waiting AS MATERIALIZED (SELECT pid, application_name = $2 AND usename = session_user AS own
-				FROM pg_stat_activity WHERE (datname = $1 OR datid IN (`+globals.FurtherOIDs+`)) AND wait_event = 'SyncRep')
+		return conn.QueryRow(ctx, `WITH waiting AS MATERIALIZED (SELECT pid, own
+				FROM pg_stat_activity, LATERAL (SELECT application_name IN ($2, $3) AND usename = session_user AS own) o
+				WHERE (own OR datname = $1 OR datid IN (`+globals.FurtherOIDs+`)) AND wait_event = 'SyncRep')
 			SELECT coalesce(bool_or(CASE WHEN own THEN pg_cancel_backend(pid) IS NULL ELSE true END), false) FROM waiting`,
-			db.base.Database, db.SessionName(Proof)).Scan(&clients)
+			db.base.Database, db.SessionName(Proof), db.SessionName(Probing)).Scan(&clients)
 	})
 	if err != nil {
 		return fmt.Errorf("end the commits that wait for the sidecar: %w", err)

@@ -54,6 +54,11 @@ func TestStrandedCommits(t *testing.T) {
 	ended := strand(proof, "SELECT pg_logical_emit_message(true, 'quorate.local', 'proof')")
 	seed("after_proof")
 	<-ended
+	probe := postgrestest.Connect(t, server, "postgres")
+	postgrestest.Exec(t, probe, "SET application_name = 'quorate probes'")
+	ended = strand(probe, "CREATE TABLE probed ()")
+	seed("after_probe")
+	<-ended
 	if err := reader.Ping(ctx); err != nil {
 		t.Errorf("a test commit has cost a reader its session: %v", err)
 	}
