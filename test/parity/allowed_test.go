@@ -49,10 +49,10 @@ var allowed = []allowance{
 		return d.layout == shared && d.isolation != "read committed" && d.fails("40001", `(?s)concurrent (update|delete).*quorate\.(identified|await_writers)\(`)
 	}},
 	{"A table's first trigger or its replica identity, beside a `GRANT`", "no wait", func(d *difference) bool {
-		beside := func(own, other *regexp.Regexp) bool {
-			return own.MatchString(d.session.last()) && slices.ContainsFunc(d.plain.blockers, func(n int) bool { return d.sessions[n].has(other) })
-		}
-		return d.layout == shared && d.plain.lock == "transactionid ShareLock" && d.quorate.err == nil && (beside(setsFlag, grant) || beside(grant, setsFlag))
+		return d.layout == shared && d.plain.lock == "transactionid ShareLock" && d.quorate.err == nil && d.meetsGrant(setsFlag, d.plain.blockers)
+	}},
+	{"Adding or dropping a primary key, beside a `GRANT`", "a wait", func(d *difference) bool {
+		return d.layout == shared && d.quorate.lock == "transactionid ShareLock" && d.meetsGrant(changesKey, d.quorate.blockers)
 	}},
 }
 
@@ -60,7 +60,17 @@ var (
 	// setsFlag matches the commands that may write to a table's row in pg_class what Quorate has written there already.
 	setsFlag = regexp.MustCompile(`^CREATE OR REPLACE TRIGGER|REFERENCES|REPLICA IDENTITY FULL`)
 	grant    = regexp.MustCompile(`^(GRANT|REVOKE) `)
+	// changesKey matches the commands after which Quorate changes a table's replica identity.
+	changesKey = regexp.MustCompile(`^ALTER TABLE .*(ADD PRIMARY KEY|DROP CONSTRAINT .*_pkey)`)
 )
+
+// meetsGrant reports whether the statement is such a command and one of the blockers has changed privileges, or the reverse.
+func (d *difference) meetsGrant(command *regexp.Regexp, blockers []int) bool {
+	beside := func(own, other *regexp.Regexp) bool {
+		return own.MatchString(d.session.last()) && slices.ContainsFunc(blockers, func(n int) bool { return d.sessions[n].has(other) })
+	}
+	return beside(command, grant) || beside(grant, command)
+}
 
 func (d *difference) besideConcurrentCommand() bool {
 	return d.waiter != nobody && concurrentCommand.MatchString(d.sessions[d.waiter].last())
