@@ -27,9 +27,6 @@ func TestObjectsCalledQuorate(t *testing.T) {
 			t.Errorf("%s: captured %q", sql, got)
 		}
 	}
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	postgrestest.Exec(t, own, "SET LOCAL quorate.bookkeeping = on; ALTER SCHEMA quorate OWNER TO quorate")
 	for _, sql := range []string{
 		`DROP SCHEMA IF EXISTS "a b",QUORATE CASCADE`, `ALTER SCHEMA"quorate_fence"RENAME TO other`, `ALTER SCHEMA U&"quorate" RENAME TO other`,
@@ -37,13 +34,17 @@ func TestObjectsCalledQuorate(t *testing.T) {
 		"ALTER PUBLICATION quorate RENAME TO other", "ALTER EXTENSION plpgsql DROP PUBLICATION quorate", "ALTER TRIGGER quorate_fence ON t RENAME TO other",
 		"DROP TRIGGER check_overlap ON quorate.footprint", "ALTER DEFAULT PRIVILEGES IN SCHEMA public, quorate GRANT ALL ON TABLES TO PUBLIC",
 		"ALTER TABLE t SET SCHEMA quorate", "DROP OWNED BY quorate",
-		// The client's text does not name the object, or the command takes it out of its schema.
+		// The client's text does not name the object.
 		"DO $$ BEGIN EXECUTE (SELECT format('ALTER PUBLICATION %I SET (publish = insert)', pubname) FROM pg_publication); END $$",
 		"DO $$ BEGIN EXECUTE (SELECT format('ALTER PUBLICATION %I RENAME TO other', pubname) FROM pg_publication); END $$",
 		"DO $$ BEGIN EXECUTE 'ALTER SCHEMA quo' || 'rate RENAME TO other'; END $$",
 		"CREATE FUNCTION narrow() RETURNS void LANGUAGE sql AS 'ALTER PUBLICATION quorate SET (publish = insert)'; SELECT narrow()",
-		"ALTER TABLE quorate.dropped_objects SET SCHEMA public",
 	} {
 		refused(t, client, "0A000", sql)
 	}
+	// A table that has left the schema is known only once it is hidden from dumps.
+	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
+		t.Fatal(err)
+	}
+	refused(t, client, "0A000", "ALTER TABLE quorate.dropped_objects SET SCHEMA public")
 }
