@@ -18,6 +18,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 func TestConnectionSettings(t *testing.T) {
@@ -67,12 +68,7 @@ func TestServerThatAsksForCertificates(t *testing.T) {
 	dsn := func(db string) string {
 		return fmt.Sprintf("host=127.0.0.1 port=%d user=secured dbname=%s sslmode=verify-ca sslrootcert=%s sslcert=%s sslkey=%s", s.Port, db, certificate, certificate, key)
 	}
-	for deadline := time.Now().Add(time.Minute); one[string](t, admin, "SHOW ssl") != "on"; {
-		if time.Now().After(deadline) {
-			t.Fatal("the server does not offer TLS")
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "the server offers TLS", func() bool { return one[string](t, admin, "SHOW ssl") == "on" })
 	m, err := Load(t.Context(), loadConfig(t, serve(t, &exporter{connString: dsn("a")}, 1<<20), dsn("b")))
 	if err != nil || m.Rows != 1 {
 		t.Fatalf("%d rows, %v", m.Rows, err)

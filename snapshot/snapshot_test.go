@@ -25,6 +25,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
+	"quorate/test/eventually"
 )
 
 // exporter is a Source whose snapshots are ordinary exported ones.
@@ -326,12 +327,12 @@ func TestEverySortOfObject(t *testing.T) {
 	if a, b := schemaOf(t, src, db), schemaOf(t, dst, dest); a != b {
 		t.Errorf("schemas differ:\n%s", firstDifference(a, b))
 	}
-	for deadline := time.Now().Add(time.Minute); e.released.Load() != 1; {
-		if time.Now().After(deadline) {
-			t.Fatalf("the snapshot was released %d times", e.released.Load())
+	eventually.NoError(t, time.Minute, "the snapshot is released once", func(context.Context) error {
+		if n := e.released.Load(); n != 1 {
+			return fmt.Errorf("it was released %d times", n)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
+		return nil
+	})
 
 	// The database is full now, so nothing may be loaded into it.
 	if _, err := Load(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "not empty") {

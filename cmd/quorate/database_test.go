@@ -14,6 +14,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 // quorate check prints the statements that give an ordinary role what it lacks: after
@@ -93,12 +94,14 @@ func TestUninstallBesideALivingCluster(t *testing.T) {
 			client := postgrestest.Connect(t, server, database)
 			go func() { _, err := client.Exec(t.Context(), statement); outcomes <- err }()
 		}
-		for waiting := 0; waiting < 2; time.Sleep(5 * time.Millisecond) {
+		eventually.True(t, time.Minute, "both commits wait", func() bool {
+			var waiting int
 			err := admin.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'").Scan(&waiting)
 			if err != nil || len(outcomes) > 0 {
 				t.Fatalf("a commit does not wait: %v", err)
 			}
-		}
+			return waiting >= 2
+		})
 		return outcomes
 	}
 	uninstall := func(regions string, wantWriter bool, flags ...string) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +19,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"quorate/sidecar/config"
+	"quorate/test/eventually"
 )
 
 // object is what the test reads in the objects of the Kubernetes manifest.
@@ -90,16 +92,13 @@ func TestKubernetesManifest(t *testing.T) {
 
 	s := startSidecar(t, "postgres://postgres@127.0.0.1:1/app")
 	s.await(containers["quorate"].Liveness.HTTPGet.Path)
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	eventually.NoError(t, time.Minute, "the peer port is open", func(context.Context) error {
 		conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", s.peer))
 		if err == nil {
 			conn.Close()
-			break
 		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
+		return err
+	})
 	_, peerPort, _ := net.SplitHostPort(cfg.Listen.Peer)
 	hook := containers["postgres"].Lifecycle.PreStop.Exec.Command
 	if len(hook) == 0 || !strings.Contains(hook[len(hook)-1], "/"+peerPort) {

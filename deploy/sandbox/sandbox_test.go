@@ -3,6 +3,7 @@ package sandbox
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 	"quorate/test/skip"
 )
 
@@ -451,9 +453,9 @@ func TestAStartTellsThatItWaitsForRecovery(t *testing.T) {
 	crash()
 	started := make(chan error, 1)
 	go func() { started <- c.StartRegion(ctx, "r1") }()
-	for !strings.HasPrefix(statusOf(t, c, "r1").State, "PostgreSQL is not ready") {
-		time.Sleep(10 * time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "the region tells that PostgreSQL is not ready", func() bool {
+		return strings.HasPrefix(statusOf(t, c, "r1").State, "PostgreSQL is not ready")
+	})
 	crash() // does not wait for the recovery
 	if err := <-started; err == nil {
 		t.Error("the start of a region that was killed meanwhile went well")
@@ -553,11 +555,12 @@ func TestNothingOutlivesAKilledSupervisor(t *testing.T) {
 	if err := syscall.Kill(cmd.Process.Pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(time.Minute); alive(r.SidecarPID) || alive(r.PostgresPID); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("10 s after its supervisor was killed: sidecar runs %v, postgres runs %v", alive(r.SidecarPID), alive(r.PostgresPID))
+	eventually.NoError(t, time.Minute, "the processes end with their supervisor", func(context.Context) error {
+		if sidecar, server := alive(r.SidecarPID), alive(r.PostgresPID); sidecar || server {
+			return fmt.Errorf("sidecar runs %v, postgres runs %v", sidecar, server)
 		}
-	}
+		return nil
+	})
 	if pid, ok := server.Running(); ok {
 		t.Errorf("postgres %d runs", pid)
 	}

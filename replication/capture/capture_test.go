@@ -15,6 +15,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
+	"quorate/test/eventually"
 )
 
 const waitMax = time.Minute
@@ -446,13 +447,9 @@ func redeliveredCommit(t *testing.T, server *postgres.Server) {
 	}
 	// Part of it confirmed: the next stream begins there.
 	stream.Confirm(first[4].EndLSN)
-	deadline := time.Now().Add(waitMax)
-	for db.lsn("SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = '"+db.name+"'") < first[4].EndLSN {
-		if time.Now().After(deadline) {
-			t.Fatal("the confirmation does not arrive")
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+	eventually.True(t, waitMax, "the confirmation arrives", func() bool {
+		return db.lsn("SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = '"+db.name+"'") >= first[4].EndLSN
+	})
 	stop()
 	rest := newRecorder(Digest)
 	db.capture(rest)

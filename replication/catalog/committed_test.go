@@ -12,6 +12,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/globals"
+	"quorate/test/eventually"
 )
 
 // announceGlobals does what the leader's sidecar does after a change of roles.
@@ -121,9 +122,7 @@ func TestSchemaChangeBesideWaitingReassignment(t *testing.T) {
 			_, err := session.Exec(t.Context(), sql)
 			ended <- err
 		}()
-		for len(ended) == 0 && !query[bool](t, own, waits) {
-			time.Sleep(time.Millisecond)
-		}
+		eventually.True(t, time.Minute, "the statement waits or ends", func() bool { return len(ended) != 0 || query[bool](t, own, waits) })
 		return ended
 	}
 	session := postgrestest.Connect(t, one, "app")
@@ -163,9 +162,9 @@ func TestSettle(t *testing.T) {
 	own, client := leader(t, server, "app")
 	c := catalog.Committed{Exporter: sidecarTo(t, server, "app"), Importer: own}
 	postgrestest.Exec(t, client, "ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
-	for query[string](t, client, "SHOW synchronous_standby_names") != "absent" {
-		time.Sleep(5 * time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "the setting is loaded", func() bool {
+		return query[string](t, client, "SHOW synchronous_standby_names") == "absent"
+	})
 	postgrestest.Exec(t, client, "BEGIN; SET LOCAL synchronous_commit = local; CREATE ROLE idle")
 	var xids []uint64
 	ended := make(chan error, 2)

@@ -9,6 +9,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 	"quorate/test/skip"
 )
 
@@ -33,11 +34,10 @@ func TestSchedulerOfCronIsReleased(t *testing.T) {
 	// At its start it marks the run as failed.
 	const scheduler = "SELECT coalesce(max(pid), 0) FROM pg_stat_activity WHERE backend_type = 'pg_cron launcher' AND wait_event"
 	pid := 0
-	for deadline := time.Now().Add(time.Minute); pid == 0; time.Sleep(10 * time.Millisecond) {
-		if pid = query[int](t, own, scheduler+" = 'SyncRep'"); time.Now().After(deadline) {
-			t.Fatal("the scheduler does not write")
-		}
-	}
+	eventually.True(t, time.Minute, "the scheduler writes", func() bool {
+		pid = query[int](t, own, scheduler+" = 'SyncRep'")
+		return pid != 0
+	})
 	if _, err := catalog.TerminateClients(ctx(t), own, "postgres"); !errors.Is(err, catalog.ErrReleased) {
 		t.Errorf("the first attempt: %v", err)
 	}
@@ -47,9 +47,7 @@ func TestSchedulerOfCronIsReleased(t *testing.T) {
 	if names := query[string](t, own, "SHOW synchronous_standby_names"); names != "quorate" {
 		t.Errorf("synchronous_standby_names = %q", names)
 	}
-	for deadline := time.Now().Add(time.Minute); query[int](t, own, scheduler+" <> 'SyncRep'") != pid; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the scheduler has ended")
-		}
-	}
+	eventually.True(t, time.Minute, "the same scheduler goes on", func() bool {
+		return query[int](t, own, scheduler+" <> 'SyncRep'") == pid
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/test/eventually"
 )
 
 // sentMessages returns the prefix and the content of each message that a leader has sent since the last call.
@@ -133,9 +134,9 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 		_, err := announceGlobals(ctx(t), own)
 		looked <- err
 	}()
-	for !query[bool](t, client, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)") {
-		time.Sleep(10 * time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "a session waits for a lock", func() bool {
+		return query[bool](t, client, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)")
+	})
 	postgrestest.Exec(t, client, "CREATE ROLE second")
 	postgrestest.Exec(t, busy, "ROLLBACK")
 	if err := <-looked; err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 func TestSynchronous(t *testing.T) {
@@ -91,15 +92,9 @@ func TestReadOnlyDefault(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := map[bool]string{true: "on", false: "off"}[on]
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-			got := query[string](t, client, "SHOW transaction_read_only")
-			if got == want {
-				break
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("read only is %s, want %s", got, want)
-			}
-		}
+		eventually.True(t, time.Minute, "read only is "+want, func() bool {
+			return query[string](t, client, "SHOW transaction_read_only") == want
+		})
 	}
 }
 

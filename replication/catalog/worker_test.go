@@ -6,6 +6,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 // A background worker that writes is terminated like a client, whatever backend type
@@ -23,13 +24,7 @@ func TestBackgroundWorkersAreEnded(t *testing.T) {
 	postgrestest.Exec(t, own, "CREATE SUBSCRIPTION s CONNECTION '"+s.DSN("source")+"' PUBLICATION p WITH (create_slot = false, copy_data = false)")
 	postgrestest.Exec(t, source, "INSERT INTO t VALUES (1)")
 	const writes = `SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND backend_xid IS NOT NULL AND wait_event = 'PgSleep'`
-	deadline := time.Now().Add(time.Minute)
-	for query[int](t, own, writes) == 0 {
-		if time.Now().After(deadline) {
-			t.Fatal("the worker does not write")
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "the worker writes", func() bool { return query[int](t, own, writes) != 0 })
 	t.Logf("it is a %s", query[string](t, own, "SELECT backend_type FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
 	if n, err := catalog.TerminateWriters(ctx(t), own); n == 0 || err != nil {
 		t.Errorf("%d workers were ended, %v", n, err)

@@ -12,6 +12,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 // A region that may go on leading ends no session for a fence that it cannot close in time, and
@@ -34,9 +35,9 @@ func TestYieldFence(t *testing.T) {
 			}
 		}
 	}()
-	for query[int](t, own, "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "the commit waits", func() bool {
+		return query[int](t, own, "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep'") != 0
+	})
 	patience := func(until time.Duration) catalog.Patience {
 		return catalog.Patience{Ends: time.Now().Add(200 * time.Millisecond), Until: time.Now().Add(until)}
 	}

@@ -1,11 +1,15 @@
 package feed
 
 import (
+	"context"
+	"fmt"
 	"net"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/test/eventually"
 )
 
 // Two servers that only know a third one learn of each other through it, but must not
@@ -26,13 +30,12 @@ func TestRoutesOnlyAsConfigured(t *testing.T) {
 	}
 	hub := launch("hub", "127.0.0.1:1")
 	a, b := launch("a", hub.ClusterAddr()), launch("b", hub.ClusterAddr())
-	deadline := time.Now().Add(time.Minute)
-	for hub.server.NumRemotes() < 2 {
-		if time.Now().After(deadline) {
-			t.Fatalf("the hub has %d routes", hub.server.NumRemotes())
+	eventually.NoError(t, time.Minute, "the hub has two routes", func(context.Context) error {
+		if n := hub.server.NumRemotes(); n < 2 {
+			return fmt.Errorf("it has %d", n)
 		}
-		time.Sleep(5 * time.Millisecond)
-	}
+		return nil
+	})
 	time.Sleep(700 * time.Millisecond) // for what gossip would do
 	if na, nb := a.server.NumRemotes(), b.server.NumRemotes(); na != 1 || nb != 1 {
 		t.Errorf("a has %d routes, b has %d: they found each other", na, nb)

@@ -1,6 +1,8 @@
 package preflight_test
 
 import (
+	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +12,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/preflight"
+	"quorate/test/eventually"
 )
 
 func TestCheckWithoutTheCommandLine(t *testing.T) {
@@ -38,11 +41,12 @@ func TestCheckOfOutputPlugins(t *testing.T) {
 	apply := func(alter, want string) {
 		t.Helper()
 		postgrestest.Exec(t, own, alter, "SELECT pg_reload_conf()")
-		for deadline := time.Now().Add(time.Minute); *show() != want; time.Sleep(5 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("after %s the setting is %s, want %s", alter, *show(), want)
+		eventually.NoError(t, time.Minute, "the setting is loaded", func(context.Context) error {
+			if got := *show(); got != want {
+				return fmt.Errorf("after %s it is %s, want %s", alter, got, want)
 			}
-		}
+			return nil
+		})
 	}
 	expect := func(allowed bool) (mend string) {
 		t.Helper()

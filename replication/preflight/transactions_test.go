@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // The result contains sessions with an open transaction. It omits idle sessions, and
@@ -43,19 +44,14 @@ func TestOpenTransactions(t *testing.T) {
 		}()
 	}
 	want := []string{"idle_in_transaction " + endIdle, "long_transaction " + endBusy}
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+	eventually.True(t, 30*time.Second, "one session waits and another sleeps", func() bool {
 		var waiting, sleeping bool
 		err := watch.QueryRow(t.Context(), "SELECT bool_or(wait_event = 'SyncRep'), bool_or(wait_event = 'PgSleep') FROM pg_stat_activity").Scan(&waiting, &sleeping)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if waiting && sleeping {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the sessions do not get that far")
-		}
-	}
+		return waiting && sleeping
+	})
 	problems, err := openTransactions(t.Context(), watch, 0, 0)
 	if err != nil {
 		t.Fatal(err)

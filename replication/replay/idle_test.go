@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // While DROP INDEX CONCURRENTLY waits for readers, the leader takes rows that the index
@@ -27,11 +28,9 @@ func TestRowsBeforeUniqueIndexIsDropped(t *testing.T) {
 	waits := fmt.Sprintf("cardinality(pg_blocking_pids(%d)) > 0", dropper.PgConn().PID())
 	await := func(state string) {
 		t.Helper()
-		for end := time.Now().Add(20 * time.Second); !one[bool](t, p.source, "SELECT NOT "+state+" AND "+waits+` FROM pg_index WHERE indexrelid = '"guest;email"'::regclass`); time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("the index is still %s, or the command does not wait", state)
-			}
-		}
+		eventually.True(t, 20*time.Second, "the command waits and the index is no longer "+state, func() bool {
+			return one[bool](t, p.source, "SELECT NOT "+state+" AND "+waits+` FROM pg_index WHERE indexrelid = '"guest;email"'::regclass`)
+		})
 	}
 	await("indisvalid")
 	postgrestest.Exec(t, second, "BEGIN", "SELECT FROM guest")

@@ -291,9 +291,9 @@ func TestCatalogRowChangedMeanwhile(t *testing.T) {
 	postgrestest.Exec(t, other, "BEGIN", "ALTER FUNCTION f COST 3")
 	applied := make(chan error, 1)
 	go func() { applied <- s.Apply(t.Context(), batch) }()
-	for len(applied) == 0 && !one[bool](t, other, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))") {
-		time.Sleep(5 * time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "replay waits or ends", func() bool {
+		return len(applied) != 0 || one[bool](t, other, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))")
+	})
 	postgrestest.Exec(t, other, "COMMIT")
 	if err := <-applied; err != nil {
 		t.Fatal(err)
@@ -330,11 +330,13 @@ func TestAlterBehindCommit(t *testing.T) {
 	postgrestest.Exec(t, writer, "SET synchronous_commit = on", "BEGIN", "SELECT FROM t", "INSERT INTO orders VALUES (1)")
 	committed, applied := make(chan error, 1), make(chan error, 1)
 	go func() { _, err := writer.Exec(ctx, "COMMIT"); committed <- err }()
-	for waits := false; !waits; time.Sleep(5 * time.Millisecond) {
+	eventually.True(t, time.Minute, "the commit waits", func() bool {
+		var waits bool
 		if err := p.target.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')").Scan(&waits); err != nil {
 			t.Fatal(err)
 		}
-	}
+		return waits
+	})
 	p.do(`TRUNCATE t`)
 	batch := p.transactions()
 	go func() { applied <- s.Apply(ctx, batch) }()

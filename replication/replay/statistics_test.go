@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/statistics"
+	"quorate/test/eventually"
 )
 
 // The leader's ANALYZE gives the follower the statistics that autovacuum never gathers, of the rows
@@ -35,11 +36,7 @@ func TestAnalyzeArrives(t *testing.T) {
 	}
 	await := func(condition string) {
 		t.Helper()
-		for until := time.Now().Add(time.Minute); !one[bool](t, p.target, "SELECT "+condition); time.Sleep(20 * time.Millisecond) {
-			if time.Now().After(until) {
-				t.Fatalf("not true on the follower: %s", condition)
-			}
-		}
+		eventually.True(t, time.Minute, "on the follower, "+condition, func() bool { return one[bool](t, p.target, "SELECT "+condition) })
 	}
 	p.carried(s, `CREATE TABLE "Parts" (id int, name text) PARTITION BY HASH (id)`, `CREATE TABLE part PARTITION OF "Parts" FOR VALUES WITH (MODULUS 1, REMAINDER 0) WITH (autovacuum_enabled = off)`,
 		"CREATE FUNCTION gated(t text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN lower(t); END'", "CREATE INDEX lowered ON part (gated(name))")

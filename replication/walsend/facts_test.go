@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
+	"quorate/test/eventually"
 )
 
 func (p *publisher) requireChanges(publication, want string) {
@@ -38,11 +39,13 @@ func (p *publisher) blocked(conn *pgx.Conn, statement string) (wait func()) {
 		_, err := conn.Exec(p.t.Context(), statement)
 		done <- err
 	}()
-	for waits := false; !waits; time.Sleep(5 * time.Millisecond) {
+	eventually.True(p.t, time.Minute, "a wait of "+statement, func() bool {
+		var waits bool
 		if err := p.own.QueryRow(p.t.Context(), "SELECT pg_blocking_pids($1) <> '{}'", pid).Scan(&waits); err != nil || len(done) > 0 {
 			p.t.Fatalf("%s does not wait: %v", statement, err)
 		}
-	}
+		return waits
+	})
 	return func() {
 		p.t.Helper()
 		if err := <-done; err != nil {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"quorate/sidecar/credentials"
 	"quorate/sidecar/sidecarpb"
 	"quorate/snapshot/snapshotpb"
+	"quorate/test/eventually"
 )
 
 // answering says yes to all that a region may be asked.
@@ -267,14 +269,14 @@ func TestReplicasAreHeldAgainstCertificates(t *testing.T) {
 			defer running.Wait()
 			defer cancel()
 			running.Go(func() { second.Run(ctx) })
-			met := func() bool {
+			if err := eventually.Poll(t.Context(), time.Minute, eventually.Pause{Min: 5 * time.Millisecond, Max: 5 * time.Millisecond}, func(context.Context) error {
 				p := second.Peers()[0]
-				return tc.want == "" && p.Connected || tc.want != "" && strings.Contains(p.LastError, tc.want)
-			}
-			for deadline := time.Now().Add(time.Minute); !met(); time.Sleep(5 * time.Millisecond) {
-				if time.Now().After(deadline) {
-					t.Fatalf("the stream is %+v, want %q", second.Peers()[0], tc.want)
+				if tc.want == "" && p.Connected || tc.want != "" && strings.Contains(p.LastError, tc.want) {
+					return nil
 				}
+				return fmt.Errorf("the stream is %+v, want %q", p, tc.want)
+			}); err != nil {
+				t.Fatal(err)
 			}
 		})
 	}
@@ -326,11 +328,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 				tr.SetPeers(map[paxosgroup.ReplicaID]string{other: regions["r"+string(rune('0'+other))].Listen.Peer})
 				ends = append(ends, tr)
 			}
-			for deadline := time.Now().Add(time.Minute); !ends[0].Peers()[0].Connected || !ends[1].Peers()[0].Connected; time.Sleep(time.Millisecond) {
-				if time.Now().After(deadline) {
-					b.Fatal("the regions do not meet")
-				}
-			}
+			eventually.True(b, time.Minute, "the regions meet", func() bool { return ends[0].Peers()[0].Connected && ends[1].Peers()[0].Connected })
 			entries := []paxosgroup.SlotEntry{{Slot: 1, Entry: paxosgroup.Entry{Kind: paxosgroup.KindData, Payload: make([]byte, 300)}}}
 			for b.Loop() {
 				ends[0].Send(1, []paxosgroup.Message{{Kind: paxosgroup.MsgAccept, From: 1, To: 2, Slot: 1, Entries: entries}})

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"quorate/test/eventually"
 )
 
 const (
@@ -140,9 +142,7 @@ func TestPortOutlivesItsProcess(t *testing.T) {
 	address := l.Addr().String()
 	l.Close() // only this copy
 	answered(t, connect(t, address), pid)
-	for syscall.Kill(pid, 0) == nil {
-		time.Sleep(time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "the process ends", func() bool { return syscall.Kill(pid, 0) != nil })
 
 	waiting := connect(t, address)
 	answered(t, waiting, m.start(address, kept))

@@ -11,6 +11,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
 )
 
 // announceID tells the gateway a transaction's id, as the fence does.
@@ -52,11 +53,13 @@ func testCancelledCommit(t *testing.T, all *regions) {
 				_, err := conn.Exec(t.Context(), tc.sql, tc.mode)
 				ended <- err
 			}()
-			for waits := false; !waits; time.Sleep(10 * time.Millisecond) {
+			eventually.True(t, time.Minute, "the commit waits", func() bool {
+				var waits bool
 				if err := admin.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')").Scan(&waits); err != nil {
 					t.Fatal(err)
 				}
-			}
+				return waits
+			})
 			if tc.byAdmin {
 				postgrestest.Exec(t, admin, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 			} else if err := conn.PgConn().CancelRequest(t.Context()); err != nil {

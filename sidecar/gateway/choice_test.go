@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
 )
 
 // Each way to choose has an idle session, and one in a transaction.
@@ -145,15 +148,12 @@ func testKeptProtocol(t *testing.T, s *keptScene) {
 	defer client.conn.Close()
 	await := func(sql, row string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-			got, _ := client.ask(sql)
-			if slices.Contains(got, row) {
-				return
+		eventually.NoError(t, time.Minute, "the answer has the row", func(context.Context) error {
+			if got, _ := client.ask(sql); !slices.Contains(got, row) {
+				return fmt.Errorf("%s still gets %q", sql, got)
 			}
-			if time.Now().After(deadline) {
-				t.Fatalf("%s still gets %q", sql, got)
-			}
-		}
+			return nil
+		})
 	}
 	postgrestest.Exec(t, s.admin, "CREATE FUNCTION is_first() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN now() = statement_timestamp(); END'")
 	await("INSERT INTO written VALUES (1) RETURNING is_first()", "D [t]")

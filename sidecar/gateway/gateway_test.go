@@ -35,6 +35,7 @@ import (
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/verdict"
+	"quorate/test/eventually"
 )
 
 // election says in all regions of a test who leads, and which shards there are.
@@ -627,11 +628,10 @@ func TestGateway(t *testing.T) {
 		if err := conn.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		for began := time.Now(); one.Value() != nil; time.Sleep(10 * time.Millisecond) {
-			if runtime.GC(); time.Since(began) > time.Minute {
-				t.Fatal("a session that has ended stays in memory")
-			}
-		}
+		eventually.True(t, time.Minute, "a session that has ended leaves memory", func() bool {
+			runtime.GC()
+			return one.Value() == nil
+		})
 	})
 	// Clients that speak no TLS are let in only from this machine, and TLS begins either
 	// way that PostgreSQL knows.

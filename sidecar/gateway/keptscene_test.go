@@ -24,6 +24,7 @@ import (
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/verdict"
+	"quorate/test/eventually"
 )
 
 // keptScene has two regions that reach one server, each over a link that the test can cut. So the next leader has
@@ -150,11 +151,7 @@ func (s *keptScene) awaitSessions(is func(*session) bool) {
 		return !one.flow.Ended() && !is(one)
 	}
 	for _, g := range s.gateways {
-		for deadline := time.Now().Add(time.Minute); slices.ContainsFunc(g.sessions.writing(), lacks); time.Sleep(time.Millisecond) {
-			if time.Now().After(deadline) {
-				s.t.Fatal("a session does not get there")
-			}
-		}
+		eventually.True(s.t, time.Minute, "every session gets there", func() bool { return !slices.ContainsFunc(g.sessions.writing(), lacks) })
 	}
 }
 

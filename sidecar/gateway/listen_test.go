@@ -17,6 +17,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
 )
 
 // hearing is a session that keeps what it is notified of.
@@ -115,9 +116,10 @@ func TestListen(t *testing.T) {
 	t.Run("however it is run", func(t *testing.T) {
 		all.exec(t, `CREATE FUNCTION subscribe(c text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('LISTEN %I', c); END $$`,
 			`CREATE PROCEDURE wrapper(c text) LANGUAGE sql AS $$ SELECT subscribe(c) $$`)
-		for words := &all.gateways["r2"].first.listenRoutines.words; words.Load() == nil || !words.Load().Has("wrapper"); {
-			time.Sleep(10 * time.Millisecond)
-		}
+		eventually.True(t, time.Minute, "the gateway knows that the routine listens", func() bool {
+			words := &all.gateways["r2"].first.listenRoutines.words
+			return words.Load() != nil && words.Load().Has("wrapper")
+		})
 		for _, statements := range [][]string{
 			{`LISTEN "a ""B"`},
 			{`/* why */ listen "a ""B"; SELECT 1`},
@@ -242,9 +244,9 @@ func TestListen(t *testing.T) {
 			t.Fatal(err)
 		}
 		all.exec(t, "CREATE OR REPLACE FUNCTION changing() RETURNS void LANGUAGE plpgsql AS 'BEGIN LISTEN c; END'")
-		for words := &all.gateways["r2"].first.listenRoutines.words; !words.Load().Has("changing"); {
-			time.Sleep(10 * time.Millisecond)
-		}
+		eventually.True(t, time.Minute, "the gateway knows that the routine listens", func() bool {
+			return all.gateways["r2"].first.listenRoutines.words.Load().Has("changing")
+		})
 		h.must(t, "SELECT pg_sleep(0.1)", "SELECT 1")
 		if err := h.ExecPrepared(t.Context(), "old", nil, nil, nil).Read().Err; err != nil {
 			t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/test/eventually"
 )
 
 // transfer hands leadership over as package shard does.
@@ -240,11 +241,11 @@ func testCancelWhileHeld(t *testing.T, all *regions) {
 		}
 		if sent {
 			go run()
-			for kept := false; !kept; time.Sleep(time.Millisecond) {
+			eventually.True(t, time.Minute, "the gateway holds the statement back", func() bool {
 				s.mu.Lock()
-				kept = s.flow.Waiting()
-				s.mu.Unlock()
-			}
+				defer s.mu.Unlock()
+				return s.flow.Waiting()
+			})
 		}
 		if err := conn.PgConn().CancelRequest(t.Context()); err != nil {
 			t.Fatal(err)

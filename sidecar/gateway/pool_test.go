@@ -12,6 +12,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
 )
 
 type watchedPool struct{ *localserver.Pool }
@@ -202,18 +203,13 @@ func TestReusedSessionsExpire(t *testing.T) {
 	leave(t, connect(t, all.dsn("r1", "client:secret", "")))
 	watchedPool{all.gateways["r1"].pool}.await(t, 0)
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	eventually.True(t, time.Minute, "the server's session ends", func() bool {
 		var names []string
 		if err := admin.QueryRow(t.Context(), "SELECT coalesce(array_agg(usename), '{}') FROM pg_stat_activity WHERE usename = 'client'").Scan(&names); err != nil {
 			t.Fatal(err)
 		}
-		if !slices.Contains(names, "client") {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the server still has the session")
-		}
-	}
+		return !slices.Contains(names, "client")
+	})
 }
 
 // TestReuseIsNotNoticed compares what a client finds after another one with what a new session gives it.

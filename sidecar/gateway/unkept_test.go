@@ -11,6 +11,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqltext"
+	"quorate/test/eventually"
 )
 
 func shown(t *testing.T, conn *pgx.Conn, expression string) string {
@@ -170,25 +171,18 @@ func (s *keptScene) awaitSurvey(routine string, changes bool) {
 		last := s.gateways[region].first.routines.Load()
 		return last != nil && (last.Changer(&calls) != "") == changes
 	}
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		if knows(s.leads) && knows(s.follower()) {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatal("the gateway does not notice a change of " + routine)
-		}
-	}
+	eventually.True(s.t, time.Minute, "the gateways notice a change of "+routine, func() bool {
+		return knows(s.leads) && knows(s.follower())
+	})
 }
 
 // configure changes a default of a server, and returns when new sessions have it.
 func configure(t *testing.T, admin *pgx.Conn, setting, value string) (undo func()) {
 	change := func(command, value string) {
 		postgrestest.Exec(t, admin, command, "SELECT pg_reload_conf()")
-		for deadline := time.Now().Add(time.Minute); shown(t, admin, "current_setting('"+setting+"')") != value; time.Sleep(time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("%s does not become %s", setting, value)
-			}
-		}
+		eventually.True(t, time.Minute, "the setting "+setting+" becomes "+value, func() bool {
+			return shown(t, admin, "current_setting('"+setting+"')") == value
+		})
 	}
 	old := shown(t, admin, "current_setting('"+setting+"')")
 	change(fmt.Sprintf("ALTER SYSTEM SET %s = '%s'", setting, value), value)
@@ -203,9 +197,9 @@ func testKeptDefaults(t *testing.T, s *keptScene) {
 	want := shown(t, idle, zoneAndStyle)
 	defer configure(t, s.admin, "TimeZone", "Asia/Tokyo")()
 	defer configure(t, s.admin, "IntervalStyle", "iso_8601")()
-	for shown(t, told, zoneAndStyle) != "Asia/Tokyo iso_8601" && !told.IsClosed() {
-		time.Sleep(time.Millisecond)
-	}
+	eventually.True(t, time.Minute, "the session has the new defaults or ends", func() bool {
+		return shown(t, told, zoneAndStyle) == "Asia/Tokyo iso_8601" || told.IsClosed()
+	})
 	s.failOver(false)
 	postgrestest.Exec(t, idle, "RESET ALL")
 	if got := shown(t, idle, zoneAndStyle); got != want {

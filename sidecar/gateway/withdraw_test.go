@@ -13,6 +13,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/pgwire"
+	"quorate/test/eventually"
 )
 
 // givenUp is what a client sends while it has to wait, and then gives up.
@@ -131,12 +132,14 @@ func TestRequestsThatAreGivenUp(t *testing.T) {
 // expectNoRows looks when the server has ended the clients' sessions, and so has run all that it was sent.
 func (s *keptScene) expectNoRows() {
 	s.t.Helper()
-	for deadline, open := time.Now().Add(time.Minute), true; open; time.Sleep(5 * time.Millisecond) {
+	eventually.True(s.t, time.Minute, "the server's sessions end", func() bool {
+		var open bool
 		err := s.admin.QueryRow(s.t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'client')").Scan(&open)
-		if err != nil || time.Now().After(deadline) {
-			s.t.Fatalf("the server's sessions do not end: %v", err)
+		if err != nil {
+			s.t.Fatal(err)
 		}
-	}
+		return !open
+	})
 	var rows int
 	if err := s.admin.QueryRow(s.t.Context(), "SELECT count(*) FROM written").Scan(&rows); err != nil || rows != 0 {
 		s.t.Errorf("requests that were given up have written %d rows: %v", rows, err)
@@ -177,11 +180,7 @@ func (c *impatientClient) ask(sql string, want ...string) {
 // await waits until something is true of the client's session, which is nil when it has ended.
 func (c *impatientClient) await(is func(*session) bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(c.gateway.sessions.find(c.key)); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("%s: the session does not get there", c.name)
-		}
-	}
+	eventually.True(c.t, time.Minute, "the session of "+c.name+" gets there", func() bool { return is(c.gateway.sessions.find(c.key)) })
 }
 
 // awaitLocked is await for what session.mu guards.

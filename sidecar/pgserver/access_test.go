@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/test/eventually"
 )
 
 // doorOf returns a new database with a connection limit, as a sidecar connects to it,
@@ -141,11 +142,13 @@ func TestDoorIsForced(t *testing.T) {
 		commit := func() { _, err := client.Exec(ctx, "COMMIT"); answer <- err }
 		if tc.commits {
 			go commit()
-			for waits := false; !waits; time.Sleep(time.Millisecond) {
+			eventually.True(t, time.Minute, "the commit waits", func() bool {
+				var waits bool
 				if err := admin.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'SyncRep')", pid).Scan(&waits); err != nil {
 					t.Fatal(err)
 				}
-			}
+				return waits
+			})
 		}
 		if err := db.ShutOut(ctx); err != nil {
 			t.Fatalf("%s: %v", tc.sql, err)

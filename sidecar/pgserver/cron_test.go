@@ -7,6 +7,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/test/eventually"
 	"quorate/test/skip"
 )
 
@@ -32,17 +33,13 @@ func TestSwapKeepsSchedulerOfCron(t *testing.T) {
 	defer db.Close()
 	waits := func(before int) (pid int) { // until it has read its jobs
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		eventually.True(t, time.Minute, "the scheduler runs", func() bool {
 			if err := admin.QueryRow(t.Context(), "SELECT coalesce(max(pid), 0) FROM pg_stat_activity WHERE datname = 'app' AND backend_type = 'pg_cron launcher' AND wait_event = 'Extension'").Scan(&pid); err != nil {
 				t.Fatal(err)
 			}
-			if pid != 0 && pid != before {
-				return pid
-			}
-			if time.Now().After(deadline) {
-				t.Fatal("the scheduler does not run")
-			}
-		}
+			return pid != 0 && pid != before
+		})
+		return pid
 	}
 	for _, sql := range []string{"SELECT 1", "CREATE EXTENSION pg_cron"} {
 		pid := waits(0)

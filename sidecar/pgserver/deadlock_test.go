@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/test/eventually"
 )
 
 // The sidecar's walsenders wait for three sessions. The one that waits in COMMIT is
@@ -49,12 +50,14 @@ func TestDeadlocks(t *testing.T) {
 		read := walsender.Exec(t.Context(), "SELECT FROM "+table)
 		defer read.Close()
 	}
-	for blocked := 0; blocked < 5; time.Sleep(5 * time.Millisecond) {
+	eventually.True(t, time.Minute, "five sessions wait", func() bool {
+		var blocked int
 		err := admin.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walsender' AND wait_event_type = 'Lock' OR wait_event = 'SyncRep'").Scan(&blocked)
 		if err != nil {
 			t.Fatal(err)
 		}
-	}
+		return blocked >= 5
+	})
 	stop := breakDeadlocks(t, server.DSN("postgres"))
 	if err := <-committed; err == nil {
 		t.Error("a COMMIT that no standby confirmed returned success")
@@ -87,11 +90,13 @@ func testDeadlockWithoutAStream(t *testing.T, table string) {
 		_, err := vacuum.Exec(context.Background(), "VACUUM FULL "+table)
 		vacuumed <- err
 	}()
-	for waits := false; !waits; time.Sleep(5 * time.Millisecond) {
+	eventually.True(t, time.Minute, "the commit waits", func() bool {
+		var waits bool
 		if err := admin.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')").Scan(&waits); err != nil {
 			t.Fatal(err)
 		}
-	}
+		return waits
+	})
 	breakDeadlocks(t, server.DSN("app"))
 	postgrestest.Exec(t, postgrestest.Connect(t, server, "app"), "SET application_name = 'quorate control'", "SET lock_timeout = '1min'", "SELECT FROM opening")
 	if err := <-vacuumed; err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // If a sidecar is killed while it loads an image, everything that it leaves is removed
@@ -57,22 +58,14 @@ func TestSwapSignalsASessionOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	await := func(what string, holds func() bool) {
-		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("not within a minute: %s", what)
-			}
-		}
-	}
-	await("the session sleeps in open", func() bool {
+	eventually.True(t, time.Minute, "the session sleeps in open", func() bool {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		return strings.Contains(string(stat), ") S ")
 	})
 	before := postgrestest.Wakeups(t, pid)
 	swapped := make(chan error, 1)
 	go func() { swapped <- db.Swap(t.Context()) }()
-	await("the first signal", func() bool { return postgrestest.Wakeups(t, pid) > before })
+	eventually.True(t, time.Minute, "the first signal", func() bool { return postgrestest.Wakeups(t, pid) > before })
 	time.Sleep(6 * time.Second) // after 5 s PostgreSQL gives up renaming a database that is in use
 	if n := postgrestest.Wakeups(t, pid) - before; n != 1 {
 		t.Errorf("the session was woken %d times, want 1", n)

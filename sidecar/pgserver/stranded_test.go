@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/test/eventually"
 )
 
 // A commit that waits in the database which is being replaced must not keep the new one from
@@ -31,11 +32,13 @@ func TestStrandedCommits(t *testing.T) {
 			_, err := conn.Exec(context.Background(), sql)
 			ended <- err
 		}()
-		for waits := false; !waits; time.Sleep(5 * time.Millisecond) {
+		eventually.True(t, time.Minute, "the commit waits", func() bool {
+			var waits bool
 			if err := admin.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'SyncRep')", pid).Scan(&waits); err != nil {
 				t.Fatal(err)
 			}
-		}
+			return waits
+		})
 		return ended
 	}
 	seed := func(slot string) {

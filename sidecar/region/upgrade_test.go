@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/pgservertest"
+	"quorate/test/eventually"
 )
 
 // TestUpgradePassesLocks: a client that has locked one of our tables and leaves its transaction
@@ -163,9 +164,7 @@ func TestUpgradeBesideWaitingCommit(t *testing.T) {
 					_, err := client.Exec(ctx, sql)
 					returned <- err
 				}()
-				for !waitsFor(ctx, t, admin, pid, event) {
-					time.Sleep(5 * time.Millisecond)
-				}
+				eventually.True(t, time.Minute, "the session waits for "+event, func() bool { return waitsFor(ctx, t, admin, pid, event) })
 				return pid, returned
 			}
 			database := tc.name

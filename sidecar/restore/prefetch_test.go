@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/replay"
+	"quorate/test/eventually"
 )
 
 // deletion returns a transaction that deletes a row of a table whose only column is its key.
@@ -50,12 +52,17 @@ func TestPrefetchReadsTheRowsOfABatch(t *testing.T) {
 	}
 	close(batches)
 	l.prefetch(t.Context(), batches, new(sync.Mutex))
-	for fetched, until := 0, time.Now().Add(time.Minute); fetched != 100; time.Sleep(20 * time.Millisecond) { // the session reports as it ends
+	eventually.NoError(t, time.Minute, "the session reports 100 rows as it ends", func(context.Context) error {
+		var fetched int
 		err := conn.QueryRow(t.Context(), "SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relid = $1::text::regclass", table).Scan(&fetched)
-		if err != nil || time.Now().After(until) {
-			t.Fatalf("%d rows were fetched: %v", fetched, err)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		if fetched != 100 {
+			return fmt.Errorf("%d rows were fetched", fetched)
+		}
+		return nil
+	})
 }
 
 // Replay gives the functions of a table's owner only that role's rights.
