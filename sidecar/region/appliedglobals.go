@@ -207,16 +207,6 @@ func (c *connection) followGlobals(ctx context.Context, f *globalsFollower) erro
 	return c.applyGlobalsAgain(ctx)
 }
 
-// spareImageRoles keeps the roles of an image from being set back, until end is called. They are newer than
-// those of replay, and the new database needs them. Afterwards the last state is applied once more, because the
-// server may then have some roles as replay has them, and some as the image has them.
-func (r *Region) spareImageRoles() (end func()) {
-	r.mu.Update(func() { r.carried.loading = true })
-	return func() {
-		r.mu.Update(func() { r.carried.loading, r.carried.refused = false, true })
-	}
-}
-
 // applyGlobals applies the roles and settings of another region's leader to this
 // server.
 func (c *connection) applyGlobals(ctx context.Context, conn *pgx.Conn, content []byte) error {
@@ -243,7 +233,9 @@ func (c *connection) applyGlobalsAgain(ctx context.Context) error {
 	err := pgx.BeginFunc(ctx, c.globals, func(tx pgx.Tx) error { return c.applyState(ctx, tx, applied.State) })
 	if err != nil {
 		c.log.Warn("cannot apply the leader's roles and settings, retrying", "err", err)
+		return nil
 	}
+	c.region.rolesAreSetBack()
 	return nil
 }
 

@@ -339,7 +339,7 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 		// apply from others, unless the term is over already.
 		return fmt.Errorf("replay slot %d: %w", work[0].Slot, ErrNotSettled)
 	}
-	if halt.imageRoles && halt.missingRole != nil {
+	if halt.ImageRoles && halt.missingRole != nil {
 		se.shard.stopAt(halt.missingRole, paxosgroup.Slot(work[0].Slot)) // seeding waits for a second attempt
 		return halt.missingRole
 	}

@@ -30,9 +30,9 @@ type Halt struct {
 	broken   paxosgroup.Slot  // where a session with the server has ended under replay
 
 	// An image brings its roles to the server before it is complete. An entry that lacks a role would find one of
-	// these, and keep its OID when the load is given up and the role is dropped. So it is not tried again then.
+	// these, and keep its OID when the load is given up and the role is dropped. So it is not tried again meanwhile.
 	missingRole error // the last refusal, if it was for that reason
-	imageRoles  bool  // a load may have brought roles since the stop
+	ImageRoles  bool  // a load may have brought roles since the stop, and they are not set back yet
 }
 
 // missingRole returns err if it says that a role does not exist, and otherwise nil.
@@ -213,11 +213,14 @@ func (set *Set) SetAid(aid string, loading bool) {
 		if s.role.halt.Stop != nil && aid != "" {
 			s.role.halt.Aid, s.role.halt.loading = aid, loading
 			if loading && s.IsMain() && s.cfg.ReplicateRoles {
-				s.role.halt.imageRoles = true
+				s.SetImageRoles(true)
 			}
 		}
 	}
 }
+
+// SetImageRoles records whether the server may have roles that an image has brought. The caller holds mu.
+func (s *Shard) SetImageRoles(present bool) { s.role.halt.ImageRoles = present }
 
 var errGoesOn = errors.New("replay is not stopped in this region: see paxosctl status")
 

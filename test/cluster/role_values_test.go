@@ -2,8 +2,14 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
+
+	"quorate/deploy/sandbox"
 )
 
 // TestRolesRenamedBesideTheirValues checks that followers apply a row whose roles were renamed and dropped before it committed.
@@ -57,4 +63,48 @@ func TestStoppedRowTakesNoRoleOfAnImage(t *testing.T) {
 	if query[uint32](c, followers[0], database) == before {
 		t.Errorf("%s went on without the image", followers[0])
 	}
+}
+
+// The roles of an image stay in the server if the sidecar is killed during the load. Replay must not take one when it starts
+// again. Once they are set back after a failed load, it tries its entry again.
+func TestStoppedRowAfterInterruptedLoad(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3})
+	leader := c.Leader()
+	follower, other := c.others(leader)[0], c.others(leader)[1]
+	c.Exec(leader, "CREATE ROLE clerk", "CREATE TABLE duty (id int PRIMARY KEY, who regrole)",
+		`CREATE FUNCTION fails_in_seed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+			'BEGIN IF current_database() ~ ''seed'' THEN PERFORM pg_sleep(2); RAISE ''no load''; END IF; RETURN $1; END'`,
+		"CREATE INDEX obstacle ON duty (fails_in_seed(id))")
+	c.AwaitEqual()
+	c.AllowStop(follower, other)
+	c.AllowCopy(follower, other)
+	c.KillNow(other, sandbox.Postgres) // it votes, and does not compete for the load
+	must(t, c.Connect(leader), "ALTER ROLE clerk RENAME TO teller; INSERT INTO duty VALUES (1, 'teller')")
+	c.awaitAnswer(t, follower, "SELECT to_regrole('teller')::text", "teller")
+	c.KillNow(follower, sandbox.Sidecar)
+	c.StartAgain(follower)
+	c.awaitHealthText(follower, "re-seeding failed", true)
+
+	attempts := func() int {
+		log, err := os.ReadFile(filepath.Join(c.Dir, follower, "postgres", "postgres.log"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Count(string(log), `role "teller" does not exist`)
+	}
+	before := attempts()
+	c.Eventually(time.Minute, "another attempt of replay", func(context.Context) error {
+		if attempts() == before {
+			return errors.New("the server has seen none")
+		}
+		return nil
+	})
+	if rows := query[int](c, follower, "SELECT count(*) FROM duty"); rows != 0 {
+		t.Errorf("%s has applied the row with a role of the image", follower)
+	}
+
+	c.Exec(leader, "DROP INDEX obstacle")
+	c.StartAgain(other)
+	c.AwaitEqual()
 }

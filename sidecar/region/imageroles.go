@@ -1,0 +1,64 @@
+package region
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/replaystop"
+)
+
+// An image brings its roles to the server before it is complete, and they are set back if the load is given up.
+// An entry at which replay has stopped must not take one of them meanwhile. See decision 0223.
+
+// setBackWithin limits how long replay waits for the roles after a restart. They cannot be set back if roles.json is lost.
+const setBackWithin = 30 * time.Second
+
+// spareImageRoles keeps the roles of an image from being set back, until end is called. They are newer than
+// those of replay, and the new database needs them. Afterwards the last state is applied once more, because the
+// server may then have some roles as replay has them, and some as the image has them.
+func (r *Region) spareImageRoles() (end func()) {
+	r.mu.Update(func() { r.carried.loading = true })
+	return func() {
+		r.mu.Update(func() { r.carried.loading, r.carried.refused = false, true })
+	}
+}
+
+// rolesAreSetBack lets replay go on after the last state was applied once more, unless a load has run meanwhile.
+func (r *Region) rolesAreSetBack() {
+	r.mu.Update(func() {
+		if !r.carried.loading && !r.carried.refused {
+			r.main.SetImageRoles(false)
+		}
+	})
+}
+
+// awaitSetBack waits until the roles are set back, if replay had stopped behind the slot applied and the sidecar has
+// restarted since a load brought some.
+func (c *connection) awaitSetBack(ctx context.Context, applied paxosgroup.Slot) {
+	stopped := slices.ContainsFunc(c.region.stoppages.All(), func(s replaystop.Stop) bool {
+		return s.Incarnation == c.region.Incarnation() && s.Shard == c.main.StopKey() && s.Ended.IsZero() && s.Slot > applied
+	})
+	if !stopped {
+		return
+	}
+	if brought, err := c.region.seeder(c.server, c.member).BroughtRoles(); err == nil && len(brought) == 0 {
+		return
+	}
+	var restarted bool
+	c.mu.Update(func() {
+		if restarted = c.main.Halt().Stop == nil; restarted {
+			c.main.SetImageRoles(true)
+			c.region.carried.refused = true
+		}
+	})
+	if !restarted { // replay still knows why it has stopped
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, setBackWithin)
+	defer cancel()
+	if c.mu.Await(limited, func() bool { return !c.main.Halt().ImageRoles }) != nil && ctx.Err() == nil {
+		c.log.Warn("cannot set back the roles of an interrupted load: if replay resumes by itself, run paxosctl verify")
+	}
+}
