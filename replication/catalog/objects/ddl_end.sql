@@ -548,8 +548,8 @@ BEGIN
     ELSIF tag LIKE 'ALTER %' AND (tag = 'ALTER PUBLICATION' OR text_of ~* '\m(?:rename|schema|attribute)\M') THEN
         -- classify_ddl goes by the schema. What has none, or has just left it, is Quorate's if it is hidden in plpgsql.
         PERFORM quorate.refuse_ours() FROM pg_event_trigger_ddl_commands() c WHERE c.objid >= 16384 AND EXISTS (
-            SELECT FROM pg_depend d JOIN pg_extension x ON x.oid = d.refobjid
-             WHERE d.classid = c.classid AND d.objid = c.objid AND d.deptype = 'e' AND x.extname = 'plpgsql' OFFSET 0);
+            SELECT FROM pg_depend d JOIN pg_extension x ON x.tableoid = d.refclassid AND x.oid = d.refobjid
+             WHERE d.classid = c.classid AND d.objid = c.objid AND d.deptype IN ('e', 'i') AND x.extname = 'plpgsql' OFFSET 0);
         PERFORM quorate.await_writers(tag, text_of);
     END IF;
     IF tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'CREATE VIEW') AND text_of ~* '\m(?:add|replace)\M' THEN
