@@ -78,21 +78,23 @@ func (b *backend) examine(ctx context.Context) *diagnosispb.Report {
 		e.Postgres, e.Database = b.db.ServerVersion(), b.db.DatabaseName()
 	}
 	for _, f := range known.Findings {
-		if !e.tells(f.Problem) && (connected || !strings.Contains(f.Problem, "connect to PostgreSQL")) {
-			e.Findings = append(e.Findings, f)
-		}
+		e.addHealth(f, connected)
 	}
 	return e.Report
 }
 
-// tells reports whether text repeats a finding.
-func (e *examination) tells(text string) bool {
+// addHealth adds a problem of HEALTH. If that repeats a finding, it only gives that one its code. connected says
+// whether the examination has reached PostgreSQL.
+func (e *examination) addHealth(problem *diagnosispb.Finding, connected bool) {
+	unconnected := !connected && strings.Contains(problem.Problem, "connect to PostgreSQL")
 	for _, f := range e.Findings {
-		if strings.Contains(text, f.Problem) {
-			return true
+		repeats := strings.Contains(problem.Problem, f.Problem) || unconnected && f.Check == "postgres"
+		if repeats && (f.Code == "" || f.Code == problem.Code) {
+			f.Code = problem.Code
+			return
 		}
 	}
-	return false
+	e.Findings = append(e.Findings, problem)
 }
 
 // reconnection is how an operator lets the sidecar connect to PostgreSQL again.

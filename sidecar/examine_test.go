@@ -45,6 +45,26 @@ func TestDisk(t *testing.T) {
 	}
 }
 
+func TestRepeatedProblemKeepsItsCode(t *testing.T) {
+	e := &examination{&diagnosispb.Report{Region: "r1"}}
+	e.add("error", "disk", "the disk is full", "df")
+	e.add("error", "postgres", "connect to PostgreSQL as doctor: refused", "systemctl start postgresql")
+	for _, problem := range [][2]string{
+		{"out_of_service", "connect to PostgreSQL for replay: refused"},
+		{"log_full", "no votes: the disk is full"},
+		{"seeding_failed", "no copy: the disk is full"},
+	} {
+		e.addHealth(&diagnosispb.Finding{Check: "health", Code: problem[0], Problem: problem[1]}, false)
+	}
+	var got []string
+	for _, f := range e.Findings {
+		got = append(got, f.GetCheck()+" "+f.GetCode())
+	}
+	if want := "disk log_full, postgres out_of_service, health seeding_failed"; strings.Join(got, ", ") != want {
+		t.Errorf("got %q, want %s", got, want)
+	}
+}
+
 func TestArchivingFails(t *testing.T) {
 	conn := postgrestest.Connect(t, postgrestest.Start(t, map[string]string{"archive_mode": "on"}), "postgres")
 	finds := func(want int) {

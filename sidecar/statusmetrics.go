@@ -56,7 +56,9 @@ func (m statusMetrics) Collect(out chan<- prometheus.Metric) {
 	flag(writableDesc, own.Writable)
 	flag(healthyDesc, own.Healthy)
 	for _, kind := range health.All() {
-		flag(problemDesc, own.Problems.Has(kind), string(kind), string(kind.Severity()))
+		if kind != health.Unreachable { // only others say that of a region, so an alert on it would never fire
+			flag(problemDesc, own.Problems.Has(kind), string(kind), string(kind.Severity()))
+		}
 	}
 	gauge(chosenDesc, float64(own.Chosen))
 	gauge(appliedDesc, float64(own.Applied))

@@ -124,7 +124,7 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 		}
 		if admin.ReasonOf(err).GetCode() == admin.ReasonJoining {
 			s.Standing, s.SilentSince, s.Health = admin.StandingJoining, time.Time{}, status.Convert(err).Message()
-			s.Problems = health.Kinds{health.NotJoined}
+			s.Problems = health.OfJoining(s.Health)
 		}
 		if clusterID == 0 {
 			s.SilentSince = time.Time{}

@@ -8,7 +8,7 @@ const (
 	SaysUnseedable = "this region cannot be re-seeded"
 )
 
-// phrases are what those versions say for the kinds on which other regions act. Nothing else matches the text of HEALTH.
+// phrases are what those versions say for the kinds on which other regions act. No other decision rests on the text of another region's HEALTH.
 var phrases = []struct {
 	kind Kind
 	text string
@@ -17,6 +17,7 @@ var phrases = []struct {
 	{ServerTooOld, "upgrade this one first"},
 	{StaleIndexes, "this region is not elected and gives no copy until indexes are rebuilt"},
 	{ReplayHeld, SaysReplayHeld},
+	{Seeding, "loading an image from"},
 }
 
 // Received returns the kinds of the problems that a sidecar has sent as codes and as text. If its version
@@ -34,4 +35,12 @@ func Received(codes []string, text string) (kinds Kinds) {
 		}
 	}
 	return append(kinds, Unclassified)
+}
+
+// OfJoining returns the kinds of a region that has not joined yet. In every version it refuses questions, with only a text.
+func OfJoining(refusal string) Kinds {
+	if Received(nil, refusal).Has(Seeding) {
+		return Kinds{NotJoined, Seeding}
+	}
+	return Kinds{NotJoined}
 }

@@ -30,6 +30,7 @@ import (
 	"quorate/sidecar/console"
 	"quorate/sidecar/console/consolepb"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/health"
 	"quorate/sidecar/history"
 	"quorate/sidecar/replicationslots/slotspb"
 	"quorate/test/browser"
@@ -156,7 +157,7 @@ func crowdedConsole(markup string) *console.Console {
 	r := status.Regions
 	r[0].Role, r[0].State, r[0].Writable = admin.RoleLeader, admin.StateLeading, true
 	r[1].Health, r[1].Unapplied, r[1].Discarded = "ok, but "+markup, markup, markup
-	r[2].Health = "ok, but loading an image from region us-east-1: 43 % of the data, 61.3 MiB"
+	r[2].Health, r[2].Problems = "ok, but loading an image from region us-east-1: 43 % of the data, 61.3 MiB", health.Kinds{health.Seeding}
 	r[3].Kind, r[3].Role, r[3].State = "witness", admin.RoleWitness, admin.StateWitness
 	r[4].IndexBuilds = []admin.IndexBuild{{Index: markup, State: "given_up"}}
 	r[6].Reachable, r[6].Healthy, r[6].Health = false, false, "does not answer: connection refused"
@@ -260,6 +261,7 @@ func TestConsoleOfABrokenCluster(t *testing.T) {
 		{"region-down", "1 of 3 regions is down (r3 since 2026-03-02 09:14:07 UTC)", "doctor", func(r []admin.RegionStatus) { down(&r[2]) }},
 		{"joining", "region r3 is joining", "status --watch", func(r []admin.RegionStatus) {
 			r[2] = admin.RegionStatus{Name: "r3", Standing: admin.StandingJoining, Health: "loading an image from region r1: 43 % of the data, 61.3 MiB"}
+			r[2].Problems = health.OfJoining(r[2].Health)
 		}},
 		{"replaced", "the other regions refuse this machine", "cluster show", func(r []admin.RegionStatus) {
 			down(&r[0])

@@ -93,7 +93,7 @@ function showWork({state, viewer}) {
   const item = (title, ...content) => html('div', {class: 'item'}, html('p', {}, title), content);
   const items = [];
   for (const r of state.regions.filter(r => r.reachable || joining(r))) {
-    const work = r.health.includes('loading an image') ? 'seeding' : r.state; // a region that is seeded on request follows meanwhile
+    const work = r.health_codes.includes('seeding') ? 'seeding' : r.state; // a region that is seeded on request follows meanwhile
     if (work === 'seeding' || work === 'repairing') {
       items.push(item([regionName(state, r.name), ' ', badge('warn', work)],
         html('progress', {max: 100, value: r.health.match(/(\d+) % of the data/)?.[1], 'aria-label': `${r.name} is ${work}`}), note(r.health)));
