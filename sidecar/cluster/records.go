@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -385,20 +386,22 @@ func (r *Records) Run(ctx context.Context) error {
 // lookForNewer takes a newer record from any region that this one knows. The leader may be one
 // that joined while this region was away, and is refused until then.
 func (r *Records) lookForNewer(ctx context.Context) {
-	cfg := r.members.cfg
-	for _, name := range cfg.Others() {
+	var taking sync.Mutex
+	fanout.Tell(ctx, r.members.cfg.Others(), fanout.OwnLimit, func(ctx context.Context, name string) {
 		client, err := r.client(name)
 		if err != nil {
-			continue
+			return
 		}
 		reply, err := r.readFrom(ctx, client)
 		if err != nil {
-			continue // the status reports a region that does not answer
+			return // the status reports a region that does not answer
 		}
 		if m, err := paxosgroup.DecodeMembership(reply.Membership); err == nil {
+			taking.Lock()
+			defer taking.Unlock()
 			r.take(m)
 		}
-	}
+	})
 }
 
 // leavingGrace is how long a removed region stays in the record after the last group has left
