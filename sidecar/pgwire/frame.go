@@ -43,8 +43,12 @@ func ReadMessage(r io.Reader, bytesMax int) (kind byte, body []byte, err error) 
 
 // Frame returns a whole message.
 func Frame(kind byte, body []byte) []byte {
-	n := len(body) + 4
-	return append([]byte{kind, byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}, body...)
+	return append(AppendHeader(make([]byte, 0, HeaderBytes+len(body)), kind, len(body)), body...)
+}
+
+// AppendHeader appends the header of a message whose body has so many bytes.
+func AppendHeader(out []byte, kind byte, bodyBytes int) []byte {
+	return binary.BigEndian.AppendUint32(append(out, kind), uint32(4+bodyBytes))
 }
 
 // ErrorCode returns the SQLSTATE of an ErrorResponse.

@@ -2,7 +2,6 @@ package results
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
 
 	"quorate/replication/sqltext"
@@ -135,8 +134,8 @@ func (x *exchange) asExtended(body []byte) []byte {
 	const answers = 4 // of Parse, Bind, Describe and Execute
 	r.early, r.simple, r.sent, x.leftover.exists = true, true, answers, true
 	const around = 4 // the empty name, the end of the text, and a count of no parameters
-	out := append(make([]byte, 0, pgwire.HeaderBytes+around+len(text)+len(runUnnamed)), pgwire.Parse)
-	out = append(binary.BigEndian.AppendUint32(out, uint32(4+around+len(text))), 0)
+	out := make([]byte, 0, pgwire.HeaderBytes+around+len(text)+len(runUnnamed))
+	out = append(pgwire.AppendHeader(out, pgwire.Parse, around+len(text)), 0)
 	return append(append(append(out, text...), 0, 0, 0), runUnnamed...)
 }
 
