@@ -209,7 +209,7 @@ func TestSummaryCountsByTable(t *testing.T) {
 func TestRowsAreCountedWithoutReadingThem(t *testing.T) {
 	body := samplePayloads()[0].Body
 	var want Totals
-	if err := want.AddBody(NewReader(NewRelationCache()), body); err != nil {
+	if err := want.addBody(NewReader(NewRelationCache()), body); err != nil {
 		t.Fatal(err)
 	}
 	for cut := range len(body) {
@@ -331,13 +331,13 @@ func BenchmarkBuildAndEncode(b *testing.B) {
 }
 
 // summary counts the changes in a payload. Of a commit in fragments it only knows the
-// size; use Totals.AddBody on its fragments.
+// size; use Totals.addBody on its fragments.
 func summary(p Payload) (Totals, error) {
 	var t Totals
 	switch p.Type {
 	case TypeTransaction:
 		r := NewReader(NewRelationCache())
-		if err := t.AddBody(r, p.Body); err != nil {
+		if err := t.addBody(r, p.Body); err != nil {
 			return Totals{}, fmt.Errorf("summarise transaction %d: %w", p.Header.Xid, err)
 		}
 		if err := r.Finish(); err != nil {
@@ -349,4 +349,21 @@ func summary(p Payload) (Totals, error) {
 		t.Bytes = p.Header.BodyBytes
 	}
 	return t, nil
+}
+
+// addBody counts the next body of the transaction that r is reading; r was
+// Reset before the first one.
+func (t *Totals) addBody(r *Reader, body []byte) error {
+	t.Bytes += uint64(len(body))
+	r.Feed(body)
+	for {
+		c, ok, err := r.Next()
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return nil
+		}
+		t.Add(&c)
+	}
 }

@@ -58,23 +58,6 @@ func (t *Totals) table(rel *Relation) *TableTotals {
 	return &t.Tables[len(t.Tables)-1]
 }
 
-// AddBody counts the next body of the transaction that r is reading; r was
-// Reset before the first one.
-func (t *Totals) AddBody(r *Reader, body []byte) error {
-	t.Bytes += uint64(len(body))
-	r.Feed(body)
-	for {
-		c, ok, err := r.Next()
-		if err != nil {
-			return err
-		}
-		if !ok {
-			return nil
-		}
-		t.Add(&c)
-	}
-}
-
 // AddRows counts only the rows of the next body, by table. It does not read them, nor
 // messages, which makes it several times as fast.
 func (t *Totals) AddRows(r *Reader, body []byte) error {
