@@ -11,7 +11,12 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"quorate/deploy/sandbox"
+	"quorate/sidecar/admin"
+	"quorate/sidecar/admin/adminpb"
+	"quorate/test/cluster"
 )
 
 // quorateCluster is Quorate's contender: a sandbox with r1 leading, unless leadFrom was called.
@@ -95,16 +100,70 @@ func (c *quorateCluster) leader(ctx context.Context) string {
 
 // leadFirst returns when r1 leads, after transferring leadership to it if necessary.
 func (c *quorateCluster) leadFirst(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if c.leader(ctx) == first {
+		return nil
+	}
+	if err := c.awaitSuccessor(ctx, admin.MainShard, first); err != nil {
+		return err
+	}
+	if err := c.transfer(ctx, first); err != nil {
+		return err
+	}
 	return await(ctx, time.Minute, first+" to lead", func() error {
-		switch at := c.leader(ctx); at {
-		case first:
-			return nil
-		case "":
-			return fmt.Errorf("no region takes writes")
-		default:
-			return c.transfer(ctx, first)
+		if at := c.leader(ctx); at != first {
+			return fmt.Errorf("%q takes writes", at)
 		}
+		return nil
 	})
+}
+
+// awaitSuccessor returns when a region leads a shard, or its leader would hand it over to that region.
+func (c *quorateCluster) awaitSuccessor(ctx context.Context, shard, region string) error {
+	d, err := sandbox.Load(c.dir)
+	if err != nil {
+		return err
+	}
+	successor := cluster.Successor{Region: region}
+	return await(ctx, time.Minute, region+" to be ready to lead "+shard, func() error {
+		own, err := c.view(ctx, d, region, &adminpb.StatusRequest{Shard: shard})
+		if err != nil {
+			return err
+		}
+		if own.Leader == "" {
+			return errors.New("it knows no leader")
+		}
+		all, err := c.view(ctx, d, own.Leader, &adminpb.StatusRequest{Shard: shard, All: true})
+		if err != nil {
+			return err
+		}
+		return successor.Unready(own.Leader, all)
+	})
+}
+
+// view asks the sidecar of a region for a status.
+func (c *quorateCluster) view(ctx context.Context, d *sandbox.Description, region string, request *adminpb.StatusRequest) (none admin.ClusterStatus, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	r, err := d.Region(region)
+	if err != nil {
+		return none, err
+	}
+	how, err := d.Transport(c.dir)
+	if err != nil {
+		return none, err
+	}
+	conn, err := grpc.NewClient(r.Address("admin"), grpc.WithTransportCredentials(how), grpc.WithNoProxy())
+	if err != nil {
+		return none, err
+	}
+	defer conn.Close()
+	st, err := adminpb.NewAdminClient(conn).Status(ctx, request)
+	if err != nil {
+		return none, err
+	}
+	return admin.StatusFromProto(st), nil
 }
 
 // restartFirst starts r1 after it was killed, and returns when it leads again.

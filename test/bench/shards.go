@@ -72,11 +72,10 @@ func (b *bench) shards(ctx context.Context) error {
 			pauses[step[0]] = append(pauses[step[0]], pause)
 		}
 		for _, to := range []string{near, "r2"} {
-			var pause float64
-			err := await(ctx, time.Minute, "the transfer of "+moved+" to "+to, func() (err error) {
-				pause, err = c.ctl(ctx, "leader", "transfer", "--shard", moved, "--to", to)
+			if err := c.awaitSuccessor(ctx, moved, to); err != nil {
 				return err
-			})
+			}
+			pause, err := c.ctl(ctx, "leader", "transfer", "--shard", moved, "--to", to)
 			if err != nil {
 				return err
 			}

@@ -73,12 +73,8 @@ type members struct {
 }
 
 func (r *run) adopt() {
-	if err := r.eventually(context.Background(), time.Minute, func(ctx context.Context) error {
-		_, err := r.command(ctx, "cluster", "adopt")
-		return err
-	}); err != nil {
-		r.t.Fatal(err)
-	}
+	r.AwaitAccepted("cluster", "adopt")
+	r.Command("cluster", "adopt")
 	r.members.adopted = true
 }
 

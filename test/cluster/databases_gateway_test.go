@@ -122,7 +122,9 @@ func TestDatabasesThroughGateways(t *testing.T) {
 	// A transfer waits for a transaction, and the session moves. Then it outlasts a leader.
 	kept.run("BEGIN", "INSERT INTO t VALUES (5)")
 	transfer := c.background("leader", "transfer", "--to", follower)
-	time.Sleep(2 * time.Second) // longer than the transfer holds clients
+	c.awaitCountIn(leader, 1, "pg_stat_activity WHERE application_name LIKE 'quorate% transfer'") // the session that looks for open transactions
+	// The transaction outlasts the time for which a transfer holds clients.
+	time.Sleep(2 * time.Second)
 	kept.run("COMMIT")
 	transfer.ends(t, "")
 	kept.gets("SHOW work_mem", "7MB").run("INSERT INTO t VALUES (6)")

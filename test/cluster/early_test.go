@@ -284,7 +284,7 @@ func (s *earlyScene) commitAll(clients []*endings.Client) {
 	}
 	// One of them fails, and takes its rows along.
 	s.awaitRow(fmt.Sprint("SELECT FROM sink WHERE n = 4 HAVING count(*) >= ", len(clients)-3))
-	time.Sleep(time.Second)
+	time.Sleep(time.Second) // in which no client must be told of success
 }
 
 // hearNothing has sessions listen and hold generated conversations until they are ended.

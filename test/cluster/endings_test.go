@@ -69,23 +69,25 @@ func TestNoEndingSucceedsWithoutMajority(t *testing.T) {
 			ended.Add(1)
 		})
 	}
-	// Until every transaction is committed in the server, where nothing waits any more.
-	cancelled := 0
-	for begun, busy := time.Now(), 1; busy > 0 && time.Since(begun) < time.Minute; time.Sleep(50 * time.Millisecond) {
-		var n int
+	// Until the commits have come as far as their wait, and nothing waits in the server any more.
+	const silence = 2 * time.Second // for at least so long, each wait is cancelled and no client must be told of success
+	cancelled, begun := 0, time.Now()
+	c.Eventually(time.Minute, "the commits in the server", func(context.Context) error {
+		var n, busy int
 		if err := admin.QueryRow(t.Context(), `SELECT count(*) FILTER (WHERE CASE WHEN wait_event = 'SyncRep' THEN pg_cancel_backend(pid) END), count(backend_xid)
 			FROM pg_stat_activity WHERE application_name = 'ending'`).Scan(&n, &busy); err != nil {
 			t.Fatal(err)
 		}
-		if cancelled += n; time.Since(begun) < 2*time.Second {
-			busy++ // some have yet to begin, and answers to arrive
+		switch cancelled += n; {
+		case cancelled < len(clients)/2:
+			return fmt.Errorf("only %d commits came as far as their wait", cancelled)
+		case busy > 0 || time.Since(begun) < silence:
+			return fmt.Errorf("%d transactions are open", busy)
 		}
-	}
-	time.Sleep(500 * time.Millisecond)
+		return nil
+	})
+	time.Sleep(500 * time.Millisecond) // in which the last answers would arrive
 	t.Logf("%d endings; %d waits were cancelled, %d sessions have ended", len(clients), cancelled, ended.Load())
-	if cancelled < len(clients)/2 {
-		t.Errorf("only %d commits came as far as their wait", cancelled)
-	}
 	for _, conn := range conns {
 		conn.PgConn().Conn().Close()
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/sidecar/admin"
 	"quorate/test/skip"
 )
 
@@ -103,7 +104,16 @@ func staleIndexesDoNotLead(t *testing.T, c *Cluster) {
 	// The preferred region neither takes a transfer nor wins the election.
 	c.HandOver("r2")
 	upgraded("r1")
-	c.awaitOutput("its indexes rest on a changed collation", "leader", "transfer", "--to", "r1")
+	c.Eventually(2*time.Minute, "only its indexes keep r1 from leading", func(ctx context.Context) error {
+		leader, err := c.views(ctx, admin.MainShard).ofLeader()
+		if err != nil {
+			return err
+		}
+		if r := stateIn(leader, "r1"); !r.Reachable || !r.Healthy || r.State != admin.StateFollowing || r.Unfit != admin.UnfitIndexes {
+			return fmt.Errorf("%s sees it as %s: %s", leader.Region, r.State, r.Health)
+		}
+		return nil
+	})
 	c.refusedWith(t, "its indexes rest on a changed collation", "leader", "transfer", "--to", "r1")
 	c.KillNow("r2", sandbox.Sidecar)
 	if leader := c.Leader("r1", "r3"); leader != "r3" {

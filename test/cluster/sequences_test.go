@@ -202,7 +202,8 @@ func smallAndSetBack(t *testing.T, c *Cluster) {
 		"CREATE TABLE down (id int PRIMARY KEY GENERATED ALWAYS AS IDENTITY (INCREMENT -1 MAXVALUE -1 MINVALUE -800))", "INSERT INTO down DEFAULT VALUES",
 		"CREATE SEQUENCE by_setval", "SELECT setval('by_setval', 500000)", "SELECT nextval('by_setval')",
 		"CREATE SEQUENCE by_restart", "SELECT setval('by_restart', 500000)", "SELECT nextval('by_restart')")
-	time.Sleep(300 * time.Millisecond) // marks are logged far ahead, before they are needed
+	// The marks that are to be taken back are in the log.
+	c.awaitAnswer(t, c.other(leader), "SELECT least(a.last_value, b.last_value) > 500001 FROM by_setval a, by_restart b", "t")
 	c.Exec(leader, "SELECT setval('by_setval', 1, false)", "SELECT nextval('by_setval')", "ALTER SEQUENCE by_restart RESTART", "SELECT nextval('by_restart')")
 	c.AwaitEqual()
 	c.KillNow(leader, sandbox.Both)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/sidecar/credentials"
+	"quorate/test/eventually"
 )
 
 // TestMoveToTLS moves a running cluster from open ports to certificates, as
@@ -162,11 +163,7 @@ func (w *rowWriter) acknowledged() []int {
 func (w *rowWriter) awaitMore(when string) {
 	w.t.Helper()
 	before := len(w.acknowledged())
-	for deadline := time.Now().Add(time.Minute); len(w.acknowledged()) < before+3; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			w.t.Fatalf("no commit returns when %s", when)
-		}
-	}
+	eventually.True(w.t, time.Minute, "commits return when "+when, func() bool { return len(w.acknowledged()) >= before+3 })
 }
 
 func (w *rowWriter) stop() []int {

@@ -157,8 +157,22 @@ prepare() {
 }
 
 well() { eventually "paxosctl doctor finds nothing" sidecar 1 paxosctl doctor; }
-leads() { [ "$(sidecar "$1" paxosctl leader)" = "r$1" ] || sidecar "$1" paxosctl leader transfer --to "r$1"; }
-lead() { eventually "r$1 leads" leads "$1"; }
+leads() { [ "$(sidecar "$1" paxosctl leader)" = "r$1" ]; }
+
+# can_lead N: a region takes writes, and region N is that one or a healthy voter that follows.
+can_lead() {
+	local status
+	status=$(sidecar "$1" paxosctl status) || true # it may fail because of another region
+	echo "$status"
+	grep -qE '^r[0-9] .* leading ' <<<"$status" && grep -qE "^r$1 .*(follower +following|leader +leading) .* ok" <<<"$status"
+}
+
+lead() {
+	eventually "r$1 is ready to lead" can_lead "$1"
+	leads "$1" || quietly sidecar "$1" paxosctl leader transfer --to "r$1" || fail "the transfer to r$1"
+	eventually "r$1 leads" leads "$1"
+}
+
 acknowledged() { client cat /tmp/acknowledged; }
 more_than() { [ "$(acknowledged | wc -l)" -gt "$1" ]; }
 writes_go_on() { eventually "the client's commits are acknowledged" more_than "$(acknowledged | wc -l)"; }

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -29,16 +30,16 @@ func TestOldFilesStillRule(t *testing.T) {
 	defer r.writers.Stop()
 	// Each file changes as its sidecar is upgraded.
 	for _, region := range []string{"r3", "r2", "r1"} {
-		r.says("upgrade", "cluster", "adopt")
+		r.declines(`upgrade[^-]`, "cluster", "adopt") // not the name of the sandbox's directory
 		r.giveKind(region, "r3", "learner")
 		r.upgrade(ctx, region)
 	}
 	for _, region := range r.Names {
 		r.levels(region, catalog.LevelMax)
 	}
-	r.says("cluster adopt", "member", "remove", "r3")
-	r.says("cluster adopt", "member", "drain", "r3")
-	r.says("run paxosctl member apply", "cluster", "adopt")
+	r.declines("cluster adopt", "member", "remove", "r3")
+	r.declines("cluster adopt", "member", "drain", "r3")
+	r.declines("run paxosctl member apply", "cluster", "adopt")
 	r.changes("voter to learner", "member", "apply")
 	r.says(`(?m)^r3 +3 +learner`, "member", "list")
 
@@ -46,7 +47,7 @@ func TestOldFilesStillRule(t *testing.T) {
 	r.changes("r3", "member", "set", "r3", "--kind", "voter")
 	r.restart(ctx, "r3") // with a file that no longer counts
 	r.says(`(?m)^r3 +3 +voter`, "member", "list")
-	r.says("paxosctl cluster apply", "member", "apply")
+	r.declines("paxosctl cluster apply", "member", "apply")
 	r.writers.Stop()
 	r.AwaitEqual()
 	r.writers.Check(t)
@@ -61,7 +62,16 @@ func (r *rolling) changes(text string, args ...string) {
 	}
 }
 
-// says repeats a command of this tree's paxosctl until it prints something that matches a pattern.
+// declines runs a command as soon as its dry run gives a reason that matches a pattern. It must fail for that reason.
+func (r *rolling) declines(pattern string, args ...string) {
+	r.t.Helper()
+	r.says(pattern, slices.Concat(args, []string{"--dry-run"})...)
+	if out, err := r.Paxosctl(args...); err == nil || !regexp.MustCompile(pattern).MatchString(out) {
+		r.t.Fatalf("paxosctl %v: %v: %s\nwant a refusal that matches %s", args, err, out, pattern)
+	}
+}
+
+// says repeats a read-only command of this tree's paxosctl until it prints something that matches a pattern.
 func (r *rolling) says(pattern string, args ...string) {
 	r.t.Helper()
 	r.Eventually(time.Minute, fmt.Sprintf("paxosctl %v prints %s", args, pattern), func(ctx context.Context) error {

@@ -2,8 +2,13 @@ package upgrade
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
 	"testing"
+	"time"
 
+	"quorate/sidecar/admin"
 	"quorate/test/cluster"
 )
 
@@ -19,7 +24,7 @@ func TestUpgradeWithRecordAndBackups(t *testing.T) {
 	r.writers = cluster.StartAppender(r.Cluster, 1)
 	defer r.writers.Stop()
 	r.changes("r3 is recorded", "cluster", "adopt")
-	r.says("stored image", "backup", "now")
+	r.backsUp("stored image")
 	for _, region := range []string{"r3", "r1", "r2"} {
 		r.upgrade(ctx, region)
 		r.changes("voter to learner", "member", "set", region, "--kind", "learner", "--reason", "after the upgrade of "+region)
@@ -33,12 +38,32 @@ func TestUpgradeWithRecordAndBackups(t *testing.T) {
 	r.restoresLatest(ctx)
 }
 
+// backsUp runs paxosctl backup now as soon as the leader archives. It must print a text.
+func (r *rolling) backsUp(text string, flags ...string) {
+	r.t.Helper()
+	r.Eventually(time.Minute, "the leader archives", func(context.Context) error {
+		out, _ := r.Paxosctl("backup", "status", "-o", "json") // the text of a failure is no JSON
+		var v admin.BackupView
+		if err := json.NewDecoder(strings.NewReader(out)).Decode(&v); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		if v.Archiver == "" || !r.Region(v.Archiver).Writable {
+			return fmt.Errorf("the archiver is %q, which takes no writes", v.Archiver)
+		}
+		return nil
+	})
+	args := append([]string{"backup", "now"}, flags...)
+	if out := r.Command(args...); !strings.Contains(out, text) {
+		r.t.Fatalf("paxosctl %v does not print %q: %s", args, text, out)
+	}
+}
+
 // restoresLatest restores the newest state in the backup store, which must be the leader's.
 // Writers have stopped.
 func (r *rolling) restoresLatest(ctx context.Context) {
 	t := r.t
 	t.Helper()
-	r.says("restorable", "backup", "now", "--log-only")
+	r.backsUp("restorable", "--log-only")
 	want, err := cluster.StateOf(ctx, r.DSN(r.Leader()))
 	if err != nil {
 		t.Fatal(err)
