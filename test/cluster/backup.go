@@ -3,12 +3,13 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
-	"os/exec"
-	"path/filepath"
+	"strings"
 	"time"
 
 	"quorate/backup"
+	"quorate/sidecar/admin"
 )
 
 // BackupSource names the store and the keys of a cluster with Options.Backup.
@@ -28,14 +29,29 @@ func (c *Cluster) Archive() (a *backup.Archive) {
 	return a
 }
 
-// Backup returns when all that is acknowledged is in the store and, with image, a new image too.
-func (c *Cluster) Backup(image bool) {
+// Backup waits until the leader archives, and runs paxosctl backup now. It returns the output when all that is
+// acknowledged is in the store and, with image, a new image too.
+func (c *Cluster) Backup(image bool) string {
 	c.t.Helper()
-	paxosctl := filepath.Join(Binaries(c.t), "paxosctl")
-	c.Eventually(2*time.Minute, "paxosctl backup now", func(ctx context.Context) error {
-		if out, err := exec.CommandContext(ctx, paxosctl, "backup", "now", "--dir", c.Dir, fmt.Sprintf("--log-only=%t", !image)).CombinedOutput(); err != nil {
+	return c.once(c.awaitArchiver, []string{"backup", "now", fmt.Sprintf("--log-only=%t", !image)})
+}
+
+// awaitArchiver waits until every shard has a leader, and that of main has begun to archive.
+func (c *Cluster) awaitArchiver() {
+	c.t.Helper()
+	c.Eventually(time.Minute, "the leader archives", func(ctx context.Context) error {
+		main, err := c.views(ctx, admin.MainShard).ofLeader()
+		if err != nil {
+			return err
+		}
+		out, _ := c.Paxosctl("backup", "status", "-o", "json") // It also fails for a problem that the next backup ends.
+		var v admin.BackupView
+		if err := json.NewDecoder(strings.NewReader(out)).Decode(&v); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
-		return nil
+		if v.Archiver != main.Region {
+			return fmt.Errorf("%s leads, and the archiver is %q", main.Region, v.Archiver)
+		}
+		return c.shardsUnled(ctx, main.Region)
 	})
 }

@@ -239,7 +239,9 @@ func TestRecoveryInterrupted(t *testing.T) {
 		c.StartAgain("r3")
 		c.awaitOutput("frozen", "status", "--addr", c.desc.Regions[2].Admin)
 		c.ctl("recover", "cancel")
-		c.awaitOutput("no region that answers is frozen", "recover", "cancel")
+		if out := c.ctl("recover", "cancel"); !strings.Contains(out, "no region that answers is frozen") {
+			t.Errorf("a second recover cancel prints: %s", out)
+		}
 	})
 	c.scenario(t, "killed_at_each_step_of_recovery", func(t *testing.T, c *Cluster) {
 		for _, method := range []string{

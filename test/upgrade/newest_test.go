@@ -38,7 +38,7 @@ func upgradeWithSubscriber(t *testing.T, commit string) {
 	subscriber.Exec("CREATE TABLE appended (client int, number int, at timestamptz)", "CREATE TABLE clients (client int PRIMARY KEY, last int, appended int)")
 	subscriber.Subscribe("shop", r.ConsumerDSN("postgres"))
 	subscriber.AwaitCopies()
-	r.backsUp("stored image")
+	r.backsUp("stored image", true)
 
 	for _, region := range append(r.Others(r.Leader()), r.Leader()) {
 		exposed := r.keyOf(ctx, region, "pg_read_all_data")

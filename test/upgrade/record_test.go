@@ -2,13 +2,9 @@ package upgrade
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"strings"
 	"testing"
-	"time"
 
-	"quorate/sidecar/admin"
 	"quorate/test/cluster"
 )
 
@@ -24,7 +20,7 @@ func TestUpgradeWithRecordAndBackups(t *testing.T) {
 	r.writers = cluster.StartAppender(r.Cluster, 1)
 	defer r.writers.Stop()
 	r.changes("r3 is recorded", "cluster", "adopt")
-	r.backsUp("stored image")
+	r.backsUp("stored image", true)
 	for _, region := range []string{"r3", "r1", "r2"} {
 		r.upgrade(ctx, region)
 		r.changes("voter to learner", "member", "set", region, "--kind", "learner", "--reason", "after the upgrade of "+region)
@@ -38,23 +34,11 @@ func TestUpgradeWithRecordAndBackups(t *testing.T) {
 	r.restoresLatest(ctx)
 }
 
-// backsUp runs paxosctl backup now as soon as the leader archives. It must print a text.
-func (r *rolling) backsUp(text string, flags ...string) {
+// backsUp stores the log and, with image, an image. The command must print a text.
+func (r *rolling) backsUp(text string, image bool) {
 	r.t.Helper()
-	r.Eventually(time.Minute, "the leader archives", func(context.Context) error {
-		out, _ := r.Paxosctl("backup", "status", "-o", "json") // the text of a failure is no JSON
-		var v admin.BackupView
-		if err := json.NewDecoder(strings.NewReader(out)).Decode(&v); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		if v.Archiver == "" || !r.Region(v.Archiver).Writable {
-			return fmt.Errorf("the archiver is %q, which takes no writes", v.Archiver)
-		}
-		return nil
-	})
-	args := append([]string{"backup", "now"}, flags...)
-	if out := r.Command(args...); !strings.Contains(out, text) {
-		r.t.Fatalf("paxosctl %v does not print %q: %s", args, text, out)
+	if out := r.Backup(image); !strings.Contains(out, text) {
+		r.t.Fatalf("paxosctl backup now does not print %q: %s", text, out)
 	}
 }
 
@@ -63,7 +47,7 @@ func (r *rolling) backsUp(text string, flags ...string) {
 func (r *rolling) restoresLatest(ctx context.Context) {
 	t := r.t
 	t.Helper()
-	r.backsUp("restorable", "--log-only")
+	r.backsUp("restorable", false)
 	want, err := cluster.StateOf(ctx, r.DSN(r.Leader()))
 	if err != nil {
 		t.Fatal(err)
