@@ -143,12 +143,14 @@ func (r *Region) reseed(ctx context.Context, db *pgserver.Server, member *cluste
 var errSeedingOutgrown = errors.New("seeding is begun again, because the log that follows the image would have filled the disk: if that repeats, give the log a larger disk")
 
 // watchBehind ends an incarnation when the other regions have truncated entries that
-// this one still needs.
+// this one still needs, in the log of any shard.
 func (r *Region) watchBehind(ctx context.Context) error {
 	for tick.Wait(ctx, shard.BehindEvery) == nil {
-		if r.main.Group().NeedsSnapshot() {
-			r.log.Warn("region too far behind: the other regions have truncated the entries it needs; re-seeding", "chosen", r.main.Group().Status().Chosen)
-			return fmt.Errorf("%w: the other regions have truncated the entries it needs", pgserver.ErrReplace)
+		for _, s := range r.shards.All() {
+			if s.Group().NeedsSnapshot() {
+				s.Logger().Warn("region too far behind: the other regions have truncated the entries it needs; re-seeding", "chosen", s.Group().Status().Chosen)
+				return fmt.Errorf("%w: the other regions have truncated the entries it needs", pgserver.ErrReplace)
+			}
 		}
 	}
 	return nil
