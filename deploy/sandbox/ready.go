@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/admin"
 	problems "quorate/sidecar/health"
 )
 
@@ -101,6 +102,8 @@ func (s *Supervisor) AwaitReady(ctx context.Context) error {
 				waiting.add(r.Name, strings.TrimSuffix(h.State+", "+h.Health, ", "))
 			case leader < 0:
 				continue
+			case h.State == admin.StateStarting || h.State == admin.StateDemoting: // it is about to end sessions that write
+				waiting.add(r.Name, h.State)
 			case h.Leader != s.regions[leader].Name || h.Applied < target && (r.HasDatabase() || h.Chosen < target):
 				waiting.add(r.Name, fmt.Sprintf("%s, applied %d of %d", h.State, h.Applied, target))
 			default:
