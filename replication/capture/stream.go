@@ -41,6 +41,7 @@ import (
 type Stream struct {
 	cfg      Config
 	conn     net.Conn
+	hijacked *pgconn.HijackedConn
 	socket   *socket // the socket that frontend reads
 	frontend *pgproto3.Frontend
 	decoder  *decoder
@@ -51,6 +52,7 @@ type Stream struct {
 	applied   atomic.Uint64 // with Config.AppliedApart
 	relaxed   atomic.Bool   // see Relax
 	postponed atomic.Int64  // until when, after opened, a relaxed stream is not read: see Postpone
+	kept      atomic.Bool   // see KeepConnection
 	reply     atomic.Bool   // the server has asked for an answer
 	wake      chan struct{} // capacity 1
 	opened    time.Time
@@ -115,7 +117,7 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 	decoder.holdups.report, decoder.insertions.report = cfg.HeldUp, cfg.Inserted
 	decoder.blocks.pieces, decoder.blocks.inspector = cfg.Pieces, &inspector{session: cfg.Session}
 	return &Stream{
-		cfg: cfg, conn: hijacked.Conn, socket: sock, frontend: hijacked.Frontend,
+		cfg: cfg, conn: hijacked.Conn, hijacked: hijacked, socket: sock, frontend: hijacked.Frontend,
 		decoder: decoder, rounds: rounds{done: make(chan struct{}, 1)},
 		wake:   make(chan struct{}, 1),
 		opened: time.Now(),
@@ -248,15 +250,19 @@ func (s *Stream) Run(ctx context.Context) error {
 		defer first.further.Delete(s)
 	}
 	g, gctx := errgroup.WithContext(ctx)
-	stopWatch := context.AfterFunc(gctx, func() {
+	interrupted := make(chan struct{})
+	context.AfterFunc(gctx, func() {
+		defer close(interrupted)
 		s.conn.SetReadDeadline(time.Unix(1, 0))
 		s.conn.SetWriteDeadline(time.Now().Add(closeTimeout)) // a server that does not read must not block us
 	})
 	g.Go(func() error { return s.read(gctx) })
 	g.Go(func() error { return s.write(gctx) })
 	err := g.Wait()
-	stopWatch()
-	s.Close()
+	<-interrupted // Wait has ended gctx
+	if !s.kept.Load() {
+		s.Close()
+	}
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -26,9 +26,10 @@ const serversOwn = `'walsender', 'autovacuum worker', 'parallel worker', 'slotsy
 const cron = `'pg_cron launcher'`
 
 // candidates begins a query for the sessions of database $1 that are not the sidecar's. A condition
-// follows. waits: for synchronous replication.
+// follows. waits: for synchronous replication, with a commit that others must not see yet.
 const candidates = `
-		SELECT a.pid, a.backend_start, a.backend_type, a.wait_event IS NOT DISTINCT FROM 'SyncRep' AS waits
+		SELECT a.pid, a.backend_start, a.backend_type, a.wait_event IS NOT DISTINCT FROM 'SyncRep' AS commits,
+		       a.wait_event IS NOT DISTINCT FROM 'SyncRep' AND NOT ` + dropsTemporary + ` AS waits
 		  FROM pg_stat_activity a
 		 WHERE a.datname = $1 AND a.pid <> pg_backend_pid()
 		   AND a.backend_type NOT IN (` + serversOwn + `) AND (a.backend_type <> ` + cron + ` OR a.backend_xid IS NOT NULL)
@@ -36,7 +37,9 @@ const candidates = `
 
 // endSessions terminates the sessions of a database that match the condition which,
 // repeatedly until none is left. If one of them waits for synchronous replication, all
-// other sessions of the database are terminated first.
+// other sessions of the database are terminated first. A session that has its signal and
+// only drops its temporary objects counts as gone: it runs nothing more, and holds no lock
+// on what is replicated.
 //
 // No session is signalled twice. One that was waiting for synchronous replication has
 // no client any more and reads its standard input, where PostgreSQL exits from within
@@ -49,7 +52,8 @@ const candidates = `
 func endSessions(ctx context.Context, conn *pgx.Conn, database, which string, stuck ...func() error) (int, error) {
 	query := `WITH chosen AS (` + candidates + which + `),
 		everybody AS (` + candidates + `EXISTS (SELECT FROM chosen c WHERE c.waits)),
-		to_end AS (SELECT * FROM chosen UNION SELECT * FROM everybody)` + signalEach + `
+		to_end AS (SELECT * FROM (SELECT * FROM chosen UNION SELECT * FROM everybody) t
+			WHERE t.waits OR NOT t.commits OR (` + pgsession.Name + ` = ANY ($2::text[])) IS NOT TRUE)` + signalEach + `
 		  FROM to_end t, ` + nameOfEach + ` WHERE NOT t.waits OR NOT EXISTS (SELECT FROM to_end o WHERE NOT o.waits)`
 	ended := map[string]bool{}
 	for begun := time.Now(); ; {
@@ -85,13 +89,14 @@ var ErrReleased = errors.New("a background worker that waited in COMMIT had to b
 // new connections. A client must never be released, however late its session notices that it
 // was terminated: its COMMIT could return, and the other regions lack it.
 func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error {
-	const left = "SELECT coalesce(bool_and(waits AND backend_type <> 'client backend'), false) FROM (" + candidates + everyClient + ") c"
+	const left = "SELECT coalesce(bool_and(commits AND (NOT waits OR backend_type <> 'client backend')), false) FROM (" + candidates + everyClient + ") c"
 	var names string
 	var waiting, starting bool
 	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+entering+")", database).Scan(&starting); err != nil || starting {
 		return err
 	}
-	const noClientWaits = "NOT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend' AND datid IN (" + globals.FurtherOIDs + "))"
+	const noClientWaits = "NOT EXISTS (SELECT FROM pg_stat_activity a WHERE wait_event = 'SyncRep' AND backend_type = 'client backend' AND datid IN (" + globals.FurtherOIDs + ")" +
+		" AND NOT " + dropsTemporary + ")"
 	err := conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names'), ("+left+") AND "+noClientWaits, database).Scan(&names, &waiting)
 	if err != nil || !waiting {
 		return err

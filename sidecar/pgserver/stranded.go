@@ -43,14 +43,13 @@ func (db *Server) endStranded(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("end the commits that wait for the sidecar: %w", err)
 	}
-	if !clients {
-		return nil
+	if clients {
+		db.log.Warn("closing the database that is being replaced: a client waits there in COMMIT, which nothing will confirm")
+		if err := db.ShutOut(ctx); err != nil && !errors.Is(err, catalog.ErrReleased) {
+			return err
+		}
 	}
-	db.log.Warn("closing the database that is being replaced: a client waits there in COMMIT, which nothing will confirm")
-	if err := db.ShutOut(ctx); !errors.Is(err, catalog.ErrReleased) {
-		return err
-	}
-	return nil
+	return db.withMaintenance(ctx, func(conn *pgx.Conn) error { return db.releaseTemporaryDrops(ctx, conn) })
 }
 
 // WatchStranded ends commits that wait for the sidecar, until stop is called. It is for the time in

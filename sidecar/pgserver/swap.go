@@ -211,7 +211,7 @@ func (db *Server) Swap(ctx context.Context) error {
 				return fmt.Errorf("make way for database %s: %w", r.from, err)
 			}
 		}
-		if err := renameAll(ctx, conn, append(away, into...)); err != nil {
+		if err := db.renameAll(ctx, conn, append(away, into...)); err != nil {
 			return fmt.Errorf("replace the database by the loaded one: %w", err)
 		}
 		for _, r := range away {
@@ -224,12 +224,15 @@ func (db *Server) Swap(ctx context.Context) error {
 }
 
 // renameAll ends the sessions of databases, and renames them in one transaction.
-func renameAll(ctx context.Context, conn *pgx.Conn, all []renaming) error {
+func (db *Server) renameAll(ctx context.Context, conn *pgx.Conn, all []renaming) error {
 	for {
 		for _, r := range all {
 			if err := catalog.SignalAll(ctx, conn, r.from); err != nil {
 				return fmt.Errorf("end the sessions of database %s: %w", r.from, err)
 			}
+		}
+		if err := db.releaseTemporaryDrops(ctx, conn); err != nil {
+			return err
 		}
 		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 			for _, r := range all {

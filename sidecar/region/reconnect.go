@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/replication/capture"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
 )
@@ -33,9 +34,15 @@ const (
 // example, should not lead.
 const comeBackEvery = 30 * time.Second
 
+// followerAsksWithin bounds a follower's question whether its server is shutting down.
+const followerAsksWithin = time.Second
+
 // cannotConnectNow is the SQLSTATE of a server that is starting, recovering or shutting
 // down.
 const cannotConnectNow = "57P03"
+
+// adminShutdown is the SQLSTATE with which a server ends its sessions.
+const adminShutdown = "57P01"
 
 // untilEnded returns when the server closes our sessions. Other connections notice that
 // only at their next query.
@@ -47,47 +54,73 @@ func (c *connection) untilEnded(ctx context.Context) error {
 }
 
 // captureToTheEnd runs capture as long as the rest of the session, and longer while a
-// leader's server is shutting down.
+// leader's server is shutting down. Any server that is shutting down keeps the stream's
+// connection, by which its last sessions are released.
 func (c *connection) captureToTheEnd(ctx, together context.Context) error {
 	lasting, stop := context.WithCancel(ctx)
 	defer stop()
 	var last sync.WaitGroup
+	var kept *capture.Stream
 	last.Go(func() {
 		select {
 		case <-lasting.Done():
 		case <-together.Done():
-			c.lastCommits(lasting, context.Cause(together))
+			if c.shutsDown(lasting, context.Cause(together)) {
+				c.lastCommits(lasting)
+				kept = c.keepStream()
+			}
 			stop()
 		}
 	})
 	err := c.runCapture(lasting)
 	stop()
 	last.Wait()
+	if kept != nil {
+		go func() { // Leadership must not wait for it.
+			c.log.Debug("the last connection to a server that was shutting down has ended", "err", c.server.AssistShutdown(ctx, kept.LeftOver))
+		}()
+	}
 	return err
+}
+
+// keepStream returns the running stream, whose connection then outlasts it; nil if there is none.
+func (c *connection) keepStream() *capture.Stream {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.region.stream != nil {
+		c.region.stream.KeepConnection()
+	}
+	return c.region.stream
+}
+
+// takesWrites reports whether any shard does. The caller holds mu.
+func (c *connection) takesWrites() bool {
+	return slices.ContainsFunc(c.shards.Running(), (*shard.Shard).Writable)
+}
+
+// shutsDown asks the server whether it is shutting down. why ended the rest of the session.
+func (c *connection) shutsDown(ctx context.Context, why error) bool {
+	c.mu.Lock()
+	led := c.takesWrites()
+	c.mu.Unlock()
+	if !led && !pgserver.IsCode(why, adminShutdown) { // The region stays electable meanwhile, although its server may hang.
+		ctx, cancel := context.WithTimeout(ctx, followerAsksWithin)
+		defer cancel()
+		return pgserver.IsCode(c.server.Knock(ctx), cannotConnectNow)
+	}
+	err := c.server.Knock(ctx)
+	if err != nil && ctx.Err() == nil && !pgserver.IsCode(err, cannotConnectNow) {
+		// The server may be hanging. Give up leadership now instead of waiting until
+		// all connections to it have ended.
+		c.shards.GiveWay(why)
+	}
+	return pgserver.IsCode(err, cannotConnectNow)
 }
 
 // lastCommits returns when a leader's server that is shutting down has made its last
 // commit, and all its commits are effective. Their clients are gone, but nothing has to
-// be undone when the server is back. why ended the rest of the session.
-func (c *connection) lastCommits(ctx context.Context, why error) {
-	leads := func() bool {
-		return slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return s.Writable() })
-	}
-	c.mu.Lock()
-	led := leads()
-	c.mu.Unlock()
-	if !led {
-		return
-	}
-	switch err := c.server.Knock(ctx); {
-	case err == nil || ctx.Err() != nil:
-		return
-	case !pgserver.IsCode(err, cannotConnectNow):
-		// The server may be hanging. Give up leadership now instead of waiting until
-		// all connections to it have ended.
-		c.shards.GiveWay(why)
-		return
-	}
+// be undone when the server is back.
+func (c *connection) lastCommits(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lastCommitsWithin)
 	defer cancel()
 	tick := time.NewTicker(quietFor / 5)
@@ -100,7 +133,7 @@ func (c *connection) lastCommits(ctx context.Context, why error) {
 			c.mu.Lock()
 			quiet := now.Sub(begun) > quietFor && now.Sub(c.ledger.LastCommit) > quietFor &&
 				!slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return s.Unresolved() > 0 })
-			led := leads()
+			led := c.takesWrites()
 			c.mu.Unlock()
 			if quiet || !led {
 				return

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
@@ -208,4 +210,35 @@ func TestLogIsCut(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// TestLogOfAShardIsCut has a region miss more of a secondary shard's log than the others keep, and nothing of main's.
+func TestLogOfAShardIsCut(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3, Settings: map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "2MiB", "log.max_bytes": "5MiB"}})
+	leader := c.Leader()
+	c.Exec(leader, "CREATE SCHEMA eu", "CREATE TABLE eu.t (v text)")
+	c.ctl("shard", "create", "eu", "--schema", "eu", "--leader", leader)
+	c.AwaitEqual()
+	away := c.other(leader)
+	reader := c.Connect(away)
+	must(t, reader, asOperator, "CREATE TEMP TABLE report (n int)")
+	was, had := c.replica(away).Incarnation, c.logsOf("eu")[leader].Chosen
+	c.KillNow(away, sandbox.Sidecar)
+	reader.Close(t.Context()) // Its last commit waits, and must not hold up the new copy.
+	c.Exec(leader, slices.Repeat([]string{"INSERT INTO eu.t SELECT repeat(md5(random()::text), 80) FROM generate_series(1, 100)"}, 40)...)
+	c.Eventually(2*time.Minute, "the shard's log is cut past "+away, func(context.Context) error {
+		c.Exec(leader, "CHECKPOINT")
+		logs := c.logsOf("eu")
+		for _, region := range c.Others(away) {
+			if logs[region].Base <= had+1 {
+				return fmt.Errorf("that of %s begins after slot %d", region, logs[region].Base)
+			}
+		}
+		return nil
+	})
+	c.AllowCopy(away)
+	c.StartAgain(away)
+	c.replaced(away, was, "region too far behind")
+	c.HandOverShard("eu", away)
 }

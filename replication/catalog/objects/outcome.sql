@@ -174,10 +174,11 @@ BEGIN
         RETURN 'never'; -- no gate opens on a server that was restored
     END IF;
     -- Nor does the sidecar confirm anything there. What it has confirmed is effective, or changed
-    -- nothing replicated.
+    -- nothing replicated. A stream without a replication slot only lets sessions end.
     written := pg_current_wal_insert_lsn();
     FOR attempt IN 1..50 LOOP
-        IF (SELECT bool_or(r.flush_lsn >= written) FROM pg_stat_replication r WHERE r.application_name LIKE 'quorate%' AND r.sync_state = 'sync') THEN
+        IF (SELECT bool_or(r.flush_lsn >= written) FROM pg_stat_replication r WHERE r.application_name LIKE 'quorate%' AND r.sync_state = 'sync'
+              AND r.pid IN (SELECT s.active_pid FROM pg_get_replication_slots() s)) THEN
             RETURN CASE became WHEN 'committed' THEN 'committed' ELSE 'never' END;
         END IF;
         PERFORM pg_sleep(0.02);
