@@ -235,7 +235,7 @@ func (c *connection) applyGlobalsAgain(ctx context.Context) error {
 		c.log.Warn("cannot apply the leader's roles and settings, retrying", "err", err)
 		return nil
 	}
-	c.region.rolesAreSetBack()
+	c.rolesAreSetBack()
 	return nil
 }
 

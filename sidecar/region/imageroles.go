@@ -12,8 +12,9 @@ import (
 // An image brings its roles to the server before it is complete, and they are set back if the load is given up.
 // An entry at which replay has stopped must not take one of them meanwhile. See decision 0223.
 
-// setBackWithin limits how long replay waits for the roles after a restart. They cannot be set back if roles.json is lost.
-const setBackWithin = 30 * time.Second
+// setBackWithin limits how long replay waits for the roles after a restart, before it reports a stop. They cannot be
+// set back if roles.json is lost.
+const setBackWithin = 10 * time.Second
 
 // spareImageRoles keeps the roles of an image from being set back, until end is called. They are newer than
 // those of replay, and the new database needs them. Afterwards the last state is applied once more, because the
@@ -25,13 +26,26 @@ func (r *Region) spareImageRoles() (end func()) {
 	}
 }
 
-// rolesAreSetBack lets replay go on after the last state was applied once more, unless a load has run meanwhile.
-func (r *Region) rolesAreSetBack() {
-	r.mu.Update(func() {
-		if !r.carried.loading && !r.carried.refused {
-			r.main.SetImageRoles(false)
+// rolesAreSetBack lets replay go on after the last state was applied once more, unless a load has run meanwhile, or
+// one of its roles could not be dropped.
+func (c *connection) rolesAreSetBack() {
+	brought, unreadable := c.region.seeder(c.server, c.member).BroughtRoles()
+	c.mu.Update(func() {
+		carried := &c.region.carried
+		stays := len(carried.problems) > 0 && (unreadable != nil || carried.hasBeyondLeader(brought))
+		if !carried.loading && !carried.refused && !stays {
+			c.main.SetImageRoles(false)
 		}
 	})
+}
+
+// hasBeyondLeader reports whether the server may have one of some roles although the last state lacks it.
+func (c *carriedGlobals) hasBeyondLeader(roles []string) bool {
+	if c.applied == nil {
+		return true
+	}
+	leaders, _ := c.applied.State.Names()
+	return slices.ContainsFunc(roles, func(role string) bool { return !slices.Contains(leaders, role) })
 }
 
 // awaitSetBack waits until the roles are set back, if replay had stopped behind the slot applied and the sidecar has
@@ -59,6 +73,6 @@ func (c *connection) awaitSetBack(ctx context.Context, applied paxosgroup.Slot) 
 	limited, cancel := context.WithTimeout(ctx, setBackWithin)
 	defer cancel()
 	if c.mu.Await(limited, func() bool { return !c.main.Halt().ImageRoles }) != nil && ctx.Err() == nil {
-		c.log.Warn("cannot set back the roles of an interrupted load: if replay resumes by itself, run paxosctl verify")
+		c.mu.Update(c.main.StopForImageRoles)
 	}
 }

@@ -35,8 +35,14 @@ type Halt struct {
 	ImageRoles  bool  // a load may have brought roles since the stop, and they are not set back yet
 }
 
-// missingRole returns err if it says that a role does not exist, and otherwise nil.
+// errImageRoles stands for the refusal of an entry whose reason a restart has lost.
+var errImageRoles = &pgconn.PgError{Severity: "ERROR", Code: "55000", Message: "the server has roles of an interrupted load that cannot be set back, so the region needs a new copy"}
+
+// missingRole returns err if it says that a role does not or should not exist, and otherwise nil.
 func missingRole(err error) error {
+	if errors.Is(err, errImageRoles) {
+		return err
+	}
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42704" && (pg.Routine == "get_role_oid" || pg.Routine == "regrolein") {
 		return err
 	}
@@ -119,7 +125,7 @@ func (s *Shard) stopAt(err error, slot paxosgroup.Slot) {
 	}
 	s.mu.Update(func() {
 		if !same {
-			s.role.halt = Halt{Tries: 1, Refused: replaystop.Refused(err)}
+			s.role.halt = Halt{Tries: 1, Refused: replaystop.Refused(err), ImageRoles: s.role.halt.ImageRoles}
 		}
 		s.role.halt.Stop, s.role.halt.missingRole = &now, missingRole(err)
 		if s.role.halt.Refused {
@@ -221,6 +227,9 @@ func (set *Set) SetAid(aid string, loading bool) {
 
 // SetImageRoles records whether the server may have roles that an image has brought. The caller holds mu.
 func (s *Shard) SetImageRoles(present bool) { s.role.halt.ImageRoles = present }
+
+// StopForImageRoles has replay refuse its next entry for as long as the server may have such roles. The caller holds mu.
+func (s *Shard) StopForImageRoles() { s.role.halt.missingRole = errImageRoles }
 
 var errGoesOn = errors.New("replay is not stopped in this region: see paxosctl status")
 

@@ -65,13 +65,13 @@ func TestStoppedRowTakesNoRoleOfAnImage(t *testing.T) {
 	}
 }
 
-// The roles of an image stay in the server if the sidecar is killed during the load. Replay must not take one when it starts
-// again. Once they are set back after a failed load, it tries its entry again.
-func TestStoppedRowAfterInterruptedLoad(t *testing.T) {
-	t.Parallel()
-	c := Start(t, Options{Regions: 3})
-	leader := c.Leader()
-	follower, other := c.others(leader)[0], c.others(leader)[1]
+// killDuringLoad stops a follower's replay for a missing role, and kills its sidecar when a load has brought that role.
+// Every load fails until the index obstacle is dropped. The other follower's server is down.
+func killDuringLoad(t *testing.T) (c *Cluster, leader, follower, other string) {
+	t.Helper()
+	c = Start(t, Options{Regions: 3})
+	leader = c.Leader()
+	follower, other = c.others(leader)[0], c.others(leader)[1]
 	c.Exec(leader, "CREATE ROLE clerk", "CREATE TABLE duty (id int PRIMARY KEY, who regrole)",
 		`CREATE FUNCTION fails_in_seed(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
 			'BEGIN IF current_database() ~ ''seed'' THEN PERFORM pg_sleep(2); RAISE ''no load''; END IF; RETURN $1; END'`,
@@ -83,6 +83,32 @@ func TestStoppedRowAfterInterruptedLoad(t *testing.T) {
 	must(t, c.Connect(leader), "ALTER ROLE clerk RENAME TO teller; INSERT INTO duty VALUES (1, 'teller')")
 	c.awaitAnswer(t, follower, "SELECT to_regrole('teller')::text", "teller")
 	c.KillNow(follower, sandbox.Sidecar)
+	return c, leader, follower, other
+}
+
+// Without roles.json the roles of an interrupted load cannot be set back, so replay stays stopped until an image is complete.
+func TestStoppedRowWhereRolesStay(t *testing.T) {
+	t.Parallel()
+	c, leader, follower, other := killDuringLoad(t)
+	if err := os.Remove(filepath.Join(c.Region(follower).DataDirs["sidecar"], "roles.json")); err != nil {
+		t.Fatal(err)
+	}
+	c.Exec(leader, "DROP INDEX obstacle")
+	const database = "SELECT oid FROM pg_database WHERE datname = current_database()"
+	before := query[uint32](c, follower, database)
+	c.StartAgain(follower)
+	c.StartAgain(other)
+	c.AwaitEqual()
+	if query[uint32](c, follower, database) == before {
+		t.Errorf("%s went on with a role of the interrupted load", follower)
+	}
+}
+
+// The roles of an image stay in the server if the sidecar is killed during the load. Replay must not take one when it starts
+// again. Once they are set back after a failed load, it tries its entry again.
+func TestStoppedRowAfterInterruptedLoad(t *testing.T) {
+	t.Parallel()
+	c, leader, follower, other := killDuringLoad(t)
 	c.StartAgain(follower)
 	c.awaitHealthText(follower, "re-seeding failed", true)
 
