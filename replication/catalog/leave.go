@@ -44,18 +44,7 @@ func MarkLeft(ctx context.Context, conn *pgx.Conn) error {
 	if err := alterDatabases(ctx, conn, append(further, conn.Config().Database), "SET "+readOnlyDefault+" = on", "SET "+leftSetting+" = on"); err != nil {
 		return fmt.Errorf("make the database read-only: %w", err)
 	}
-	const waits = "a.wait_event = 'SyncRep'"
-	var databases []string
-	err = conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT a.datname::text FROM pg_stat_activity a WHERE a.backend_type = 'client backend' AND "+waits+")").Scan(&databases)
-	for _, database := range databases {
-		if err == nil {
-			_, err = endSessions(ctx, conn, database, "a.backend_type = 'client backend' AND "+waits)
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("end the sessions that wait in COMMIT: %w", err)
-	}
-	return nil
+	return EndWaiting(ctx, conn)
 }
 
 // ClearLeft undoes MarkLeft for new sessions.

@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -26,9 +27,10 @@ const serversOwn = `'walsender', 'autovacuum worker', 'parallel worker', 'slotsy
 const cron = `'pg_cron launcher'`
 
 // candidates begins a query for the sessions of database $1 that are not the sidecar's. A condition
-// follows. waits: for synchronous replication, with a commit that others must not see yet.
+// follows. waits: for synchronous replication, with a commit that others must not see yet. parting: if the
+// session has its signal, it only waits to drop its temporary objects.
 const candidates = `
-		SELECT a.pid, a.backend_start, a.backend_type, a.wait_event IS NOT DISTINCT FROM 'SyncRep' AS commits,
+		SELECT a.pid, a.backend_start, a.backend_type, ` + dropsTemporary + ` OR ` + blockedInTemporary + ` AS parting,
 		       a.wait_event IS NOT DISTINCT FROM 'SyncRep' AND NOT ` + dropsTemporary + ` AS waits
 		  FROM pg_stat_activity a
 		 WHERE a.datname = $1 AND a.pid <> pg_backend_pid()
@@ -53,7 +55,7 @@ func endSessions(ctx context.Context, conn *pgx.Conn, database, which string, st
 	query := `WITH chosen AS (` + candidates + which + `),
 		everybody AS (` + candidates + `EXISTS (SELECT FROM chosen c WHERE c.waits)),
 		to_end AS (SELECT * FROM (SELECT * FROM chosen UNION SELECT * FROM everybody) t
-			WHERE t.waits OR NOT t.commits OR (` + pgsession.Name + ` = ANY ($2::text[])) IS NOT TRUE)` + signalEach + `
+			WHERE NOT t.parting OR (` + pgsession.Name + ` = ANY ($2::text[])) IS NOT TRUE)` + signalEach + `
 		  FROM to_end t, ` + nameOfEach + ` WHERE NOT t.waits OR NOT EXISTS (SELECT FROM to_end o WHERE NOT o.waits)`
 	ended := map[string]bool{}
 	for begun := time.Now(); ; {
@@ -89,7 +91,7 @@ var ErrReleased = errors.New("a background worker that waited in COMMIT had to b
 // new connections. A client must never be released, however late its session notices that it
 // was terminated: its COMMIT could return, and the other regions lack it.
 func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error {
-	const left = "SELECT coalesce(bool_and(commits AND (NOT waits OR backend_type <> 'client backend')), false) FROM (" + candidates + everyClient + ") c"
+	const left = "SELECT coalesce(bool_and(waits AND backend_type <> 'client backend'), false) FROM (" + candidates + everyClient + ") c WHERE NOT parting"
 	var names string
 	var waiting, starting bool
 	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+entering+")", database).Scan(&starting); err != nil || starting {
@@ -114,6 +116,22 @@ func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error 
 		failed = reload(again, conn)
 	}
 	return errors.Join(ErrReleased, err, failed)
+}
+
+// EndWaiting terminates the clients of all databases whose COMMIT waits, after the other sessions of those databases.
+func EndWaiting(ctx context.Context, conn *pgx.Conn) error {
+	const waits = "a.wait_event = 'SyncRep'"
+	var databases []string
+	err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT a.datname::text FROM pg_stat_activity a WHERE a.backend_type = 'client backend' AND "+waits+")").Scan(&databases)
+	for _, database := range databases {
+		if err == nil {
+			_, err = endSessions(ctx, conn, database, "a.backend_type = 'client backend' AND "+waits)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("end the sessions that wait in COMMIT: %w", err)
+	}
+	return nil
 }
 
 // SignalAll terminates all sessions of a database to which conn is not connected, those of

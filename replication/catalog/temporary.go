@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -23,18 +24,31 @@ const dropsTemporary = `(a.wait_event IS NOT DISTINCT FROM 'SyncRep' AND a.pid I
 	GROUP BY o.pid HAVING bool_or(o.classid = 'pg_namespace'::regclass AND o.exclusive)
 		AND bool_or(o.database = 0 OR o.relation >= 16384 AND NOT o.exclusive) IS NOT TRUE))`
 
-// OnlyTemporaryDropsWait selects whether there are such sessions, while no other one waits in COMMIT or is about to.
-const OnlyTemporaryDropsWait = `SELECT coalesce(bool_and(` + dropsTemporary + `), false) FROM pg_stat_activity a
+// blockedInTemporary is such a condition too: the session has locked a schema, and waits for a further lock. If it is
+// exiting, no signal ends that wait either, and the holder may be a commit that waits.
+const blockedInTemporary = `(a.wait_event_type IS NOT DISTINCT FROM 'Lock' AND a.pid IN (SELECT l.pid FROM pg_locks l
+	WHERE l.locktype = 'object' AND l.classid = 'pg_namespace'::regclass AND l.mode = 'AccessExclusiveLock' AND l.granted AND l.pid IS NOT NULL))`
+
+// TemporaryDropsWait reports whether a session of any database waits in a commit that has only emptied its temporary schema.
+func TemporaryDropsWait(ctx context.Context, conn *pgx.Conn) (some bool, err error) {
+	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity a WHERE "+dropsTemporary+")").Scan(&some); err != nil {
+		return false, fmt.Errorf("look for sessions that drop their temporary objects: %w", err)
+	}
+	return some, nil
+}
+
+// onlyTemporaryDropsWait selects whether there are such sessions, while no other one waits in COMMIT or is about to.
+const onlyTemporaryDropsWait = `SELECT coalesce(bool_and(` + dropsTemporary + `), false) FROM pg_stat_activity a
 	WHERE a.wait_event = 'SyncRep' OR a.pid IN (SELECT u.pid FROM (` + undecided + `) u)`
 
-// ReleaseTemporaryDrops lets these sessions end if OnlyTemporaryDropsWait, and reports whether it has tried that. Call it
-// again to see whether any is left.
+// ReleaseTemporaryDrops lets these sessions end unless another commit waits, and reports whether it has tried that.
+// Call it again to see whether any is left.
 //
 // standby is an idle replication connection to a database. It has the name of the synchronous standby and sees all
 // sessions, and no stream of that name runs. It confirms as a physical standby, so that no replication slot moves.
 func ReleaseTemporaryDrops(ctx context.Context, standby *pgconn.PgConn) (tried bool, err error) {
 	// The position comes first: whoever has committed up to there is seen by the second query.
-	results, err := standby.Exec(ctx, "SELECT pg_current_wal_flush_lsn(); "+OnlyTemporaryDropsWait).ReadAll()
+	results, err := standby.Exec(ctx, "SELECT pg_current_wal_flush_lsn(); "+onlyTemporaryDropsWait).ReadAll()
 	if err != nil {
 		return false, fmt.Errorf("look for sessions that drop their temporary objects: %w", err)
 	}

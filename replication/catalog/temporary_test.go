@@ -71,3 +71,25 @@ func TestTemporaryDrops(t *testing.T) {
 		t.Errorf("the replication slot was at %q, and is at %q", confirmed, now)
 	}
 }
+
+// A commit that waits is terminated last. It holds a lock that a reader needs to drop its temporary view.
+func TestTemporaryDropBehindWaitingCommit(t *testing.T) {
+	t.Parallel()
+	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "quorate", "synchronous_commit": "local"})
+	own, reader := leader(t, server, "app")
+	postgrestest.Exec(t, reader, "SET synchronous_commit = local", "CREATE TABLE t (id int PRIMARY KEY)", "CREATE TEMP VIEW shown AS TABLE t")
+	writer, outcome := postgrestest.Connect(t, server, "app"), make(chan error, 1)
+	go func() {
+		_, err := writer.Exec(t.Context(), "SET synchronous_commit = on; DROP TABLE t CASCADE")
+		outcome <- err
+	}()
+	eventually.True(t, time.Minute, "the commit waits", func() bool {
+		return query[bool](t, own, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')")
+	})
+	if _, err := catalog.TerminateClients(ctx(t), own, "app"); err != nil {
+		t.Fatal(err)
+	}
+	if <-outcome == nil {
+		t.Error("the commit was acknowledged")
+	}
+}

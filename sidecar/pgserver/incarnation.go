@@ -117,9 +117,7 @@ func (db *Server) RenewSlot(ctx context.Context, conn *pgx.Conn, st State) (why,
 	if err := db.DropOwnSlots(ctx); err != nil {
 		return why, err
 	}
-	if err := db.endStranded(ctx); err != nil {
-		return why, err
-	}
+	defer db.WatchStranded(ctx)()
 	return why, createSlot(ctx, conn, InstanceName(st.Incarnation), SetUpPatience)
 }
 

@@ -17,7 +17,7 @@ import (
 // getting its replication slot.
 func TestStrandedCommits(t *testing.T) {
 	ctx := t.Context()
-	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "nobody", "wal_level": "logical"})
+	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "quorate", "wal_level": "logical"})
 	admin := postgrestest.Connect(t, server, "postgres")
 	postgrestest.Exec(t, admin, "SET synchronous_commit = local", "CREATE DATABASE app")
 	db, err := New(Config{Postgres: config.Postgres{DSN: server.DSN("app"), ApplicationName: "quorate"}, Shard: "main", Logger: slog.New(slog.DiscardHandler)})
@@ -66,8 +66,15 @@ func TestStrandedCommits(t *testing.T) {
 		t.Errorf("a test commit has cost a reader its session: %v", err)
 	}
 
+	// The reader's last commit must be released, and that of a local database must not return with it.
+	postgrestest.Exec(t, reader, "BEGIN; SET LOCAL synchronous_commit = local; CREATE TEMP TABLE report (); COMMIT")
+	postgrestest.Exec(t, admin, "CREATE DATABASE beside")
+	local := strand(postgrestest.Connect(t, server, "beside"), "CREATE ROLE unconfirmed")
 	ended = strand(writer, "CREATE TABLE unconfirmed ()")
 	seed("after_client")
+	if err := <-local; err == nil {
+		t.Error("a COMMIT in a local database returned success")
+	}
 	if err := <-ended; err == nil {
 		t.Error("a COMMIT that nothing confirmed returned success")
 	}

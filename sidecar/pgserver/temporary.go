@@ -21,14 +21,18 @@ const (
 )
 
 // releaseTemporaryDrops lets sessions end that wait only because they have dropped their temporary objects. The caller
-// knows that no stream runs.
+// knows that no stream runs. Other commits that wait would return with them, so their sessions are terminated first.
 func (db *Server) releaseTemporaryDrops(ctx context.Context, conn *pgx.Conn) error {
-	var some bool
-	if err := conn.QueryRow(ctx, catalog.OnlyTemporaryDropsWait).Scan(&some); err != nil || !some {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, CheckWithin)
 	defer cancel()
+	some, err := catalog.TemporaryDropsWait(ctx, conn)
+	if err != nil || !some {
+		return err
+	}
+	db.log.Info("ending the sessions that wait in COMMIT, so that those with temporary objects can exit")
+	if err := catalog.EndWaiting(ctx, conn); err != nil {
+		return err
+	}
 	cfg := db.base.Config.Copy()
 	cfg.Database = maintenanceDatabase
 	cfg.RuntimeParams["replication"], cfg.RuntimeParams["application_name"] = "database", db.app
