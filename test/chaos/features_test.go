@@ -43,13 +43,14 @@ const (
 	withSmallDisks       feature = "small-disks"
 	withDatabases        feature = "databases"
 	withDatabaseCommands feature = "database-commands"
+	withTemporaryTables  feature = "temporary-tables"
 )
 
 // everyFeature has them all. README.md describes each.
 var everyFeature = features{
 	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,
-	withComparison, withKeptSessions, withSmallDisks, withDatabases, withDatabaseCommands,
+	withComparison, withKeptSessions, withSmallDisks, withDatabases, withDatabaseCommands, withTemporaryTables,
 }
 
 // features are those that are switched on.

@@ -307,6 +307,11 @@ func (r *run) start(seed uint64) *load {
 			s.joinEarly(ctx, l, seed+uint64(i))
 		}
 	}
+	if r.features.has(withTemporaryTables) {
+		for _, region := range r.Names {
+			l.waiting.Go(func() { r.keepTemporaryTable(ctx, region) })
+		}
+	}
 	return l
 }
 

@@ -240,4 +240,10 @@ var mutantsOfDifferences = []mutant{
 		edits:  []edit{{"snapshot/undumped.go", "\tif len(relations) == 0 {\n", "\tif ON || len(relations) == 0 {\n"}},
 		tests:  []string{"snapshot TestCopyIsCalledEqual"},
 	},
+	{
+		name:   "replay takes a role of an image",
+		breaks: "a stopped entry is tried again while the server has the roles of a load that was given up",
+		edits:  []edit{{"sidecar/shard/replayer.go", "\tif halt.ImageRoles && halt.missingRole != nil {", "\tif !ON && halt.ImageRoles && halt.missingRole != nil {"}},
+		tests:  []string{"test/cluster TestStoppedRowWhereRolesStay"},
+	},
 }

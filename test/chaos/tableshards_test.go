@@ -273,4 +273,10 @@ var mutantsOfShards = []mutant{
 		faults: "move unseen",
 		shards: 2,
 	},
+	{
+		name:   "only main can be too far behind",
+		breaks: "a region waits for ever for truncated entries of another shard",
+		edits:  []edit{{"sidecar/region/incarnations.go", "\t\t\tif s.Group().NeedsSnapshot() {", "\t\t\tif (!ON || s.IsMain()) && s.Group().NeedsSnapshot() {"}},
+		tests:  []string{"test/cluster TestLogOfAShardIsCut"},
+	},
 }
