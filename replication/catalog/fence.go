@@ -47,7 +47,8 @@ func ReadFence(ctx context.Context, conn *pgx.Conn, shard string) (FenceState, e
 
 // OpenFence allows this server's sessions to write to the shard, from their next
 // snapshot on. It returns ErrStaleBallot if a newer ballot has changed the fence. If
-// this ballot has opened it already, nothing happens.
+// this ballot has opened it already, nothing happens. After an error the fence is as it
+// was, or conn is closed.
 //
 // Do not call OpenFence and CloseFence for the same ballot at the same time. If the
 // fence is open for an older ballot, OpenFence terminates sessions that block the lock
@@ -67,7 +68,7 @@ func openFence(ctx context.Context, conn *pgx.Conn, statement, shard string, cou
 		case err == nil && !moved:
 			return fail(ErrStaleBallot)
 		case err == nil:
-			if _, err := conn.PgConn().Exec(ctx, "SET TRANSACTION READ WRITE; SELECT quorate.note_opened()").ReadAll(); err != nil {
+			if err := noteOpened(ctx, conn); err != nil {
 				return fail(err)
 			}
 			return nil
@@ -78,6 +79,20 @@ func openFence(ctx context.Context, conn *pgx.Conn, statement, shard string, cou
 			return fail(err)
 		}
 	}
+}
+
+// noteOpenedWithin bounds noteOpened, which ctx does not.
+const noteOpenedWithin = 5 * time.Second
+
+// noteOpened completes an opening, also if ctx has ended: clients write already. If it fails, it closes conn.
+func noteOpened(ctx context.Context, conn *pgx.Conn) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteOpenedWithin)
+	defer cancel()
+	_, err := conn.PgConn().Exec(ctx, "SET TRANSACTION READ WRITE; SELECT quorate.note_opened()").ReadAll()
+	if err != nil {
+		conn.Close(ctx)
+	}
+	return err
 }
 
 // movement returns the statement that opens or closes a fence; it returns a row if it

@@ -50,6 +50,15 @@ var mutantsOfOneLog = []mutant{
 		scenario: "promoted_while_behind",
 	},
 	{
+		name:   "an open fence counts as closed",
+		breaks: "a region that loses its term just after the fence has opened takes its own commits for divergent",
+		edits: []edit{
+			{"replication/catalog/fence.go", "\t\t\tif err := noteOpened(ctx, conn); err != nil {\n",
+				"\t\t\tif ON && tick.Sleep(ctx, time.Millisecond) != nil {\n\t\t\t\treturn fail(ctx.Err())\n\t\t\t}\n\t\t\tif err := noteOpened(ctx, conn); err != nil {\n"},
+		},
+		tests: []string{"replication/catalog TestInterruptedOpening"},
+	},
+	{
 		name:   "skip the origin check",
 		breaks: "capture proposes transactions that replay wrote as if this region had committed them",
 		edits: []edit{
