@@ -181,7 +181,7 @@ func (c *lossyConversation) step(r generatedRequest) bool {
 	}
 	failed := slices.Contains(got, "E 40001")
 	switch {
-	case failed && c.safe, c.doomed && c.safe:
+	case failed && c.safe, c.doomed && c.safe, lost && c.safe && was == 'T' && r.sql == "ROLLBACK" && passes <= 0:
 		c.failf("a session that has chosen safe goes on without its transaction")
 	case c.doomed && !failed && r.sql != "ROLLBACK" && r.sql != "only prepared":
 		c.failf("a request succeeds in a lost transaction")

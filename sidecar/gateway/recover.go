@@ -260,7 +260,7 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 	s.mu.Unlock()
 	reported, err := now.Restore(next, knows)
 	// A request is not sent again beside deferred statements.
-	loses := r.plan.Doomed || tracker.TellsLoss(answer) || r.plan.Action == tracker.Resend && len(now.Deferred) > 0
+	loses := r.plan.Doomed || r.plan.Unconfirmed || tracker.TellsLoss(answer) || r.plan.Action == tracker.Resend && len(now.Deferred) > 0
 	if err == nil {
 		err = r.honourChoice(next, loses)
 	}

@@ -68,7 +68,7 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, err error) 
 	}
 	trusted := former == "" && !survey.Weakens(calls) // else the log may have a transaction without the tag
 	switch action := r.plan.Action; {
-	case action == tracker.Succeed, action == tracker.Deliver:
+	case action == tracker.Succeed && !r.plan.Unconfirmed, action == tracker.Deliver:
 		answer = s.track.Conclude(r.plan)
 	case action == tracker.Continue && r.plan.Doomed, action != tracker.Continue && trusted:
 		s.track.Conclude(r.plan)

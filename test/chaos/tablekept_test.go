@@ -134,4 +134,10 @@ var mutantsOfKeptSessions = []mutant{
 		edits:  []edit{{"sidecar/gateway/proxy.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"}},
 		tests:  []string{"sidecar/gateway TestRequestsThatAreGivenUp/a_fresh_read"},
 	},
+	{
+		name:   "the next leader answers a ROLLBACK",
+		breaks: "a transaction that has read a lost early commit ends without an error",
+		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "Unconfirmed: t.status == inBlock", "Unconfirmed: !ON && t.status == inBlock"}},
+		tests:  []string{"test/cluster TestRollbackAfterReadingALostCommit"},
+	},
 }

@@ -56,6 +56,9 @@ type Plan struct {
 	Doomed bool
 	// Committed says that the open request was one transaction, and that the log has it.
 	Committed bool
+	// Unconfirmed says that the open request is the ROLLBACK of a transaction which may have read early commits that
+	// are lost. Its success would vouch for those results, so the transaction counts as lost.
+	Unconfirmed bool
 	// Absent says that the log has no transaction of the open requests.
 	Absent bool
 	// Rest has the messages of that answer which the client lacks, for Deliver.
@@ -131,7 +134,7 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 	case !plainEnd:
 		return Plan{Absent: !inner, Reason: "its request ends a transaction and does more"}
 	case only == sqltext.Rollback:
-		return Plan{Action: Succeed}
+		return Plan{Action: Succeed, Unconfirmed: t.status == inBlock}
 	}
 	return Plan{Action: Fail}
 }
