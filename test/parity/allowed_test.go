@@ -43,7 +43,8 @@ var allowed = []allowance{
 		return d.layout == shared && d.fails("55000", `is half detached`)
 	}},
 	{"Schema changes under SERIALIZABLE", "`40001`", func(d *difference) bool {
-		return d.isolation == "serializable" && (d.session.overtaken || d.session.has(schemaChange)) && d.fails("40001", `read/write dependencies`)
+		fails := (d.session.overtaken || d.session.has(schemaChange)) && d.fails("40001", `read/write dependencies`)
+		return d.isolation == "serializable" && (fails || d.otherCancelled)
 	}},
 	{"A new primary key or a renamed schema, with an old snapshot", "`40001`", func(d *difference) bool {
 		return d.layout == shared && d.isolation != "read committed" && d.fails("40001", `(?s)concurrent (update|delete).*quorate\.(identified|await_writers)\(`)
@@ -70,6 +71,25 @@ func (d *difference) meetsGrant(command *regexp.Regexp, blockers []int) bool {
 		return own.MatchString(d.session.last()) && slices.ContainsFunc(blockers, func(n int) bool { return d.sessions[n].has(other) })
 	}
 	return beside(command, grant) || beside(grant, command)
+}
+
+// cancelsAnother reports whether only PostgreSQL has cancelled the statement for its dependencies, and Quorate has cancelled
+// another session's schema change instead. That shows only at the other session's COMMIT, so it sends that.
+func (d *difference) cancelsAnother() bool {
+	cancelled := func(o outcome) bool {
+		return o.result == "40001" && strings.Contains(o.err.Message, "read/write dependencies")
+	}
+	if !cancelled(d.plain) || d.quorate.err != nil || d.quorate.waits() {
+		return false
+	}
+	server := d.world.quorate
+	for n, c := range server.clients {
+		open := d.sessions[n] != d.session && c.ended == nil && c.conn.TxStatus() == 'T'
+		if open && d.sessions[n].has(schemaChange) && cancelled(c.run(server.t, "SET LOCAL lock_timeout = '1s'; COMMIT")) {
+			return true
+		}
+	}
+	return false
 }
 
 func (d *difference) besideConcurrentCommand() bool {

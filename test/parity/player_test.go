@@ -39,6 +39,7 @@ type difference struct {
 	session        *session
 	plain, quorate outcome
 	clue           string // This says where in Quorate's SQL the cause may lie.
+	otherCancelled bool   // See cancelsAnother.
 }
 
 func (d *difference) String() string {
@@ -144,7 +145,9 @@ func (p *player) compare(n int) (waiting []int, _ *difference) {
 		}
 		cancelled := s.yields && o.result == "57014"
 		if o.result != plain[m].result || o.err != nil && !cancelled && p.layout.isIndependent() {
-			return nil, &difference{p, s, plain[m], o, p.quorate.clue(m, o)}
+			d := &difference{player: p, session: s, plain: plain[m], quorate: o, clue: p.quorate.clue(m, o)}
+			d.otherCancelled = d.cancelsAnother()
+			return nil, d
 		}
 		if !o.waits() && concurrentCommand.MatchString(s.last()) {
 			for _, other := range p.sessions {
