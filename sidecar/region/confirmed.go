@@ -61,7 +61,8 @@ func (r Routes) Unconfirmed(xids []uint64) bool {
 }
 
 // notUndone returns an error if commits of a process may have been undone, in a term that was over before
-// the gateway asked. A repair ends every session first, so it is enough that the process still runs.
+// the gateway asked. A repair ends every session first, so it is enough that the process still runs. One that
+// drops its temporary objects exits at the first confirmation after the repair, which precedes this one.
 func notUndone(ctx context.Context, conn *pgx.Conn, process uint32) error {
 	if process == 0 {
 		return nil // an older gateway does not name it

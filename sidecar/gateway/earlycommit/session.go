@@ -225,7 +225,8 @@ func (s *session) locate(ctx context.Context, r *round) error {
 			older = append(older, w.process)
 		}
 	}
-	// A repair and a crash end every session, so one that still runs has seen nothing that was undone.
+	// A repair and a crash end every session, so one that still runs has seen nothing that was undone. Only a process that
+	// drops its temporary objects outlasts a repair, and its Waiter is Discarded.
 	if len(older) > 0 {
 		const gone = "SELECT ARRAY(SELECT p FROM unnest($1::int[]) p WHERE NOT EXISTS (SELECT FROM pg_stat_get_activity(p)))"
 		if err := s.conn.QueryRow(ctx, gone, older).Scan(&r.gone); err != nil {

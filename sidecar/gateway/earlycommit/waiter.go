@@ -74,7 +74,7 @@ func (w *Waiter) awaitRound(ctx context.Context) error {
 	for late := errTimeout; ; {
 		select {
 		case <-r.done:
-			if r.err != nil || slices.Contains(r.gone, w.process) {
+			if r.err != nil || slices.Contains(r.gone, w.process) || w.Discarded() {
 				return errLost
 			}
 			w.clean = r.epoch
