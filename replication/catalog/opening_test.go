@@ -9,7 +9,7 @@ import (
 	"quorate/replication/catalog"
 )
 
-// endsAtLook is a context that is cancelled when it is looked at for the nth time.
+// endsAtLook is a context that is cancelled at the nth call of Done.
 type endsAtLook struct {
 	context.Context
 	cancel context.CancelFunc

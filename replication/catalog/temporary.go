@@ -47,7 +47,7 @@ const onlyTemporaryDropsWait = `SELECT coalesce(bool_and(` + dropsTemporary + `)
 // standby is an idle replication connection to a database. It has the name of the synchronous standby and sees all
 // sessions, and no stream of that name runs. It confirms as a physical standby, so that no replication slot moves.
 func ReleaseTemporaryDrops(ctx context.Context, standby *pgconn.PgConn) (tried bool, err error) {
-	// The position comes first: whoever has committed up to there is seen by the second query.
+	// The position comes first, so the second query sees every session that has committed up to there.
 	results, err := standby.Exec(ctx, "SELECT pg_current_wal_flush_lsn(); "+onlyTemporaryDropsWait).ReadAll()
 	if err != nil {
 		return false, fmt.Errorf("look for sessions that drop their temporary objects: %w", err)

@@ -136,9 +136,8 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 		return endOf(ctx, err)
 	}
 	c.mu.Lock()
-	if applied := c.region.carried.applied; applied != nil && c.cfg.ReplicateRoles {
-		leaders, _ := applied.State.Names()
-		f.refused = slices.ContainsFunc(recorded, func(role string) bool { return !slices.Contains(leaders, role) })
+	if c.region.carried.applied != nil && c.cfg.ReplicateRoles {
+		f.refused = c.region.carried.hasBeyondLeader(recorded)
 	}
 	c.mu.Unlock()
 	for {

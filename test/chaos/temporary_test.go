@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// keepTemporaryTable keeps a session with a temporary table in a region until ctx ends. Whoever ends that session
-// makes it commit once more, and the region must come back all the same.
+// keepTemporaryTable keeps a session with a temporary table in a region until ctx ends. That session commits
+// once more when it is terminated, and the region must come back all the same.
 func (r *run) keepTemporaryTable(ctx context.Context, region string) {
 	for c := (&client{run: r, region: region}); ctx.Err() == nil; sleep(ctx, time.Second) {
 		conn, err := c.connectToMember(ctx)
