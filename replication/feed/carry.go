@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -207,10 +206,7 @@ func (c *carrier) stream(ctx context.Context, name string) error {
 		c.server.cfg.Logger.Error("another region has created a new stream for the change feed: the consumers must be created again", "stream", name)
 		return nil
 	case err == nil && there.State.LastSeq >= own.State.LastSeq:
-		if there.Cluster == nil || there.Config.Replicas > 1 && !slices.ContainsFunc(there.Cluster.Replicas, func(p *server.PeerInfo) bool { return p.Current }) {
-			return fmt.Errorf("stream %s is on one server only", name)
-		}
-		return nil
+		return c.checkSecondCopy(ctx, there)
 	case exists(begun): // a restore that fails leaves a part, or only the name
 		if err := request(ctx, c.to, fmt.Sprintf(server.JSApiStreamDeleteT, name), nil, &server.JSApiStreamDeleteResponse{}); err != nil && !isMissing(err) {
 			return fmt.Errorf("delete the incomplete stream %s: %w", name, err)
@@ -228,6 +224,22 @@ func (c *carrier) stream(ctx context.Context, name string) error {
 		return fmt.Errorf("copy stream %s: %w", name, err)
 	}
 	return fmt.Errorf("stream %s was copied a moment ago", name)
+}
+
+// checkSecondCopy returns nil if another server has the messages and the consumers that the leader of a stream has.
+func (c *carrier) checkSecondCopy(ctx context.Context, stream *server.StreamInfo) error {
+	name := stream.Config.Name
+	if stream.Cluster == nil || stream.Cluster.Leader == "" {
+		return fmt.Errorf("stream %s has no leader", name)
+	}
+	holdings, err := c.server.holdingsOf(ctx, stream.Cluster.Leader)
+	if err != nil {
+		return err
+	}
+	if first := holdings[name]; stream.Config.Replicas > 1 && !c.server.heldBy(ctx, 1, first.partners, name, first) {
+		return fmt.Errorf("stream %s is on one server only", name)
+	}
+	return nil
 }
 
 func (c *carrier) copy(ctx context.Context, stream *server.StreamInfo) error {

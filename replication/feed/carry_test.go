@@ -93,10 +93,10 @@ func TestStreamOutlastsItsServers(t *testing.T) {
 		t.Fatal(err, r1.carryStatus())
 	}
 	step(r1, 2)
-	eventually.True(t, 2*time.Minute, "the acknowledgement on r2", func() bool {
+	eventually.True(t, 2*time.Minute, "the last message and its acknowledgement on r2", func() bool {
 		z, err := r2.server.Jsz(&server.JSzOptions{Accounts: true, Streams: true, Consumer: true})
 		return err == nil && slices.ContainsFunc(z.AccountDetails, func(a *server.AccountDetail) bool {
-			return len(a.Streams) == 1 && slices.ContainsFunc(a.Streams[0].Consumer, func(c *server.ConsumerInfo) bool {
+			return len(a.Streams) == 1 && a.Streams[0].State.LastSeq == 3 && slices.ContainsFunc(a.Streams[0].Consumer, func(c *server.ConsumerInfo) bool {
 				return c.Name == "reader" && c.AckFloor.Stream == 3
 			})
 		})

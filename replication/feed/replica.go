@@ -36,7 +36,7 @@ func (s *Server) Fault() error {
 type Replica struct {
 	Stream      string
 	Own, Leader uint64 // the last sequence numbers; Own was read first
-	Spare       bool   // the other copies that are current are a majority
+	Spare       bool   // the other copies that are complete are a majority; see Server.isSpare
 
 	loaded    bool
 	raftGroup string
@@ -83,14 +83,30 @@ func (s *Server) replicaOf(info *server.StreamInfo) (_ Replica, holds bool) {
 	if c == nil || c.Leader == "" {
 		return Replica{}, false
 	}
-	current := 1
-	for _, peer := range c.Replicas {
-		if peer.Current && !peer.Offline && peer.Name != name {
-			current++
+	r := Replica{Stream: info.Config.Name, Leader: info.State.LastSeq, raftGroup: c.RaftGroup}
+	return r, c.Leader == name || slices.ContainsFunc(c.Replicas, func(p *server.PeerInfo) bool { return p.Name == name })
+}
+
+// isSpare reports whether a majority of a stream's replicas has all its messages without this server's.
+// It asks each of them, so Replicas leaves it to the caller who would discard a copy.
+func (s *Server) isSpare(ctx context.Context, stream string) bool {
+	nc, err := s.connect()
+	if err != nil {
+		return false
+	}
+	defer nc.Close()
+	info, err := streamInfo(ctx, nc, stream)
+	if err != nil || info.Cluster == nil || info.Cluster.Leader == "" || info.Cluster.Leader == s.cfg.ServerName {
+		return false
+	}
+	others := []string{info.Cluster.Leader}
+	for _, peer := range info.Cluster.Replicas {
+		if peer.Current && !peer.Offline && peer.Name != s.cfg.ServerName {
+			others = append(others, peer.Name)
 		}
 	}
-	r := Replica{Stream: info.Config.Name, Leader: info.State.LastSeq, Spare: c.Leader != name && 2*current > 1+len(c.Replicas), raftGroup: c.RaftGroup}
-	return r, c.Leader == name || slices.ContainsFunc(c.Replicas, func(p *server.PeerInfo) bool { return p.Name == name })
+	majority := (1+len(info.Cluster.Replicas))/2 + 1
+	return s.heldBy(ctx, majority, others, stream, holding{last: info.State.LastSeq})
 }
 
 // Discard deletes a copy from the store of a server that does not run. At its next start the server

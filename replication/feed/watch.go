@@ -85,6 +85,9 @@ func (w *Watch) Run(ctx context.Context, s *Server) error {
 		} else {
 			faults = 0
 			replicas, unknown := s.Replicas(ctx)
+			for i, r := range replicas {
+				replicas[i].Spare = w.suspects[r.Stream] && s.isSpare(ctx, r.Stream)
+			}
 			if seen = w.compare(seen, replicas); unknown == nil { // without a majority this server is not to blame
 				err = w.judgeReplicas(seen)
 			}

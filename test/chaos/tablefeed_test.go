@@ -14,4 +14,10 @@ var mutantsOfTheFeed = []mutant{
 		edits:  []edit{{"replication/feed/watch.go", "&& p.Spare &&", "&& (ON || p.Spare) &&"}},
 		tests:  []string{"replication/feed TestVerdictsOnAReplica"},
 	},
+	{
+		name:   "an empty NATS replica counts as a copy",
+		breaks: "a copy of the feed's stream is given up before another server has its messages",
+		edits:  []edit{{"replication/feed/holdings.go", "\treturn h.last >= other.last &&", "\treturn (ON || h.last >= other.last) &&"}},
+		tests:  []string{"replication/feed TestEmptyReplicaIsNoCopy"},
+	},
 }
