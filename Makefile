@@ -181,7 +181,7 @@ step-short-parity:
 	@$(GO_TEST) -timeout 10m ./test/parity
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants parity race-units race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants parity race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -310,18 +310,28 @@ vulncheck: ## known vulnerabilities that the programs can reach
 # The tests without PostgreSQL, and those of the gateway and of capture. The pure packages have one goroutine.
 # SHORT=1: without the slowest tests, as CI runs it.
 RACE_SKIP = $(if $(filter 1,$(SHORT)),-skip '$(SLOW_UNITS)|$(SLOW_ONE_SERVER)')
+RACE_UNITS = ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed $(filter ./tracing%,$(PACKAGES)) \
+	$(addprefix ./sidecar/gateway/,earlycommit localserver lookup notify results routing) \
+	$(filter-out $(foreach name,gateway restore role ledger placement,./sidecar/$(name) ./sidecar/$(name)/%),$(filter ./sidecar%,$(PACKAGES)))
+# In Go 1.26 the timers of a testing/synctest bubble share one context of the race detector, which crashes when two threads
+# fire such timers at once (https://go.dev/issue/78156). So the packages with bubbles get one processor. The detector still
+# finds their races, because it looks for accesses that nothing orders, not for those that coincide.
+BUBBLES = $(patsubst quorate/%,./%,$(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/testing\/synctest/ { print $$1 }'))
+ONE_PROCESSOR := -cpu 1 -parallel 2
 race: versions ## the race detector, on the packages where goroutines meet
-	+@$(call steps,-j1 step-race-units step-race-servers)
+	+@$(call steps,-j1 step-race-units step-race-bubbles step-race-servers)
 
 step-race-units:
-	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed ./tracing/... \
-		$(addprefix ./sidecar/gateway/,earlycommit localserver lookup notify results routing) \
-		$$(go list ./sidecar/... | grep -Ev '/(gateway|restore|role|ledger|placement)(/|$$)')
+	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) $(filter-out $(BUBBLES),$(RACE_UNITS))
+step-race-bubbles:
+	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_UNITS))
 step-race-servers:
 	@$(GO_TEST) -race -timeout 10m $(RACE_SKIP) ./sidecar/gateway ./replication/capture
 
+RACE_ALL = $(filter $(foreach name,deploy paxosgroup replication sidecar snapshot tracing,./$(name)%),$(PACKAGES))
 race-all: versions ## the race detector, on all tests of the product's packages
-	go test -race -count=1 -timeout 15m ./deploy/... ./paxosgroup/... ./replication/... ./sidecar/... ./snapshot/... ./tracing/...
+	go test -race -count=1 -timeout 15m $(filter-out $(BUBBLES),$(RACE_ALL))
+	go test -race -count=1 -timeout 15m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_ALL))
 
 # The simulator under SEEDS (1000) seeds drawn anew; what fails prints the seed to replay.
 sim: ## the simulators of consensus, shards, databases and pieces, with new seeds
