@@ -91,7 +91,13 @@ func newInviter(cmd *cobra.Command, a *addressing) *inviter {
 			if err := in.instruct(in.progress(cmd), siteOf(cmd)); err != nil || !*wait {
 				return err
 			}
-			return in.accompany(ctx, c, in.progress(cmd))
+			if err := in.accompany(ctx, c, in.progress(cmd)); err != nil {
+				return err
+			}
+			if holder, _ := c.onlyHolderOfFeed(ctx); holder != "" { // the regions have joined, whatever the answer
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: "+feedNotCopied+": keep it as the leader, and see paxosctl status\n", holder)
+			}
+			return nil
 		})
 	}
 	return in

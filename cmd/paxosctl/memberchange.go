@@ -78,6 +78,7 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 }
 
 // confirmRemoval asks, or else warns, if a removal takes away votes and leaves fewer than three.
+// It refuses one that would lose the change feed.
 func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, dryRun bool) error {
 	c, err := a.records(cmd)
 	if err != nil {
@@ -87,6 +88,9 @@ func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, dryRun bo
 	r, err := cluster.ReadRecord(cmd.Context(), c)
 	if err != nil {
 		return nil // the removal reports that, or waits for it to pass
+	}
+	if err := c.checkFeedStays(cmd.Context(), r, names); err != nil {
+		return err
 	}
 	warning := fewVotersLeft(r.Membership, names)
 	if warning == "" {

@@ -69,6 +69,14 @@ func (s *Server) Carried(within time.Duration) bool {
 	return s.carrying.needed && time.Since(*s.carrying.advanced.Load()) < within
 }
 
+// NotCarried says why this server still has the streams from its time alone to itself; empty if it has not.
+func (s *Server) NotCarried() string {
+	if !s.carrying.pending() {
+		return ""
+	}
+	return s.carryStatus().Obstacle
+}
+
 // carryStatus is the answer at carrySubject.
 type carryStatus struct {
 	Server   string
@@ -159,6 +167,12 @@ func (c *carrier) run(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+	// The former server deletes the consumers whose InactiveThreshold passes, although no client can reach it.
+	for state := c.server.State(); state != "ready"; state = c.server.State() {
+		if err := c.pause(ctx, errors.New(state)); err != nil {
+			return err
+		}
+	}
 	former, err := StartServer(ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: c.dir, ServerName: c.server.cfg.ServerName, Logger: c.server.cfg.Logger, inProcess: true})
 	if err != nil {
 		return err
@@ -174,17 +188,28 @@ func (c *carrier) run(ctx context.Context) error {
 			names = names[1:]
 			continue
 		}
-		if c.from.IsClosed() || c.to.IsClosed() {
+		if c.from.IsClosed() {
 			return err
 		}
-		c.server.carrying.obstacle.Store(&err)
-		select {
-		case <-time.After(carryEvery):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := c.pause(ctx, err); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// pause makes an obstacle known, and waits for the next attempt. It returns an error if there is to be none.
+func (c *carrier) pause(ctx context.Context, obstacle error) error {
+	if c.to.IsClosed() {
+		return obstacle
+	}
+	c.server.carrying.obstacle.Store(&obstacle)
+	select {
+	case <-time.After(carryEvery):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // stream returns nil when the cluster has a stream on two servers.
@@ -206,7 +231,12 @@ func (c *carrier) stream(ctx context.Context, name string) error {
 		c.server.cfg.Logger.Error("another region has created a new stream for the change feed: the consumers must be created again", "stream", name)
 		return nil
 	case err == nil && there.State.LastSeq >= own.State.LastSeq:
-		return c.checkSecondCopy(ctx, there)
+		if err := c.checkSecondCopy(ctx, there); err != nil {
+			return err
+		}
+		// A server without a replica takes the stream for one that is being restored, until any update. If such a
+		// server later orders the stream to move, the server that restored it ignores the order.
+		return request(ctx, c.to, fmt.Sprintf(server.JSApiStreamUpdateT, name), there.Config, &server.JSApiStreamUpdateResponse{})
 	case exists(begun): // a restore that fails leaves a part, or only the name
 		if err := request(ctx, c.to, fmt.Sprintf(server.JSApiStreamDeleteT, name), nil, &server.JSApiStreamDeleteResponse{}); err != nil && !isMissing(err) {
 			return fmt.Errorf("delete the incomplete stream %s: %w", name, err)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -130,4 +131,27 @@ func interruptRestore(t *testing.T, s *Server) {
 		err := request(t.Context(), nc, fmt.Sprintf(server.JSApiStreamRestoreT, name), restore, &server.JSApiStreamRestoreResponse{})
 		return err == nil || server.IsNatsErr(err, server.JSStreamNameExistRestoreFailedErr)
 	})
+}
+
+// No client can read while the server waits for the others, so that time does not count against a consumer.
+func TestConsumerOutlastsTheWaitForACluster(t *testing.T) {
+	t.Parallel()
+	const threshold = 3 * time.Second
+	dir := t.TempDir()
+	fillAlone(t, dir, "r1")
+	alone := startAlone(t, dir, "r1")
+	if _, err := streamOf(t, alone.URL()).CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "idle", InactiveThreshold: threshold}); err != nil {
+		t.Fatal(err)
+	}
+	alone.Close()
+
+	waiting := startMember(t, dir, map[string]string{"r1": reservedAddress(t), "r2": reservedAddress(t)}, "r1", "r2")
+	ctx, cancel := context.WithTimeout(t.Context(), threshold+2*time.Second) // JetStream adds up to a second
+	defer cancel()
+	if err := waiting.Carry(ctx); err != nil || !strings.Contains(waiting.NotCarried(), "waits for a leader") {
+		t.Fatalf("without the other server Carry returns %v, and the obstacle is %q", err, waiting.NotCarried())
+	}
+	if !exists(filepath.Join(dir, "r1", aloneDir, streamsDir, StreamName("test", "main"), "obs", "idle")) {
+		t.Error("the consumer was deleted from the store that was put aside")
+	}
 }

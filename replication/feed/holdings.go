@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
 )
 
 // The leader of a stream calls a replica current when that has the stream's Raft log. But the messages behind a
@@ -46,17 +45,12 @@ func (r *holdingsResponse) ToError() error {
 
 // holdingsOf asks a server of the cluster for its copies, and returns them by the names of their streams.
 func (s *Server) holdingsOf(ctx context.Context, name string) (map[string]holding, error) {
-	nc, err := s.connect(nats.Token(s.systemToken))
-	if err != nil {
-		return nil, err
-	}
-	defer nc.Close()
 	question := server.JszEventOptions{
 		JSzOptions:         server.JSzOptions{Account: server.DEFAULT_GLOBAL_ACCOUNT, Streams: true, Consumer: true, Config: true},
 		EventFilterOptions: server.EventFilterOptions{Name: name, ExactMatch: true},
 	}
 	var response holdingsResponse
-	if err := request(ctx, nc, holdingsSubject, question, &response); err != nil {
+	if err := s.askSystem(ctx, holdingsSubject, question, &response); err != nil {
 		return nil, fmt.Errorf("ask server %s for its streams: %w", name, err)
 	}
 	holdings := map[string]holding{}

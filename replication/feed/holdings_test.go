@@ -32,14 +32,35 @@ func denyOnRoutes(t *testing.T, s *Server, subjects ...string) {
 	s.options.Store(o)
 }
 
-// fillAlone leaves a stream with messages and a durable consumer in the store of a server that runs alone.
-// It returns the ids of the messages.
-func fillAlone(t *testing.T, dir, name string) []string {
+// startAlone starts a server without a cluster, on the store that startMember would give it.
+func startAlone(t *testing.T, dir, name string) *Server {
 	t.Helper()
 	s, err := StartServer(ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, Logger: quiet()})
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(s.Close)
+	return s
+}
+
+// startMembers starts the servers of a cluster, whose stores lie in dir.
+func startMembers(t *testing.T, dir string, names ...string) map[string]*Server {
+	t.Helper()
+	addrs, servers := map[string]string{}, map[string]*Server{}
+	for _, name := range names {
+		addrs[name] = reservedAddress(t)
+	}
+	for _, name := range names {
+		servers[name] = startMember(t, dir, addrs, name, names...)
+	}
+	return servers
+}
+
+// fillAlone leaves a stream with messages and a durable consumer in the store of a server that runs alone.
+// It returns the ids of the messages.
+func fillAlone(t *testing.T, dir, name string) []string {
+	t.Helper()
+	s := startAlone(t, dir, name)
 	defer s.Close()
 	l := newLog()
 	l.void(2 * markEvery)
@@ -81,24 +102,20 @@ func TestEmptyReplicaIsNoCopy(t *testing.T) {
 	if !exists(filepath.Join(dir, "r1", aloneDir)) {
 		t.Fatal("the streams count as copied while the second server has no message")
 	}
-	if id, err := empty.RemoveDeparted(ctx, nil, full.cfg.ServerName); id != "" || err == nil || !strings.Contains(err.Error(), "keeps its vote") {
-		t.Fatalf("the removal of the only server with the messages returns %q and %v", id, err)
+	departures := Departures{Server: empty}
+	for _, now := range []time.Time{time.Now(), time.Now().Add(evacuationMax)} {
+		if id, err := departures.RemoveOne(ctx, now, nil, full.cfg.ServerName); id != "" || err == nil || !strings.Contains(err.Error(), "no server that stays") {
+			t.Fatalf("the removal of the only server with the messages returns %q and %v", id, err)
+		}
 	}
 
 	denyOnRoutes(t, r1)
 	if err := <-carried; err != nil || r1.carrying.pending() {
 		t.Fatal(err, r1.carryStatus())
 	}
-	if err := empty.checkHandedOver(ctx, full.cfg.ServerName, map[string]bool{peerID(empty.cfg.ServerName): true}); err != nil {
-		t.Errorf("after the copy: %v", err)
-	}
 	r1.Close()
 	r2.Close()
-	alone, err := StartServer(ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: empty.cfg.StoreDir, ServerName: empty.cfg.ServerName, Logger: quiet()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer alone.Close()
+	alone := startAlone(t, dir, empty.cfg.ServerName)
 	if got := ids(readAll(t, alone.URL())); !slices.Equal(got, want) {
 		t.Errorf("the second server has %v, want %v", got, want)
 	}
@@ -110,14 +127,8 @@ func TestEmptyReplicaIsNoCopy(t *testing.T) {
 // A copy is spare only on the word of the servers that would remain.
 func TestSpareReplica(t *testing.T) {
 	t.Parallel()
-	names, addrs, servers := []string{"r1", "r2", "r3"}, map[string]string{}, map[string]*Server{}
-	for _, name := range names {
-		addrs[name] = reservedAddress(t)
-	}
-	l, dir, stream := newLog(), t.TempDir(), StreamName("test", "main")
-	for _, name := range names {
-		servers[name] = startMember(t, dir, addrs, name, names...)
-	}
+	l, names, stream := newLog(), []string{"r1", "r2", "r3"}, StreamName("test", "main")
+	servers := startMembers(t, t.TempDir(), names...)
 	l.void(2 * markEvery)
 	cfg := configOf(servers["r1"], l)
 	cfg.Replicas = len(names)

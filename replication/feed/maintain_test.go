@@ -233,10 +233,10 @@ func TestServersComeAndGo(t *testing.T) {
 	r3 := launch("r3", "r1", "r2")
 	heldBy("r1", "r2", "r3")
 
-	members := []string{"r1", "r3", "r4"}
+	members, departures := []string{"r1", "r3", "r4"}, Departures{Server: r1}
 	launch("r4", "r1", "r2", "r3")
 	eventually.True(t, 2*time.Minute, "r4 has a vote", func() bool { ids, _ := r1.peers(); return len(ids) == 4 })
-	if id, err := r1.RemoveDeparted(t.Context(), members); id != "" || err != nil {
+	if id, err := departures.RemoveOne(t.Context(), time.Now(), members); id != "" || err != nil {
 		t.Fatalf("removed %q although it is connected: %v", id, err)
 	}
 	r2.Close()
@@ -244,7 +244,7 @@ func TestServersComeAndGo(t *testing.T) {
 		t.Errorf("with the vote of a departed server: survives %d, %v", n, err)
 	}
 	eventually.True(t, 2*time.Minute, "r2 has no vote", func() bool {
-		if _, err := r1.RemoveDeparted(t.Context(), members); err != nil {
+		if _, err := departures.RemoveOne(t.Context(), time.Now(), members); err != nil {
 			t.Log(err)
 		}
 		n, _ := r1.Survives(members)

@@ -261,6 +261,16 @@ func request(ctx context.Context, nc *nats.Conn, subject string, body any, respo
 	return response.ToError()
 }
 
+// askSystem is request in NATS's system account, which alone may inspect and remove servers.
+func (s *Server) askSystem(ctx context.Context, subject string, body any, response interface{ ToError() error }) error {
+	nc, err := s.connect(nats.Token(s.systemToken))
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	return request(ctx, nc, subject, body, response)
+}
+
 // URL returns the address for clients.
 func (s *Server) URL() string { return s.server.ClientURL() }
 

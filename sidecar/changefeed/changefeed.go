@@ -334,7 +334,7 @@ const departedEvery = 3 * time.Second
 func (f *Feed) removeDepartedServers(ctx context.Context, server *feed.Server) error {
 	tick := time.NewTicker(departedEvery)
 	defer tick.Stop()
-	logged := ""
+	departures, logged := feed.Departures{Server: server}, ""
 	for {
 		select {
 		case <-ctx.Done():
@@ -356,9 +356,10 @@ func (f *Feed) removeDepartedServers(ctx context.Context, server *feed.Server) e
 				keep = append(keep, f.serverName(r.Name))
 			}
 		}
-		switch id, err := server.RemoveDeparted(ctx, keep, leaving...); {
+		switch id, err := departures.RemoveOne(ctx, time.Now(), keep, leaving...); {
 		case id != "":
 			f.log.Info("NATS server of a removed region no longer has a vote", "peer", id)
+		case errors.Is(err, feed.ErrEvacuating): // that is a step of each removal
 		case err != nil && ctx.Err() == nil && err.Error() != logged:
 			logged = err.Error()
 			f.log.Warn("cannot update the members of the NATS cluster, retrying", "err", err)

@@ -40,6 +40,11 @@ func (f *Feed) ReportHealth(shard string, now time.Time, r *health.Report) {
 	if trouble := f.trouble(server); trouble != "" {
 		r.Add(health.Feed, health.Of("the NATS server of this region takes no part in the change feed: "+trouble, showFeedLog))
 	}
+	if server.running != nil {
+		if obstacle := server.running.NotCarried(); obstacle != "" {
+			r.Add(health.FeedNotCopied, health.Of("only this region has the streams of the change feed, which are being copied: "+obstacle, showFeedLog))
+		}
+	}
 	var worst feed.Status
 	for _, name := range slices.Sorted(maps.Keys(statuses)) {
 		status := statuses[name]

@@ -45,6 +45,7 @@ var (
 	Seeding                = define("seeding", Note, "#repairing-or-seeding")
 	RequestedSeedingFailed = define("requested_seeding_failed", Note, inTable)
 	Feed                   = define("feed", Note, "#the-change-feed-is-behind")
+	FeedNotCopied          = define("feed_not_copied", Note, "#the-change-feed-is-behind")
 	Backup                 = define("backup", Note, "#the-backups-are-behind")
 	ReplicationSlots       = define("replication_slot", Note, "#a-replication-slot-is-at-risk-or-lost")
 	TruncationBlocked      = define("truncation_blocked", Note, "#the-log-cannot-be-truncated")

@@ -20,4 +20,22 @@ var mutantsOfTheFeed = []mutant{
 		edits:  []edit{{"replication/feed/holdings.go", "\treturn h.last >= other.last &&", "\treturn (ON || h.last >= other.last) &&"}},
 		tests:  []string{"replication/feed TestEmptyReplicaIsNoCopy"},
 	},
+	{
+		name:   "a leaving NATS server is not evacuated",
+		breaks: "a consumer with one replica loses its position when a region is removed",
+		edits:  []edit{{"replication/feed/departures.go", "\tif overdue {\n", "\tif ON || overdue {\n"}},
+		tests:  []string{"replication/feed TestLeavingServersHandOver/2_servers"},
+	},
+	{
+		name:   "a leaving NATS server is lost at once",
+		breaks: "one late answer costs a server its vote before it has handed anything over",
+		edits:  []edit{{"replication/feed/departures.go", "\tcase err != nil && now.Sub(", "\tcase !ON && err != nil && now.Sub("}},
+		tests:  []string{"replication/feed TestSilentLeaver"},
+	},
+	{
+		name:   "consumers expire while NATS has no cluster",
+		breaks: "a consumer is deleted as inactive while its stream waits to be copied",
+		edits:  []edit{{"replication/feed/carry.go", "state != \"ready\"; state =", "!ON && state != \"ready\"; state ="}},
+		tests:  []string{"replication/feed TestConsumerOutlastsTheWaitForACluster"},
+	},
 }
