@@ -32,6 +32,7 @@ func TestIndependentWork(t *testing.T) {
 	t.Run("beside a publication", o.besidePublication)
 	t.Run("partition jobs", o.partitionJobs)
 	t.Run("locked partition", o.lockedPartition)
+	t.Run("younger sibling", o.youngerSibling)
 	t.Run("serializable", o.serializableTenants)
 	t.Run("materialized views", o.materializedViews)
 	t.Run("after a crash", o.afterCrash)
@@ -171,6 +172,21 @@ func (o *overlapping) partitionJobs(t *testing.T) {
 		t.Errorf("the build returned %v, and waited: %t", err, waits)
 	}
 	o.sameCatalogs(t, "partition jobs")
+}
+
+// ATTACH PARTITION does not wait for a sibling that another transaction has attached since this one began.
+func (o *overlapping) youngerSibling(t *testing.T) {
+	o.reset(t)
+	postgrestest.Exec(t, o.client, "DROP PUBLICATION pub; CREATE INDEX ON parted (v); CREATE TABLE a.day1 (LIKE parted); CREATE INDEX by_v1 ON day1 (v)")
+	postgrestest.Exec(t, o.client, "BEGIN", "CREATE TABLE a.day2 (LIKE parted)")
+	postgrestest.Exec(t, o.other, "ALTER TABLE parted ATTACH PARTITION day1 FOR VALUES IN (1)", "BEGIN", "LOCK day1")
+	waits, attached := o.start(t, o.client, "ALTER TABLE parted ATTACH PARTITION day2 FOR VALUES IN (2)")
+	postgrestest.Exec(t, o.other, "COMMIT")
+	if err := attached(); err != nil || waits {
+		t.Errorf("ATTACH PARTITION returned %v, and waited: %t", err, waits)
+	}
+	postgrestest.Exec(t, o.client, "COMMIT")
+	o.sameCatalogs(t, "a younger sibling")
 }
 
 // A command that concerns only a partition's parent, or a view of it, does not wait for the partition.

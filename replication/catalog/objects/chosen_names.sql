@@ -82,11 +82,12 @@ END $$;
 
 -- attached_indexes lists the indexes that this transaction has attached below the command's indexes, or below those of its tables.
 -- A transaction that keeps its snapshot may not see all of these, and searches the whole catalog.
+-- Those of younger transactions are left out: to describe an index locks its table, which the command itself has not touched.
 CREATE OR REPLACE FUNCTION quorate.attached_indexes() RETURNS oid[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF quorate.keeps_snapshot() THEN
-        RETURN ARRAY(SELECT h.inhrelid FROM pg_inherits h WHERE age(h.xmin) <= 0);
+        RETURN ARRAY(SELECT h.inhrelid FROM pg_inherits h WHERE CASE WHEN age(h.xmin) <= 0 THEN quorate.is_own(h.xmin) END);
     END IF;
     RETURN ARRAY(
         WITH RECURSIVE tree (index, is_attached) AS (
@@ -94,7 +95,8 @@ BEGIN
                 SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c.objid UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indexrelid = c.objid OFFSET 0) i
              WHERE c.classid = 'pg_class'::regclass
             UNION
-            SELECT h.inhrelid, true FROM tree t, LATERAL (SELECT h.inhrelid FROM pg_inherits h WHERE h.inhparent = t.index AND age(h.xmin) <= 0 OFFSET 0) h)
+            SELECT h.inhrelid, true FROM tree t, LATERAL (
+                SELECT h.inhrelid FROM pg_inherits h WHERE h.inhparent = t.index AND CASE WHEN age(h.xmin) <= 0 THEN quorate.is_own(h.xmin) END OFFSET 0) h)
         SELECT t.index FROM tree t WHERE t.is_attached);
 END $$;
 
