@@ -28,8 +28,10 @@ var allowed = []allowance{
 				return s.has(schemaChange) && slices.Contains(s.sent, "SET CONSTRAINTS ALL IMMEDIATE")
 			})
 	}},
-	{"Renamings", "a wait", func(d *difference) bool {
-		return renaming.MatchString(d.session.last()) && d.quorate.waits() || d.waitsFor(func(s *session) bool { return s.has(renaming) })
+	{"Renamings", "a wait, or `40P01`", func(d *difference) bool {
+		// The server refuses the wait at once if the writer already waits for the renaming's transaction.
+		closesCycle := d.waiter != nobody && d.fails("40P01", `quorate\.await_writers\(`)
+		return renaming.MatchString(d.session.last()) && (d.quorate.waits() || closesCycle) || d.waitsFor(func(s *session) bool { return s.has(renaming) })
 	}},
 	{"A command that depends on an unfinished index", "`40001`", func(d *difference) bool {
 		unfinished := d.besideConcurrentCommand() || d.session.missedBuild && d.isolation != "read committed"
