@@ -24,18 +24,6 @@ func TestStreamOutlastsItsServers(t *testing.T) {
 	for _, name := range []string{"r1", "r2"} {
 		addrs[name] = reservedAddress(t)
 	}
-	launch := func(name, other string) *Server {
-		cfg := ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: filepath.Join(dir, name), ServerName: name, Logger: quiet()}
-		if other != "" {
-			cfg.ClusterName, cfg.ClusterListen, cfg.Routes = "test", addrs[name], []string{addrs[other]}
-		}
-		s, err := StartServer(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(s.Close)
-		return s
-	}
 	var want []string
 	// step publishes one message, and has the consumer read it and nothing else.
 	step := func(s *Server, replicas int) {
@@ -74,16 +62,16 @@ func TestStreamOutlastsItsServers(t *testing.T) {
 			return m.DoubleAck(t.Context()) == nil
 		})
 	}
-	r1 := launch("r1", "")
+	r1 := startAlone(t, dir, "r1")
 	step(r1, 1)
 	r1.Close()
 
-	launch("r1", "r2").Close() // r2 never comes
-	r1 = launch("r1", "")
+	startMember(t, dir, addrs, "r1", "r2").Close() // r2 never comes
+	r1 = startAlone(t, dir, "r1")
 	step(r1, 1)
 	r1.Close()
 
-	r1, r2 := launch("r1", "r2"), launch("r2", "r1")
+	r1, r2 := startMember(t, dir, addrs, "r1", "r2"), startMember(t, dir, addrs, "r2", "r1")
 	interruptRestore(t, r1)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -105,7 +93,7 @@ func TestStreamOutlastsItsServers(t *testing.T) {
 	r1.Close()
 	r2.Close()
 
-	step(launch("r2", ""), 1)
+	step(startAlone(t, dir, "r2"), 1)
 	if WasClustered(filepath.Join(dir, "r2")) || exists(filepath.Join(dir, "r1", aloneDir)) {
 		t.Error("a store keeps what it no longer needs")
 	}

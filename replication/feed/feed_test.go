@@ -22,12 +22,7 @@ func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 func startServer(t *testing.T) *Server {
 	t.Helper()
-	s, err := StartServer(ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: t.TempDir(), ServerName: "n1", Logger: quiet()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.Close)
-	return s
+	return startAlone(t, t.TempDir(), "n1")
 }
 
 // startMember starts a server of a cluster, with routes to those of the members that are not itself. Its store lies in dir.

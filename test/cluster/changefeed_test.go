@@ -70,6 +70,17 @@ func (a *Appender) checkFeed(t *testing.T, js jetstream.JetStream, shard string)
 	})
 }
 
+// beginWithFeed makes r1 a cluster of one region, whose consumer "reader" has read the first row of the table kept.
+func (c *Cluster) beginWithFeed(r1 *machine) {
+	r1.t.Helper()
+	r1.setUp(r1.t, "", "init", "--region", "r1", "--peer", "r1="+r1.Address("peer")).ends(r1.t, "")
+	r1.configure("feed: {enabled: true}\n")
+	r1.start()
+	c.awaitOutput("(?m)^r1 .*leading .* ok$", "--addr", r1.Address("admin"), "status")
+	c.Exec("r1", "CREATE TABLE kept AS SELECT 1 AS id")
+	r1.consumes(1, true)
+}
+
 // consumes fails the test unless the next row that the durable consumer "reader" gets from a machine
 // without TLS has this id. With create it first makes that consumer.
 func (m *machine) consumes(id int, create bool) {

@@ -19,12 +19,7 @@ func TestFeedIsCopiedBeforeItsRegionLeaves(t *testing.T) {
 	at := func(m *machine, args ...string) []string {
 		return append([]string{"--addr", m.Address("admin")}, args...)
 	}
-	r1.setUp(t, "", "init", "--region", "r1", "--peer", "r1="+r1.Address("peer")).ends(t, "")
-	r1.configure("feed: {enabled: true}\n")
-	r1.start()
-	c.awaitOutput("(?m)^r1 .*leading .* ok$", at(r1, "status")...)
-	c.Exec("r1", "CREATE TABLE kept AS SELECT 1 AS id")
-	r1.consumes(1, true)
+	c.beginWithFeed(r1)
 
 	c.ctl(at(r1, "member", "set", "r1", "--nats-route", closed.Address("r1"))...)
 	adding := c.background(at(r1, "member", "add", "r2", "--peer", r2.Address("peer"), "--nats-route", closed.Address("r2"))...)

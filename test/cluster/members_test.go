@@ -294,12 +294,7 @@ func TestInitAndJoinWithoutTLS(t *testing.T) {
 	c.watch()
 	r1, r2, stale := c.newMachine("r1"), c.newMachine("r2"), c.newMachine("r2b")
 	addr := []string{"--addr", r1.Address("admin")}
-	r1.setUp(t, "", "init", "--region", "r1", "--peer", "r1="+r1.Address("peer")).ends(t, "")
-	r1.configure("feed: {enabled: true}\n")
-	r1.start()
-	c.awaitOutput("(?m)^r1 .*leading .* ok$", append(addr, "status")...)
-	c.Exec("r1", "CREATE TABLE kept AS SELECT 1 AS id")
-	r1.consumes(1, true)
+	c.beginWithFeed(r1)
 	add := append(addr, "member", "add", "r2", "--nats-route", r2.Address("nats_cluster"))
 	c.refuses("r1 --nats-route HOST:7463", append(add, "--peer", r2.Address("peer"))...)
 	c.ctl(append(addr, "member", "set", "r1", "--nats-route", r1.Address("nats_cluster"))...)
