@@ -18,6 +18,6 @@
 //     within functions, and the pages that the command uses. `-only migration` counts only this, and `-tables 10000`
 //     puts the second migration beside that many tables instead of 1 000.
 //
-// A figure without a limit is a failure, and so is a limit without a figure, a figure of zero or less,
-// or a missing tool.
+// A figure without a limit is a failure, and so is a limit without a figure, a negative figure, a zero for
+// work that is always done, or a missing tool.
 package main

@@ -51,16 +51,17 @@ func countFurther(ctx context.Context, dir, program string) (cost furtherCost, e
 	return cost, c.keptLeader(ctx)
 }
 
+// report accepts no query during the commits, because they can fall between two periodic ones. The minute has the same counter.
 func (f furtherCost) report(report *report, verbose bool) {
-	for i, side := range []string{"leader", "follower"} {
-		for _, figure := range []struct {
-			name string
-			work work
-		}{{"further_minute_" + side + "_queries", f.minute[i]}, {"further_commit_" + side + "_queries", f.committing[i]}} {
-			report.add(figure.name, figure.work.counts["queries"], "")
-			if verbose {
-				report.list(figure.work.statements, 0.001)
-			}
+	list := func(w work) {
+		if verbose {
+			report.list(w.statements, 0.001)
 		}
+	}
+	for i, side := range []string{"leader", "follower"} {
+		report.add("further_minute_"+side+"_queries", f.minute[i].counts["queries"], "")
+		list(f.minute[i])
+		report.addUnneeded("further_commit_"+side+"_queries", f.committing[i].counts["queries"], "")
+		list(f.committing[i])
 	}
 }

@@ -39,7 +39,16 @@ func newReport(out io.Writer, limits string) (*report, error) {
 	return r, nil
 }
 
+// add takes a figure of work that is always done, so zero means that it was not counted.
 func (r *report) add(name string, value float64, remark string) {
+	if value == 0 {
+		r.counterFails(name, value)
+	}
+	r.addUnneeded(name, value, remark)
+}
+
+// addUnneeded takes a figure whose best value is zero. Another figure must show that its counter works.
+func (r *report) addUnneeded(name string, value float64, remark string) {
 	limit, known := r.limits[name]
 	delete(r.limits, name)
 	switch {
@@ -47,10 +56,14 @@ func (r *report) add(name string, value float64, remark string) {
 		r.faults = append(r.faults, fmt.Errorf("%s has no limit", name))
 	case !(value <= limit): // also if it is not a number
 		r.faults = append(r.faults, fmt.Errorf("%s is %.2f, above its limit of %g", name, value, limit))
-	case value <= 0:
-		r.faults = append(r.faults, fmt.Errorf("%s is %.2f, so its counter does not work on this machine", name, value))
+	case value < 0:
+		r.counterFails(name, value)
 	}
 	fmt.Fprintln(r.out, strings.TrimSpace(fmt.Sprintf("%-36s %10.2f  limit %-7g %s", name, value, limit, remark)))
+}
+
+func (r *report) counterFails(name string, value float64) {
+	r.faults = append(r.faults, fmt.Errorf("%s is %.2f, so its counter does not work on this machine", name, value))
 }
 
 // verdict returns nil if every figure is within its limit. After a whole run, every limit must have had a figure.

@@ -33,6 +33,33 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
+func TestVerdictOnAFurtherDatabase(t *testing.T) {
+	queries := func(n float64) [2]work {
+		w := work{counts: map[string]float64{"queries": n}}
+		return [2]work{w, w}
+	}
+	for _, tc := range []struct {
+		name           string
+		minute, commit float64
+		passes         bool
+	}{
+		{"periodic queries between the commits", 21, 0.04, true},
+		{"no query between the commits", 21, 0, true},
+		{"a query for each commit", 21, 1, false},
+		{"a counter that stands still", 0, 0, false},
+		{"a counter that falls", 21, -0.04, false},
+	} {
+		r, err := newReport(io.Discard, limitsFile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		furtherCost{minute: queries(tc.minute), committing: queries(tc.commit)}.report(r, false)
+		if err := r.verdict(false); (err == nil) != tc.passes {
+			t.Errorf("%s: the verdict is %v", tc.name, err)
+		}
+	}
+}
+
 func TestLimitsAreRead(t *testing.T) {
 	if _, err := newReport(io.Discard, limitsFile); err != nil {
 		t.Error(err)
