@@ -20,8 +20,8 @@ var rowStatements = lines(`
 	INSERT INTO entry (account, v) VALUES ({1|2|3|4|5|6}, 1) RETURNING id
 	INSERT INTO entry (account, v) VALUES ({1|2|3|4|5|6}, 2)
 	{UPDATE entry SET v = 3|DELETE FROM entry} WHERE id = {1|2|3|4}
-	INSERT INTO {sale|sale_a} (day, v) VALUES (1, 1)
-	INSERT INTO sale_b (day, v) VALUES (2, 1)
+	INSERT INTO {sale|sale_a} (day, v) VALUES (1, 1)` + lockingSale + `
+	INSERT INTO sale_b (day, v) VALUES (2, 1)` + lockingSale + `
 	SELECT count(*) FROM {account|entry|sale|rich|total}
 	SELECT nextval('numbers')`)
 

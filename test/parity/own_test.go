@@ -135,12 +135,19 @@ func (t try) ownWork(r *rand.Rand, worker int) (all []string) {
 const partitionedTable = `CREATE TABLE events (day int, id int, v int{|, PRIMARY KEY (day, id)}) PARTITION BY LIST (day);
 	CREATE TABLE today PARTITION OF events FOR VALUES IN (0){|; CREATE INDEX ON events (id)}`
 
+// These clauses lock the parent of a partition that gets a row. PostgreSQL does that itself only if the backend has no cached
+// partition constraint, and a migration in any database can empty that cache. So the seed would not decide who waits.
+const (
+	lockingEvents = " RETURNING (SELECT 1 FROM ONLY events)"
+	lockingSale   = " RETURNING (SELECT 1 FROM ONLY sale)"
+)
+
 // partitionJob is the life of the partition for the day @.
 const partitionJob = `CREATE TABLE day@_rows (LIKE events{| INCLUDING ALL})
 	INSERT INTO day@_rows SELECT @, g, g FROM generate_series(1, 5) g
 	ALTER TABLE events ATTACH PARTITION day@_rows FOR VALUES IN (@)
 	{!CREATE INDEX CONCURRENTLY {|by_v@ }ON day@_rows (v)|!CREATE INDEX CONCURRENTLY ON day@_rows (v)|!REINDEX TABLE CONCURRENTLY day@_rows|CREATE INDEX ON day@_rows (v)}
-	{UPDATE day@_rows SET v = 0|ANALYZE day@_rows|ALTER TABLE day@_rows ADD CHECK (v >= 0)|TRUNCATE day@_rows|}
+	{UPDATE day@_rows SET v = 0` + lockingEvents + `|ANALYZE day@_rows|ALTER TABLE day@_rows ADD CHECK (v >= 0)|TRUNCATE day@_rows|}
 	{ALTER TABLE events DETACH PARTITION day@_rows|!ALTER TABLE events DETACH PARTITION day@_rows CONCURRENTLY||}
 	{DROP TABLE day@_rows|CREATE TABLE day@0_rows PARTITION OF events FOR VALUES IN (@0)||}`
 
@@ -151,12 +158,15 @@ func partitionWork(r *rand.Rand, worker int) (all []string) {
 	return all
 }
 
+// reportStatement takes the two digits of a new row's id. Its DELETE shows that a write to a partition need not lock the parent.
+const reportStatement = `{SELECT count(*) FROM today|DELETE FROM today WHERE id = 1|INSERT INTO {today|events} VALUES (0, %d%d, 1)` + lockingEvents + `}`
+
 // reports draws the transactions of the application, whose snapshots and locks make concurrent commands wait.
 func reports(r *rand.Rand) (all []transaction) {
 	for n := range 4 {
 		report := transaction{"BEGIN ISOLATION LEVEL REPEATABLE READ"}
 		for i := range 5 {
-			report = append(report, fill(r, fmt.Sprintf("{SELECT count(*) FROM today|SELECT count(*) FROM today|INSERT INTO {today|events} VALUES (0, %d%d, 1)}", n, i)))
+			report = append(report, fill(r, fmt.Sprintf(reportStatement, n, i)))
 		}
 		all = append(all, append(report, "COMMIT"))
 	}
