@@ -36,7 +36,7 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 	flags := addChangeFlags(cmd, 2*time.Minute)
 	flags.addSettingsFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
-		if err := confirmRemoval(cmd, a, names, flags.dryRun); err != nil {
+		if err := confirmRemoval(cmd, a, names, flags); err != nil {
 			return err
 		}
 		bare := map[string]bool{} // the members without a database, where there is nothing to uninstall
@@ -79,15 +79,20 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 
 // confirmRemoval asks, or else warns, if a removal takes away votes and leaves fewer than three.
 // It refuses one that would lose the change feed.
-func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, dryRun bool) error {
+func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, flags *changeFlags) error {
 	c, err := a.records(cmd)
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	r, err := cluster.ReadRecord(cmd.Context(), c)
-	if err != nil {
-		return nil // the removal reports that, or waits for it to pass
+	reading, cancel := context.WithTimeout(cmd.Context(), min(flags.timeout, changeWithin))
+	defer cancel()
+	var r cluster.Recorded
+	if err := cluster.UntilTaken(reading, func() (err error) {
+		r, err = cluster.ReadRecord(reading, c)
+		return err
+	}); err != nil {
+		return recordError(err)
 	}
 	if err := c.checkFeedStays(cmd.Context(), r, names); err != nil {
 		return err
@@ -97,7 +102,7 @@ func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, dryRun bo
 		return nil
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+warning)
-	if dryRun || !isTerminal(cmd.InOrStdin()) || !isTerminal(cmd.ErrOrStderr()) {
+	if flags.dryRun || !isTerminal(cmd.InOrStdin()) || !isTerminal(cmd.ErrOrStderr()) {
 		return nil
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "remove %s all the same? [y/N] ", strings.Join(names, ", "))

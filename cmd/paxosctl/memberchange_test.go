@@ -1,10 +1,18 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"quorate/paxosgroup"
+	"quorate/sidecar/admin/adminserver"
+	"quorate/sidecar/admin/admintest"
+	"quorate/sidecar/sidecarpb"
 )
 
 func TestFewVotersLeft(t *testing.T) {
@@ -20,5 +28,37 @@ func TestFewVotersLeft(t *testing.T) {
 	m.Members = m.Members[2:]
 	if got := fewVotersLeft(m, []string{"learner"}); got != "" {
 		t.Errorf("a removal that takes no vote: %q", got)
+	}
+}
+
+// failingRecords answers each read of the cluster record with its next error.
+type failingRecords struct {
+	sidecarpb.UnimplementedRecordsServer
+	failures chan error
+}
+
+func (f failingRecords) Read(context.Context, *sidecarpb.ReadRecordRequest) (*sidecarpb.ReadRecordReply, error) {
+	select {
+	case err := <-f.failures:
+		return nil, err
+	default:
+		return nil, status.Error(codes.Internal, "the removal has gone on without its checks")
+	}
+}
+
+func TestRemovalStopsIfItsChecksCannotReadTheRecord(t *testing.T) {
+	for _, passing := range []int{0, 1} {
+		records := failingRecords{failures: make(chan error, passing+1)}
+		for range passing {
+			records.failures <- status.Error(codes.Aborted, "the cluster is busy")
+		}
+		records.failures <- status.Error(codes.Internal, "the record is unreadable")
+		c := admintest.StartWith(t, func(cfg *adminserver.Config) {
+			cfg.Register = func(server *grpc.Server) { sidecarpb.RegisterRecordsServer(server, records) }
+		}, "r1")
+		_, err := run(t, "member", "remove", "r1", "--dir", sandboxOf(t, c, "r1"))
+		if err == nil || !strings.Contains(err.Error(), "the record is unreadable") {
+			t.Errorf("after %d passing failures: %v", passing, err)
+		}
 	}
 }
