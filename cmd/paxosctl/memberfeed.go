@@ -34,12 +34,12 @@ func (c *recordClient) onlyHolderOfFeed(ctx context.Context) (string, error) {
 // checkFeedStays refuses a removal that would take the only copy of the change feed along.
 func (c *recordClient) checkFeedStays(ctx context.Context, r cluster.Recorded, removed []string) error {
 	runsNATS := func(name string) bool { return r.Region(name) != nil && r.Region(name).Region().NATSRoute != "" }
-	if r.Record == nil || !slices.ContainsFunc(removed, runsNATS) {
+	if !slices.ContainsFunc(removed, runsNATS) {
 		return nil
 	}
 	holder, err := c.onlyHolderOfFeed(ctx)
 	if holder != "" && slices.Contains(removed, holder) {
-		return fmt.Errorf(feedNotCopied+": paxosctl status says why; to give them up, stop its sidecar and delete its data_dir/nats/alone", holder)
+		return fmt.Errorf(feedNotCopied+": paxosctl status says why, and troubleshooting.md what to do about feed_not_copied", holder)
 	}
 	return err
 }

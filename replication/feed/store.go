@@ -34,6 +34,11 @@ const (
 // WasClustered reports whether the server with this ServerConfig.StoreDir last ran in a cluster.
 func WasClustered(dir string) bool { return exists(filepath.Join(dir, raftDir, metaGroup)) }
 
+// HasOnlyCopy reports whether this ServerConfig.StoreDir has streams from its server's time alone, which Carry has not finished.
+func HasOnlyCopy(dir string) bool {
+	return exists(filepath.Join(dir, aloneDir, liveDir)) || !WasClustered(dir) && exists(filepath.Join(dir, streamsDir))
+}
+
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return !errors.Is(err, fs.ErrNotExist)

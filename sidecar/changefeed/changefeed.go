@@ -50,8 +50,20 @@ type Feed struct {
 
 // serverState is the state of this region's embedded NATS server.
 type serverState struct {
-	running *feed.Server // nil: none runs
-	err     error        // why it does not
+	running  *feed.Server // nil: none runs
+	err      error        // why it does not
+	owesCopy bool         // none runs, and its store has streams that the other regions are still to get
+}
+
+// notCopied says why only this region has the streams, although others should have them too; empty if that is not so.
+func (s serverState) notCopied() string {
+	switch {
+	case s.running != nil:
+		return s.running.NotCarried()
+	case s.owesCopy:
+		return "that waits for this region's NATS server to start"
+	}
+	return ""
 }
 
 // New returns a feed that does not run yet, and registers its metrics.
@@ -66,6 +78,12 @@ func (f *Feed) setServer(state serverState) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.server = state
+}
+
+// setStopped notes that no server runs. The cause is nil if one is about to start.
+func (f *Feed) setStopped(cause error) {
+	own := f.part()
+	f.setServer(serverState{err: cause, owesCopy: own.runs && own.clustered && feed.HasOnlyCopy(f.storeDir())})
 }
 
 // state returns that of the server, and of each shard's publisher.
@@ -119,15 +137,15 @@ func (f *Feed) Run(ctx context.Context) error {
 		defer probing.Wait()
 		probing.Go(func() { f.store.run(ctx, f.log) })
 	}
+	f.setStopped(nil)
 	for {
 		err := whileSame(ctx, f.cfg, f.part, f.runOnce)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if f.setServer(serverState{}); err == nil {
+		if f.setStopped(err); err == nil {
 			continue
 		}
-		f.setServer(serverState{err: err})
 		f.log.Warn("change feed stopped, restarting it", "err", err)
 		select {
 		case <-ctx.Done():

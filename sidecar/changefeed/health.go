@@ -33,17 +33,15 @@ func (f *Feed) ReportHealth(shard string, now time.Time, r *health.Report) {
 	if failure := f.store.failure(); failure != nil && !errors.Is(server.err, feed.ErrNoConversion) {
 		r.Add(health.Feed, health.Of(failure.Error(), showFeedLog))
 	}
+	if obstacle := server.notCopied(); obstacle != "" {
+		r.Add(health.FeedNotCopied, health.Of("only this region has the streams of the change feed, which are being copied: "+obstacle, showFeedLog))
+	}
 	if server.err != nil {
 		r.Add(health.Feed, health.Of("the change feed does not run in this region: "+server.err.Error(), showFeedLog))
 		return
 	}
 	if trouble := f.trouble(server); trouble != "" {
 		r.Add(health.Feed, health.Of("the NATS server of this region takes no part in the change feed: "+trouble, showFeedLog))
-	}
-	if server.running != nil {
-		if obstacle := server.running.NotCarried(); obstacle != "" {
-			r.Add(health.FeedNotCopied, health.Of("only this region has the streams of the change feed, which are being copied: "+obstacle, showFeedLog))
-		}
 	}
 	var worst feed.Status
 	for _, name := range slices.Sorted(maps.Keys(statuses)) {
