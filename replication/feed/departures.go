@@ -123,6 +123,9 @@ func (d *Departures) handOver(ctx context.Context, now time.Time, l *leaver, sta
 	if err := s.askSystem(ctx, server.JSApiEvacuateServer, evacuate, &server.JSApiMetaServerEvacuateResponse{}); err != nil {
 		return fmt.Errorf("move its streams and consumers: %w", err)
 	}
+	if now.Sub(l.since) >= evacuationMax {
+		return errors.New("one of its streams still has no replica on a server that stays")
+	}
 	return ErrEvacuating
 }
 
