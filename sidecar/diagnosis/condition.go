@@ -153,7 +153,7 @@ func arriving(r admin.RegionStatus) bool {
 // describeArrival is for a region that is arriving.
 func describeArrival(r admin.RegionStatus) (text, next string) {
 	if r.Standing == admin.StandingInvited {
-		return fmt.Sprintf("region %s is invited, and its new machine does not answer yet", r.Name), "quorate join --token-file - --start # on that machine, as paxosctl member has printed"
+		return fmt.Sprintf("region %s is invited, and its new machine does not answer yet", r.Name), "quorate join --token-file - --start # on that machine, with the token of its invitation"
 	}
 	return fmt.Sprintf("region %s is joining: %s", r.Name, r.Health), health.FollowStatus
 }
