@@ -85,6 +85,7 @@ func (c *Cluster) beginWithFeed(r1 *machine) {
 // without TLS has this id. With create it first makes that consumer.
 func (m *machine) consumes(id int, create bool) {
 	m.t.Helper()
+	var seen *jetstream.MsgMetadata
 	eventually.NoError(m.t, time.Minute, fmt.Sprint("row ", id, " in the feed"), func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
@@ -104,6 +105,9 @@ func (m *machine) consumes(id int, create bool) {
 		if err != nil {
 			return err
 		}
+		if seen != nil && consumer.CachedInfo().AckFloor.Stream >= seen.Sequence.Stream { // only the reply to the acknowledgement was late
+			return nil
+		}
 		next, err := consumer.Next(jetstream.FetchMaxWait(time.Second))
 		if err != nil {
 			return err
@@ -111,6 +115,9 @@ func (m *machine) consumes(id int, create bool) {
 		var row feedMessage
 		if err := json.Unmarshal(next.Data(), &row); err != nil || row.New["id"] != fmt.Sprint(id) {
 			m.t.Fatalf("the consumer gets %s, want row %d", next.Data(), id)
+		}
+		if seen, err = next.Metadata(); err != nil {
+			return err
 		}
 		return next.DoubleAck(ctx)
 	})
