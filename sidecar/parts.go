@@ -79,7 +79,7 @@ func (p *parts) join(group *runner.Group, directory *cluster.Directory, duties f
 	p.main.Join(group)
 	p.members = cluster.NewReconfigurer(p.cfg, p.clusterID, p.region.Shards(), p.main)
 	p.records = cluster.NewRecords(p.members, directory, cluster.Region{
-		LogLevel: func() int { return p.RegionStatus().LogLevel }, InFeed: p.feed.Counts, FeedCarrying: p.feed.Carrying, Duties: duties,
+		Status: p.RegionStatus, InFeed: p.feed.Counts, FeedCarrying: p.feed.Carrying, Duties: duties,
 	})
 }
 

@@ -94,9 +94,7 @@ func newInviter(cmd *cobra.Command, a *addressing) *inviter {
 			if err := in.accompany(ctx, c, in.progress(cmd)); err != nil {
 				return err
 			}
-			if holder, _ := c.onlyHolderOfFeed(ctx); holder != "" { // the regions have joined, whatever the answer
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: "+feedNotCopied+": keep it as the leader, and see paxosctl status\n", holder)
-			}
+			c.warnOfUncopiedFeed(ctx, cmd.ErrOrStderr())
 			return nil
 		})
 	}

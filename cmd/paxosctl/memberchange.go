@@ -78,7 +78,6 @@ If fewer than three voters would be left, it asks first at a terminal, and warns
 }
 
 // confirmRemoval asks, or else warns, if a removal takes away votes and leaves fewer than three.
-// It refuses one that would lose the change feed.
 func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, flags *changeFlags) error {
 	c, err := a.records(cmd)
 	if err != nil {
@@ -93,9 +92,6 @@ func confirmRemoval(cmd *cobra.Command, a *addressing, names []string, flags *ch
 		return err
 	}); err != nil {
 		return recordError(err)
-	}
-	if err := c.checkFeedStays(cmd.Context(), r, names); err != nil {
-		return err
 	}
 	warning := fewVotersLeft(r.Membership, names)
 	if warning == "" {

@@ -70,6 +70,8 @@ func (s serverState) notCopied() string {
 func New(cfg *config.Config, clusterID uint64, shards Shards, reg prometheus.Registerer) *Feed {
 	f := &Feed{cfg: cfg, clusterID: clusterID, shards: shards, log: shards.Main().Logger(), publishers: make(map[string]*feed.Publisher)}
 	f.store.try = feed.ProbeStore
+	// Other regions get this one's status before Run knows the members.
+	f.server.owesCopy = len(cfg.FeedServers()) > 1 && feed.HasOnlyCopy(f.storeDir())
 	f.exportMetrics(reg)
 	return f
 }

@@ -71,7 +71,7 @@ func TestGatewayNeedsItsLogLevel(t *testing.T) {
 	cfg, m := withGateway(t)
 	config.NewDirectory(cfg).Set(recordIn(t, m))
 	level := catalog.LevelGateways - 1
-	records := NewRecords(&Reconfigurer{cfg: cfg}, nil, Region{LogLevel: func() int { return level }})
+	records := NewRecords(&Reconfigurer{cfg: cfg}, nil, Region{Status: func() admin.RegionStatus { return admin.RegionStatus{LogLevel: level} }})
 	record := recordIn(t, m)
 	invite(record, m, "r4", config.KindVoter)
 	if err := records.checkGateways(record); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/fanout"
 	"quorate/sidecar/sidecarpb"
@@ -34,7 +35,7 @@ type Records struct {
 
 // Region is what Records asks the other parts of this sidecar.
 type Region struct {
-	LogLevel func() int
+	Status func() admin.RegionStatus
 	// InFeed reports whether the change feed still counts on a region's vote.
 	InFeed func(region string) bool
 	// FeedCarrying reports whether the change feed still copies its streams to a new region.
@@ -163,7 +164,7 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 func (r *Records) checkGateways(record *config.Record) error {
 	for _, region := range record.Regions {
 		if region.Region().IsGateway() && r.members.cfg.Record().Region(region.Name) == nil {
-			return CheckGatewayLevel(region.Name, r.region.LogLevel())
+			return CheckGatewayLevel(region.Name, r.region.Status().LogLevel)
 		}
 	}
 	return nil
@@ -278,7 +279,9 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 			return err
 		}
 	}
-	return nil
+	warnings, err := r.checkFeedStays(ctx, now, record, roll)
+	p.changes = append(p.changes, warnings...)
+	return err
 }
 
 // astray lists the regions that a plan moves to addresses at which they do not answer. Once the others
@@ -316,7 +319,7 @@ func (r *Records) Adopt(ctx context.Context, req *sidecarpb.AdoptRequest) (*side
 		if now.Record != "" {
 			return p, nil
 		}
-		if level := r.region.LogLevel(); level < catalog.LevelRecords {
+		if level := r.region.Status().LogLevel; level < catalog.LevelRecords {
 			return p, fmt.Errorf("the log level is %d, and a cluster record needs %d: upgrade the sidecars of all regions first", level, catalog.LevelRecords)
 		}
 		files, err := r.readFiles(ctx)

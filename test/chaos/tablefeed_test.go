@@ -27,6 +27,12 @@ var mutantsOfTheFeed = []mutant{
 		tests:  []string{"replication/feed TestLeavingServersHandOver/2_servers"},
 	},
 	{
+		name:   "a restarting region leaves with the feed",
+		breaks: "a region that has the only streams is removed, because it is silent for a moment",
+		edits:  []edit{{"sidecar/cluster/feedcopy.go", "\t\tcase !answers(m) && !choosable:\n", "\t\tcase !ON && !answers(m) && !choosable:\n"}},
+		tests:  []string{"sidecar/cluster TestWhenARegionOfTheFeedMayLeave"},
+	},
+	{
 		name:   "a leaving NATS server is lost at once",
 		breaks: "one late answer costs a server its vote before it has handed anything over",
 		edits:  []edit{{"replication/feed/departures.go", "\tcase err != nil && now.Sub(", "\tcase !ON && err != nil && now.Sub("}},

@@ -2,6 +2,9 @@ package cluster
 
 import (
 	"net"
+	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -59,6 +62,12 @@ func leaveAfterHinderedCopy(t *testing.T, hinder func(c *Cluster, r1, r2 *machin
 		t.Errorf("member add does not warn:\n%s", adding.output())
 	}
 	c.refuses(notCopied, at(r1, "member", "remove", "r1")...)
+	withoutFirst := filepath.Join(c.Dir, "cluster.yaml")
+	first := regexp.MustCompile(`(?m)^ *- .*name: "?r1.*\n( +[a-z].*\n)*`)
+	if err := os.WriteFile(withoutFirst, []byte(first.ReplaceAllString(c.ctl(at(r2, "cluster", "export")...), "")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.refuses(notCopied, at(r2, "cluster", "apply", "-f", withoutFirst)...)
 
 	mend()
 	c.Exec("r1", "INSERT INTO kept VALUES (2)")
