@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -313,14 +315,29 @@ func (s *earlyScene) hearNothing(listeners, readers []*pgx.Conn) {
 	}
 }
 
-// fails sends a request whose session must end with a code, and with a detail unless that is empty.
-func (s *earlyScene) fails(conn *pgx.Conn, sql, code, detail string) {
+// fails sends a request whose session must end with a code, and with an id of the same transaction unless id is empty.
+func (s *earlyScene) fails(conn *pgx.Conn, sql, code, id string) {
 	s.running.Go(func() {
 		_, err := conn.PgConn().Exec(s.t.Context(), sql).ReadAll()
-		if got, ok := errors.AsType[*pgconn.PgError](err); !ok || got.Code != code || detail != "" && got.Detail != detail {
-			s.t.Errorf("%s on a leader that is cut off: %v, want %s %s", sql, err, code, detail)
+		if got, ok := errors.AsType[*pgconn.PgError](err); !ok || got.Code != code {
+			s.t.Errorf("%s on a leader that is cut off: %v, want %s", sql, err, code)
+		} else if id != "" && !isEarlierID(got.Detail, id) {
+			s.t.Errorf("%s on a leader that is cut off: %v with the detail %q, want the transaction %s", sql, err, got.Detail, id)
 		}
 	})
+}
+
+// isEarlierID reports whether two ids name one transaction. Each has the slot that the region had reached when it was made.
+func isEarlierID(earlier, later string) bool {
+	const slot = 2 // after the region and the incarnation, and before the transaction's number
+	a, b := strings.Split(earlier, ":"), strings.Split(later, ":")
+	if len(a) != 4 || len(b) != 4 {
+		return false
+	}
+	from, errFrom := strconv.Atoi(a[slot])
+	to, errTo := strconv.Atoi(b[slot])
+	a[slot] = b[slot]
+	return errFrom == nil && errTo == nil && from <= to && slices.Equal(a, b)
 }
 
 func (s *earlyScene) awaitRow(sql string) {
