@@ -172,6 +172,7 @@ func (c *Cluster) awaitLeaders() {
 }
 
 // awaitPreferred waits until no shard will go back to its preferred region any more, in the view of a region.
+// Main stays where it is, because the sandbox does not set leader_hand_back.
 func (c *Cluster) awaitPreferred(region string) {
 	c.t.Helper()
 	c.Eventually(time.Minute, "each shard in its preferred region", func(ctx context.Context) error {
@@ -189,7 +190,7 @@ func (c *Cluster) awaitPreferred(region string) {
 			return err
 		}
 		for _, shard := range list.GetShards() {
-			if shard.Apart && shard.PreferredLeader != "" && shard.Leader != shard.PreferredLeader {
+			if shard.Name != admin.MainShard && shard.Apart && shard.PreferredLeader != "" && shard.Leader != shard.PreferredLeader {
 				return fmt.Errorf("%q leads shard %s, which prefers %s", shard.Leader, shard.Name, shard.PreferredLeader)
 			}
 		}
