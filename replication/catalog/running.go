@@ -10,9 +10,9 @@ import (
 // RunningTransactions returns the transactions that have written, or wait for other regions to commit, by the
 // process that runs them. Their ids are those of quorate.transaction_id().
 func RunningTransactions(ctx context.Context, conn *pgx.Conn) (map[uint32]string, error) {
-	rows, err := conn.Query(ctx, `SELECT a.pid, quorate.name_transaction(
-			(next - ((next - a.backend_xid::text::bigint) & 4294967295))::text, l.log) -- the newest number that ends in these 32 bits
-		FROM (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint AS next) n, pg_stat_activity a LEFT JOIN quorate.entered l USING (pid)
+	// A snapshot's xmax gives the epoch. It follows the newest completed transaction, so running ones are on both sides of it.
+	rows, err := conn.Query(ctx, `SELECT a.pid, quorate.name_transaction((recent::text::bigint + age(recent::xid) - age(a.backend_xid))::text, l.log)
+		FROM pg_snapshot_xmax(pg_current_snapshot()) recent, pg_stat_activity a LEFT JOIN quorate.entered l USING (pid)
 		WHERE a.datname = current_database() AND a.backend_type = 'client backend' AND a.backend_xid IS NOT NULL`)
 	if err != nil {
 		return nil, fmt.Errorf("list running transactions: %w", err)

@@ -19,6 +19,8 @@ func TestRunningTransactions(t *testing.T) {
 	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "1", Region: "r1", Shard: "main"}); err != nil {
 		t.Fatal(err)
 	}
+	// Nothing completes after this transaction has its id, so the writer's id is above the xmax of every snapshot.
+	postgrestest.Exec(t, postgrestest.Connect(t, s, "template1"), "BEGIN", "SELECT pg_current_xact_id()")
 	writer, reader := connect(), connect()
 	postgrestest.Exec(t, writer, "BEGIN", "CREATE TEMP TABLE x ()")
 	postgrestest.Exec(t, reader, "BEGIN", "SELECT 1")
