@@ -131,7 +131,8 @@ func New(c Config) *Region {
 func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
 	g, ctx := errgroup.WithContext(pgsession.WithInterrupter(ctx, r.doubt.Interrupt))
 	g.Go(func() error { return r.shards.Run(ctx, member) })
-	g.Go(func() error { return r.awaitTags(ctx) })
+	id, _ := member.Current()
+	g.Go(func() error { return r.awaitTags(ctx, id.LogLevel) })
 	g.Go(func() error { return r.proofs.Run(ctx, db) })
 	if db != nil {
 		g.Go(func() error { return r.runIncarnations(ctx, db, member) })

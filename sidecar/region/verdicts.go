@@ -24,8 +24,9 @@ func (r Routes) Returned(shard string) uint64 { return r.region.shards.Returned(
 
 // awaitTags returns when the log level is known to be catalog.LevelTags, or ctx ends. Only databases
 // record the level. So the regions that have one are asked too: this one may have none, or it may be down.
-func (r *Region) awaitTags(ctx context.Context) error {
-	for !r.othersKeepTags(ctx) {
+// The level at which the cluster was founded counts at once, because a new cluster takes clients before the next question.
+func (r *Region) awaitTags(ctx context.Context, foundingLevel int) error {
+	for foundingLevel < catalog.LevelTags && !r.othersKeepTags(ctx) {
 		waiting, cancel := context.WithTimeout(ctx, levelEvery)
 		err := r.mu.Await(waiting, func() bool { return r.logLevel >= catalog.LevelTags })
 		cancel()

@@ -34,17 +34,18 @@ func (l levelOf) Region(context.Context, *sidecarpb.RegionRequest) (*sidecarpb.R
 	return &sidecarpb.RegionReply{Region: "r2", LogLevel: l.level, LogLevelMax: catalog.LevelMax}, nil
 }
 
-// A region offers verdicts when it has a mark, and its own database or another region's has the level for tags.
+// A region offers verdicts when it has a mark, and the level for tags is that of the founding, of its own database or of another region's.
 func TestVerdictsNeedTheLevel(t *testing.T) {
 	const below, enough = catalog.LevelTags - 1, catalog.LevelTags
 	for _, tc := range []struct {
-		kind       string
-		own, other int
-		offered    bool
+		kind                 string
+		founding, own, other int
+		offered              bool
 	}{
-		{config.KindVoter, below, below, false}, {config.KindVoter, enough, 0, true}, {config.KindVoter, 0, enough, true},
-		{config.KindWitness, 0, below, false}, {config.KindWitness, 0, enough, true},
-		{config.KindGateway, 0, below, false}, {config.KindGateway, 0, enough, true},
+		{config.KindVoter, 0, below, below, false}, {config.KindVoter, 0, enough, 0, true}, {config.KindVoter, 0, 0, enough, true},
+		{config.KindWitness, 0, 0, below, false}, {config.KindWitness, 0, 0, enough, true},
+		{config.KindGateway, 0, 0, below, false}, {config.KindGateway, 0, 0, enough, true},
+		{config.KindGateway, below, 0, 0, false}, {config.KindGateway, enough, 0, 0, true},
 	} {
 		t.Run(fmt.Sprint(tc), func(t *testing.T) {
 			t.Parallel()
@@ -67,7 +68,7 @@ func TestVerdictsNeedTheLevel(t *testing.T) {
 			defer clients.Close()
 			r := New(Config{Shards: shard.Config{Region: cfg, Others: cluster.NewRegions(cfg, clients), Name: "main", Group: 1, Logger: slog.New(slog.DiscardHandler)}})
 			r.logLevel = tc.own
-			if err := r.awaitTags(ctx); err != nil {
+			if err := r.awaitTags(ctx, tc.founding); err != nil {
 				t.Fatal(err)
 			}
 			if r.Routes().Verdicts() != nil {
