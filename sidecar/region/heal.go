@@ -159,7 +159,11 @@ func (r *Region) healDue(now time.Time, urgent bool) (wanted *shard.WantedImage,
 		}
 	}
 	h := stopped.Halt()
-	if r.database.divergent != "" || len(r.shards.Directory().Tenures()) > 0 {
+	leads := len(r.shards.Directory().Tenures()) > 0
+	if leads && r.database.seedAsked {
+		r.log.Warn("the copy that was asked for is not loaded, because this region has begun to lead: transfer its leadership, and repeat paxosctl replay seed")
+	}
+	if leads || r.database.divergent != "" {
 		r.database.seedAsked = false
 	}
 	switch {

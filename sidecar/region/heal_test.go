@@ -1,6 +1,7 @@
 package region
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -53,5 +54,19 @@ func TestSeedingWaitsForPostgreSQL(t *testing.T) {
 	r := newRegion(&config.Config{Region: "r3", Regions: []config.Region{{Name: "r3"}}})
 	if _, err := r.AskSeeding(); err == nil || !strings.Contains(err.Error(), "repeat the command") {
 		t.Error(err)
+	}
+}
+
+func TestARegionThatLeadsSaysThatItLoadsNoCopy(t *testing.T) {
+	r, _ := withShard(t)
+	var log strings.Builder
+	r.log, r.database.seedAsked = slog.New(slog.NewTextHandler(&log, nil)), true
+	for range 2 {
+		if wanted, _ := r.healDue(time.Now(), false); wanted != nil {
+			t.Fatal("a leader wants an image")
+		}
+	}
+	if strings.Count(log.String(), "repeat paxosctl replay seed") != 1 {
+		t.Errorf("want one warning, got %q", log.String())
 	}
 }
