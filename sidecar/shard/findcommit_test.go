@@ -18,3 +18,15 @@ func TestFindCommitWithoutLog(t *testing.T) {
 		t.Errorf("found slot %d, %v", found, err)
 	}
 }
+
+func TestCommitConfirmedBeforeItsProposalReturns(t *testing.T) {
+	s := &Shard{recent: recent.New(recent.SizeBeside)}
+	header, captured := entry.Header{Xid: 7, EndLSN: 70}, time.Unix(100, 0)
+	s.account.Own.Add(12, header)
+	s.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, header, captured.Add(time.Second))
+	s.Released(&Position{LSN: header.EndLSN, Note: &Stamps{captured: captured}}, captured.Add(2*time.Second))
+	commit, _ := s.recent.Slot(12)
+	if at, seen := commit.At(recent.Proposed); !seen || !at.Equal(captured) {
+		t.Errorf("the commit was proposed at %v (seen: %t), want %v", at, seen, captured)
+	}
+}

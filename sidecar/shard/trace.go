@@ -46,13 +46,13 @@ func (s *Shard) Released(p *Position, now time.Time) {
 	if p.Note != nil {
 		at = *p.Note
 	}
+	if at.proposed.IsZero() {
+		at.proposed = at.captured // It was learned before its proposer was told.
+	}
 	slot, _ := s.account.Own.SlotAt(p.LSN)
 	chosen := s.recent.Confirmed(slot, p.LSN, at.begun, at.captured, at.proposed, now)
 	if !at.sampled {
 		return
-	}
-	if at.proposed.IsZero() {
-		at.proposed = chosen // it was learned before its proposer was told
 	}
 	select {
 	case s.set.spans <- commitSpans{commit: s.traced(s.database.Incarnation(), slot, s.view.term.ballot, p.Header), at: at, chosen: chosen, released: now}:
