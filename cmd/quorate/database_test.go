@@ -87,8 +87,8 @@ func TestUninstallBesideALivingCluster(t *testing.T) {
 	postgrestest.Exec(t, own, "CREATE TABLE t (id int)", "SET synchronous_commit = local", "SET application_name = '"+catalog.ApplicationName+" test'")
 	// waitingCommits makes the server a leader whose sidecar is gone, and returns the outcomes of two commits that wait there.
 	waitingCommits := func(role string) <-chan error {
-		postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput')",
-			"ALTER SYSTEM SET synchronous_standby_names = '"+catalog.ApplicationName+"'", "SELECT pg_reload_conf()", "CHECKPOINT")
+		postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput')")
+		postgrestest.RequireStandby(t, own, catalog.ApplicationName)
 		outcomes := make(chan error, 2)
 		for database, statement := range map[string]string{"app": "INSERT INTO t VALUES (1)", "template1": "CREATE ROLE " + role} {
 			client := postgrestest.Connect(t, server, database)

@@ -36,8 +36,8 @@ func TestWaitingCommits(t *testing.T) {
 	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')")
 	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
 	postgrestest.Exec(t, client, "SET synchronous_commit = local", "UPDATE quorate.level SET level = 6", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t (id int PRIMARY KEY)", "ALTER TABLE t OWNER TO owner",
-		"CREATE FUNCTION nothing() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'",
-		"ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
+		"CREATE FUNCTION nothing() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
+	postgrestest.RequireStandby(t, client, "absent")
 	if _, err := c.Announce(ctx(t), true); err != nil {
 		t.Fatal(err)
 	}
@@ -109,8 +109,8 @@ func TestSchemaChangeBesideWaitingReassignment(t *testing.T) {
 	follower := region(t, two, "app")
 	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')")
 	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
-	postgrestest.Exec(t, client, "SET synchronous_commit = local", "UPDATE quorate.level SET level = 6", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t ()", "ALTER TABLE t OWNER TO owner",
-		"ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
+	postgrestest.Exec(t, client, "SET synchronous_commit = local", "UPDATE quorate.level SET level = 6", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t ()", "ALTER TABLE t OWNER TO owner")
+	postgrestest.RequireStandby(t, client, "absent")
 	if _, err := c.Announce(ctx(t), true); err != nil {
 		t.Fatal(err)
 	}
@@ -161,10 +161,7 @@ func TestSettle(t *testing.T) {
 	server := postgrestest.Start(t, nil)
 	own, client := leader(t, server, "app")
 	c := catalog.Committed{Exporter: sidecarTo(t, server, "app"), Importer: own}
-	postgrestest.Exec(t, client, "ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
-	eventually.True(t, time.Minute, "the setting is loaded", func() bool {
-		return query[string](t, client, "SHOW synchronous_standby_names") == "absent"
-	})
+	postgrestest.RequireStandby(t, client, "absent")
 	postgrestest.Exec(t, client, "BEGIN; SET LOCAL synchronous_commit = local; CREATE ROLE idle")
 	var xids []uint64
 	ended := make(chan error, 2)

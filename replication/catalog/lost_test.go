@@ -195,12 +195,7 @@ func reasonStaysText(t *testing.T, r *regions) {
 // The server has a synchronous standby that is absent, so this story comes last.
 func recordingWaitsForNobody(t *testing.T, r *regions) {
 	captured(t, r.own)
-	postgrestest.Exec(t, r.visiting, "ALTER SYSTEM SET synchronous_standby_names = 'absent'", "SELECT pg_reload_conf()")
-	for bound := ctx(t); query[string](t, r.own, "SELECT current_setting('synchronous_standby_names') FROM pg_sleep(0.01)") == ""; {
-		if bound.Err() != nil {
-			t.Fatal("the setting has no effect")
-		}
-	}
+	postgrestest.RequireStandby(t, r.visiting, "absent")
 	lose(t, r.own, "types", "roles")
 	if logged := captured(t, r.own); len(logged) > 0 {
 		t.Errorf("the log has %q", logged)

@@ -19,8 +19,8 @@ func TestOpenTransactions(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	watch := postgrestest.Connect(t, s, "postgres")
-	postgrestest.Exec(t, watch, "SET application_name = 'quorate test'", "CREATE TABLE t (id int)",
-		"ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
+	postgrestest.Exec(t, watch, "SET application_name = 'quorate test'", "CREATE TABLE t (id int)")
+	postgrestest.RequireStandby(t, watch, "nobody")
 	session := func() (*pgx.Conn, string) {
 		conn := postgrestest.Connect(t, s, "postgres")
 		return conn, fmt.Sprintf("SELECT pg_terminate_backend(%d)", conn.PgConn().PID())

@@ -21,7 +21,8 @@ const announceID = "DO $$BEGIN RAISE INFO 'r1:1:2:3' USING ERRCODE = '" + sqlnot
 // If someone else cancels the wait, the gateway waits.
 func testCancelledCommit(t *testing.T, all *regions) {
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
-	postgrestest.Exec(t, admin, "CREATE TABLE awaited (id int)", "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
+	postgrestest.Exec(t, admin, "CREATE TABLE awaited (id int)")
+	postgrestest.RequireStandby(t, admin, "nobody")
 	defer postgrestest.Exec(t, admin, "ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
 	all.set(func() {
 		all.confirmed = func(ctx context.Context) error {

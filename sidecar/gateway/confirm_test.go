@@ -97,8 +97,8 @@ func testAwaitedCommit(t *testing.T, all *regions) {
 // cancels its wait, the client hears of success only with a majority.
 func testMutedCancel(t *testing.T, all *regions) {
 	admin := postgrestest.Connect(t, all.servers["r1"], "app")
-	postgrestest.Exec(t, admin, "CREATE PROCEDURE hire(name text) LANGUAGE plpgsql AS $$BEGIN EXECUTE format('CREATE ROLE %I', name); END$$",
-		"ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
+	postgrestest.Exec(t, admin, "CREATE PROCEDURE hire(name text) LANGUAGE plpgsql AS $$BEGIN EXECUTE format('CREATE ROLE %I', name); END$$")
+	postgrestest.RequireStandby(t, admin, "nobody")
 	defer postgrestest.Exec(t, admin, "ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()", "SET synchronous_commit = local", "DROP PROCEDURE hire")
 	all.set(func() { all.confirmed = func(context.Context) error { return errors.New("cut off") } })
 	defer all.set(func() { all.confirmed = nil })

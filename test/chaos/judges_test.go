@@ -141,11 +141,8 @@ func TestPgbenchIsCounted(t *testing.T) {
 	w := newTPCB(r)
 	w.dsn = func(string) string { return server.DSN("postgres") }
 	w.length = "--transactions=200" // however long the first ones wait
-	postgrestest.Exec(t, conn, append(w.schema(), `ALTER SYSTEM SET synchronous_standby_names = 'nobody'`, `SELECT pg_reload_conf()`)...)
-	eventually.NoError(t, time.Minute, "the setting is read", func(ctx context.Context) error {
-		return conn.QueryRow(ctx, `SELECT WHERE current_setting('synchronous_standby_names') = 'nobody'`).Scan()
-	})
-	postgrestest.Exec(t, conn, `CHECKPOINT`) // the checkpointer tells backends of the setting
+	postgrestest.Exec(t, conn, w.schema()...)
+	postgrestest.RequireStandby(t, conn, "nobody")
 	r.leads("here")
 	done := make(chan struct{})
 	go func() {

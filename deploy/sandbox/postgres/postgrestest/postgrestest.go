@@ -19,6 +19,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/replication/pgversion"
+	"quorate/test/eventually"
 	"quorate/test/skip"
 )
 
@@ -145,6 +146,22 @@ func Exec(t testing.TB, conn *pgx.Conn, statements ...string) {
 			t.Fatalf("%s: %v", s, err)
 		}
 	}
+}
+
+// RequireStandby makes the commits of a session's server wait for a synchronous standby, and returns when they do.
+func RequireStandby(t testing.TB, conn *pgx.Conn, name string) {
+	t.Helper()
+	Exec(t, conn, "ALTER SYSTEM SET synchronous_standby_names = '"+name+"'", "SELECT pg_reload_conf()")
+	// No COMMIT waits until the checkpointer has read the setting. It has got the signal when a new session has the value.
+	eventually.NoError(t, time.Minute, "the server has reloaded its settings", func(ctx context.Context) error {
+		next, err := pgx.ConnectConfig(ctx, conn.Config())
+		if err != nil {
+			return err
+		}
+		defer next.Close(ctx)
+		return next.QueryRow(ctx, "SELECT WHERE current_setting('synchronous_standby_names') = $1", name).Scan()
+	})
+	Exec(t, conn, "CHECKPOINT")
 }
 
 // NeedICU skips a test where PostgreSQL was built without ICU, as some packages are.
