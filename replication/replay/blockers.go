@@ -2,6 +2,7 @@ package replay
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -89,6 +90,7 @@ func (s *Session) watchBlockers(ctx context.Context) (stop func()) {
 		if !begin.Stop() {
 			<-done
 			s.blocker.Store(nil)
+			s.exiting = nil
 		}
 	}
 }
@@ -149,6 +151,9 @@ func (s *Session) askBlockers(ctx context.Context, conn *pgx.Conn, end, spare bo
 		}
 		if ended {
 			writers = append(writers, written...)
+		}
+		if ended && !slices.Contains(s.exiting, b.PID) { // It keeps its locks until it has exited.
+			s.exiting = append(s.exiting, b.PID)
 			s.terminated.Add(1)
 			s.cfg.Logger.Warn("terminated a session that blocked replay", "pid", b.PID, "application", b.Application, "query", query)
 		}

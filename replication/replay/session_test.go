@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -274,6 +276,34 @@ func TestReaderInTheWay(t *testing.T) {
 	}
 }
 
+// A terminated session keeps its locks until it has exited, so replay may find it several times.
+func TestSlowlyExitingReaderCountsOnce(t *testing.T) {
+	p := newPair(t)
+	p.table()
+	s := p.connect()
+	reader := postgrestest.Connect(t, p.server, p.destDB)
+	postgrestest.Exec(t, reader, "BEGIN", "SELECT * FROM t")
+	p.do(`TRUNCATE t`)
+	batch := p.transactions()
+	pid := int(reader.PgConn().PID())
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	resume := sync.OnceFunc(func() { _ = syscall.Kill(pid, syscall.SIGCONT) })
+	defer resume()
+	s.SetPromoting(true)
+	applied := make(chan error, 1)
+	go func() { applied <- s.Apply(t.Context(), batch) }()
+	eventually.True(t, time.Minute, "a second look at the reader", func() bool {
+		b := s.Blocker()
+		return b != nil && b.seen.After(b.Since)
+	})
+	resume()
+	if err := <-applied; err != nil || s.Stats().Terminated != 1 {
+		t.Errorf("%+v, %v", s.Stats(), err)
+	}
+}
+
 // PostgreSQL takes no lock on a role or a function that it alters. The second of two commands fails
 // when the first commits, and that says nothing of the entry.
 func TestCatalogRowChangedMeanwhile(t *testing.T) {
@@ -310,14 +340,8 @@ func TestAlterBehindCommit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	p.table()
-	postgrestest.Exec(t, p.target, "CREATE TABLE orders (id int)", "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
-	// No COMMIT waits until the checkpointer has read the setting. It has got the signal when a new session has the value.
-	eventually.True(t, time.Minute, "the server has reloaded its settings", func() bool {
-		conn := postgrestest.Connect(t, p.server, p.destDB)
-		defer conn.Close(ctx)
-		return one[string](t, conn, "SHOW synchronous_standby_names") == "nobody"
-	})
-	postgrestest.Exec(t, p.target, "CHECKPOINT")
+	postgrestest.Exec(t, p.target, "CREATE TABLE orders (id int)")
+	postgrestest.RequireStandby(t, p.target, "nobody")
 	cfg := p.config()
 	cfg.LockTimeout, cfg.MaxReaderDelay = 50*time.Millisecond, 200*time.Millisecond
 	cfg.SpareCommits = func() bool { return true }
