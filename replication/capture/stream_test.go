@@ -47,21 +47,32 @@ func openRefuses(t *testing.T, server *postgres.Server) {
 	}
 }
 
+// relaxing relaxes its stream at the first entry, before another read can begin.
+type relaxing struct {
+	*recorder
+	stream *Stream
+}
+
+func (r *relaxing) started(s *Stream) { r.stream = s }
+
+func (r *relaxing) Entry(ctx context.Context, p entry.Payload) error {
+	r.stream.Relax(true)
+	return r.recorder.Entry(ctx, p)
+}
+
 func postponed(t *testing.T, server *postgres.Server) {
 	db := newDatabase(t, server, "CREATE TABLE t(id int)")
 	r := newRecorder(Propose)
-	stream, stop := db.capture(r)
+	stream, stop := db.capture(&relaxing{recorder: r})
 	stream.Postpone(time.Now().Add(time.Hour))
 	db.exec("INSERT INTO t VALUES (1)")
 	r.next(t, "entry") // COMMITs may wait for it
 
-	stream.Relax(true)
-	db.exec("INSERT INTO t VALUES (2)") // ends a read that had begun
-	for range 10 {
+	for range 11 {
 		db.exec("INSERT INTO t VALUES (3)")
 		time.Sleep(2 * relaxedRead)
 	}
-	if arrived := len(r.begins); arrived > 3 {
+	if arrived := len(r.begins); arrived != 1 {
 		t.Errorf("%d of 12 transactions were read all the same", arrived)
 	}
 	stream.Postpone(time.Time{})

@@ -45,7 +45,8 @@ func TestOneSignalASession(t *testing.T) {
 			callers <- err
 		}()
 	}
-	time.Sleep(500 * time.Millisecond)
+	eventually.True(t, time.Minute, "the first signal", func() bool { return postgrestest.Wakeups(t, pid) > before })
+	time.Sleep(500 * time.Millisecond) // in which a second one would come
 	if n := postgrestest.Wakeups(t, pid) - before; n != 1 {
 		t.Errorf("the session was woken %d times in half a second, want 1", n)
 	}

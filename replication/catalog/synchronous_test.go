@@ -29,6 +29,7 @@ func TestSynchronous(t *testing.T) {
 		t.Errorf("another value stands: %v", err)
 	}
 
+	postgrestest.Exec(t, client, "CHECKPOINT") // Commits wait only when the checkpointer has read the setting.
 	// No standby confirms: the commit waits, but nothing that this package does waits.
 	writer, reader := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
 	done := make(chan error, 1)
@@ -71,6 +72,9 @@ func TestTerminateClients(t *testing.T) {
 	s, own := installed(t)
 	a, b, other := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres"), sidecar(t, s)
 	postgrestest.Exec(t, b, "SET application_name = 'psql'")
+	eventually.True(t, time.Minute, "the sessions that made the sidecar's role are gone", func() bool {
+		return query[int](t, a, "SELECT count(*)::int FROM pg_stat_activity WHERE backend_type = 'client backend'") == 4
+	})
 	n, err := catalog.TerminateClients(ctx(t), own, "postgres")
 	if err != nil || n != 2 {
 		t.Errorf("ended %d, %v", n, err)

@@ -671,6 +671,7 @@ func testCluster(t *testing.T, rows *counter) {
 		}
 	}
 	waitFor(t, p, 11)
+	awaitThreeReplicas(t, p)
 	stream := streamOf(t, servers[0].URL())
 	info, err := stream.Info(ctx)
 	if err != nil {

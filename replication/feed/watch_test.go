@@ -97,6 +97,7 @@ func TestReplicaAfterALossOfPower(t *testing.T) {
 			l.void(2 * markEvery)
 			waitFor(t, p, l.next)
 		}
+		awaitThreeReplicas(t, p)
 	}
 	current := func(name string) bool {
 		replicas, _ := servers[name].Replicas(t.Context())
@@ -186,4 +187,10 @@ func TestReplicaAfterALossOfPower(t *testing.T) {
 	l.void(300 * 2 * markEvery)
 	waitFor(t, p, l.next)
 	eventually.True(t, 2*time.Minute, "a gap message for the consumer", func() bool { next(stream, onlyInR3); return p.Status().Gaps > 0 })
+}
+
+// awaitThreeReplicas waits for the third replica of a stream that began with two, because one server was late.
+func awaitThreeReplicas(t *testing.T, p *Publisher) {
+	t.Helper()
+	eventually.True(t, time.Minute, "three replicas", func() bool { return p.Status().Replicas == 3 })
 }

@@ -514,10 +514,10 @@ func TestGateway(t *testing.T) {
 				if from == all.names[0] {
 					other = all.gateways[all.names[1]]
 				}
-				time.AfterFunc(100*time.Millisecond, func() {
+				err := all.cancelSleep(t, conn, func() {
 					other.cancel(t.Context(), pgwire.CancelKey{Process: conn.PgConn().PID(), Secret: string(conn.PgConn().SecretKey())})
 				})
-				if _, err := conn.Exec(t.Context(), "SELECT pg_sleep(10)"); code(err) != "57014" {
+				if code(err) != "57014" {
 					t.Errorf("protocol %s, session from %s: %v", version, from, err)
 				}
 				if got := len(conn.PgConn().SecretKey()); (got == longSecretBytes) != (version == "3.2") {
@@ -664,4 +664,14 @@ func detail(err error) string {
 		return pg.Detail
 	}
 	return ""
+}
+
+// cancelSleep calls cancel while a session with r1 sleeps, and returns the statement's error.
+func (all *regions) cancelSleep(t *testing.T, conn *pgx.Conn, cancel func()) error {
+	t.Helper()
+	admin := postgrestest.Connect(t, all.servers["r1"], "app")
+	sleeping := conn.PgConn().Exec(t.Context(), "SELECT pg_sleep(10)")
+	awaitRow(t, admin, "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%pg_sleep(10)%'")
+	cancel()
+	return sleeping.Close()
 }

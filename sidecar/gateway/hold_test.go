@@ -10,6 +10,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/test/eventually"
 )
 
 // However briefly a region waits, it serves no open transaction once it may hand over, although no
@@ -42,7 +43,8 @@ func testFrozen(t *testing.T, all *regions) {
 		cancel()
 		run(idle, "SELECT 'still mine'")
 		postgrestest.Exec(t, admin, "SELECT pg_advisory_unlock(7)")
-		time.Sleep(300 * time.Millisecond) // in which answers would arrive
+		eventually.True(t, time.Minute, "the harmless answer", func() bool { return len(answers[harmless]) > 0 })
+		time.Sleep(300 * time.Millisecond) // in which the other answers would arrive
 		all.elect("r2")
 		release(false)
 		for sql, answer := range answers {

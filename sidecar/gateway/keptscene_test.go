@@ -155,6 +155,11 @@ func (s *keptScene) awaitSessions(is func(*session) bool) {
 	}
 }
 
+// awaitRecovered waits until all sessions are with the leader, so that the next failure of the link cuts no recovery.
+func (s *keptScene) awaitRecovered() {
+	s.awaitSessions(func(one *session) bool { return one.leader.Ctx.Err() == nil })
+}
+
 // awaitRead waits until the gateways know the state of all sessions.
 func (s *keptScene) awaitRead() {
 	s.awaitSessions(func(one *session) bool { return !one.track.Unread() })

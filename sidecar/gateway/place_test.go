@@ -58,8 +58,14 @@ func testShards(t *testing.T, all *regions) {
 		at(t, conn, "r1")
 	}
 
+	// Role single may have one connection, and a backend exits a moment after its client has gone.
+	awaitSingleGone := func(t *testing.T) {
+		t.Helper()
+		awaitRow(t, postgrestest.Connect(t, all.servers["r2"], "app"), "SELECT WHERE NOT EXISTS (SELECT FROM pg_stat_activity WHERE usename = 'single')")
+	}
 	t.Run("routes", func(t *testing.T) {
 		for _, from := range all.names {
+			awaitSingleGone(t)
 			for _, tc := range []struct{ role, options, region string }{
 				{"client:secret", "", "r1"},
 				{"client:secret", "options=-cquorate.shard%3Deu", "r2"},
@@ -104,6 +110,7 @@ func testShards(t *testing.T, all *regions) {
 		main := postgrestest.Connect(t, all.servers["r1"], "app")
 		postgrestest.Exec(t, main, "ALTER ROLE trusted NOLOGIN", "ALTER ROLE single NOLOGIN") // at the server of main's leader only
 		for _, from := range all.names {
+			awaitSingleGone(t)
 			for _, role := range []string{"trusted:secret", "single:secret"} {
 				conn := connect(t, all.dsn(from, role, ""))
 				at(t, conn, "r2")
@@ -143,8 +150,7 @@ func testShards(t *testing.T, all *regions) {
 		at(t, others[0], "r2")
 	})
 	t.Run("cancels", func(t *testing.T) {
-		time.AfterFunc(100*time.Millisecond, func() { _ = old[0].PgConn().CancelRequest(context.Background()) })
-		if _, err := old[0].Exec(t.Context(), "SELECT pg_sleep(10)"); code(err) != "57014" {
+		if err := all.cancelSleep(t, old[0], func() { _ = old[0].PgConn().CancelRequest(context.Background()) }); code(err) != "57014" {
 			t.Errorf("the statement ends with %v", err)
 		}
 	})

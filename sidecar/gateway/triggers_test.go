@@ -70,6 +70,7 @@ func TestTriggersCountForTheirWriters(t *testing.T) {
 			}
 			conn.Close(t.Context())
 		}
+		surveyed("away") // Otherwise the next round could take an older survey for a new one.
 		postgrestest.Exec(t, s.admin, "ALTER TABLE away RENAME TO renamed")
 	}
 }

@@ -53,6 +53,7 @@ func testKeptPools(t *testing.T, s *keptScene) {
 		if err := s.loseDuring(conn, c.passes, c.request); err != nil {
 			t.Fatalf("%s: %v", c.request, err)
 		}
+		s.awaitRecovered()
 		if s.failOver(false); shown(t, conn, has) != "east client" {
 			t.Errorf("after %s a session has %q", c.request, shown(t, conn, has))
 		}
@@ -61,7 +62,7 @@ func testKeptPools(t *testing.T, s *keptScene) {
 
 // loseDuring has the leader fail in a request; see link.passes.
 func (s *keptScene) loseDuring(conn *pgx.Conn, passes int, request string) error {
-	s.awaitSessions(func(one *session) bool { return one.leader.Ctx.Err() == nil }) // the link must not lose a recovery
+	s.awaitRecovered()
 	reached, answered := s.link.arm(passes), make(chan error)
 	go func() {
 		_, err := conn.Exec(context.Background(), request)

@@ -283,7 +283,8 @@ func TestStandingBy(t *testing.T) {
 // and the client that is in a transaction stays.
 func TestMakeRoom(t *testing.T) {
 	server := postgrestest.Start(t, map[string]string{"max_connections": "40"})
-	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE ROLE client LOGIN", "CREATE DATABASE shop",
+	admin := postgrestest.Connect(t, server, "postgres")
+	postgrestest.Exec(t, admin, "CREATE ROLE client LOGIN", "CREATE DATABASE shop",
 		"SELECT pg_replication_origin_create('quorate_1_d0000000000000001_' || oid) FROM pg_database WHERE datname = 'shop'")
 	ctx := t.Context()
 	dsn := strings.Replace(server.DSN("postgres"), "postgres@", "client@", 1)
@@ -325,6 +326,11 @@ func TestMakeRoom(t *testing.T) {
 		}
 		if !Crowded(err) || tries > 20 {
 			t.Fatalf("the sidecar connects to a full server: %v", err)
+		}
+		if tries == 0 { // From then on MakeRoom has its connection.
+			eventually.NoError(t, time.Minute, "the reserved connections are free", func(ctx context.Context) error {
+				return admin.QueryRow(ctx, "SELECT WHERE NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1)", db.SessionName("control")).Scan()
+			})
 		}
 		if _, err := db.MakeRoom(ctx); err != nil {
 			t.Fatal(err)
