@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,14 +59,12 @@ func startCluster(ctx context.Context, dir, program, track string) (_ *cluster, 
 	if err := s.AwaitReady(ctx); err != nil {
 		return nil, err
 	}
-	// The first region is the preferred leader, so it keeps the lead once it has it.
 	status := s.Status(ctx)
-	for ; !status.Regions[0].Writable; status = s.Status(ctx) {
-		if err := sleep(ctx, 200*time.Millisecond); err != nil {
-			return nil, fmt.Errorf("wait for the first region to lead: %w", err)
-		}
+	leader := slices.IndexFunc(status.Regions, func(r sandbox.RegionStatus) bool { return r.Writable })
+	if leader < 0 {
+		return nil, errors.New("the new cluster has lost its leader: is the machine overloaded?")
 	}
-	for _, r := range status.Regions {
+	for _, r := range slices.Concat(status.Regions[leader:], status.Regions[:leader]) {
 		observer, err := pgx.Connect(ctx, r.DSN+"?pg_stat_statements.track=none")
 		if err != nil {
 			return nil, err
