@@ -16,13 +16,22 @@ import (
 // FeedNotCopied says of a region that it has the problem health.FeedNotCopied.
 const FeedNotCopied = "region %s has not copied the change feed's streams and consumers to another region yet"
 
-// checkFeedStays refuses a record whose removals would take the only copy of the change feed along.
-func (r *Records) checkFeedStays(ctx context.Context, now paxosgroup.Membership, record *config.Record, roll *rollCall) (warnings []string, _ error) {
-	c := r.members
-	leaving := slices.DeleteFunc(slices.Clone(now.Members), func(m paxosgroup.Member) bool {
-		was := c.cfg.Record().Region(m.Region)
-		return record.Stays(m.Region) || was == nil || was.Leaving || was.Region().NATSRoute == ""
+// feedLeavers returns the members whose NATS servers end with a new record: they are removed, get new machines,
+// or become witnesses without a server.
+func feedLeavers(cfg *config.Config, now paxosgroup.Membership, replaced []paxosgroup.Member, record *config.Record) []paxosgroup.Member {
+	serves := func(cfg *config.Config, region string) bool {
+		return cfg.Record().Stays(region) && slices.ContainsFunc(cfg.FeedServers(), func(r config.Region) bool { return r.Name == region })
+	}
+	next := cfg.With(record)
+	next.Regions = slices.DeleteFunc(next.Regions, func(r config.Region) bool { return !record.Stays(r.Name) })
+	return slices.DeleteFunc(slices.Clone(now.Members), func(m paxosgroup.Member) bool {
+		return !serves(cfg, m.Region) || serves(next, m.Region) && !slices.Contains(replaced, m)
 	})
+}
+
+// checkFeedStays refuses a change if one of the leaving members would take the only copy of the change feed along.
+func (r *Records) checkFeedStays(ctx context.Context, now paxosgroup.Membership, leaving []paxosgroup.Member, roll *rollCall) (warnings []string, _ error) {
+	c := r.members
 	answers := roll.answersIn(0)
 	if slices.ContainsFunc(leaving, func(m paxosgroup.Member) bool { return !answers(m) }) {
 		roll.again(ctx)

@@ -244,9 +244,8 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 	if pending != "" {
 		return status.Errorf(codes.Aborted, "the group of shard %s has not started yet: see paxosctl shard list", pending)
 	}
-	stays := func(region string) bool { is := record.Region(region); return is != nil && !is.Leaving }
-	if r.CheckLeaving != nil && slices.ContainsFunc(now.Members, func(m paxosgroup.Member) bool { return !stays(m.Region) }) {
-		if err := r.CheckLeaving(ctx, stays); err != nil {
+	if r.CheckLeaving != nil && slices.ContainsFunc(now.Members, func(m paxosgroup.Member) bool { return !record.Stays(m.Region) }) {
+		if err := r.CheckLeaving(ctx, record.Stays); err != nil {
 			return err
 		}
 	}
@@ -254,7 +253,12 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 	if len(p.replaced) > 0 && !slices.ContainsFunc(p.replaced, roll.answersIn(0)) {
 		roll.again(ctx)
 	}
+	leavingFeed := feedLeavers(c.cfg, now, p.replaced, record)
 	if i := slices.IndexFunc(p.replaced, roll.answersIn(0)); i >= 0 {
+		// The advice below would stop the only server that has the feed.
+		if _, err := r.checkFeedStays(ctx, now, leavingFeed, roll); err != nil {
+			return err
+		}
 		return fmt.Errorf("region %s still answers: stop its sidecar first. To keep its vote until the new machine has one, add that under another name, and then remove %[1]s", p.replaced[i].Region)
 	}
 	astray := r.astray(ctx, *p, record)
@@ -279,7 +283,7 @@ func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p
 			return err
 		}
 	}
-	warnings, err := r.checkFeedStays(ctx, now, record, roll)
+	warnings, err := r.checkFeedStays(ctx, now, leavingFeed, roll)
 	p.changes = append(p.changes, warnings...)
 	return err
 }

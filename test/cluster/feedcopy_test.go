@@ -62,6 +62,8 @@ func leaveAfterHinderedCopy(t *testing.T, hinder func(c *Cluster, r1, r2 *machin
 		t.Errorf("member add does not warn:\n%s", adding.output())
 	}
 	c.refuses(notCopied, at(r1, "member", "remove", "r1")...)
+	c.refuses(notCopied, at(r2, "member", "set", "r1", "--kind", "witness")...)
+	c.refuses(notCopied, at(r2, "member", "replace", "r1")...)
 	withoutFirst := filepath.Join(c.Dir, "cluster.yaml")
 	first := regexp.MustCompile(`(?m)^ *- .*name: "?r1.*\n( +[a-z].*\n)*`)
 	if err := os.WriteFile(withoutFirst, []byte(first.ReplaceAllString(c.ctl(at(r2, "cluster", "export")...), "")), 0o600); err != nil {
