@@ -219,6 +219,7 @@ func TestLogOfAShardIsCut(t *testing.T) {
 	leader := c.Leader()
 	c.Exec(leader, "CREATE SCHEMA eu", "CREATE TABLE eu.t (v text)")
 	c.ctl("shard", "create", "eu", "--schema", "eu", "--leader", leader)
+	c.awaitPreferred(leader)
 	c.AwaitEqual()
 	away := c.other(leader)
 	reader := c.Connect(away)

@@ -15,6 +15,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/pgserver"
+	"quorate/test/eventually"
 )
 
 // seededDatabases is a cluster with three databases, which have equally named tables.
@@ -145,7 +146,8 @@ func TestSeedSeveralDatabases(t *testing.T) {
 	stop()
 	c.awaitSame(c.Names...)
 
-	// From the leader, beside the databases that it replaces.
+	// From the leader, beside the databases that it replaces. Without the new replica's vote no quorum would be left.
+	eventually.True(t, time.Minute, seeded+" votes", func() bool { return c.logged(leader, "replica caught up and votes now") > 0 })
 	c.KillNow(follower, sandbox.Sidecar)
 	stop = c.write(leader)
 	c.AllowCopy(seeded)

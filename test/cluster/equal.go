@@ -22,6 +22,14 @@ import (
 // different, even if it has taken an image since.
 func (c *Cluster) Differences(ctx context.Context, within time.Duration) error {
 	leader := c.Leader()
+	// Main's leader is read only once, and may be a follower in the other shards.
+	shards, err := c.shardsApart(ctx, leader)
+	if err != nil {
+		return err
+	}
+	for _, shard := range shards {
+		c.awaitApplied(leader, shard.Name)
+	}
 	marker := fmt.Sprint(time.Now().UnixNano())
 	conn, err := pgx.Connect(ctx, c.DSN(leader))
 	if err != nil {

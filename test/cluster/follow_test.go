@@ -207,9 +207,13 @@ func testShardDrivers(t *testing.T, c *Cluster, regions []string) {
 		t.Errorf("the outcome of %s is %s: %v", id, outcome, err)
 	}
 
-	time.AfterFunc(100*time.Millisecond, func() { _ = writer.PgConn().CancelRequest(context.Background()) })
+	sleeping := writer.PgConn().Exec(ctx, "SELECT pg_sleep(10)")
+	c.in(t).awaitCountIn(regions[0], 1, "pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%pg_sleep(10)%'")
+	if err := writer.PgConn().CancelRequest(ctx); err != nil {
+		t.Fatal(err)
+	}
 	var pg *pgconn.PgError
-	if _, err := writer.Exec(ctx, "SELECT pg_sleep(10)"); !errors.As(err, &pg) || pg.Code != "57014" {
+	if err := sleeping.Close(); !errors.As(err, &pg) || pg.Code != "57014" {
 		t.Errorf("a cancelled statement ends with %v", err)
 	}
 }

@@ -55,6 +55,7 @@ func TestGuard(t *testing.T) {
 	c.Do("wipe "+stops, func(ctx context.Context) error { return c.Wipe(ctx, stops) })
 	c.StartAgain(stops)
 	c.AwaitEqual()
+	c.awaitVotes()
 
 	c.loseSlot(copies)
 	c.StartAgain(copies)

@@ -374,6 +374,11 @@ func nextvalOnlyFailover(t *testing.T, c *Cluster) {
 		defer mu.Unlock()
 		return len(drawn[sequence])
 	}
+	enough := func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(drawn["many"]) >= total && after["many"] > 0 && after["single"] > 0
+	}
 	draw := func(sequence string, n, start int) {
 		var conn *pgx.Conn
 		defer func() {
@@ -381,7 +386,7 @@ func nextvalOnlyFailover(t *testing.T, c *Cluster) {
 				conn.Close(context.Background())
 			}
 		}()
-		for i := start; ctx.Err() == nil && count("many") < total; i++ {
+		for i := start; ctx.Err() == nil && !enough(); i++ {
 			if conn == nil {
 				dial, cancel := context.WithTimeout(ctx, 2*time.Second)
 				var err error
@@ -446,7 +451,7 @@ func nextvalOnlyFailover(t *testing.T, c *Cluster) {
 	next := c.Leader(c.without(leader)...)
 	drawing.Wait()
 	if ctx.Err() != nil {
-		t.Fatalf("only %d values were drawn in time", count("many"))
+		t.Fatalf("only %d values were drawn in time, and %v after the leader was killed", count("many"), after)
 	}
 	c.StartAgain(leader)
 	c.AwaitEqual()
@@ -457,9 +462,6 @@ func nextvalOnlyFailover(t *testing.T, c *Cluster) {
 				t.Logf("slot %d: %s %s, term %d: %s", e.Slot, e.Verdict, e.Kind, e.TermCounter, e.Detail)
 			}
 		}
-	}
-	if after["many"] == 0 || after["single"] == 0 {
-		t.Errorf("after the leader was killed %v values were drawn: the test has shown nothing", after)
 	}
 	t.Logf("%d values of two sequences, %d of them before %s was killed, the rest from %s; none twice", count("many")+count("single"), before, leader, next)
 }

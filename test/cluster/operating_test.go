@@ -68,6 +68,7 @@ func (c *Cluster) awaitAnswer(t *testing.T, region, query, want string) {
 }
 
 func historyReachesAll(t *testing.T, c *Cluster, _ *Appender) {
+	c.in(t).Command("shard", "fold", "us") // It prefers the region that is seeded below, which must lead no shard.
 	from := c.Leader()
 	to, away := c.Others(from)[0], c.Others(from)[1]
 	c.KillNow(away, sandbox.Both)

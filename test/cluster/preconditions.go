@@ -33,6 +33,20 @@ func (c *Cluster) dialAdmin(r *sandbox.RegionDescription) (*grpc.ClientConn, err
 	return grpc.NewClient(r.Address("admin"), grpc.WithTransportCredentials(how), grpc.WithNoProxy())
 }
 
+// view returns the state of a shard's log in all regions, as one sidecar sees it.
+func (c *Cluster) view(ctx context.Context, r *sandbox.RegionDescription, shard string) (admin.ClusterStatus, error) {
+	conn, err := c.dialAdmin(r)
+	if err != nil {
+		return admin.ClusterStatus{}, err
+	}
+	defer conn.Close()
+	st, err := adminpb.NewAdminClient(conn).Status(ctx, &adminpb.StatusRequest{All: true, Shard: shard})
+	if err != nil {
+		return admin.ClusterStatus{}, err
+	}
+	return admin.StatusFromProto(st), nil
+}
+
 // views also asks the machines that have joined, which the sandbox does not know.
 func (c *Cluster) views(ctx context.Context, shard string) views {
 	ctx, cancel := context.WithTimeout(ctx, viewWithin)
@@ -40,16 +54,7 @@ func (c *Cluster) views(ctx context.Context, shard string) views {
 	all := make(views, len(c.desc.Regions))
 	var asking sync.WaitGroup
 	for i, r := range c.desc.Regions {
-		asking.Go(func() {
-			conn, err := c.dialAdmin(r)
-			if err != nil {
-				return
-			}
-			defer conn.Close()
-			if st, err := adminpb.NewAdminClient(conn).Status(ctx, &adminpb.StatusRequest{All: true, Shard: shard}); err == nil {
-				all[i] = admin.StatusFromProto(st)
-			}
-		})
+		asking.Go(func() { all[i], _ = c.view(ctx, r, shard) }) // A sidecar that does not answer is left out.
 	}
 	asking.Wait()
 	return slices.DeleteFunc(all, func(v admin.ClusterStatus) bool { return v.Region == "" })
@@ -171,30 +176,56 @@ func (c *Cluster) awaitLeaders() {
 	})
 }
 
+// shardsApart returns the secondary shards that have logs of their own, in the view of a region.
+func (c *Cluster) shardsApart(ctx context.Context, region string) ([]*adminpb.Shard, error) {
+	r, err := c.desc.Region(region)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := c.dialAdmin(r)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	list, err := adminpb.NewShardsClient(conn).List(ctx, &adminpb.ShardListRequest{})
+	return slices.DeleteFunc(list.GetShards(), func(s *adminpb.Shard) bool { return s.Name == admin.MainShard || !s.Apart }), err
+}
+
 // awaitPreferred waits until no shard will go back to its preferred region any more, in the view of a region.
 // Main stays where it is, because the sandbox does not set leader_hand_back.
 func (c *Cluster) awaitPreferred(region string) {
 	c.t.Helper()
 	c.Eventually(time.Minute, "each shard in its preferred region", func(ctx context.Context) error {
-		r, err := c.desc.Region(region)
+		shards, err := c.shardsApart(ctx, region)
 		if err != nil {
 			return err
 		}
-		conn, err := c.dialAdmin(r)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		list, err := adminpb.NewShardsClient(conn).List(ctx, &adminpb.ShardListRequest{})
-		if err != nil {
-			return err
-		}
-		for _, shard := range list.GetShards() {
-			if shard.Name != admin.MainShard && shard.Apart && shard.PreferredLeader != "" && shard.Leader != shard.PreferredLeader {
+		for _, shard := range shards {
+			if shard.PreferredLeader != "" && shard.Leader != shard.PreferredLeader {
 				return fmt.Errorf("%q leads shard %s, which prefers %s", shard.Leader, shard.Name, shard.PreferredLeader)
+			}
+			for _, v := range c.views(ctx, shard.Name) { // The former leader ends sessions until it follows.
+				if state := v.Own().State; v.Region != shard.Leader && state != admin.StateFollowing {
+					return fmt.Errorf("%s is %s in shard %s", v.Region, state, shard.Name)
+				}
 			}
 		}
 		return c.shardsUnled(ctx, region)
+	})
+}
+
+// awaitApplied waits until a region has applied all that is chosen in a shard's log. No client may write meanwhile.
+func (c *Cluster) awaitApplied(region, shard string) {
+	c.t.Helper()
+	c.Eventually(time.Minute, region+" has applied the log of "+shard, func(ctx context.Context) error {
+		leader, err := c.views(ctx, shard).ofLeader()
+		if err != nil || leader.Region == region {
+			return err
+		}
+		if applied, chosen := stateIn(leader, region).Applied, leader.Own().Chosen; applied < chosen {
+			return fmt.Errorf("it is at slot %d of %d", applied, chosen)
+		}
+		return nil
 	})
 }
 
@@ -204,24 +235,16 @@ func (c *Cluster) shardsUnled(ctx context.Context, region string) error {
 	if err != nil {
 		return err
 	}
-	conn, err := c.dialAdmin(r)
+	shards, err := c.shardsApart(ctx, region)
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
-	list, err := adminpb.NewShardsClient(conn).List(ctx, &adminpb.ShardListRequest{})
-	if err != nil {
-		return err
-	}
-	for _, shard := range list.GetShards() {
-		if shard.Name == admin.MainShard || !shard.Apart {
-			continue
-		}
-		st, err := adminpb.NewAdminClient(conn).Status(ctx, &adminpb.StatusRequest{All: true, Shard: shard.Name})
+	for _, shard := range shards {
+		view, err := c.view(ctx, r, shard.Name)
 		if err != nil {
 			return err
 		}
-		if !stateIn(admin.StatusFromProto(st), shard.Leader).Writable {
+		if !stateIn(view, shard.Leader).Writable {
 			return fmt.Errorf("%s believes that %q leads shard %s, which takes no writes there", region, shard.Leader, shard.Name)
 		}
 	}

@@ -335,6 +335,7 @@ func repairAmongReplays(t *testing.T, c *Cluster) {
 func foldedBeforeTheRepair(t *testing.T, c *Cluster) {
 	leader := c.Leader()
 	region := c.other(leader)
+	c.awaitPreferred(leader) // The shards of the earlier scenarios may still be on their way back.
 	c.Exec(leader, "CREATE SCHEMA asia", "CREATE TABLE asia.orders (id int PRIMARY KEY)", "CREATE TABLE behind (id int PRIMARY KEY)")
 	if out, err := c.Paxosctl("shard", "create", "asia", "--schema", "asia", "--leader", region); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -259,6 +259,7 @@ func TestSubscriberOfAShard(t *testing.T) {
 	appenderIn(c, leader, "eu")
 	c.Exec(leader, "CREATE PUBLICATION eu FOR TABLES IN SCHEMA eu", "CREATE PUBLICATION rest FOR TABLES IN SCHEMA public, asia")
 	c.ctl("shard", "create", "eu", "--schema", "eu", "--leader", c.Others(leader)[0])
+	c.awaitPreferred(leader)
 	c.AllowSlots("copier", "--tables", "by-name")
 	c.AllowSlots("eu_copier", "--tables", "by-name", "--shard", "eu")
 	inMain, inEU := StartAppender(c, 1), startIn(c, 1, "eu")

@@ -73,7 +73,8 @@ func TestVerify(t *testing.T) {
 				return
 			default:
 			}
-			if _, err := writer.Exec(t.Context(), "UPDATE stock SET n = n + 1 WHERE id % 5000 = $1", i%5000); err != nil {
+			// It spares rows 7 and 12000, which are damaged below: replay would stop at a missing row.
+			if _, err := writer.Exec(t.Context(), "UPDATE stock SET n = n + 1 WHERE id % 5000 = $1", 100+i%1000); err != nil {
 				written <- err
 				return
 			}

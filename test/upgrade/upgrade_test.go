@@ -42,6 +42,7 @@ type rolling struct {
 	paxosctl string // of this tree
 	writers  *cluster.Appender
 	steps    int
+	ended    <-chan struct{} // closed when the supervisor has exited
 
 	whileAway func(region string) // whileAway, if not nil, runs between the end and the start of a sidecar.
 }
@@ -65,6 +66,7 @@ func TestRollingUpgrade(t *testing.T) {
 	cluster.AppenderSchema(r.Cluster, r.Leader())
 	r.writers = cluster.StartAppender(r.Cluster, 4)
 	defer r.writers.Stop()
+	r.writers.AwaitProgress(t, 20, time.Minute)
 	r.check("released programs everywhere")
 	leader := r.Leader()
 	r.whileAway = func(region string) {
@@ -84,9 +86,7 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	r.check("r2 upgraded")
 	r.upgrade(ctx, "r2") // restarted again, it takes over without waiting for the lease that it may have granted
-	if out, err := exec.CommandContext(ctx, r.paxosctl, "leader", "transfer", "--to", "r2", "--dir", r.Dir).CombinedOutput(); err != nil {
-		t.Fatalf("transfer leadership: %v\n%s", err, out)
-	}
+	r.HandOver("r2")
 	leader = "r2"
 	r.check("an upgraded leader, and r1 behind it as released")
 	// The released program cannot update a table without a key. Its replay goes on after the upgrade, without a new copy.
@@ -110,6 +110,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if out, err := r.createShard(ctx); err != nil {
 		t.Errorf("make a shard: %v\n%s", err, out)
 	}
+	r.HandOverShard("eu", "r3") // Another region may have won its first election.
 	r.Exec("r3", "INSERT INTO eu.orders SELECT n, 'item' FROM generate_series(1, 1000) n")
 	r.writers.Quietly(func() {
 		r.AwaitEqual()
@@ -182,6 +183,7 @@ func (r *rolling) up(ctx context.Context, paxosctl, dir string, flags ...string)
 		r.t.Fatal(err)
 	}
 	ended := make(chan struct{})
+	r.ended = ended
 	go func() {
 		defer close(ended)
 		_ = cmd.Wait() // its log tells why it ended
@@ -339,6 +341,11 @@ func (r *rolling) takeOver(ctx context.Context) {
 	r.t.Helper()
 	if err := r.client.Down(ctx); err != nil {
 		r.t.Fatalf("take the sandbox down: %v", err)
+	}
+	select {
+	case <-r.ended: // It holds the sandbox's ports until then.
+	case <-ctx.Done():
+		r.t.Fatal("the supervisor has not exited")
 	}
 	r.up(ctx, r.paxosctl, r.Dir)
 	r.exec(`INSERT INTO drawn (body) VALUES ('after all was restarted')`)
