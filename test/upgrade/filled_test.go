@@ -17,7 +17,7 @@ import (
 // upgraded region by region, beside large transactions. In every mix of old and new, all of them can be changed, and
 // the regions are equal afterwards.
 func TestUpgradeOfAFilledCluster(t *testing.T) {
-	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedWithTags, releasedNewest} {
+	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedWithTags, releasedWithStalls, releasedNewest} {
 		t.Run(commit[:7], func(t *testing.T) { upgradeFilledCluster(t, commit) })
 	}
 }
@@ -73,7 +73,7 @@ func upgradeFilledCluster(t *testing.T, commit string) {
 			})
 		}
 	}
-	if commit == releasedNewest { // until the log level rises there is a way back
+	if commit == releasedWithStalls { // until the log level rises there is a way back
 		r.upgrade(ctx, "r2")
 		r.writers.Quietly(func() { r.AwaitEqual() })
 		r.goBack(ctx, "r2")

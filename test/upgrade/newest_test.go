@@ -15,7 +15,9 @@ import (
 // image of the released programs is restored with the log of both versions.
 func TestUpgradeOfTheNewestRelease(t *testing.T) { upgradeWithSubscriber(t, releasedNewest) }
 
-// The same from the release before, whose log level rises when the last region is upgraded.
+// The same from the two releases before, whose log level rises when the last region is upgraded.
+func TestUpgradeOfTheReleaseWithStalls(t *testing.T) { upgradeWithSubscriber(t, releasedWithStalls) }
+
 func TestUpgradeOfTheReleaseWithTags(t *testing.T) { upgradeWithSubscriber(t, releasedWithTags) }
 
 // Each region replaces the key that the released programs left readable for pg_read_all_data. These
