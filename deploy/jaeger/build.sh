@@ -8,7 +8,7 @@
 # copies that directive and takes every hash from Jaeger's own go.sum.
 set -euo pipefail
 
-version=v1.76.0
+version=v1.75.0
 output=${1:?usage: build.sh OUTPUT}
 [ -x "$output" ] && exit 0
 command -v go >/dev/null || { echo "building Jaeger needs Go on the PATH" >&2; exit 1; }
