@@ -84,9 +84,9 @@ CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|O
 REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
 # What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
 RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
-# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last two,
+# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last three,
 # and make test-generated the short forms of the rest.
-GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/differential ./test/parity
+GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./test/differential ./test/parity
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
 HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$

@@ -1,0 +1,152 @@
+package decoding
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"quorate/test/cluster"
+	"quorate/test/eventually"
+)
+
+var (
+	reuses      = flag.Int("decoding.reuses", 6, "try at least so many transactions that use the places of catalog rows again")
+	reusePeriod = flag.Duration("decoding.reuses-for", 0, "begin such transactions for so long")
+)
+
+const (
+	countReuses    = "transactions that changed the schema after a rollback and a VACUUM of the catalogs"
+	countFailovers = "  of which were not acknowledged"
+)
+
+// TestReusedCatalogRows makes the shape of decision 0243, in which the decoder may see a catalog's row too early.
+// Such a transaction may fail, and regions may be copied again, but none may keep a row that the transaction has not
+// written. A second decoding would err as the first does, so the transaction's own view of the tables decides.
+func TestReusedCatalogRows(t *testing.T) {
+	cluster.Binaries(t)
+	if search(t, *reuses, *reusePeriod, true, (*world).judgeReuse).counts[countReuses] == 0 {
+		t.Error("the run has had no " + countReuses)
+	}
+}
+
+func (w *world) judgeReuse(seed uint64) error {
+	r := w.newRound(seed)
+	defer r.close()
+	if err := r.createSchema(); err != nil {
+		return err
+	}
+	writer := r.writers[0]
+	writer.begin()
+	writer.fillAll()
+	writer.commit()
+	r.decoder.catchUp()
+	before := writer.content()
+	writer.begin()
+	writer.reuseCatalogRows()
+	want := writer.content()
+	writer.must("SET LOCAL synchronous_commit = on")
+	if r.err != nil {
+		return r.explained(r.err)
+	}
+	_, failure := writer.conn.Exec(r.ctx, "COMMIT")
+	r.transcript = append(r.transcript, line{writer.name, fmt.Sprintf("COMMIT -- error: %v", failure), writer.tx})
+	r.tally.counts[countReuses]++
+	if err := w.settle(); err != nil {
+		return r.explained(err)
+	}
+	if failure != nil {
+		r.tally.counts[countFailovers]++
+		if r.requireRows(before, []string{w.leader}) == nil {
+			want = before
+		}
+	}
+	objection := r.explained(r.requireRows(want, w.Names))
+	r.close()
+	r = w.newRound(seed) // The leader may be another one.
+	defer r.close()
+	return errors.Join(objection, r.dropSchema())
+}
+
+// reuseCatalogRows rolls back some schema changes, has their rows in the catalogs removed, writes, and makes the same
+// changes or others.
+func (s *session) reuseCatalogRows() {
+	// The server gives a new row the first free place of its page, so the places that earlier rounds have left matter.
+	const vacuum = "VACUUM (INDEX_CLEANUP ON) pg_class, pg_attribute, pg_type, pg_enum, pg_index, pg_constraint, pg_attrdef"
+	changes := []kind{oneOf(s.round, schemaChanges...), oneOf(s.round, schemaChanges...)}
+	if s.chance(2) { // A wrong name is the likeliest error to pass unnoticed.
+		changes = slices.DeleteFunc(slices.Clone(schemaChanges), func(k kind) bool { return !slices.Contains(swaps, k.name) })
+	}
+	if !s.chance(4) {
+		s.migration.try(vacuum)
+	}
+	s.savepoint()
+	from := len(s.transcript)
+	for range 1 + s.rand.IntN(3) {
+		s.step(changes)
+	}
+	undone := slices.Clone(s.transcript[from:])
+	s.rollBackTo(1)
+	s.migration.try(vacuum)
+	s.fillAll()
+	if s.chance(4) {
+		for range 3 {
+			s.step(schemaChanges)
+		}
+	} else {
+		for _, l := range undone {
+			s.run(l.text)
+		}
+		s.version++
+	}
+	s.fillAll()
+}
+
+var swaps = []string{"swap columns", "swap tables", "swap labels"}
+
+// fillAll inserts into every table.
+func (s *session) fillAll() {
+	for _, t := range s.describe() {
+		r := few
+		if s.chance(8) {
+			r = s.batch()
+		}
+		from, to := s.keys(r.count)
+		s.must(insertion(t, "i", r.body, from, to))
+	}
+}
+
+func (s *session) content() []string {
+	if s.err != nil {
+		return nil
+	}
+	rows, err := content(s.ctx, s.conn, s.schema)
+	s.fail(err)
+	return rows
+}
+
+// settle waits until some region leads, and the others follow it and have all its commits.
+func (w *world) settle() error {
+	err := eventually.Poll(w.t.Context(), 2*patience, eventually.Pause{Min: 100 * time.Millisecond, Max: time.Second}, func(ctx context.Context) error {
+		leader := ""
+		for _, r := range w.Status(ctx).Regions {
+			if r.Writable {
+				leader = r.Region
+			} else if r.State != "following" {
+				return fmt.Errorf("%s is %s: %s", r.Region, r.State, r.Health)
+			}
+		}
+		if leader == "" {
+			return errors.New("no region takes writes")
+		}
+		w.leader = leader
+		return w.followersApply()
+	})
+	if err != nil {
+		return fmt.Errorf("wait for the regions: %w", err)
+	}
+	return nil
+}
