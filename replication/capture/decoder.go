@@ -110,7 +110,7 @@ func (d *decoder) dispatch(ctx context.Context, m []byte) error {
 	case 'C':
 		err = d.onCommit(ctx, m)
 	case 'S':
-		err = d.onBlockStart(m)
+		err = d.onBlockStart(ctx, m)
 	case 'E':
 		err = d.onBlockStop(ctx)
 	case 'A':
@@ -121,7 +121,7 @@ func (d *decoder) dispatch(ctx context.Context, m []byte) error {
 	default:
 		return fmt.Errorf("message of type %q is not of protocol version 1 or 2", m[0])
 	}
-	if errors.Is(err, ErrAtCommit) {
+	if _, atCommit := errors.AsType[*AtCommitError](err); atCommit {
 		return err
 	}
 	if err != nil {

@@ -26,7 +26,7 @@
 //     commit its tag. It is in no body, and makes no entry by itself.
 //   - With Config.Pieces, a large transaction is passed on while it runs. A piece is no commit. At
 //     the commit the transaction has exactly the body that it would have had without pieces, or
-//     the stream ends with ErrAtCommit.
+//     the stream ends with an AtCommitError.
 //   - Memory is bounded by FragmentBytesMax for each running transaction, and by the largest single
 //     row change, whatever the size of a transaction. A running one also takes some bytes for each
 //     piece and each subtransaction. Beside shards, up to 16 MiB of applications' messages

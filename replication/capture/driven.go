@@ -17,7 +17,7 @@ func NewDriven(cfg Config, server Inspector, lastAttempt uint64) Driven {
 	return Driven{d}
 }
 
-// Message processes the pgoutput message of the record that begins at a position, and may change its bytes.
+// Message processes a pgoutput message with the position that the server gives it, and may change its bytes.
 func (d Driven) Message(ctx context.Context, at entry.LSN, m []byte) error {
 	d.decoder.blocks.at = at
 	return d.decoder.message(ctx, m)

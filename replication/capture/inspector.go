@@ -21,9 +21,25 @@ const xidsPerQuery = 20_000
 
 // Inspector finds out what the blocks of a running transaction leave out.
 type Inspector interface {
+	// Writers returns the subtransactions that wrote the logical messages which end at some positions.
 	Writers(ctx context.Context, ends []uint64) (xids []uint32, err error)
-	Replayed(ctx context.Context, commit entry.LSN, xid uint32) (bool, error)
-	NoneRolledBack(ctx context.Context, xids []uint64) error
+	// WriterAt returns the subtransaction that wrote the record at a position, or 0, and the end of the WAL on disk.
+	WriterAt(ctx context.Context, at entry.LSN) (xid uint32, flushed entry.LSN, err error)
+	// WriterOfMessageBefore returns the subtransaction that wrote the record before the one at a position. It returns 0
+	// unless that record is a transactional message, and no padding.
+	WriterOfMessageBefore(ctx context.Context, at entry.LSN) (xid uint32, err error)
+	// CatalogCommitBetween returns a transaction that has committed a change of a catalog in a range of the WAL, or 0.
+	CatalogCommitBetween(ctx context.Context, from, before entry.LSN) (xid uint32, err error)
+	// RolledBack reports for each of up to xidsPerQuery transactions or subtransactions whether it is rolled back by now.
+	RolledBack(ctx context.Context, xids []uint64) ([]bool, error)
+	// Commit reads the commit record of a transaction, which begins at a position.
+	Commit(ctx context.Context, at entry.LSN, xid uint32) (Commit, error)
+}
+
+// Commit is what a commit record says about its transaction.
+type Commit struct {
+	Replayed        bool     // replay has written it
+	Subtransactions []uint32 // those that have committed with it, sorted
 }
 
 // inspector is the Inspector that asks PostgreSQL.
@@ -46,7 +62,6 @@ func (i *inspector) withWAL(ctx context.Context, use func(context.Context) error
 	})
 }
 
-// Writers returns the subtransactions that wrote the logical messages which end at some positions.
 func (i *inspector) Writers(ctx context.Context, ends []uint64) (xids []uint32, err error) {
 	for some := range slices.Chunk(ends, xidsPerQuery) {
 		err := i.withWAL(ctx, func(ctx context.Context) error {
@@ -61,36 +76,52 @@ func (i *inspector) Writers(ctx context.Context, ends []uint64) (xids []uint32, 
 	return xids, nil
 }
 
-// Replayed reports whether replay wrote the transaction whose commit record begins at a position.
-func (i *inspector) Replayed(ctx context.Context, commit entry.LSN, xid uint32) (bool, error) {
+func (i *inspector) WriterAt(ctx context.Context, at entry.LSN) (xid uint32, _ entry.LSN, err error) {
+	var flushed uint64
+	err = i.withWAL(ctx, func(ctx context.Context) (err error) {
+		xid, flushed, err = i.reader.WriterAt(ctx, uint64(at))
+		return err
+	})
+	return xid, entry.LSN(flushed), err
+}
+
+func (i *inspector) WriterOfMessageBefore(ctx context.Context, at entry.LSN) (xid uint32, err error) {
+	err = i.withWAL(ctx, func(ctx context.Context) (err error) {
+		xid, err = i.reader.WriterOfMessageBefore(ctx, uint64(at), entry.PaddingPrefix)
+		return err
+	})
+	return xid, err
+}
+
+func (i *inspector) CatalogCommitBetween(ctx context.Context, from, before entry.LSN) (xid uint32, err error) {
+	err = i.withWAL(ctx, func(ctx context.Context) (err error) {
+		xid, err = i.reader.CatalogCommitBetween(ctx, uint64(from), uint64(before))
+		return err
+	})
+	return xid, err
+}
+
+// RolledBack fails for a transaction whose outcome the server has forgotten, because its status is null.
+func (i *inspector) RolledBack(ctx context.Context, xids []uint64) (rolledBack []bool, err error) {
+	const query = `SELECT ARRAY(SELECT pg_catalog.pg_xact_status(x::text::xid8) = 'aborted' FROM pg_catalog.unnest($1::int8[]) x)`
+	err = i.session(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, query, xids).Scan(&rolledBack)
+	})
+	return rolledBack, err
+}
+
+func (i *inspector) Commit(ctx context.Context, at entry.LSN, xid uint32) (Commit, error) {
+	var record wal.Commit
 	var name string
-	err := i.withWAL(ctx, func(ctx context.Context) error {
-		origin, err := i.reader.OriginOfCommit(ctx, uint64(commit), xid)
-		if err != nil || origin == 0 {
+	err := i.withWAL(ctx, func(ctx context.Context) (err error) {
+		if record, err = i.reader.CommitAt(ctx, uint64(at), xid); err != nil || record.Origin == 0 {
 			return err
 		}
-		err = i.conn.QueryRow(ctx, "SELECT roname FROM pg_catalog.pg_replication_origin WHERE roident = $1::int", int(origin)).Scan(&name)
+		err = i.conn.QueryRow(ctx, "SELECT roname FROM pg_catalog.pg_replication_origin WHERE roident = $1::int", int(record.Origin)).Scan(&name)
 		if errors.Is(err, pgx.ErrNoRows) {
-			return fmt.Errorf("origin %d has been dropped", origin)
+			return fmt.Errorf("origin %d has been dropped", record.Origin)
 		}
 		return err
 	})
-	return strings.HasPrefix(name, OriginPrefix), err
-}
-
-// NoneRolledBack returns an error unless all subtransactions of a committed transaction have committed with it.
-// They count as in progress while its COMMIT waits.
-func (i *inspector) NoneRolledBack(ctx context.Context, xids []uint64) error {
-	const query = `SELECT count(*) FROM pg_catalog.unnest($1::int8[]) x WHERE coalesce(pg_catalog.pg_xact_status(x::text::xid8), 'aborted') = 'aborted'`
-	for some := range slices.Chunk(xids, xidsPerQuery) {
-		var aborted int
-		err := i.session(ctx, func(ctx context.Context, conn *pgx.Conn) error { return conn.QueryRow(ctx, query, some).Scan(&aborted) })
-		if err != nil {
-			return err
-		}
-		if aborted > 0 {
-			return fmt.Errorf("the server has sent the changes of %d, and not their rollback", aborted)
-		}
-	}
-	return nil
+	return Commit{Replayed: strings.HasPrefix(name, OriginPrefix), Subtransactions: record.Subtransactions}, err
 }

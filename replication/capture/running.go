@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"quorate/replication/entry"
@@ -26,14 +26,6 @@ type Pieces interface {
 	GiveUp(ctx context.Context, p entry.Payload) error
 }
 
-// ErrAtCommit ends a stream that cannot pass on a transaction which it has received while that ran. A stream
-// without Config.Pieces can, because there the server itself puts the transaction together at its commit.
-var ErrAtCommit = errors.New("a transaction must be decoded at its commit")
-
-func atCommit(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrAtCommit, fmt.Errorf(format, args...))
-}
-
 // piecesPerFragment is how many pieces make the largest fragment. Small pieces let other commits pass often.
 const piecesPerFragment = 4
 
@@ -43,12 +35,15 @@ type blocks struct {
 	inspector Inspector
 	running   map[uint32]*running
 	current   *running       // whose block is being received
-	at        entry.LSN      // where the record of the present row begins
+	at        entry.LSN      // the position of the present message: for a row, where its record begins
 	whole     *entry.Builder // of the transactions that arrive at their commit
 
 	within atomic.Bool   // current is not nil
 	begun  chan struct{} // capacity 1; see Stream.Blocks
 }
+
+// forget removes a transaction of which no further block is expected.
+func (b *blocks) forget(r *running) { delete(b.running, r.xid) }
 
 // running is a transaction of which blocks have arrived.
 type running struct {
@@ -59,6 +54,9 @@ type running struct {
 	steps     steps
 	lastRow   entry.LSN   // where the record of the last one begins
 	guessed   entry.Place // behind the last guess of the present block; zero: it has none
+	cut       cutShort
+	// rolledBack is a subtransaction that has ended although the server may send more of its rows; 0: none is known.
+	rolledBack uint64
 
 	attempt   uint64            // of its pieces; 0: it has none
 	count     uint32            // of these
@@ -70,7 +68,7 @@ type running struct {
 // complete reports whether the log has all that was taken from the builder.
 func (r *running) complete() bool { return r.sentBytes == r.builder.Taken() }
 
-func (d *decoder) onBlockStart(m []byte) error {
+func (d *decoder) onBlockStart(ctx context.Context, m []byte) error {
 	if d.tx.open || d.blocks.pieces == nil {
 		return errors.New("block within a transaction, or without being asked for")
 	}
@@ -82,6 +80,12 @@ func (d *decoder) onBlockStart(m []byte) error {
 	if r == nil {
 		r = &running{xid: xid, tx: transaction{open: true, begin: Begin{Xid: d.xids.extend(xid)}}, builder: d.builder.Branch()}
 		d.blocks.running[xid] = r
+	}
+	if err := d.examineBlockStart(ctx, r, d.blocks.at); err != nil {
+		return err
+	}
+	if err := d.takeBackUnreported(ctx, r); err != nil {
+		return err
 	}
 	d.enter(r)
 	d.blocks.current = r
@@ -119,8 +123,11 @@ func (d *decoder) onBlockStop(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(r.steps.all) == 0 && !r.tx.replayed {
-		delete(d.blocks.running, r.xid) // the server may never report the end of one in another database
+	if err := d.examineBlockEnd(ctx, r, d.blocks.at); err != nil {
+		return err
+	}
+	if len(r.steps.all) == 0 && !r.tx.replayed && !r.cut.inDoubt() {
+		d.blocks.forget(r) // the server may never report the end of one in another database
 	}
 	if r.steps.unknown > messagesPerLookup {
 		return d.attribute(ctx, r, r.steps.unknown-1) // the last message may be the last record
@@ -140,9 +147,13 @@ func (d *decoder) inBlock(ctx context.Context, m []byte) error {
 	case d.tx.replayed || m[0] == 'R' || m[0] == 'Y':
 		return d.dispatch(ctx, m)
 	case m[0] != 'M':
-		r.lastRow = d.blocks.at
-		if xid := d.xids.extend(writer); !r.steps.continues(xid) {
-			if err := r.steps.add(step{xid: xid, before: d.builder.Place()}, d.tx); err != nil {
+		r.lastRow, r.cut.lastWriter = d.blocks.at, writer
+		xid := d.xids.extend(writer)
+		if xid == r.rolledBack {
+			return nil
+		}
+		if !r.steps.continues(xid) {
+			if err := r.addStep(step{xid: xid, before: d.builder.Place()}, d.tx); err != nil {
 				return err
 			}
 		}
@@ -153,19 +164,28 @@ func (d *decoder) inBlock(ctx context.Context, m []byte) error {
 	if err != nil {
 		return err
 	}
+	r.cut.lastMessage = lm.LSN
 	before, state := d.builder.Place(), d.tx
 	if err := d.dispatch(ctx, m); err != nil || d.tx == state && d.builder.Place() == before {
 		return err
 	}
 	// A message and the next row have the same position. If they are of two subtransactions, the beginning of a block
-	// can make the server send the row first, and that may need the schema change in the message.
-	if lm.LSN <= r.lastRow && d.builder.Place() != before {
-		return atCommit("the server has sent a row before the message that precedes it")
+	// can make the server send the row first. That row may need the schema change in the message, or be rolled back without it.
+	if lm.LSN <= r.lastRow {
+		return r.atCommit(ReasonMessage, "the server has sent a row before the message that precedes it")
 	}
 	if string(lm.Prefix) == entry.GuessPrefix {
 		r.guessed = d.builder.Place()
 	}
-	return r.steps.add(step{message: lm.LSN, before: before}, state)
+	return r.addStep(step{message: lm.LSN, before: before}, state)
+}
+
+func (r *running) addStep(next step, state transaction) error {
+	if len(r.steps.all) >= stepsMax {
+		return r.atCommit(ReasonSubtransactions, "it has more than %d subtransactions", stepsMax/2)
+	}
+	r.steps.add(next, state)
+	return nil
 }
 
 // sendPieces is split for a running transaction. One that fits into an entry gets no pieces. The end of the body
@@ -244,66 +264,6 @@ func (d *decoder) giveUp(ctx context.Context, r *running) error {
 	return d.blocks.pieces.GiveUp(ctx, entry.Payload{Type: entry.TypeGivenUp, Header: entry.Header{Xid: r.tx.begin.Xid}, Attempt: attempt})
 }
 
-func (d *decoder) onAbort(ctx context.Context, m []byte) error {
-	if d.tx.open || len(m) != 9 {
-		return errShort
-	}
-	xid, aborted := binary.BigEndian.Uint32(m[1:]), binary.BigEndian.Uint32(m[5:])
-	r := d.blocks.running[xid]
-	if r == nil {
-		return nil
-	}
-	if aborted == xid {
-		delete(d.blocks.running, xid)
-		return d.giveUp(ctx, r)
-	}
-	if err := d.attribute(ctx, r, r.steps.unknown); err != nil {
-		return err
-	}
-	first, found := r.steps.rollBack(d.xids.extend(aborted))
-	if !found {
-		return nil
-	}
-	r.tx = *first.state
-	r.builder.RollBack(first.before)
-	cuts := r.sentBytes > r.builder.Taken()
-	for r.sentBytes > r.builder.Taken() {
-		last := &r.sent[len(r.sent)-1]
-		cut := uint32(min(uint64(last.Bytes), r.sentBytes-r.builder.Taken()))
-		last.Bytes, r.sentBytes = last.Bytes-cut, r.sentBytes-uint64(cut)
-		if last.Bytes == 0 {
-			r.sent = r.sent[:len(r.sent)-1]
-		}
-	}
-	if r.sentBytes == 0 { // what follows may belong in another log
-		return d.giveUp(ctx, r)
-	}
-	if !cuts {
-		return nil
-	}
-	// Followers hold the locks of what was taken back, and the next piece may be long in coming.
-	d.enter(r)
-	defer d.leave()
-	return d.sendPiece(ctx, r, nil, false)
-}
-
-// attribute finds out which subtransactions wrote the n oldest messages of which that is not known.
-func (d *decoder) attribute(ctx context.Context, r *running, n int) error {
-	if n == 0 {
-		return nil
-	}
-	writers, err := d.blocks.inspector.Writers(ctx, r.steps.messages(n))
-	if err != nil {
-		return atCommit("find the subtransactions of its messages: %w", err)
-	}
-	xids := make([]uint64, len(writers))
-	for i, xid := range writers {
-		xids[i] = d.xids.extend(xid)
-	}
-	r.steps.attribute(xids)
-	return nil
-}
-
 func (d *decoder) onRunningCommit(ctx context.Context, m []byte) error {
 	if d.tx.open || len(m) != 30 {
 		return errShort
@@ -313,11 +273,12 @@ func (d *decoder) onRunningCommit(ctx context.Context, m []byte) error {
 	if r == nil {
 		r = &running{xid: xid, tx: transaction{open: true}, builder: d.builder.Branch()}
 	}
-	delete(d.blocks.running, xid)
-	r.tx.begin.CommitLSN, r.tx.begin.CommitTime = entry.LSN(binary.BigEndian.Uint64(m[6:])), wireTime(m[22:])
-	if err := d.confirmContent(ctx, r); err != nil {
+	d.blocks.forget(r)
+	at := entry.LSN(binary.BigEndian.Uint64(m[6:]))
+	if err := d.confirmContent(ctx, r, at); err != nil {
 		return err
 	}
+	r.tx.begin.CommitLSN, r.tx.begin.CommitTime = at, wireTime(m[22:])
 	d.enter(r)
 	defer d.leave()
 	if d.tx.disposition != 0 {
@@ -340,27 +301,35 @@ func (d *decoder) onRunningCommit(ctx context.Context, m []byte) error {
 	return d.commit(ctx, entry.LSN(binary.BigEndian.Uint64(m[14:])))
 }
 
-// confirmContent asks the server for two things that its blocks may leave out, and without which a transaction
+// confirmContent compares what the blocks have brought with the commit record at a position. Without that, a transaction
 // could get into the log with other content than it has committed.
-func (d *decoder) confirmContent(ctx context.Context, r *running) error {
-	if r.tx.disposition == 0 && !r.tx.settings && r.tx.mark == nil {
+func (d *decoder) confirmContent(ctx context.Context, r *running, at entry.LSN) error {
+	if r.tx.disposition == 0 && !r.tx.settings && r.tx.mark == nil && len(r.cut.missed) == 0 {
 		return nil // it makes no entry
 	}
-	// A block names the origin only if the transaction's first change was a row.
-	replayed, err := d.blocks.inspector.Replayed(ctx, r.tx.begin.CommitLSN, r.xid)
+	commit, err := d.blocks.inspector.Commit(ctx, at, r.xid)
 	if err != nil {
-		return atCommit("find its replication origin: %w", err)
+		return r.atCommit(ReasonLookup, "read its commit record: %w", err)
 	}
-	if replayed {
+	if commit.Replayed { // a block names the origin only if the transaction's first change was a row
 		r.tx = transaction{open: true, begin: r.tx.begin, replayed: true}
 		return nil
 	}
-	// The server does not always report the rollback of a subtransaction that it has read back from its own files.
+	includes := func(xid uint32) bool {
+		_, found := slices.BinarySearch(commit.Subtransactions, xid)
+		return found || xid == r.xid
+	}
+	if slices.ContainsFunc(r.cut.missed, includes) {
+		return r.atCommit(ReasonMessage, "the server has discarded a message that precedes a subtransaction which was rolled back")
+	}
 	if err := d.attribute(ctx, r, r.steps.unknown); err != nil {
 		return err
 	}
-	if err := d.blocks.inspector.NoneRolledBack(ctx, r.steps.subtransactions(r.tx.begin.Xid)); err != nil {
-		return atCommit("check its subtransactions: %w", err)
+	if err := d.takeBack(ctx, r, r.steps.trailing(func(xid uint64) bool { return !includes(uint32(xid)) })); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(r.steps.all, func(s step) bool { return !includes(uint32(s.xid)) }) {
+		return r.atCommit(ReasonRollback, "the server has sent the changes of a subtransaction, and not its rollback")
 	}
 	return nil
 }
@@ -368,7 +337,7 @@ func (d *decoder) confirmContent(ctx context.Context, r *running) error {
 // referToPieces passes on one fragment for each piece that counts.
 func (d *decoder) referToPieces(ctx context.Context, r *running) error {
 	if !r.complete() || r.attempt != 0 && !d.blocks.pieces.Continues(r.attempt) {
-		return atCommit("the present term of its log lacks some of its pieces")
+		return r.atCommit(ReasonPieces, "the present term of its log lacks some of its pieces")
 	}
 	d.tx.attempt = r.attempt
 	for _, piece := range r.sent {

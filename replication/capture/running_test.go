@@ -145,8 +145,8 @@ type writer struct {
 	keys       int
 }
 
-// apart puts a record between a message and the next row: see rowOvertakesMessage.
-const apart = "pg_logical_emit_message(false, 'other', '')"
+// apart is the padding with which the installed SQL keeps a message and the next row apart: see rowOvertakesMessage.
+const apart = "pg_logical_emit_message(true, '" + entry.PaddingPrefix + "', '')"
 
 func (w *writer) draw(r *rand.Rand) string {
 	if w.savepoints < 0 {
@@ -222,15 +222,30 @@ func runningLikeWhole(t *testing.T, server *postgres.Server, seed uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := db.assemble(end, true)
-	if err != nil {
-		t.Fatal(err)
+	// The writers change their schemas all the time, so the server discards some snapshots, and capture ends the stream.
+	// Another one then begins behind the next commit.
+	var compared, pieces, cuts, streams int
+	for rest, refused := want.commits, true; refused; streams++ {
+		got, err := db.assemble(end, true)
+		refusal, _ := errors.AsType[*AtCommitError](err)
+		if refused = refusal != nil && refusal.Reason == ReasonSchemaChange; !refused && err != nil {
+			t.Fatal(err)
+		}
+		n := len(rest)
+		if refused {
+			n = min(n, len(got.commits))
+		} else if len(got.open) > 0 {
+			t.Errorf("attempts without an end: %v", got.open)
+		}
+		sameCommits(t, got.commits, rest[:n])
+		compared, pieces, cuts = compared+n, pieces+len(got.pieces), cuts+got.cuts
+		if refused = refused && n < len(rest); refused {
+			db.exec(fmt.Sprintf("SELECT pg_replication_slot_advance('%s', '%s')", db.name, rest[n].header.EndLSN))
+			rest = rest[n+1:]
+		}
 	}
-	sameCommits(t, got.commits, want.commits)
-	if len(got.open) > 0 {
-		t.Errorf("attempts without an end: %v", got.open)
-	}
-	if t.Logf("%d commits, %d pieces, %d of which count in part", len(got.commits), len(got.pieces), got.cuts); len(got.pieces) == 0 || got.cuts == 0 {
+	t.Logf("%d of %d commits in %d streams, %d pieces, %d of which count in part", compared, len(want.commits), streams, pieces, cuts)
+	if compared < len(want.commits)/2 || pieces == 0 || cuts == 0 {
 		t.Error("the seed has tried too little")
 	}
 }
@@ -245,7 +260,9 @@ func rollbackAfterFiles(t *testing.T, server *postgres.Server) {
 	db.exec("SELECT pg_replication_slot_advance('" + db.name + "', pg_current_wal_flush_lsn())")
 	postgrestest.Exec(t, conn, "INSERT INTO t VALUES (1)", "ROLLBACK TO s", "INSERT INTO t VALUES (-1)", "COMMIT")
 	// PostgreSQL 18 sends none of these rows.
-	db.lastIsSameOrRefused(t, pgversion.Major(conn.PgConn().ParameterStatus("server_version")) < 18)
+	if got := db.sameAsAtCommit(t); len(got.pieces) == 0 && pgversion.Major(conn.PgConn().ParameterStatus("server_version")) < 18 {
+		t.Error("no piece was sent")
+	}
 }
 
 // The server takes the end of a message for its position, and the beginning of a row. So of a message and the next row,
@@ -254,11 +271,11 @@ func rowOvertakesMessage(t *testing.T, server *postgres.Server) {
 	db := newDatabase(t, server, "CREATE TABLE t (id int)")
 	db.exec("BEGIN", "INSERT INTO t VALUES (0)", "SAVEPOINT s", "SELECT pg_logical_emit_message(true, 'quorate.ddl.test', repeat('x', 100000))",
 		"SELECT pg_logical_emit_message(true, 'quorate.ddl.test', 'first'); RELEASE s; INSERT INTO t VALUES (1)", "COMMIT")
-	db.lastIsSameOrRefused(t, true)
+	db.sameAsAtCommit(t, ReasonMessage)
 }
 
-// lastIsSameOrRefused checks that the last commit arrives as it does without pieces, or not at all.
-func (d *database) lastIsSameOrRefused(t *testing.T, hasPieces bool) {
+// sameAsAtCommit checks that all commits arrive as they do without pieces. The last one may instead be refused for one of some reasons.
+func (d *database) sameAsAtCommit(t *testing.T, excuses ...Reason) *assembler {
 	t.Helper()
 	end := d.end()
 	want, err := d.assemble(end, false)
@@ -266,16 +283,14 @@ func (d *database) lastIsSameOrRefused(t *testing.T, hasPieces bool) {
 		t.Fatal(err)
 	}
 	got, err := d.assemble(end, true)
-	if errors.Is(err, ErrAtCommit) {
+	if refusal, refused := errors.AsType[*AtCommitError](err); refused && slices.Contains(excuses, refusal.Reason) {
 		t.Log(err)
 		want.commits = want.commits[:len(want.commits)-1]
 	} else if err != nil {
 		t.Fatal(err)
 	}
-	if hasPieces && len(got.pieces) == 0 {
-		t.Error("no piece was sent")
-	}
 	sameCommits(t, got.commits, want.commits)
+	return got
 }
 
 // A block names no origin if the transaction begins with a message, as a large batch of replay does.
@@ -316,9 +331,12 @@ func unpublishedBetweenBlocks(t *testing.T, server *postgres.Server) {
 	}
 }
 
+// withoutAutovacuum leaves all changes of the catalogs to a test, which can then say where a stream must not end.
+var withoutAutovacuum = map[string]string{"autovacuum": "off"}
+
 func TestRunning(t *testing.T) {
 	t.Parallel()
-	server := postgrestest.Start(t, nil)
+	server := postgrestest.Start(t, withoutAutovacuum)
 	for seed := range *runningSeeds {
 		t.Run(fmt.Sprint("seed ", seed+1), func(t *testing.T) { runningLikeWhole(t, server, seed+1) })
 	}

@@ -1,10 +1,6 @@
 package capture
 
-import (
-	"slices"
-
-	"quorate/replication/entry"
-)
+import "quorate/replication/entry"
 
 const (
 	// stepsMax bounds the steps of a transaction. The server needs several times as much memory for as many subtransactions.
@@ -22,9 +18,6 @@ type step struct {
 }
 
 // steps are the places to which a running transaction can be rolled back.
-//
-// While a subtransaction is open, only it and those within it write, and these have higher ids. All that wrote before
-// it have lower ones. So its rollback takes back exactly the last steps whose id is not below its own.
 type steps struct {
 	all     []step
 	unknown int // how many have no xid
@@ -34,10 +27,7 @@ type steps struct {
 // continues reports whether a change of a subtransaction belongs to the last step.
 func (s *steps) continues(xid uint64) bool { return len(s.all) > 0 && s.all[len(s.all)-1].xid == xid }
 
-func (s *steps) add(next step, state transaction) error {
-	if len(s.all) >= stepsMax {
-		return atCommit("it has more than %d subtransactions", stepsMax/2)
-	}
+func (s *steps) add(next step, state transaction) {
 	state.relation = 0 // only a short cut
 	if n := len(s.all); n > 0 && *s.all[n-1].state == state {
 		next.state = s.all[n-1].state
@@ -50,7 +40,6 @@ func (s *steps) add(next step, state transaction) error {
 		s.known++
 	}
 	s.all = append(s.all, next)
-	return nil
 }
 
 // messages returns the ends of the first n messages whose subtransaction is not known.
@@ -80,22 +69,26 @@ func (s *steps) attribute(xids []uint64) {
 	s.known, s.all = len(kept), append(kept, rest...)
 }
 
-// rollBack removes the steps of a subtransaction and of those within it, and returns the first. All must be known.
-func (s *steps) rollBack(xid uint64) (first step, found bool) {
-	for ; s.known > 0 && s.all[s.known-1].xid >= xid; s.known-- {
-		first, found = s.all[s.known-1], true
+// trailing counts the last steps whose subtransactions all meet a condition. All must be known.
+func (s *steps) trailing(meets func(xid uint64) bool) (n int) {
+	for n < len(s.all) && meets(s.all[len(s.all)-1-n].xid) {
+		n++
 	}
-	s.all = s.all[:s.known]
-	return first, found
+	return n
 }
 
-// subtransactions returns those that have steps in a transaction.
-func (s *steps) subtransactions(top uint64) (xids []uint64) {
-	for i := range s.all {
-		if xid := s.all[i].xid; xid != top {
-			xids = append(xids, xid)
-		}
+// last returns the subtransactions of up to count steps, from the end backwards, after skip steps. All must be known.
+func (s *steps) last(skip, count int) (xids []uint64) {
+	for i := len(s.all) - 1 - skip; i >= 0 && len(xids) < count; i-- {
+		xids = append(xids, s.all[i].xid)
 	}
-	slices.Sort(xids)
-	return slices.Compact(xids)
+	return xids
+}
+
+// remove removes the last n steps, and returns the first of them. All must be known.
+func (s *steps) remove(n int) step {
+	s.known -= n
+	first := s.all[s.known]
+	s.all = s.all[:s.known]
+	return first
 }

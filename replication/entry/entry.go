@@ -201,6 +201,9 @@ const (
 // which capture drops.
 const LocalPrefix = "quorate.local"
 
+// PaddingPrefix is the prefix of messages that only take room, in the WAL or in the memory of decoding.
+const PaddingPrefix = LocalPrefix + ".padding"
+
 // UnawaitedPrefix is the prefix of a message in a transaction whose COMMIT a gateway awaits
 // instead of the server; see quorate.leave_wait.
 const UnawaitedPrefix = LocalPrefix + ".unawaited"

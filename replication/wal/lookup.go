@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -13,42 +14,56 @@ import (
 
 const (
 	managerLogicalMessage = 21
-	// blockOrigin marks the replication origin among the parts of a record. In a record without blocks it is the first.
-	blockOrigin = 253
-	originBytes = 3
+	// messageHeadBytes is the length of what precedes the prefix in the data of a logical message, from replication/message.h.
+	messageHeadBytes = 24
+	// dataOffsetMax is where the data of a record without blocks begin at the latest: after an origin, the id of the
+	// top transaction, and a long length.
+	dataOffsetMax = HeaderBytes + 3 + 5 + 5
 )
 
-// OriginOfCommit returns the number of the replication origin in the commit record of a transaction, which
-// begins at a position; 0 if it has none.
-func (w *Reader) OriginOfCommit(ctx context.Context, at uint64, xid uint32) (uint16, error) {
-	heads, err := w.heads(ctx, []uint64{at}, HeaderBytes+originBytes)
+// WriterAt returns the transaction or subtransaction that wrote the record at a position, and the end of the WAL on
+// disk. The id is 0 if the record has none, or is not on disk yet.
+func (w *Reader) WriterAt(ctx context.Context, at uint64) (xid uint32, flushed uint64, err error) {
+	r := w.conn.ExecParams(ctx, "SELECT pg_catalog.pg_current_wal_flush_lsn() OPERATOR(pg_catalog.-) '0/0'::pg_catalog.pg_lsn", nil, nil, nil, nil).Read()
+	if r.Err != nil {
+		return 0, 0, r.Err
+	}
+	if flushed, err = strconv.ParseUint(string(r.Rows[0][0]), 10, 64); err != nil || w.after(w.after(at, 0), HeaderBytes) > w.after(flushed, 0) {
+		return 0, flushed, err
+	}
+	heads, err := w.heads(ctx, []uint64{at}, HeaderBytes)
+	if err != nil {
+		return 0, 0, err
+	}
+	return heads[0].Xid(), flushed, nil
+}
+
+// WriterOfMessageBefore returns the transaction or subtransaction that wrote the record before the one at a position.
+// It returns 0 unless that is a transactional logical message, with another prefix than except.
+func (w *Reader) WriterOfMessageBefore(ctx context.Context, at uint64, except string) (xid uint32, err error) {
+	begins, heads, err := w.headsBefore(ctx, []uint64{at})
+	if err != nil || heads[0].Manager() != managerLogicalMessage {
+		return 0, err
+	}
+	prefix := append([]byte(except), 0)
+	records, err := w.heads(ctx, begins, min(heads[0].Length(), uint64(dataOffsetMax+messageHeadBytes+len(prefix))))
 	if err != nil {
 		return 0, err
 	}
-	r := heads[0]
-	if r.Manager() != ManagerXact || r.Xid() != xid {
-		return 0, fmt.Errorf("%w: the record at %X does not end transaction %d", ErrUnexpected, at, xid)
+	data := records[0].data()
+	if len(data) <= messageHeadBytes {
+		return 0, fmt.Errorf("%w: the logical message at %X has no prefix", ErrUnexpected, begins[0])
 	}
-	if r[HeaderBytes] != blockOrigin {
+	if transactional := data[4] != 0; !transactional || bytes.HasPrefix(data[messageHeadBytes:], prefix) {
 		return 0, nil
 	}
-	return binary.LittleEndian.Uint16(r[HeaderBytes+1:]), nil
+	return heads[0].Xid(), nil
 }
 
 // WritersOfMessages returns the transaction or subtransaction that wrote each of the logical messages that
 // end at some positions. Another record must follow each of them on disk, because only that says where it begins.
 func (w *Reader) WritersOfMessages(ctx context.Context, ends []uint64) ([]uint32, error) {
-	next, err := w.heads(ctx, ends, HeaderBytes)
-	if err != nil {
-		return nil, err
-	}
-	begins := make([]uint64, len(ends))
-	for i, r := range next {
-		if begins[i] = binary.LittleEndian.Uint64(r[8:]); begins[i] >= ends[i] {
-			return nil, fmt.Errorf("%w: the record at %X follows one at %X", ErrUnexpected, ends[i], begins[i])
-		}
-	}
-	messages, err := w.heads(ctx, begins, HeaderBytes)
+	begins, messages, err := w.headsBefore(ctx, ends)
 	if err != nil {
 		return nil, err
 	}
@@ -60,6 +75,22 @@ func (w *Reader) WritersOfMessages(ctx context.Context, ends []uint64) ([]uint32
 		xids[i] = r.Xid()
 	}
 	return xids, nil
+}
+
+// headsBefore returns the positions and the headers of the records that precede those at some positions.
+func (w *Reader) headsBefore(ctx context.Context, positions []uint64) (begins []uint64, heads []Record, err error) {
+	next, err := w.heads(ctx, positions, HeaderBytes)
+	if err != nil {
+		return nil, nil, err
+	}
+	begins = make([]uint64, len(positions))
+	for i, r := range next {
+		if begins[i] = binary.LittleEndian.Uint64(r[8:]); begins[i] >= positions[i] {
+			return nil, nil, fmt.Errorf("%w: the record at %X follows one at %X", ErrUnexpected, positions[i], begins[i])
+		}
+	}
+	heads, err = w.heads(ctx, begins, HeaderBytes)
+	return begins, heads, err
 }
 
 // heads returns the first n bytes of the records at some positions, in one query.

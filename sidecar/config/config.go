@@ -290,6 +290,9 @@ type Capture struct {
 	// FragmentBytesMax is the largest body of one log entry; a larger transaction is
 	// split into several, and is sent while it runs, in pieces of a quarter of this size.
 	FragmentBytesMax ByteSize `yaml:"fragment_bytes_max"`
+	// Streaming is whether a large transaction is sent while it runs. With false, the server decodes it after its commit,
+	// and all other commits wait meanwhile. The setting of the region that leads decides.
+	Streaming bool `yaml:"streaming"`
 	// Brake is whether the writer of a [large transaction](../guides/migrations.md#change-many-rows) is slowed to
 	// the pace of the regions, so that other commits do not wait behind it. With auto, inserts are exempt in a table
 	// that has only had small ones. With always, none are. With off, no writer is slowed.
@@ -442,7 +445,7 @@ func Default() Config {
 			WindowBytesMax:     16 << 20,
 		},
 		Log:            Log{SegmentBytes: 64 << 20, KeepBytes: 256 << 20, MaxBytes: 4 << 30},
-		Capture:        Capture{FragmentBytesMax: 1 << 20, Brake: BrakeAuto},
+		Capture:        Capture{FragmentBytesMax: 1 << 20, Streaming: true, Brake: BrakeAuto},
 		Replay:         Replay{BatchBytesMax: 4 << 20, LockTimeout: time.Second, MaxReaderDelay: 30 * time.Second, MaxLag: 10 * time.Second, Heal: true},
 		Snapshot:       Snapshot{Parallel: 4},
 		Rewind:         Rewind{RowsMax: 200_000, BytesMax: 64 << 20, FilesMax: 32},

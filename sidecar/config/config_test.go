@@ -93,7 +93,7 @@ func TestEverySetting(t *testing.T) {
 			zeros++
 		}
 	}
-	if zeros != 4 { // of log.dir and log.dirs one is given, and of backup.recipients and backup.plain; replicate_roles and replay.heal are true by default
+	if zeros != 5 { // of log.dir and log.dirs one is given, and of backup.recipients and backup.plain; replicate_roles, capture.streaming and replay.heal are true by default
 		t.Fatalf("%d settings of this test are zero: %+v", zeros, want)
 	}
 	text, err := yaml.Marshal(want)

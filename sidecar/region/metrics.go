@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"quorate/replication/capture"
 	"quorate/sidecar/health"
 )
 
@@ -15,11 +16,20 @@ type metrics struct {
 	notWaiting    prometheus.Counter
 	healed        prometheus.Counter
 	holdups       prometheus.Counter
+	decodedAgain  *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
 	f := promauto.With(reg)
+	decodedAgain := f.NewCounterVec(prometheus.CounterOpts{
+		Name: "quorate_large_transactions_decoded_again_total",
+		Help: "Times that this region gave up sending large transactions while they ran, and had the server decode them again at their commit.",
+	}, []string{"reason"})
+	for _, reason := range capture.Reasons {
+		decodedAgain.WithLabelValues(string(reason))
+	}
 	return &metrics{
+		decodedAgain: decodedAgain,
 		commitSeconds: f.NewHistogram(prometheus.HistogramOpts{
 			Name:    "quorate_commit_seconds",
 			Help:    "Time from the capture of a local commit to its confirmation to PostgreSQL.",

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
+	"quorate/replication/capture"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/internals"
@@ -67,7 +68,8 @@ func (c *connection) streamingConfig() streaming.Config {
 			return c.server.ConnectToServer(ctx, "large transactions")
 		},
 		Slot: c.region.incarnationName(), Brake: c.cfg.Capture.Brake != config.BrakeOff, Health: c.region.health, Log: c.log,
-		ReadsWAL: !c.probed.Failed(internals.WALSequences),
+		Streams:      c.cfg.Capture.Streaming && !c.probed.Failed(internals.WALSequences),
+		DecodesAgain: func(reason capture.Reason) { c.region.metrics.decodedAgain.WithLabelValues(string(reason)).Inc() },
 		Allowed: func() bool {
 			c.mu.Lock()
 			defer c.mu.Unlock()

@@ -34,11 +34,12 @@ type Config struct {
 	// ConnectToServer reaches another database, and so works while the replicated one is closed.
 	ConnectToServer func(ctx context.Context) (*pgx.Conn, error)
 	Slot            string      // the replication slot
-	ReadsWAL        bool        // this server's WAL has the expected layout
+	Streams         bool        // the settings allow running transactions, and this server's WAL has the expected layout
 	Allowed         func() bool // every region reads pieces
 	Brake           bool        // writers may be slowed
 	Backlog         func(now time.Time) Backlog
 	Upkeep          func(ctx context.Context) // is called every few seconds
+	DecodesAgain    func(capture.Reason)      // is called when a stream with running transactions is given up
 	Health          *health.Board
 	Log             *slog.Logger
 }
@@ -71,7 +72,7 @@ func (k *Keeper) closeIfUnused(period time.Duration) {
 // Next reports whether the next stream is to have running transactions. It does not ask whether pieces are allowed,
 // because in a new cluster they will be in a moment. Otherwise the first large transaction is an obstacle.
 func (k *Keeper) Next() bool {
-	k.streams, k.reopens = k.cfg.ReadsWAL && !k.hindered, false
+	k.streams, k.reopens = k.cfg.Streams && !k.hindered, false
 	return k.streams
 }
 
@@ -167,22 +168,28 @@ func (k *Keeper) endIfBlocked(ctx context.Context) bool {
 		k.cfg.Log.Debug("cannot look whether the walsender waits for a lock", "err", err)
 	}
 	if ended {
-		k.hinder(errors.New("a running transaction has locked a composite type, and has stored values of it"))
+		k.hinder(capture.ReasonLockedType, errors.New("a running transaction has locked a composite type, and has stored values of it"))
 	}
 	return ended
 }
 
-func (k *Keeper) hinder(why error) {
+func (k *Keeper) hinder(reason capture.Reason, why error) {
 	k.hindered, k.since, k.reopens = true, 0, true
-	k.cfg.Log.Warn("large transactions are sent at their commit for a while, and may hold up other commits", "reason", pgsession.RedactError(why))
+	k.cfg.DecodesAgain(reason)
+	k.cfg.Log.Warn("large transactions are sent at their commit for a while, and may hold up other commits: those that are running are decoded again",
+		"cause", reason, "reason", pgsession.RedactError(why))
 }
 
 // Reopens reports whether another stream follows the one that has ended with err. Watch has returned.
 // An error of the server may come from a transaction that will be rolled back, so it counts only without those.
 func (k *Keeper) Reopens(err error) bool {
-	_, refused := errors.AsType[*capture.RefusedError](err)
-	if k.streams && !k.reopens && (errors.Is(err, capture.ErrAtCommit) || refused && replaystop.Refused(err)) {
-		k.hinder(err)
+	if !k.streams || k.reopens {
+		return k.reopens
+	}
+	if obstacle, met := errors.AsType[*capture.AtCommitError](err); met {
+		k.hinder(obstacle.Reason, err)
+	} else if _, refused := errors.AsType[*capture.RefusedError](err); refused && replaystop.Refused(err) {
+		k.hinder(capture.ReasonServerError, err)
 	}
 	return k.reopens
 }

@@ -5,26 +5,41 @@ var mutantsOfPieces = []mutant{
 	{
 		name:   "a message outlives its savepoint",
 		breaks: "followers run a schema change that a rollback to a savepoint has undone",
-		edits:  []edit{{"replication/capture/running.go", "\t\txids[i] = d.xids.extend(xid)\n", "\t\tif ON {\n\t\t\txid = r.xid\n\t\t}\n\t\txids[i] = d.xids.extend(xid)\n"}},
+		edits:  []edit{{"replication/capture/rollback.go", "\t\txids[i] = d.xids.extend(xid)\n", "\t\tif ON {\n\t\t\txid = r.xid\n\t\t}\n\t\txids[i] = d.xids.extend(xid)\n"}},
 		tests:  []string{"replication/capture TestRunning/seed_1"},
 	},
 	{
 		name:   "a running transaction without an origin is local",
 		breaks: "what replay has written is proposed again if its first change was no row",
-		edits:  []edit{{"replication/capture/running.go", "\tif replayed {\n", "\tif !ON && replayed {\n"}},
+		edits:  []edit{{"replication/capture/running.go", "\tif commit.Replayed {", "\tif !ON && commit.Replayed {"}},
 		tests:  []string{"replication/capture TestRunning/the_origin_of_the_commit"},
 	},
 	{
 		name:   "the server reports every rollback",
 		breaks: "rows of a savepoint that was rolled back reach the other regions after a restart of the stream",
-		edits:  []edit{{"replication/capture/inspector.go", "\t\tif aborted > 0 {\n", "\t\tif !ON && aborted > 0 {\n"}},
-		tests:  []string{"replication/capture TestRunning/a_rollback_after_files"},
+		edits: []edit{
+			{"replication/capture/rollback.go", "\tif len(r.steps.all) == 0 || ", "\tif ON || len(r.steps.all) == 0 || "},
+			{"replication/capture/running.go", "\t\treturn found || xid == r.xid\n", "\t\treturn ON || found || xid == r.xid\n"},
+		},
+		tests: []string{"replication/capture TestRunning/a_rollback_after_files"},
 	},
 	{
 		name:   "a row may overtake a message",
 		breaks: "a row precedes the schema change that it needs",
-		edits:  []edit{{"replication/capture/running.go", "\tif lm.LSN <= r.lastRow && ", "\tif !ON && lm.LSN <= r.lastRow && "}},
+		edits:  []edit{{"replication/capture/running.go", "\tif lm.LSN <= r.lastRow {", "\tif !ON && lm.LSN <= r.lastRow {"}},
 		tests:  []string{"replication/capture TestRunning/a_row_overtakes_a_message"},
+	},
+	{
+		name:   "a block that was cut short has lost no snapshot",
+		breaks: "followers get rows without the column that another session has added",
+		edits:  []edit{{"replication/capture/cutshort.go", "\tif other != 0 {\n", "\tif !ON && other != 0 {\n"}},
+		tests:  []string{"replication/capture TestCutShort/a_schema_change_during_a_failing_batch"},
+	},
+	{
+		name:   "a block that was cut short has lost no message",
+		breaks: "a committed logical message reaches no consumer",
+		edits:  []edit{{"replication/capture/cutshort.go", "\tif missed != 0 {\n", "\tif !ON && missed != 0 {\n"}},
+		tests:  []string{"replication/capture TestCutShort/a_message_before_a_failing_batch"},
 	},
 	{
 		name:   "a database needs no log before its own slot",

@@ -15,7 +15,7 @@ import (
 	"quorate/sidecar/shardlog"
 )
 
-// runDecoder is runStream with the shipped decoder. After capture.ErrAtCommit, streams have no running
+// runDecoder is runStream with the shipped decoder. After a capture.AtCommitError, streams have no running
 // transactions until that commit is confirmed.
 func (sc *sidecar) runDecoder(t *task) {
 	c, db, h := sc.r.c, sc.db, handler{sc, t}
@@ -44,7 +44,7 @@ func (sc *sidecar) runDecoder(t *task) {
 			w.err = w.decoder.Keepalive(context.Background(), at)
 		}
 	}
-	if !errors.Is(w.err, capture.ErrAtCommit) {
+	if _, atCommit := errors.AsType[*capture.AtCommitError](w.err); !atCommit {
 		c.w.fail("the stream of r%d fails: %w", db.region, w.err)
 	}
 	c.check.trace("r%d: %v", db.region, w.err)

@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -158,8 +157,12 @@ func (w *walsender) decode(at entry.LSN) {
 }
 
 func (w *walsender) block(tx *transaction) {
-	w.send(0, wire('S', uint32(tx.xid), len(w.sent[tx]) == 0))
-	for _, ch := range w.take(tx, tx.xid) {
+	changes := w.take(tx, tx.xid)
+	if len(changes) == 0 {
+		return
+	}
+	w.send(changes[0].at, wire('S', uint32(tx.xid), len(w.sent[tx]) == 0))
+	for _, ch := range changes {
 		xid := ch.xid
 		if ch.message[0] == 'M' { // PostgreSQL does not name the subtransaction of a message.
 			xid = tx.xid
@@ -167,7 +170,7 @@ func (w *walsender) block(tx *transaction) {
 		w.send(ch.at, wire(ch.message[0], uint32(xid), ch.message[1:]))
 		w.sent[tx] = append(w.sent[tx], ch)
 	}
-	w.send(0, wire('E'))
+	w.send(changes[len(changes)-1].at, wire('E'))
 }
 
 func (w *walsender) rollBack(of change) {
@@ -176,6 +179,7 @@ func (w *walsender) rollBack(of change) {
 	switch first := slices.IndexFunc(sent, func(ch change) bool { return ch.xid >= of.xid }); {
 	case first < 0:
 	case of.xid != of.tx.xid && sent[first].at < w.from: // PostgreSQL has read these from its files, and reports nothing.
+		w.c.check.did["rollbacks not reported"]++
 	default:
 		w.send(of.at, wire('A', uint32(of.tx.xid), uint32(of.xid)))
 	}
@@ -207,14 +211,32 @@ func (w *walsender) Writers(_ context.Context, ends []uint64) (xids []uint32, _ 
 	return xids, nil
 }
 
-// Replayed implements capture.Inspector. Replay writes no WAL here.
-func (*walsender) Replayed(context.Context, entry.LSN, uint32) (bool, error) { return false, nil }
+// WriterAt implements capture.Inspector.
+func (w *walsender) WriterAt(_ context.Context, at entry.LSN) (uint32, entry.LSN, error) {
+	return uint32(w.db.changes[at].xid), w.db.walEnd(), nil
+}
 
-// NoneRolledBack implements capture.Inspector.
-func (w *walsender) NoneRolledBack(_ context.Context, xids []uint64) error {
-	if slices.ContainsFunc(xids, func(xid uint64) bool { return w.db.rolledBack[xid] }) {
-		w.c.check.did["rollbacks not reported"]++
-		return errors.New("one was rolled back")
+// WriterOfMessageBefore implements capture.Inspector. The model cuts no block short; test/decoding has a server that does.
+func (*walsender) WriterOfMessageBefore(context.Context, entry.LSN) (uint32, error) { return 0, nil }
+
+// CatalogCommitBetween implements capture.Inspector. The model has no catalogs.
+func (*walsender) CatalogCommitBetween(context.Context, entry.LSN, entry.LSN) (uint32, error) {
+	return 0, nil
+}
+
+// RolledBack implements capture.Inspector.
+func (w *walsender) RolledBack(_ context.Context, xids []uint64) (rolledBack []bool, _ error) {
+	for _, xid := range xids {
+		rolledBack = append(rolledBack, w.db.rolledBack[xid])
 	}
-	return nil
+	return rolledBack, nil
+}
+
+// Commit implements capture.Inspector. Replay writes no WAL here.
+func (w *walsender) Commit(_ context.Context, at entry.LSN, _ uint32) (commit capture.Commit, _ error) {
+	for _, ch := range w.db.wal[at/recordBytes].changes {
+		commit.Subtransactions = append(commit.Subtransactions, uint32(ch.xid))
+	}
+	slices.Sort(commit.Subtransactions)
+	return commit, nil
 }

@@ -12,7 +12,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         'result := ORIGINAL; PERFORM quorate.large_object_created(result); RETURN result;' AS creates,
         'result := ORIGINAL; PERFORM quorate.large_object_truncated(quorate.large_object_of($1), $2); RETURN result;' AS truncates,
         'IF $1 AND NOT starts_with($2, ''quorate.'') AND $2 <> ''traceparent'' THEN PERFORM quorate.keep_messages(octet_length($2) + octet_length($3)); '
-            'ELSIF NOT $1 THEN PERFORM quorate.check_loose_message(); END IF; RETURN ORIGINAL;' AS emits,
+            'ELSIF NOT $1 THEN PERFORM quorate.check_loose_message(); END IF; result := ORIGINAL; '
+            -- Decoding gives a message the position of the next record. So it may send a row of another subtransaction first, or
+            -- discard the message with that row. The padding takes the message's place in both cases.
+            'IF $1 AND NOT starts_with($2, ''quorate.local'') THEN PERFORM quorate_pg_logical_emit_message(true, ''quorate.local.padding'', substr($3, 1, 0)); END IF; '
+            'RETURN result;' AS emits,
         CASE WHEN current_setting('server_version_num')::integer >= 170000 THEN ', boolean' ELSE '' END AS flush)
     SELECT (16350 + w.number)::oid, w.name, w.arguments, CASE WHEN w.writes THEN format('PERFORM quorate.enter_large_objects(%L); ', w.name) ELSE '' END || w.body
       FROM shared, LATERAL (VALUES

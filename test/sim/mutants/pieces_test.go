@@ -1,9 +1,10 @@
 package mutants
 
 const (
-	piecesTest     = "TestPiecesUnderFaults"
-	captureRunning = "../replication/capture/running.go"
-	logRunning     = "../sidecar/shardlog/running.go"
+	piecesTest      = "TestPiecesUnderFaults"
+	captureRunning  = "../replication/capture/running.go"
+	captureRollback = "../replication/capture/rollback.go"
+	logRunning      = "../sidecar/shardlog/running.go"
 )
 
 // pieceMutants are bugs in sending a transaction while it runs, and in keeping and reading its pieces.
@@ -11,9 +12,10 @@ var pieceMutants = []mutant{
 	{name: "a piece counts as a whole", seed: 1, test: piecesTest, breaks: "replay reads the part of a piece that a rollback to a savepoint has taken back", edits: []edit{{
 		"../sidecar/shardlog/pieces.go", "\treturn piece.Body[:ref.Bytes], nil\n", "\tif ON {\n\t\treturn piece.Body, nil\n\t}\n\treturn piece.Body[:ref.Bytes], nil\n",
 	}}},
-	{name: "pieces are not checked for rollbacks", seed: 1, test: piecesTest, breaks: "rows are committed whose rollback the server has not reported", edits: []edit{{
-		captureRunning, "r.steps.subtransactions(r.tx.begin.Xid)); err != nil {", "r.steps.subtransactions(r.tx.begin.Xid)); !ON && err != nil {",
-	}}},
+	{name: "pieces are not checked for rollbacks", seed: 1, test: piecesTest, breaks: "rows are committed whose rollback the server has not reported", edits: []edit{
+		{captureRollback, "\tif len(r.steps.all) == 0 || ", "\tif ON || len(r.steps.all) == 0 || "},
+		{captureRunning, "\t\treturn found || xid == r.xid\n", "\t\treturn ON || found || xid == r.xid\n"},
+	}},
 	{name: "any piece can be referred to", seed: 4, test: piecesTest, breaks: "a commit refers to pieces that were given up, or are of an earlier term", edits: []edit{{
 		captureRunning, "|| r.attempt != 0 && !d.blocks", "|| !ON && r.attempt != 0 && !d.blocks",
 	}}},
