@@ -15,6 +15,9 @@ const (
 	Newest = 19
 )
 
+// NewestTested is the newest major version on which the tests have run. A newer one is accepted with a warning.
+const NewestTested = 18
+
 // Major returns 17 of "17.2 (Debian 17.2-1)" and of "17rc1", as a server tells them.
 func Major(version string) int {
 	digits := strings.IndexFunc(version, func(r rune) bool { return r < '0' || r > '9' })

@@ -67,6 +67,7 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 		// The other queries may not work on an unknown version.
 		return info, []Problem{problem}, nil
 	}
+	problems = append(problems, untestedVersion(info.Version)...)
 	if text, mended := pgversion.Fault(info.Version); text != "" {
 		add(false, "minor_release", text, "upgrade to PostgreSQL "+mended+" or newer of the same major version")
 	}
@@ -193,6 +194,15 @@ func checkVersion(num int) (Problem, bool) {
 			Mend: fmt.Sprintf("use PostgreSQL %d to %d, or a newer Quorate", pgversion.Oldest, pgversion.Newest), Fatal: true}, false
 	}
 	return Problem{}, true
+}
+
+// untestedVersion warns of a major version that is accepted without tests. Probes try old assumptions, and cannot find new syntax.
+func untestedVersion(num int) []Problem {
+	if num/10000 <= pgversion.NewestTested {
+		return nil
+	}
+	return []Problem{{Name: "untested_version", Text: fmt.Sprintf("this version of Quorate was not tested with PostgreSQL %d, and may replicate its new features wrongly", num/10000),
+		Mend: fmt.Sprintf("use PostgreSQL %d to %d in production, or a newer Quorate", pgversion.Oldest, pgversion.NewestTested)}}
 }
 
 type addProblem func(fatal bool, name, text, mend string)

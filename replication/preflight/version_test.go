@@ -10,3 +10,12 @@ func TestVersions(t *testing.T) {
 		}
 	}
 }
+
+func TestUntestedVersionGetsAWarning(t *testing.T) {
+	if found := untestedVersion(180006); len(found) > 0 {
+		t.Errorf("a tested version: %v", found)
+	}
+	if found := untestedVersion(190000); len(found) != 1 || found[0].Fatal {
+		t.Errorf("an untested version: %v", found)
+	}
+}
