@@ -380,6 +380,8 @@ func TestExitCodes(t *testing.T) {
 		{"done", "status --dir " + dir, exitOK, ""},
 		{"the version as a flag", "--version", exitOK, ""},
 		{"no such command", "stauts", exitUsage, "unknown command"},
+		{"another tool's word for a transfer", "switchover --candidate r2", exitUsage, "paxosctl leader transfer --to REGION"},
+		{"another tool's word for an election", "failover", exitUsage, "paxosctl leader transfer --to REGION"},
 		{"no such flag", "status --colour", exitUsage, "unknown flag"},
 		{"JSON by another flag", "status --json", exitUsage, "use -o json"},
 		{"no number", "log read --from two", exitUsage, "for \"--from\" flag: invalid syntax"},

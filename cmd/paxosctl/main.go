@@ -83,5 +83,6 @@ func newRootCommand() *cobra.Command {
 		manual.Command(),
 	)
 	a.concludeActs(root)
+	root.AddCommand(suggestions()...)
 	return root
 }
