@@ -47,6 +47,7 @@ type publication struct {
 	Truncate  bool     `json:"truncate,omitempty"`
 	ViaRoot   bool     `json:"via_root,omitempty"`
 	Generated bool     `json:"generated,omitempty"` // publish_generated_columns of PostgreSQL 18
+	Unknown   []string `json:"unknown,omitempty"`   // columns of its catalogs that are set, and that a newer PostgreSQL has added
 }
 
 type table struct {
@@ -75,6 +76,7 @@ type member struct {
 	Columns     []string      `json:"columns,omitempty"` // nil: all
 	Filter      string        `json:"filter,omitempty"`
 	Inputs      []filterInput `json:"inputs,omitempty"`
+	Unknown     []string      `json:"unknown,omitempty"` // as in publication
 }
 
 // filterInput is a column that a row filter reads.

@@ -1,6 +1,7 @@
 package walsend
 
 import (
+	"iter"
 	"slices"
 
 	"quorate/replication/entry"
@@ -38,6 +39,9 @@ func (f *Facts) selection(publications []string, name tableName, columns []strin
 		if p == nil { // it has yet to be created
 			continue
 		}
+		if err := p.understood(slices.Values(s.lineage)); err != nil {
+			return s, err
+		}
 		level, published := p.level(s.lineage)
 		if !published {
 			continue
@@ -63,6 +67,24 @@ func (f *Facts) selection(publications []string, name tableName, columns []strin
 	var err error
 	s.columns, err = columnList(deciding, s.target, columns)
 	return s, err
+}
+
+// understood refuses a publication whose definition, as far as it concerns some tables, has a part that this package does not
+// know. To ignore that part could send rows that the publication holds back.
+func (p *publication) understood(tables iter.Seq[*table]) error {
+	if len(p.Unknown) > 0 {
+		return notServed("the option %s, which publication %q has", p.Unknown[0], p.Name)
+	}
+	for t := range tables {
+		switch m := t.member(p.Name); {
+		case m == nil:
+		case p.AllTables: // PostgreSQL 19 lists the exceptions where it lists the tables of other publications
+			return notServed("FOR ALL TABLES EXCEPT, and publication %q excludes table %s", p.Name, t.tableName)
+		case len(m.Unknown) > 0:
+			return notServed("the option %s, which publication %q has for table %s", m.Unknown[0], p.Name, t.tableName)
+		}
+	}
+	return nil
 }
 
 // level reports whether p publishes a table, and as which element of its lineage.

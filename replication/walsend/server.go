@@ -113,8 +113,8 @@ func (s *server) resolveTypes(ctx context.Context, d *description, local bool) e
 	return nil
 }
 
-// checkPublications refuses publications that exist neither in the facts nor in the server, and
-// those with tables whose changes are not in the shard's log.
+// checkPublications refuses publications that exist neither in the facts nor in the server, those
+// that are not understood, and those with tables whose changes are not in the shard's log.
 func (s *server) checkPublications(ctx context.Context, names []string, facts *Facts, shard string) error {
 	rows, _ := s.conn.Query(ctx, `SELECT p.name, p.present, p.stranger, p.shard FROM quorate.check_publications($1, $2) p`, names, shard)
 	var name, stranger, home string
@@ -126,6 +126,9 @@ func (s *server) checkPublications(ctx context.Context, names []string, facts *F
 		if stranger != "" {
 			return errorf(codeNotSupported, "publication %q has table %s of shard %s, and a replication slot carries the tables of one shard", name, stranger, home).
 				hint("Use a publication and a replication slot for each shard.")
+		}
+		if p := facts.publications[name]; p != nil && present {
+			return p.understood(maps.Values(facts.tables))
 		}
 		return nil
 	})

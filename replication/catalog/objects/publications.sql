@@ -33,6 +33,8 @@ CREATE OR REPLACE FUNCTION quorate.has_publications() RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS
 $$ BEGIN RETURN EXISTS (SELECT FROM pg_publication p WHERE p.pubname <> 'quorate'); END $$;
 
+-- publication_facts lists under 'unknown' the columns of the catalogs that are newer than this file and are set, as table_facts
+-- does for each member. Replication slots refuse such a publication.
 CREATE OR REPLACE FUNCTION quorate.publication_facts() RETURNS TABLE (object oid, fact jsonb)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -40,6 +42,10 @@ BEGIN
     SELECT p.oid, jsonb_strip_nulls(jsonb_build_object('name', p.pubname, 'all_tables', p.puballtables, 'via_root', p.pubviaroot,
                'insert', p.pubinsert, 'update', p.pubupdate, 'delete', p.pubdelete, 'truncate', p.pubtruncate,
                'generated', nullif(to_jsonb(p)->>'pubgencols' <> 'n', false),
+               'unknown', (SELECT jsonb_agg(DISTINCT o.key)
+                             FROM (SELECT to_jsonb(p) - '{oid,pubname,pubowner,puballtables,pubinsert,pubupdate,pubdelete,pubtruncate,pubviaroot,pubgencols}'::text[] UNION ALL
+                                   SELECT to_jsonb(s) - '{oid,pnpubid,pnnspid}'::text[] FROM pg_publication_namespace s WHERE s.pnpubid = p.oid) newer (columns),
+                                  jsonb_each(newer.columns) o WHERE o.value NOT IN ('null', 'false')),
                'schemas', (SELECT jsonb_agg(n.nspname ORDER BY n.nspname) FROM pg_publication_namespace s JOIN pg_namespace n ON n.oid = s.pnnspid WHERE s.pnpubid = p.oid)))
       FROM pg_publication p WHERE p.pubname <> 'quorate';
 END $$;
@@ -90,6 +96,7 @@ BEGIN
         'unstored', (SELECT jsonb_agg(DISTINCT a.attnum ORDER BY a.attnum) FROM pg_attribute a WHERE a.attrelid = c.oid AND (a.attisdropped OR a.attgenerated <> '')),
         'members', (
             SELECT jsonb_agg(jsonb_build_object('publication', p.pubname, 'filter', pg_get_expr(r.prqual, r.prrelid),
+                'unknown', (SELECT jsonb_agg(o.key) FROM jsonb_each(to_jsonb(r) - '{oid,prpubid,prrelid,prqual,prattrs}'::text[]) o WHERE o.value NOT IN ('null', 'false')),
                 'columns', (SELECT jsonb_agg(a.attname ORDER BY a.attnum) FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = ANY (r.prattrs::int2[])),
                 'inputs', (SELECT jsonb_agg(jsonb_build_object('name', a.attname, 'collation', nullif(nullif(a.attcollation, 0), 100)::regcollation::text) ORDER BY a.attnum)
                              FROM pg_attribute a WHERE a.attrelid = c.oid AND strpos(r.prqual::text, ':varattno ' || a.attnum || ' ') > 0)) ORDER BY p.pubname)
