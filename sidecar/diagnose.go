@@ -91,19 +91,10 @@ func (d *diagnoser) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*di
 	if !r.GetAll() || len(reply.GetPassages()) == 0 {
 		return reply, nil
 	}
-	own := reply.GetPassages()[0]
-	own.Clock = &diagnosispb.Offset{} // all others are measured from this one
-	slot := cmp.Or(reply.GetEntry().GetSlot(), r.GetSlot())
-	reply.Passages = fanout.Ask(ctx, d.back.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Passage, error) {
-		if region == d.back.cfg.Region {
-			return own, nil
-		}
-		conn, err := d.back.regions.Conn(region)
-		if err != nil {
-			return &diagnosispb.Passage{Region: region, Unanswered: err.Error()}, err
-		}
-		return diagnosis.Passage(ctx, region, conn, r.GetShard(), slot), nil
-	}).Values()
+	reply.Passages = s.Passages(ctx, reply.GetPassages()[0], cmp.Or(reply.GetEntry().GetSlot(), r.GetSlot()))
+	for _, p := range reply.GetPassages() {
+		diagnosis.BlameRegion(p.GetWait(), p.GetRegion(), reply.GetPassages(), s.Group().Status().Membership)
+	}
 	return reply, nil
 }
 

@@ -3,17 +3,24 @@ package tracing
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"time"
 
 	"quorate/replication/entry"
 )
 
 // Commit identifies the commit that a span belongs to, by Incarnation and EndLSN.
-// Group, Slot and Ballot only describe it; zero omits them.
+// The fields after Client only describe it; zero omits them.
 type Commit struct {
 	Incarnation uint64
 	EndLSN      entry.LSN
 	Client      entry.Trace // from the entry's header; zero if the client sent none
 
+	Xid      uint64
+	Database entry.Database
+	Rows     uint32
+	Bytes    uint64
+
+	Shard         string
 	Group         uint32
 	Slot          uint64
 	BallotCounter uint64
@@ -45,16 +52,13 @@ func identify(cluster [sha256.Size]byte, c Commit) identity {
 	return id
 }
 
-// spanID returns the id of a stage's span. A stage that happens in several regions has
-// a span, and therefore an id, in each.
-func (id identity) spanID(s Stage, region string) [8]byte {
-	if s == Committed {
-		return id.commitID
-	}
-	var room [64]byte
-	b := append(room[:0], id.traceID[:]...)
-	b = append(b, id.commitID[:]...)
-	b = append(b, byte(s))
+// spanID returns the id of a span other than commit. The same step may happen in several regions, and more than
+// once in a region: a new leader has an entry accepted again, and replay repeats its work after a crash.
+func spanID(parent [8]byte, name, region string, start time.Time) [8]byte {
+	var room [96]byte
+	b := append(room[:0], parent[:]...)
+	b = binary.BigEndian.AppendUint64(b, uint64(start.UnixNano()))
+	b = append(append(b, name...), 0)
 	b = append(b, region...)
 	digest := sha256.Sum256(b)
 	return nonZero([8]byte(digest[:8]))

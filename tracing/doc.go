@@ -4,14 +4,20 @@
 // The spans of a commit:
 //
 //	(the client's own span, if its transaction carried a traceparent)
-//	└─ commit         leader: from capture's receipt of the commit to its release
-//	   ├─ capture     leader: decoding and encoding of the transaction
+//	└─ commit         leader: the client's wait, from the commit record to the confirmation
+//	   ├─ pieces      leader: a large transaction's way to the log while it ran
+//	   ├─ server      leader: PostgreSQL's flush and decoding
+//	   ├─ capture     leader: receipt and encoding of the transaction
 //	   ├─ propose     leader: from the proposal to the accepts' sending
 //	   ├─ accept      one in each region: receipt of the accept to its flush's end
 //	   │  └─ flush    one in each region: the log's flush alone
 //	   ├─ chosen      leader: from the accepts' sending to the quorum's answers
 //	   ├─ release     leader: from effective to the confirmation sent to PostgreSQL
 //	   └─ apply       one in each follower: replay of the transaction
+//
+// Package wait finds the causes of the leader's stages, and a cause that took long has
+// a span below its stage. If the leader is lost, the gateway that answers the client
+// makes the span commit, with the stages election and resume.
 //
 // Nothing travels between regions for this beyond what an entry holds anyway.
 // A commit is identified by cluster, incarnation and end LSN; from these each
@@ -30,9 +36,9 @@
 //     is slow, away, or the queue is full.
 //   - A nil *Tracer is tracing switched off: every method is a no-op that
 //     allocates nothing. So is a commit that is not sampled.
-//   - The ids are a function of cluster, incarnation, end LSN, client context,
-//     stage and region: a span made twice, by a replay after a crash, has the
-//     same id both times.
+//   - The id of the commit span is a function of cluster, incarnation and end LSN. The
+//     id of any other span depends on its region and its start too, so that work which
+//     is done twice has two ids.
 //
 // Times are each region's wall clock, so spans of two regions are aligned as
 // well as their clocks are.

@@ -107,7 +107,7 @@ func TestEnvironment(t *testing.T) {
 			sampled := unsampled
 			sampled.Flags = flagSampled
 			for i, client := range []entry.Trace{{}, {}, {}, {}, sampled, sampled, unsampled} {
-				tr.Span(Commit{Incarnation: 1, EndLSN: entry.LSN(i), Client: client}, Accept, Interval{Start: time.Now(), End: time.Now()}, nil)
+				tr.Applied(Commit{Incarnation: 1, EndLSN: entry.LSN(i), Client: client}, Interval{Start: time.Now(), End: time.Now()})
 			}
 			if err := tr.Shutdown(t.Context()); err != nil {
 				t.Fatal(err)

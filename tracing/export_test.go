@@ -45,7 +45,7 @@ func TestPartialSuccess(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 5 {
-			tr.Span(Commit{Incarnation: 1, EndLSN: 42, Slot: 7}, Accept, Interval{Start: time.Now(), End: time.Now()}, nil)
+			tr.Applied(Commit{Incarnation: 1, EndLSN: 42, Slot: 7}, Interval{Start: time.Now(), End: time.Now()})
 		}
 		if err := tr.Shutdown(t.Context()); err != nil {
 			t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"quorate/deploy/jaeger"
 	"quorate/replication/entry"
 	"quorate/test/skip"
+	"quorate/tracing/wait"
 )
 
 // startJaeger runs a real Jaeger until the test ends. Without one the test fails,
@@ -179,17 +180,15 @@ func TestJaeger(t *testing.T) {
 		}
 		for n, c := range commits {
 			traceIDs[n] = tr.Context(c).TraceID
-			tr.Span(c, Flush, at(12+i, 13+i), nil)
-			tr.Span(c, Accept, at(10+i, 13+i), nil)
+			tr.Accepted(c, at(10+i, 0).Start, at(12+i, 13+i))
 			if i > 0 {
-				tr.Span(c, Apply, at(40+i, 50+i), nil)
+				tr.Applied(c, at(40+i, 50+i))
 				continue
 			}
-			tr.Span(c, Release, at(30, 31), nil)
-			tr.Span(c, Chosen, at(9, 30), nil)
-			tr.Span(c, Propose, at(5, 9), nil)
-			tr.Span(c, Capture, at(0, 5), nil)
-			tr.Span(c, Committed, at(0, 31), nil)
+			var waits wait.Recorder
+			tr.Waited(c, Wait{Parts: waits.Explain(nil, &wait.Commit{
+				Committed: t0, Sent: t0, Received: at(1, 0).Start, Captured: at(5, 0).Start, Proposed: at(9, 0).Start, Chosen: at(20, 0).Start, Confirmed: at(21, 0).Start,
+			})})
 		}
 		if err := tr.Shutdown(ctx); err != nil {
 			t.Fatal(err)
@@ -202,10 +201,7 @@ func TestJaeger(t *testing.T) {
 		t.Errorf("trace id %x is not the client's", traceIDs[1])
 	}
 
-	var want []string
-	for _, stage := range []Stage{Committed, Capture, Propose, Chosen, Release} {
-		want = append(want, stage.String()+" r1")
-	}
+	want := []string{"commit r1", "server r1", "capture r1", "propose r1", "chosen r1", "release r1"}
 	for i, region := range regions {
 		want = append(want, "accept "+region, "flush "+region)
 		if i > 0 {

@@ -3,53 +3,79 @@ package tracing
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
 )
 
-// emit is separate from Span, so that callers whose commit is not sampled do not pay
-// for its allocations.
-func (t *Tracer) emit(id identity, c Commit, s Stage, at Interval, failure error) {
-	t.exporter.made.Add(1)
-	self := trace.SpanID(id.spanID(s, t.region))
-	ctx := context.WithValue(context.Background(), idsKey{}, ids{trace: id.traceID, span: self})
-	parent := trace.SpanContextConfig{TraceID: id.traceID, TraceFlags: trace.FlagsSampled, Remote: true}
-	if s == Committed {
-		parent.SpanID = c.Client.SpanID
-		parent.TraceFlags |= trace.TraceFlags(c.Client.Flags)
-	} else {
-		parent.SpanID = id.spanID(s.parent(), t.region)
-	}
-	// Without a client's span the commit is the root: an invalid parent has that
-	// effect.
-	ctx = trace.ContextWithRemoteSpanContext(ctx, trace.NewSpanContext(parent))
+// Interval is when something happened, according to this region's wall clock.
+type Interval struct{ Start, End time.Time }
 
-	attrs := make([]attribute.KeyValue, 0, 8)
-	attrs = append(attrs,
+// Accepted records that this region has received the entry of a commit, and has flushed it to its log.
+func (t *Tracer) Accepted(c Commit, received time.Time, flush Interval) {
+	if t.Sampled(c) {
+		s := t.spansOf(c)
+		accept := s.child(s.id.commitID, "accept", Interval{received, flush.End})
+		s.child(accept, "flush", flush)
+	}
+}
+
+// Applied records that this region has replayed a commit.
+func (t *Tracer) Applied(c Commit, at Interval) {
+	if t.Sampled(c) {
+		s := t.spansOf(c)
+		s.child(s.id.commitID, "apply", at)
+	}
+}
+
+// spans makes spans of one commit in this region.
+type spans struct {
+	tracer *Tracer
+	id     identity
+	common []attribute.KeyValue // of all of them
+}
+
+func (t *Tracer) spansOf(c Commit) spans {
+	common := append(make([]attribute.KeyValue, 0, 12),
 		attribute.String("region", t.region),
 		attribute.String("incarnation", fmt.Sprintf("%016x", c.Incarnation)),
 		attribute.String("lsn", c.EndLSN.String()),
+		attribute.String("db.system.name", "postgresql"),
 	)
 	if c.Group != 0 {
-		attrs = append(attrs, attribute.Int64("group", int64(c.Group)))
+		common = append(common, attribute.Int64("group", int64(c.Group)), attribute.String("shard", c.Shard))
 	}
 	if c.Slot != 0 {
-		attrs = append(attrs, attribute.Int64("slot", int64(c.Slot)))
+		common = append(common, attribute.Int64("slot", int64(c.Slot)))
 	}
 	if c.BallotCounter != 0 {
-		attrs = append(attrs, attribute.String("ballot", fmt.Sprintf("%d.%d", c.BallotCounter, c.BallotReplica)))
+		common = append(common, attribute.String("ballot", fmt.Sprintf("%d.%d", c.BallotCounter, c.BallotReplica)))
 	}
-	kind := trace.SpanKindInternal
-	if s == Committed {
-		kind = trace.SpanKindServer
+	if c.Xid != 0 {
+		common = append(common, attribute.Int64("xid", int64(c.Xid)), attribute.Int64("rows", int64(c.Rows)), attribute.Int64("bytes", int64(c.Bytes)))
 	}
-	_, span := t.tracer.Start(ctx, s.String(),
-		trace.WithTimestamp(at.Start), trace.WithSpanKind(kind), trace.WithAttributes(attrs...))
-	if failure != nil {
-		span.SetStatus(codes.Error, failure.Error())
+	if name := t.databaseName(c.Database); name != "" {
+		common = append(common, attribute.String("db.namespace", name))
 	}
+	return spans{tracer: t, id: identify(t.cluster, c), common: common}
+}
+
+// child makes a span below another one, and returns its id.
+func (s spans) child(parent [8]byte, name string, at Interval, options ...trace.SpanStartOption) [8]byte {
+	self := spanID(parent, name, s.tracer.region, at.Start)
+	s.emit(trace.SpanContextConfig{SpanID: parent}, self, name, at, options...)
+	return self
+}
+
+// emit makes a span. A parent without a span id makes it the root.
+func (s spans) emit(parent trace.SpanContextConfig, self [8]byte, name string, at Interval, options ...trace.SpanStartOption) {
+	s.tracer.exporter.made.Add(1)
+	parent.TraceID, parent.Remote = s.id.traceID, true
+	parent.TraceFlags |= trace.FlagsSampled
+	ctx := context.WithValue(context.Background(), idsKey{}, ids{trace: s.id.traceID, span: self})
+	ctx = trace.ContextWithRemoteSpanContext(ctx, trace.NewSpanContext(parent))
+	_, span := s.tracer.tracer.Start(ctx, name, append(options, trace.WithTimestamp(at.Start), trace.WithAttributes(s.common...))...)
 	span.End(trace.WithTimestamp(at.End))
 }
 

@@ -90,6 +90,8 @@ type Tracer struct {
 	cluster  [sha256.Size]byte
 	region   string
 	sampler  sampler
+	slow     slowLimits
+	names    func(entry.Database) string
 	provider *sdktrace.TracerProvider
 	tracer   trace.Tracer
 	exporter *countingExporter
@@ -142,10 +144,25 @@ func New(ctx context.Context, cfg Config) (*Tracer, error) {
 		cluster:  sha256.Sum256([]byte("quorate commit\x00" + cfg.ClusterID)),
 		region:   cfg.Region,
 		sampler:  sampler,
+		slow:     newSlowLimits(),
 		provider: provider,
 		tracer:   provider.Tracer("quorate/tracing"),
 		exporter: exporter,
 	}, nil
+}
+
+// NameDatabases tells the tracer how to find the name of a database. It must be called before the first span is made.
+func (t *Tracer) NameDatabases(name func(entry.Database) string) {
+	if t != nil {
+		t.names = name
+	}
+}
+
+func (t *Tracer) databaseName(db entry.Database) string {
+	if t.names == nil {
+		return ""
+	}
+	return t.names(db)
 }
 
 // Sampled reports whether the commit is traced, with the same result in all regions.
@@ -169,19 +186,6 @@ func (t *Tracer) Context(c Commit) entry.Trace {
 		tr.Flags |= flagSampled
 	}
 	return tr
-}
-
-// Span records the finished span of a stage of commit c in this region. With a non-nil
-// failure it is an error span.
-func (t *Tracer) Span(c Commit, s Stage, at Interval, failure error) {
-	if t == nil {
-		return
-	}
-	id := identify(t.cluster, c)
-	if !t.sampler.samples(id, c.Client) {
-		return
-	}
-	t.emit(id, c, s, at, failure)
 }
 
 // Stats counts spans since the start. Spans that are neither exported nor failed are

@@ -34,11 +34,11 @@ func offline(t testing.TB, region string, ratio float64) *Tracer {
 }
 
 // callSite uses a tracer as the path of a commit does.
-func callSite(t *Tracer, c Commit, now time.Time, failure error) {
+func callSite(t *Tracer, c Commit, now time.Time) {
 	if t.Sampled(c) {
 		panic("not to be sampled")
 	}
-	t.Span(c, Accept, Interval{Start: now, End: now}, failure)
+	t.Applied(c, Interval{Start: now, End: now})
 	_ = t.Context(c)
 	_ = t.Stats()
 }
@@ -52,7 +52,7 @@ func TestOffAllocatesNothing(t *testing.T) {
 	unsampled := offline(t, "r1", 1e-18)
 	for name, tr := range map[string]*Tracer{"off": nil, "not sampled": unsampled} {
 		c := Commit{Incarnation: 1, EndLSN: 42, Slot: 7}
-		if n := testing.AllocsPerRun(100, func() { c.EndLSN++; callSite(tr, c, now, nil) }); n != 0 {
+		if n := testing.AllocsPerRun(100, func() { c.EndLSN++; callSite(tr, c, now) }); n != 0 {
 			t.Errorf("%s: %v allocations", name, n)
 		}
 	}
@@ -65,7 +65,7 @@ func BenchmarkOff(b *testing.B) {
 	b.ReportAllocs()
 	now := time.Now()
 	for b.Loop() {
-		callSite(nil, Commit{Incarnation: 1, EndLSN: 42}, now, nil)
+		callSite(nil, Commit{Incarnation: 1, EndLSN: 42}, now)
 	}
 }
 
@@ -73,7 +73,7 @@ func BenchmarkNotSampled(b *testing.B) {
 	b.ReportAllocs()
 	tr, now := offline(b, "r1", 1e-18), time.Now()
 	for b.Loop() {
-		callSite(tr, Commit{Incarnation: 1, EndLSN: 42}, now, nil)
+		callSite(tr, Commit{Incarnation: 1, EndLSN: 42}, now)
 	}
 }
 
@@ -81,7 +81,7 @@ func BenchmarkSampled(b *testing.B) {
 	b.ReportAllocs()
 	tr, now := offline(b, "r1", 1), time.Now()
 	for b.Loop() {
-		tr.Span(Commit{Incarnation: 1, EndLSN: 42, Group: 1, Slot: 9, BallotCounter: 3, BallotReplica: 1}, Accept, Interval{now, now}, nil)
+		tr.Applied(Commit{Incarnation: 1, EndLSN: 42, Group: 1, Slot: 9, BallotCounter: 3, BallotReplica: 1}, Interval{now, now})
 	}
 }
 
@@ -172,7 +172,7 @@ func TestCollectorAway(t *testing.T) {
 			defer close(made)
 			now := time.Now()
 			for lsn := range entry.LSN(5000) {
-				tr.Span(Commit{Incarnation: 1, EndLSN: lsn}, Apply, Interval{now, now}, nil)
+				tr.Applied(Commit{Incarnation: 1, EndLSN: lsn}, Interval{now, now})
 			}
 		}()
 		select {
@@ -207,5 +207,29 @@ func TestConfig(t *testing.T) {
 				t.Error("accepted")
 			}
 		})
+	}
+}
+
+func TestSlowCommitsAreAdmittedAtABoundedRate(t *testing.T) {
+	tr, now, c := offline(t, "r1", 1e-18), time.Unix(1000, 0), Commit{Incarnation: 1, EndLSN: 42}
+	declined := Commit{Incarnation: 1, EndLSN: 42, Client: entry.Trace{TraceID: [16]byte{1}, SpanID: [8]byte{2}}}
+	if tr.AdmitSlow(c, Slow-1, now) || tr.AdmitSlow(declined, time.Hour, now) {
+		t.Error("a commit is admitted that is fast, or whose client has decided against a trace")
+	}
+	admitted := 0
+	for range 10_000 { // ten seconds
+		if now = now.Add(time.Millisecond); tr.AdmitSlow(c, Slow, now) {
+			admitted++
+		}
+	}
+	if most := slowBurst + 10*slowPerSecond; admitted > most || admitted < most-1 {
+		t.Errorf("%d commits are admitted in ten seconds, want %d", admitted, most)
+	}
+	if !tr.AdmitSlow(c, 9*time.Second, now) {
+		t.Error("commits that are a little slow crowd out one that is very slow")
+	}
+	t.Setenv("OTEL_TRACES_SAMPLER", "always_off")
+	if offline(t, "r1", 1).AdmitSlow(c, time.Hour, now) {
+		t.Error("a commit is admitted although the sampler is always_off")
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,12 +23,15 @@ import (
 
 func traceCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "trace SLOT | LSN | --xid XID",
-		Short: "Show one commit's way through the regions, with times",
-		Long: `Show when a commit was captured on the leader, proposed, flushed in each region, chosen,
+		Use:   "trace SLOT | LSN | --xid XID | --slowest",
+		Short: "Show one commit's way through the regions, or list the slowest commits",
+		Long: `Show how long a COMMIT waited, the main cause, and the id of its trace. Then show when it
+was committed and captured on the leader, proposed, flushed in each region, chosen,
 confirmed to the client, and applied in each region, in milliseconds since the first
 of these events. Regions that are not needed for the nearest quorum are sent commits a
 little later.
+
+--slowest lists the ten commits that have waited longest, of all shards unless you name one.
 
 A plain number is a slot of the log, as paxosctl log read and quorate.log show it. For a
 transaction id, as pg_current_xact_id() or txid_current() show it, use --xid: of several
@@ -42,7 +46,8 @@ The times of other regions are corrected by the measured difference between the 
 How far they may be wrong, half a round trip at most, is in the column ±.
 
 ` + addressingHelp + "\n\n" + exitCodesHelp,
-		Example: `  paxosctl trace 4711
+		Example: `  paxosctl trace --slowest
+  paxosctl trace 4711
   paxosctl trace --xid 812
   paxosctl trace --shard eu 17
   paxosctl trace 0/19F9700 -o json`,
@@ -52,13 +57,27 @@ How far they may be wrong, half a round trip at most, is in the column ±.
 	shard := cmd.Flags().String("shard", admin.MainShard, "`name` of the shard whose log has the commit")
 	output := addOutputFlag(cmd)
 	xid := cmd.Flags().Uint64("xid", 0, "`id` of the transaction")
+	slowest := cmd.Flags().Bool("slowest", false, "list the slowest recent commits")
+	since := cmd.Flags().Duration("since", 10*time.Minute, "how far back --slowest looks, if the regions remember that much")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case *slowest && (len(args) > 0 || *xid != 0):
+			return coded(exitUsage, "--slowest lists commits: give no slot, LSN or --xid with it")
+		case *slowest && cmd.Flags().Changed("shard"):
+			return listSlowest(cmd, a, *shard, *since, *output == formatJSON)
+		case *slowest:
+			return listSlowest(cmd, a, "", *since, *output == formatJSON)
+		case cmd.Flags().Changed("since"):
+			return coded(exitUsage, "--since goes with --slowest")
+		}
 		request, err := traced(args, *xid)
 		if err != nil {
 			return err
 		}
 		request.Shard = *shard
-		reply, err := askTrace(cmd, a, request)
+		reply, err := askDiagnosis(cmd, a, "trace the commit", func(ctx context.Context, client diagnosispb.DiagnosisClient) (*diagnosispb.TraceReply, error) {
+			return client.Trace(ctx, request)
+		})
 		if err != nil {
 			return err
 		}
@@ -78,7 +97,7 @@ How far they may be wrong, half a round trip at most, is in the column ±.
 func traced(args []string, xid uint64) (*diagnosispb.TraceRequest, error) {
 	switch {
 	case (len(args) == 1) == (xid != 0):
-		return nil, coded(exitUsage, "which commit? Give one of a slot, an LSN such as 0/19F9700, or --xid")
+		return nil, coded(exitUsage, "which commit? Give one of a slot, an LSN such as 0/19F9700, or --xid; --slowest lists the slowest ones")
 	case xid != 0:
 		return &diagnosispb.TraceRequest{Xid: xid, All: true}, nil
 	case strings.Contains(args[0], "/"):
@@ -95,49 +114,54 @@ func traced(args []string, xid uint64) (*diagnosispb.TraceRequest, error) {
 	return &diagnosispb.TraceRequest{Slot: slot, All: true}, nil
 }
 
-// askTrace asks the first sidecar that answers, which asks the others.
-func askTrace(cmd *cobra.Command, a *addressing, request *diagnosispb.TraceRequest) (*diagnosispb.TraceReply, error) {
+// diagnosisCall is a question to one sidecar, which asks the others.
+type diagnosisCall[T any] func(context.Context, diagnosispb.DiagnosisClient) (T, error)
+
+// askDiagnosis asks the first sidecar that answers. what says what the call does, for errors.
+func askDiagnosis[T any](cmd *cobra.Command, a *addressing, what string, call diagnosisCall[T]) (none T, _ error) {
 	endpoints, err := a.endpoints(cmd)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
-	var failed []answered[*diagnosispb.TraceReply]
+	var failed []answered[T]
 	for _, e := range endpoints {
-		reply, err := askTraceAt(cmd.Context(), e, request)
+		reply, err := askDiagnosisAt(cmd.Context(), e, call)
 		switch status.Code(err) {
 		case codes.OK:
 			return reply, nil
 		case codes.Unimplemented:
-			err = errors.New("its sidecar runs a version that cannot trace commits")
+			err = errors.New("its sidecar runs a version that cannot " + what)
 		case codes.Unavailable, codes.DeadlineExceeded:
 		default:
-			return nil, fromRPC("trace the commit", err)
+			return none, fromRPC(what, err)
 		}
-		failed = append(failed, answered[*diagnosispb.TraceReply]{endpoint: e, err: err})
+		failed = append(failed, answered[T]{endpoint: e, err: err})
 	}
-	return nil, unreachable(failed)
+	return none, unreachable(failed)
 }
 
-func askTraceAt(ctx context.Context, e endpoint, request *diagnosispb.TraceRequest) (*diagnosispb.TraceReply, error) {
+func askDiagnosisAt[T any](ctx context.Context, e endpoint, call diagnosisCall[T]) (none T, _ error) {
 	conn, err := dial(e)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, diagnosis.TraceWithin+diagnosis.AllAnswersWithin)
 	defer cancel()
-	return diagnosispb.NewDiagnosisClient(conn).Trace(ctx, request)
+	return call(ctx, diagnosispb.NewDiagnosisClient(conn))
 }
 
 func traceViewOf(request *diagnosispb.TraceRequest, reply *diagnosispb.TraceReply) (admin.TraceView, error) {
 	v := admin.TraceView{Slot: request.GetSlot(), Events: []admin.EventView{}}
 	if e := reply.GetEntry(); e != nil {
-		v.Slot, v.Kind, v.Region, v.Verdict, v.Xid, v.EndLSN = e.GetSlot(), e.GetKind(), e.GetRegion(), e.GetVerdict(), e.GetXid(), pglogrepl.LSN(e.GetEndLsn()).String()
+		v.Slot, v.Kind, v.Region, v.Verdict, v.EndLSN = e.GetSlot(), e.GetKind(), e.GetRegion(), e.GetVerdict(), pglogrepl.LSN(e.GetEndLsn()).String()
+		v.TransactionView = diagnosis.TransactionViewOf(e)
 		if e.GetCommittedNs() != 0 {
 			at := time.Unix(0, e.GetCommittedNs()).UTC()
 			v.Committed = &at
 		}
 	}
+	v.TraceID, v.Wait = diagnosis.TraceID(reply), diagnosis.WaitViewOf(diagnosis.WaitOf(reply.GetPassages()))
 	for _, event := range diagnosis.Timeline(v.Region, reply.GetPassages()) {
 		v.Events = append(v.Events, admin.EventView{AfterMS: inMilliseconds(event.After), ErrorMS: inMilliseconds(event.Error), Region: event.Region, Event: event.Moment})
 	}
@@ -165,6 +189,8 @@ func inMilliseconds(d time.Duration) float64 { return float64(d.Microseconds()) 
 
 // eventTexts say what the events are.
 var eventTexts = map[string]string{
+	"committed": "PostgreSQL began to write its commit record",
+	"answered":  "its leader was lost, and this gateway answered: COMMIT returned",
 	"received":  "PostgreSQL began to send it to the sidecar",
 	"captured":  "captured: the sidecar has all of it",
 	"proposed":  "proposed: sent to the nearest quorum, and a little later to the others",
@@ -184,6 +210,42 @@ func byTransaction(request *diagnosispb.TraceRequest) string {
 	return command + " --xid " + strconv.FormatUint(request.GetSlot(), 10)
 }
 
+// printWait prints what a commit has changed, and what its client has waited for.
+func printWait(w io.Writer, v admin.TraceView) {
+	if about := describeTransaction(v.TransactionView); about != "" {
+		fmt.Fprintln(w, about)
+	}
+	if v.Wait == nil {
+		return
+	}
+	text := fmt.Sprintf("COMMIT waited %.1f ms", v.Wait.MS)
+	if v.Wait.Cause != "" {
+		text += fmt.Sprintf(", %.1f ms of them for %s: %s", v.Wait.CauseMS, v.Wait.Cause, v.Wait.Description)
+	}
+	if v.Wait.Region != "" {
+		text += " (" + v.Wait.Region + ")"
+	}
+	fmt.Fprintln(w, text)
+	if behind := v.Wait.Behind; behind != nil {
+		fmt.Fprintf(w, "it waited behind transaction %d: %s\n", behind.Xid, cmp.Or(describeTransaction(*behind), "no commit of it is remembered"))
+	}
+}
+
+// describeTransaction lists what is known of a transaction besides its id.
+func describeTransaction(t admin.TransactionView) string {
+	var facts []string
+	if t.Database != "" {
+		facts = append(facts, "database "+printable(t.Database))
+	}
+	if t.Bytes != 0 {
+		facts = append(facts, fmt.Sprintf("rows %d, bytes %d", t.Rows, t.Bytes))
+	}
+	if t.TraceID != "" {
+		facts = append(facts, "trace "+t.TraceID)
+	}
+	return strings.Join(facts, ", ")
+}
+
 // printTrace prints the timeline that answers request.
 func printTrace(w io.Writer, v admin.TraceView, request *diagnosispb.TraceRequest, pasteable func(string) string) error {
 	title := fmt.Sprintf("slot %d", v.Slot)
@@ -197,6 +259,7 @@ func printTrace(w io.Writer, v admin.TraceView, request *diagnosispb.TraceReques
 		title += ", committed " + v.Committed.Format("2006-01-02 15:04:05.000 MST")
 	}
 	fmt.Fprintln(w, title)
+	printWait(w, v)
 	if request.GetSlot() != 0 {
 		fmt.Fprintf(w, "(a plain number is a slot; for transaction %d: %s)\n", v.Slot, pasteable(byTransaction(request)))
 	}

@@ -197,6 +197,26 @@ tests:
       - expr: count(ALERTS{alertname="QuorateReplayBehind",alertstate="firing"}) or vector(0)
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: QuorateCommitsSlow
+    interval: 1m
+    input_series:
+      - {series: 'quorate_commit_wait_seconds_bucket{job="quorate",instance="a",le="1"}', values: '0+950x20'}
+      - {series: 'quorate_commit_wait_seconds_bucket{job="quorate",instance="a",le="2"}', values: '0+1000x20'}
+      - {series: 'quorate_commit_wait_seconds_bucket{job="quorate",instance="a",le="+Inf"}', values: '0+1000x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateCommitsSlow",alertstate="firing"}) or vector(0)
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: QuorateCommitsSlow, all is well
+    interval: 1m
+    input_series:
+      - {series: 'quorate_commit_wait_seconds_bucket{job="quorate",instance="a",le="1"}', values: '0+995x20'}
+      - {series: 'quorate_commit_wait_seconds_bucket{job="quorate",instance="a",le="2"}', values: '0+1000x20'}
+      - {series: 'quorate_commit_wait_seconds_bucket{job="quorate",instance="a",le="+Inf"}', values: '0+1000x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateCommitsSlow",alertstate="firing"}) or vector(0)
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: QuorateSeeding
     interval: 1m
     input_series:

@@ -42,6 +42,7 @@ type decoder struct {
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
 	foreign          func(schema string, secondary bool) // called for transactions that replay wrote here; may be nil
+	clock            serverClock
 	holdups          holdups
 	insertions       insertions
 	blocks           blocks
@@ -257,6 +258,7 @@ func (d *decoder) begin() {
 		d.tx.disposition = Propose
 		return
 	}
+	d.tx.begin.Times = d.clock.timesOf(d.tx.begin.CommitTime, time.Now())
 	d.tx.disposition = d.handler.Begin(d.tx.begin)
 	if d.tx.disposition != Propose && d.tx.disposition != Digest {
 		panic(fmt.Sprintf("capture: disposition %d", d.tx.disposition))

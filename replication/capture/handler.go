@@ -18,6 +18,14 @@ type Begin struct {
 	CommitLSN  entry.LSN // beginning of the commit record: below the end LSN of this commit, and not below that of any earlier one
 	CommitTime time.Time // microseconds, UTC
 	Schema     string    // of the first table that was changed; empty for a change of the schema
+	Times      Times
+}
+
+// Times say when a commit reached the stream, by the clock of this process.
+type Times struct {
+	Committed time.Time // Begin.CommitTime
+	Sent      time.Time // the server sent its first change or, if it had sent the transaction while that ran, its commit
+	Received  time.Time // that arrived
 }
 
 // Disposition is what the Handler decides to do with a transaction.

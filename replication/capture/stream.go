@@ -349,6 +349,7 @@ func (s *Stream) receive(ctx context.Context, data []byte) error {
 			return errShort
 		}
 		s.decoder.blocks.at = entry.LSN(binary.BigEndian.Uint64(data[1:]))
+		s.decoder.clock.sent = [8]byte(data[17:])
 		return s.decoder.message(ctx, data[headerBytes:])
 	case 'k':
 		if len(data) != 18 {
@@ -358,6 +359,8 @@ func (s *Stream) receive(ctx context.Context, data []byte) error {
 			s.reply.Store(true)
 			s.signal()
 		}
+		s.decoder.clock.sent = [8]byte(data[9:])
+		s.decoder.clock.observe(time.Now())
 		return s.decoder.keepalive(ctx, entry.LSN(binary.BigEndian.Uint64(data[1:])))
 	}
 	return fmt.Errorf("replication message of type %q", data[0])

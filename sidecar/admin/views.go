@@ -139,15 +139,51 @@ func EntryViewOf(e *adminpb.LogEntry) EntryView {
 
 // TraceView is a commit's way through the regions.
 type TraceView struct {
-	Slot      uint64       `json:"slot"`
-	Kind      string       `json:"kind"` // as in paxosctl log read; empty: the log does not hold the slot any more
-	Region    string       `json:"region"`
-	Verdict   string       `json:"verdict"`
-	Xid       uint64       `json:"xid"`
+	Slot    uint64 `json:"slot"`
+	Kind    string `json:"kind"` // as in paxosctl log read; empty: the log does not hold the slot any more
+	Region  string `json:"region"`
+	Verdict string `json:"verdict"`
+	TransactionView
 	EndLSN    string       `json:"end_lsn"`
 	Committed *time.Time   `json:"committed"` // by the clock of its region; null: it has no time
+	Wait      *WaitView    `json:"wait"`      // null: no region remembers it
 	Events    []EventView  `json:"events"`
 	Regions   []PassedView `json:"regions"`
+}
+
+// TransactionView describes a transaction without its rows.
+type TransactionView struct {
+	Xid      uint64 `json:"xid"`
+	Database string `json:"database"` // empty: not known
+	Rows     uint32 `json:"rows"`     // inserts, updates, deletes, truncations and schema changes
+	Bytes    uint64 `json:"bytes"`    // of these; 0: the log does not hold its commit
+	TraceID  string `json:"trace_id"` // empty: it is not traced
+}
+
+// WaitView is how long a COMMIT waited, and for what most of the time.
+type WaitView struct {
+	MS          float64          `json:"ms"`
+	Cause       string           `json:"cause"` // empty: it was too fast to be explained
+	Description string           `json:"description"`
+	CauseMS     float64          `json:"cause_ms"`
+	Region      string           `json:"region,omitempty"` // whose network or disk is the cause
+	Behind      *TransactionView `json:"behind,omitempty"` // the transaction that is the cause
+}
+
+// SlowestView is the output of paxosctl trace --slowest.
+type SlowestView struct {
+	Commits    []SlowCommitView  `json:"commits"`    // the slowest first
+	Unanswered map[string]string `json:"unanswered"` // why the commits of a region are missing, by its name
+}
+
+// SlowCommitView is one commit of a SlowestView.
+type SlowCommitView struct {
+	Region string  `json:"region"` // that has answered its client
+	Shard  string  `json:"shard"`
+	Slot   uint64  `json:"slot"`
+	AgeMS  float64 `json:"age_ms"` // since then
+	TransactionView
+	Wait *WaitView `json:"wait"`
 }
 
 // EventView is one step of a TraceView.
@@ -155,7 +191,7 @@ type EventView struct {
 	AfterMS float64 `json:"after_ms"` // since the first event
 	ErrorMS float64 `json:"error_ms"` // the true value is at most this far away
 	Region  string  `json:"region"`
-	Event   string  `json:"event"` // received, captured, proposed, accepted, flushed, chosen, confirmed or applied
+	Event   string  `json:"event"` // committed, received, captured, proposed, accepted, flushed, chosen, confirmed, answered or applied
 }
 
 // PassedView is what one region knows of a traced commit.

@@ -25,6 +25,7 @@ import (
 	"quorate/sidecar/console/consolepb"
 	"quorate/sidecar/credentials"
 	"quorate/tracing/recent"
+	"quorate/tracing/wait"
 )
 
 // consoleIn returns the console of a region that reaches the regions named, of r1, r2 and r3.
@@ -148,7 +149,9 @@ func committing(n int, every time.Duration, end time.Time, latency func(slot int
 	for slot := 1; slot <= n; slot++ {
 		at := end.Add(time.Duration(slot-n) * every)
 		commits.Chosen(&paxosgroup.Delivered{Slot: paxosgroup.Slot(slot)}, entry.Header{EndLSN: entry.LSN(slot)}, at)
-		commits.Confirmed(paxosgroup.Slot(slot), entry.LSN(slot), at.Add(-latency(slot)), at, at, at)
+		commits.Confirmed(paxosgroup.Slot(slot), &wait.Commit{
+			Transaction: wait.Transaction{Header: entry.Header{EndLSN: entry.LSN(slot)}}, Committed: at.Add(-latency(slot)), Received: at, Confirmed: at,
+		})
 	}
 	return commits
 }

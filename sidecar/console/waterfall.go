@@ -12,12 +12,12 @@ import (
 
 // waterfall is one commit's way through the regions.
 type waterfall struct {
-	Shard   string  `json:"shard"`
-	Slot    uint64  `json:"slot"`
-	Region  string  `json:"region"` // where it committed; empty: the log does not hold it
-	Xid     uint64  `json:"xid"`
-	TraceID string  `json:"trace_id"` // empty: not traced
-	Lanes   []*lane `json:"lanes"`
+	Shard  string `json:"shard"`
+	Slot   uint64 `json:"slot"`
+	Region string `json:"region"` // where it committed; empty: the log does not hold it
+	admin.TransactionView
+	Wait  *admin.WaitView `json:"wait"` // nil: no region remembers it
+	Lanes []*lane         `json:"lanes"`
 }
 
 // lane is the part of one region.
@@ -44,7 +44,8 @@ func (c *Console) serveCommit(w http.ResponseWriter, r *http.Request) {
 
 func waterfallOf(shard string, slot uint64, traced *diagnosispb.TraceReply) waterfall {
 	entry := traced.GetEntry()
-	v := waterfall{Shard: shard, Slot: slot, Region: entry.GetRegion(), Xid: entry.GetXid(), TraceID: entry.GetTraceId(), Lanes: []*lane{}}
+	v := waterfall{Shard: shard, Slot: slot, Region: entry.GetRegion(), TransactionView: diagnosis.TransactionViewOf(entry), Lanes: []*lane{}}
+	v.TraceID, v.Wait = diagnosis.TraceID(traced), diagnosis.WaitViewOf(diagnosis.WaitOf(traced.GetPassages()))
 	lanes := map[string]*lane{}
 	for _, p := range traced.GetPassages() {
 		l := &lane{Region: p.GetRegion(), Moments: map[string]float64{}, Witness: p.GetWitness(), Unanswered: p.GetUnanswered()}

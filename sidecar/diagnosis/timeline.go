@@ -14,6 +14,9 @@ import (
 	"quorate/tracing/recent"
 )
 
+// SlowestMax bounds the commits in an answer to Slowest.
+const SlowestMax = 100
+
 // Passage asks the sidecar of a region when a slot passed its stages there.
 func Passage(ctx context.Context, region string, conn grpc.ClientConnInterface, shard string, slot uint64) *diagnosispb.Passage {
 	ctx, cancel := context.WithTimeout(ctx, AnswerWithin)
@@ -49,35 +52,58 @@ type Event struct {
 // leaves out when the other regions learned that it was chosen, and when the entry
 // arrived where it came from.
 func Timeline(committedIn string, passages []*diagnosispb.Passage) []Event {
+	all := slices.DeleteFunc(momentsOf(committedIn, passages), func(m moment) bool {
+		own := m.Region == committedIn
+		return own && m.Moment == recent.Accepted.String() || !own && m.Moment == recent.Chosen.String()
+	})
+	events := make([]Event, len(all))
+	for i, m := range all {
+		events[i] = m.Event
+		events[i].After = m.at.Sub(all[0].at)
+	}
+	return events
+}
+
+// moment is an Event that has its time instead of After.
+type moment struct {
+	Event
+	at time.Time
+}
+
+// momentsOf returns the moments of all passages in order, by the clock that an Event has.
+func momentsOf(committedIn string, passages []*diagnosispb.Passage) (all []moment) {
 	var reference Offset
 	for _, p := range passages {
 		if p.GetRegion() == committedIn {
 			reference, _ = OffsetOf(p.GetClock())
 		}
 	}
-	type moment struct {
-		Event
-		at int64
-	}
-	var all []moment
 	for _, p := range passages {
-		own := p.GetRegion() == committedIn
 		var clock Offset
-		if o, _ := OffsetOf(p.GetClock()); !own {
+		if o, _ := OffsetOf(p.GetClock()); p.GetRegion() != committedIn {
 			clock = o.From(reference)
 		}
 		for _, m := range p.GetMoments() {
-			if own && m.GetName() == recent.Accepted.String() || !own && m.GetName() == recent.Chosen.String() {
-				continue
-			}
-			all = append(all, moment{Event{Region: p.GetRegion(), Moment: m.GetName(), Error: clock.Error}, m.GetAtNs() - int64(clock.Ahead)})
+			all = append(all, moment{Event{Region: p.GetRegion(), Moment: m.GetName(), Error: clock.Error}, time.Unix(0, m.GetAtNs()).Add(-clock.Ahead)})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b moment) int { return cmp.Compare(a.at, b.at) })
-	events := make([]Event, len(all))
-	for i, m := range all {
-		events[i] = m.Event
-		events[i].After = time.Duration(m.at - all[0].at)
+	slices.SortStableFunc(all, func(a, b moment) int { return a.at.Compare(b.at) })
+	return all
+}
+
+// WaitOf returns what the client of a commit has waited for; nil if no region knows. After a failover two regions
+// may, and then the longer wait counts.
+func WaitOf(passages []*diagnosispb.Passage) (longest *diagnosispb.Wait) {
+	for _, p := range passages {
+		if w := p.GetWait(); w != nil && w.GetTotalNs() >= longest.GetTotalNs() {
+			longest = w
+		}
 	}
-	return events
+	return longest
+}
+
+// TraceID returns the id of a commit's trace; empty: it has none. Of a commit that is traced only because it was slow,
+// only the region that has measured its wait knows that.
+func TraceID(reply *diagnosispb.TraceReply) string {
+	return cmp.Or(reply.GetEntry().GetTraceId(), WaitOf(reply.GetPassages()).GetTraceId())
 }

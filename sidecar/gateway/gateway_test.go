@@ -36,6 +36,7 @@ import (
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/verdict"
 	"quorate/test/eventually"
+	"quorate/tracing/wait"
 )
 
 // election says in all regions of a test who leads, and which shards there are.
@@ -134,6 +135,8 @@ func (s standing) Verdicts() *verdict.Judge {
 	defer s.mu.Unlock()
 	return s.judge
 }
+
+func (standing) NoteFailover(wait.Failover) {}
 
 func (s standing) Departures() uint64 { return s.returns.Load() }
 

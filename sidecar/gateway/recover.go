@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/verdict"
+	"quorate/tracing/wait"
 )
 
 // keeping lets a session go on with the next leader when its own is lost. See decision 0154.
@@ -168,9 +169,11 @@ func (r *recovery) run(ctx context.Context) error {
 	s.closeNext()
 	o := s.request
 	o.Shard, o.Place = r.leader.Shard, s.belongs()
+	lost := time.Now()
 	if err := r.decide(ctx, o); err != nil {
 		return err
 	}
+	decided := time.Now()
 	var leader routing.Leadership
 	next, err := state.Open(o, s.otherDefaults, func(o routing.Request) (b *routing.Backend, err error) {
 		b, leader, err = g.router.Reconnect(ctx, o, s.proof)
@@ -188,6 +191,11 @@ func (r *recovery) run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { next.Conn.Close() })()
 	if err := r.enter(ctx, next, leader); err != nil {
 		return err
+	}
+	if r.plan.Committed && r.findings.Last != 0 {
+		g.leaders.Joined().NoteFailover(wait.Failover{
+			Shard: leader.Shard, Xid: r.findings.Last, NewLeader: next.Region, Lost: lost, Decided: decided, Answered: time.Now(),
+		})
 	}
 	g.attach(r.life, s, next)
 	g.watch(s)

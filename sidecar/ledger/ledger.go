@@ -54,8 +54,7 @@ type Capturing struct {
 	Of        *Account // nil: none is being received
 	LSN       entry.LSN
 	Term      paxosgroup.Ballot // the term in which all of it is proposed; zero: none
-	Begun     time.Time
-	Unawaited bool // by its session, because a gateway waits
+	Unawaited bool              // by its session, because a gateway waits
 }
 
 // Position is a place in the WAL that has not been confirmed yet.
@@ -169,6 +168,33 @@ func (l *Ledger[N]) Confirmable() (n int, stranger *entry.Header) {
 		}
 	}
 	return n, nil
+}
+
+// Obstacle is what keeps a position from being confirmed.
+type Obstacle uint8
+
+// The obstacles, in the order in which Confirmable meets them.
+const (
+	NoObstacle   Obstacle = iota
+	NotEffective          // the position is a commit whose outcome is not known
+	NotCovered            // by sequence marks
+	NotVetted             // for changes of roles
+)
+
+// Obstacle returns what the first pending position waits for, and with it all later ones.
+func (l *Ledger[N]) Obstacle() Obstacle {
+	if len(l.Pending) == 0 {
+		return NoObstacle
+	}
+	switch first := &l.Pending[0]; {
+	case first.Unresolved():
+		return NotEffective
+	case l.Coverage.Needed && first.arrival > l.Coverage.Covered:
+		return NotCovered
+	case l.Vetting.Needed && first.arrival > l.Vetting.Vetted:
+		return NotVetted
+	}
+	return NoObstacle
 }
 
 // Drop removes the first n pending positions, which are confirmed.

@@ -12,6 +12,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/ledger"
 	"quorate/sidecar/shard"
+	"quorate/tracing/wait"
 )
 
 // Begin implements capture.Handler.
@@ -24,7 +25,7 @@ func (r *Region) Begin(b capture.Begin) capture.Disposition {
 	if verdict == ledger.Late {
 		r.MarkForRepair(fmt.Sprintf("transaction %d began before another region led and committed after it", b.Xid))
 	}
-	r.ledger.Capturing.Begun = time.Now()
+	r.receiving = b.Times
 	if verdict == ledger.Propose {
 		return capture.Propose
 	}
@@ -48,7 +49,7 @@ func (r *Region) noteHoldup(h capture.Holdup) {
 // Entry implements capture.Handler: it gathers one payload of a commit, to be proposed.
 func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
-	s, term, begun := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.ledger.Capturing.Begun
+	s, term, times := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.receiving
 	level, begin, page := r.logLevel, r.ledger.Capturing.LSN, r.carried.walPage
 	r.mu.Unlock()
 	if p.Header.Tag != 0 && level >= catalog.LevelResults {
@@ -60,8 +61,11 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 			p.Result = []byte(entry.MayBePartial)
 		}
 	}
-	st, err := s.Gather(ctx, term, p, begun)
-	if err != nil {
+	var st *shard.Stamps
+	if p.Type.IsCommit() {
+		st = stampsOf(times, p.Header)
+	}
+	if err := s.Gather(ctx, term, p, st); err != nil {
 		return err
 	}
 	r.mu.Lock()
@@ -71,7 +75,8 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 		r.ledger.NoteDDL(p.Header.Xid)
 		r.further().NoteDDL(p.Header.Database, p.Header.Xid)
 	}
-	if p.Type != entry.TypeFragment {
+	if st != nil {
+		r.shards.Waits().Captured(&st.Commit)
 		r.ledger.Add(shard.Position{
 			LSN: p.Header.EndLSN, Of: s.Account(), Header: p.Header, At: time.Now(), Note: st,
 			Unawaited: r.ledger.Capturing.Unawaited || commands && announces(p.Body),
@@ -88,6 +93,9 @@ func (r *Region) Digest(_ context.Context, h entry.Header) error {
 	defer r.mu.Unlock()
 	if r.ledger.Digested(h, time.Now()) {
 		defer r.mu.WakeWatchers()
+	}
+	if !r.ledger.Full { // Its client may have waited since an earlier stream.
+		r.ledger.Pending[len(r.ledger.Pending)-1].Note = stampsOf(r.receiving, h)
 	}
 	r.Confirm()
 	r.mu.Notify()
@@ -110,6 +118,7 @@ func (r *Region) startOver(stream *capture.Stream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stream = stream
+	r.shards.Waits().StreamOpened(time.Now())
 	r.ledger.StartOver()
 	for _, s := range r.shards.Running() {
 		s.StartOver()
@@ -140,11 +149,13 @@ func (r *Region) Confirm() {
 	}
 	r.stream.Relax(follows)
 	if r.held || !r.shards.Directory().Decided() {
+		r.noteHold(wait.Suspension, nil)
 		return
 	}
 	// Nor is anything checked before the next confirmation is due: all that has arrived
 	// stays pending.
 	if r.paced > 0 && leads && time.Since(r.told) < r.paced {
+		r.noteHold(wait.Throttle, nil)
 		return
 	}
 	n, stranger := r.ledger.Confirmable()
@@ -152,6 +163,7 @@ func (r *Region) Confirm() {
 		r.markForReseed(fmt.Sprintf("the commit of transaction %d at %s differs from the one in the log: the server was restored or replaced", stranger.Xid, stranger.EndLSN))
 	}
 	if n == 0 {
+		r.noteObstacle()
 		return
 	}
 	to := r.ledger.Pending[n-1].LSN
@@ -166,6 +178,7 @@ func (r *Region) Confirm() {
 	}
 	r.ledger.Drop(n)
 	r.stream.Confirm(to)
+	r.noteObstacle()
 }
 
 // PostponeCapture implements shard.Database.

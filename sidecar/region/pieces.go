@@ -52,8 +52,7 @@ func (r *Region) GiveUp(ctx context.Context, p entry.Payload) error {
 	if of == nil {
 		return nil // the end of the term gives it up
 	}
-	_, err := of.Gather(ctx, term, p, time.Time{})
-	return err
+	return of.Gather(ctx, term, p, nil)
 }
 
 // orphansWithin bounds the wait for room in a log. The next round tries again.

@@ -61,15 +61,17 @@ type Region struct {
 	database incarnation
 	conn     *connection // nil unless the shards have sessions that serve requests
 
-	upgraded  sync.Map    // has the replication slots of the further databases whose schema this process has brought up to date
-	keepsTags atomic.Bool // the log level is known to be catalog.LevelTags or more
+	upgraded      sync.Map               // has the replication slots of the further databases whose schema this process has brought up to date
+	firstDatabase atomic.Pointer[string] // its name; nil in a witness
+	keepsTags     atomic.Bool            // the log level is known to be catalog.LevelTags or more
 
 	// Capture and confirmation.
-	ledger *shard.Ledger
-	stream *capture.Stream
-	held   bool          // confirm nothing, because a test commit is in flight or the database is divergent
-	paced  time.Duration // minimum time between confirmations, because replay in other regions is behind
-	told   time.Time     // time of the last confirmation
+	ledger    *shard.Ledger
+	stream    *capture.Stream
+	receiving capture.Times // of the transaction that is being received
+	held      bool          // confirm nothing, because a test commit is in flight or the database is divergent
+	paced     time.Duration // minimum time between confirmations, because replay in other regions is behind
+	told      time.Time     // time of the last confirmation
 
 	// About the database, whatever its incarnation.
 	accessMu    sync.Mutex // held while the database is opened or closed to clients
@@ -129,6 +131,9 @@ func New(c Config) *Region {
 
 // Run runs the shards and the database until ctx ends. db is nil in a witness.
 func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
+	if db != nil {
+		r.firstDatabase.Store(new(db.DatabaseName()))
+	}
 	g, ctx := errgroup.WithContext(pgsession.WithInterrupter(ctx, r.doubt.Interrupt))
 	g.Go(func() error { return r.shards.Run(ctx, member) })
 	id, _ := member.Current()

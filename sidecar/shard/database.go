@@ -8,13 +8,16 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/sequence"
 )
 
 // Database is the region's database as its shards see it. The caller of each method holds the
-// monitor, except of Incarnation, which does not change while a shard learns or has a session.
+// monitor, except of DatabaseName, and of Incarnation, which does not change while a shard learns or has a session.
 type Database interface {
 	Incarnation() paxosgroup.Incarnation
+	// DatabaseName returns what one of the replicated databases is called; empty: this region does not know it.
+	DatabaseName(entry.Database) string
 	// Synchronous reports whether a test commit was seen to wait for the sidecar.
 	Synchronous() bool
 	// Divergence says why the database must be repaired or replaced; empty: it need not be.

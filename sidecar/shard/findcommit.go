@@ -10,7 +10,9 @@ import (
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fanout"
 	"quorate/sidecar/shardlog"
 	"quorate/tracing/recent"
 )
@@ -80,7 +82,12 @@ func (s *Shard) titleOf(d paxosgroup.Delivered) (*diagnosispb.Entry, error) {
 	if !e.Time.IsZero() {
 		title.CommittedNs = e.Time.UnixNano()
 	}
-	if c := s.traced(e.Incarnation, e.Slot, e.Term, p.Header); e.Xid != 0 && s.set.tracer.Sampled(c) {
+	if e.Xid == 0 {
+		return title, nil
+	}
+	title.Database, title.Rows, title.Bytes = s.database.DatabaseName(p.Header.Database), p.Header.Changes, p.Header.BodyBytes
+	remembered, ok := s.recent.Slot(e.Slot)
+	if c := s.traced(e.Incarnation, e.Slot, e.Term, p.Header); ok && remembered.Traced || s.set.tracer.Sampled(c) {
 		title.TraceId = fmt.Sprintf("%x", s.set.tracer.Context(c).TraceID)
 	}
 	return title, nil
@@ -101,12 +108,28 @@ func (s *Shard) passage(slot paxosgroup.Slot) *diagnosispb.Passage {
 	if !ok {
 		return p
 	}
+	p.Wait = s.waitOf(&c)
 	for _, m := range recent.Moments() {
 		if at, seen := c.At(m); seen {
 			p.Moments = append(p.Moments, &diagnosispb.Moment{Name: m.String(), AtNs: at.UnixNano()})
 		}
 	}
 	return p
+}
+
+// Passages returns this region's passage of a slot together with those of the others, which it asks.
+func (s *Shard) Passages(ctx context.Context, own *diagnosispb.Passage, slot uint64) []*diagnosispb.Passage {
+	own.Clock = &diagnosispb.Offset{} // all others are measured from this one
+	return fanout.Ask(ctx, s.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Passage, error) {
+		if region == s.cfg.Region {
+			return own, nil
+		}
+		conn, err := s.others.Conn(region)
+		if err != nil {
+			return &diagnosispb.Passage{Region: region, Unanswered: err.Error()}, err
+		}
+		return diagnosis.Passage(ctx, region, conn, s.name, slot), nil
+	}).Values()
 }
 
 // ReadLog yields descriptions of the log's entries from a slot on, with their changes

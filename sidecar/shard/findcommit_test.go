@@ -8,6 +8,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/shardlog"
 	"quorate/tracing/recent"
+	"quorate/tracing/wait"
 )
 
 // What is remembered of a commit can be found after the log was truncated.
@@ -20,11 +21,12 @@ func TestFindCommitWithoutLog(t *testing.T) {
 }
 
 func TestCommitConfirmedBeforeItsProposalReturns(t *testing.T) {
-	s := &Shard{recent: recent.New(recent.SizeBeside)}
+	s := &Shard{recent: recent.New(recent.SizeBeside), set: &Set{waits: newWaits(nil)}}
 	header, captured := entry.Header{Xid: 7, EndLSN: 70}, time.Unix(100, 0)
 	s.account.Own.Add(12, header)
-	s.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, header, captured.Add(time.Second))
-	s.Released(&Position{LSN: header.EndLSN, Note: &Stamps{captured: captured}}, captured.Add(2*time.Second))
+	s.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, header, captured.Add(time.Millisecond))
+	stamps := &Stamps{Commit: wait.Commit{Transaction: wait.Transaction{Header: header}, Committed: captured, Captured: captured}}
+	s.Released(&Position{LSN: header.EndLSN, Note: stamps}, captured.Add(2*time.Millisecond))
 	commit, _ := s.recent.Slot(12)
 	if at, seen := commit.At(recent.Proposed); !seen || !at.Equal(captured) {
 		t.Errorf("the commit was proposed at %v (seen: %t), want %v", at, seen, captured)

@@ -54,6 +54,8 @@ func (s *Shard) learnOne(d *shardlog.Entry) {
 			s.view.lastForeign = d.Entry.Term
 			s.view.foreign = append(s.view.foreign, foreignTerm{d.Slot, d.Entry.Term})
 			s.stopProposing()
+		} else {
+			s.set.waits.recorder.TermOpened(time.Now())
 		}
 		s.mu.WakeWatchers()
 	case paxosgroup.KindData:

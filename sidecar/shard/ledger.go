@@ -5,8 +5,7 @@ import (
 	"quorate/sidecar/ledger"
 )
 
-// Ledger is the region's. The note of a position is nil unless it is a commit that was proposed
-// in this stream.
+// Ledger is the region's. The note of a position is nil unless it is a commit.
 type Ledger = ledger.Ledger[*Stamps]
 
 // Position is a position of the region's ledger.

@@ -81,7 +81,7 @@ func (s *Shard) ProposePiece(ctx context.Context, p entry.Payload) (uint64, erro
 	if !may {
 		return 0, nil
 	}
-	if _, err := s.Gather(ctx, term, p, time.Time{}); err != nil {
+	if err := s.Gather(ctx, term, p, nil); err != nil {
 		return 0, err
 	}
 	if err := s.Propose(ctx); err != nil {
@@ -92,6 +92,7 @@ func (s *Shard) ProposePiece(ctx context.Context, p entry.Payload) (uint64, erro
 	if s.account.Unproposed {
 		return 0, nil
 	}
+	s.set.waits.recorder.Piece(&p, time.Now())
 	return s.account.ProposedAs, nil
 }
 

@@ -67,7 +67,7 @@ func (s *Shard) Propose(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, st := range g.stamps {
-		st.proposed = now
+		st.Proposed = now
 	}
 	if proposed > 0 {
 		s.account.ProposedIn, s.account.ProposedAs = g.term, number
@@ -88,22 +88,21 @@ func (s *Shard) Propose(ctx context.Context) error {
 	return nil
 }
 
-// Gather adds a payload to those that Propose proposes together. begun is when capture received
-// the transaction's BEGIN. It returns the stamps of a commit, and nil for anything else.
-func (s *Shard) Gather(ctx context.Context, term paxosgroup.Ballot, p entry.Payload, begun time.Time) (*Stamps, error) {
+// Gather adds a payload to those that Propose proposes together. A commit comes with its stamps, and anything else with nil.
+func (s *Shard) Gather(ctx context.Context, term paxosgroup.Ballot, p entry.Payload, st *Stamps) error {
 	g := &s.gathered
 	if g.term != term || len(g.payloads) >= gatheredMax || g.bytes >= gatheredBytesMax {
 		if err := s.Propose(ctx); err != nil {
-			return nil, err
+			return err
 		}
 		g.term = term
 	}
 	g.payloads = append(g.payloads, p.Append(make([]byte, 0, p.EncodedBytes())))
 	g.bytes += p.EncodedBytes()
-	if !p.Type.IsCommit() {
-		return nil, s.admitFragment(ctx, p)
+	if st == nil {
+		return s.admitFragment(ctx, p)
 	}
-	st := &Stamps{begun: begun, captured: time.Now(), sampled: s.set.tracer.Sampled(s.traced(s.database.Incarnation(), 0, term, p.Header))}
+	st.term, st.Traced = term, s.set.tracer != nil && s.set.tracer.Sampled(s.traced(s.database.Incarnation(), 0, term, p.Header))
 	g.stamps = append(g.stamps, st)
-	return st, nil
+	return nil
 }

@@ -29,6 +29,7 @@ import (
 	"quorate/sidecar/shardlog"
 	"quorate/sidecar/verdict"
 	"quorate/tracing"
+	"quorate/tracing/wait"
 )
 
 // Set is the shards of this region: main, and the secondary ones that main's log has made. The
@@ -84,9 +85,13 @@ type Set struct {
 	published string       // the leaders of all shards that the SQL views name
 	replayed  replay.Stats // of the sessions that have ended
 
+	waits waits
+
 	// Commits whose trace spans are still to be made.
-	spans    chan commitSpans
-	accepted chan acceptedEntry
+	spans       chan commitSpans
+	slowQuorums chan commitSpans
+	accepted    chan acceptedEntry
+	failovers   chan wait.Failover
 }
 
 // Config is what the shards need.
@@ -126,7 +131,11 @@ func NewSet(c Config, shared Shared) *Set {
 		cfg: c.Region, log: c.Logger, mu: shared.Monitor, database: shared.Database, ledger: shared.Ledger, health: shared.Health, stoppages: shared.Stoppages,
 		clients: c.Clients, ids: c.IDs, profiles: c.Profiles, cpus: c.CPUs, pacing: c.Pacing, tracer: c.Tracer, metrics: newReplayMetrics(c.Registry),
 		clusterID: c.ClusterID, recovered: c.Recovered, others: c.Others, now: runner.BootTime, begun: time.Now(), start: c.Start,
-		spans: make(chan commitSpans, spansMax), accepted: make(chan acceptedEntry, spansMax), oversized: make(chan *OversizedError, 1),
+		oversized: make(chan *OversizedError, 1), waits: newWaits(c.Registry), failovers: make(chan wait.Failover, failoversMax),
+	}
+	if set.tracer != nil {
+		set.spans, set.slowQuorums, set.accepted = make(chan commitSpans, spansMax), make(chan commitSpans, slowQuorumsMax), make(chan acceptedEntry, spansMax)
+		set.tracer.NameDatabases(set.database.DatabaseName)
 	}
 	set.main = newShard(set, c.Name, c.Group)
 	set.main.disk = c.Disk
@@ -148,6 +157,8 @@ func (set *Set) Run(ctx context.Context, member *cluster.Member) error {
 	witness := !set.cfg.Own().HasDatabase()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return set.makeSpans(ctx) })
+	g.Go(func() error { return set.explainQuorums(ctx) })
+	g.Go(func() error { return set.measureFailovers(ctx) })
 	g.Go(func() error { return set.assemble(ctx, member) })
 	g.Go(func() error { return set.advanceMarks(ctx) })
 	g.Go(func() error { return set.keepBudget(ctx, member) })

@@ -7,56 +7,70 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
+	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/shardlog"
 	"quorate/tracing"
+	"quorate/tracing/wait"
 )
-
-// Stamps are the times at which a commit passed its stages. The commit path records
-// them, and spans are made from them afterwards.
-type Stamps struct {
-	begun    time.Time // capture received its BEGIN
-	captured time.Time // its payload was complete
-	proposed time.Time // the proposal was accepted by the group
-	sampled  bool      // its spans are to be made
-}
 
 // commitSpans is a confirmed commit whose spans are still to be made.
 type commitSpans struct {
-	commit   tracing.Commit
-	at       Stamps
-	chosen   time.Time // learned to be effective
-	released time.Time
+	shard  *Shard
+	commit tracing.Commit
+	wait   tracing.Wait
 }
 
-// spansMax bounds the queue of confirmed commits without spans; when it is full, more
-// are dropped.
-const spansMax = 4096
+// Bounds of the queues of commits without spans. When one is full, further commits get no spans. Those that find
+// the queue of slow quorums full get theirs without the name of the slow region.
+const (
+	spansMax       = 4096
+	failoversMax   = 1024
+	slowQuorumsMax = 8
+)
+
+// quorumToldWithin bounds how long the spans of a commit wait for the times of the other regions.
+const quorumToldWithin = 2 * time.Second
 
 func (s *Shard) traced(inc paxosgroup.Incarnation, slot paxosgroup.Slot, term paxosgroup.Ballot, h entry.Header) tracing.Commit {
 	return tracing.Commit{
-		Incarnation: uint64(inc), EndLSN: h.EndLSN, Client: h.Trace, Group: uint32(s.groupID), Slot: uint64(slot),
-		BallotCounter: term.Counter, BallotReplica: uint32(term.Replica),
+		Incarnation: uint64(inc), EndLSN: h.EndLSN, Client: h.Trace,
+		Xid: h.Xid, Database: h.Database, Rows: h.Changes, Bytes: h.BodyBytes,
+		Shard: s.name, Group: uint32(s.groupID), Slot: uint64(slot), BallotCounter: term.Counter, BallotReplica: uint32(term.Replica),
 	}
 }
 
-// Released notes the times of a confirmed commit, and queues its spans. The caller holds
-// mu.
-func (s *Shard) Released(p *Position, now time.Time) {
-	var at Stamps
-	if p.Note != nil {
-		at = *p.Note
-	}
-	if at.proposed.IsZero() {
-		at.proposed = at.captured // It was learned before its proposer was told.
-	}
-	slot, _ := s.account.Own.SlotAt(p.LSN)
-	chosen := s.recent.Confirmed(slot, p.LSN, at.begun, at.captured, at.proposed, now)
-	if !at.sampled {
-		return
+// queueSpans has the spans of a confirmed commit made. It never blocks.
+func (s *Shard) queueSpans(commit tracing.Commit, w tracing.Wait) {
+	spans := commitSpans{s, commit, w}
+	if took := w.Parts.Took(wait.Quorum); took >= tracing.Slow || took >= tracing.Slow/2 && w.Parts.Main().Cause == wait.Quorum {
+		select {
+		case s.set.slowQuorums <- spans:
+			return
+		default:
+		}
 	}
 	select {
-	case s.set.spans <- commitSpans{commit: s.traced(s.database.Incarnation(), slot, s.view.term.ballot, p.Header), at: at, chosen: chosen, released: now}:
+	case s.set.spans <- spans:
 	default:
+	}
+}
+
+// explainQuorums makes the spans of commits that have waited long for their quorum, until ctx ends. It asks the other
+// regions for their times, because the leader cannot tell a slow network from a slow disk.
+func (set *Set) explainQuorums(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case c := <-set.slowQuorums:
+			asking, cancel := context.WithTimeout(ctx, quorumToldWithin)
+			passages := c.shard.Passages(asking, c.shard.passage(paxosgroup.Slot(c.commit.Slot)), c.commit.Slot)
+			cancel()
+			if last, found := diagnosis.LastOfQuorum(set.cfg.Region, passages, c.shard.group.Status().Membership); found {
+				c.wait.Parts = c.wait.Parts.Blame(last)
+			}
+			set.tracer.Waited(c.commit, c.wait)
+		}
 	}
 }
 
@@ -101,19 +115,9 @@ func (set *Set) makeSpans(ctx context.Context) error {
 				continue
 			}
 			c := a.shard.traced(a.entry.Entry.Incarnation, a.entry.Slot, a.entry.Entry.Term, p.Header)
-			set.tracer.Span(c, tracing.Accept, tracing.Interval{Start: a.stepped, End: a.flushed}, nil)
-			set.tracer.Span(c, tracing.Flush, tracing.Interval{Start: a.appended, End: a.flushed}, nil)
+			set.tracer.Accepted(c, a.stepped, tracing.Interval{Start: a.appended, End: a.flushed})
 		case c := <-set.spans:
-			span := func(stage tracing.Stage, from, to time.Time) {
-				if !from.IsZero() && !to.IsZero() {
-					set.tracer.Span(c.commit, stage, tracing.Interval{Start: from, End: to}, nil)
-				}
-			}
-			span(tracing.Capture, c.at.begun, c.at.captured)
-			span(tracing.Propose, c.at.captured, c.at.proposed)
-			span(tracing.Chosen, c.at.proposed, c.chosen)
-			span(tracing.Release, c.chosen, c.released)
-			span(tracing.Committed, c.at.begun, c.released)
+			set.tracer.Waited(c.commit, c.wait)
 		}
 	}
 }
@@ -125,8 +129,7 @@ func (s *Shard) traceApply(work []replay.Transaction, incarnations []paxosgroup.
 			continue
 		}
 		s.recent.Applied(paxosgroup.Slot(tx.Slot), incarnations[i], tx.Payload.Header, done)
-		s.set.tracer.Span(s.traced(incarnations[i], paxosgroup.Slot(tx.Slot), paxosgroup.Ballot{}, tx.Payload.Header),
-			tracing.Apply, tracing.Interval{Start: begun, End: done}, nil)
+		s.set.tracer.Applied(s.traced(incarnations[i], paxosgroup.Slot(tx.Slot), paxosgroup.Ballot{}, tx.Payload.Header), tracing.Interval{Start: begun, End: done})
 	}
 }
 

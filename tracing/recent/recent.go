@@ -30,27 +30,29 @@ const partSize = 1 << 8
 // Moment is a point on a commit's way through one region.
 type Moment uint8
 
-// The moments. The first three, Chosen and Confirmed are of the region where the
+// The moments. The first four, Chosen and Confirmed are of the region where the
 // transaction committed.
 const (
-	Received  Moment = iota // the sidecar got its beginning from PostgreSQL
+	Committed Moment = iota // PostgreSQL began to write its commit record
+	Received                // the sidecar got its beginning from PostgreSQL
 	Captured                // and all of it
 	Proposed                // it was sent to the other regions
 	Accepted                // this region got the entry
 	Flushed                 // and has it on disk
 	Chosen                  // it was known here to be effective
 	Confirmed               // PostgreSQL was told, and COMMIT returned
+	Answered                // its leader was lost, and this region's gateway told the client that it has committed
 	Applied                 // replay has committed it to the database
 	moments
 )
 
-var names = [moments]string{"received", "captured", "proposed", "accepted", "flushed", "chosen", "confirmed", "applied"}
+var names = [moments]string{"committed", "received", "captured", "proposed", "accepted", "flushed", "chosen", "confirmed", "answered", "applied"}
 
 func (m Moment) String() string { return names[m] }
 
 // Moments returns all moments, in their usual order.
 func Moments() []Moment {
-	return []Moment{Received, Captured, Proposed, Accepted, Flushed, Chosen, Confirmed, Applied}
+	return []Moment{Committed, Received, Captured, Proposed, Accepted, Flushed, Chosen, Confirmed, Answered, Applied}
 }
 
 // Commit is what is remembered of one slot. Xid and EndLSN are zero if it is no commit,
@@ -60,6 +62,7 @@ type Commit struct {
 	Incarnation paxosgroup.Incarnation // of the database where it committed
 	Xid         uint64
 	EndLSN      entry.LSN
+	Explanation
 
 	term   paxosgroup.Ballot // with number: which entry it is
 	number uint64
@@ -80,7 +83,7 @@ func (c *Commit) note(m Moment, t time.Time) {
 type Commits struct {
 	mu        sync.Mutex
 	old       paxosgroup.Slot // see Begin
-	confirmed paxosgroup.Slot // the highest that was
+	confirmed paxosgroup.Slot // the highest that was confirmed or answered
 	ring      [][]Commit      // in parts, which are made when they are needed; a slot is at the slot modulo its size
 }
 
@@ -137,25 +140,6 @@ func (c *Commits) Chosen(d *paxosgroup.Delivered, h entry.Header, now time.Time)
 		r.Xid, r.EndLSN = h.Xid, h.EndLSN
 		r.note(Chosen, now)
 	}
-}
-
-// Confirmed notes the times of a commit of this region's own database, when PostgreSQL
-// is told that it may return from COMMIT. Zero times are unknown. It returns when the
-// commit was known to be effective.
-func (c *Commits) Confirmed(slot paxosgroup.Slot, end entry.LSN, received, captured, proposed, confirmed time.Time) (chosen time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.of(slot)
-	if r.Slot != slot || r.EndLSN != end {
-		return time.Time{}
-	}
-	r.note(Received, received)
-	r.note(Captured, captured)
-	r.note(Proposed, proposed)
-	r.note(Confirmed, confirmed)
-	c.confirmed = max(c.confirmed, slot)
-	chosen, _ = r.At(Chosen)
-	return chosen
 }
 
 // Applied notes when replay has committed a transaction of another region.

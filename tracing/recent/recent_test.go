@@ -6,6 +6,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
+	"quorate/tracing/wait"
 )
 
 func at(ms int) time.Time { return time.Unix(1000, 0).Add(time.Duration(ms) * time.Millisecond) }
@@ -47,15 +48,19 @@ func TestCommits(t *testing.T) {
 	h := entry.Header{Xid: 812, EndLSN: 0x100}
 	c.Accepted(accepted(5, 1), at(3), at(4))
 	c.Accepted(accepted(5, 1), at(30), at(40)) // once more
-	if chosen := c.Confirmed(5, 0x100, at(0), at(1), at(2), at(10)); !chosen.IsZero() {
+	commit := &wait.Commit{Transaction: wait.Transaction{Header: h}, Committed: at(-5), Received: at(0), Captured: at(1), Confirmed: at(10)}
+	if chosen, first := c.Confirmed(5, commit); first {
 		t.Errorf("a commit that was not chosen is confirmed, as of %v", chosen)
 	}
 	c.Chosen(chosen(5, 1), h, at(9))
 	c.Chosen(chosen(5, 1), h, at(90)) // the log is read again
-	if chosen := c.Confirmed(5, 0x100, at(0), at(1), time.Time{}, at(10)); !chosen.Equal(at(9)) {
+	if chosen, first := c.Confirmed(5, commit); !first || !chosen.Equal(at(9)) {
 		t.Errorf("chosen at %v", chosen)
 	}
-	equal(t, "the leader", seen(c, 5), map[string]int{"received": 0, "captured": 1, "accepted": 3, "flushed": 4, "chosen": 9, "confirmed": 10})
+	if _, first := c.Confirmed(5, commit); first {
+		t.Error("a commit that the server sends again counts twice")
+	}
+	equal(t, "the leader", seen(c, 5), map[string]int{"committed": -5, "received": 0, "captured": 1, "accepted": 3, "flushed": 4, "chosen": 9, "confirmed": 10})
 
 	c.Accepted(accepted(6, 1), at(3), at(4))
 	c.Accepted(accepted(6, 2), at(50), at(60)) // another entry takes the slot
@@ -97,6 +102,6 @@ func BenchmarkLeader(b *testing.B) {
 		h.EndLSN = entry.LSN(slot)
 		c.Accepted(accepted(slot, 1), now, now)
 		c.Chosen(chosen(slot, 1), h, now)
-		c.Confirmed(slot, h.EndLSN, now, now, now, now)
+		c.Confirmed(slot, &wait.Commit{Transaction: wait.Transaction{Header: h}, Committed: now, Received: now, Captured: now, Proposed: now, Confirmed: now})
 	}
 }

@@ -39,6 +39,7 @@ var roles = map[string]credentials.Role{
 	sidecarpb.Records_Read_FullMethodName:        credentials.RoleRead,
 	sidecarpb.Records_Duties_FullMethodName:      credentials.RoleRead,
 	diagnosispb.Diagnosis_Examine_FullMethodName: credentials.RoleRead,
+	diagnosispb.Diagnosis_Slowest_FullMethodName: credentials.RoleRead,
 	diagnosispb.Diagnosis_Trace_FullMethodName:   credentials.RoleRead, // it shows no rows
 	diagnosispb.Diagnosis_Clock_FullMethodName:   credentials.RoleRead,
 	verifypb.Verification_Verify_FullMethodName:  credentials.RoleOperate, // a repair needs RoleAdmin

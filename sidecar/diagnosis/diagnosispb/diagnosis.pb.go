@@ -817,6 +817,9 @@ type Entry struct {
 	EndLsn        uint64                 `protobuf:"varint,6,opt,name=end_lsn,json=endLsn,proto3" json:"end_lsn,omitempty"`
 	CommittedNs   int64                  `protobuf:"varint,7,opt,name=committed_ns,json=committedNs,proto3" json:"committed_ns,omitempty"` // since 1970, by the clock of its region; 0: it has no time
 	TraceId       string                 `protobuf:"bytes,8,opt,name=trace_id,json=traceId,proto3" json:"trace_id,omitempty"`              // in hex; empty: no spans are exported for it
+	Database      string                 `protobuf:"bytes,9,opt,name=database,proto3" json:"database,omitempty"`                           // empty: it is no commit, or the region does not know the name
+	Rows          uint32                 `protobuf:"varint,10,opt,name=rows,proto3" json:"rows,omitempty"`                                 // inserts, updates, deletes, truncations and schema changes
+	Bytes         uint64                 `protobuf:"varint,11,opt,name=bytes,proto3" json:"bytes,omitempty"`                               // of these
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -907,6 +910,27 @@ func (x *Entry) GetTraceId() string {
 	return ""
 }
 
+func (x *Entry) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
+}
+
+func (x *Entry) GetRows() uint32 {
+	if x != nil {
+		return x.Rows
+	}
+	return 0
+}
+
+func (x *Entry) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // Passage is when a commit passed its stages in one region.
 type Passage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -916,6 +940,7 @@ type Passage struct {
 	Unanswered    string                 `protobuf:"bytes,4,opt,name=unanswered,proto3" json:"unanswered,omitempty"` // why the region did not answer; empty: it did
 	Clock         *Offset                `protobuf:"bytes,5,opt,name=clock,proto3" json:"clock,omitempty"`           // from the clock of the caller; unset: not measured
 	Witness       bool                   `protobuf:"varint,6,opt,name=witness,proto3" json:"witness,omitempty"`      // it has no database
+	Wait          *Wait                  `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`             // unset: this region has not answered the commit's client
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -992,9 +1017,109 @@ func (x *Passage) GetWitness() bool {
 	return false
 }
 
+func (x *Passage) GetWait() *Wait {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+// Wait is how long a COMMIT waited, and for what most of the time.
+type Wait struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TotalNs       int64                  `protobuf:"varint,1,opt,name=total_ns,json=totalNs,proto3" json:"total_ns,omitempty"`
+	Cause         string                 `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`             // see package wait; empty: it was too fast to be explained
+	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"` // of the cause
+	CauseNs       int64                  `protobuf:"varint,4,opt,name=cause_ns,json=causeNs,proto3" json:"cause_ns,omitempty"`
+	Region        string                 `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`                  // whose network or disk is the cause
+	Behind        *Entry                 `protobuf:"bytes,6,opt,name=behind,proto3" json:"behind,omitempty"`                  // the transaction that is the cause
+	TraceId       string                 `protobuf:"bytes,7,opt,name=trace_id,json=traceId,proto3" json:"trace_id,omitempty"` // in hex; empty: no spans are exported for it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Wait) Reset() {
+	*x = Wait{}
+	mi := &file_diagnosis_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Wait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Wait) ProtoMessage() {}
+
+func (x *Wait) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Wait.ProtoReflect.Descriptor instead.
+func (*Wait) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Wait) GetTotalNs() int64 {
+	if x != nil {
+		return x.TotalNs
+	}
+	return 0
+}
+
+func (x *Wait) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Wait) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *Wait) GetCauseNs() int64 {
+	if x != nil {
+		return x.CauseNs
+	}
+	return 0
+}
+
+func (x *Wait) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Wait) GetBehind() *Entry {
+	if x != nil {
+		return x.Behind
+	}
+	return nil
+}
+
+func (x *Wait) GetTraceId() string {
+	if x != nil {
+		return x.TraceId
+	}
+	return ""
+}
+
 type Moment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`              // received, captured, proposed, accepted, flushed, chosen, confirmed, applied
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`              // committed, received, captured, proposed, accepted, flushed, chosen, confirmed, answered, applied
 	AtNs          int64                  `protobuf:"varint,2,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"` // since 1970, by the region's clock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1002,7 +1127,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_diagnosis_proto_msgTypes[14]
+	mi := &file_diagnosis_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1139,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[14]
+	mi := &file_diagnosis_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1152,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{14}
+	return file_diagnosis_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Moment) GetName() string {
@@ -1042,6 +1167,202 @@ func (x *Moment) GetAtNs() int64 {
 		return x.AtNs
 	}
 	return 0
+}
+
+type SlowestRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WithinNs      int64                  `protobuf:"varint,1,opt,name=within_ns,json=withinNs,proto3" json:"within_ns,omitempty"` // only commits that returned at most this long ago
+	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`    // ask the other regions too
+	Shard         string                 `protobuf:"bytes,4,opt,name=shard,proto3" json:"shard,omitempty"` // empty: all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlowestRequest) Reset() {
+	*x = SlowestRequest{}
+	mi := &file_diagnosis_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlowestRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlowestRequest) ProtoMessage() {}
+
+func (x *SlowestRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlowestRequest.ProtoReflect.Descriptor instead.
+func (*SlowestRequest) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SlowestRequest) GetWithinNs() int64 {
+	if x != nil {
+		return x.WithinNs
+	}
+	return 0
+}
+
+func (x *SlowestRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *SlowestRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *SlowestRequest) GetShard() string {
+	if x != nil {
+		return x.Shard
+	}
+	return ""
+}
+
+type SlowestReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Commits       []*SlowCommit          `protobuf:"bytes,1,rep,name=commits,proto3" json:"commits,omitempty"`                                                                                 // the slowest first
+	Unanswered    map[string]string      `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why a region did not answer, by its name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlowestReply) Reset() {
+	*x = SlowestReply{}
+	mi := &file_diagnosis_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlowestReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlowestReply) ProtoMessage() {}
+
+func (x *SlowestReply) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlowestReply.ProtoReflect.Descriptor instead.
+func (*SlowestReply) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SlowestReply) GetCommits() []*SlowCommit {
+	if x != nil {
+		return x.Commits
+	}
+	return nil
+}
+
+func (x *SlowestReply) GetUnanswered() map[string]string {
+	if x != nil {
+		return x.Unanswered
+	}
+	return nil
+}
+
+type SlowCommit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        string                 `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"` // that has answered its client
+	Shard         string                 `protobuf:"bytes,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	AgeNs         int64                  `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"` // since then, so that clocks need not agree
+	Entry         *Entry                 `protobuf:"bytes,4,opt,name=entry,proto3" json:"entry,omitempty"`
+	Wait          *Wait                  `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlowCommit) Reset() {
+	*x = SlowCommit{}
+	mi := &file_diagnosis_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlowCommit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlowCommit) ProtoMessage() {}
+
+func (x *SlowCommit) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlowCommit.ProtoReflect.Descriptor instead.
+func (*SlowCommit) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SlowCommit) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *SlowCommit) GetShard() string {
+	if x != nil {
+		return x.Shard
+	}
+	return ""
+}
+
+func (x *SlowCommit) GetAgeNs() int64 {
+	if x != nil {
+		return x.AgeNs
+	}
+	return 0
+}
+
+func (x *SlowCommit) GetEntry() *Entry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+func (x *SlowCommit) GetWait() *Wait {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
 }
 
 var File_diagnosis_proto protoreflect.FileDescriptor
@@ -1112,7 +1433,7 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x05entry\x18\x01 \x01(\v2\x18.quorate.diagnosis.EntryR\x05entry\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\x04R\x04last\x126\n" +
-	"\bpassages\x18\x04 \x03(\v2\x1a.quorate.diagnosis.PassageR\bpassages\"\xca\x01\n" +
+	"\bpassages\x18\x04 \x03(\v2\x1a.quorate.diagnosis.PassageR\bpassages\"\x90\x02\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\x04R\x04slot\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -1121,7 +1442,11 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x03xid\x18\x05 \x01(\x04R\x03xid\x12\x17\n" +
 	"\aend_lsn\x18\x06 \x01(\x04R\x06endLsn\x12!\n" +
 	"\fcommitted_ns\x18\a \x01(\x03R\vcommittedNs\x12\x19\n" +
-	"\btrace_id\x18\b \x01(\tR\atraceId\"\xdb\x01\n" +
+	"\btrace_id\x18\b \x01(\tR\atraceId\x12\x1a\n" +
+	"\bdatabase\x18\t \x01(\tR\bdatabase\x12\x12\n" +
+	"\x04rows\x18\n" +
+	" \x01(\rR\x04rows\x12\x14\n" +
+	"\x05bytes\x18\v \x01(\x04R\x05bytes\"\x88\x02\n" +
 	"\aPassage\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x123\n" +
 	"\amoments\x18\x02 \x03(\v2\x19.quorate.diagnosis.MomentR\amoments\x12\x18\n" +
@@ -1130,14 +1455,44 @@ const file_diagnosis_proto_rawDesc = "" +
 	"unanswered\x18\x04 \x01(\tR\n" +
 	"unanswered\x12/\n" +
 	"\x05clock\x18\x05 \x01(\v2\x19.quorate.diagnosis.OffsetR\x05clock\x12\x18\n" +
-	"\awitness\x18\x06 \x01(\bR\awitness\"1\n" +
+	"\awitness\x18\x06 \x01(\bR\awitness\x12+\n" +
+	"\x04wait\x18\a \x01(\v2\x17.quorate.diagnosis.WaitR\x04wait\"\xd9\x01\n" +
+	"\x04Wait\x12\x19\n" +
+	"\btotal_ns\x18\x01 \x01(\x03R\atotalNs\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\x12 \n" +
+	"\vdescription\x18\x03 \x01(\tR\vdescription\x12\x19\n" +
+	"\bcause_ns\x18\x04 \x01(\x03R\acauseNs\x12\x16\n" +
+	"\x06region\x18\x05 \x01(\tR\x06region\x120\n" +
+	"\x06behind\x18\x06 \x01(\v2\x18.quorate.diagnosis.EntryR\x06behind\x12\x19\n" +
+	"\btrace_id\x18\a \x01(\tR\atraceId\"1\n" +
 	"\x06Moment\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x13\n" +
-	"\x05at_ns\x18\x02 \x01(\x03R\x04atNs2\xc1\x02\n" +
+	"\x05at_ns\x18\x02 \x01(\x03R\x04atNs\"k\n" +
+	"\x0eSlowestRequest\x12\x1b\n" +
+	"\twithin_ns\x18\x01 \x01(\x03R\bwithinNs\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x14\n" +
+	"\x05shard\x18\x04 \x01(\tR\x05shard\"\xd7\x01\n" +
+	"\fSlowestReply\x127\n" +
+	"\acommits\x18\x01 \x03(\v2\x1d.quorate.diagnosis.SlowCommitR\acommits\x12O\n" +
+	"\n" +
+	"unanswered\x18\x02 \x03(\v2/.quorate.diagnosis.SlowestReply.UnansweredEntryR\n" +
+	"unanswered\x1a=\n" +
+	"\x0fUnansweredEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x01\n" +
+	"\n" +
+	"SlowCommit\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\tR\x05shard\x12\x15\n" +
+	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\x12.\n" +
+	"\x05entry\x18\x04 \x01(\v2\x18.quorate.diagnosis.EntryR\x05entry\x12+\n" +
+	"\x04wait\x18\x05 \x01(\v2\x17.quorate.diagnosis.WaitR\x04wait2\x90\x03\n" +
 	"\tDiagnosis\x12M\n" +
 	"\aExamine\x12!.quorate.diagnosis.ExamineRequest\x1a\x1f.quorate.diagnosis.ExamineReply\x12G\n" +
 	"\x05Clock\x12\x1f.quorate.diagnosis.ClockRequest\x1a\x1d.quorate.diagnosis.ClockReply\x12G\n" +
-	"\x05Trace\x12\x1f.quorate.diagnosis.TraceRequest\x1a\x1d.quorate.diagnosis.TraceReply\x12S\n" +
+	"\x05Trace\x12\x1f.quorate.diagnosis.TraceRequest\x1a\x1d.quorate.diagnosis.TraceReply\x12M\n" +
+	"\aSlowest\x12!.quorate.diagnosis.SlowestRequest\x1a\x1f.quorate.diagnosis.SlowestReply\x12S\n" +
 	"\tTrySchema\x12#.quorate.diagnosis.TrySchemaRequest\x1a!.quorate.diagnosis.TrySchemaReplyB'Z%quorate/sidecar/diagnosis/diagnosispbb\x06proto3"
 
 var (
@@ -1152,7 +1507,7 @@ func file_diagnosis_proto_rawDescGZIP() []byte {
 	return file_diagnosis_proto_rawDescData
 }
 
-var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_diagnosis_proto_goTypes = []any{
 	(*ExamineRequest)(nil),   // 0: quorate.diagnosis.ExamineRequest
 	(*ExamineReply)(nil),     // 1: quorate.diagnosis.ExamineReply
@@ -1168,35 +1523,48 @@ var file_diagnosis_proto_goTypes = []any{
 	(*TraceReply)(nil),       // 11: quorate.diagnosis.TraceReply
 	(*Entry)(nil),            // 12: quorate.diagnosis.Entry
 	(*Passage)(nil),          // 13: quorate.diagnosis.Passage
-	(*Moment)(nil),           // 14: quorate.diagnosis.Moment
-	nil,                      // 15: quorate.diagnosis.Report.TypeOidsEntry
-	nil,                      // 16: quorate.diagnosis.Report.SettingsEntry
+	(*Wait)(nil),             // 14: quorate.diagnosis.Wait
+	(*Moment)(nil),           // 15: quorate.diagnosis.Moment
+	(*SlowestRequest)(nil),   // 16: quorate.diagnosis.SlowestRequest
+	(*SlowestReply)(nil),     // 17: quorate.diagnosis.SlowestReply
+	(*SlowCommit)(nil),       // 18: quorate.diagnosis.SlowCommit
+	nil,                      // 19: quorate.diagnosis.Report.TypeOidsEntry
+	nil,                      // 20: quorate.diagnosis.Report.SettingsEntry
+	nil,                      // 21: quorate.diagnosis.SlowestReply.UnansweredEntry
 }
 var file_diagnosis_proto_depIdxs = []int32{
 	4,  // 0: quorate.diagnosis.ExamineReply.reports:type_name -> quorate.diagnosis.Report
 	6,  // 1: quorate.diagnosis.TrySchemaReply.findings:type_name -> quorate.diagnosis.Finding
 	6,  // 2: quorate.diagnosis.Report.findings:type_name -> quorate.diagnosis.Finding
 	7,  // 3: quorate.diagnosis.Report.clock:type_name -> quorate.diagnosis.Offset
-	15, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
+	19, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
 	5,  // 5: quorate.diagnosis.Report.site:type_name -> quorate.diagnosis.Site
-	16, // 6: quorate.diagnosis.Report.settings:type_name -> quorate.diagnosis.Report.SettingsEntry
+	20, // 6: quorate.diagnosis.Report.settings:type_name -> quorate.diagnosis.Report.SettingsEntry
 	12, // 7: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
 	13, // 8: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
-	14, // 9: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
+	15, // 9: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
 	7,  // 10: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
-	0,  // 11: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
-	8,  // 12: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
-	10, // 13: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
-	2,  // 14: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
-	1,  // 15: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
-	9,  // 16: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
-	11, // 17: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
-	3,  // 18: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
-	15, // [15:19] is the sub-list for method output_type
-	11, // [11:15] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	14, // 11: quorate.diagnosis.Passage.wait:type_name -> quorate.diagnosis.Wait
+	12, // 12: quorate.diagnosis.Wait.behind:type_name -> quorate.diagnosis.Entry
+	18, // 13: quorate.diagnosis.SlowestReply.commits:type_name -> quorate.diagnosis.SlowCommit
+	21, // 14: quorate.diagnosis.SlowestReply.unanswered:type_name -> quorate.diagnosis.SlowestReply.UnansweredEntry
+	12, // 15: quorate.diagnosis.SlowCommit.entry:type_name -> quorate.diagnosis.Entry
+	14, // 16: quorate.diagnosis.SlowCommit.wait:type_name -> quorate.diagnosis.Wait
+	0,  // 17: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
+	8,  // 18: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
+	10, // 19: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
+	16, // 20: quorate.diagnosis.Diagnosis.Slowest:input_type -> quorate.diagnosis.SlowestRequest
+	2,  // 21: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
+	1,  // 22: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
+	9,  // 23: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
+	11, // 24: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
+	17, // 25: quorate.diagnosis.Diagnosis.Slowest:output_type -> quorate.diagnosis.SlowestReply
+	3,  // 26: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
+	22, // [22:27] is the sub-list for method output_type
+	17, // [17:22] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_diagnosis_proto_init() }
@@ -1210,7 +1578,7 @@ func file_diagnosis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_diagnosis_proto_rawDesc), len(file_diagnosis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	Diagnosis_Examine_FullMethodName   = "/quorate.diagnosis.Diagnosis/Examine"
 	Diagnosis_Clock_FullMethodName     = "/quorate.diagnosis.Diagnosis/Clock"
 	Diagnosis_Trace_FullMethodName     = "/quorate.diagnosis.Diagnosis/Trace"
+	Diagnosis_Slowest_FullMethodName   = "/quorate.diagnosis.Diagnosis/Slowest"
 	Diagnosis_TrySchema_FullMethodName = "/quorate.diagnosis.Diagnosis/TrySchema"
 )
 
@@ -40,6 +41,8 @@ type DiagnosisClient interface {
 	Clock(ctx context.Context, in *ClockRequest, opts ...grpc.CallOption) (*ClockReply, error)
 	// Trace tells when a commit passed its stages in this region and, if asked, in all.
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (*TraceReply, error)
+	// Slowest lists the recent commits whose clients have waited longest in this region and, if asked, in all.
+	Slowest(ctx context.Context, in *SlowestRequest, opts ...grpc.CallOption) (*SlowestReply, error)
 	// TrySchema restores this region's schema into a scratch database, as seeding would.
 	TrySchema(ctx context.Context, in *TrySchemaRequest, opts ...grpc.CallOption) (*TrySchemaReply, error)
 }
@@ -82,6 +85,16 @@ func (c *diagnosisClient) Trace(ctx context.Context, in *TraceRequest, opts ...g
 	return out, nil
 }
 
+func (c *diagnosisClient) Slowest(ctx context.Context, in *SlowestRequest, opts ...grpc.CallOption) (*SlowestReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SlowestReply)
+	err := c.cc.Invoke(ctx, Diagnosis_Slowest_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *diagnosisClient) TrySchema(ctx context.Context, in *TrySchemaRequest, opts ...grpc.CallOption) (*TrySchemaReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TrySchemaReply)
@@ -103,6 +116,8 @@ type DiagnosisServer interface {
 	Clock(context.Context, *ClockRequest) (*ClockReply, error)
 	// Trace tells when a commit passed its stages in this region and, if asked, in all.
 	Trace(context.Context, *TraceRequest) (*TraceReply, error)
+	// Slowest lists the recent commits whose clients have waited longest in this region and, if asked, in all.
+	Slowest(context.Context, *SlowestRequest) (*SlowestReply, error)
 	// TrySchema restores this region's schema into a scratch database, as seeding would.
 	TrySchema(context.Context, *TrySchemaRequest) (*TrySchemaReply, error)
 	mustEmbedUnimplementedDiagnosisServer()
@@ -123,6 +138,9 @@ func (UnimplementedDiagnosisServer) Clock(context.Context, *ClockRequest) (*Cloc
 }
 func (UnimplementedDiagnosisServer) Trace(context.Context, *TraceRequest) (*TraceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Trace not implemented")
+}
+func (UnimplementedDiagnosisServer) Slowest(context.Context, *SlowestRequest) (*SlowestReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Slowest not implemented")
 }
 func (UnimplementedDiagnosisServer) TrySchema(context.Context, *TrySchemaRequest) (*TrySchemaReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrySchema not implemented")
@@ -202,6 +220,24 @@ func _Diagnosis_Trace_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Diagnosis_Slowest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SlowestRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DiagnosisServer).Slowest(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Diagnosis_Slowest_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DiagnosisServer).Slowest(ctx, req.(*SlowestRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Diagnosis_TrySchema_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TrySchemaRequest)
 	if err := dec(in); err != nil {
@@ -238,6 +274,10 @@ var Diagnosis_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Trace",
 			Handler:    _Diagnosis_Trace_Handler,
+		},
+		{
+			MethodName: "Slowest",
+			Handler:    _Diagnosis_Slowest_Handler,
 		},
 		{
 			MethodName: "TrySchema",

@@ -9,6 +9,7 @@ import (
 
 	"quorate/sidecar/gateway/lookup"
 	"quorate/sidecar/verdict"
+	"quorate/tracing/wait"
 )
 
 // MainShard has all schemas that belong to no other shard.
@@ -48,6 +49,8 @@ type Shards interface {
 	// Verdicts returns what finds out which transactions of a lost leader took effect. It is nil
 	// until the log level shows that every region keeps the tags of sessions.
 	Verdicts() *verdict.Judge
+	// NoteFailover reports a commit that has outlasted its leader, for metrics and traces. It never blocks.
+	NoteFailover(wait.Failover)
 	// Departures counts how often another region has taken a log over from this one. Returned is the number of
 	// the last departure of a shard that this region leads again.
 	Departures() uint64

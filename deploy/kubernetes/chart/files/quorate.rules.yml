@@ -97,6 +97,14 @@ groups:
           summary: "The database at {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
           description: "Commits become slower while most databases are behind."
           runbook: docs/troubleshooting.md#replay-is-behind
+      - alert: QuorateCommitsSlow
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(quorate_commit_wait_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One COMMIT in a hundred waits {{ $value | humanizeDuration }} or longer"
+          description: "paxosctl trace --slowest names the causes."
+          runbook: docs/troubleshooting.md#a-commit-is-slow
       - alert: QuorateSeeding
         expr: quorate_state{state=~"seeding|repairing"} == 1
         for: 1h

@@ -1,0 +1,69 @@
+package sidecar
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/fanout"
+	"quorate/sidecar/shard"
+)
+
+// Slowest implements diagnosispb.DiagnosisServer.
+func (d *diagnoser) Slowest(ctx context.Context, r *diagnosispb.SlowestRequest) (*diagnosispb.SlowestReply, error) {
+	limit := int(r.GetLimit())
+	if limit < 1 || limit > diagnosis.SlowestMax {
+		return nil, status.Errorf(codes.InvalidArgument, "ask for 1 to %d commits", diagnosis.SlowestMax)
+	}
+	p, err := d.back.serving()
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, "this sidecar has not joined the cluster yet: "+err.Error())
+	}
+	shards := p.region.Shards().All()
+	if r.GetShard() != "" {
+		s, err := p.region.Shards().FindForOperator(r.GetShard())
+		if err != nil {
+			return nil, status.Error(codes.InvalidArgument, err.Error())
+		}
+		shards = []*shard.Shard{s}
+	}
+	reply := &diagnosispb.SlowestReply{Unanswered: map[string]string{}}
+	for _, s := range shards {
+		reply.Commits = append(reply.Commits, s.Slowest(time.Now().Add(-time.Duration(r.GetWithinNs())), limit)...)
+	}
+	if r.GetAll() {
+		d.addSlowestElsewhere(ctx, &diagnosispb.SlowestRequest{WithinNs: r.GetWithinNs(), Limit: r.GetLimit(), Shard: r.GetShard()}, reply)
+	}
+	slices.SortStableFunc(reply.Commits, func(a, b *diagnosispb.SlowCommit) int {
+		return cmp.Compare(b.GetWait().GetTotalNs(), a.GetWait().GetTotalNs())
+	})
+	reply.Commits = reply.Commits[:min(len(reply.Commits), limit)]
+	return reply, nil
+}
+
+// addSlowestElsewhere adds the commits of the other regions to a reply.
+func (d *diagnoser) addSlowestElsewhere(ctx context.Context, r *diagnosispb.SlowestRequest, reply *diagnosispb.SlowestReply) {
+	answers := fanout.Ask(ctx, d.back.cfg.Others(), diagnosis.AnswerWithin, func(ctx context.Context, region string) (*diagnosispb.SlowestReply, error) {
+		conn, err := d.back.regions.Conn(region)
+		if err != nil {
+			return nil, err
+		}
+		return diagnosispb.NewDiagnosisClient(conn).Slowest(ctx, r)
+	})
+	for _, a := range answers.All {
+		switch status.Code(a.Err) {
+		case codes.OK:
+			reply.Commits = append(reply.Commits, a.Value.GetCommits()...)
+		case codes.Unimplemented:
+			reply.Unanswered[a.Region] = "its sidecar runs a version that cannot tell"
+		default:
+			reply.Unanswered[a.Region] = "does not answer: " + status.Convert(a.Err).Message()
+		}
+	}
+}
