@@ -36,13 +36,20 @@ func TestReusedCatalogRows(t *testing.T) {
 func (w *world) judgeReuse(seed uint64) error {
 	r := w.newRound(seed)
 	defer r.close()
+	// The server gives a new row the first free place of its page, and the decoder finds the first of two rows.
+	// These rows leave free places before those of the schema.
+	writer := r.writers[0]
+	writer.begin()
+	writer.must("CREATE TYPE public.spare AS ENUM ('a', 'b', 'c', 'd'); CREATE TABLE public.spare_table (a int, b int)")
 	if err := r.createSchema(); err != nil {
 		return err
 	}
-	writer := r.writers[0]
-	writer.begin()
-	writer.fillAll()
-	writer.commit()
+	writer.rollBack()
+	if r.chance(4) { // Otherwise the decoder has nothing in its caches, and must read the catalogs.
+		writer.begin()
+		writer.fillAll()
+		writer.commit()
+	}
 	r.decoder.catchUp()
 	before := writer.content()
 	writer.begin()
@@ -74,22 +81,24 @@ func (w *world) judgeReuse(seed uint64) error {
 // reuseCatalogRows rolls back some schema changes, has their rows in the catalogs removed, writes, and makes the same
 // changes or others.
 func (s *session) reuseCatalogRows() {
-	// The server gives a new row the first free place of its page, so the places that earlier rounds have left matter.
 	const vacuum = "VACUUM (INDEX_CLEANUP ON) pg_class, pg_attribute, pg_type, pg_enum, pg_index, pg_constraint, pg_attrdef"
 	changes := []kind{oneOf(s.round, schemaChanges...), oneOf(s.round, schemaChanges...)}
 	if s.chance(2) { // A wrong name is the likeliest error to pass unnoticed.
-		changes = slices.DeleteFunc(slices.Clone(schemaChanges), func(k kind) bool { return !slices.Contains(swaps, k.name) })
+		name := oneOf(s.round, "swap columns", "swap tables", "swap labels")
+		changes = slices.DeleteFunc(slices.Clone(schemaChanges), func(k kind) bool { return k.name != name })
 	}
-	if !s.chance(4) {
-		s.migration.try(vacuum)
-	}
+	s.migration.try(vacuum)
 	s.savepoint()
 	from := len(s.transcript)
-	for range 1 + s.rand.IntN(3) {
+	for range oneOf(s.round, 1, 1, 2, 3) {
 		s.step(changes)
 	}
 	undone := slices.Clone(s.transcript[from:])
 	s.rollBackTo(1)
+	if !s.chance(4) { // The decoder counts only commands that change a catalog, and only those that stay.
+		s.run(oneOf(s.round, "COMMENT ON TABLE t_h IS 'migrating'", "CREATE FUNCTION one() RETURNS int RETURN 1", "ALTER TABLE t_h ADD COLUMN c_z int"))
+		s.version++
+	}
 	s.migration.try(vacuum)
 	s.fillAll()
 	if s.chance(4) {
@@ -105,12 +114,10 @@ func (s *session) reuseCatalogRows() {
 	s.fillAll()
 }
 
-var swaps = []string{"swap columns", "swap tables", "swap labels"}
-
 // fillAll inserts into every table.
 func (s *session) fillAll() {
 	for _, t := range s.describe() {
-		r := few
+		r := rows{3, narrow}
 		if s.chance(8) {
 			r = s.batch()
 		}
