@@ -2,6 +2,7 @@ package decoding
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -20,7 +21,8 @@ var (
 
 const (
 	countReuses    = "transactions that changed the schema after a rollback and a VACUUM of the catalogs"
-	countFailovers = "  of which were not acknowledged"
+	countFailovers = "transactions that were not acknowledged"
+	countStopped   = "transactions that were acknowledged, and stopped a follower"
 )
 
 // TestReusedCatalogRows makes the shape of decision 0243, in which the decoder may see a catalog's row too early.
@@ -28,12 +30,39 @@ const (
 // written. A second decoding would err as the first does, so the transaction's own view of the tables decides.
 func TestReusedCatalogRows(t *testing.T) {
 	cluster.Binaries(t)
-	if search(t, *reuses, *reusePeriod, true, (*world).judgeReuse).counts[countReuses] == 0 {
+	searchReuses(t, *reuses, *reusePeriod, (*session).reuseCatalogRows)
+}
+
+// TestLabelsSwappedAgain is the form of that fault in which the wrong row fits its table, so that nothing stops.
+func TestLabelsSwappedAgain(t *testing.T) {
+	cluster.Binaries(t)
+	searchReuses(t, 3, 0, func(s *session) {
+		rename := swap("ALTER TYPE mood RENAME VALUE '%s' TO '%s'", "sad", "calm")
+		s.savepoint()
+		s.must(rename)
+		s.rollBackTo(1)
+		s.must("COMMENT ON TABLE t_a IS 'migrating'")
+		s.migration.try(vacuumCatalogs)
+		s.must("INSERT INTO t_a (id, c_c) VALUES (1, 'calm')")
+		s.run(rename)
+	})
+}
+
+const vacuumCatalogs = "VACUUM (INDEX_CLEANUP ON) pg_class, pg_attribute, pg_type, pg_enum, pg_index, pg_constraint, pg_attrdef"
+
+func searchReuses(t *testing.T, count int, period time.Duration, work func(*session)) {
+	totals := search(t, count, period, true, func(w *world, seed uint64) error { return w.judgeReuse(seed, work) })
+	if totals.counts[countReuses] == 0 {
 		t.Error("the run has had no " + countReuses)
 	}
 }
 
-func (w *world) judgeReuse(seed uint64) error {
+// judgeReuse runs some work in one transaction, and compares all regions with what that transaction saw.
+func (w *world) judgeReuse(seed uint64, work func(*session)) error {
+	stopsBefore, err := w.stops()
+	if err != nil {
+		return err
+	}
 	r := w.newRound(seed)
 	defer r.close()
 	// The server gives a new row the first free place of its page, and the decoder finds the first of two rows.
@@ -44,8 +73,9 @@ func (w *world) judgeReuse(seed uint64) error {
 	if err := r.createSchema(); err != nil {
 		return err
 	}
+	writer.lastKey = r.rand.IntN(3) // The key chooses a row's label.
 	writer.rollBack()
-	if r.chance(4) { // Otherwise the decoder has nothing in its caches, and must read the catalogs.
+	if r.chance(8) { // Otherwise the decoder has nothing in its caches, and must read the catalogs.
 		writer.begin()
 		writer.fillAll()
 		writer.commit()
@@ -53,7 +83,8 @@ func (w *world) judgeReuse(seed uint64) error {
 	r.decoder.catchUp()
 	before := writer.content()
 	writer.begin()
-	writer.reuseCatalogRows()
+	r.migration.try(vacuumCatalogs)
+	work(writer)
 	want := writer.content()
 	writer.must("SET LOCAL synchronous_commit = on")
 	if r.err != nil {
@@ -71,6 +102,13 @@ func (w *world) judgeReuse(seed uint64) error {
 			want = before
 		}
 	}
+	stops, err := w.stops()
+	if err != nil {
+		return err
+	}
+	if failure == nil && stops > stopsBefore {
+		r.tally.counts[countStopped]++
+	}
 	objection := r.explained(r.requireRows(want, w.Names))
 	r.close()
 	r = w.newRound(seed) // The leader may be another one.
@@ -81,25 +119,23 @@ func (w *world) judgeReuse(seed uint64) error {
 // reuseCatalogRows rolls back some schema changes, has their rows in the catalogs removed, writes, and makes the same
 // changes or others.
 func (s *session) reuseCatalogRows() {
-	const vacuum = "VACUUM (INDEX_CLEANUP ON) pg_class, pg_attribute, pg_type, pg_enum, pg_index, pg_constraint, pg_attrdef"
 	changes := []kind{oneOf(s.round, schemaChanges...), oneOf(s.round, schemaChanges...)}
 	if s.chance(2) { // A wrong name is the likeliest error to pass unnoticed.
-		name := oneOf(s.round, "swap columns", "swap tables", "swap labels")
+		name := oneOf(s.round, "swap columns", "swap tables", "swap labels", "swap labels")
 		changes = slices.DeleteFunc(slices.Clone(schemaChanges), func(k kind) bool { return k.name != name })
 	}
-	s.migration.try(vacuum)
 	s.savepoint()
 	from := len(s.transcript)
-	for range oneOf(s.round, 1, 1, 2, 3) {
+	for range oneOf(s.round, 1, 1, 1, 2) {
 		s.step(changes)
 	}
 	undone := slices.Clone(s.transcript[from:])
 	s.rollBackTo(1)
-	if !s.chance(4) { // The decoder counts only commands that change a catalog, and only those that stay.
+	if !s.chance(8) { // The decoder counts only commands that change a catalog, and only those that stay.
 		s.run(oneOf(s.round, "COMMENT ON TABLE t_h IS 'migrating'", "CREATE FUNCTION one() RETURNS int RETURN 1", "ALTER TABLE t_h ADD COLUMN c_z int"))
 		s.version++
 	}
-	s.migration.try(vacuum)
+	s.migration.try(vacuumCatalogs)
 	s.fillAll()
 	if s.chance(4) {
 		for range 3 {
@@ -107,7 +143,7 @@ func (s *session) reuseCatalogRows() {
 		}
 	} else {
 		for _, l := range undone {
-			s.run(l.text)
+			s.run(l.text) // It may be refused.
 		}
 		s.version++
 	}
@@ -117,7 +153,7 @@ func (s *session) reuseCatalogRows() {
 // fillAll inserts into every table.
 func (s *session) fillAll() {
 	for _, t := range s.describe() {
-		r := rows{3, narrow}
+		r := rows{oneOf(s.round, 1, 1, 1, 3), narrow} // One row that does not fit stops a follower, which hides the others.
 		if s.chance(8) {
 			r = s.batch()
 		}
@@ -133,6 +169,19 @@ func (s *session) content() []string {
 	rows, err := content(s.ctx, s.conn, s.schema)
 	s.fail(err)
 	return rows
+}
+
+// stops counts the entries that regions could not apply.
+func (w *world) stops() (int, error) {
+	var list []json.RawMessage
+	out, err := w.Paxosctl("replay", "list", "-o", "json")
+	if err == nil {
+		err = json.Unmarshal([]byte(out), &list)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("paxosctl replay list: %w: %s", err, out)
+	}
+	return len(list), nil
 }
 
 // settle waits until some region leads, and the others follow it and have all its commits.

@@ -138,8 +138,7 @@ func (r *round) play() error {
 			s.must("SET synchronous_commit = on")
 		}
 	}
-	stream := r.decoder.pid()
-	writer, stepsPerChange := r.writers[0], oneOf(r, 4, 6, 12)
+	writer, stepsPerChange := r.writers[0], oneOf(r, 4, 6, 12, 40)
 	for n := range stepsPerRound {
 		if n%10 == 9 && !r.decoder.streams() {
 			break // What follows would be sent at its commit.
@@ -165,7 +164,7 @@ func (r *round) play() error {
 		}
 	}
 	r.decoder.catchUp()
-	if r.decoder.pid() != stream {
+	if !r.decoder.streams() {
 		r.tally.counts[countRepeated]++
 	}
 	return r.err

@@ -20,8 +20,8 @@ const (
 	countBetween   = "schema changes committed beside an open transaction"
 	countOwn       = "schema changes within a transaction"
 	countPauses    = "pauses of the decoder"
-	countRepeated  = "rounds in which the stream began again"
-	countRestarted = "  because the test had ended it"
+	countRepeated  = "rounds in which the sidecar had transactions decoded again"
+	countRestarted = "walsenders that the test has ended"
 )
 
 // tally counts what a run has exercised and found.
