@@ -40,8 +40,6 @@ type Config struct {
 	// HeldUp is called after a large transaction for which another commit has waited a second or
 	// more, by the read loop or by Stream.Confirm; nil: nobody wants to know.
 	HeldUp func(Holdup)
-	// Inserted is called by the read loop, and must not block; nil: nobody wants to know.
-	Inserted func(Insertion)
 
 	// Pieces receives large transactions while they run, and Session serves to ask the server about them.
 	// Nil: the server sends each transaction when it has committed.
@@ -121,6 +119,10 @@ func (c *Config) complete() error {
 	return errors.Join(errs...)
 }
 
+// blockBytes returns how much memory the changes of running transactions take before the server sends a block.
+// 64 kB is the least that it accepts.
+func blockBytes(fragmentBytesMax int) int { return min(max(fragmentBytesMax, 64<<10), blockBytesMax) }
+
 // connConfig returns the configuration of the replication connection.
 func (c *Config) connConfig() (*pgconn.Config, error) {
 	cc, err := pgconn.ParseConfig(c.ConnString)
@@ -140,8 +142,8 @@ func (c *Config) connConfig() (*pgconn.Config, error) {
 	// takes twice as long to get past a large transaction that replay has just written.
 	cc.RuntimeParams["logical_decoding_work_mem"] = "256MB"
 	if c.Pieces != nil {
-		// Here the server sends the largest running transaction instead. 64 kB is the least that it accepts.
-		cc.RuntimeParams["logical_decoding_work_mem"] = fmt.Sprintf("%dkB", min(max(c.FragmentBytesMax, 64<<10), blockBytesMax)>>10)
+		// Here the server sends the largest running transaction instead.
+		cc.RuntimeParams["logical_decoding_work_mem"] = fmt.Sprintf("%dkB", blockBytes(c.FragmentBytesMax)>>10)
 	}
 	cc.RuntimeParams["application_name"] = c.ApplicationName
 	return cc, nil

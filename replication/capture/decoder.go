@@ -44,7 +44,6 @@ type decoder struct {
 	foreign          func(schema string, secondary bool) // called for transactions that replay wrote here; may be nil
 	clock            serverClock
 	holdups          holdups
-	insertions       insertions
 	blocks           blocks
 
 	tx transaction
@@ -226,9 +225,6 @@ func (d *decoder) onChange(ctx context.Context, m []byte) error {
 		d.belongs(id)
 		d.tx.relation = id
 		d.holdups.change(id)
-	}
-	if m[0] == 'I' {
-		d.insertions.row(d.tx.relation, d.tx.begin.Xid, d.builder.Bytes())
 	}
 	return d.keep(ctx, m)
 }

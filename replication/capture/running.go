@@ -38,12 +38,18 @@ type blocks struct {
 	at        entry.LSN      // the position of the present message: for a row, where its record begins
 	whole     *entry.Builder // of the transactions that arrive at their commit
 
+	large  largeSet
 	within atomic.Bool   // current is not nil
 	begun  chan struct{} // capacity 1; see Stream.Blocks
 }
 
 // forget removes a transaction of which no further block is expected.
-func (b *blocks) forget(r *running) { delete(b.running, r.xid) }
+func (b *blocks) forget(r *running) {
+	delete(b.running, r.xid)
+	if r.large {
+		b.large.remove(r.tx.begin.Xid)
+	}
+}
 
 // running is a transaction of which blocks have arrived.
 type running struct {
@@ -54,6 +60,8 @@ type running struct {
 	steps     steps
 	lastRow   entry.LSN   // where the record of the last one begins
 	guessed   entry.Place // behind the last guess of the present block; zero: it has none
+	weight    int         // what its changes have taken of the server's memory, until it is large
+	large     bool        // see Stream.Large
 	cut       cutShort
 	// rolledBack is a subtransaction that has ended although the server may send more of its rows; 0: none is known.
 	rolledBack uint64
@@ -143,6 +151,7 @@ func (d *decoder) inBlock(ctx context.Context, m []byte) error {
 	r, writer := d.blocks.current, binary.BigEndian.Uint32(m[1:])
 	m[4] = m[0]
 	m = m[4:]
+	d.weigh(r, len(m))
 	switch {
 	case d.tx.replayed || m[0] == 'R' || m[0] == 'Y':
 		return d.dispatch(ctx, m)

@@ -110,11 +110,10 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 	decoder := newDecoder(cfg.Handler, cfg.FragmentBytesMax, newest, firstAttempt())
 	if lane, merged := cfg.Handler.(*Lane); merged {
 		decoder.attempts = &lane.merger.attempts
-		decoder.insertions.last.Database = lane.database
 	}
 	decoder.authentic, decoder.unawaited, decoder.oneLog, decoder.torn = cfg.Authentic, cfg.Unawaited, cfg.OneLog, cfg.Torn
 	decoder.tagsAllowed = cfg.TagsAllowed
-	decoder.holdups.report, decoder.insertions.report = cfg.HeldUp, cfg.Inserted
+	decoder.holdups.report = cfg.HeldUp
 	decoder.blocks.pieces, decoder.blocks.inspector = cfg.Pieces, &inspector{session: cfg.Session}
 	return &Stream{
 		cfg: cfg, conn: hijacked.Conn, hijacked: hijacked, socket: sock, frontend: hijacked.Frontend,

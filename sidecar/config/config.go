@@ -294,8 +294,8 @@ type Capture struct {
 	// and all other commits wait meanwhile. The setting of the region that leads decides.
 	Streaming bool `yaml:"streaming"`
 	// Brake is whether the writer of a [large transaction](../guides/migrations.md#change-many-rows) is slowed to
-	// the pace of the regions, so that other commits do not wait behind it. With auto, inserts are exempt in a table
-	// that has only had small ones. With always, none are. With off, no writer is slowed.
+	// the pace of the regions, so that other commits do not wait behind it. With auto or always,
+	// which mean the same, it is. With off, no writer is slowed.
 	Brake string `yaml:"brake"`
 }
 

@@ -84,8 +84,6 @@ func (l *listing) CheckCreation(context.Context, further.Creation) error { retur
 
 func (l *listing) CheckAccess(context.Context, string, sqltext.AccessOptions) error { return nil }
 
-func (l *listing) Preview(entry.Database, []byte) {}
-
 func TestFurtherDatabases(t *testing.T) {
 	t.Parallel()
 	all := start(t, func(c *Config) { c.Region.Gateway.ReuseSessions = time.Hour })

@@ -129,7 +129,7 @@ func (c *connection) serveFurther(ctx context.Context, d *database.Database) err
 	g.Go(func() error { return repeatAnalyze(ctx, d.Server, d.Gauge.DueWithin(idleLookEvery), d.Log) })
 	g.Go(func() error { return c.announceBuildsIn(ctx, d.Server, d.Gauge.DueWithin(idleLookEvery)) })
 	g.Go(func() error {
-		c.serveBrakes(ctx, d.ID, c.furtherStreaming(d))
+		streaming.FitBrakes(ctx, c.furtherStreaming(d))
 		return nil
 	})
 	d.Builder.Run(ctx)

@@ -12,7 +12,6 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/config"
-	"quorate/sidecar/exemption"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/streaming"
 )
@@ -91,17 +90,7 @@ func (c *connection) streamingConfig() streaming.Config {
 // level, because until then an earlier release may get the database back, which does not know that trigger.
 func (c *connection) fitBrakes(ctx context.Context) error {
 	if c.mu.Await(ctx, c.region.piecesAllowed) == nil {
-		c.serveBrakes(ctx, 0, c.streamingConfig())
+		streaming.FitBrakes(ctx, c.streamingConfig())
 	}
 	return nil
 }
-
-// serveBrakes fits the brakes of a database, and then looks after the exemptions from them until ctx ends.
-func (c *connection) serveBrakes(ctx context.Context, db entry.Database, cfg streaming.Config) {
-	if streaming.FitBrakes(ctx, cfg); cfg.Brake {
-		c.region.exemptions.Serve(ctx, exemption.Config{Database: db, Connect: cfg.Connect, Never: c.cfg.Capture.Brake == config.BrakeAlways, Log: cfg.Log})
-	}
-}
-
-// Preview is exemption.Databases.Preview.
-func (r Routes) Preview(db entry.Database, text []byte) { r.region.exemptions.Preview(db, text) }

@@ -18,7 +18,6 @@ import (
 	"quorate/sidecar/compare"
 	"quorate/sidecar/config"
 	"quorate/sidecar/doubt"
-	"quorate/sidecar/exemption"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/probing"
@@ -52,8 +51,6 @@ type Region struct {
 	proofs    *prover.Prover
 	result    func(entry.Tag, uint64) []byte   // see Config.Result
 	explain   func(process uint32, why string) // see Config.Explain
-
-	exemptions exemption.Databases
 
 	shards *shard.Set
 	main   *shard.Shard

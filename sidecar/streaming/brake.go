@@ -2,6 +2,7 @@ package streaming
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"strings"
 	"time"
@@ -23,6 +24,8 @@ const (
 	standstillAfter = time.Second
 	// reportAfter is for how long writers must have been slowed before HEALTH says so.
 	reportAfter = 2 * time.Second
+	// reportEvery is the interval at which it is told again.
+	reportEvery = time.Second
 	// fitAgain is the pause before tables are tried again that were locked.
 	fitAgain = 10 * time.Second
 )
@@ -36,46 +39,73 @@ type Backlog struct {
 
 // brake slows the writers of large transactions, for one period of activity. See brake.sql in package catalog.
 type brake struct {
-	keeper  *Keeper
-	on      bool
-	since   time.Time // when it was first applied
-	failed  bool
-	decoded entry.LSN
-	moved   time.Time // when the decoder was first seen there
+	keeper   *Keeper
+	ordered  bool // the database has an order of this brake
+	on       bool
+	since    time.Time // when it was first applied
+	reported time.Time // when HEALTH was last told
+	failed   bool
+	decoded  entry.LSN
+	moved    time.Time // when the decoder was first seen there
 }
 
-// steer applies or releases the brake, and reports whether it is applied.
-func (b *brake) steer(ctx context.Context) bool {
+// steer applies the brake to some transactions or releases it, and reports whether it is applied.
+func (b *brake) steer(ctx context.Context, large []uint64) bool {
 	cfg := &b.keeper.cfg
 	if !cfg.Brake {
 		return false
 	}
 	backlog := cfg.Backlog(time.Now())
-	if !backlog.Leads {
+	if !backlog.Leads || len(large) == 0 {
 		b.release(ctx)
 		return false
 	}
+	b.ordered = true
 	err := b.keeper.braking.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		state, err := catalog.SteerBrake(ctx, conn, cfg.Slot, b.undecodedLimit(), backlog.Unchosen || len(backlog.Replay) > 0)
+		state, err := catalog.SteerBrake(ctx, conn, cfg.Slot, large, b.undecodedLimit(), backlog.Unchosen || len(backlog.Replay) > 0)
 		if err == nil && state.Decoded != b.decoded {
 			b.decoded, b.moved = state.Decoded, time.Now()
 		}
-		if b.on = state.On; err == nil && state.On && state.Unflushed > undecodedBytesMax/2 {
-			_, err = wal.Flush(ctx, conn.PgConn()) // the decoder reads only what is on disk, and the writer waits for the decoder
+		if b.on = state.On; !state.On {
+			return err
 		}
-		return err
+		if state.Unflushed > undecodedBytesMax/2 { // the decoder reads only what is on disk, and the writer waits for the decoder
+			if _, err := wal.Flush(ctx, conn.PgConn()); err != nil {
+				return err
+			}
+		}
+		return b.report(ctx, conn, large, backlog)
 	})
 	if err != nil && !b.failed {
 		b.failed = true
 		cfg.Log.Warn("cannot slow the writers of large transactions, so other commits may wait behind them", "err", err)
 	}
-	if b.on && b.since.IsZero() {
+	return b.on
+}
+
+// report tells HEALTH which jobs are slowed and why, once that has lasted.
+func (b *brake) report(ctx context.Context, conn *pgx.Conn, large []uint64, backlog Backlog) error {
+	if b.since.IsZero() {
 		b.since = time.Now()
 	}
-	if b.on && time.Since(b.since) >= reportAfter {
-		cfg.Health.Set(health.WriterSlowed, health.Of("large transactions are slowed to the pace of "+backlog.cause(), health.FollowStatus))
+	if time.Since(b.since) < reportAfter || time.Since(b.reported) < reportEvery {
+		return nil
 	}
-	return b.on
+	b.reported = time.Now()
+	database, pids, err := catalog.ProcessesOf(ctx, conn, large)
+	if err != nil || len(pids) == 0 {
+		return err
+	}
+	text := fmt.Sprintf("large transactions are slowed to the pace of %s: %s in database %q", backlog.cause(), nameProcesses(pids), database)
+	b.keeper.cfg.Health.Set(health.WriterSlowed, health.Of(text, health.FollowStatus))
+	return nil
+}
+
+func nameProcesses(pids []int32) string {
+	if len(pids) == 1 {
+		return fmt.Sprint("process ", pids[0])
+	}
+	return fmt.Sprintf("process %d and %d more", pids[0], len(pids)-1)
 }
 
 func (b *brake) undecodedLimit() int64 {
@@ -98,8 +128,8 @@ func (b Backlog) cause() string {
 // release need not succeed, because the brake expires.
 func (b *brake) release(ctx context.Context) {
 	b.keeper.cfg.Health.Clear(health.WriterSlowed)
-	if b.on || b.failed {
-		b.on = false
+	if b.ordered {
+		b.ordered, b.on, b.since = false, false, time.Time{}
 		_ = b.keeper.braking.do(ctx, catalog.ReleaseBrake)
 	}
 }

@@ -127,7 +127,7 @@ func (k *Keeper) whileActive(ctx context.Context, stream *capture.Stream) {
 	defer b.release(ctx)
 	var asked time.Time
 	for active, upkeep := time.Now(), time.Now(); time.Since(active) < activeFor; {
-		if b.steer(ctx) {
+		if b.steer(ctx, stream.Large()) {
 			active = time.Now()
 		}
 		if silence := stream.SilentInBlock(); silence > 0 {

@@ -51,13 +51,13 @@ var mutantsOfPieces = []mutant{
 		name:   "the brake is never applied",
 		breaks: "other commits wait behind a bulk statement",
 		edits:  []edit{{"sidecar/streaming/brake.go", "\tif !cfg.Brake {\n", "\tif ON || !cfg.Brake {\n"}},
-		tests:  []string{"test/cluster TestBrake/a_direct_writer_is_slowed"},
+		tests:  []string{"test/cluster TestBrake/only_the_large_writer_is_slowed"},
 	},
 	{
-		name:   "an import into an exempt table is not foreseen",
-		breaks: "other commits wait behind the first import into a table that is in use",
-		edits:  []edit{{"sidecar/exemption/tables.go", "\tif len(names) == 0 {\n", "\tif ON || len(names) == 0 {\n"}},
-		tests:  []string{"test/cluster TestBrake/a_gateway_ends_the_exemption_before_a_statement"},
+		name:   "the brake slows every writer",
+		breaks: "a small transaction sleeps with its locks for the backlog of another",
+		edits:  []edit{{"sidecar/streaming/brake.go", "\tb.ordered = true\n", "\tb.ordered = true\n\tif ON {\n\t\tfor i := range uint64(200) {\n\t\t\tlarge = append(large, large[0]+i)\n\t\t}\n\t}\n"}},
+		tests:  []string{"test/cluster TestBrake/only_the_large_writer_is_slowed"},
 	},
 	{
 		name:   "any command fulfils a guess",

@@ -2,110 +2,117 @@ package cluster
 
 import (
 	"context"
-	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/exemption"
+	"quorate/replication/capture"
 )
 
-const exemptTables = "SELECT count(*)::int FROM pg_trigger WHERE tgname = 'quorate_brake' AND tgtype & 4 = 0"
+// namedWriters lists the transactions that the brake slows in the session's database.
+const namedWriters = `SELECT ARRAY(SELECT objid::int8 FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock'
+	AND classid = 'quorate.brake'::regclass AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))`
 
-// awaitExempt waits until the database of a session has a number of tables whose inserts are exempt from the brake.
-func (c *Cluster) awaitExempt(conn *pgx.Conn, want int) {
+// decodedAgain returns the reasons for which a region has had transactions decoded again.
+func (c *Cluster) decodedAgain(region string) (reasons []capture.Reason) {
 	c.t.Helper()
-	c.Eventually(time.Minute, "the exemptions", func(ctx context.Context) error {
-		var got int
-		if err := conn.QueryRow(ctx, exemptTables).Scan(&got); err != nil || got == want {
-			return err
+	for _, reason := range capture.Reasons {
+		if c.metric(region, regexp.QuoteMeta(fmt.Sprintf("quorate_large_transactions_decoded_again_total{reason=%q}", reason))) > 0 {
+			reasons = append(reasons, reason)
 		}
-		return errors.New("their number differs")
-	})
+	}
+	return reasons
 }
 
-// earnExemption makes a table the only exempt one of its database.
-func (c *Cluster) earnExemption(t *testing.T, conn *pgx.Conn, table string) {
+// slowsOnlyTheJob runs a statement that writes until it is cancelled, beside an open transaction of 2 000 rows.
+func (c *Cluster) slowsOnlyTheJob(t *testing.T, statement string) {
 	t.Helper()
-	c.Eventually(time.Minute, "the exemption of "+table, func(ctx context.Context) error {
-		for range exemption.SmallInserts / 4 {
-			must(t, conn, "INSERT INTO "+table+" VALUES (0, 'small')")
-		}
-		var exempt int
-		if err := conn.QueryRow(ctx, exemptTables).Scan(&exempt); err != nil || exempt == 1 {
+	leader := c.Leader()
+	job, small, observer := c.Connect(leader), c.Connect(leader), c.Connect(leader)
+	var xid int64
+	must(t, job, "BEGIN")
+	if err := job.QueryRow(t.Context(), "SELECT pg_current_xact_id()::xid::text::int8").Scan(&xid); err != nil {
+		t.Fatal(err)
+	}
+	must(t, small, "BEGIN", bulkRows("inbox", 1, 2000))
+	pid, ended := job.PgConn().PID(), make(chan error, 1)
+	go func() {
+		_, err := job.Exec(context.Background(), statement)
+		ended <- err
+	}()
+	c.awaitValue([]string{leader}, "a job that sleeps", fmt.Sprintf("SELECT count(*)::int FROM pg_stat_activity WHERE pid = %d AND wait_event = 'PgSleep'", pid), 1)
+	c.awaitHealthText(leader, fmt.Sprintf("process %d in database %q", pid, job.Config().Database), true)
+	c.Eventually(time.Minute, "the job to be the only one that is slowed", func(ctx context.Context) error {
+		var named []int64
+		if err := observer.QueryRow(ctx, namedWriters).Scan(&named); err != nil || slices.Equal(named, []int64{xid}) {
 			return err
 		}
-		return errors.New("it has none")
+		return fmt.Errorf("the brake slows %v, and the job is %d", named, xid)
 	})
+	must(t, observer, fmt.Sprintf("SELECT pg_cancel_backend(%d)", pid))
+	if err := <-ended; err == nil {
+		t.Error("the job has ended by itself")
+	}
+	must(t, job, "ROLLBACK")
+	must(t, small, "COMMIT")
+	c.awaitHealthText(leader, "large transactions are slowed", false)
+	c.AwaitEqual()
+	for _, conn := range []*pgx.Conn{job, small, observer} {
+		conn.Close(t.Context())
+	}
 }
 
-// With default settings a bulk writer is slowed, and small inserts do not pay for that.
+// With default settings a bulk writer is slowed, and nobody else is. Ordinary imports are not decoded again.
 func TestBrake(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel()
 	c := Start(t, Options{Regions: 3})
-	c.Exec(c.Leader(), "CREATE TABLE whole (id int, v text) PARTITION BY LIST (id)", "CREATE TABLE part PARTITION OF whole DEFAULT",
-		"CREATE TABLE direct (id int, v text)", "CREATE TABLE staged (id int, v text)")
+	tables := []string{"CREATE TABLE events (id int, v text)", "CREATE TABLE inbox (id int, v text)"}
+	c.Exec(c.Leader(), tables...)
+	const endless = "INSERT INTO events SELECT generate_series(1, 2000000000), repeat('x', 200)"
 
-	// fill runs a statement that shows whether the table was exempt when the statement began.
-	fill := func(t *testing.T, conn *pgx.Conn, table string) {
-		t.Helper()
-		var exempt int
-		if err := conn.QueryRow(t.Context(), "INSERT INTO "+table+" "+exemptTables+" RETURNING id").Scan(&exempt); err != nil || exempt != 0 {
-			t.Fatalf("%d tables were exempt at an INSERT … SELECT: %v", exempt, err)
-		}
-	}
-	c.scenario(t, "a gateway ends the exemption before a statement", func(t *testing.T, c *Cluster) {
-		conn := c.viaGateway(c.other(c.Leader()))
-		fill(t, conn, "whole AS earlier")
-		c.earnExemption(t, conn, "whole")
-		fill(t, conn, "whole")
-	})
-	c.scenario(t, "a direct writer is slowed", func(t *testing.T, c *Cluster) {
-		conn := c.Connect(c.Leader())
-		c.earnExemption(t, conn, "direct")
-		must(t, conn, "BEGIN")
-		const statementsMax = 40
-		for n, slowed := 0, false; !slowed; n++ {
-			must(t, conn, bulkRows("direct", 1, 50_000))
-			if n == 0 {
-				c.awaitExempt(conn, 0)
-			}
-			err := conn.QueryRow(t.Context(), "SELECT coalesce(current_setting('quorate.braked_rows', true), '') <> ''").Scan(&slowed)
-			if err != nil || n == statementsMax {
-				t.Fatalf("the brake was not applied in %d statements: %v", n, err)
-			}
-		}
-		must(t, conn, "COMMIT")
-		c.AwaitEqual()
-	})
-	c.scenario(t, "a sidecar knows the exemptions of its last run", func(t *testing.T, c *Cluster) {
+	c.scenario(t, "only the large writer is slowed", func(t *testing.T, c *Cluster) { c.slowsOnlyTheJob(t, endless) })
+	c.scenario(t, "imports with failing batches are not decoded again", func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
-		c.earnExemption(t, c.Connect(leader), "staged")
-		c.KillNow(leader, sandbox.Both)
-		c.Leader(c.Others(leader)...)
-		c.StartAgain(leader)
-		c.HandOver(leader)
-		conn := c.viaGateway(leader)
-		c.awaitExempt(conn, 1)
-		fill(t, conn, "staged")
-	})
-	c.scenario(t, "a further database has exemptions of its own", func(t *testing.T, c *Cluster) {
-		first := c.viaGateway(c.Leader())
-		must(t, first, "CREATE DATABASE further")
-		cfg := first.Config()
-		cfg.Database = "further"
-		conn, err := pgx.ConnectConfig(t.Context(), cfg)
-		if err != nil {
-			t.Fatal(err)
+		c.Exec(leader, "CREATE TABLE imported (id int PRIMARY KEY, v text NOT NULL)", `DO $$ BEGIN
+			FOR low IN 1..40000 BY 5000 LOOP BEGIN
+				INSERT INTO imported SELECT i, CASE WHEN i % 15000 <> 0 THEN repeat('x', 20 + (hashint4(i) & 127)) END
+					FROM generate_series(low, low + 4999) i ON CONFLICT (id) DO UPDATE SET v = excluded.v;
+			EXCEPTION WHEN not_null_violation THEN END; END LOOP;
+			FOR i IN 1..3000 LOOP
+				BEGIN INSERT INTO imported VALUES (-i, repeat('x', 300)); EXCEPTION WHEN unique_violation THEN END;
+				PERFORM pg_logical_emit_message(true, 'outbox', i::text);
+			END LOOP; END $$`)
+		c.awaitValue(c.Names, "the rows of the good batches", "SELECT count(*)::int FROM imported", 33_000)
+		// Autovacuum may change a catalog just while a batch fails.
+		if reasons := slices.DeleteFunc(c.decodedAgain(leader), func(r capture.Reason) bool { return r == capture.ReasonSchemaChange }); len(reasons) > 0 {
+			t.Errorf("the import was decoded again: %v", reasons)
 		}
-		must(t, conn, "CREATE TABLE events (id int, v text)")
-		c.earnExemption(t, conn, "events")
-		fill(t, conn, "events")
-		conn.Close(t.Context())
-		must(t, first, "DROP DATABASE further")
 	})
+	c.scenario(t, "wide rows are slowed in a further database", func(t *testing.T, c *Cluster) {
+		further := c.InFurther("further")
+		further.Exec(c.Leader(), append(tables, "ALTER TABLE events ALTER v SET STORAGE EXTERNAL")...)
+		further.slowsOnlyTheJob(t, "INSERT INTO events SELECT generate_series(1, 2000000000), repeat('x', 500000)")
+	})
+}
+
+// Without streaming, the log gets nothing of a transaction before its commit.
+func TestStreamingOff(t *testing.T) {
+	postgrestest.SkipIfShort(t)
+	t.Parallel()
+	c := Start(t, Options{Regions: 3, Witnesses: []string{"r3"}, Settings: map[string]string{"capture.streaming": "false", "capture.fragment_bytes_max": "16KiB"}})
+	leader := c.Leader()
+	c.Exec(leader, "CREATE TABLE big (id int PRIMARY KEY, v text)")
+	first := c.Region(leader).Chosen
+	c.Exec(leader, bulkRows("big", 1, 5000))
+	c.AwaitEqual("r1", "r2")
+	if entries := fmt.Sprint(c.slots(leader, first)); strings.Contains(entries, "piece") || !strings.Contains(entries, "fragment") {
+		t.Errorf("the log has %s, want fragments and no piece", entries)
+	}
 }

@@ -12,8 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
-	"quorate/replication/catalog"
-	"quorate/sidecar/exemption"
 )
 
 // The table and the statements whose cost is counted.
@@ -105,22 +103,6 @@ func (c *cluster) awaitReplay(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// earnExemption inserts until the leader has exempted the table from the brake, as it does any that takes only small inserts.
-func (c *cluster) earnExemption(ctx context.Context) error {
-	for range 10 * exemption.SmallInserts {
-		if exempt, err := catalog.Exempt(ctx, c.regions[0].observer); err != nil || len(exempt) > 0 {
-			return err
-		}
-		if _, err := c.client.Exec(ctx, insertRow); err != nil {
-			return err
-		}
-		if err := sleep(ctx, commitEvery); err != nil {
-			return err
-		}
-	}
-	return errors.New("small inserts have not become exempt from the brake")
 }
 
 // keptLeader returns an error if another region leads than at the start.

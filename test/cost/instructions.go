@@ -14,12 +14,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/gateway/results"
 )
@@ -123,35 +121,11 @@ func countInstructions(ctx context.Context, valgrind, dataDir, database string, 
 			report.addInstructions(w.figure, n, base)
 		}
 	}
-	return s.countBraked(ctx, ours, plain, report)
+	return nil
 }
 
 func (r *report) addInstructions(figure string, n, plain float64) {
 	r.add(figure, n/plain, fmt.Sprintf("%.0f, and %.0f without Quorate", n, plain))
-}
-
-// countBraked ends the table's exemption from the brake, and counts a prepared insert through the gateway again.
-func (s *countedServer) countBraked(ctx context.Context, ours, plain string, report *report) error {
-	conn, err := pgx.Connect(ctx, ours)
-	if err != nil {
-		return err
-	}
-	exempt, err := catalog.Exempt(ctx, conn)
-	if err == nil {
-		exempt, err = catalog.SetExempt(ctx, conn, exempt, false)
-	}
-	if err = errors.Join(err, conn.Close(ctx)); err != nil || len(exempt) > 0 {
-		return errors.Join(errors.New("the table is still exempt from the brake"), err)
-	}
-	base, err := s.each(ctx, plain, executedInserts, 20, 340)
-	if err != nil {
-		return err
-	}
-	n, err := s.each(ctx, ours+"&"+gatewaySession, executedInserts, 20, 340)
-	if err == nil {
-		report.addInstructions("insert_braked_instructions", n, base)
-	}
-	return err
 }
 
 func (s *countedServer) countsFile(pid string) string {

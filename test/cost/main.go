@@ -120,7 +120,7 @@ func countCommits(ctx context.Context, dir, valgrind string, o options, report *
 	if err != nil {
 		return err
 	}
-	if err = c.earnExemption(ctx); err == nil && o.counts(regionsPart) {
+	if o.counts(regionsPart) {
 		err = c.count(ctx, report, o.verbose)
 	}
 	if err := errors.Join(err, c.stop(ctx)); err != nil || !o.counts(instructionsPart) {

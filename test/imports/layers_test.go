@@ -19,7 +19,7 @@ var layers = []struct {
 	{"decisions", []string{"ledger", "liveness", "pacing", "placement", "role"}},
 	{"base", []string{"activity", "admin", "config", "cputuning", "credentials", "diagnosis", "doubt", "fanout", "fdstore", "health", "history",
 		"machine", "pgserver", "pgwire", "probing", "replaystop", "site", "socket", "verdict"}},
-	{"core", []string{"cluster", "compare", "database", "exemption", "prover", "region", "restore", "seeding", "shard", "shardlog", "site/neighbours", "sqlviews", "streaming"}},
+	{"core", []string{"cluster", "compare", "database", "prover", "region", "restore", "seeding", "shard", "shardlog", "site/neighbours", "sqlviews", "streaming"}},
 	{"services", []string{"archiver", "changefeed", "console", "control", "patrol", "profile", "recovery", "replicationslots", "schemaproof", "xidfloor"}},
 	{"gateway", []string{"gateway"}},
 }

@@ -5,47 +5,60 @@
 -- brake is null unless the sidecar applies the brake. Then it says until when, in microseconds.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.brake;
 
--- slow_down is called for some rows that were written while the brake is applied. A transaction's first rows pass,
--- so that small ones never wait. As many pass after each second of waiting, so that nobody starves beside a writer
--- that cannot be slowed. It lets go for the rest of the transaction long before a timeout would end it.
-CREATE OR REPLACE FUNCTION quorate.slow_down(rows integer) RETURNS void
+-- name_writers says which transactions the brake slows. The sidecar's session holds an advisory lock for each, which other
+-- sessions see whatever their snapshot, and which goes with that session. Nobody waits for such a lock.
+CREATE OR REPLACE FUNCTION quorate.name_writers(xids bigint[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM pg_advisory_unlock_all();
+    PERFORM pg_try_advisory_lock('quorate.brake'::regclass::oid::integer, (xid << 32 >> 32)::integer) FROM unnest(xids) xid;
+END $$;
+
+-- slow_down is called for each row of a named transaction while the brake is applied. Rows pass in the first 2 ms of each
+-- second, so that nobody starves beside a writer that cannot be slowed. It lets go for the rest of the transaction long
+-- before a timeout would end it.
+DROP FUNCTION IF EXISTS quorate.slow_down(integer), quorate.set_exempt(oid[], boolean);
+CREATE OR REPLACE FUNCTION quorate.slow_down() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    passed  CONSTANT bigint := coalesce(substring(current_setting('quorate.braked_rows', true), '^\d{1,9}$')::bigint, 0);
-    latest  CONSTANT timestamptz := clock_timestamp() + interval '1 s';
-    let_go  timestamptz;
+    moment CONSTANT float8 := date_part('epoch', clock_timestamp());
+    passes CONSTANT float8 := CASE WHEN moment - floor(moment) < 0.002 THEN moment ELSE ceil(moment) END;
+    let_go timestamptz;
+    clock  float8 := moment;
 BEGIN
     IF lower(current_setting('quorate.brake', true)) IN ('off', 'false', 'no', '0') THEN
-        RETURN;
-    ELSIF passed < 200 THEN
-        PERFORM set_config('quorate.braked_rows', (passed + rows)::text, true);
         RETURN;
     END IF;
     let_go := least(statement_timestamp() + nullif(current_setting('statement_timeout'), '0')::interval / 4,
                     transaction_timestamp() + nullif(current_setting('transaction_timeout', true), '0')::interval / 4);
-    WHILE pg_sequence_last_value('quorate.brake') > 1e6::float8 * date_part('epoch', clock_timestamp()) LOOP
+    WHILE clock < passes AND pg_sequence_last_value('quorate.brake') > 1e6::float8 * clock LOOP
         IF clock_timestamp() >= let_go THEN
             PERFORM set_config('quorate.brake', 'off', true);
             RETURN;
-        ELSIF clock_timestamp() >= latest THEN
-            PERFORM set_config('quorate.braked_rows', '0', true);
-            RETURN;
         END IF;
-        PERFORM pg_sleep(0.005);
+        PERFORM pg_sleep(least(0.005, passes - clock));
+        clock := date_part('epoch', clock_timestamp());
     END LOOP;
 END $$;
 
 -- pause is the WHEN clause. Each writing statement prepares it, which costs least for one strict function that runs as
 -- its owner. It is not called while the brake is null. It has no search_path of its own, because a session that is not
--- slowed calls it for each row all the same.
+-- slowed calls it for each row all the same. Such a session gets its transaction's lock, and gives it back in the same
+-- expression, which nothing interrupts.
 CREATE OR REPLACE FUNCTION quorate.pause(until bigint) RETURNS boolean
 LANGUAGE plpgsql STRICT SECURITY DEFINER AS $$
+DECLARE
+    xid pg_catalog.int4;
 BEGIN
     IF pg_catalog.current_setting('quorate.brake', true) OPERATOR(pg_catalog.=) 'off'
        OR until::pg_catalog.float8 OPERATOR(pg_catalog.<) (1e6::pg_catalog.float8 OPERATOR(pg_catalog.*) pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())) THEN
         RETURN false;
     END IF;
-    PERFORM quorate.slow_down(1);
+    xid := ((pg_catalog.pg_current_xact_id_if_assigned()::pg_catalog.text::pg_catalog.int8 OPERATOR(pg_catalog.<<) 32) OPERATOR(pg_catalog.>>) 32)::pg_catalog.int4;
+    IF (CASE WHEN pg_catalog.pg_try_advisory_lock_shared('quorate.brake'::pg_catalog.regclass::pg_catalog.oid::pg_catalog.int4, xid)
+        THEN NOT pg_catalog.pg_advisory_unlock_shared('quorate.brake'::pg_catalog.regclass::pg_catalog.oid::pg_catalog.int4, xid) ELSE xid IS NOT NULL END) THEN
+        PERFORM quorate.slow_down();
+    END IF;
     RETURN false;
 END $$;
 
@@ -132,30 +145,13 @@ BEGIN
         BEGIN
             EXECUTE format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE NOWAIT', relation);
             PERFORM quorate.fit_brake(relation, false);
+            -- An earlier release has taken INSERT, bit 4, out of the events of some triggers.
+            UPDATE pg_trigger t SET tgtype = t.tgtype | 4 WHERE t.tgrelid = relation AND t.tgname = 'quorate_brake' AND t.tgtype & 4 = 0;
+            IF FOUND THEN
+                UPDATE pg_attribute a SET attnotnull = a.attnotnull WHERE a.attrelid = relation AND a.attnum = -1;
+            END IF;
         EXCEPTION WHEN lock_not_available OR undefined_table OR syntax_error THEN -- a dropped table shows as a number
             NULL;
-        END;
-    END LOOP;
-END $$;
-
--- set_exempt takes INSERT, bit 4, out of the events of some tables' brakes, or puts it back. A brake that has got it back has
--- an argument, and keeps it. The function returns the tables whose lock it did not get at once. That is a writer's lock, so
--- that VACUUM is not in the way. It keeps out the commands that change or drop a trigger. The sidecar calls the function, and so does TRUNCATE.
-CREATE OR REPLACE FUNCTION quorate.set_exempt(relations oid[], exempt boolean) RETURNS SETOF oid
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '50ms' SET standard_conforming_strings = on AS $$
-DECLARE
-    relation regclass;
-BEGIN
-    FOR relation IN SELECT t.tgrelid FROM pg_trigger t
-                     WHERE t.tgrelid = ANY (relations) AND t.tgname = 'quorate_brake' AND t.tgnargs = 0 AND (t.tgtype & 4 = 0) <> exempt LOOP
-        BEGIN
-            EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', relation);
-            UPDATE pg_trigger t SET tgtype = t.tgtype & ~4 | 4 * (NOT exempt)::integer,
-                                    tgnargs = (NOT exempt)::integer, tgargs = CASE WHEN exempt THEN '' ELSE 'kept\000'::bytea END
-             WHERE t.tgrelid = relation AND t.tgname = 'quorate_brake';
-            UPDATE pg_attribute a SET attnotnull = a.attnotnull WHERE a.attrelid = relation AND a.attnum = -1;
-        EXCEPTION WHEN lock_not_available OR undefined_table OR invalid_schema_name OR syntax_error OR serialization_failure THEN
-            RETURN NEXT relation::oid;
         END;
     END LOOP;
 END $$;

@@ -51,7 +51,7 @@ BEGIN
             EXIT WHEN NOT FOUND;
             IF size > 0 AND size + length(line) > chunk THEN
                 PERFORM quorate.send('quorate.ddl.contents', (header || jsonb_build_object('first', first))::text || E'\n' || array_to_string(lines, ''));
-                PERFORM quorate.slow_down(cardinality(lines)) WHERE pg_sequence_last_value('quorate.brake') IS NOT NULL;
+                PERFORM quorate.pause(pg_sequence_last_value('quorate.brake'));
                 lines := '{}';
                 size := 0;
                 first := false;

@@ -276,7 +276,6 @@ DECLARE
     root text[];
     leaf oid;
 BEGIN
-    PERFORM quorate.set_exempt(ARRAY[relation], false); -- an import often follows, and the sidecar would not get the lock
     IF pg_partition_root(relation) IS NULL OR pg_replication_origin_session_is_setup()
        OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
         RETURN;

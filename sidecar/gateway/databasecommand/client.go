@@ -121,7 +121,6 @@ func (c *Conn) Write(p []byte) (int, error) {
 		if head == nil {
 			break
 		}
-		c.preview(head)
 		if commands, batched := x.runs(head, whole); commands != nil {
 			if err := c.send(b[from:at], head, commands, batched); err != nil {
 				return 0, err
@@ -140,17 +139,6 @@ func (c *Conn) Write(p []byte) (int, error) {
 		}
 	}
 	return len(p), nil
-}
-
-func (c *Conn) preview(head []byte) {
-	if c.Preview == nil || head[0] != pgwire.Query && head[0] != pgwire.Parse {
-		return
-	}
-	text, rest, _ := bytes.Cut(head[pgwire.HeaderBytes:min(len(head), textBytesMax)], []byte{0})
-	if head[0] == pgwire.Parse {
-		text, _, _ = bytes.Cut(rest, []byte{0})
-	}
-	c.Preview(text)
 }
 
 // send gives the server the messages before one with commands, and then that one or its substitute.

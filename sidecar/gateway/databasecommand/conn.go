@@ -29,9 +29,6 @@ type PrepareFunc func(context.Context, sqltext.DatabaseCommand) (Prepared, error
 // Conn is a session with this region's server. One goroutine may read while another writes.
 type Conn struct {
 	net.Conn
-	// Preview gets the text of each request before the server does, up to textBytesMax. Set it before the first Write, or never.
-	Preview func(text []byte)
-
 	prepare PrepareFunc
 
 	client client // belongs to the writer

@@ -42,8 +42,6 @@ type Databases interface {
 	CheckCreation(context.Context, database.Creation) error
 	// CheckAccess returns such a refusal for options that would keep the sidecar out of a further database.
 	CheckAccess(ctx context.Context, name string, _ sqltext.AccessOptions) error
-	// Preview takes the text of a request in a replicated database, the first one too. It may wait for a moment.
-	Preview(_ entry.Database, text []byte)
 }
 
 // ServeDatabases gives the gateway the further databases. Call it before Join.
