@@ -262,7 +262,7 @@ bench-replay: setup build ## replay beside native logical replication; migration
 
 # Bulk statements with 6 million rows, without and with delays between the regions; 100 GB of disk. SHORT=1: 150 000 rows, without delays.
 bench-jobs: setup build ## what bulk statements cost other commits, beside a physical standby
-	go run ./test/bench -only '^$(if $(filter 1,$(SHORT)),,(wan)?)jobs$$'
+	go run ./test/bench -only '^($(if $(filter 1,$(SHORT)),,(wan)?)jobs|imports)$$'
 
 # Backups and restores of 1 GB and 10 GB beside pgBackRest; an hour, and 50 GB of disk. SHORT=1: small ones, in four minutes.
 # Other sizes: BENCH='-backup-scales 67 -backup-transactions 200000'.

@@ -43,61 +43,94 @@ var jobTables = []string{
 	"CREATE MATERIALIZED VIEW copied AS TABLE big WITH NO DATA",
 }
 
-// jobs measures what bulk statements cost other clients, beside PostgreSQL with two physical standbys of
-// which one must have each commit. Quorate slows the large writer.
-func (b *bench) jobs(ctx context.Context, wan string) error {
-	name := "job"
-	if wan != sandbox.WANNone {
-		name = "wan_job"
-	}
-	options := quorateOptions(filepath.Join(b.dir, name, "quorate"), wan, 3)
-	c, err := b.startQuorateAs(ctx, options)
+// jobPair is Quorate beside PostgreSQL with two physical standbys, of which one must have each commit.
+type jobPair struct {
+	ours    *quorateCluster
+	peer    *quorumCommit
+	peerDir string
+	both    [2]migrated
+}
+
+func (p *jobPair) stop() {
+	p.peer.stop()
+	p.ours.stop()
+}
+
+// startJobPair starts both, and runs some statements in each.
+func (b *bench) startJobPair(ctx context.Context, name, wan string, setUp []string) (*jobPair, error) {
+	c, err := b.startQuorateAs(ctx, quorateOptions(filepath.Join(b.dir, name, "quorate"), wan, 3))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer c.stop()
-	peerDir := filepath.Join(b.dir, name, "peer")
-	q, err := startQuorumCommit(ctx, peerDir, b.pgBin, wan, 0, 3)
-	if err != nil {
-		return fmt.Errorf("start the peer: %w", err)
+	p := &jobPair{ours: c, peerDir: filepath.Join(b.dir, name, "peer")}
+	if p.peer, err = startQuorumCommit(ctx, p.peerDir, b.pgBin, wan, 0, 3); err != nil {
+		c.stop()
+		return nil, fmt.Errorf("start the peer: %w", err)
 	}
-	defer q.stop()
-	both := [2]migrated{{primary: c.dsn(), settle: c.decoded}, {primary: q.dsn(), settle: q.settle}}
-	for i, standby := range q.standbys {
-		both[0].others = append(both[0].others, c.dsns[c.names[i+1]])
-		both[1].others = append(both[1].others, standby.DSN(benchDatabase))
+	p.both = [2]migrated{{primary: c.dsn(), settle: c.decoded}, {primary: p.peer.dsn(), settle: p.peer.settle}}
+	for i, standby := range p.peer.standbys {
+		p.both[0].others = append(p.both[0].others, c.dsns[c.names[i+1]])
+		p.both[1].others = append(p.both[1].others, standby.DSN(benchDatabase))
 	}
-	for _, m := range both {
-		for _, sql := range jobTables {
+	for _, m := range p.both {
+		for _, sql := range setUp {
 			if err := exec1(ctx, m.primary, sql); err != nil {
-				return err
+				p.stop()
+				return nil, err
 			}
 		}
 	}
-	var took [2]time.Duration
-	for _, j := range jobsOf(b.jobRows) {
+	return p, nil
+}
+
+// runJobs runs and reports each job on both, and returns how long all have taken.
+func (b *bench) runJobs(ctx context.Context, name string, pair *jobPair, jobs []job) (took [2]time.Duration, err error) {
+	for _, j := range jobs {
 		var seen [2]experience
-		for i, m := range both {
+		for i, m := range pair.both {
 			if seen[i], err = m.run(ctx, j.sql); err != nil {
-				return fmt.Errorf("%s: %w", j.name, err)
+				return took, fmt.Errorf("%s: %w", j.name, err)
 			}
 			took[i] += seen[i].took
 		}
 		b.reportJob(name+"_"+j.name, seen[0], seen[1])
 	}
+	return took, nil
+}
+
+// jobs measures what bulk statements cost other clients. Quorate slows the large writer.
+func (b *bench) jobs(ctx context.Context, wan string) error {
+	name := "job"
+	if wan != sandbox.WANNone {
+		name = "wan_job"
+	}
+	pair, err := b.startJobPair(ctx, name, wan, jobTables)
+	if err != nil {
+		return err
+	}
+	defer pair.stop()
+	took, err := b.runJobs(ctx, name, pair, jobsOf(b.jobRows))
+	if err != nil {
+		return err
+	}
 	b.report.add(figure{name: name + "_duration", quorate: took[0].Seconds(), peer: took[1].Seconds(), target: "<=5", unit: "s",
 		peerIs: fmt.Sprintf("%s; all jobs, with %d rows", standbyIs, b.jobRows)})
-	q.stop()
-	if err := os.RemoveAll(peerDir); err != nil { // the next steps need the room
+	pair.peer.stop()
+	if err := os.RemoveAll(pair.peerDir); err != nil { // the next steps need the room
 		return err
 	}
 	if wan != sandbox.WANNone {
 		return nil
 	}
-	if err := b.memoryOfJobs(ctx, c); err != nil {
+	if err := b.memoryOfJobs(ctx, pair.ours); err != nil {
 		return err
 	}
-	return b.failoverAfterJob(ctx, c)
+	return b.failoverAfterJob(ctx, pair.ours)
+}
+
+// allowedBesideStandby describes a peer's figure that has jobFactor and a margin in it.
+func allowedBesideStandby(margin time.Duration) string {
+	return fmt.Sprintf("%d times %s, plus %v", jobFactor, standbyIs, margin)
 }
 
 func (b *bench) reportJob(name string, ours, peer experience) {
@@ -106,11 +139,8 @@ func (b *bench) reportJob(name string, ours, peer experience) {
 		ours.took.Seconds(), peer.took.Seconds(), waits[0].Seconds(), waits[1].Seconds(), ours.lag.Seconds(), peer.lag.Seconds())
 	b.progress("%s", summary)
 	b.report.note("%s", summary)
-	allowed := func(margin time.Duration) string {
-		return fmt.Sprintf("%d times %s, plus %v", jobFactor, standbyIs, margin)
-	}
-	b.report.add(figure{name: name + "_wait", quorate: waits[0].Seconds(), peer: (jobFactor*waits[1] + jobWaitMargin).Seconds(), target: "<=1", unit: "s", peerIs: allowed(jobWaitMargin)})
-	b.report.add(figure{name: name + "_lag", quorate: ours.lag.Seconds(), peer: (jobFactor*peer.lag + jobLagMargin).Seconds(), target: "<=1", unit: "s", peerIs: allowed(jobLagMargin)})
+	b.report.add(figure{name: name + "_wait", quorate: waits[0].Seconds(), peer: (jobFactor*waits[1] + jobWaitMargin).Seconds(), target: "<=1", unit: "s", peerIs: allowedBesideStandby(jobWaitMargin)})
+	b.report.add(figure{name: name + "_lag", quorate: ours.lag.Seconds(), peer: (jobFactor*peer.lag + jobLagMargin).Seconds(), target: "<=1", unit: "s", peerIs: allowedBesideStandby(jobLagMargin)})
 }
 
 // memoryOfJobs compares the peaks of the sidecars and of their walsenders at two sizes of an UPDATE.
