@@ -43,6 +43,7 @@ var objectFiles = []string{
 	"statement",
 	"overlap",
 	"footprint",
+	"undone",
 	"renaming",
 	"dropped",
 	"chosen_names",

@@ -42,6 +42,12 @@ var mutantsOfPieces = []mutant{
 		tests:  []string{"replication/capture TestCutShort/a_message_before_a_failing_batch"},
 	},
 	{
+		name:    "a name may pass after a rollback",
+		breaks:  "followers store the label that a later command of the transaction gives",
+		objects: []edit{{"undone", "    IF written IS NOT NULL THEN\n", "    IF false THEN\n"}},
+		tests:   []string{"replication/catalog TestNameThatPassesAfterARollback"},
+	},
+	{
 		name:   "a database needs no log before its own slot",
 		breaks: "truncation and images leave out the pieces of a transaction that commits later",
 		edits:  []edit{{"sidecar/shardlog/running.go", "\t\tif r.First <= slot && ", "\t\tif !ON && r.First <= slot && "}},

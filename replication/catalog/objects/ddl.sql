@@ -201,6 +201,9 @@ BEGIN
             PERFORM set_config('quorate.residents', quorate.residents()::text, true); -- see quorate.reached
         END IF;
     END IF;
+    IF tag NOT LIKE '% INDEX' THEN -- with CONCURRENTLY it must be the first to write
+        context := quorate.note_begun();
+    END IF;
     PERFORM quorate.begin_footprint();
 END $$;
 

@@ -1,0 +1,56 @@
+package catalog_test
+
+import (
+	"testing"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+)
+
+// Only a transaction that has all three is refused: a schema change that was rolled back, rows, and a name that may pass
+// to another object.
+func TestNameThatPassesAfterARollback(t *testing.T) {
+	t.Parallel()
+	own, client := leader(t, postgrestest.Start(t, nil), "app")
+	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, client, "CREATE TYPE mood AS ENUM ('sad', 'calm')", "CREATE TABLE moods (m mood)", "CREATE TABLE other (id int)",
+		"CREATE SCHEMA live", "CREATE SCHEMA staging", "CREATE TABLE staging.loaded (id int)")
+	const (
+		undone    = "SAVEPOINT s; ALTER TYPE mood RENAME VALUE 'sad' TO 'x'; ROLLBACK TO s"
+		failed    = "DO $$ BEGIN CREATE SCHEMA undone; RAISE 'no'; EXCEPTION WHEN raise_exception THEN END $$"
+		kept      = "COMMENT ON TABLE other IS 'migrating'"
+		row       = "INSERT INTO moods VALUES ('calm')"
+		freeLabel = "ALTER TYPE mood RENAME VALUE 'sad' TO 'x'"
+		passLabel = "ALTER TYPE mood RENAME VALUE 'calm' TO 'sad'"
+		load      = "INSERT INTO staging.loaded VALUES (1)"
+		goLive    = "ALTER SCHEMA staging RENAME TO live"
+	)
+	for _, c := range []struct {
+		name    string
+		before  []string
+		last    string
+		refused bool
+	}{
+		{"labels", []string{undone, kept, row, freeLabel}, passLabel, true},
+		{"a rollback between commands that stay", []string{kept, failed, kept, row, freeLabel}, passLabel, true},
+		{"schemas", []string{failed, load, "ALTER SCHEMA live RENAME TO former"}, goLive, true},
+		{"a dropped schema", []string{failed, load, "DROP SCHEMA live"}, goLive, true},
+		{"the rollback was in the last transaction", []string{kept, row, freeLabel}, passLabel, false},
+		{"no schema change was rolled back", []string{"SAVEPOINT s; " + row + "; ROLLBACK TO s", load, "DROP SCHEMA live"}, goLive, false},
+		{"one renaming", []string{undone, kept, row}, freeLabel, false},
+		{"rows of another table", []string{undone, "INSERT INTO other VALUES (1)", freeLabel}, passLabel, false},
+		{"the names of a table and a type", []string{undone, row, "ALTER TABLE moods RENAME TO feelings"}, "ALTER TYPE mood RENAME TO feeling", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			postgrestest.Exec(t, client, append([]string{"BEGIN"}, c.before...)...)
+			if c.refused {
+				refused(t, client, "0A000", c.last)
+			} else {
+				postgrestest.Exec(t, client, c.last)
+			}
+			postgrestest.Exec(t, client, "ROLLBACK")
+		})
+	}
+}
