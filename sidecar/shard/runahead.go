@@ -19,7 +19,7 @@ const (
 	// aheadFromPiece is the piece at which that begins. A smaller transaction is not worth a session, unless
 	// it has begun a long command.
 	aheadFromPiece = 8
-	// aheadBeginsMax is how often it begins for one transaction.
+	// aheadBeginsMax is how often it begins for one transaction, except after rollbacks that widen runAhead.margin.
 	aheadBeginsMax = 3
 )
 
@@ -29,6 +29,12 @@ type runAhead struct {
 	bytes   uint64       // of these
 	running *replay.Running
 	begins  int
+
+	given      int    // how many of the pieces running has got
+	givenBytes uint64 // of these
+	// margin is how many bytes running stays behind, so that the next batch that fails takes back nothing of its work.
+	// A rollback that is deeper doubles the margin, so that happens only a few times.
+	margin uint64
 }
 
 type aheadPiece struct {
@@ -75,16 +81,21 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		return nil
 	}
 	if p.Offset < run.bytes {
-		run.running.Abandon("it was rolled back to a savepoint")
-		run.cut(p.Offset)
+		run.rollBack(p.Offset)
 	}
 	if len(p.Body) == 0 {
 		return nil
 	}
 	piece := aheadPiece{d.Slot, entry.Reference{Number: d.Entry.Number, Bytes: uint32(len(p.Body))}}
 	run.pieces, run.bytes = append(run.pieces, piece), run.bytes+uint64(piece.Bytes)
-	next := run.pieces[len(run.pieces)-1:]
 	begin := run.running.Ended()
+	if begin {
+		run.given, run.givenBytes = 0, 0
+	}
+	due := run.due(p.Guess)
+	if len(due) == 0 {
+		return nil
+	}
 	if begin && (len(run.pieces) < aheadFromPiece && !p.Guess || run.begins >= aheadBeginsMax || run.running.Failed() || learned.Commit != 0) {
 		return nil
 	}
@@ -109,10 +120,11 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		if run.running == nil {
 			return nil
 		}
-		run.begins, next = run.begins+1, run.pieces
+		run.begins++
 	}
-	for _, piece := range next {
+	for _, piece := range due {
 		run.running.Add(r.bodyAt(piece.slot, piece.Bytes))
+		run.given, run.givenBytes = run.given+1, run.givenBytes+uint64(piece.Bytes)
 	}
 	// The leader learns from the applied slot how fast this database is.
 	run.running.KeepPace(ctx)
@@ -120,8 +132,27 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 	return ctx.Err()
 }
 
-// cut takes back what follows an offset.
-func (run *runAhead) cut(offset uint64) {
+// due returns the pieces that running is to get next. Those before a guess do not wait for the margin.
+func (run *runAhead) due(guess bool) []aheadPiece {
+	next, end := run.pieces[run.given:], run.givenBytes
+	for i, piece := range next {
+		if end += uint64(piece.Bytes); !guess && end+run.margin > run.bytes {
+			return next[:i]
+		}
+	}
+	return next
+}
+
+// rollBack takes back what follows an offset.
+func (run *runAhead) rollBack(offset uint64) {
+	if depth := run.bytes - offset; offset < run.givenBytes && !run.running.Ended() {
+		run.running.Abandon("it was rolled back to a savepoint")
+		if depth > run.margin {
+			run.begins--
+		}
+	}
+	// The next such batch may end a piece later.
+	run.margin = max(run.margin, 2*(run.bytes-offset)+uint64(run.pieces[0].Bytes))
 	for run.bytes > offset {
 		last := &run.pieces[len(run.pieces)-1]
 		cut := uint32(min(uint64(last.Bytes), run.bytes-offset))
@@ -165,7 +196,7 @@ func (r *replayer) handOver(s *step) {
 		return
 	}
 	var rest []replay.Body
-	applied := run.pieces
+	applied := run.pieces[:run.given]
 	err := shardlog.FragmentEntries(r.shard.group, s.Delivered, s.tx.Payload, func(d paxosgroup.Delivered, p entry.Payload) error {
 		switch {
 		case len(applied) == 0:
@@ -187,6 +218,6 @@ func (r *replayer) handOver(s *step) {
 	s.tx.Begun, s.tx.Rest = run.running, rest
 	commit := &s.tx.Payload
 	r.mu.Update(func() {
-		r.shard.role.portion = portion{slot: s.Slot, begun: time.Now(), done: uint32(len(run.pieces)), of: commit.Fragment, bytes: commit.Header.BodyBytes}
+		r.shard.role.portion = portion{slot: s.Slot, begun: time.Now(), done: uint32(run.given), of: commit.Fragment, bytes: commit.Header.BodyBytes}
 	})
 }

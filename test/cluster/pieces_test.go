@@ -86,6 +86,22 @@ func TestPieces(t *testing.T) {
 			return nil
 		})
 	})
+	c.scenario(t, "followers keep pace with an import whose batches fail", func(t *testing.T, c *Cluster) {
+		leader := c.Leader()
+		c.Exec(leader, "CREATE TABLE imported (id int PRIMARY KEY, v text)")
+		conn := c.Connect(leader)
+		must(t, conn, "BEGIN")
+		for first := 1; first < 20_000; first += 2000 {
+			must(t, conn, bulkRows("imported", first, first+1999), "SAVEPOINT batch", bulkRows("imported", -2000, -1))
+			small() // the server has sent the batch by then
+			must(t, conn, "ROLLBACK TO batch", "RELEASE batch")
+		}
+		small()
+		c.AwaitEqual()
+		c.awaitValue(c.Others(leader), "a session that applies the import", appliedAhead, 1)
+		must(t, conn, "COMMIT")
+		ended()
+	})
 	c.scenario(t, "a migration is applied ahead", func(t *testing.T, c *Cluster) {
 		conn := c.runAhead(t, c.Leader(), "CREATE TABLE made (id int PRIMARY KEY, v text)", bulkRows("made", 1, 4000), "CREATE TABLE copied AS TABLE made")
 		small()
