@@ -114,6 +114,7 @@ same command again: it goes on. If the target cannot be reached, the error names
 	f.StringArrayVar(&a.cfg.Tables, "table", nil, "only the rows of this `SCHEMA.TABLE` are needed; may be repeated")
 	f.BoolVar(&a.cfg.Roles, "roles", false, "give the server the cluster's roles, with their passwords and settings")
 	f.BoolVar(&a.cfg.Databases.All, "all-databases", false, "restore all databases of the cluster, to the same moment")
+	f.BoolVar(&a.cfg.AcceptLostValues, "accept-lost-values", false, "go on at a row of the log that lacks a column of its table or has another type in it, and name its slot")
 	into := f.String("into", "", "connection string (`DSN`) of the database to create")
 	copyTo := f.String("copy-to", "", "then create the tables of --table, with their partitions, in the database of this connection string (`DSN`)")
 	dryRun := f.Bool("dry-run", false, "only check that the archive reaches the target; needs no --into")

@@ -194,7 +194,8 @@ func (s *Session) attempt(ctx context.Context, batch []Transaction, force bool) 
 }
 
 func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (bool, error) {
-	if s.plans.full() {
+	// While this region led, its clients may have changed the tables.
+	if s.plans.full() || !force && !s.follows.Load() && len(s.plans.targets) > 0 {
 		if err := s.forgetPlans(ctx); err != nil {
 			return false, err
 		}
@@ -337,6 +338,7 @@ type applier struct {
 	changes int           // changes in the current body
 	begun   *entry.Reader // reader as it was before the current body
 	awaited awaited
+	misfits misfits
 	bare    *bare // the relation being filled
 }
 
@@ -373,7 +375,10 @@ func (a *applier) transaction(t *Transaction) error {
 	if err := r.Finish(); err != nil {
 		return a.at(err)
 	}
-	return a.unmet()
+	if err := a.unmet(); err != nil {
+		return err
+	}
+	return a.refuseMisfits()
 }
 
 // at adds to an error the slot in which it occurred or was noticed: answers arrive

@@ -3,6 +3,7 @@ package replay
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"quorate/replication/entry"
@@ -71,6 +72,7 @@ func (a *applier) fill(made []uint32) error {
 	if len(wanted) == 0 {
 		return nil
 	}
+	earlier := maps.Clone(a.misfits)
 	err := a.again(func(c *entry.Change) error {
 		switch {
 		case c.Op == entry.Truncate:
@@ -80,6 +82,7 @@ func (a *applier) fill(made []uint32) error {
 		}
 		return a.change(c)
 	})
+	a.misfits = earlier // An extension's script may have changed its table after it wrote some of these rows.
 	if len(a.awaited.relations) == 0 {
 		a.awaited = awaited{}
 	}

@@ -30,6 +30,7 @@ func (a *applier) change(c *entry.Change) error {
 		if err := a.unpublish(c.Relation.Schema); err != nil {
 			return err
 		}
+		a.noteMisfits(p)
 		a.noteSerials(p, c)
 		if a.touched != nil {
 			if over, err := a.passOver(p, c); over || err != nil {

@@ -21,6 +21,8 @@ type ConflictError struct {
 	Want  string // what was expected
 	Found string // what was found instead; "" if PostgreSQL refused
 	Err   error  // PostgreSQL's error, if it refused
+	// Misfit: the row has other columns or types than its table, so the log may not have what the leader has stored.
+	Misfit bool
 }
 
 // Error leaves the key out: errors are logged, and a key is part of a row.
@@ -36,6 +38,9 @@ func (e *ConflictError) Error() string {
 	}
 	if e.Err != nil {
 		fmt.Fprintf(&b, ": %v", pgsession.RedactError(e.Err))
+	}
+	if e.Misfit {
+		b.WriteString(": the row does not fit its table, so only a copy of the database that wrote it has the right values")
 	}
 	return b.String()
 }

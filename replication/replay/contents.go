@@ -52,6 +52,9 @@ func (a *applier) contents(c *entry.Change) error {
 		if err != nil {
 			return err
 		}
+		if err := a.refuseLacking(bare, h.Columns); err != nil {
+			return err
+		}
 		if err := bare.empty(a); err != nil {
 			return err
 		}
@@ -169,6 +172,7 @@ func (b *bare) empty(a *applier) error {
 	if _, err := a.s.conn.Exec(a.ctx, "SELECT quorate.plan_as_owner($1::oid, $2)", b.oid, sql); err != nil {
 		return fmt.Errorf("empty %s: %w", b.quoted(), err)
 	}
+	delete(a.misfits, b.oid)
 	return nil
 }
 

@@ -22,6 +22,8 @@
 //   - Exact: a change that does not match exactly the row it names stops replay with a
 //     *ConflictError. Nothing is skipped or overwritten. Constraints are those of the region
 //     that wrote the row, and so are unique indexes that it may be dropping.
+//   - Nothing made up: a transaction does not commit if one of its rows lacks a column of its table, has a
+//     further one, or has another type in one. See misfit.go.
 //   - One plan: how a statement finds its rows does not depend on the planner's statistics.
 //     See lookup.go, and search.go for tables without a key.
 //   - Publication: a large batch keeps its own rows out of Config.Publication, and those

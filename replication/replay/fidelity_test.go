@@ -97,7 +97,7 @@ func TestTableShapes(t *testing.T) {
 	)
 	// The replica's columns are in another order.
 	p.do(`CREATE TABLE byname (id int PRIMARY KEY, a text, b int)`)
-	if _, err := p.target.Exec(t.Context(), `CREATE TABLE byname (b int, extra text DEFAULT 'x', id int PRIMARY KEY, a text)`); err != nil {
+	if _, err := p.target.Exec(t.Context(), `CREATE TABLE byname (b int, id int PRIMARY KEY, a text)`); err != nil {
 		t.Fatal(err)
 	}
 	p.drop()
@@ -154,9 +154,6 @@ func TestTableShapes(t *testing.T) {
 		"swap", "ref", "one", "none", "dropped", "num"}
 	p.same(tables...)
 	p.same(`(SELECT id, a, b FROM byname)`)
-	if got := one[string](t, p.target, "SELECT extra FROM byname WHERE id = 1"); got != "x" {
-		t.Fatalf("extra column is %q", got)
-	}
 
 	p.do(`TRUNCATE one CASCADE`, `TRUNCATE always RESTART IDENTITY`, `TRUNCATE parts`, `TRUNCATE nokey, num`, `INSERT INTO one VALUES (9)`, `INSERT INTO ref VALUES (1, 9)`)
 	p.apply(s, p.transactions())

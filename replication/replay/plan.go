@@ -20,6 +20,7 @@ type plan struct {
 	key     []int        // indexes into cols: what identifies a row
 	rest    []int        // indexes into cols: all others
 	serials []planSerial
+	misfits []misfit // columns of the table that the relation does not fit
 	// byKey finds a row by the unique index on the key; nil if there is none.
 	byKey *lookup
 	// whole: without a key, rows are found by all their values, and any of several
@@ -100,11 +101,11 @@ func (c *planCache) load(ctx context.Context, conn *pgx.Conn, rel *entry.Relatio
 }
 
 func newPlan(rel *entry.Relation, t *target) (*plan, error) {
-	p := &plan{rel: rel, target: t, serials: serialsOf(rel, t), others: make(map[string]*statement)}
+	p := &plan{rel: rel, target: t, serials: serialsOf(rel, t), misfits: misfitsOf(rel, t), others: make(map[string]*statement)}
 	for i := range rel.Columns {
 		c := t.column(rel.Columns[i].Name)
 		if c == nil {
-			return nil, &ConflictError{Table: t.shown, Want: fmt.Sprintf("column %q to exist", rel.Columns[i].Name)}
+			return nil, &ConflictError{Table: t.shown, Want: fmt.Sprintf("column %q to exist", rel.Columns[i].Name), Misfit: true}
 		}
 		if c.generated {
 			continue // computed here again

@@ -93,12 +93,11 @@ func (s *Session) repair(ctx context.Context, r *Repair) (Repaired, error) {
 			return Repaired{}, fmt.Errorf("transaction %d: %w", r.Undo[i].Payload.Header.Xid, err)
 		}
 	}
+	if err := s.forgetPlans(ctx); err != nil { // this region's clients may have changed the tables
+		return Repaired{}, err
+	}
 	a := &applier{s: s, ctx: ctx, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}, touched: newTouched(r.RowsMax)}
 	defer a.pl.copied() // after an error
-	for _, t := range s.plans.targets {
-		t.run.reset()
-		t.judged = false
-	}
 	// Wait for the flush: if this commit were lost in a crash after the undone commits
 	// had been confirmed, they would stay in the database for good.
 	for _, sql := range []string{"BEGIN", "SET LOCAL synchronous_commit = local"} {

@@ -140,11 +140,14 @@ func (r *RowReader) plan(ctx context.Context, q *RowsQuery) (*plan, error) {
 		if c == nil || c.generated {
 			return nil, unfit("column %q of table %s does not exist, or is generated", name, t.shown)
 		}
-		rel.Columns = append(rel.Columns, entry.Column{Name: name, Key: slices.Contains(q.Key, name)})
+		rel.Columns = append(rel.Columns, entry.Column{Name: name, TypeOID: c.typeOID, Key: slices.Contains(q.Key, name)})
 	}
 	p, err := newPlan(rel, t)
 	if err != nil {
 		return nil, err
+	}
+	if len(p.misfits) > 0 {
+		return nil, unfit("table %s has a further column %q", t.shown, p.misfits[0].column)
 	}
 	if !slices.Equal(p.keyNames(), q.Key) {
 		return nil, unfit("the key of table %s is not %s", t.shown, strings.Join(q.Key, ", "))

@@ -351,5 +351,8 @@ func (a *applier) finishRunning() error {
 	if err := a.unmet(); err != nil {
 		return err
 	}
+	if err := a.refuseMisfits(); err != nil {
+		return err
+	}
 	return a.finish()
 }

@@ -121,7 +121,7 @@ func TestConflicts(t *testing.T) {
 		{"violated uniqueness", `UPDATE t SET v = 'v' || id; ALTER TABLE t ADD UNIQUE (v); INSERT INTO t VALUES (99, 'bad')`, `UPDATE t SET v = 'bad' WHERE id = 4`, "(id)=(4)", "to update 1 row(s)"},
 		{"missing column", `ALTER TABLE t DROP v`, `UPDATE t SET v = 'bad' WHERE id = 4`, "", `column "v" to exist`},
 		{"missing table", `DROP TABLE t`, `UPDATE t SET v = 'bad' WHERE id = 4`, "", "the table to exist"},
-		{"other type", `ALTER TABLE t ALTER v TYPE int USING 1`, `UPDATE t SET v = 'bad' WHERE id = 4`, "(id)=(4)", "to update 1 row(s)"},
+		{"other type", `ALTER TABLE t ALTER v TYPE int USING 1`, `UPDATE t SET v = 'bad' WHERE id = 4`, "", `column "v", met a value of another type`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p := newPair(t)

@@ -36,6 +36,8 @@ type target struct {
 
 type targetColumn struct {
 	name           string
+	number         int16
+	typeOID        uint32
 	typ            string // as SQL text without a modifier
 	elementOfArray bool   // typ[] exists and its text form is the ordinary one
 	exact          bool   // its = distinguishes everything that its text form does
@@ -108,7 +110,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		return nil, fmt.Errorf("read the shape of table %s: %w", t.shown, err)
 	}
 	rows, err := query(ctx, conn, `
-		SELECT a.attname::text, format_type(a.atttypid, -1), coalesce(b.typtype, y.typtype) IN ('b', 'e', 'r', 'm') AND y.typarray <> 0 AND y.typelem = 0 AND y.typdelim = ',',
+		SELECT a.attname::text, a.attnum, a.atttypid, format_type(a.atttypid, -1), coalesce(b.typtype, y.typtype) IN ('b', 'e', 'r', 'm') AND y.typarray <> 0 AND y.typelem = 0 AND y.typdelim = ',',
 		       coalesce(b.oid, y.oid) IN ('bool'::regtype, 'int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'oid'::regtype, 'date'::regtype,
 		                 'timestamp'::regtype, 'timestamptz'::regtype, 'uuid'::regtype, 'bytea'::regtype, '"char"'::regtype)
 		    OR y.typtype = 'e'
@@ -121,7 +123,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		 WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum`, t.oid)
 	if err == nil {
 		t.columns, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (c targetColumn, err error) {
-			err = row.Scan(&c.name, &c.typ, &c.elementOfArray, &c.exact, &c.ordered, &c.large, &c.collatable, &c.generated, &c.identityAlways)
+			err = row.Scan(&c.name, &c.number, &c.typeOID, &c.typ, &c.elementOfArray, &c.exact, &c.ordered, &c.large, &c.collatable, &c.generated, &c.identityAlways)
 			return c, err
 		})
 	}

@@ -41,6 +41,8 @@ type Config struct {
 
 	Roles  bool     // give the server the cluster's roles; otherwise missing ones are created without LOGIN
 	Tables []string // only the rows of these are wanted; empty: all
+	// AcceptLostValues has rows that do not fit their table written with defaults or converted, and noted.
+	AcceptLostValues bool
 
 	// For the identity of the installed catalog, if the database becomes a region's.
 	Region string
@@ -52,7 +54,7 @@ type Config struct {
 	Accept   func(*Plan) error                              // is asked before anything is loaded
 	Progress func(Progress)                                 // must be quick, and safe for concurrent use
 	Compared func(Database, verify.Part, verify.Outcome)    // has the digests in the log evaluated
-	Say      func(line string)                              // is told when the restore resumes or starts over
+	Say      func(line string)                              // is told when the restore resumes, starts over or accepts a lost value
 	Logger   *slog.Logger
 
 	everything bool // Tables has turned out to need the others

@@ -195,8 +195,17 @@ func (r *replayer) configure() (err error) {
 	for _, oid := range l.omitted {
 		r.cfg.Omitted[oid] = true
 	}
+	if l.cfg.AcceptLostValues {
+		r.cfg.AcceptMisfit = r.noteMisfit
+	}
 	r.cfg.Shared, err = replay.NewShared(r.cfg)
 	return err
+}
+
+// noteMisfit tells the operator at once of a row that may have a wrong value, because a restore that resumes does not
+// meet that row again.
+func (r *replayer) noteMisfit(c *replay.ConflictError) {
+	r.loaded.cfg.Say(r.loaded.named(fmt.Errorf("warning: slot %d may have left wrong values in table %s: expected %s, met %s", c.Slot, c.Table, c.Want, c.Found)).Error())
 }
 
 // finish takes the roles of the cut from the journal, with their notes.
@@ -263,8 +272,12 @@ func (r *replayer) apply(ctx context.Context, b batch) (err error) {
 		return r.apply(ctx, b)
 	}
 	slot, shard := paxosgroup.Slot(b.work[0].Slot), r.loaded.Plan.Shards[b.group]
+	remedy := "Remove the cause and run the command again"
+	if conflict, ok := errors.AsType[*replay.ConflictError](err); ok && conflict.Misfit && conflict.Found != "" {
+		remedy = "Run quorate restore with --accept-lost-values to take the row as it is"
+	}
 	return &UnreachableError{
-		Why:     fmt.Errorf("the database refuses slot %d of shard %s. Remove the cause and run the command again, or choose a target after the next image: %w", slot, shard, pgsession.RedactError(err)),
+		Why:     fmt.Errorf("the database refuses slot %d of shard %s. %s, or choose a target after the next image: %w", slot, shard, remedy, pgsession.RedactError(err)),
 		Nearest: Target{Kind: Before, Shard: shard, Slot: slot},
 	}
 }
