@@ -10,17 +10,6 @@ import (
 	"quorate/replication/entry"
 )
 
-// runAhead has a Running apply a transaction in pieces of a size. The result commits it.
-func runAhead(t *testing.T, s *Session, whole Transaction, size int) Transaction {
-	tx := inFragments(whole, size)
-	tx.Begun = s.RunAhead(t.Context(), func() bool { return true })
-	for piece := range slices.Chunk(whole.Payload.Body, size) {
-		tx.Begun.Add(func() ([]byte, error) { return piece, nil })
-		tx.Begun.KeepPace(t.Context())
-	}
-	return tx
-}
-
 // The publisher's table stands for the outdated definition with which a row was decoded.
 func TestMisfitsStopReplay(t *testing.T) {
 	p := newPair(t)

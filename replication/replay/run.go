@@ -53,8 +53,11 @@ const (
 	sortRowsMin = 64
 )
 
+// mayScan reports whether the server may read the whole table for a run that is not empty.
+func (r *run) mayScan() bool { return r.op != entry.Insert && r.plan.whole }
+
 func (r *run) full() bool {
-	if r.op != entry.Insert && r.plan.whole {
+	if r.mayScan() {
 		return r.rows >= wholeRowsMax || r.bytes >= wholeBytesMax
 	}
 	return r.rows >= runRowsMax || r.op != entry.Insert && r.rows >= changeRowsMax || r.bytes >= runBytesMax

@@ -255,10 +255,7 @@ func (r *Running) work(ctx context.Context) error {
 		if err := a.body(body); err != nil {
 			return err
 		}
-		if err := a.sendRuns(); err != nil {
-			return err
-		}
-		if err := a.pl.drain(); err != nil {
+		if err := a.endPart(); err != nil {
 			return err
 		}
 		r.mu.Lock()
@@ -266,6 +263,24 @@ func (r *Running) work(ctx context.Context) error {
 		r.mu.Unlock()
 		signal(r.moved)
 	}
+}
+
+// endPart applies what a part has left in runs, except for runs that may read their whole table. These stay open
+// until they are full, as they do at a commit. All of them together hold 4 MiB at most, which bounds what the commit
+// has left to do, and by how much KeepPace is ahead of the database.
+func (a *applier) endPart() error {
+	for _, t := range slices.Clone(a.dirty) {
+		if t.run.mayScan() {
+			continue
+		}
+		if err := a.sendRun(t); err != nil {
+			return err
+		}
+	}
+	if len(a.dirty) == 0 {
+		a.arena = a.arena[:0]
+	}
+	return a.pl.drain()
 }
 
 // next waits for the next part, or for the commit.
@@ -326,6 +341,9 @@ func (r *Running) admit(c *entry.Change) error {
 
 // replan forgets the tables' definitions between two parts.
 func (a *applier) replan() error {
+	if err := a.sendRuns(); err != nil {
+		return err
+	}
 	if err := a.putBack(); err != nil {
 		return err
 	}
