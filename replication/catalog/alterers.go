@@ -36,7 +36,7 @@ func EndAlterers(ctx context.Context, conn *pgx.Conn, database string) (int, err
 	if _, err := endSessions(ctx, conn, database, "a.wait_event IS DISTINCT FROM 'SyncRep' AND a.backend_start < to_timestamp("+now+") AND a.pid NOT IN (SELECT pid FROM ("+alterers+") t)"); err != nil {
 		return fail(err)
 	}
-	found, err := signalled.signal(ctx, conn, signalEach+" FROM ("+alterers+" OFFSET 0) t, "+nameOfEach, database)
+	found, err := signal(ctx, conn, signalEach+" FROM ("+alterers+" OFFSET 0) t, "+nameOfEach, database)
 	if err != nil {
 		return fail(err)
 	}

@@ -181,7 +181,7 @@ func IsHeld(ctx context.Context, conn *pgx.Conn, database uint32) (held bool, er
 
 // EndHolders terminates these sessions. It does not wait for their end.
 func EndHolders(ctx context.Context, conn *pgx.Conn, database uint32) error {
-	if _, err := signalled.signal(ctx, conn, signalEach+" FROM ("+holders+" OFFSET 0) t, "+nameOfEach, fmt.Sprint(database)); err != nil {
+	if _, err := signal(ctx, conn, signalEach+" FROM ("+holders+" OFFSET 0) t, "+nameOfEach, fmt.Sprint(database)); err != nil {
 		return fmt.Errorf("terminate the sessions that have locked a database: %w", err)
 	}
 	return nil

@@ -104,7 +104,7 @@ func (c *Committed) Settle(ctx context.Context) (waiting []uint64, ended int, er
 		}
 		if time.Since(begun) > committedWithin {
 			query := signalEach + " FROM (SELECT * FROM (" + undecided + ") u WHERE u.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
-			found, err := signalled.signal(ctx, c.Exporter, query, "{"+joinXids(busy)+"}")
+			found, err := signal(ctx, c.Exporter, query, "{"+joinXids(busy)+"}")
 			if err != nil {
 				return nil, ended, fmt.Errorf("end sessions that may have committed: %w", err)
 			}
@@ -120,7 +120,7 @@ func (c *Committed) Settle(ctx context.Context) (waiting []uint64, ended int, er
 func (c *Committed) End(ctx context.Context, xids []uint64) error {
 	for {
 		query := signalEach + " FROM (SELECT * FROM (" + waitingCommits + ") w WHERE w.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
-		found, err := signalled.signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
+		found, err := signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
 		if err != nil {
 			return fmt.Errorf("end sessions that have changed roles or settings: %w", err)
 		}
@@ -232,7 +232,7 @@ func (c *Committed) awaitSenders(ctx context.Context) error {
 			return err
 		}
 		if time.Since(begun) > sendersWithin {
-			if _, err := signalled.signal(ctx, c.Exporter, signalEach+" "+senders+", "+nameOfEach, database); err != nil {
+			if _, err := signal(ctx, c.Exporter, signalEach+" "+senders+", "+nameOfEach, database); err != nil {
 				return err
 			}
 		}

@@ -32,7 +32,7 @@ func (c *Committed) RoleWriters(ctx context.Context) (xids []uint64, err error) 
 func (c *Committed) EndTransactions(ctx context.Context, xids []uint64) (ended int, err error) {
 	query := signalEach + " FROM (SELECT * FROM (" + clientTransactions + ") c WHERE c.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
 	for begun := time.Now(); time.Since(begun) < committedWithin; {
-		found, err := signalled.signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
+		found, err := signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
 		if err != nil {
 			return ended, fmt.Errorf("end sessions that have changed roles or settings: %w", err)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -43,12 +42,6 @@ const candidates = `
 // only drops its temporary objects counts as gone: it runs nothing more, and holds no lock
 // on what is replicated.
 //
-// No session is signalled twice. One that was waiting for synchronous replication has
-// no client any more and reads its standard input, where PostgreSQL exits from within
-// the signal handler. A second signal then interrupts the exit of the first, at worst
-// while that holds a lock of the C library: the process hangs, its client with it, and
-// the server cannot be shut down.
-//
 // Background workers of some extensions ignore signals while they wait for synchronous
 // replication. If sessions are left after stuckAfter, each function in stuck is called.
 func endSessions(ctx context.Context, conn *pgx.Conn, database, which string, stuck ...func() error) (int, error) {
@@ -59,7 +52,7 @@ func endSessions(ctx context.Context, conn *pgx.Conn, database, which string, st
 		  FROM to_end t, ` + nameOfEach + ` WHERE NOT t.waits OR NOT EXISTS (SELECT FROM to_end o WHERE NOT o.waits)`
 	ended := map[string]bool{}
 	for begun := time.Now(); ; {
-		found, err := signalled.signal(ctx, conn, query, database)
+		found, err := signal(ctx, conn, query, database)
 		for _, session := range found {
 			ended[session] = true
 		}
@@ -137,11 +130,11 @@ func EndWaiting(ctx context.Context, conn *pgx.Conn) error {
 // SignalAll terminates all sessions of a database to which conn is not connected, those of
 // the sidecar too. It does not wait for their end, and may be called again.
 func SignalAll(ctx context.Context, conn *pgx.Conn, database string) error {
-	_, err := signalled.signal(ctx, conn, signalEach+" FROM (SELECT pid, backend_start, '' AS backend_type FROM pg_stat_activity WHERE datname = $1) t, "+nameOfEach, database)
+	_, err := signal(ctx, conn, signalEach+" FROM (SELECT pid, backend_start, '' AS backend_type FROM pg_stat_activity WHERE datname = $1) t, "+nameOfEach, database)
 	return err
 }
 
-// signalEach and nameOfEach are the parts of a query for signals.signal that terminate the
+// signalEach and nameOfEach are the parts of a query for signal that terminate the
 // sessions t. The second column says whether a session has its signal; null: it has written, and was spared.
 const (
 	signalEach = ` SELECT s.session, CASE WHEN t.backend_type = ` + cron + ` THEN false WHEN s.session = ANY ($2::text[]) THEN true
@@ -149,41 +142,27 @@ const (
 	nameOfEach = `LATERAL (SELECT ` + pgsession.Name + ` AS session) s`
 )
 
-// signalled are the sessions that this process has terminated: several callers may want
-// to end the same one.
-var signalled = signals{turn: make(chan struct{}, 1), at: make(map[string]time.Time)}
-
-type signals struct {
-	turn chan struct{} // held while at is in use
-	at   map[string]time.Time
+// signal runs a query that finds sessions and terminates those that are not in its second parameter, which has the
+// pgsession.Signalled. It returns all that it found. A session that has written may be in COMMIT, so it is terminated
+// only after pgsession.Interrupt.
+func signal(ctx context.Context, conn *pgx.Conn, query, database string) (found []string, err error) {
+	err = pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) (err error) {
+		var spared bool
+		if found, spared, err = signalOnce(ctx, conn, signalled, query, database, false); err != nil || !spared {
+			return err
+		}
+		done := pgsession.Interrupt(ctx)
+		more, _, err := signalOnce(ctx, conn, signalled, query, database, true)
+		done(slices.DeleteFunc(slices.Clone(more), func(session string) bool { return !signalled.Has(session) }))
+		found = slices.Compact(slices.Sorted(slices.Values(append(found, more...))))
+		return err
+	})
+	return found, err
 }
 
-// signal runs a query that finds sessions and terminates those that are not in its
-// second parameter. It returns all that it found. A session that has written may be in COMMIT, so
-// it is terminated only after pgsession.Interrupt.
-func (s *signals) signal(ctx context.Context, conn *pgx.Conn, query, database string) ([]string, error) {
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	maps.DeleteFunc(s.at, func(_ string, at time.Time) bool { return time.Since(at) > time.Hour })
-	found, spared, err := s.pass(ctx, conn, query, database, false)
-	if err != nil || !spared {
-		return found, err
-	}
-	done := pgsession.Interrupt(ctx)
-	more, _, err := s.pass(ctx, conn, query, database, true)
-	done(slices.DeleteFunc(slices.Clone(more), func(session string) bool { return s.at[session].IsZero() }))
-	found = append(found, more...)
-	slices.Sort(found)
-	return slices.Compact(found), err
-}
-
-// pass runs the query once. Without writers it spares the sessions that have written, and reports whether there are any.
-func (s *signals) pass(ctx context.Context, conn *pgx.Conn, query, database string, writers bool) (found []string, spared bool, err error) {
-	rows, err := conn.Query(ctx, query, database, slices.Collect(maps.Keys(s.at)), writers)
+// signalOnce runs the query once. Without writers it spares the sessions that have written, and reports whether there are any.
+func signalOnce(ctx context.Context, conn *pgx.Conn, signalled *pgsession.Signalled, query, database string, writers bool) (found []string, spared bool, err error) {
+	rows, err := conn.Query(ctx, query, database, signalled.Names(), writers)
 	if err != nil {
 		return nil, false, err
 	}
@@ -195,8 +174,8 @@ func (s *signals) pass(ctx context.Context, conn *pgx.Conn, query, database stri
 			return nil
 		}
 		found = append(found, session)
-		if _, before := s.at[session]; !before && *terminated {
-			s.at[session] = time.Now()
+		if *terminated {
+			signalled.Add(session)
 		}
 		return nil
 	})

@@ -70,7 +70,7 @@ func yield(ctx context.Context, conn *pgx.Conn, statement, holders string, p Pat
 			return err
 		case busy.Committing == 0 && busy.Open == before && now.After(p.Ends) && now.Before(p.Until):
 			query := "WITH chosen AS (" + candidates + holders + ")" + signalEach + " FROM chosen t, " + nameOfEach + " WHERE NOT t.waits"
-			if _, err := signalled.signal(ctx, conn, query, conn.Config().Database); err != nil {
+			if _, err := signal(ctx, conn, query, conn.Config().Database); err != nil {
 				return err
 			}
 			p.Until = now.Add(4 * yieldLockTimeout) // or they would have been ended for nothing

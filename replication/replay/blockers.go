@@ -2,7 +2,6 @@ package replay
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -90,7 +89,6 @@ func (s *Session) watchBlockers(ctx context.Context) (stop func()) {
 		if !begin.Stop() {
 			<-done
 			s.blocker.Store(nil)
-			s.exiting = nil
 		}
 	}
 }
@@ -112,51 +110,58 @@ func (s *Session) endBlockers(ctx context.Context, end bool) (*Blocker, error) {
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
 	spare := s.cfg.SpareCommits != nil && s.cfg.SpareCommits()
-	if !end || !spare {
-		first, _, err := s.askBlockers(ctx, conn, end, spare)
+	first, _, err := s.askBlockers(ctx, conn, nil, spare)
+	if first == nil || err != nil || !end {
 		return first, err
 	}
-	// A session in the way may be about to commit in a shard that this region leads.
-	if first, _, err := s.askBlockers(ctx, conn, false, spare); first == nil || err != nil {
-		return first, err
-	}
-	done := pgsession.Interrupt(ctx)
-	first, writers, err := s.askBlockers(ctx, conn, true, spare)
-	done(writers)
+	err = pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) (err error) {
+		var writers []string
+		if spare { // A session in the way may be about to commit in a shard that this region leads.
+			done := pgsession.Interrupt(ctx)
+			defer func() { done(writers) }()
+		}
+		first, writers, err = s.askBlockers(ctx, conn, signalled, spare)
+		return err
+	})
 	return first, err
 }
 
-// askBlockers runs the query of endBlockers. writers are the terminated sessions that had written.
-func (s *Session) askBlockers(ctx context.Context, conn *pgx.Conn, end, spare bool) (first *Blocker, writers []string, err error) {
+// askBlockers runs the query of endBlockers. Unless signalled is nil, it terminates the sessions that are not among these: one
+// that is keeps its locks until it has exited. writers are the terminated sessions that had written.
+func (s *Session) askBlockers(ctx context.Context, conn *pgx.Conn, signalled *pgsession.Signalled, spare bool) (first *Blocker, writers []string, err error) {
+	var exiting []string
+	if signalled != nil {
+		exiting = signalled.Names()
+	}
 	// Pid 0 stands for a prepared transaction, which cannot be terminated.
 	rows, err := conn.Query(ctx, `
-		SELECT b.pid, coalesce(a.usename, ''), coalesce(a.application_name, ''), coalesce(a.state, ''), coalesce(left(a.query, 200), ''), $2::bool AND CASE WHEN $3 AND a.wait_event IS NOT DISTINCT FROM 'SyncRep' THEN false ELSE pg_terminate_backend(b.pid) END,
-		       ARRAY(SELECT `+pgsession.Name+` FROM pg_stat_get_activity(b.pid) t WHERE t.backend_xid IS NOT NULL)
-		  FROM (SELECT DISTINCT pid FROM unnest(pg_blocking_pids($1::int4)) pid WHERE pid > 0) b LEFT JOIN pg_stat_activity a ON a.pid = b.pid`,
-		int32(s.replayPID.Load()), end, spare)
+		SELECT b.pid, coalesce(t.usename, ''), coalesce(t.application_name, ''), coalesce(t.state, ''), coalesce(left(t.query, 200), ''), coalesce(n.session, ''), t.backend_xid IS NOT NULL,
+		       CASE WHEN NOT $2::bool OR n.session IS NULL OR n.session = ANY ($4::text[]) OR $3 AND t.wait_event IS NOT DISTINCT FROM 'SyncRep' THEN false ELSE pg_terminate_backend(b.pid) END
+		  FROM (SELECT DISTINCT pid FROM unnest(pg_blocking_pids($1::int4)) pid WHERE pid > 0) b LEFT JOIN pg_stat_activity t ON t.pid = b.pid,
+		       LATERAL (SELECT `+pgsession.Name+` AS session) n`,
+		int32(s.replayPID.Load()), signalled != nil, spare, exiting)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer rows.Close()
 	for rows.Next() {
 		b := &Blocker{}
-		var query string
-		var ended bool
-		var written []string
-		if err := rows.Scan(&b.PID, &b.User, &b.Application, &b.State, &query, &ended, &written); err != nil {
+		var query, session string
+		var wrote, ended bool
+		if err := rows.Scan(&b.PID, &b.User, &b.Application, &b.State, &query, &session, &wrote, &ended); err != nil {
 			return first, writers, err
 		}
 		if first == nil {
 			first = b
 		}
-		if ended {
-			writers = append(writers, written...)
+		if !ended {
+			continue
 		}
-		if ended && !slices.Contains(s.exiting, b.PID) { // It keeps its locks until it has exited.
-			s.exiting = append(s.exiting, b.PID)
-			s.terminated.Add(1)
-			s.cfg.Logger.Warn("terminated a session that blocked replay", "pid", b.PID, "application", b.Application, "query", query)
+		if signalled.Add(session); wrote {
+			writers = append(writers, session)
 		}
+		s.terminated.Add(1)
+		s.cfg.Logger.Warn("terminated a session that blocked replay", "pid", b.PID, "application", b.Application, "query", query)
 	}
 	return first, writers, rows.Err()
 }

@@ -117,7 +117,6 @@ type Session struct {
 	applied    atomic.Uint64
 	progress   atomic.Uint64
 	terminated atomic.Uint64
-	exiting    []int32 // pids that the running watchBlockers has terminated
 	retries    atomic.Uint64
 	spent      spent
 	blocker    atomic.Pointer[Blocker]
