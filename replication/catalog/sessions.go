@@ -26,29 +26,29 @@ const serversOwn = `'walsender', 'autovacuum worker', 'parallel worker', 'slotsy
 const cron = `'pg_cron launcher'`
 
 // candidates begins a query for the sessions of database $1 that are not the sidecar's. A condition
-// follows. waits: for synchronous replication, with a commit that others must not see yet. parting: if the
-// session has its signal, it only waits to drop its temporary objects.
+// follows. waits: for synchronous replication, with a commit that others may have to be kept from seeing. parting: if
+// the session has noticed its signal, it only waits to drop its temporary objects.
 const candidates = `
 		SELECT a.pid, a.backend_start, a.backend_type, ` + dropsTemporary + ` OR ` + blockedInTemporary + ` AS parting,
-		       a.wait_event IS NOT DISTINCT FROM 'SyncRep' AND NOT ` + dropsTemporary + ` AS waits
+		       a.wait_event IS NOT DISTINCT FROM 'SyncRep' AND NOT (` + dropsTemporary + ` AND ` + isIdle + `) AS waits
 		  FROM pg_stat_activity a
 		 WHERE a.datname = $1 AND a.pid <> pg_backend_pid()
 		   AND a.backend_type NOT IN (` + serversOwn + `) AND (a.backend_type <> ` + cron + ` OR a.backend_xid IS NOT NULL)
 		   AND NOT (a.application_name LIKE '` + ApplicationName + `%' AND a.usename = session_user) AND `
 
+// isGone is a condition on t, one of the candidates: it runs nothing more, and holds no lock on what is replicated.
+const isGone = `CASE WHEN t.parting THEN ` + hasNoticedSignal + ` ELSE false END`
+
 // endSessions terminates the sessions of a database that match the condition which,
 // repeatedly until none is left. If one of them waits for synchronous replication, all
-// other sessions of the database are terminated first. A session that has its signal and
-// only drops its temporary objects counts as gone: it runs nothing more, and holds no lock
-// on what is replicated.
+// other sessions of the database are terminated first. It does not wait for a session that isGone.
 //
 // Background workers of some extensions ignore signals while they wait for synchronous
 // replication. If sessions are left after stuckAfter, each function in stuck is called.
 func endSessions(ctx context.Context, conn *pgx.Conn, database, which string, stuck ...func() error) (int, error) {
 	query := `WITH chosen AS (` + candidates + which + `),
-		everybody AS (` + candidates + `EXISTS (SELECT FROM chosen c WHERE c.waits)),
-		to_end AS (SELECT * FROM (SELECT * FROM chosen UNION SELECT * FROM everybody) t
-			WHERE NOT t.parting OR (` + pgsession.Name + ` = ANY ($2::text[])) IS NOT TRUE)` + signalEach + `
+		everybody AS (` + candidates + `EXISTS (SELECT FROM chosen t WHERE t.waits AND NOT (t.parting AND ` + isSignalled + `))),
+		to_end AS (SELECT * FROM (SELECT * FROM chosen UNION SELECT * FROM everybody) t WHERE NOT ` + isGone + `)` + signalEach + `
 		  FROM to_end t, ` + nameOfEach + ` WHERE NOT t.waits OR NOT EXISTS (SELECT FROM to_end o WHERE NOT o.waits)`
 	ended := map[string]bool{}
 	for begun := time.Now(); ; {
@@ -84,22 +84,27 @@ var ErrReleased = errors.New("a background worker that waited in COMMIT had to b
 // new connections. A client must never be released, however late its session notices that it
 // was terminated: its COMMIT could return, and the other regions lack it.
 func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error {
-	const left = "SELECT coalesce(bool_and(waits AND backend_type <> 'client backend'), false) FROM (" + candidates + everyClient + ") c WHERE NOT parting"
+	const left = "SELECT coalesce(bool_and(waits AND backend_type <> 'client backend'), false) FROM (" + candidates + everyClient + ") t WHERE NOT " + isGone
 	var names string
 	var waiting, starting bool
 	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+entering+")", database).Scan(&starting); err != nil || starting {
 		return err
 	}
-	const noClientWaits = "NOT EXISTS (SELECT FROM pg_stat_activity a WHERE wait_event = 'SyncRep' AND backend_type = 'client backend' AND datid IN (" + globals.FurtherOIDs + ")" +
-		" AND NOT " + dropsTemporary + ")"
-	err := conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names'), ("+left+") AND "+noClientWaits, database).Scan(&names, &waiting)
+	const noClientWaits = "NOT EXISTS (SELECT FROM pg_stat_activity a, LATERAL (SELECT a.pid, a.backend_start) t" +
+		" WHERE wait_event = 'SyncRep' AND backend_type = 'client backend' AND datid IN (" + globals.FurtherOIDs + ")" +
+		" AND CASE WHEN " + dropsTemporary + " THEN NOT (" + isIdle + " OR " + hasNoticedSignal + ") ELSE true END)"
+	var terminated []string
+	err := pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) error {
+		terminated = signalled.Names()
+		return conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names'), ("+left+") AND "+noClientWaits, database, terminated).Scan(&names, &waiting)
+	})
 	if err != nil || !waiting {
 		return err
 	}
 	err = releaseCommits(ctx, conn)
 	for waiting && err == nil {
 		if err = tick.Sleep(ctx, 5*time.Millisecond); err == nil {
-			err = conn.QueryRow(ctx, left, database).Scan(&waiting)
+			err = conn.QueryRow(ctx, left, database, terminated).Scan(&waiting)
 		}
 	}
 	again, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)

@@ -1,6 +1,9 @@
 package catalog_test
 
 import (
+	"context"
+	"fmt"
+	"syscall"
 	"testing"
 	"time"
 
@@ -69,6 +72,68 @@ func TestTemporaryDrops(t *testing.T) {
 	}
 	if now := query[string](t, own, positions); now != confirmed || now == "" {
 		t.Errorf("the replication slot was at %q, and is at %q", confirmed, now)
+	}
+}
+
+// A client's commit can have the locks of a session's last one. It is not acknowledged, and its session does not count
+// as gone, however late its process acts on a signal.
+func TestCommitWithTheLocksOfALastOne(t *testing.T) {
+	t.Parallel()
+	server := postgrestest.Start(t, map[string]string{"synchronous_standby_names": "quorate", "synchronous_commit": "local"})
+	own, _ := leader(t, server, "app")
+	cfg := own.Config().Config.Copy()
+	cfg.RuntimeParams["replication"], cfg.RuntimeParams["application_name"] = "database", "quorate"
+	standby, err := pgconn.ConnectConfig(ctx(t), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer standby.Close(t.Context())
+	const waiting = "SELECT count(*)::int FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+	release := func() {
+		if _, err := catalog.ReleaseTemporaryDrops(ctx(t), standby); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, terminatedBefore := range []bool{false, true} {
+		writer, outcome := postgrestest.Connect(t, server, "app"), make(chan error, 1)
+		postgrestest.Exec(t, writer, "SET synchronous_commit = local", "CREATE TEMP TABLE scratch ()", "SET synchronous_commit = on")
+		go func() {
+			_, err := writer.Exec(t.Context(), "DISCARD TEMP; REVOKE TEMP ON DATABASE postgres FROM PUBLIC")
+			outcome <- err
+		}()
+		eventually.True(t, time.Minute, "the commit waits", func() bool { return query[int](t, own, waiting) == 1 })
+		if mistaken, err := catalog.TemporaryDropsWait(ctx(t), own); !mistaken || err != nil {
+			t.Fatalf("the commit does not have the locks of a last one: %v", err)
+		}
+		process := int(writer.PgConn().PID())
+		if err := syscall.Kill(process, syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		defer syscall.Kill(process, syscall.SIGCONT)
+		eventually.True(t, time.Minute, "the process stops", func() bool {
+			return query[bool](t, own, fmt.Sprintf("SELECT pg_read_file('/proc/%d/stat') ~ '[)] T '", process))
+		})
+		if terminatedBefore {
+			ending := sidecar(t, server)
+			brief, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			_, err := catalog.TerminateClients(brief, ending, "app")
+			if cancel(); err == nil {
+				t.Error("a session counts as gone before it has noticed its signal")
+			}
+		}
+		for range 3 {
+			release()
+		}
+		if err := syscall.Kill(process, syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+		eventually.True(t, time.Minute, "the session ends", func() bool {
+			release()
+			return !query[bool](t, own, fmt.Sprintf("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = %d)", process))
+		})
+		if <-outcome == nil {
+			t.Errorf("terminated before %t: the commit was acknowledged", terminatedBefore)
+		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/shard"
 )
@@ -61,20 +62,24 @@ func (r Routes) Unconfirmed(xids []uint64) bool {
 }
 
 // notUndone returns an error if commits of a process may have been undone, in a term that was over before
-// the gateway asked. A repair ends every session first, so it is enough that the process still runs. One that
-// drops its temporary objects exits at the first confirmation after the repair, which precedes this one.
+// the gateway asked. A repair terminates every session first, but does not wait for one that drops its temporary
+// objects. So the process must still run, and must not have been terminated. The caller knows that its session was
+// opened by this sidecar, and not by one that ran before.
 func notUndone(ctx context.Context, conn *pgx.Conn, process uint32) error {
 	if process == 0 {
-		return nil // an older gateway does not name it
+		return nil // a gateway of 33c92d7 does not name it
 	}
-	var runs bool
-	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_get_activity($1))", int32(process)).Scan(&runs); err != nil {
-		return fmt.Errorf("check that the session still runs: %w", err)
-	}
-	if !runs {
-		return errors.New("the session ended before its commit was confirmed")
-	}
-	return nil
+	return pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) error {
+		var session string
+		err := conn.QueryRow(ctx, "SELECT coalesce((SELECT "+pgsession.Name+" FROM pg_stat_get_activity($1) t), '')", int32(process)).Scan(&session)
+		if err != nil {
+			return fmt.Errorf("check that the session still runs: %w", err)
+		}
+		if session == "" || signalled.Has(session) {
+			return errors.New("the session ended before its commit was confirmed")
+		}
+		return nil
+	})
 }
 
 // confirmedTo reports whether the server was told that everything up to a position is confirmed.

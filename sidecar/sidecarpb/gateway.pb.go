@@ -998,6 +998,7 @@ type AwaitCommitsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Applied       bool                   `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"` // as with synchronous_commit = remote_apply
 	Process       uint32                 `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"` // of the server, whose commits are meant, as in Opened; 0: an older gateway does not say
+	Secret        []byte                 `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`    // as in Opened, so that a later process with that number is not mistaken for it; empty: the same
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1044,6 +1045,13 @@ func (x *AwaitCommitsRequest) GetProcess() uint32 {
 		return x.Process
 	}
 	return 0
+}
+
+func (x *AwaitCommitsRequest) GetSecret() []byte {
+	if x != nil {
+		return x.Secret
+	}
+	return nil
 }
 
 type AwaitCommitsReply struct {
@@ -1259,10 +1267,11 @@ const file_gateway_proto_rawDesc = "" +
 	"\x05found\x18\x01 \x01(\bR\x05found\"*\n" +
 	"\x12AwaitWritesRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\tR\x05shard\"\x12\n" +
-	"\x10AwaitWritesReply\"I\n" +
+	"\x10AwaitWritesReply\"a\n" +
 	"\x13AwaitCommitsRequest\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\bR\aapplied\x12\x18\n" +
-	"\aprocess\x18\x02 \x01(\rR\aprocess\"\x13\n" +
+	"\aprocess\x18\x02 \x01(\rR\aprocess\x12\x16\n" +
+	"\x06secret\x18\x03 \x01(\fR\x06secret\"\x13\n" +
 	"\x11AwaitCommitsReply\"E\n" +
 	"\x11UnansweredRequest\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\rR\aprocess\x12\x16\n" +

@@ -18,7 +18,8 @@ import (
 // service answers the gateways of other regions.
 type service struct {
 	sidecarpb.UnimplementedGatewayServer
-	local *Server
+	local  *Server
+	relays relayKeys
 }
 
 // Register offers this region's server to the other regions' gateways.
@@ -62,6 +63,7 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	}
 	s.local.carried.Inc()
 	defer s.local.carried.Dec()
+	defer s.relays.add(b.Key)()
 	c := &relay{stream: stream, conn: b.Conn, commits: b.commits, fresh: s.local.fresh, done: map[routing.Step]func(){}}
 	if b.tag != 0 {
 		c.superseded = s.local.leaders.Supersession(b.Place)
@@ -118,6 +120,10 @@ func (s *service) AwaitCommits(ctx context.Context, r *sidecarpb.AwaitCommitsReq
 	shards := s.local.leaders.Joined()
 	if shards == nil {
 		return nil, status.Error(codes.Unavailable, "the sidecar has not joined the cluster yet")
+	}
+	// What the sidecar before this one did to its sessions and their commits is not known.
+	if r.Process != 0 && !s.relays.has(r.Process, string(r.Secret)) {
+		return nil, status.Error(codes.Unavailable, "the session ended before its commit was confirmed")
 	}
 	if err := shards.Confirmed(ctx, r.Process, r.Applied); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())

@@ -23,7 +23,7 @@ func (r *Router) Confirm(ctx context.Context, b *Backend, applied bool) error {
 	}
 	conn, err := r.Dial(b.Region)
 	if err == nil {
-		_, err = sidecarpb.NewGatewayClient(conn).AwaitCommits(ctx, &sidecarpb.AwaitCommitsRequest{Applied: applied, Process: b.Key.Process})
+		_, err = sidecarpb.NewGatewayClient(conn).AwaitCommits(ctx, &sidecarpb.AwaitCommitsRequest{Applied: applied, Process: b.Key.Process, Secret: []byte(b.Key.Secret)})
 	}
 	return err
 }
