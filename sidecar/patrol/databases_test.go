@@ -19,6 +19,7 @@ const definitions = ""
 
 // fake has the databases of three regions, in which a write takes effect at once. Each reading takes readingCost.
 type fake struct {
+	builds   []string
 	mu       sync.Mutex
 	self     string
 	leader   string // of the log that decides
@@ -186,7 +187,7 @@ func (f *fake) Spent() (spent time.Duration) {
 }
 
 func (f *fake) attendance() attendance {
-	a := attendance{roles: map[string]string{}, absent: map[string]error{}}
+	a := attendance{roles: map[string]string{}, absent: map[string]error{}, builds: f.builds}
 	for _, region := range regions {
 		if f.down[region] {
 			a.absent[region] = errors.New("it does not answer")

@@ -10,6 +10,7 @@
 //     log does, and only if later readings agree.
 //   - A pass counts as equal only if it has compared everything in every region. Rows that are written between
 //     two readings are the exception: they are left to the next pass.
+//   - A pass begins whenever the regions run other builds than at the beginning of the last one.
 //   - The work takes 2 % of a processor in the long run, in the region where it takes most.
 //   - Nothing is repaired.
 //

@@ -29,7 +29,7 @@ import (
 
 const (
 	// turnsApart is the time between two turns, and startDelay the time before the first, in which a sidecar that
-	// has started catches up. A shorter verify.every replaces both.
+	// has started catches up, unless it was upgraded. A shorter verify.every replaces both.
 	turnsApart = 15 * time.Second
 	startDelay = 3 * time.Minute
 	// exchangeWithin is how long a region may take to store the State.
@@ -67,6 +67,7 @@ type Config struct {
 type Patrol struct {
 	cfg   Config
 	store *store
+	build string // of this sidecar
 }
 
 // New reads the region's copy of the State, and registers the metrics.
@@ -85,7 +86,8 @@ func New(cfg Config) *Patrol {
 	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_regions_equal_timestamp_seconds", Help: "When the last pass began that found all regions equal; 0: none has."}, func() float64 {
 		return float64(max(saved.current().EqualAt.Unix(), 0))
 	})
-	return &Patrol{cfg: cfg, store: saved}
+	build := admin.Build()
+	return &Patrol{cfg: cfg, store: saved, build: build.Version + " " + build.Commit}
 }
 
 // AddToStatus is for shard.Set.AddToStatus.
@@ -104,6 +106,9 @@ func (p *Patrol) ReportHealth(name string, _ time.Time, r *health.Report) {
 func (p *Patrol) Run(ctx context.Context) error {
 	every := p.cfg.Region.Verify.Every
 	wait, apart := startDelay, turnsApart
+	if known := p.store.current(); known.Serial > 0 && !slices.Contains(known.Builds, p.build) {
+		wait = apart
+	}
 	if every > 0 {
 		wait, apart = min(wait, every), min(apart, every)
 	}
@@ -175,44 +180,45 @@ func (p *Patrol) exchange(ctx context.Context) attendance {
 			others[region.Name] = region
 		}
 	}
-	answers := fanout.Ask(ctx, slices.Collect(maps.Keys(others)), exchangeWithin, func(ctx context.Context, region string) (string, error) {
+	answers := fanout.Ask(ctx, slices.Collect(maps.Keys(others)), exchangeWithin, func(ctx context.Context, region string) (*verifypb.ExchangeReply, error) {
 		return p.exchangeWith(ctx, others[region], request)
 	})
-	a := attendance{roles: map[string]string{}, absent: map[string]error{}}
+	a := attendance{roles: map[string]string{}, absent: map[string]error{}, builds: []string{p.build}}
 	for _, answer := range answers.All {
 		switch {
 		case !others[answer.Region].HasDatabase():
 		case answer.Err != nil:
 			a.absent[answer.Region] = answer.Err
 		default:
-			a.roles[answer.Region] = answer.Value
+			a.roles[answer.Region], a.builds = answer.Value.Roles, append(a.builds, answer.Value.Build)
 		}
 	}
+	a.builds = slices.Compact(slices.Sorted(slices.Values(a.builds)))
 	return a
 }
 
 // exchangeWith returns an error also for a region whose database could not answer now, so that it does not keep the
 // others from being compared.
-func (p *Patrol) exchangeWith(ctx context.Context, region config.Region, request *verifypb.ExchangeRequest) (roles string, err error) {
+func (p *Patrol) exchangeWith(ctx context.Context, region config.Region, request *verifypb.ExchangeRequest) (*verifypb.ExchangeReply, error) {
 	peers := p.cfg.Shards.Main().Peers()
 	conn, err := peers.Conn(region.Name)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	reply, err := verifypb.NewPatrolClient(conn).Exchange(ctx, request)
 	if err != nil {
-		return "", plainly(err)
+		return nil, plainly(err)
 	}
 	p.keep(reply.State)
 	switch r := peers.Ask(ctx, region.Name, p.cfg.ClusterID); {
 	case !r.Reachable:
-		return "", errors.New("it does not answer")
+		return nil, errors.New("it does not answer")
 	case r.State != admin.StateFollowing:
-		return "", errors.New("its database is " + r.State)
+		return nil, errors.New("its database is " + r.State)
 	case r.Lag > freshWithin:
-		return "", errors.New("its replay is behind, or stopped")
+		return nil, errors.New("its replay is behind, or stopped")
 	}
-	return reply.Roles, nil
+	return reply, nil
 }
 
 func (p *Patrol) logChanges(was, is *State) {

@@ -69,5 +69,5 @@ func (s service) Exchange(_ context.Context, r *verifypb.ExchangeRequest) (*veri
 		return nil, errOtherCluster
 	}
 	p.keep(r.State)
-	return &verifypb.ExchangeReply{State: p.store.current().encode(), Roles: p.cfg.Database.RolesNotApplied()}, nil
+	return &verifypb.ExchangeReply{State: p.store.current().encode(), Roles: p.cfg.Database.RolesNotApplied(), Build: p.build}, nil
 }

@@ -30,6 +30,7 @@ type State struct {
 	Off      bool      `json:"off,omitempty"`
 	EqualAt  time.Time `json:"equal_at,omitzero"` // when the last pass began that found everything equal
 	Began    time.Time `json:"began,omitzero"`    // when the last pass did; zero: the next one is due
+	Builds   []string  `json:"builds,omitempty"`  // that the regions ran then
 	Pass     *Pass     `json:"pass,omitempty"`    // nil: none is under way
 	Gaps     []string  `json:"gaps,omitempty"`    // of the last pass that has ended
 	Findings []Finding `json:"findings,omitempty"`

@@ -26,6 +26,7 @@ const (
 type attendance struct {
 	roles  map[string]string // of each region that has answered: the role that it cannot apply, or nothing
 	absent map[string]error
+	builds []string // that these regions and this one run; sorted, each once
 }
 
 func (a attendance) present() []string { return slices.Sorted(maps.Keys(a.roles)) }
@@ -77,8 +78,9 @@ func (w *walker) turn(ctx context.Context, a attendance) {
 		return
 	}
 	// A time in the future is that of another region's wrong clock.
-	if since := time.Since(w.state.Began); w.state.Pass == nil && (since >= w.every || since < 0) {
-		w.state.Began = time.Now().UTC()
+	// An upgrade begins the pass anew, because the release before may have left a difference in what is compared already.
+	if since := time.Since(w.state.Began); w.state.Pass == nil && (since >= w.every || since < 0) || !slices.Equal(a.builds, w.state.Builds) {
+		w.state.Began, w.state.Builds = time.Now().UTC(), a.builds
 		w.state.Pass, w.tables, w.judged = &Pass{Began: w.state.Began}, nil, ""
 	}
 	if (w.all.SchemaChanges() != w.schemaSeen || !time.Now().Before(w.schemaDue)) && w.budgets.schema.allows(time.Now()) {

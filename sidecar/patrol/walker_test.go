@@ -100,6 +100,37 @@ func TestFurtherDatabases(t *testing.T) {
 	})
 }
 
+func TestUpgrade(t *testing.T) {
+	play(t, "each step of an upgrade is followed by a pass, and a restart by none", func(s *scene) {
+		s.create("t", 10, true)
+		s.run(5 * time.Minute)
+		s.builds = []string{"", "new"}
+		s.lead("r2", s.w.state)
+		s.run(5 * time.Minute)
+		s.want("ok", true)
+		s.rows["r3"]["t"][key(1)] = "lost"
+		s.lead("r1", s.w.state)
+		s.run(time.Hour)
+		s.want("ok", true)
+		s.builds = []string{"new"}
+		s.run(time.Minute)
+		if !s.w.state.comparison().Differ {
+			s.t.Errorf("a minute after the upgrade, the comparison says %q", s.w.state.comparison())
+		}
+	})
+	play(t, "a pass that is under way begins anew", func(s *scene) {
+		s.create("t", 10, true)
+		s.rows["r3"]["t"][key(1)] = "lost"
+		began := time.Now()
+		s.lead("r1", State{Began: began, Pass: &Pass{Began: began, Schema: true, Table: &s.tables[0], Done: 1}})
+		s.builds = []string{"new"}
+		s.run(time.Minute)
+		if !s.w.state.comparison().Differ {
+			s.t.Errorf("a minute after the upgrade, the comparison says %q", s.w.state.comparison())
+		}
+	})
+}
+
 func TestRows(t *testing.T) {
 	play(t, "rows that are written all the time cause no lock", func(s *scene) {
 		s.create("t", 1500, true)

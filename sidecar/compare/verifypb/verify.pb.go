@@ -507,6 +507,7 @@ type ExchangeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	State         []byte                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	Roles         string                 `protobuf:"bytes,2,opt,name=roles,proto3" json:"roles,omitempty"` // how the region's roles differ from those in the log; empty: they do not
+	Build         string                 `protobuf:"bytes,3,opt,name=build,proto3" json:"build,omitempty"` // the version and commit of the region's sidecar; empty: 80454dea or earlier
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -551,6 +552,13 @@ func (x *ExchangeReply) GetState() []byte {
 func (x *ExchangeReply) GetRoles() string {
 	if x != nil {
 		return x.Roles
+	}
+	return ""
+}
+
+func (x *ExchangeReply) GetBuild() string {
+	if x != nil {
+		return x.Build
 	}
 	return ""
 }
@@ -766,10 +774,11 @@ const file_verify_proto_rawDesc = "" +
 	"\x0fExchangeRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
-	"\x05state\x18\x02 \x01(\fR\x05state\";\n" +
+	"\x05state\x18\x02 \x01(\fR\x05state\"Q\n" +
 	"\rExchangeReply\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\fR\x05state\x12\x14\n" +
-	"\x05roles\x18\x02 \x01(\tR\x05roles\"9\n" +
+	"\x05roles\x18\x02 \x01(\tR\x05roles\x12\x14\n" +
+	"\x05build\x18\x03 \x01(\tR\x05build\"9\n" +
 	"\x0fOutcomesRequest\x12\x10\n" +
 	"\x03run\x18\x01 \x01(\tR\x03run\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\rR\x05after\"V\n" +
