@@ -22,7 +22,8 @@ const (
 	releasedWithRecord = "a1cdcca4611ea27d2675670cd26b317f459f43b9" // log level 7; it has large objects and backups too
 	releasedWithTags   = "1e8eb32c0c97145da2d3e4eb457ab256a7cd7903" // log level 10
 	releasedWithStalls = "d8c398283adc6fd1ab18a45dd4c7d15eb38aa947" // log level 11; its leader steps down at a stall
-	releasedNewest     = "80454dea1e05024ab2877f5461a518e650cc9003"
+	releasedWithPieces = "80454dea1e05024ab2877f5461a518e650cc9003" // log level 12; it can lose values of a large transaction
+	releasedNewest     = releasedWithPieces
 )
 
 // The formats of releasedNewest. This tree has the same or newer ones.
