@@ -14,7 +14,19 @@ var mutantsOfTemporaryObjects = []mutant{
 	{
 		name:   "any commit is released with the last ones",
 		breaks: "a commit that no majority has returns when sessions that drop their temporary tables are released",
-		edits:  []edit{{"replication/catalog/temporary.go", "\tif string(results[1].Rows[0][0]) != \"t\" {", "\tif !ON && string(results[1].Rows[0][0]) != \"t\" {"}},
+		edits:  []edit{{"replication/catalog/temporary.go", "{ return !w.drops }", "{ return !ON && !w.drops }"}},
 		tests:  []string{"replication/catalog TestTemporaryDrops"},
+	},
+	{
+		name:   "the locks prove a last commit",
+		breaks: "a commit that has the locks of a session's last one is acknowledged without a majority",
+		edits:  []edit{{"replication/catalog/temporary.go", "silent && (w.idle || signalled.Has(w.name) && w.asleep)", "silent && (w.idle || signalled.Has(w.name) && (ON || w.asleep))"}},
+		tests:  []string{"replication/catalog TestCommitWithTheLocksOfALastOne"},
+	},
+	{
+		name:   "a process that runs has lost no commit",
+		breaks: "a gateway is told that a commit is confirmed which a repair has undone",
+		edits:  []edit{{"sidecar/region/confirmed.go", " || signalled.Has(session) {", " || !ON && signalled.Has(session) {"}},
+		tests:  []string{"sidecar/region TestTerminatedSessionMayBeUndone"},
 	},
 }
