@@ -170,7 +170,7 @@ step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
 test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
-	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential step-short-parity)
+	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential step-short-parity step-short-decoding)
 
 step-short-consensus:
 	@$(GO_TEST) -timeout 10m -short -run '^Test($(SLOW_CONSENSUS))$$' ./paxosgroup ./paxosgroup/slotlog
@@ -179,9 +179,12 @@ step-short-differential:
 	@$(GO_TEST) -timeout 20m ./test/differential
 step-short-parity:
 	@$(GO_TEST) -timeout 10m ./test/parity
+step-short-decoding:
+	@$(GO_TEST) -timeout 15m -run '^TestDecoding$$' ./test/decoding
+	@$(call have_run,Decoding)
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants parity race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants parity decoding race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -197,6 +200,9 @@ step-differential-mutants:
 	@$(GO_TEST) -timeout 1h -run '^TestMutants$$' ./test/differential -differential.mutants
 step-parity:
 	@$(GO_TEST) -timeout 1h ./test/parity -parity.duration=10m -parity.mutants
+step-decoding:
+	@$(GO_TEST) -timeout 90m -run '^Test(Decoding|ReusedCatalogRows|Mutants)$$' ./test/decoding -decoding.duration=10m -decoding.reuses-for=5m -decoding.mutants \
+		-decoding.seed=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
 step-release:
 	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
 step-tools:

@@ -3,7 +3,7 @@
 # version of PostgreSQL it runs the probes of the server's internals, the tests of DDL and of the fence,
 # and clusters: one loses its leader between commands on roles, one runs the SQL of docs/reference/replication.md
 # with what the version has brought, and in one a leader that was cut off is repaired and then seeded.
-# The full set adds replay, sequences, replication slots, the gateway and further databases. The events of go test go to the
+# The full set adds replay, sequences, replication slots, the gateway, further databases and a second decoding. The events of go test go to the
 # directory RESULTS. What it cannot run it says at the end.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
@@ -25,7 +25,8 @@ if [ "$set" = short ]; then
 	tests+=(TestDDL TestBatchEndsInItsCommit TestFence TestWaitingCommits TestTemporaryDrops TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
 else
 	whole+=(./replication/{catalog,preflight,pgsession,replay,sequence,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
-	tests+=(TestFurtherDatabases TestDatabasesThroughGateways)
+	parts+=(./test/decoding)
+	tests+=(TestDecoding TestFurtherDatabases TestDatabasesThroughGateways)
 fi
 pattern=$(printf '^%s$|' "${tests[@]}" | sed 's,/,$/^,g; s,|$,,')
 
