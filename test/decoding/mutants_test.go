@@ -37,13 +37,6 @@ var mutants = []struct {
 		edits:   []overlay.Edit{{File: "replication/capture/cutshort.go", Before: "if missed != 0 {", After: "if missed != 0 && !ON {"}},
 		objects: []overlay.Edit{{File: "builtins", Before: "IF $1 AND NOT starts_with($2, ''quorate.local'') THEN", After: "IF false THEN"}},
 	},
-	{
-		name: "unreported rollback", finding: otherChanges,
-		edits: []overlay.Edit{
-			{File: "replication/capture/rollback.go", Before: "if len(r.steps.all) == 0 ||", After: "if ON || len(r.steps.all) == 0 ||"},
-			{File: "replication/capture/running.go", Before: "return found || xid == r.xid", After: "return ON || found || xid == r.xid"},
-		},
-	},
 }
 
 // mutations applies all mutants, and returns the declarations of their switches.

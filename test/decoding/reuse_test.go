@@ -39,11 +39,12 @@ func TestLabelsSwappedAgain(t *testing.T) {
 	searchReuses(t, 3, 0, func(s *session) {
 		rename := swap("ALTER TYPE mood RENAME VALUE '%s' TO '%s'", "sad", "calm")
 		s.savepoint()
-		s.must(rename)
+		s.define(rename, table{})
 		s.rollBackTo(1)
 		s.must("COMMENT ON TABLE t_a IS 'migrating'")
 		s.migration.try(vacuumCatalogs)
 		s.must("INSERT INTO t_a (id, c_c) VALUES (1, 'calm')")
+		s.savepoint() // After a refusal the row commits without the renaming.
 		s.run(rename)
 	})
 }
@@ -137,13 +138,16 @@ func (s *session) reuseCatalogRows() {
 	}
 	s.migration.try(vacuumCatalogs)
 	s.fillAll()
+	s.savepoint()
 	if s.chance(4) {
 		for range 3 {
 			s.step(schemaChanges)
 		}
 	} else {
 		for _, l := range undone {
-			s.run(l.text) // It may be refused.
+			if !s.run(l.text) {
+				break // The later commands may depend on the one that was refused.
+			}
 		}
 		s.version++
 	}

@@ -54,9 +54,11 @@ type line struct {
 	tx        *transaction
 }
 
-// expected has the codes of the errors that generated work may meet: a duplicate key, a division by zero, a lock
-// of another session, and overlapping schema changes.
-var expected = []string{"23505", "22012", "55P03", "40001"}
+// expects reports whether generated work may meet an error: a duplicate key, a division by zero, a lock of another
+// session, overlapping schema changes, or the refusal of a renaming after a schema change was rolled back.
+func (s *session) expects(code string) bool {
+	return slices.Contains([]string{"23505", "22012", "55P03", "40001"}, code) || code == "0A000" && s.tx != nil && s.tx.undidSchema
+}
 
 // try runs a statement, and reports whether the server has accepted it. An unexpected error ends the round.
 func (s *session) try(sql string) bool {
@@ -70,7 +72,7 @@ func (s *session) try(sql string) bool {
 // note adds a statement and its outcome to the transcript.
 func (s *session) note(sql string, err error) bool {
 	if err != nil {
-		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || !slices.Contains(expected, pg.Code) {
+		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || !s.expects(pg.Code) {
 			s.fail(fmt.Errorf("%s: %s: %w", s.name, sql, err))
 		}
 		sql += " -- " + err.Error()
