@@ -6,6 +6,7 @@
 //	(the client's own span, if its transaction carried a traceparent)
 //	└─ commit         leader: the client's wait, from the commit record to the confirmation
 //	   ├─ pieces      leader: a large transaction's way to the log while it ran
+//	   ├─ brake       leader: how long its writer was slowed meanwhile
 //	   ├─ server      leader: PostgreSQL's flush and decoding
 //	   ├─ capture     leader: receipt and encoding of the transaction
 //	   ├─ propose     leader: from the proposal to the accepts' sending

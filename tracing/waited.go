@@ -41,6 +41,9 @@ func (t *Tracer) Waited(c Commit, w Wait) {
 		s.child(root, "pieces", Interval{p.First, p.Last},
 			trace.WithAttributes(attribute.Int("pieces.count", p.Count), attribute.Int64("pieces.bytes", int64(p.Bytes))))
 	}
+	if b := w.Pieces.Brake; b.Took > 0 { // one span for all periods, so that a trace does not grow with its transaction
+		s.child(root, "brake", Interval{b.First, b.First.Add(b.Took)}, trace.WithAttributes(attribute.String("brake.pace_of", b.PaceOf)))
+	}
 	shown := max(partSpanMin, whole.End.Sub(whole.Start)/partSpanShare)
 	for rest := w.Parts; len(rest) > 0; {
 		n := slices.IndexFunc(rest, func(p wait.Part) bool { return p.Stage != rest[0].Stage })

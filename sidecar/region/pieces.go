@@ -74,6 +74,7 @@ func (c *connection) streamingConfig() streaming.Config {
 			return c.region.piecesAllowed()
 		},
 		Backlog: func(now time.Time) streaming.Backlog { return streaming.Backlog(meter.Measure(c.shards, now)) },
+		Braked:  c.region.noteBraked,
 		Upkeep: func(ctx context.Context) {
 			ctx, cancel := context.WithTimeout(ctx, orphansWithin)
 			defer cancel()

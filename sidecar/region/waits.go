@@ -126,3 +126,10 @@ func (r *Region) DatabaseName(db entry.Database) string {
 
 // NoteFailover implements routing.Shards.
 func (r Routes) NoteFailover(f wait.Failover) { r.region.shards.NoteFailover(f) }
+
+// noteBraked is streaming.Config.Braked.
+func (r *Region) noteBraked(xids []uint64, from, to time.Time, paceOf string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.shards.Waits().Braked(xids, from, to, paceOf)
+}

@@ -43,6 +43,7 @@ type brake struct {
 	ordered  bool // the database has an order of this brake
 	on       bool
 	since    time.Time // when it was first applied
+	steered  time.Time // when steer was last called
 	reported time.Time // when HEALTH was last told
 	failed   bool
 	decoded  entry.LSN
@@ -55,7 +56,12 @@ func (b *brake) steer(ctx context.Context, large []uint64) bool {
 	if !cfg.Brake {
 		return false
 	}
-	backlog := cfg.Backlog(time.Now())
+	now := time.Now()
+	backlog := cfg.Backlog(now)
+	if b.on {
+		cfg.Braked(large, b.steered, now, backlog.cause())
+	}
+	b.steered = now
 	if !backlog.Leads || len(large) == 0 {
 		b.release(ctx)
 		return false

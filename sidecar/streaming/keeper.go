@@ -40,8 +40,10 @@ type Config struct {
 	Backlog         func(now time.Time) Backlog
 	Upkeep          func(ctx context.Context) // is called every few seconds
 	DecodesAgain    func(capture.Reason)      // is called when a stream with running transactions is given up
-	Health          *health.Board
-	Log             *slog.Logger
+	// Braked is told of each interval in which transactions were slowed, and for what.
+	Braked func(xids []uint64, from, to time.Time, paceOf string)
+	Health *health.Board
+	Log    *slog.Logger
 }
 
 // Keeper serves the streams of one connection to the server, one after the other.

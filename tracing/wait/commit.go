@@ -33,6 +33,14 @@ type Pieces struct {
 	Count       int
 	Bytes       uint64
 	First, Last time.Time // when they were proposed
+	Brake       Brake
+}
+
+// Brake says for how long the sidecar had a running transaction's writer slowed.
+type Brake struct {
+	First  time.Time     // when that began
+	Took   time.Duration // in all
+	PaceOf string        // what it was last slowed for
 }
 
 // Wait returns how long the client waited.

@@ -121,11 +121,15 @@ func TestPiecesOutlastOtherLargeTransactions(t *testing.T) {
 	var r Recorder
 	for i := range 1000 {
 		r.Piece(piece(7, uint32(i+1)), at(i))
+		r.Braked([]uint64{uint64(7 + i%2)}, at(i), at(i+1), "replay")
 		r.Captured(enlarged(commitAt(uint64(10+i), i, i, i, i, i)))
 	}
 	c := commitAt(7, 1000, 1000, 1000, 1000, 1000)
 	if r.Captured(c); c.Pieces.Count != 1000 || c.Pieces.Bytes != 1_000_000 || !c.Pieces.First.Equal(at(0)) || !c.Pieces.Last.Equal(at(999)) {
 		t.Errorf("its pieces are %+v", c.Pieces)
+	}
+	if want := (Brake{at(0), 500 * time.Millisecond, "replay"}); c.Pieces.Brake != want {
+		t.Errorf("its time under the brake is %+v, want %+v", c.Pieces.Brake, want)
 	}
 }
 

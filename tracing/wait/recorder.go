@@ -74,6 +74,18 @@ func (r *Recorder) Piece(p *entry.Payload, now time.Time) {
 	r.large = appendBounded(r.large, running, largeMax)
 }
 
+// Braked notes that the brake was applied to some running transactions between two times.
+func (r *Recorder) Braked(xids []uint64, from, to time.Time, paceOf string) {
+	for _, c := range r.large {
+		if brake := &c.Pieces.Brake; c.Header.EndLSN == 0 && slices.Contains(xids, c.Header.Xid) {
+			if brake.First.IsZero() {
+				brake.First = from
+			}
+			brake.Took, brake.PaceOf = brake.Took+to.Sub(from), paceOf
+		}
+	}
+}
+
 // takeRunning removes a running transaction from the large ones; nil: it is not among them.
 func (r *Recorder) takeRunning(xid uint64) *Commit {
 	i := slices.IndexFunc(r.large, func(c *Commit) bool { return c.Header.Xid == xid && c.Header.EndLSN == 0 })
@@ -90,6 +102,8 @@ func (r *Recorder) takeRunning(xid uint64) *Commit {
 func (r *Recorder) Captured(c *Commit) {
 	if running := r.takeRunning(c.Header.Xid); running != nil {
 		c.Pieces = running.Pieces
+		brake := &c.Pieces.Brake // It stays applied until the decoder has reached the commit.
+		brake.Took = max(min(brake.Took, c.Committed.Sub(brake.First)), 0)
 	}
 	if c.large() {
 		r.large = appendBounded(r.large, c, largeMax)
