@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,7 +40,7 @@ func TestTraceInJaeger(t *testing.T) {
 		byName[s.OperationName] = append(byName[s.OperationName], s)
 		byID[s.SpanID] = s
 	}
-	for name, want := range map[string]int{"commit": 1, "capture": 1, "propose": 1, "chosen": 1, "release": 1, "accept": 3, "flush": 3, "apply": 2} {
+	for name, want := range map[string]int{"commit": 1, "server": 1, "capture": 1, "propose": 1, "chosen": 1, "release": 1, "accept": 3, "flush": 3, "apply": 2} {
 		if len(byName[name]) != want {
 			t.Errorf("%d spans %q, want %d", len(byName[name]), name, want)
 		}
@@ -54,7 +55,7 @@ func TestTraceInJaeger(t *testing.T) {
 	for name, spans := range byName {
 		for _, s := range spans {
 			switch {
-			case name == "commit":
+			case name == "commit" || strings.HasPrefix(name, "wait: "):
 			case name == "flush":
 				if p := byID[s.parent()]; p.OperationName != "accept" || trace.region(p) != trace.region(s) {
 					t.Errorf("flush of %s hangs under %s of %s", trace.region(s), p.OperationName, trace.region(p))
@@ -84,9 +85,35 @@ type jaegerTrace struct {
 }
 
 type jaegerSpan struct {
-	SpanID, ProcessID, OperationName string
-	StartTime, Duration              int64 // microseconds
-	References                       []struct{ RefType, SpanID string }
+	TraceID, SpanID, ProcessID, OperationName string
+	StartTime, Duration                       int64 // microseconds
+	References                                []jaegerReference
+	Warnings                                  []string
+	Tags                                      []struct {
+		Key   string
+		Value any
+	}
+}
+
+type jaegerReference struct{ RefType, TraceID, SpanID string }
+
+func (s jaegerSpan) tag(key string) string {
+	for _, tag := range s.Tags {
+		if tag.Key == key {
+			return fmt.Sprint(tag.Value)
+		}
+	}
+	return ""
+}
+
+// span returns the first span of a name; the zero span if there is none.
+func (t jaegerTrace) span(name string) jaegerSpan {
+	for _, s := range t.Spans {
+		if s.OperationName == name {
+			return s
+		}
+	}
+	return jaegerSpan{}
 }
 
 func (s jaegerSpan) parent() string {
@@ -129,7 +156,9 @@ func fetchTrace(ctx context.Context, query, id string) (jaegerTrace, error) {
 	}
 	defer resp.Body.Close()
 	var answer struct{ Data []jaegerTrace }
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+	decoder := json.NewDecoder(resp.Body)
+	decoder.UseNumber()
+	if err := decoder.Decode(&answer); err != nil {
 		return jaegerTrace{}, err
 	}
 	if len(answer.Data) != 1 {
