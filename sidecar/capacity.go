@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/sidecar/console/consolepb"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // capacity returns what can run out in this region. What cannot be measured is left out: paxosctl doctor says why.
@@ -25,7 +26,7 @@ func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
 	if b.db == nil {
 		return c
 	}
-	if conn, err := b.db.ConnectToServer(ctx, "console"); err == nil {
+	if conn, err := b.db.ConnectToServer(ctx, purpose.Console); err == nil {
 		defer conn.Close(context.WithoutCancel(ctx))
 		var dir string
 		if conn.QueryRow(ctx, "SELECT current_setting('data_directory')").Scan(&dir) == nil {

@@ -20,6 +20,7 @@ import (
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/region"
 	"quorate/sidecar/site"
 )
@@ -127,7 +128,7 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, replicati
 	fail := func(err error) {
 		e.add(diagnosis.SeverityError, "postgres", err.Error(), reconnection(err))
 	}
-	conn, err := db.Connect(ctx, "doctor")
+	conn, err := db.Connect(ctx, purpose.Doctor)
 	switch {
 	case pgserver.IsCode(err, codeClosed):
 		e.add(diagnosis.SeverityWarning, "postgres", "the database is closed, because it is being repaired or replaced, and was not examined", "paxosctl status --watch")

@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/diagnosis/diagnosispb"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 func TestDisk(t *testing.T) {
@@ -113,7 +114,7 @@ func TestExamineBeforeJoining(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = db.Connect(t.Context(), "test")
+	_, err = db.Connect(t.Context(), purpose.Doctor)
 	if err == nil {
 		t.Fatal("there is a server")
 	}

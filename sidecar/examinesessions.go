@@ -9,6 +9,7 @@ import (
 	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 func (e *examination) sessionChangers(ctx context.Context, db *pgserver.Server) {
 	ctx, cancel := context.WithTimeout(ctx, surveyWithin)
 	defer cancel()
-	conn, err := db.Connect(ctx, "doctor")
+	conn, err := db.Connect(ctx, purpose.Doctor)
 	if err != nil {
 		return
 	}

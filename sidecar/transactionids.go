@@ -11,6 +11,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/xidfloor"
 )
@@ -20,8 +21,10 @@ import (
 func (p *process) newIDKeeper() *xidfloor.Keeper {
 	advance := p.cfg.Postgres.AdvanceTransactionIDs
 	cfg := xidfloor.Config{Region: p.cfg.Region, Advance: advance == nil || *advance, Dial: p.peers.Conn, Logger: p.log,
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return p.db.ConnectToServer(ctx, "transaction ids") }}
-	cfg.ConnectToWatch = func(ctx context.Context) (*pgx.Conn, error) { return p.db.ConnectToServer(ctx, "transaction id watch") }
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return p.db.ConnectToServer(ctx, purpose.TransactionIDs) }}
+	cfg.ConnectToWatch = func(ctx context.Context) (*pgx.Conn, error) {
+		return p.db.ConnectToServer(ctx, purpose.TransactionIDWatch)
+	}
 	cfg.Answered = p.db.Answered
 	cfg.Others = func() []string {
 		return p.cfg.Names(func(r config.Region) bool { return r.HasDatabase() && r.Name != p.cfg.Region })

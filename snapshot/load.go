@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"slices"
 	"sort"
 	"sync"
@@ -21,7 +20,6 @@ import (
 
 	"quorate/replication/globals"
 	"quorate/replication/pgsession"
-	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -497,13 +495,10 @@ func (l *loader) result() Manifest {
 // loadSettings are for fast writing: the source has validated the data, and an
 // incomplete database is dropped.
 func (c *LoadConfig) loadSettings() map[string]string {
-	settings := sqltext.TextFormSettings()
-	maps.Copy(settings, map[string]string{
-		"synchronous_commit": "off", "session_replication_role": "replica", "statement_timeout": "0", "lock_timeout": "0",
-		"idle_in_transaction_session_timeout": "0", "idle_session_timeout": "0", "row_security": "off", "default_transaction_read_only": "off",
+	return map[string]string{
+		"synchronous_commit": "off", "session_replication_role": "replica", "row_security": "off",
 		"maintenance_work_mem": fmt.Sprintf("%dMB", c.IndexMemoryMiB), "check_function_bodies": "off",
-	})
-	return settings
+	}
 }
 
 func (l *loader) connect(ctx context.Context) (*pgx.Conn, error) {
@@ -511,12 +506,8 @@ func (l *loader) connect(ctx context.Context) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", err)
 	}
-	settings := l.cfg.loadSettings()
-	maps.Copy(cfg.RuntimeParams, settings)
-	pgsession.DisableTimeouts(&cfg.Config)
-	cfg.RuntimeParams["application_name"] = SessionName
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
-	conn, err := pgsession.ConnectSearching(ctx, cfg, settings["search_path"])
+	conn, err := pgsession.ConnectSearching(ctx, cfg, pgsession.Options{Name: SessionName, Settings: l.cfg.loadSettings()})
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}

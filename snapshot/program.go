@@ -13,6 +13,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sys/unix"
+
+	"quorate/replication/pgsession"
 )
 
 // niceZero is what the system call returns for the usual priority; more is a higher one.
@@ -63,7 +65,7 @@ func newProgram(ctx context.Context, binDir, name, connString string, settings m
 	}
 	// The first extra file is descriptor 3.
 	cmd.Env = append(cmd.Env, "LC_ALL=C", "PGSERVICEFILE=/dev/fd/3", "PGSERVICE="+serviceName,
-		"PGAPPNAME="+SessionName, "PGCLIENTENCODING=UTF8", "PGOPTIONS="+sessionOptions(cfg.RuntimeParams, settings))
+		"PGAPPNAME="+SessionName, "PGCLIENTENCODING=UTF8", "PGOPTIONS="+pgsession.ProgramOptions(ctx, &cfg.Config, settings))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // not in the sidecar's, which may have a larger share of the processors
 	p := &program{Cmd: cmd, said: &tailBuffer{}}
 	cmd.Stderr = p.said
@@ -75,24 +77,6 @@ func newProgram(ctx context.Context, binDir, name, connString string, settings m
 func isConnectionVariable(kv string) bool {
 	name, _, _ := strings.Cut(kv, "=")
 	return strings.HasPrefix(name, "PGSSL") || name == "PGPASSFILE" || name == "PGCHANNELBINDING" || name == "PGREQUIREAUTH"
-}
-
-// sessionOptions returns the session settings of the connection string, followed by
-// ours.
-func sessionOptions(ofConnection, ours map[string]string) string {
-	options := ofConnection["options"]
-	set := func(k, v string) {
-		options += fmt.Sprintf(" -c %s=%s", k, strings.NewReplacer(`\`, `\\`, " ", `\ `).Replace(v))
-	}
-	for k, v := range ofConnection {
-		if k != "options" && k != "application_name" && k != "client_encoding" {
-			set(k, v)
-		}
-	}
-	for k, v := range ours {
-		set(k, v)
-	}
-	return options
 }
 
 // run runs the program. An error includes the program's messages.

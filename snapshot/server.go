@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -18,7 +17,6 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
-	"quorate/replication/sqltext"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -379,18 +377,9 @@ func (s *Server) Complete(ctx context.Context, req *snapshotpb.CompleteRequest) 
 // image.
 const lockWithin = "30s"
 
-// sourceSettings are for reading: settings of a database or role must not change the
-// text of an image, or interrupt it.
-var sourceSettings = map[string]string{
-	"statement_timeout": "0", "lock_timeout": lockWithin, "idle_in_transaction_session_timeout": "0", "row_security": "off",
-	"synchronous_commit": "local",
-}
-
-// readSettings returns all settings that a session needs to read an image.
+// readSettings returns the settings of a session that reads an image, beside the fixed ones.
 func readSettings() map[string]string {
-	settings := sqltext.TextFormSettings()
-	maps.Copy(settings, sourceSettings)
-	return settings
+	return map[string]string{"lock_timeout": lockWithin, "row_security": "off"}
 }
 
 // conn returns a connection in a transaction that sees the image.
@@ -431,12 +420,7 @@ func (img *image) connect(ctx context.Context, mode pgx.TxAccessMode) (*pgx.Conn
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", err)
 	}
-	for k, v := range readSettings() {
-		cfg.RuntimeParams[k] = v
-	}
-	pgsession.DisableTimeouts(&cfg.Config)
-	cfg.RuntimeParams["application_name"] = SessionName
-	conn, err := pgsession.Connect(ctx, cfg)
+	conn, err := pgsession.Connect(ctx, cfg, pgsession.Options{Name: SessionName, Settings: readSettings()})
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}

@@ -26,6 +26,9 @@ import (
 	"quorate/sidecar/site"
 )
 
+// operatorSession is the application_name of the commands' sessions.
+const operatorSession = catalog.ApplicationName + " operator"
+
 // connect opens a session that does not wait for the sidecar, which may not be running,
 // is not taken for a client's, and can write even where transactions are read-only by
 // default.
@@ -37,16 +40,9 @@ func connect(ctx context.Context, cfg config.Config) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("postgres.dsn: %w", pgsession.RedactDSNError(err))
 	}
-	parsed.RuntimeParams["application_name"] = catalog.ApplicationName + " operator"
-	parsed.RuntimeParams["synchronous_commit"] = "local"
-	parsed.RuntimeParams["default_transaction_read_only"] = "off"
-	parsed.RuntimeParams["search_path"] = "pg_catalog" // other users may put functions and operators into their own schemas
-	pgsession.DisableTimeouts(&parsed.Config)
-	plain := parsed.Copy()
-	pgsession.As(&parsed.Config, cfg.Postgres.Superuser)
-	conn, err := pgsession.Connect(ctx, parsed)
+	conn, err := pgsession.Connect(ctx, parsed, pgsession.Options{Name: operatorSession, Role: cfg.Postgres.Superuser})
 	if err != nil {
-		if lacking := lackingToTakeOn(ctx, plain, cfg.Postgres.Superuser); lacking != nil {
+		if lacking := lackingToTakeOn(ctx, parsed, cfg.Postgres.Superuser); lacking != nil {
 			return nil, lacking
 		}
 		err = fmt.Errorf("connect to this region's PostgreSQL (postgres.dsn): %w", err)
@@ -70,7 +66,7 @@ func lackingToTakeOn(ctx context.Context, plain *pgx.ConnConfig, superuser strin
 	if superuser == "" {
 		return nil
 	}
-	conn, err := pgsession.Connect(ctx, plain)
+	conn, err := pgsession.Connect(ctx, plain, pgsession.Options{Name: operatorSession})
 	if err != nil {
 		return nil // the first error says why
 	}

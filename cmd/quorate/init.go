@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
-	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/credentials"
@@ -170,10 +169,9 @@ func openForInit(ctx context.Context, dsn string) (*pgx.Conn, error) {
 	if parsed.Database == "" {
 		parsed.Database = maintenance
 	}
-	parsed.RuntimeParams["application_name"] = catalog.ApplicationName + " operator"
-	parsed.RuntimeParams["search_path"] = "pg_catalog"
-	pgsession.DisableTimeouts(&parsed.Config)
-	conn, err := pgsession.Connect(ctx, parsed)
+	// If the server is a region's already, what this session creates is refused or replicated like a client's.
+	conn, err := pgsession.Connect(ctx, parsed, pgsession.Options{Name: operatorSession,
+		Settings: map[string]string{"synchronous_commit": pgsession.Inherited, "default_transaction_read_only": pgsession.Inherited}})
 	if err != nil {
 		return nil, fmt.Errorf("connect to PostgreSQL (--dsn): %w", err)
 	}

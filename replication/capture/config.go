@@ -4,14 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"regexp"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/pgsession"
-	"quorate/replication/sqltext"
 )
 
 // Config says where to capture from. Optional settings take their defaults if they are
@@ -132,19 +130,22 @@ func (c *Config) connConfig() (*pgconn.Config, error) {
 	if cc.ConnectTimeout == 0 {
 		cc.ConnectTimeout = connectTimeout
 	}
-	// With these settings fixed, the same commit gives the same bytes in every session.
-	maps.Copy(cc.RuntimeParams, sqltext.TextFormSettings())
-	pgsession.DisableTimeouts(cc)
-	cc.RuntimeParams["replication"] = "database"
-	cc.RuntimeParams["lc_messages"] = "C" // see TooLarge
+	return cc, nil
+}
+
+// session describes the replication connection. The settings that pgsession fixes make the same commit give the same
+// bytes in every session.
+func (c *Config) session() pgsession.Options {
+	settings := map[string]string{}
+	settings["replication"] = "database"
+	settings["lc_messages"] = "C" // see TooLarge
 	// Beyond this much a transaction is written to a file and read back, row by row. The server
 	// takes the memory only for as long as it decodes one. With its default of 64 MB a new leader
 	// takes twice as long to get past a large transaction that replay has just written.
-	cc.RuntimeParams["logical_decoding_work_mem"] = "256MB"
+	settings["logical_decoding_work_mem"] = "256MB"
 	if c.Pieces != nil {
 		// Here the server sends the largest running transaction instead.
-		cc.RuntimeParams["logical_decoding_work_mem"] = fmt.Sprintf("%dkB", blockBytes(c.FragmentBytesMax)>>10)
+		settings["logical_decoding_work_mem"] = fmt.Sprintf("%dkB", blockBytes(c.FragmentBytesMax)>>10)
 	}
-	cc.RuntimeParams["application_name"] = c.ApplicationName
-	return cc, nil
+	return pgsession.Options{Name: c.ApplicationName, Settings: settings}
 }

@@ -73,7 +73,7 @@ func Open(ctx context.Context, cfg Config) (*Stream, error) {
 	}
 	sock := &socket{}
 	cc.BuildFrontend = sock.frontend
-	conn, err := pgsession.ConnectPlain(ctx, cc)
+	conn, err := pgsession.ConnectPlain(ctx, cc, cfg.session())
 	if err != nil {
 		return nil, fmt.Errorf("capture: connect for replication: %w", err)
 	}

@@ -235,9 +235,7 @@ func eachNeighbour(ctx context.Context, conn *pgx.Conn, replicated string, templ
 func elsewhere(ctx context.Context, conn *pgx.Conn, database string, f func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, guardWithin)
 	defer cancel()
-	cfg := conn.Config().Copy()
-	cfg.Database = database
-	other, err := pgsession.Connect(ctx, cfg)
+	other, err := pgsession.ConnectBeside(ctx, conn, database)
 	if err != nil {
 		return err
 	}

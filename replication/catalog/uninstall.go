@@ -135,9 +135,7 @@ func formerlyReplicated(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 // inEach runs f in a session with each of some databases of conn's server.
 func inEach(ctx context.Context, conn *pgx.Conn, databases []string, f func(*pgx.Conn) error) error {
 	for _, name := range databases {
-		cfg := conn.Config().Copy()
-		cfg.Database = name
-		other, err := pgsession.Connect(ctx, cfg)
+		other, err := pgsession.ConnectBeside(ctx, conn, name)
 		if err == nil {
 			err = f(other)
 			pgsession.Close(other)

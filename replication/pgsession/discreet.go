@@ -1,29 +1,11 @@
 package pgsession
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
-
-// logNoValues has PostgreSQL log neither the parameters of this session's statements nor
-// the details of its errors, and pgaudit nothing at all: the region where a client ran a
-// statement has audited it, and PostGIS cannot be created in a session that is audited.
-// Only superusers can set that.
-func logNoValues(ctx context.Context, conn *pgconn.PgConn) error {
-	if conn.ParameterStatus("is_superuser") != "on" {
-		return nil
-	}
-	_, err := conn.Exec(ctx, `SET log_parameter_max_length = 0; SET log_parameter_max_length_on_error = 0; SET log_error_verbosity = terse;
-		SET pgaudit.log = 'none'; SET pgaudit.role = ''`).ReadAll()
-	if err != nil {
-		return fmt.Errorf("keep values out of the server's log: %w", err)
-	}
-	return nil
-}
 
 // RedactError returns err with a text that has no value of a row in it, if PostgreSQL's
 // message is a part of the text. It wraps err.

@@ -19,14 +19,11 @@ func TestValuesAreNotTold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn, err := pgx.ConnectConfig(t.Context(), cfg)
+	conn, err := Connect(t.Context(), cfg, Options{Settings: map[string]string{"search_path": "public"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close(t.Context())
-	if err := logNoValues(t.Context(), conn.PgConn()); err != nil {
-		t.Fatal(err)
-	}
 	postgrestest.Exec(t, conn, "CREATE TYPE mood AS ENUM ('fine')", "CREATE TABLE diary (day text PRIMARY KEY, mood text)",
 		"CREATE FUNCTION refuse(t text) RETURNS mood LANGUAGE plpgsql AS $$ BEGIN RAISE 'not %', t; END $$")
 	for sql, want := range map[string]string{
@@ -56,10 +53,15 @@ func TestValuesAreNotTold(t *testing.T) {
 // PostGIS cannot be created in a session that pgaudit watches, which a region does when it
 // replays the command or loads an image.
 func TestSessionIsNotAudited(t *testing.T) {
-	conn := postgrestest.Connect(t, postgrestest.Start(t, map[string]string{"pgaudit.log": "ddl", "pgaudit.role": "auditor"}), "postgres")
-	if err := logNoValues(t.Context(), conn.PgConn()); err != nil {
+	cfg, err := pgx.ParseConfig(postgrestest.Start(t, map[string]string{"pgaudit.log": "ddl", "pgaudit.role": "auditor"}).DSN("postgres"))
+	if err != nil {
 		t.Fatal(err)
 	}
+	conn, err := Connect(t.Context(), cfg, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer Close(conn)
 	var log, role string
 	if err := conn.QueryRow(t.Context(), "SELECT current_setting('pgaudit.log'), current_setting('pgaudit.role')").Scan(&log, &role); err != nil {
 		t.Fatal(err)

@@ -4,23 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
-	"sync"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/replication/pgversion"
+	"quorate/replication/sqltext"
 )
 
-// setting turns event triggers off. It exists from version 17 on, like login event
-// triggers, and an older server refuses a connection that sets it.
-const setting = "event_triggers"
-
-// firstMajor is the first version with that setting.
-const firstMajor = 17
+// eventTriggers turns event triggers off. It exists from eventTriggersSince on, like login event triggers.
+const (
+	eventTriggers      = "event_triggers"
+	eventTriggersSince = 170000
+)
 
 // SQLSTATEs of a server that refuses a setting.
 const (
@@ -28,48 +27,65 @@ const (
 	codeNotPermitted = "42501"
 )
 
-// servers holds the version of each server, by address. One that refuses the setting writes
-// that into its log.
-var servers sync.Map
+// closeWithin is how long a server may take to notice that a session ends.
+const closeWithin = 2 * time.Second
 
-type version struct {
-	major int // 0: not known
-	found time.Time
-}
-
-// askAgain is how long a version counts if connections fail, perhaps because the server was
-// upgraded meanwhile.
-const askAgain = 10 * time.Minute
-
-// Connect is pgx.ConnectConfig without login event triggers. In the session that it
-// returns event triggers do fire, whatever the server's setting is, because they
-// capture DDL and put the fence on new tables.
-func Connect(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	var conn *pgx.Conn
-	err := past(ctx, &cfg.Config, func() (*pgconn.PgConn, error) {
-		var err error
+// Connect opens a session with the fixed settings, and without running login event triggers. In the session that it
+// returns event triggers do fire, whatever the server's setting is, because they capture DDL and put the fence on new tables.
+func Connect(ctx context.Context, cfg *pgx.ConnConfig, o Options) (conn *pgx.Conn, err error) {
+	cfg = cfg.Copy()
+	err = open(ctx, &cfg.Config, o, func() (*pgconn.PgConn, error) {
 		if conn, err = pgx.ConnectConfig(ctx, cfg); err != nil {
 			return nil, err
 		}
 		return conn.PgConn(), nil
 	})
-	if err == nil {
-		if err = logNoValues(ctx, conn.PgConn()); err != nil {
-			conn.Close(ctx)
-		}
-	}
 	if err != nil {
 		return nil, err
 	}
 	return conn, nil
 }
 
-// ConnectSearching is Connect for a session that looks up names in a search_path of its own.
+// ConnectPlain is Connect for a connection without pgx's conversions, such as a walsender's.
+func ConnectPlain(ctx context.Context, cfg *pgconn.Config, o Options) (conn *pgconn.PgConn, err error) {
+	cfg = cfg.Copy()
+	err = open(ctx, cfg, o, func() (*pgconn.PgConn, error) {
+		conn, err = pgconn.ConnectConfig(ctx, cfg)
+		return conn, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// TryLogin opens a session and closes it again, without running any statement.
+func TryLogin(ctx context.Context, cfg *pgconn.Config, o Options) error {
+	cfg = cfg.Copy()
+	conn, err := logIn(ctx, cfg, o, func() (*pgconn.PgConn, error) { return pgconn.ConnectConfig(ctx, cfg) })
+	if err != nil {
+		return err
+	}
+	return conn.Close(ctx)
+}
+
+// ConnectBeside opens a session like conn with another database of its server.
+func ConnectBeside(ctx context.Context, conn *pgx.Conn, database string) (*pgx.Conn, error) {
+	cfg := conn.Config()
+	cfg.Database = database
+	delete(cfg.RuntimeParams, eventTriggers)
+	return Connect(ctx, cfg, Options{Settings: cfg.RuntimeParams})
+}
+
+// ConnectSearching is Connect for a session that sets its search_path only after it has begun.
 // The default stays that of the database, because the scripts of some extensions, such as
 // postgis_topology, add a schema to it and go on with the result.
-func ConnectSearching(ctx context.Context, cfg *pgx.ConnConfig, path string) (*pgx.Conn, error) {
-	delete(cfg.RuntimeParams, "search_path")
-	conn, err := Connect(ctx, cfg)
+func ConnectSearching(ctx context.Context, cfg *pgx.ConnConfig, o Options) (*pgx.Conn, error) {
+	settings := fixed()
+	maps.Copy(settings, o.Settings)
+	path := settings["search_path"]
+	o.Settings, settings["search_path"] = settings, Inherited
+	conn, err := Connect(ctx, cfg, o)
 	if err != nil {
 		return nil, err
 	}
@@ -80,86 +96,92 @@ func ConnectSearching(ctx context.Context, cfg *pgx.ConnConfig, path string) (*p
 	return conn, nil
 }
 
-// Close closes a session within a bounded time, also when the caller's context has ended.
-func Close(conn *pgx.Conn) {
-	ctx, cancel := context.WithTimeout(context.Background(), closeWithin)
-	defer cancel()
-	_ = conn.Close(ctx) // the connection is given up, whatever the server answers
+// ProgramOptions returns the value of PGOPTIONS with which one of PostgreSQL's programs, such as pg_dump, opens its
+// sessions as Connect would. The caller gives it its name and its encoding.
+func ProgramOptions(ctx context.Context, cfg *pgconn.Config, settings map[string]string) string {
+	var versioned map[string]string
+	if v := versionAt(ctx, cfg, cfg.RuntimeParams["application_name"]); v.num != 0 {
+		versioned = fixedIn(v.num)
+	}
+	parameters := Options{Settings: settings}.parameters(cfg.RuntimeParams, versioned)
+	options := parameters["options"]
+	for _, name := range []string{"options", "application_name", "client_encoding"} {
+		delete(parameters, name)
+	}
+	return options + asOptions(parameters)
 }
 
-// closeWithin is how long a server may take to notice that a session ends.
-const closeWithin = 2 * time.Second
+// Close closes a session within a bounded time, also when the caller's context has ended.
+func Close(conn *pgx.Conn) { closeWith(conn.Close) }
 
-// ConnectPlain is pgconn.ConnectConfig without login event triggers; see Connect.
-func ConnectPlain(ctx context.Context, cfg *pgconn.Config) (conn *pgconn.PgConn, err error) {
-	err = past(ctx, cfg, func() (*pgconn.PgConn, error) {
-		conn, err = pgconn.ConnectConfig(ctx, cfg)
-		return conn, err
-	})
+func closeWith(end func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.Background(), closeWithin)
+	defer cancel()
+	_ = end(ctx) // the connection is given up, whatever the server answers
+}
+
+// open opens every session of the sidecar and of its tools. connect connects with cfg, whose parameters open sets.
+func open(ctx context.Context, cfg *pgconn.Config, o Options, connect func() (*pgconn.PgConn, error)) error {
+	conn, err := logIn(ctx, cfg, o, connect)
 	if err != nil {
+		return err
+	}
+	if err := setRemaining(ctx, conn, cfg.RuntimeParams); err != nil {
+		closeWith(conn.Close)
+		return err
+	}
+	return nil
+}
+
+// logIn begins a session with those of the fixed settings that the server takes from its role.
+func logIn(ctx context.Context, cfg *pgconn.Config, o Options, connect func() (*pgconn.PgConn, error)) (*pgconn.PgConn, error) {
+	given, v := cfg.RuntimeParams, versionAt(ctx, cfg, o.Name)
+	try := func(versioned map[string]string) (*pgconn.PgConn, error) {
+		cfg.RuntimeParams = o.parameters(given, versioned)
+		return connect()
+	}
+	versioned := fixedIn(v.assumed())
+	if v.assumed() >= eventTriggersSince {
+		versioned[eventTriggers] = "off"
+	}
+	// If these codes have another cause than the settings that are left out, the next attempt fails with that.
+	conn, err := try(versioned)
+	if refusal(err) == codeNotPermitted && versioned[eventTriggers] != "" { // not a superuser: the caller reports that
+		delete(versioned, eventTriggers)
+		conn, err = try(versioned)
+	}
+	if refusal(err) == codeUnknown { // the server has another version
+		conn, err = try(nil)
+	}
+	if err != nil {
+		v.doubt(cfg)
 		return nil, err
 	}
+	servers.Store(address(cfg), versionOf(conn))
 	return conn, nil
 }
 
-func past(ctx context.Context, cfg *pgconn.Config, connect func() (*pgconn.PgConn, error)) error {
-	server := address(cfg)
-	known, is := servers.Load(server)
-	if !is {
-		known = askVersion(ctx, cfg)
+// setRemaining makes the fixed settings that a session has not begun with, and turns event triggers on again.
+func setRemaining(ctx context.Context, conn *pgconn.PgConn, begun map[string]string) error {
+	v := versionOf(conn)
+	settings := fixedIn(v.num)
+	superuser := conn.ParameterStatus("is_superuser") == "on"
+	if superuser {
+		maps.Copy(settings, fixedForSuperusers)
 	}
-	v := known.(version)
-	if v.major == 0 || v.major >= firstMajor {
-		cfg.RuntimeParams[setting] = "off"
-		conn, err := connect()
-		delete(cfg.RuntimeParams, setting)
-		if err == nil {
-			servers.Store(server, versionOf(conn))
-			return fireAgain(ctx, conn)
-		}
-		// If these codes have another cause than the setting, the next attempt fails with that.
-		switch refusal(err) {
-		case codeUnknown:
-		case codeNotPermitted: // not a superuser: the caller reports that
-		default:
-			return err
-		}
+	maps.DeleteFunc(settings, func(name, _ string) bool { return hasFold(begun, name) })
+	if begun[eventTriggers] != "" || superuser && v.num >= eventTriggersSince {
+		settings[eventTriggers] = "on"
 	}
-	conn, err := connect()
-	switch {
-	case err == nil:
-		servers.Store(server, versionOf(conn))
-	case time.Since(v.found) > askAgain:
-		servers.Delete(server)
+	if len(settings) == 0 {
+		return nil
 	}
-	return err
-}
-
-// askVersion asks in database postgres, where the sidecar's role must be let in anyway and
-// applications have no triggers.
-func askVersion(ctx context.Context, cfg *pgconn.Config) version {
-	there := cfg.Copy()
-	there.Database = "postgres"
-	there.RuntimeParams = map[string]string{"application_name": cfg.RuntimeParams["application_name"]}
-	conn, err := pgconn.ConnectConfig(ctx, there)
-	if err != nil { // the caller finds out why, if it is not for that database
-		return version{found: time.Now()}
+	var statements []string
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		statements = append(statements, "SET "+name+" = "+sqltext.Literal(settings[name]))
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeWithin)
-	defer cancel()
-	_ = conn.Close(ctx) // it has told what was asked
-	return versionOf(conn)
-}
-
-func versionOf(conn *pgconn.PgConn) version {
-	return version{pgversion.Major(conn.ParameterStatus("server_version")), time.Now()}
-}
-
-// fireAgain turns event triggers on in a session that was opened without them.
-func fireAgain(ctx context.Context, conn *pgconn.PgConn) error {
-	if _, err := conn.Exec(ctx, "SET "+setting+" = on").ReadAll(); err != nil {
-		conn.Close(ctx)
-		return fmt.Errorf("set %s: %w", setting, err)
+	if _, err := conn.Exec(ctx, strings.Join(statements, "; ")).ReadAll(); err != nil {
+		return fmt.Errorf("fix the settings of a session: %w", err)
 	}
 	return nil
 }
@@ -167,13 +189,8 @@ func fireAgain(ctx context.Context, conn *pgconn.PgConn) error {
 // refusal returns the SQLSTATE with which the server refused a connection; "" if the
 // error is not the server's.
 func refusal(err error) string {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pg.Code
 	}
 	return ""
-}
-
-func address(cfg *pgconn.Config) string {
-	return net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port)))
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/pgversion"
 )
 
 // A login event trigger that fails keeps clients out, but not the sidecar. In the
@@ -25,7 +24,7 @@ func TestConnectPastLoginTriggers(t *testing.T) {
 	postgrestest.Exec(t, app, "CREATE TABLE fired ()",
 		"CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN CREATE TABLE IF NOT EXISTS seen (); END'",
 		"CREATE EVENT TRIGGER ddl ON ddl_command_end WHEN TAG IN ('DROP TABLE') EXECUTE FUNCTION note()")
-	hasTrigger := pgversion.Major(app.PgConn().ParameterStatus("server_version")) >= firstMajor
+	hasTrigger := versionNum(t, app) >= eventTriggersSince
 	if hasTrigger {
 		postgrestest.Exec(t, app,
 			"CREATE FUNCTION keep_out() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'nobody gets in'; END $$",
@@ -40,14 +39,14 @@ func TestConnectPastLoginTriggers(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		conn, err := Connect(t.Context(), cfg)
+		conn, err := Connect(t.Context(), cfg, Options{Settings: map[string]string{"search_path": "public"}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close(context.Background())
 		postgrestest.Exec(t, conn, "CREATE TABLE IF NOT EXISTS fired ()", "DROP TABLE fired", "DROP TABLE seen")
 	}
-	if is, _ := servers.Load(address(&cfg.Config)); is == nil || is.(version).major >= firstMajor != hasTrigger {
+	if is, _ := servers.Load(address(&cfg.Config)); is == nil || is.(version).num != versionNum(t, app) {
 		t.Errorf("taken for version %+v", is)
 	}
 	if log, err := os.ReadFile(server.LogFile()); err != nil || strings.Contains(string(log), "unrecognized configuration parameter") {
@@ -59,7 +58,7 @@ func TestConnectPastLoginTriggers(t *testing.T) {
 		t.Fatal(err)
 	}
 	replication.RuntimeParams["replication"] = "database"
-	conn, err := ConnectPlain(t.Context(), replication)
+	conn, err := ConnectPlain(t.Context(), replication, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +70,7 @@ func TestConnectPastLoginTriggers(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg.User = "plain"
-	plain, err := Connect(t.Context(), cfg)
+	plain, err := Connect(t.Context(), cfg, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package pgsession
 
 import (
+	"cmp"
 	"net/url"
 	"slices"
 	"strings"
@@ -8,16 +9,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// As has sessions opened with cfg begin as another role, which the role that logs in
-// must be a member of. RESET ROLE keeps it. PostgreSQL reads this before all other
-// settings, so that these may be settings that only the other role can change.
-func As(cfg *pgconn.Config, role string) {
-	if role != "" {
-		cfg.RuntimeParams["options"] = strings.TrimSpace(option(role) + " " + cfg.RuntimeParams["options"])
-	}
-}
+// roleOption overrides a default role, which the owner of a database may set for all its sessions.
+func roleOption(role string) string { return option("role", cmp.Or(role, "none")) }
 
-// DSNAs returns a valid connection string, changed in the same way.
+// DSNAs returns a valid connection string whose sessions begin as another role, like those with Options.Role.
 func DSNAs(dsn, role string) (string, error) {
 	if role == "" {
 		return dsn, nil
@@ -26,17 +21,16 @@ func DSNAs(dsn, role string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	As(cfg, role)
-	options := cfg.RuntimeParams["options"]
+	return WithOptions(dsn, strings.TrimSpace(roleOption(role)+" "+cfg.RuntimeParams["options"])), nil
+}
+
+// WithOptions returns a valid connection string, with another value of its parameter options.
+func WithOptions(dsn, options string) string {
 	if u, err := url.Parse(dsn); err == nil && u.Scheme != "" {
 		// Nothing else is decoded: in these URLs a + is no space.
 		parts := slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(part string) bool { return part == "" || strings.HasPrefix(part, "options=") })
 		u.RawQuery = strings.Join(append(parts, "options="+strings.ReplaceAll(url.QueryEscape(options), "+", "%20")), "&")
-		return u.String(), nil
+		return u.String()
 	}
-	return dsn + " options='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(options) + "'", nil
-}
-
-func option(role string) string {
-	return "-c role=" + strings.NewReplacer(`\`, `\\`, " ", `\ `).Replace(role)
+	return dsn + " options='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(options) + "'"
 }

@@ -213,7 +213,7 @@ func checkWaiting(ctx context.Context, conn *pgx.Conn, databases []string, add a
 // that waits for its copy is read-only on purpose.
 func checkReadOnly(ctx context.Context, conn *pgx.Conn, databases []string, add addProblem) error {
 	rows, _ := conn.Query(ctx, `SELECT quote_ident(d.datname) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase CROSS JOIN unnest(s.setconfig) c
-		WHERE s.setrole = 0 AND d.datname = ANY ($3) AND split_part(c, '=', 1) = $1 AND split_part(c, '=', 2)::boolean
+		WHERE s.setrole = 0 AND d.datname = ANY ($3) AND CASE WHEN split_part(c, '=', 1) = $1 THEN split_part(c, '=', 2)::boolean END
 		  AND $2 <> ALL (s.setconfig) ORDER BY 1`, readOnlyDefault, catalog.ReservedSetting+"=on", databases)
 	readOnly, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	for _, database := range readOnly {

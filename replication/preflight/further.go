@@ -66,9 +66,7 @@ func checkFurther(ctx context.Context, conn *pgx.Conn, further []string, serves 
 // in what it finds. It leaves out a database that has been dropped or closed meanwhile.
 func InFurther(ctx context.Context, conn *pgx.Conn, further []string, check func(context.Context, *pgx.Conn) ([]Problem, error)) (problems []Problem, err error) {
 	for _, name := range further {
-		cfg := conn.Config().Copy()
-		cfg.Database = name
-		other, err := pgsession.Connect(ctx, cfg)
+		other, err := pgsession.ConnectBeside(ctx, conn, name)
 		if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "3D000" || pg.Code == "55000") {
 			continue
 		}

@@ -251,17 +251,15 @@ func (c *Config) open(ctx context.Context, suffix string, settings map[string]st
 	if err != nil {
 		return nil, fmt.Errorf("connection string: %w", err)
 	}
-	maps.Copy(pc.RuntimeParams, settings)
-	pc.RuntimeParams["application_name"] = c.ApplicationName + suffix
-	pc.RuntimeParams["quorate.wrote"] = c.Shard // saves a call for each row of a table that is partitioned over shards
-	pc.RuntimeParams["quorate.brake"] = "off"   // the leader of one shard may be waiting for this replay of another
-	pc.RuntimeParams["lc_messages"] = "C"
-	pgsession.DisableTimeouts(&pc.Config)
+	settings = maps.Clone(settings)
+	settings["quorate.wrote"] = c.Shard // saves a call for each row of a table that is partitioned over shards
+	settings["quorate.brake"] = "off"   // the leader of one shard may be waiting for this replay of another
+	settings["lc_messages"] = "C"
 	// No statement cache: our own statements have names, and others, such as schema
 	// changes, are not repeated.
 	pc.DefaultQueryExecMode = pgx.QueryExecModeExec
 	pc.StatementCacheCapacity, pc.DescriptionCacheCapacity = 0, 0
-	return pgsession.ConnectSearching(ctx, pc, settings["search_path"])
+	return pgsession.ConnectSearching(ctx, pc, pgsession.Options{Name: c.ApplicationName + suffix, Settings: settings})
 }
 
 var holderPID = regexp.MustCompile(`PID (\d+)`)

@@ -11,6 +11,7 @@ import (
 	"quorate/replication/preflight"
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/sidecarpb"
 )
 
@@ -83,7 +84,7 @@ func (f *firstLook) run(ctx context.Context) error {
 func (f *firstLook) look(ctx context.Context) lookResult {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	conn, err := f.db.Connect(ctx, "set-up")
+	conn, err := f.db.Connect(ctx, purpose.SetUp)
 	if err != nil {
 		return lookResult{problem: err.Error()}
 	}

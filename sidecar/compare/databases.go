@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/compare/verifypb"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 )
 
@@ -23,7 +24,7 @@ var errNotReplicated = errors.New("the cluster replicates no database of that na
 // may come from another region, so it must be that of a replicated database.
 func Connect(ctx context.Context, server *pgserver.Server, further string) (*pgx.Conn, error) {
 	if further == "" {
-		return server.Connect(ctx, "verify")
+		return server.Connect(ctx, purpose.Verify)
 	}
 	all, err := server.Further(ctx)
 	if err != nil {
@@ -32,7 +33,7 @@ func Connect(ctx context.Context, server *pgserver.Server, further string) (*pgx
 	if !slices.ContainsFunc(all, func(d catalog.Database) bool { return d.Name == further }) {
 		return nil, errNotReplicated
 	}
-	return server.In(further).Connect(ctx, "verify")
+	return server.In(further).Connect(ctx, purpose.Verify)
 }
 
 // verifyDatabases compares what a request asks for in a shard that this region leads. The further databases

@@ -11,6 +11,7 @@ import (
 	"quorate/replication/globals"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // The sidecar must be able to enter each further database at any time, or the region stops for all of them. So the
@@ -24,7 +25,7 @@ func (s *Set) CheckAccess(ctx context.Context, name string, a sqltext.AccessOpti
 	if !further {
 		return nil
 	}
-	conn, err := s.cfg.Server.Connect(ctx, "databases")
+	conn, err := s.cfg.Server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return err
 	}

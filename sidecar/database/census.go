@@ -13,6 +13,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -218,7 +219,7 @@ func (s *Set) reject(ctx context.Context, first *catalog.Committed, v *survey, p
 
 // knownEmpty reports whether a database could be entered, and has no object of a user.
 func (s *Set) knownEmpty(ctx context.Context, name string) bool {
-	conn, err := s.cfg.Server.In(name).Connect(ctx, "databases")
+	conn, err := s.cfg.Server.In(name).Connect(ctx, purpose.Databases)
 	if err != nil {
 		return false
 	}

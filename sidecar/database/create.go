@@ -19,6 +19,7 @@ import (
 	"quorate/replication/preflight"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 	"quorate/snapshot/packed"
 )
@@ -46,7 +47,7 @@ func (s *Set) CheckCreation(ctx context.Context, c Creation) error {
 	if !s.standing().Writable || s.IsLocal(c.Name) {
 		return nil
 	}
-	conn, err := s.cfg.Server.Connect(ctx, "databases")
+	conn, err := s.cfg.Server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return err
 	}
@@ -147,7 +148,7 @@ func (s *Set) admit(ctx context.Context, first *catalog.Committed, v *survey, p 
 // pack installs Quorate in a database, and then takes its image. The file has no name.
 func (s *Set) pack(ctx context.Context, name string) (record catalog.Database, image *os.File, err error) {
 	in := s.cfg.Server.In(name)
-	conn, err := in.Connect(ctx, "databases")
+	conn, err := in.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return record, nil, err
 	}
@@ -248,7 +249,7 @@ func (s *Set) Replicate(ctx context.Context, name string) error {
 		return err
 	}
 	defer unlock()
-	first, err := s.cfg.Server.Connect(ctx, "databases")
+	first, err := s.cfg.Server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return err
 	}

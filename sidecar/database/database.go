@@ -20,6 +20,7 @@ import (
 	"quorate/replication/sequence"
 	"quorate/sidecar/activity"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/streaming"
 )
 
@@ -89,8 +90,8 @@ func (s *Set) connect(ctx context.Context, record catalog.Database, how opening)
 
 func (d *Database) open(ctx context.Context, how opening) (err error) {
 	cfg := &d.set.cfg
-	for purpose, conn := range d.conns() {
-		if *conn, err = d.Server.Connect(ctx, purpose); err != nil {
+	for p, conn := range d.conns() {
+		if *conn, err = d.Server.Connect(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -113,8 +114,8 @@ func (d *Database) open(ctx context.Context, how opening) (err error) {
 		return err
 	}
 	d.Builder, err = ahead.NewBuilder(ctx, ahead.Config{
-		Connect:    func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, "index build") },
-		ReplayName: d.Server.SessionName("replay"), Logger: d.Log,
+		Connect:    func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, purpose.IndexBuild) },
+		ReplayName: d.Server.SessionName(purpose.Replay), Logger: d.Log,
 	})
 	if err != nil {
 		return err
@@ -125,10 +126,10 @@ func (d *Database) open(ctx context.Context, how opening) (err error) {
 }
 
 // conns lists the plain sessions by their purpose.
-func (d *Database) conns() map[string]**pgx.Conn {
-	return map[string]**pgx.Conn{
-		"control": &d.control, "sequences": &d.samples, "globals": &d.Status,
-		pgserver.Vetting: &d.committed.Exporter, pgserver.Vetting + " snapshot": &d.committed.Importer,
+func (d *Database) conns() map[purpose.Purpose]**pgx.Conn {
+	return map[purpose.Purpose]**pgx.Conn{
+		purpose.Control: &d.control, purpose.Sequences: &d.samples, purpose.Globals: &d.Status,
+		purpose.Vetting: &d.committed.Exporter, purpose.VettingSnapshot: &d.committed.Importer,
 	}
 }
 

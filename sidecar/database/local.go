@@ -17,6 +17,7 @@ import (
 	"quorate/replication/durable"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // localFile, in data_dir, names the databases that stay in this region although their names do not say so.
@@ -114,7 +115,7 @@ func SpareLocal(ctx context.Context, server *pgserver.Server, dataDir string, lo
 func makeLocal(ctx context.Context, in *pgserver.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, createWithin)
 	defer cancel()
-	conn, err := in.Connect(ctx, "databases")
+	conn, err := in.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return err
 	}

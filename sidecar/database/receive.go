@@ -15,6 +15,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 	"quorate/snapshot/packed"
 )
@@ -116,7 +117,7 @@ func (s *Set) load(ctx context.Context, change catalog.DatabaseChange) (record c
 	}
 	defer image.Close()
 	server, name := s.cfg.Server, catalog.NewPrefix+change.ID.String()
-	outside, err := server.ConnectToServer(ctx, "databases")
+	outside, err := server.ConnectToServer(ctx, purpose.Databases)
 	if err != nil {
 		return record, err
 	}
@@ -135,7 +136,7 @@ func (s *Set) load(ctx context.Context, change catalog.DatabaseChange) (record c
 			return server.CreateFurther(ctx, outside, m.Database, name)
 		},
 		Found: func(ctx context.Context, _ snapshot.Manifest) error {
-			conn, err := server.In(name).Connect(ctx, "databases")
+			conn, err := server.In(name).Connect(ctx, purpose.Databases)
 			if err != nil {
 				return err
 			}
@@ -195,7 +196,7 @@ func (r *Replay) reconcile(ctx context.Context) error {
 		r.expected, r.made = nil, 0
 		s.wantTidy()
 	}()
-	first, err := s.cfg.Server.Connect(ctx, "databases")
+	first, err := s.cfg.Server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return err
 	}

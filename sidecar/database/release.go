@@ -16,6 +16,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -121,7 +122,7 @@ func (s *Set) claim(ctx context.Context, r Release) (d *Database, own *release, 
 
 func (s *Set) release(ctx context.Context, d *Database, own *release, r Release) (released bool, err error) {
 	term := s.standing().Proposing
-	first, err := s.cfg.Server.Connect(ctx, "databases")
+	first, err := s.cfg.Server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return false, err
 	}
@@ -307,7 +308,7 @@ func (s *Set) takeBackReleased(ctx context.Context) {
 
 // takeBack reports false if the log has yet to get what became of the database.
 func (s *Set) takeBack(ctx context.Context, record catalog.Database) (done bool, err error) {
-	first, err := s.cfg.Server.Connect(ctx, "databases")
+	first, err := s.cfg.Server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return false, err
 	}
@@ -452,7 +453,7 @@ func (s *Set) freeCopy(ctx context.Context, first *catalog.Committed, v *survey,
 	}
 	ctx, release := s.hold(ctx)
 	defer release()
-	conn, err := s.cfg.Server.In(p.Name).Connect(ctx, "databases")
+	conn, err := s.cfg.Server.In(p.Name).Connect(ctx, purpose.Databases)
 	if err != nil {
 		return err
 	}

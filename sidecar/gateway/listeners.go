@@ -15,6 +15,7 @@ import (
 	"quorate/replication/sqltext"
 	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/notify"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // newHub returns what brings other regions' notifications in the first database to this gateway.
@@ -22,7 +23,7 @@ func (g *Gateway) newHub() *notify.Hub {
 	cfg := notify.Config{Region: g.cfg.Region.Region, Leaders: g.notifyingLeaders, Fresh: g.new.await, Early: g.local.EarlyCommits(), Dial: g.cfg.Peers.Conn, Logger: g.cfg.Logger}
 	cfg.Sources = func() []string { return g.cfg.Region.Names(config.Region.HasDatabase) }
 	cfg.Connect = func(ctx context.Context, id entry.Database) (*pgx.Conn, error) {
-		return g.local.Connect(ctx, id, "notifications")
+		return g.local.Connect(ctx, id, purpose.Notifications)
 	}
 	return notify.New(cfg)
 }

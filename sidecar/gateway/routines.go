@@ -10,6 +10,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/sidecar/activity"
 	"quorate/sidecar/gateway/state"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -59,7 +60,7 @@ func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
 		period = routinesEvery
 		var err error
 		if conn == nil && g.leaders.Joined() != nil {
-			conn, err = g.local.Connect(ctx, d.id, "notifications")
+			conn, err = g.local.Connect(ctx, d.id, purpose.Notifications)
 		}
 		if conn != nil {
 			within, cancel := context.WithTimeout(ctx, askWithin)

@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/test/eventually"
 )
 
@@ -84,7 +85,7 @@ func TestDoor(t *testing.T) {
 	if in, err := getsIn(t, client); in || !IsCode(err, "53300") {
 		t.Errorf("a client of a database that is ajar: %v, %v; want too_many_connections", in, err)
 	}
-	own, err := db.Connect(ctx, "control")
+	own, err := db.Connect(ctx, purpose.Control)
 	must(err)
 	own.Close(ctx)
 
@@ -92,7 +93,7 @@ func TestDoor(t *testing.T) {
 	shut(next, true)
 	limit(0, 1)
 	must(next.RefuseConnections(ctx))
-	if _, err := next.Connect(ctx, "control"); err == nil {
+	if _, err := next.Connect(ctx, purpose.Control); err == nil {
 		t.Error("a superuser got into a database that is shut")
 	}
 	shut(next, true)
@@ -197,7 +198,7 @@ func TestNobodySlipsIn(t *testing.T) {
 		if shut, err := db.OpenForSession(ctx); err != nil || !shut {
 			t.Fatalf("found shut: %v, %v", shut, err)
 		}
-		conn, err := db.Connect(ctx, "control")
+		conn, err := db.Connect(ctx, purpose.Control)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -262,7 +263,7 @@ func TestNobodyStays(t *testing.T) {
 func TestStandingBy(t *testing.T) {
 	open, client, admin := doorOf(t, "idle", "-1")
 	postgrestest.Exec(t, admin, "ALTER DATABASE idle SET idle_session_timeout = '50ms'")
-	own, err := open().Connect(t.Context(), "control")
+	own, err := open().Connect(t.Context(), purpose.Control)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -311,7 +312,7 @@ func TestMakeRoom(t *testing.T) {
 	defer db.Close()
 	connect := func() error { // as a region with a further database does
 		for range 28 {
-			conn, err := db.Connect(ctx, "control")
+			conn, err := db.Connect(ctx, purpose.Control)
 			if err != nil {
 				return err
 			}
@@ -329,7 +330,7 @@ func TestMakeRoom(t *testing.T) {
 		}
 		if tries == 0 { // From then on MakeRoom has its connection.
 			eventually.NoError(t, time.Minute, "the reserved connections are free", func(ctx context.Context) error {
-				return admin.QueryRow(ctx, "SELECT WHERE NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1)", db.SessionName("control")).Scan()
+				return admin.QueryRow(ctx, "SELECT WHERE NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1)", db.SessionName(purpose.Control)).Scan()
 			})
 		}
 		if _, err := db.MakeRoom(ctx); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"quorate/replication/globals"
 	"quorate/replication/pgsession"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // cronWithin is how long pg_cron's scheduler may take to fail. It looks once a second.
@@ -32,7 +33,7 @@ func (db *Server) failCron(ctx context.Context) error {
 	if _, err := db.OpenForSession(ctx); err != nil {
 		return err
 	}
-	conn, err := db.connectTo(ctx, database, "seeding")
+	conn, err := db.connectTo(ctx, database, purpose.Seeding)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -22,12 +23,8 @@ const (
 	deadlocksSkippedMax = 5 * time.Second
 )
 
-// Vetting begins the purpose of the sessions that look for changes of roles. No commit is confirmed
-// while one of them waits.
-const Vetting = "vetting"
-
 // deadlocked ends the waits of sessions that wait in COMMIT for the sidecar while they hold
-// a lock that its walsender needs, or Vetting. It reads no catalog that they could have locked.
+// a lock that its walsender needs, or a session of purpose.Vetting. It reads no catalog that they could have locked.
 //
 // Without a walsender nobody confirms anything, and new connections, with which the sidecar
 // would start one, need the system catalogs.
@@ -39,11 +36,11 @@ const Vetting = "vetting"
 //
 // These functions are not in the WHERE clause, because they would run there before the
 // join, and also hit lock holders that are still at work. Unless $2 is true, it terminates nothing.
-const deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL) t),
+var deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL) t),
 	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' stream')),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
 		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock'
-			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + Vetting + `'))
+			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `'))
 		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
 	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1)),
 	waiting AS MATERIALIZED (SELECT pid, name, upkeep
@@ -161,7 +158,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 		again, checked = deadlocksEvery, time.Time{}
 		if conn == nil || conn.IsClosed() {
 			var err error
-			if conn, err = db.connectTo(ctx, maintenanceDatabase, "deadlocks"); err != nil {
+			if conn, err = db.connectTo(ctx, maintenanceDatabase, purpose.Deadlocks); err != nil {
 				return err
 			}
 		}

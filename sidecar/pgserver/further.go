@@ -15,6 +15,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/preflight"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // In returns the same server, with a further database instead of the first.
@@ -26,7 +27,7 @@ func (db *Server) In(name string) *Server {
 
 // StreamName returns the application_name of the stream from a further database. Only the first database's stream has
 // the name of the synchronous standby.
-func (db *Server) StreamName() string { return db.SessionName("stream") }
+func (db *Server) StreamName() string { return db.SessionName(purpose.Stream) }
 
 // listFurther leaves out the databases that a region is being seeded with, and those that it has replaced.
 const listFurther = `SELECT coalesce(jsonb_agg(jsonb_build_object('id', m[1], 'oid', d.oid::bigint, 'name', d.datname) ORDER BY d.datname), '[]')
@@ -149,7 +150,7 @@ func (db *Server) AllEmpty(ctx context.Context, first *pgx.Conn) (bool, error) {
 		return false, err
 	}
 	for _, name := range names {
-		conn, err := db.connectTo(ctx, name, "set-up")
+		conn, err := db.connectTo(ctx, name, purpose.SetUp)
 		if err != nil {
 			return false, err
 		}

@@ -9,6 +9,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // A server that does not take a connection at once is waited for as long as its processes
@@ -25,7 +26,7 @@ func TestKnockOnBusyServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(db.Close)
-	conn, err := db.Connect(t.Context(), "watchdog")
+	conn, err := db.Connect(t.Context(), purpose.Watchdog)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // ProveLogin returns nil if the server starts a session, or refuses it for a reason that shows no fault:
@@ -95,13 +97,13 @@ const sessionsFollowedMax = 64
 func (db *Server) isWorker(s sessionWait, w Worker) bool {
 	switch w {
 	case Flusher:
-		return s.name == db.SessionName(Proof)
+		return s.name == db.SessionName(purpose.Proof)
 	case Sender:
 		return s.name == db.app || s.name == db.StreamName()
 	case Storer:
-		return s.name == db.SessionName(storageSession)
+		return s.name == db.SessionName(purpose.Storage)
 	}
-	return s.name == db.SessionName("sequences") || s.name == db.SessionName("draws") || strings.HasPrefix(s.name, db.SessionName(Vetting))
+	return s.name == db.SessionName(purpose.Sequences) || s.name == db.SessionName(purpose.Draws) || strings.HasPrefix(s.name, db.SessionName(purpose.Vetting))
 }
 
 // LoginBusy is Busy for a login that is late. It looks at the postmaster and at the processes that have started since

@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/pgwire"
 	"quorate/sidecar/socket"
 )
@@ -160,7 +161,7 @@ func (db *Server) withLogins(ctx context.Context, f func(*pgx.Conn) error) error
 	}
 	for fresh := false; ; fresh = true {
 		if db.logins == nil || db.logins.IsClosed() {
-			conn, err := db.connectTo(ctx, maintenanceDatabase, "logins")
+			conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Logins)
 			if err != nil {
 				return cmp.Or(context.Cause(ctx), err)
 			}

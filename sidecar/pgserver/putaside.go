@@ -10,6 +10,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 	"quorate/tick"
 )
@@ -45,7 +46,7 @@ func (db *Server) Rename(ctx context.Context, conn *pgx.Conn, from, to string) e
 // KeepAs gives a further database a local name, and opens it. It may have been closed together with the others,
 // and nothing opens it under that name.
 func (db *Server) KeepAs(ctx context.Context, name, kept string) error {
-	conn, err := db.ConnectToServer(ctx, "databases")
+	conn, err := db.ConnectToServer(ctx, purpose.Databases)
 	if err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func (db *Server) DropUnrecorded(ctx context.Context, conn *pgx.Conn, instance s
 // DropPutAside drops the databases and origins with catalog.OldPrefix, and the sidecar's replication slots in those
 // with catalog.StrayPrefix. It waits for a checkpoint.
 func (db *Server) DropPutAside(ctx context.Context) error {
-	conn, err := db.connectTo(ctx, maintenanceDatabase, "tidying")
+	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Tidying)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // Unreadable says why clients find nothing in the replicated database that they should read;
@@ -33,7 +35,7 @@ func (db *Server) Unreadable(ctx context.Context) (why string, err error) {
 		return "", nil
 	}
 	// It has never been in service, or its slot is lost, or a new cluster begins with its tables.
-	conn, err := db.Connect(ctx, "logins")
+	conn, err := db.Connect(ctx, purpose.Logins)
 	if err != nil {
 		return "", err
 	}

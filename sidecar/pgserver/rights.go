@@ -5,62 +5,10 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
-	"quorate/replication/pgsession"
+	"quorate/sidecar/pgserver/purpose"
 )
-
-// superuserFor lists all sessions by their purpose, and for what PostgreSQL asks for a
-// superuser. Those without a reason have the rights of the role that logs in. So do the
-// streams of package capture, and the one that exports the leader's image. Sessions that
-// read or write all users' rows and objects (SuperuserDSN) are superusers too.
-var superuserFor = map[string]string{
-	"status":          "", // writes what the views show
-	Proof:             "", // its COMMIT must wait
-	"undo":            "", // reads commits from the replication slot
-	"export":          "", // writes a message
-	"decoding":        "", // writes a message
-	"confirmation":    "", // writes a message
-	"notifications":   "", // listens for other regions
-	"transaction ids": "", // uses them up
-
-	"control":              "open and close the fence, end superusers' sessions, ALTER SYSTEM, move sequences",
-	"watchdog":             "close the fence, read all settings",
-	"sequences":            "read the WAL's files and all sequences",
-	"draws":                "end superusers' sessions, reset sequences",
-	"position":             "see all transactions, and advance a replication origin",
-	"large transactions":   "read the WAL's files, end the walsender, give all tables their brake",
-	"globals":              "read password verifiers",
-	Vetting:                "read the files of the WAL, write that of a snapshot, end superusers' sessions",
-	Vetting + " snapshot":  "read password verifiers",
-	Probing:                "read and write the server's files and catalogs, to try what PostgreSQL does not promise",
-	storageSession:         "write temporary files in all tablespaces, and keep them out of the server's log",
-	"logins":               "read password verifiers",
-	"set-up":               "create event triggers and a publication for all tables",
-	"upgrade":              "end superusers' sessions",
-	"seeding":              "create event triggers and a publication for all tables",
-	"databases":            "create, rename and drop databases of any owner, install Quorate there, send their images through the log",
-	"level":                "send a command through the log",
-	"verify":               "lock and read all tables",
-	"transfer":             "see all transactions",
-	"analyze":              "analyze all tables, and send their names through the log",
-	"index build":          "build and drop indexes of all tables",
-	"index announcements":  "see all index builds, and send their definitions through the log",
-	"maintenance":          "close, rename and drop databases of any owner, read the server's files and the superuser's verifier",
-	"collations":           "connect while the database admits only superusers",
-	"tidying":              "drop databases of any owner",
-	"deadlocks":            "end superusers' sessions",
-	"guard":                "create event triggers in other databases",
-	"transaction id watch": "keep its statement, which sleeps, out of the log of slow statements",
-	"early commits":        "permit early commits, end superusers' sessions",
-	"replication slots":    "read all publications and privileges, create a schema whose name begins with pg_",
-	"recovery":             "read the progress of a replication origin",
-	"doctor":               "read all settings and the state of all sessions",
-}
-
-// Probing is the purpose of the sessions that run the probes of package internals.
-const Probing = "probes"
 
 // SuperuserDSN returns a connection string for sessions of a superuser with the
 // replicated database.
@@ -107,14 +55,10 @@ func (db *Server) each(ctx context.Context, tx pgx.Tx, statements ...string) err
 	return nil
 }
 
-// as gives sessions opened with cfg the rights that their purpose needs.
-func (db *Server) as(cfg *pgconn.Config, purpose string) error {
-	reason, listed := superuserFor[purpose]
-	if !listed {
-		return fmt.Errorf("no rights are laid down for session %q", purpose)
+// roleFor returns the role that a session takes on; empty: none.
+func (db *Server) roleFor(p purpose.Purpose) string {
+	if p.NeedsSuperuser() {
+		return db.cfg.Postgres.Superuser
 	}
-	if reason != "" {
-		pgsession.As(cfg, db.cfg.Postgres.Superuser)
-	}
-	return nil
+	return ""
 }

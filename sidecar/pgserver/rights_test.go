@@ -10,6 +10,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/preflight"
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // An ordinary role can connect to a database that is closed to clients. It is a
@@ -27,14 +28,14 @@ func TestOrdinaryRole(t *testing.T) {
 		t.Cleanup(db.Close)
 		return db
 	}
-	if _, err := open().Connect(t.Context(), "control"); !IsCode(err, "42501") {
+	if _, err := open().Connect(t.Context(), purpose.Control); !IsCode(err, "42501") {
 		t.Fatalf("a role that is no member of the superuser's: %v", err)
 	}
 	postgrestest.Exec(t, admin, "GRANT postgres TO sidecar")
 
 	// The missing rights are reported as statements that grant them.
 	lacks := func() (mend []string) {
-		conn, err := open().Connect(t.Context(), "control")
+		conn, err := open().Connect(t.Context(), purpose.Control)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,16 +64,16 @@ func TestOrdinaryRole(t *testing.T) {
 		t.Errorf("missing are still %q", left)
 	}
 
-	is := func(db *Server, purpose string, superuser bool) {
+	is := func(db *Server, p purpose.Purpose, superuser bool) {
 		t.Helper()
-		conn, err := db.Connect(t.Context(), purpose)
+		conn, err := db.Connect(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close(t.Context())
 		var is bool
 		if err := conn.QueryRow(t.Context(), "SELECT rolsuper FROM pg_roles WHERE rolname = current_user").Scan(&is); err != nil || is != superuser {
-			t.Errorf("session %s is a superuser's: %v, %v; want %v", purpose, is, err, superuser)
+			t.Errorf("session %s is a superuser's: %v, %v; want %v", p, is, err, superuser)
 		}
 	}
 	lent := func(want bool) {
@@ -89,15 +90,15 @@ func TestOrdinaryRole(t *testing.T) {
 		}
 	}
 	db := open()
-	is(db, "status", false)
-	is(db, "control", true)
+	is(db, purpose.Status, false)
+	is(db, purpose.Control, true)
 	must(db.ShutOut(t.Context()))
 	for range 2 { // the first sidecar is killed
 		db = open()
 		if shut, err := db.OpenForSession(t.Context()); err != nil || !shut {
 			t.Fatalf("found shut: %v, %v", shut, err)
 		}
-		is(db, "status", true)
+		is(db, purpose.Status, true)
 		lent(true)
 		if _, err := pgx.Connect(t.Context(), strings.Replace(server.DSN("ordinary"), "postgres@", "visitor@", 1)); !IsCode(err, "53300") {
 			t.Errorf("a client of a database that is ajar: %v", err)
@@ -111,7 +112,7 @@ func TestOrdinaryRole(t *testing.T) {
 	lent(true)
 	must(db.AllowConnections(t.Context()))
 	lent(false)
-	is(db, "status", false)
+	is(db, purpose.Status, false)
 	var settings int
 	if err := admin.QueryRow(t.Context(), "SELECT count(*) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase WHERE datname = 'ordinary'").Scan(&settings); err != nil || settings != 0 {
 		t.Errorf("%d settings of the database are left, %v", settings, err)

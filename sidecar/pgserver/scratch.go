@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/replication/catalog"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 )
 
@@ -62,7 +63,7 @@ func (db *Server) trySchemaOf(ctx context.Context, name string) (err error) {
 func (db *Server) createScratch(ctx context.Context, m snapshot.Manifest, of string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropScratchWithin)
 	defer cancel()
-	conn, err := db.connectTo(ctx, maintenanceDatabase, "tidying")
+	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Tidying)
 	if err != nil {
 		return err
 	}
@@ -79,7 +80,7 @@ func (db *Server) createScratch(ctx context.Context, m snapshot.Manifest, of str
 }
 
 func (db *Server) dropScratch(ctx context.Context) error {
-	conn, err := db.connectTo(ctx, maintenanceDatabase, "tidying")
+	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Tidying)
 	if err != nil {
 		return err
 	}

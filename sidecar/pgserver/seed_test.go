@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/test/eventually"
 )
 
@@ -102,7 +103,7 @@ func TestSwapNamesLostSlots(t *testing.T) {
 func TestRenewSlot(t *testing.T) {
 	open, client, admin := doorOf(t, "renewed", "-1")
 	db := open()
-	conn, err := db.Connect(t.Context(), "set-up")
+	conn, err := db.Connect(t.Context(), purpose.SetUp)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"quorate/replication/preflight"
 	"quorate/sidecar/activity"
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // Config describes the server, and what is replicated there.
@@ -109,7 +110,7 @@ func (db *Server) DatabaseName() string { return db.base.Database }
 func (db *Server) SeedDir() string { return db.cfg.SeedDir }
 
 // SessionName returns the application_name for one of the sidecar's sessions.
-func (db *Server) SessionName(purpose string) string { return db.app + " " + purpose }
+func (db *Server) SessionName(p purpose.Purpose) string { return db.app + " " + p.String() }
 
 // WithDatabase returns a valid connection string, changed to name another database.
 func WithDatabase(dsn, name string) string {
@@ -124,20 +125,11 @@ func WithDatabase(dsn, name string) string {
 	return dsn + " dbname='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(name) + "'"
 }
 
-func (db *Server) connectTo(ctx context.Context, name, purpose string) (*pgx.Conn, error) {
+func (db *Server) connectTo(ctx context.Context, name string, p purpose.Purpose) (*pgx.Conn, error) {
 	cfg := db.base.Copy()
 	cfg.Database = name
 	cfg.ConnectTimeout = 15 * time.Second // on a busy server; Knock finds one that hangs
-	cfg.RuntimeParams["application_name"] = db.SessionName(purpose)
-	cfg.RuntimeParams["synchronous_commit"] = "local"
-	cfg.RuntimeParams["default_transaction_read_only"] = "off"
-	cfg.RuntimeParams["search_path"] = "pg_catalog" // use no functions or operators that other users have created
-	if err := db.as(&cfg.Config, purpose); err != nil {
-		return nil, err
-	}
-	pgsession.DisableTimeouts(&cfg.Config)
-	cfg.RuntimeParams["client_encoding"] = "UTF8"
-	conn, err := pgsession.Connect(ctx, cfg)
+	conn, err := pgsession.Connect(ctx, cfg, pgsession.Options{Name: db.SessionName(p), Role: db.roleFor(p)})
 	if err != nil {
 		return nil, fmt.Errorf("connect to PostgreSQL, database %s: %w", name, err)
 	}
@@ -150,9 +142,17 @@ func (db *Server) connectTo(ctx context.Context, name, purpose string) (*pgx.Con
 }
 
 // Connect opens a connection to the replicated database.
-func (db *Server) Connect(ctx context.Context, purpose string) (*pgx.Conn, error) {
-	return db.connectTo(ctx, db.base.Database, purpose)
+func (db *Server) Connect(ctx context.Context, p purpose.Purpose) (*pgx.Conn, error) {
+	return db.connectTo(ctx, db.base.Database, p)
 }
+
+// ConnectWalsender opens a replication connection to the replicated database.
+func (db *Server) ConnectWalsender(ctx context.Context, p purpose.Purpose) (*pgconn.PgConn, error) {
+	return pgsession.ConnectPlain(ctx, &db.base.Config, pgsession.Options{Name: db.SessionName(p), Role: db.roleFor(p), Settings: walsender})
+}
+
+// walsender makes a connection one for logical replication.
+var walsender = map[string]string{"replication": "database"}
 
 // withMaintenance runs f on the standing connection to the maintenance database.
 func (db *Server) withMaintenance(ctx context.Context, f func(*pgx.Conn) error) error {
@@ -160,7 +160,7 @@ func (db *Server) withMaintenance(ctx context.Context, f func(*pgx.Conn) error) 
 	defer db.mu.Unlock()
 	// Only using the connection shows whether the server was restarted in the meantime.
 	if db.maint == nil || db.maint.Ping(ctx) != nil {
-		conn, err := db.connectTo(ctx, maintenanceDatabase, "maintenance")
+		conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Maintenance)
 		if err != nil {
 			return err
 		}
@@ -214,7 +214,7 @@ func (db *Server) Scratch() catalog.Scratch { return db.cfg.Postgres.Scratch() }
 // Guard keeps permanent tables out of the server's other databases, which are not replicated.
 // It returns what an operator must know of them. See catalog.GuardNeighbours.
 func (db *Server) Guard(ctx context.Context, templates bool, local func(name string) bool) ([]preflight.Problem, error) {
-	conn, err := db.connectTo(ctx, maintenanceDatabase, "guard")
+	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Guard)
 	if err != nil {
 		return nil, err
 	}
@@ -254,13 +254,7 @@ func (db *Server) Knock(ctx context.Context) error {
 func (db *Server) login(ctx context.Context) error {
 	cfg := db.base.Config.Copy()
 	cfg.Database = maintenanceDatabase
-	cfg.RuntimeParams["application_name"] = db.SessionName("knock")
-	cfg.RuntimeParams["search_path"] = "pg_catalog"
-	conn, err := pgconn.ConnectConfig(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	return conn.Close(ctx)
+	return pgsession.TryLogin(ctx, cfg, pgsession.Options{Name: db.SessionName(purpose.Knock)})
 }
 
 // ErrBeginAgain ends a session whose database was replaced by another, or holds shards that the

@@ -11,6 +11,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/preflight"
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // If a reload during a session gives the server settings with which it may drop WAL
@@ -21,7 +22,7 @@ func TestStandingProblemsOfARunningServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn, err := db.Connect(t.Context(), "watchdog")
+	conn, err := db.Connect(t.Context(), purpose.Watchdog)
 	if err != nil {
 		t.Fatal(err)
 	}

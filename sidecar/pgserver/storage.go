@@ -11,10 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/replication/durable"
+	"quorate/sidecar/pgserver/purpose"
 )
-
-// storageSession is the purpose of the session that writes for a Storage.
-const storageSession = "storage"
 
 // defaultTablespace is the OID of pg_default.
 const defaultTablespace = 1663
@@ -89,7 +87,7 @@ func (s *Storage) connect(ctx context.Context) (err error) {
 	if s.conn != nil {
 		return nil
 	}
-	if s.conn, err = s.server.ConnectToServer(ctx, storageSession); err != nil {
+	if s.conn, err = s.server.ConnectToServer(ctx, purpose.Storage); err != nil {
 		return err
 	}
 	if _, err = s.conn.Exec(ctx, "SET work_mem = '64kB'; SET log_temp_files = -1; SET temp_file_limit = -1"); err != nil {

@@ -10,10 +10,8 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/globals"
+	"quorate/sidecar/pgserver/purpose"
 )
-
-// Proof is the purpose of the session whose test commit must wait for the sidecar.
-const Proof = "proof"
 
 // strandedEvery is the interval between the searches of WatchStranded.
 const strandedEvery = 500 * time.Millisecond
@@ -38,7 +36,7 @@ func (db *Server) endStranded(ctx context.Context) error {
 				FROM pg_stat_activity, LATERAL (SELECT application_name IN ($2, $3) AND usename = session_user AS own) o
 				WHERE (own OR datname = $1 OR datid IN (`+globals.FurtherOIDs+`)) AND wait_event = 'SyncRep')
 			SELECT coalesce(bool_or(CASE WHEN own THEN pg_cancel_backend(pid) IS NULL ELSE true END), false) FROM waiting`,
-			db.base.Database, db.SessionName(Proof), db.SessionName(Probing)).Scan(&clients)
+			db.base.Database, db.SessionName(purpose.Proof), db.SessionName(purpose.Probes)).Scan(&clients)
 	})
 	if err != nil {
 		return fmt.Errorf("end the commits that wait for the sidecar: %w", err)

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 )
 
@@ -41,7 +42,7 @@ func (db *Server) DropRoles(ctx context.Context, roles []string) error {
 func (db *Server) SeedDSN() string { return WithDatabase(db.superuserDSN, db.seedName()) }
 
 func (db *Server) ConnectToSeed(ctx context.Context) (*pgx.Conn, error) {
-	return db.connectTo(ctx, db.seedName(), "seeding")
+	return db.connectTo(ctx, db.seedName(), purpose.Seeding)
 }
 
 // Tidy removes what a seeding left behind. Dropping a database waits for a checkpoint,
@@ -50,7 +51,7 @@ func (db *Server) Tidy(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(db.SeedDir()), os.RemoveAll(db.scratchDir())); err != nil {
 		return fmt.Errorf("remove what an earlier seeding left behind: %w", err)
 	}
-	conn, err := db.connectTo(ctx, maintenanceDatabase, "tidying")
+	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Tidying)
 	if err != nil {
 		return err
 	}

@@ -35,9 +35,7 @@ func (db *Server) releaseTemporaryDrops(ctx context.Context, conn *pgx.Conn) err
 	}
 	cfg := db.base.Config.Copy()
 	cfg.Database = maintenanceDatabase
-	cfg.RuntimeParams["replication"], cfg.RuntimeParams["application_name"] = "database", db.app
-	pgsession.DisableTimeouts(cfg)
-	standby, err := pgsession.ConnectPlain(ctx, cfg)
+	standby, err := pgsession.ConnectPlain(ctx, cfg, pgsession.Options{Name: db.app, Settings: walsender})
 	if err != nil {
 		return fmt.Errorf("connect for replication, to release sessions that drop their temporary objects: %w", err)
 	}
@@ -71,9 +69,8 @@ func (db *Server) AssistShutdown(ctx context.Context, leftOver func(context.Cont
 
 // seeAllSessions gives a replication connection the rights of a superuser.
 func (db *Server) seeAllSessions(ctx context.Context, standby *pgconn.PgConn) error {
-	settings := "SET search_path = pg_catalog"
 	if superuser := db.cfg.Postgres.Superuser; superuser != "" {
-		settings += "; SET ROLE " + quoted(superuser)
+		return standby.Exec(ctx, "SET ROLE "+quoted(superuser)).Close()
 	}
-	return standby.Exec(ctx, settings).Close()
+	return nil
 }

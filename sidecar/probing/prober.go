@@ -13,6 +13,7 @@ import (
 
 	"quorate/replication/internals"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // Prober knows which features this region's server has lost. It is safe for concurrent use, and a
@@ -49,7 +50,7 @@ func Check(ctx context.Context, db *pgserver.Server) (report internals.Report, u
 }
 
 func connectTo(db *pgserver.Server) internals.Connect {
-	return func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, pgserver.Probing) }
+	return func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, purpose.Probes) }
 }
 
 // Ensure runs the probes, unless their result is known for the server that started at this time.

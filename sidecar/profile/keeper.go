@@ -17,6 +17,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/profile/profilepb"
 	"quorate/tick"
 )
@@ -164,7 +165,7 @@ func (k *Keeper) Examine(ctx context.Context, conn *pgx.Conn) error {
 
 func (k *Keeper) examineAgain(ctx context.Context) error {
 	begun := time.Now()
-	conn, err := k.cfg.Server.Connect(ctx, "collations")
+	conn, err := k.cfg.Server.Connect(ctx, purpose.Collations)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/fanout"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/profile/profilepb"
 )
 
@@ -43,7 +44,7 @@ func (s service) CheckDatabase(ctx context.Context, d *profilepb.Database) (*pro
 	if server == nil {
 		return nil, errors.New("this region has no database")
 	}
-	conn, err := server.Connect(ctx, "databases")
+	conn, err := server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return nil, err
 	}

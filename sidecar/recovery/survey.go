@@ -17,6 +17,7 @@ import (
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/recovery/merge"
 	"quorate/sidecar/seeding"
 )
@@ -153,7 +154,7 @@ func (r *Region) applied(ctx context.Context, id *cluster.Identity) (map[paxosgr
 	ctx, cancel := context.WithTimeout(ctx, databaseWithin)
 	defer cancel()
 	db := r.cfg.Database
-	conn, err := db.Connect(ctx, "recovery")
+	conn, err := db.Connect(ctx, purpose.Recovery)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +208,7 @@ func (r *Region) furthestOfFurther(ctx context.Context, first *pgx.Conn, instanc
 		if i < 0 {
 			return 0, fmt.Errorf("its server lacks database %q", d.Name)
 		}
-		conn, err := r.cfg.Database.In(present[i].Name).Connect(ctx, "recovery")
+		conn, err := r.cfg.Database.In(present[i].Name).Connect(ctx, purpose.Recovery)
 		if err != nil {
 			return 0, err
 		}

@@ -10,6 +10,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // analyzeRetry is the pause after the worker for ANALYZE has failed.
@@ -23,7 +24,7 @@ func (c *connection) repeatAnalyze(ctx context.Context) error {
 
 func repeatAnalyze(ctx context.Context, in *pgserver.Server, due func() bool, log *slog.Logger) error {
 	worker := statistics.Worker{Logger: log, Due: due,
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return in.Connect(ctx, "analyze") }}
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return in.Connect(ctx, purpose.Analyze) }}
 	for logged := ""; ; {
 		err := worker.Run(ctx)
 		select {

@@ -10,6 +10,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -23,8 +24,8 @@ const (
 
 func (c *connection) newBuilder(ctx context.Context) (*ahead.Builder, error) {
 	return ahead.NewBuilder(ctx, ahead.Config{
-		Connect:    func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "index build") },
-		ReplayName: c.server.SessionName("replay"), Logger: c.log,
+		Connect:    func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, purpose.IndexBuild) },
+		ReplayName: c.server.SessionName(purpose.Replay), Logger: c.log,
 	})
 }
 
@@ -42,7 +43,7 @@ func (c *connection) announceBuilds(ctx context.Context) error {
 
 func (c *connection) announceBuildsIn(ctx context.Context, in *pgserver.Server, due func() bool) error {
 	announcer := ahead.Announcer{
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return in.Connect(ctx, "index announcements") },
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return in.Connect(ctx, purpose.IndexAnnouncements) },
 		Every:   announceEvery, Older: announceAfter, Awaited: c.main.AwaitsBuild,
 		Due:   due,
 		Leads: func() bool { return c.shards.TakesWrites(c.main.Name()) },

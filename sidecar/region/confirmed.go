@@ -14,6 +14,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 )
 
@@ -27,7 +28,7 @@ func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) err
 	if se == nil || len(terms) == 0 {
 		return &admin.NotLeaderError{Leader: r.region.main.Leader()}
 	}
-	connect := func(ctx context.Context) (*pgx.Conn, error) { return se.Server().Connect(ctx, "confirmation") }
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return se.Server().Connect(ctx, purpose.Confirmation) }
 	var end entry.LSN
 	err := r.confirmations.Do(ctx, connect, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		end, err = catalog.Nudge(ctx, conn)

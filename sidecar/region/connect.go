@@ -11,6 +11,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shardlog"
@@ -38,8 +39,8 @@ func (c *connection) connectFirst(ctx context.Context) error {
 	if shut {
 		c.mu.Update(func() { c.region.KeepBlocked(c.shards.Running()...) })
 	}
-	for name, conn := range c.conns() {
-		if *conn, err = c.server.Connect(ctx, name); err != nil {
+	for p, conn := range c.conns() {
+		if *conn, err = c.server.Connect(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -197,7 +198,7 @@ func (c *connection) joinAll(ctx context.Context) error {
 
 func (c *connection) replayConfig(se *shard.Session, origin string) replay.Config {
 	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
-		ConnString: c.server.SuperuserDSN(), Origin: origin, ApplicationName: c.server.SessionName("replay"), Shard: se.Shard().Name(),
+		ConnString: c.server.SuperuserDSN(), Origin: origin, ApplicationName: c.server.SessionName(purpose.Replay), Shard: se.Shard().Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
 		MayUnpublish: c.mayUnpublish.Load, Place: se.ReplayPlacement, Logger: se.Shard().Logger(),
 		// Only where the region leads another shard does a COMMIT wait while replay runs.

@@ -24,6 +24,7 @@ import (
 	"quorate/sidecar/database"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/sqlviews"
@@ -271,12 +272,12 @@ func (c *connection) end() {
 	}
 }
 
-// conns lists the plain connections, by the name that pg_stat_activity shows.
-func (c *connection) conns() map[string]**pgx.Conn {
-	return map[string]**pgx.Conn{
-		"control": &c.ctl, "watchdog": &c.watch, "sequences": &c.samples, "draws": &c.nextvalConn, "status": &c.viewsConn,
-		"position": &c.position, pgserver.Proof: &c.syncTestConn, "globals": &c.globals, "undo": &c.undo,
-		pgserver.Vetting: &c.committed.Exporter, pgserver.Vetting + " snapshot": &c.committed.Importer,
+// conns lists the plain connections, by their purpose.
+func (c *connection) conns() map[purpose.Purpose]**pgx.Conn {
+	return map[purpose.Purpose]**pgx.Conn{
+		purpose.Control: &c.ctl, purpose.Watchdog: &c.watch, purpose.Sequences: &c.samples, purpose.Draws: &c.nextvalConn, purpose.Status: &c.viewsConn,
+		purpose.Position: &c.position, purpose.Proof: &c.syncTestConn, purpose.Globals: &c.globals, purpose.Undo: &c.undo,
+		purpose.Vetting: &c.committed.Exporter, purpose.VettingSnapshot: &c.committed.Importer,
 	}
 }
 

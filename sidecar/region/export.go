@@ -11,14 +11,13 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
@@ -120,15 +119,7 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 	if len(led) == 0 || !complete {
 		return nil, shard.ErrNotSettled
 	}
-	cfg, err := pgconn.ParseConfig(c.server.DSN)
-	if err != nil {
-		return nil, err
-	}
-	cfg.RuntimeParams["replication"] = "database"
-	cfg.RuntimeParams["application_name"] = c.server.SessionName("export")
-	cfg.RuntimeParams["search_path"] = "pg_catalog"
-	pgsession.DisableTimeouts(cfg) // the snapshot lasts as long as the connection
-	conn, err := pgsession.ConnectPlain(ctx, cfg)
+	conn, err := c.server.ConnectWalsender(ctx, purpose.Export) // the snapshot lasts as long as the connection
 	if err != nil {
 		return nil, fmt.Errorf("connect for an export: %w", err)
 	}
@@ -177,7 +168,7 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 	slots := make(map[*shard.Shard]paxosgroup.Slot)
 	nudged := make(chan error, 1)
 	go func() {
-		probe, err := c.server.Connect(slotCtx, "export")
+		probe, err := c.server.Connect(slotCtx, purpose.Export)
 		if err == nil {
 			_, err = probe.Exec(slotCtx, "SELECT pg_logical_emit_message(true, $1, 'export')", entry.LocalPrefix)
 			probe.Close(context.WithoutCancel(slotCtx))

@@ -10,6 +10,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 )
 
@@ -28,7 +29,7 @@ var errDatabasesChange = errors.New("a database is being created, renamed, copie
 // holdDatabases takes an ordinary snapshot of each further database.
 func (c *connection) holdDatabases(ctx context.Context) (_ *heldDatabases, err error) {
 	h := &heldDatabases{}
-	conn, err := c.server.Connect(ctx, "databases")
+	conn, err := c.server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return nil, err
 	}

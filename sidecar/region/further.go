@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shardlog"
 	"quorate/sidecar/sqlviews"
@@ -96,7 +97,7 @@ func (c *connection) prepareFurther(ctx context.Context, d *database.Database, c
 
 func (c *connection) furtherReplay(d *database.Database) replay.Config {
 	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
-		ConnString: d.Server.SuperuserDSN(), Origin: d.OriginName(), ApplicationName: d.Server.SessionName("replay"), Shard: c.main.Name(),
+		ConnString: d.Server.SuperuserDSN(), Origin: d.OriginName(), ApplicationName: d.Server.SessionName(purpose.Replay), Shard: c.main.Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
 		MayUnpublish: c.mayUnpublish.Load, Builder: d.Builder, Logger: d.Log,
 	}, shardlog.ReplayHandlers{
@@ -111,7 +112,7 @@ func (c *connection) furtherReplay(d *database.Database) replay.Config {
 
 func (c *connection) furtherStreaming(d *database.Database) streaming.Config {
 	cfg := c.streamingConfig()
-	cfg.Connect = func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, "large transactions") }
+	cfg.Connect = func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, purpose.LargeTransactions) }
 	cfg.Slot, cfg.Log, cfg.Upkeep = d.SlotName(), d.Log, func(context.Context) {}
 	return cfg
 }

@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/fanout"
 	"quorate/sidecar/health"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -52,7 +53,7 @@ func (c *connection) raiseLevel(ctx context.Context) error {
 }
 
 func (c *connection) raiseLevelTo(ctx context.Context, from, to int) error {
-	conn, err := c.server.Connect(ctx, "level")
+	conn, err := c.server.Connect(ctx, purpose.Level)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 )
 
@@ -29,7 +30,7 @@ func (c *connection) endOversized(ctx context.Context) error {
 func (c *connection) endTransaction(ctx context.Context, oversized *shard.OversizedError) error {
 	ctx, cancel := context.WithTimeout(ctx, endOversizedWithin)
 	defer cancel()
-	conn, err := c.server.ConnectToServer(ctx, "large transactions")
+	conn, err := c.server.ConnectToServer(ctx, purpose.LargeTransactions)
 	if err != nil {
 		return err
 	}

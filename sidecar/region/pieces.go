@@ -12,6 +12,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/streaming"
 )
@@ -61,9 +62,9 @@ const orphansWithin = 200 * time.Millisecond
 func (c *connection) streamingConfig() streaming.Config {
 	var meter shard.PieceMeter
 	return streaming.Config{
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, "large transactions") },
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, purpose.LargeTransactions) },
 		ConnectToServer: func(ctx context.Context) (*pgx.Conn, error) {
-			return c.server.ConnectToServer(ctx, "large transactions")
+			return c.server.ConnectToServer(ctx, purpose.LargeTransactions)
 		},
 		Slot: c.region.incarnationName(), Brake: c.cfg.Capture.Brake != config.BrakeOff, Health: c.region.health, Log: c.log,
 		Streams:      c.cfg.Capture.Streaming && !c.probed.Failed(internals.WALSequences),

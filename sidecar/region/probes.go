@@ -10,6 +10,7 @@ import (
 	"quorate/replication/internals"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // probeAgain is the pause before probes are repeated that could not be tried.
@@ -50,7 +51,7 @@ func (r *Region) openForSession(ctx context.Context, db *pgserver.Server) (shut 
 }
 
 func (r *Region) probeClosed(ctx context.Context, db *pgserver.Server) error {
-	conn, err := db.ConnectToServer(ctx, pgserver.Probing)
+	conn, err := db.ConnectToServer(ctx, purpose.Probes)
 	if err != nil {
 		return err
 	}
@@ -121,7 +122,7 @@ func (c *connection) proveDecoding(ctx context.Context) error {
 func (c *connection) setLostFeatures(ctx context.Context, report internals.Report) error {
 	ctx, cancel := context.WithTimeout(ctx, pgserver.CheckWithin)
 	defer cancel()
-	conn, err := c.server.Connect(ctx, pgserver.Probing)
+	conn, err := c.server.Connect(ctx, purpose.Probes)
 	if err != nil {
 		return err
 	}

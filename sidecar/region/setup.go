@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // A new cluster may begin with a database that clients are writing to. They are closed out
@@ -116,7 +117,7 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 			err = errors.Join(err, db.RefuseConnections(again))
 		}()
 	}
-	conn, err := db.Connect(setup, "set-up")
+	conn, err := db.Connect(setup, purpose.SetUp)
 	if err != nil {
 		return 0, err
 	}
@@ -262,7 +263,7 @@ func (r *Region) found(ctx context.Context, db *pgserver.Server, first *pgx.Conn
 }
 
 func (r *Region) adopt(ctx context.Context, in *pgserver.Server, first *pgx.Conn, setUp pgserver.FurtherSetUp) error {
-	conn, err := in.Connect(ctx, "set-up")
+	conn, err := in.Connect(ctx, purpose.SetUp)
 	if err != nil {
 		return err
 	}

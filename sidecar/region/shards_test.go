@@ -9,6 +9,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // A version without shards leaves them out of identity.json.
@@ -26,7 +27,7 @@ func TestUnknownShardOfTheDatabase(t *testing.T) {
 // count.
 func TestUnknownShardOfTheOnlyDatabase(t *testing.T) {
 	open, _ := ownDatabase(t, "adopted")
-	conn, err := open().Connect(t.Context(), "set-up")
+	conn, err := open().Connect(t.Context(), purpose.SetUp)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"quorate/replication/preflight"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // supersededWithin bounds the questions of closeIfSuperseded. A COMMIT that waits for the sidecar may hold a lock that they need.
@@ -36,7 +37,7 @@ func (r *Region) closeIfSuperseded(ctx context.Context, db *pgserver.Server) (cl
 func (r *Region) supersededBy(ctx context.Context, db *pgserver.Server) string {
 	ctx, cancel := context.WithTimeout(ctx, supersededWithin)
 	defer cancel()
-	conn, err := db.Connect(ctx, "set-up")
+	conn, err := db.Connect(ctx, purpose.SetUp)
 	if err != nil {
 		return ""
 	}

@@ -10,6 +10,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // A sidecar confirms no commit until it has brought the database to its version. What it runs until
@@ -46,7 +47,7 @@ func (c *connection) pastBlockers(ctx context.Context, step func(context.Context
 // after as long as readers may hold up replay. stop reports whether the database may have been closed.
 func (r *Region) endBlockers(ctx context.Context, db *pgserver.Server, conn *pgx.Conn) (stop func() (closed bool)) {
 	begun, closed := time.Now(), false
-	connect := func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, "upgrade") }
+	connect := func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, purpose.Upgrade) }
 	// The watch may be stopped as soon as the first session has ended. The others must end all the same.
 	stopWatch := pgserver.WatchUpgrade(ctx, conn, connect, func(_ context.Context, watch *pgx.Conn, b *pgserver.UpgradeBlocker) {
 		r.health.Set(health.UpgradeBlocked, health.Of(b.Problem()))

@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/pgservertest"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/test/eventually"
 )
 
@@ -23,7 +24,7 @@ import (
 func TestUpgradePassesLocks(t *testing.T) {
 	open, _ := ownDatabase(t, "upgraded")
 	db := open()
-	conn, err := db.Connect(t.Context(), "set-up")
+	conn, err := db.Connect(t.Context(), purpose.SetUp)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +89,7 @@ func TestUpgradePassesCommits(t *testing.T) {
 		_, err := client.Exec(context.WithoutCancel(t.Context()), "INSERT INTO t VALUES (1)")
 		returned <- err
 	}()
-	conn, err := db.Connect(t.Context(), "set-up")
+	conn, err := db.Connect(t.Context(), purpose.SetUp)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +140,7 @@ func TestUpgradeBesideWaitingCommit(t *testing.T) {
 			defer cancel()
 			open, dsn := pgservertest.Database(t, server, tc.name)
 			db := open()
-			conn, err := db.Connect(ctx, "set-up")
+			conn, err := db.Connect(ctx, purpose.SetUp)
 			if err != nil {
 				t.Fatal(err)
 			}

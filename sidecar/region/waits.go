@@ -11,6 +11,7 @@ import (
 	"quorate/replication/capture"
 	"quorate/replication/entry"
 	"quorate/sidecar/ledger"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/tick"
 	"quorate/tracing/wait"
@@ -78,7 +79,7 @@ func (c *connection) watchFlushes(ctx context.Context) error {
 
 // sampleFlushes returns when the region no longer leads. It calls leads under mu.
 func (c *connection) sampleFlushes(ctx context.Context, leads func() bool) error {
-	conn, err := c.server.Connect(ctx, "confirmation")
+	conn, err := c.server.Connect(ctx, purpose.Confirmation)
 	if err != nil {
 		return err
 	}

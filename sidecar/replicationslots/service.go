@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shardlog"
 	"quorate/snapshot"
@@ -29,8 +30,6 @@ const (
 	recordEvery = time.Second
 	// recordWithin bounds the wait for a record.
 	recordWithin = 15 * time.Second
-	// sessionPurpose names this package's sessions with PostgreSQL.
-	sessionPurpose = "replication slots"
 )
 
 // SQLSTATEs, as PostgreSQL uses them for its own slots.
@@ -185,7 +184,7 @@ func (s *Service) change(ctx context.Context, decide func(*registry) (*record, e
 }
 
 func (s *Service) connect(ctx context.Context) (*pgx.Conn, error) {
-	return s.cfg.Database.Connect(ctx, sessionPurpose)
+	return s.cfg.Database.Connect(ctx, purpose.ReplicationSlots)
 }
 
 // incarnation returns that of the database whose term it is.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/pgsession"
 )
@@ -70,8 +71,13 @@ func (l *Loaded) CopyTables(ctx context.Context, tables []string, to string) (c 
 }
 
 // pipeTables uses the custom format, because pg_restore notices if that is cut short. psql would
-// commit what it has got.
+// commit what it has got. pg_restore is a client of the database that it writes to, and has that one's defaults.
 func pipeTables(ctx context.Context, binDir, from, to string, tables []string) error {
+	source, err := pgconn.ParseConfig(from)
+	if err != nil {
+		return pgsession.RedactDSNError(err)
+	}
+	from = pgsession.WithOptions(from, pgsession.ProgramOptions(ctx, source, nil))
 	args := []string{"--format=custom", "--compress=0", "--strict-names", "--no-password", "--dbname=" + from}
 	for _, table := range tables {
 		args = append(args, "--table="+table)

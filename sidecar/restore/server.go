@@ -13,7 +13,6 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
-	"quorate/replication/sqltext"
 	"quorate/sidecar/pgserver"
 )
 
@@ -39,17 +38,8 @@ func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
 	if err != nil {
 		return nil, pgsession.RedactDSNError(err)
 	}
-	for name, value := range sqltext.TextFormSettings() {
-		cfg.RuntimeParams[name] = value
-	}
-	cfg.RuntimeParams["application_name"] = applicationName
-	cfg.RuntimeParams["synchronous_commit"] = "local"
-	cfg.RuntimeParams["default_transaction_read_only"] = "off"
-	cfg.RuntimeParams["default_transaction_isolation"] = "read committed"
-	cfg.RuntimeParams["quorate.bookkeeping"] = "on"
-	pgsession.DisableTimeouts(&cfg.Config)
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
-	conn, err := pgsession.Connect(ctx, cfg)
+	conn, err := pgsession.Connect(ctx, cfg, pgsession.Options{Name: applicationName, Settings: map[string]string{"quorate.bookkeeping": "on"}})
 	if err != nil {
 		return nil, fmt.Errorf("connect to database %s: %w", database, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/sequence"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 )
 
@@ -20,7 +21,7 @@ func (s *Seeder) loadFurther(image *Image, d snapshot.FurtherDatabase, cfg *snap
 
 // foundFurther sets up the seed of a further database, after found has set up that of the first.
 func (s *Seeder) foundFurther(ctx context.Context, image *Image, d snapshot.FurtherDatabase) error {
-	to, err := s.Server.FurtherSeed(d.ID).Connect(ctx, "seeding")
+	to, err := s.Server.FurtherSeed(d.ID).Connect(ctx, purpose.Seeding)
 	if err != nil {
 		return err
 	}

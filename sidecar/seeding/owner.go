@@ -7,6 +7,7 @@ import (
 
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // RequireOwn returns an error, and changes nothing, if the server belongs to another region or
@@ -19,7 +20,7 @@ func (s *Seeder) RequireOwn(ctx context.Context) error {
 		return err
 	}
 	if open {
-		conn, err := s.Server.Connect(ctx, "set-up")
+		conn, err := s.Server.Connect(ctx, purpose.SetUp)
 		if err != nil {
 			return err
 		}

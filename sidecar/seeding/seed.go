@@ -24,6 +24,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 )
 
@@ -247,7 +248,7 @@ func (s *Seeder) placeShards(ctx context.Context, to *pgx.Conn, image *Image) er
 // earlierRoles returns the replicated roles that the old database has recorded. There are
 // none if it is new, or lost.
 func (s *Seeder) earlierRoles(ctx context.Context) []string {
-	conn, err := s.Server.Connect(ctx, "seeding")
+	conn, err := s.Server.Connect(ctx, purpose.Seeding)
 	if err != nil {
 		s.Logger.Debug("the database to be replaced cannot be read", "err", err)
 		return nil

@@ -14,6 +14,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/archiver/archiverpb"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/restore"
 )
 
@@ -250,7 +251,7 @@ func imageAtCut(ctx context.Context, l *restore.Loaded) (image Image, err error)
 }
 
 func (l storedLoad) serverRoles(ctx context.Context) (roles []string, _ error) {
-	conn, err := l.Server.Connect(ctx, "seeding")
+	conn, err := l.Server.Connect(ctx, purpose.Seeding)
 	if err != nil {
 		return nil, err
 	}

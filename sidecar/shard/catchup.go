@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/seeding"
 )
 
@@ -207,7 +208,7 @@ func (se *Session) decoded(ctx context.Context, capture func(context.Context) er
 // old leader takes writes.
 func (se *Session) PredecodeWAL(ctx context.Context) error {
 	capture := func(ctx context.Context) error {
-		conn, err := se.server.Connect(ctx, "decoding")
+		conn, err := se.server.Connect(ctx, purpose.Decoding)
 		if err != nil {
 			return err
 		}

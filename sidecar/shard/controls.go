@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // Main has a control connection of its own. The other shards share a few, each for one step
@@ -98,7 +99,7 @@ func (se *Session) Control(ctx context.Context, step func(context.Context, *pgx.
 // connect is add for a connection to a server.
 func (c *Controls) connect(ctx context.Context, server *pgserver.Server) error {
 	return c.add(func() (*pgx.Conn, error) {
-		conn, err := server.Connect(ctx, "control")
+		conn, err := server.Connect(ctx, purpose.Control)
 		if err != nil {
 			return nil, err
 		}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
+
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // Many shards share a few control connections. A step that has begun is finished, although
@@ -23,7 +25,7 @@ func TestShardsShareControlConnections(t *testing.T) {
 	var shards errgroup.Group
 	for range 20 {
 		se := part()
-		if err := controls.add(func() (*pgx.Conn, error) { return db.Connect(t.Context(), "control") }); err != nil {
+		if err := controls.add(func() (*pgx.Conn, error) { return db.Connect(t.Context(), purpose.Control) }); err != nil {
 			t.Fatal(err)
 		}
 		shards.Go(func() error {

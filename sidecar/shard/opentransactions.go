@@ -12,6 +12,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 const (
@@ -60,7 +61,7 @@ func (o *openTransactions) connect(ctx context.Context) (err error) {
 	if se == nil {
 		return errors.New("the sidecar is not connected to PostgreSQL")
 	}
-	o.conn, err = se.Server().Connect(ctx, "transfer")
+	o.conn, err = se.Server().Connect(ctx, purpose.Transfer)
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/replay"
 	"quorate/sidecar/config"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // inService returns a session of main with a database of its own, which is installed, and the
@@ -19,7 +20,7 @@ import (
 func inService(t *testing.T, name string) (se *Session, client string) {
 	t.Helper()
 	open, client := ownDatabase(t, name)
-	conn, err := open().Connect(t.Context(), "control")
+	conn, err := open().Connect(t.Context(), purpose.Control)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +101,7 @@ func TestFenceThatWasNotClosedStaysOpen(t *testing.T) {
 // them to marks, and the later change would undo the earlier one.
 func TestSequencesAreMovedBetweenBatches(t *testing.T) {
 	open, _ := ownDatabase(t, "sequences_moved")
-	conn, err := open().Connect(t.Context(), "control")
+	conn, err := open().Connect(t.Context(), purpose.Control)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,11 +21,11 @@ func Sidecar(t *testing.T, s *postgres.Server, database string) *pgx.Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
-	as, err := pgx.ParseConfig(s.DSN("postgres") + "?synchronous_commit=local&default_transaction_read_only=off")
+	as, err := pgx.ParseConfig(s.DSN("postgres"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin, err := pgsession.Connect(t.Context(), as) // a login event trigger may keep others out
+	admin, err := pgsession.Connect(t.Context(), as, pgsession.Options{}) // a login event trigger may keep others out
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,11 +40,8 @@ func Sidecar(t *testing.T, s *postgres.Server, database string) *pgx.Conn {
 			END IF;
 		END IF; END $$`)
 	cfg.User = "sidecar"
-	pgsession.As(&cfg.Config, "postgres")
-	cfg.RuntimeParams["application_name"] = catalog.ApplicationName + " test"
-	cfg.RuntimeParams["synchronous_commit"] = "local"
-	cfg.RuntimeParams["default_transaction_read_only"] = "off"
-	conn, err := pgsession.Connect(t.Context(), cfg)
+	conn, err := pgsession.Connect(t.Context(), cfg, pgsession.Options{Name: catalog.ApplicationName + " test", Role: "postgres",
+		Settings: map[string]string{"search_path": pgsession.Inherited}}) // tests name their tables without a schema
 	if err != nil {
 		t.Fatal(err)
 	}

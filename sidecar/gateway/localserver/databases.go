@@ -16,6 +16,7 @@ import (
 	"quorate/sidecar/database"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/pgwire"
 )
 
@@ -95,19 +96,19 @@ var errNotServed = errors.New("this region does not serve that database at the m
 
 // Connect opens a session of the gateway's own with a replicated database. It is not in the way of a command on that
 // database: the region ends those that it finds when it releases one, and none begins until the release has ended.
-func (h *Server) Connect(ctx context.Context, id entry.Database, purpose string) (*pgx.Conn, error) {
+func (h *Server) Connect(ctx context.Context, id entry.Database, p purpose.Purpose) (*pgx.Conn, error) {
 	if h.db == nil {
 		return nil, errors.New("a witness has no database")
 	}
 	if id == 0 {
-		return h.db.Connect(ctx, purpose)
+		return h.db.Connect(ctx, p)
 	}
 	served := func(d catalog.Database) bool { return d.ID == id && !d.Released }
 	before, found := h.listed(served)
 	if !found {
 		return nil, errNotServed
 	}
-	conn, err := h.db.In(before.Name).Connect(ctx, purpose)
+	conn, err := h.db.In(before.Name).Connect(ctx, p)
 	if err != nil {
 		return nil, err
 	}

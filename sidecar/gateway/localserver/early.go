@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/sidecar/gateway/earlycommit"
+	"quorate/sidecar/pgserver/purpose"
 )
 
 // KeepEarlyCommits lets this region's server commit early for sessions that ask for it, until ctx ends.
@@ -13,7 +14,7 @@ func (h *Server) KeepEarlyCommits(ctx context.Context, region earlycommit.Region
 	if h.db == nil {
 		return nil
 	}
-	return h.earlyCommits.Run(ctx, region, func(ctx context.Context) (*pgx.Conn, error) { return h.db.Connect(ctx, "early commits") })
+	return h.earlyCommits.Run(ctx, region, func(ctx context.Context) (*pgx.Conn, error) { return h.db.Connect(ctx, purpose.EarlyCommits) })
 }
 
 // DrainEarlyCommits implements shard.Clients.

@@ -112,9 +112,7 @@ func startOf(ctx context.Context, server *pgx.ConnConfig) (start string) {
 	defer cancel()
 	server = server.Copy()
 	server.Database = "postgres" // the replicated one may be closed
-	server.RuntimeParams["application_name"] = catalog.ApplicationName + " operator"
-	server.RuntimeParams["search_path"] = "pg_catalog"
-	conn, err := pgsession.Connect(ctx, server)
+	conn, err := pgsession.Connect(ctx, server, pgsession.Options{Name: catalog.ApplicationName + " operator"})
 	if err != nil {
 		return ""
 	}
