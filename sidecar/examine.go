@@ -142,7 +142,7 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, replicati
 		return false
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	problems, err := db.Problems(ctx, conn, preflight.CheckOptions{ReplicationSlot: replicationSlot})
+	problems, err := db.Problems(ctx, conn, preflight.CheckOptions{ReplicationSlot: replicationSlot, InService: replicationSlot != ""})
 	hazards, hazardsErr := preflight.Hazards(ctx, conn)
 	further, furtherErr := e.further(ctx, conn)
 	for _, p := range slices.Concat(problems, hazards, further) {

@@ -42,6 +42,7 @@ type CheckOptions struct {
 	Guarded         bool            // the caller uses catalog.GuardNeighbours: the other databases are not checked
 	ServerOnly      bool            // leave out the warnings about tables, which take the longest to find
 	Scratch         catalog.Scratch // other databases that may hold tables
+	InService       bool            // the server is a region's already: see Problem.InService
 	Adopts          bool            // a cluster that is created with this server replicates its other databases too
 }
 
@@ -51,7 +52,11 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	var info ServerInfo
 	var problems []Problem
 	add := func(fatal bool, name, text, mend string) {
-		problems = append(problems, Problem{Name: name, Text: text, Mend: mend, Fatal: fatal})
+		p := Problem{Name: name, Text: text, Mend: mend, Fatal: fatal}
+		if o.InService {
+			p = p.InService()
+		}
+		problems = append(problems, p)
 	}
 	fail := func(what string, err error) (ServerInfo, []Problem, error) {
 		return info, problems, fmt.Errorf("check the server: %s: %w", what, err)
@@ -111,6 +116,9 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	}
 	standby := cmp.Or(o.Standby, catalog.ApplicationName)
 	checkSettings(settings, standby, add)
+	if err := checkAfterRestart(ctx, conn, settings, add); err != nil {
+		return fail("settings for the next start", err)
+	}
 
 	var senders, slots, origins, connections, reserved int
 	var serves bool // as a region

@@ -93,3 +93,24 @@ func TestCheckOfTheStandbysName(t *testing.T) {
 		}
 	}
 }
+
+// A setting that needs a restart is reported while it is only in the server's files, and the remedy ends the report.
+func TestCheckOfSettingsAfterARestart(t *testing.T) {
+	const name = "after_restart"
+	s := postgrestest.Start(t, nil)
+	own := postgrestest.Connect(t, s, "postgres")
+	for _, set := range []string{"wal_level = replica", "max_prepared_transactions = 10"} {
+		if p, ok := found(t, s)[name]; ok {
+			t.Fatalf("before %s: %+v", set, p)
+		}
+		postgrestest.Exec(t, own, "ALTER SYSTEM SET "+set)
+		p := found(t, s)[name]
+		if setting, _, _ := strings.Cut(set, " "); p.Fatal || p.Effect() != preflight.Endangers || !strings.HasPrefix(p.Text, setting) {
+			t.Fatalf("after %s: %+v", set, p)
+		}
+		postgrestest.Exec(t, own, p.SQL())
+	}
+	if p, ok := found(t, s)[name]; ok {
+		t.Errorf("after the remedies: %+v", p)
+	}
+}

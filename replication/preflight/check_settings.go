@@ -72,15 +72,18 @@ func systemCanBeAltered(settings map[string]serverSetting) bool {
 	return settings["allow_alter_system"].value != "off"
 }
 
+// requiredSettings are the values that a server must have, if its version has the setting.
+var requiredSettings = []struct{ name, value, why string }{
+	{"wal_level", "logical", "logical decoding needs it"},
+	{"fsync", "on", "a crash would lose what was acknowledged"},
+	{"full_page_writes", "on", "a crash could leave torn pages"},
+	{"max_prepared_transactions", "0", "a prepared transaction cannot be ended on failover, so do not follow the hint of PREPARE TRANSACTION"},
+	{"max_slot_wal_keep_size", "-1", "the server could drop WAL that has not been replicated"},
+	{"idle_replication_slot_timeout", "0", "the server could drop the replication slot"},
+}
+
 func checkSettings(settings map[string]serverSetting, standby string, add addProblem) {
-	for _, want := range []struct{ name, value, why string }{
-		{"wal_level", "logical", "logical decoding needs it"},
-		{"fsync", "on", "a crash would lose what was acknowledged"},
-		{"full_page_writes", "on", "a crash could leave torn pages"},
-		{"max_prepared_transactions", "0", "a prepared transaction cannot be ended on failover, so do not follow the hint of PREPARE TRANSACTION"},
-		{"max_slot_wal_keep_size", "-1", "the server could drop WAL that has not been replicated"},
-		{"idle_replication_slot_timeout", "0", "the server could drop the replication slot"},
-	} {
+	for _, want := range requiredSettings {
 		if have, ok := settings[want.name]; ok && have.value != want.value {
 			add(true, want.name, fmt.Sprintf("%s is %s (%s)", want.name, have.value, want.why), mend(settings, want.name, want.value))
 		}

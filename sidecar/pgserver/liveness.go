@@ -19,11 +19,25 @@ import (
 // ProveLogin returns nil if the server starts a session, or refuses it for a reason that shows no fault:
 // clients have used up max_connections, or the sidecar's own password or rights were changed.
 func (db *Server) ProveLogin(ctx context.Context) error {
-	err := db.login(ctx)
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (strings.HasPrefix(pg.Code, "28") || pg.Code == "42501" || Crowded(err)) {
-		return nil
+	if err := db.login(ctx); !refusesRole(err) && !Crowded(err) {
+		return err
 	}
-	return err
+	return nil
+}
+
+// LoginRefusal returns the error with which the server refuses the sidecar's password, address or rights. It returns nil
+// if the server lets the sidecar in, or does not get as far as that question.
+func (db *Server) LoginRefusal(ctx context.Context) *pgconn.PgError {
+	if err := db.login(ctx); refusesRole(err) {
+		pg, _ := errors.AsType[*pgconn.PgError](err)
+		return pg
+	}
+	return nil
+}
+
+func refusesRole(err error) bool {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (strings.HasPrefix(pg.Code, "28") || pg.Code == "42501")
 }
 
 // Worker names the processes of the server on which a proof depends.

@@ -263,24 +263,3 @@ var ErrBeginAgain = errors.New("the database must be identified again")
 
 // ErrReplace ends a session whose database must be replaced by an image.
 var ErrReplace = errors.New("the database must be re-seeded")
-
-// Standing reports whether err is a problem that could cause acknowledged commits to be
-// lost or not replicated. Other problems, such as a temporary lack of free walsenders,
-// matter only when a session begins.
-func Standing(err error) bool {
-	var all interface{ Unwrap() []error }
-	if !errors.As(err, &all) {
-		return false
-	}
-	for _, e := range all.Unwrap() {
-		var u *UnfitError
-		if errors.As(e, &u) {
-			switch u.Name {
-			case "subscriptions", "fsync", "full_page_writes", "privileges", "synchronous_standby_names", "replication_slot",
-				"max_slot_wal_keep_size", "idle_replication_slot_timeout", "event_triggers":
-				return true
-			}
-		}
-	}
-	return false
-}

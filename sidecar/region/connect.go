@@ -83,7 +83,7 @@ func (c *connection) connectFirst(ctx context.Context) error {
 		c.mu.Update(func() { c.region.markForReseed(err.Error()) })
 		return c.quarantine(ctx)
 	}
-	if err := c.server.Check(ctx, c.ctl, c.checkOptions(), c.warn); err != nil {
+	if err := c.checkServer(ctx); err != nil {
 		return err
 	}
 	if err := c.refuseLostFeatures(ctx); err != nil {

@@ -95,6 +95,7 @@ type connection struct {
 	databases chan struct{} // holds a token when the server has other databases than before
 	sending   atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds
 	readOnly  readOnlyDefault
+	risks     risks // under mu
 }
 
 // readOnlyDefault is whether clients' transactions are read-only by default.
@@ -172,7 +173,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 	for _, run := range []func(context.Context) error{
 		c.untilEnded, c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
 		c.announceBuilds, c.tidyBuilds, c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles,
-		c.further.Run, c.proveFlushes, c.watchFlushes, c.fitBrakes, c.endOversized,
+		c.further.Run, c.proveFlushes, c.watchFlushes, c.fitBrakes, c.endOversized, c.tryLogins,
 	} {
 		g.Go(func() error { return run(together) })
 	}
@@ -242,6 +243,7 @@ func (c *connection) end() {
 		}
 		r.conn, r.stream, r.unapplied = nil, nil, unapplied{}
 		r.health.Clear(health.TruncationBlocked)
+		r.health.Clear(health.ServerAtRisk)
 		for _, part := range c.parts {
 			r.database.led = part.Detach() || r.database.led
 		}

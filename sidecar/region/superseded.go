@@ -51,7 +51,7 @@ func (r *Region) supersededBy(ctx context.Context, db *pgserver.Server) string {
 	}
 	regions := r.others.Status(ctx, admin.RegionStatus{Name: r.cfg.Region}, r.clusterID, st.Membership, true).Regions
 	i := slices.IndexFunc(regions, func(other admin.RegionStatus) bool { return other.Leads() && other.Writable && led.Less(other.Ballot) })
-	if i < 0 || db.Check(ctx, conn, preflight.CheckOptions{Guarded: true}, func(preflight.Problem) {}) != nil {
+	if i < 0 || db.Check(ctx, conn, preflight.CheckOptions{Guarded: true, InService: true}, func(preflight.Problem) {}) != nil {
 		return ""
 	}
 	return regions[i].Name

@@ -175,27 +175,20 @@ func (w *watchdog) checkSettings(ctx context.Context) error {
 	c := w.conn
 	checkCtx, cancel := c.whileAlive(ctx, pgserver.CheckWithin)
 	defer cancel()
-	settings, options := "", c.checkOptions()
+	options := c.checkOptions()
 	options.ServerOnly = true
-	err := c.server.Check(checkCtx, c.watch, options, func(p preflight.Problem) {
-		if p.Name == preflight.ProblemNotWaiting {
-			settings = p.String()
-		}
-	})
-	err = whyEnded(checkCtx, err)
-	c.mu.Lock()
-	c.region.notWaiting.settings = settings
-	c.mu.Unlock()
-	_, unfit := errors.AsType[*pgserver.UnfitError](err)
-	switch {
-	case ctx.Err() != nil:
+	problems, err := c.server.Problems(checkCtx, c.watch, options)
+	if ctx.Err() != nil {
 		return nil
-	case !unfit:
-		return w.checking.Outcome(c.watch, err)
-	case pgserver.Standing(err):
-		return w.stopWrites(ctx, err)
+	}
+	if err != nil {
+		return w.checking.Outcome(c.watch, whyEnded(checkCtx, err))
 	}
 	w.checking.Succeeded()
+	if unfit := unfitBy(problems, preflight.Stops); unfit != nil {
+		return w.stopWrites(ctx, unfit)
+	}
+	c.noteProblems(problems)
 	return nil
 }
 
@@ -246,13 +239,4 @@ func whyEnded(ctx context.Context, err error) error {
 		return context.Cause(ctx)
 	}
 	return err
-}
-
-// checkOptions are those for a region in service: guard sees to the other databases.
-func (c *connection) checkOptions() preflight.CheckOptions {
-	return preflight.CheckOptions{ReplicationSlot: c.region.incarnationName(), Guarded: true}
-}
-
-func (c *connection) warn(p preflight.Problem) {
-	c.log.Warn("PostgreSQL setting needs attention", "problem", p.String())
 }

@@ -68,6 +68,7 @@ type Set struct {
 	rerouted  chan struct{}            // see nextRoute; nil if nothing waits for it
 
 	marks placement.Marks
+	risk  risk
 
 	judge      verdict.Judge
 	departures atomic.Uint64

@@ -317,7 +317,7 @@ func (s *Shard) StepAside(ctx context.Context, among paxosgroup.Membership, why 
 // heardSuccessors lists the successors that answer, those in service first.
 func (s *Shard) heardSuccessors(among paxosgroup.Membership) []string {
 	heard := answering(s.group.Status().Peers, s.set.now(), s.group.LeaseDuration())
-	return s.cfg.Record().DrainedLast(s.set.olderFirst(successors(heard, among, s.Preferred())))
+	return s.cfg.Record().DrainedLast(s.set.olderFirst(s.atRiskLast(successors(heard, among, s.Preferred()))))
 }
 
 // answering returns the peers that were heard within a second of the last one. The status of a group

@@ -161,7 +161,7 @@ var mutantsOfOneLog = []mutant{
 		breaks: "the sidecar does not notice that synchronous_standby_names was reset",
 		edits: []edit{
 			{"sidecar/region/watchdog.go", "\tif foreign || err == nil &&", "\tif foreign || !ON && err == nil &&"},
-			{"sidecar/pgserver/server.go", "\t\t\tswitch u.Name {\n", "\t\t\tif ON && u.Name == \"synchronous_standby_names\" {\n\t\t\t\tcontinue\n\t\t\t}\n\t\t\tswitch u.Name {\n"},
+			{"sidecar/region/watchdog.go", "preflight.Stops); unfit != nil {\n", "preflight.Stops); !ON && unfit != nil {\n"},
 		},
 		scenario: "synchronous_setting_reset",
 	},

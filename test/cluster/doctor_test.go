@@ -48,8 +48,8 @@ func testDoctor(t *testing.T, c *Cluster) {
 	others := c.without(leader)
 	c.Exec(others[0], "SELECT pg_create_physical_replication_slot('old_standby', true)")
 	c.Exec(others[1], "ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'", "SELECT pg_reload_conf()")
-	// A region whose server is unfit does not lead, and says so itself.
-	for _, f := range await(others[1]+" max_slot_wal_keep_size", others[0]+" wal_kept") {
+	// HEALTH has the second problem too, which adds no finding.
+	for _, f := range await(others[0]+" wal_kept", others[1]+" max_slot_wal_keep_size") {
 		for statement := range strings.SplitSeq(strings.TrimSuffix(f.Fix, ";"), "; ") {
 			c.Exec(f.Region, statement)
 		}
