@@ -17,10 +17,15 @@ import (
 const FeedNotCopied = "region %s has not copied the change feed's streams and consumers to another region yet"
 
 // feedLeavers returns the members whose NATS servers end with a new record: they are removed, get new machines,
-// or become witnesses without a server.
+// or become witnesses without a server. Each region's own file says whether it runs one. So where the cluster
+// has recorded routes, others may run one although this region's feed is off or external.
 func feedLeavers(cfg *config.Config, now paxosgroup.Membership, replaced []paxosgroup.Member, record *config.Record) []paxosgroup.Member {
+	routed := cfg.Record() != nil && slices.ContainsFunc(cfg.Record().Regions, func(r config.RecordedRegion) bool { return r.NATSRoute != "" })
+	if !routed && cfg.FeedServers() == nil {
+		return nil
+	}
 	serves := func(cfg *config.Config, region string) bool {
-		return cfg.Record().Stays(region) && slices.ContainsFunc(cfg.FeedServers(), func(r config.Region) bool { return r.Name == region })
+		return cfg.Record().Stays(region) && slices.ContainsFunc(cfg.PossibleFeedServers(), func(r config.Region) bool { return r.Name == region })
 	}
 	next := cfg.With(record)
 	next.Regions = slices.DeleteFunc(next.Regions, func(r config.Region) bool { return !record.Stays(r.Name) })

@@ -20,6 +20,8 @@ func TestWhoseServerOfTheFeedEnds(t *testing.T) {
 		name        string
 		regions     int
 		withoutFeed bool
+		external    bool
+		routed      bool // the record has the routes too
 		edit        func(*config.Record)
 		replaced    int
 		want        string
@@ -27,6 +29,9 @@ func TestWhoseServerOfTheFeedEnds(t *testing.T) {
 		{name: "nothing changes", regions: 3, edit: keep},
 		{name: "a removal", regions: 3, edit: remove, want: "r1"},
 		{name: "a removal without a feed", regions: 3, withoutFeed: true, edit: remove},
+		{name: "a removal where only this file has no feed", regions: 3, withoutFeed: true, routed: true, edit: remove, want: "r1"},
+		{name: "a new machine where only this file has an external feed", regions: 3, external: true, routed: true, edit: keep, replaced: 1, want: "r1"},
+		{name: "a removal with an external feed", regions: 3, external: true, edit: remove},
 		{name: "a new machine", regions: 3, edit: keep, replaced: 1, want: "r1"},
 		{name: "a witness beside one database", regions: 2, edit: makeWitness, want: "r1"},
 		{name: "a witness beside two databases", regions: 3, edit: makeWitness},
@@ -37,13 +42,19 @@ func TestWhoseServerOfTheFeedEnds(t *testing.T) {
 	} {
 		file, now := recorded(t, tc.regions)
 		file.Feed.Enabled = !tc.withoutFeed
-		for i := range file.Regions { // Only the file has the routes.
-			file.Regions[i].NATSRoute = fmt.Sprintf("host%d:2", i+1)
+		if tc.external {
+			file.Feed.ExternalURL = "nats://elsewhere:4222"
 		}
-		record := recordIn(t, now)
+		before, record := recordIn(t, now), recordIn(t, now)
+		for i := range file.Regions {
+			route := fmt.Sprintf("host%d:2", i+1)
+			if file.Regions[i].NATSRoute = route; tc.routed {
+				before.Regions[i].NATSRoute, record.Regions[i].NATSRoute = route, route
+			}
+		}
 		tc.edit(record)
 		var leavers []string
-		for _, m := range feedLeavers(file.With(recordIn(t, now)), now, now.Members[:tc.replaced], record) {
+		for _, m := range feedLeavers(file.With(before), now, now.Members[:tc.replaced], record) {
 			leavers = append(leavers, m.Region)
 		}
 		if got := strings.Join(leavers, " "); got != tc.want {

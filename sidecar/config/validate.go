@@ -394,6 +394,11 @@ func (c Config) FeedServers() []Region {
 	if !c.embedsFeed() {
 		return nil
 	}
+	return c.PossibleFeedServers()
+}
+
+// PossibleFeedServers is FeedServers for regions whose own files embed the feed, whatever this file says.
+func (c Config) PossibleFeedServers() []Region {
 	regions := c.Current().Regions
 	databases := slices.DeleteFunc(slices.Clone(regions), func(r Region) bool { return !r.HasDatabase() })
 	if len(databases) == 1 {
