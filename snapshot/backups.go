@@ -12,6 +12,10 @@ func (s *Server) ForBackups() snapshotpb.SnapshotServer { return forBackups{s} }
 
 type forBackups struct{ *Server }
 
+func (b forBackups) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingServer[snapshotpb.Manifest]) error {
+	return b.serveImage(stream.Context(), req, stream)
+}
+
 func (b forBackups) Fetch(req *snapshotpb.FetchRequest, stream grpc.ServerStreamingServer[snapshotpb.Chunk]) error {
 	img, done, err := b.use(req.Image)
 	if err != nil {

@@ -51,7 +51,7 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 	}()
 	ctx := stream.Context()
 	defer s.cfg.HoldSchemaChanges()() // a repair is short, and costs a whole image if it fails
-	exported, err := s.cfg.Source.Open(ctx)
+	exported, err := s.cfg.Source.Open(forRegion(ctx))
 	if err != nil {
 		return statusOf(fmt.Errorf("hold the database at a slot: %w", err))
 	}

@@ -134,6 +134,11 @@ func (s *Server) Sending() int {
 
 // Open implements the service.
 func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingServer[snapshotpb.Manifest]) error {
+	return s.serveImage(forRegion(stream.Context()), req, stream)
+}
+
+// serveImage opens an image, and keeps it until it is complete or ctx ends.
+func (s *Server) serveImage(ctx context.Context, req *snapshotpb.OpenRequest, stream grpc.ServerStreamingServer[snapshotpb.Manifest]) error {
 	if err := s.admit(req); err != nil {
 		return err
 	}
@@ -153,7 +158,7 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 		s.mu.Unlock()
 	}()
 
-	ctx, cancel := context.WithCancel(stream.Context())
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	protected := s.protectNext.Load()
 	if protected {

@@ -330,6 +330,10 @@ type Replay struct {
 type Snapshot struct {
 	// Parallel is the number of tables copied at the same time.
 	Parallel int `yaml:"parallel"`
+	// SpareTransactions is whether open transactions may keep the leader from sending rows or a copy to
+	// another region for as long as they like. If false, the sidecar ends their sessions after 30 s, if no
+	// other region could take over without that.
+	SpareTransactions bool `yaml:"spare_transactions,omitempty"`
 }
 
 // Rewind is the repair, row by row, of a database that holds transactions which

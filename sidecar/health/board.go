@@ -37,6 +37,11 @@ func (b *Board) Set(kind Kind, problems ...Problem) (before []Problem) {
 	return b.post(kind, posting{problems: problems})
 }
 
+// SetUntil is Set for problems that end by themselves unless they are set again.
+func (b *Board) SetUntil(kind Kind, until time.Time, problems ...Problem) {
+	b.post(kind, posting{problems: problems, until: until})
+}
+
 // Clear removes the problems of a kind.
 func (b *Board) Clear(kind Kind) { b.Set(kind) }
 

@@ -17,6 +17,6 @@ const codeDiskFull = "53100"
 func (b *Board) NoteWrite(err error, now time.Time) {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == codeDiskFull {
 		full := Of("the disk of PostgreSQL is full: writes fail here until you free some space: "+pg.Message, "df -h")
-		b.post(ServerDiskFull, posting{problems: []Problem{full}, until: now.Add(diskFullFor)})
+		b.SetUntil(ServerDiskFull, now.Add(diskFullFor), full)
 	}
 }

@@ -36,6 +36,12 @@ func (k *Writer) HoldsUpSetUp() (text, fix string) {
 		fmt.Sprintf("SELECT pg_terminate_backend(%d);", k.PID)
 }
 
+// HoldsUpCopy says that another region's repair or seeding waits for the session.
+func (k *Writer) HoldsUpCopy() (text, fix string) {
+	return fmt.Sprintf("another region can be repaired or seeded when session %d of user %s (application %q, %s) has ended its transaction, which has been open for %v", k.PID, k.User, k.Application, k.State, k.Open.Round(time.Second)),
+		fmt.Sprintf("SELECT pg_terminate_backend(%d);", k.PID)
+}
+
 // OldestWriter returns the client with the oldest transaction that has written, in any
 // database, because decoding waits for all of them. It returns nil if none has been
 // open for longer than the given time, or if that client waits in COMMIT: to end it then
@@ -47,6 +53,16 @@ func OldestWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration) (*W
 // WriterOf is OldestWriter for the client that runs a transaction.
 func WriterOf(ctx context.Context, conn *pgx.Conn, xid uint32) (*Writer, error) {
 	return findWriter(ctx, conn, 0, xid)
+}
+
+// WriterAwaitedBy is OldestWriter for the client whose transaction another process waits for.
+func WriterAwaitedBy(ctx context.Context, conn *pgx.Conn, pid uint32) (*Writer, error) {
+	var xid uint32
+	err := conn.QueryRow(ctx, "SELECT coalesce(max(transactionid::text::bigint), 0) FROM pg_locks WHERE pid = $1 AND NOT granted", int64(pid)).Scan(&xid)
+	if err != nil || xid == 0 {
+		return nil, err
+	}
+	return WriterOf(ctx, conn, xid)
 }
 
 func findWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration, xid uint32) (*Writer, error) {
@@ -63,7 +79,7 @@ func findWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration, xid u
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("find the session that keeps the log from being truncated: %w", err)
+		return nil, fmt.Errorf("find the session of an open transaction: %w", err)
 	}
 	k.Open, k.Query = time.Duration(open*float64(time.Second)), time.Duration(query*float64(time.Second))
 	return k, nil
@@ -81,7 +97,7 @@ func (k *Writer) End(ctx context.Context, conn *pgx.Conn) (ended bool, err error
 		done([]string{session})
 	}
 	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
-		return false, fmt.Errorf("end session %d, whose transaction keeps the log from being truncated: %w", k.PID, err)
+		return false, fmt.Errorf("end session %d, which keeps a transaction open: %w", k.PID, err)
 	}
 	return ended, nil
 }

@@ -95,7 +95,8 @@ type connection struct {
 	databases chan struct{} // holds a token when the server has other databases than before
 	sending   atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds
 	readOnly  readOnlyDefault
-	risks     risks // under mu
+	exports   exportDelay // under mu
+	risks     risks       // under mu
 }
 
 // readOnlyDefault is whether clients' transactions are read-only by default.

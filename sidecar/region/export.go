@@ -153,9 +153,10 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 			further.release()
 		}
 	}()
-	// This waits for every running transaction.
+	stopWatching := c.watchExport(slotCtx, conn.PID()) // the next call waits for every running transaction
 	made, err := pglogrepl.CreateReplicationSlot(slotCtx, conn, "quorate_export_"+pgserver.NewIncarnation().String(), "pgoutput",
 		pglogrepl.CreateReplicationSlotOptions{Temporary: true, SnapshotAction: "EXPORT_SNAPSHOT"})
+	stopWatching(err == nil)
 	if err != nil {
 		release()
 		return nil, fmt.Errorf("make a slot to export a snapshot (it waits for running transactions): %w", err)

@@ -8,6 +8,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/admin"
+	"quorate/sidecar/config"
 	"quorate/sidecar/health"
 	"quorate/sidecar/seeding"
 )
@@ -58,6 +59,18 @@ func (f followers) stranded() (text, fix string) {
 	return fmt.Sprintf("no other region can take over: no database follows, and re-seeding fails in %s. Keep this region running, and read the error in their HEALTH: %s",
 		strings.Join(failing, ", "), seeding.WayOutOf(tooOld)), health.ShowStatus
 }
+
+// needSpare reports whether no other region could take over, and a voter that has had a database waits for a repair or a copy.
+func (f followers) needSpare() bool {
+	mending := func(r admin.RegionStatus) bool {
+		return r.Reachable && r.Kind == config.KindVoter && (r.State == admin.StateRepairing || r.State == admin.StateSeeding) &&
+			(r.Incarnation != 0 || r.Problems.Has(health.Divergent))
+	}
+	return slices.ContainsFunc(f, mending) && !slices.ContainsFunc(f, func(r admin.RegionStatus) bool { return r.CouldLead() || r.Leads() })
+}
+
+// NeedsSpare reports whether the cluster has lost its redundancy, and gets it back when this region sends rows or an image.
+func (s *Shard) NeedsSpare() bool { return s.followers(s.group.Status()).needSpare() }
 
 // behind names the followers whose replay lags by more than the limit; "": none does, or the
 // others make a majority with the leader.

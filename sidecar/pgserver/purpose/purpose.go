@@ -54,6 +54,7 @@ var (
 	Databases          = superuser("databases", "create, rename and drop databases of any owner, install Quorate there, send their images through the log")
 	Level              = superuser("level", "send a command through the log")
 	Verify             = superuser("verify", "lock and read all tables")
+	ExportWatch        = superuser("export watch", "see all transactions, end superusers' sessions")
 	Transfer           = superuser("transfer", "see all transactions")
 	Analyze            = superuser("analyze", "analyze all tables, and send their names through the log")
 	IndexBuild         = superuser("index build", "build and drop indexes of all tables")
