@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -38,15 +39,12 @@ func (*diagnoser) Clock(context.Context, *diagnosispb.ClockRequest) (*diagnosisp
 
 // Examine implements diagnosispb.DiagnosisServer.
 func (d *diagnoser) Examine(ctx context.Context, r *diagnosispb.ExamineRequest) (*diagnosispb.ExamineReply, error) {
+	within := diagnosis.Within(r)
 	if !r.GetAll() {
-		own, err := d.own(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return &diagnosispb.ExamineReply{Reports: []*diagnosispb.Report{own}}, nil
+		return &diagnosispb.ExamineReply{Reports: []*diagnosispb.Report{d.own(ctx, within)}}, nil
 	}
 	reports := fanout.Ask(ctx, d.back.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Report, error) {
-		return d.ask(ctx, region), nil
+		return d.ask(ctx, region, within), nil
 	})
 	return &diagnosispb.ExamineReply{Reports: reports.Values()}, nil
 }
@@ -151,18 +149,19 @@ func (d *diagnoser) elsewhere(ctx context.Context, r *diagnosispb.TraceRequest) 
 	return newest
 }
 
-// own examines this region. One examination at a time is enough for all who ask: each
-// opens several sessions with PostgreSQL.
-func (d *diagnoser) own(ctx context.Context) (*diagnosispb.Report, error) {
+// own examines this region. Only one examination at a time asks PostgreSQL, because each opens several sessions.
+// One that gets no turn within its time reports what the sidecar knows by itself.
+func (d *diagnoser) own(ctx context.Context, within time.Duration) *diagnosispb.Report {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
 	select {
 	case d.examining <- struct{}{}:
+		defer func() { <-d.examining }()
 	case <-ctx.Done():
-		return nil, status.FromContextError(ctx.Err()).Err()
 	}
-	defer func() { <-d.examining }()
-	own := d.back.examine(ctx)
+	own := d.back.examine(ctx, within)
 	own.Findings = append(own.Findings, d.rates.Findings(own.Region)...)
-	return own, nil
+	return own
 }
 
 // watchRates compares the rates of the other regions' clocks with this one's until ctx
@@ -179,12 +178,9 @@ func (d *diagnoser) watchRates(ctx context.Context) error {
 	})
 }
 
-func (d *diagnoser) ask(ctx context.Context, region string) *diagnosispb.Report {
+func (d *diagnoser) ask(ctx context.Context, region string, within time.Duration) *diagnosispb.Report {
 	if region == d.back.cfg.Region {
-		own, err := d.own(ctx)
-		if err != nil {
-			return diagnosis.Unexamined(region, err)
-		}
+		own := d.own(ctx, within)
 		own.Clock = &diagnosispb.Offset{} // all others are measured from this one
 		return own
 	}
@@ -192,5 +188,5 @@ func (d *diagnoser) ask(ctx context.Context, region string) *diagnosispb.Report 
 	if err != nil {
 		return diagnosis.Unexamined(region, err)
 	}
-	return diagnosis.Region(ctx, region, conn)
+	return diagnosis.Region(ctx, region, conn, within)
 }

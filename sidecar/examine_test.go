@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
@@ -119,7 +121,7 @@ func TestExamineBeforeJoining(t *testing.T) {
 		t.Fatal("there is a server")
 	}
 	found := 0
-	for _, f := range (&backend{cfg: cfg, db: db, note: err.Error()}).examine(t.Context()).GetFindings() {
+	for _, f := range (&backend{cfg: cfg, db: db, note: err.Error()}).examine(t.Context(), time.Minute).GetFindings() {
 		if strings.Contains(f.GetProblem(), "connect to PostgreSQL") {
 			found++
 		}
@@ -141,13 +143,56 @@ func TestExamineBusyServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for well, want := range map[bool]string{true: "warning PostgreSQL has more work", false: "error connect to PostgreSQL"} {
+	for well, want := range map[bool]string{true: "warning PostgreSQL is busy", false: "error connect to PostgreSQL"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		e := &examination{&diagnosispb.Report{Region: "r1"}}
-		e.server(ctx, db, "", well)
+		e.server(ctx, db, e.serverChecks(db, ""), time.Second, well)
 		cancel()
 		if len(e.Findings) != 1 || !strings.HasPrefix(e.Findings[0].GetSeverity()+" "+e.Findings[0].GetProblem(), want) {
 			t.Errorf("with sessions that go on: %v: %v", well, e.Findings)
+		}
+	}
+}
+
+// A check that cannot look is no failure of the server, and the checks after it say nothing of the driver.
+func TestChecksThatCannotLook(t *testing.T) {
+	conn := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres")
+	db, err := pgserver.New(pgserver.Config{Postgres: config.Postgres{DSN: conn.Config().ConnString()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tc := range []struct {
+		statement string
+		timeIsUp  bool
+		want      string
+	}{
+		{"SELECT pg_sleep(600)", true, `^warning first\nwarning PostgreSQL is busy .* within 3s: second; third\n$`},
+		{"SELECT 1/0", false, `^warning first\nwarning second could not be examined: .*division by zero.*\nwarning third\n$`},
+		{"SELECT pg_terminate_backend(pg_backend_pid())", false, `^warning first\nerror the session with PostgreSQL was lost .*: second; third\n$`},
+	} {
+		e := &examination{&diagnosispb.Report{Region: "r1"}}
+		finds := func(subject string) serverCheck {
+			return serverCheck{subject, func(ctx context.Context, conn *pgx.Conn) error {
+				e.add("warning", "test", subject, "")
+				return conn.Ping(ctx)
+			}}
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		second := serverCheck{"second", func(ctx context.Context, conn *pgx.Conn) error {
+			if tc.timeIsUp {
+				cancel()
+			}
+			_, err := conn.Exec(ctx, tc.statement)
+			return err
+		}}
+		e.server(ctx, db, []serverCheck{finds("first"), second, finds("third")}, 3*time.Second, true)
+		cancel()
+		got := ""
+		for _, f := range e.Findings {
+			got += f.GetSeverity() + " " + f.GetProblem() + "\n"
+		}
+		if !regexp.MustCompile(tc.want).MatchString(got) {
+			t.Errorf("%s: got\n%s", tc.statement, got)
 		}
 	}
 }

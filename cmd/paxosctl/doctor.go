@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -36,6 +37,9 @@ certificate, its ports, and everything that HEALTH in paxosctl status lists. Com
 versions, log levels, clocks and the settings that must be equal in all regions. It also
 counts how many more regions may fail before writes stop.
 
+The urgent checks come first. If a busy server does not answer them all within --timeout,
+a warning names what was not examined.
+
 With --schema one region also restores its schema, without rows, into a scratch database
 on its own server, as seeding would, and drops that again. It finds objects that would keep
 every region from being seeded. That takes as long as pg_dump --schema-only and its restore,
@@ -53,8 +57,12 @@ writes in capitals, such as VERSION, is yours to fill in.
 	a.addFlags(cmd)
 	output := addOutputFlag(cmd)
 	schema := cmd.Flags().Bool("schema", false, "also try whether the schema can be restored, as seeding must")
+	timeout := cmd.Flags().Duration("timeout", diagnosis.ExamineWithin, "how long each region may examine itself")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		v, err := examine(cmd, a, *schema)
+		if *timeout <= 0 || *timeout > diagnosis.ExamineWithinMax {
+			return coded(exitUsage, "--timeout %v: give a time above 0, and of at most %v", *timeout, diagnosis.ExamineWithinMax)
+		}
+		v, err := examine(cmd, a, *schema, *timeout)
 		if err != nil {
 			return err
 		}
@@ -72,7 +80,7 @@ writes in capitals, such as VERSION, is yours to fill in.
 }
 
 // examine asks the regions, and compares them.
-func examine(cmd *cobra.Command, a *addressing, schema bool) (admin.DoctorView, error) {
+func examine(cmd *cobra.Command, a *addressing, schema bool, within time.Duration) (admin.DoctorView, error) {
 	endpoints, err := a.endpoints(cmd)
 	if err != nil {
 		return admin.DoctorView{}, err
@@ -81,7 +89,7 @@ func examine(cmd *cobra.Command, a *addressing, schema bool) (admin.DoctorView, 
 	var stateErr error
 	var asking sync.WaitGroup
 	asking.Go(func() { state, stateErr = a.view(cmd, all) })
-	reports, err := reportsOf(cmd.Context(), endpoints)
+	reports, err := reportsOf(cmd.Context(), endpoints, within)
 	asking.Wait()
 	if err := cmp.Or(stateErr, err); err != nil {
 		return admin.DoctorView{}, err
@@ -171,16 +179,16 @@ func inSandbox(fix, dir, region string) string {
 var ofDatabase = regexp.MustCompile(`^-d '[^']*' `)
 
 // reportsOf returns one report of each region. A single endpoint asks the others.
-func reportsOf(ctx context.Context, endpoints []endpoint) ([]*diagnosispb.Report, error) {
+func reportsOf(ctx context.Context, endpoints []endpoint, within time.Duration) ([]*diagnosispb.Report, error) {
 	if len(endpoints) == 1 {
 		conn, err := dial(endpoints[0])
 		if err != nil {
 			return nil, err
 		}
 		defer conn.Close()
-		ctx, cancel := context.WithTimeout(ctx, diagnosis.AllAnswersWithin)
+		ctx, cancel := context.WithTimeout(ctx, diagnosis.AllReportsWithin(within))
 		defer cancel()
-		reply, err := diagnosispb.NewDiagnosisClient(conn).Examine(ctx, &diagnosispb.ExamineRequest{All: true})
+		reply, err := diagnosispb.NewDiagnosisClient(conn).Examine(ctx, &diagnosispb.ExamineRequest{All: true, WithinNs: int64(within)})
 		if status.Code(err) == codes.Unimplemented {
 			return nil, fmt.Errorf("the sidecar at %s runs a version that cannot examine regions: upgrade it, or ask another one with --addr", endpoints[0].Admin)
 		}
@@ -199,7 +207,7 @@ func reportsOf(ctx context.Context, endpoints []endpoint) ([]*diagnosispb.Report
 			return diagnosis.Unexamined(region, err), err
 		}
 		defer conn.Close()
-		return diagnosis.Region(ctx, region, conn), nil
+		return diagnosis.Region(ctx, region, conn, within), nil
 	}).Values(), nil
 }
 

@@ -53,7 +53,7 @@ this command before an upgrade.
 		if !first(answers) {
 			return unreachable(answers)
 		}
-		reports, err := reportsOf(cmd.Context(), endpoints)
+		reports, err := reportsOf(cmd.Context(), endpoints, diagnosis.ExamineWithin)
 		if err != nil {
 			return err
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 func (c *Console) doctor(ctx context.Context) ([]admin.FindingView, error) {
-	ctx, cancel := context.WithTimeout(ctx, diagnosis.AllAnswersWithin+activityWithin)
+	ctx, cancel := context.WithTimeout(ctx, diagnosis.AllReportsWithin(diagnosis.ExamineWithin)+activityWithin)
 	defer cancel()
 	examined, err := c.cfg.Examine(ctx, &diagnosispb.ExamineRequest{All: true})
 	if err != nil {

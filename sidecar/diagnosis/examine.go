@@ -18,12 +18,34 @@ import (
 // How long regions may take. Who waits for a region that asks others waits longer than
 // that region does.
 const (
-	ExamineWithin    = 3 * time.Second  // for a region to examine itself
-	AnswerWithin     = 4 * time.Second  // for its answer
+	ExamineWithin    = 3 * time.Second  // for a region to examine itself, unless the caller says otherwise
+	ExamineWithinMax = 10 * time.Minute // the most that a caller can allow for that
+	AnswerWithin     = 4 * time.Second  // for a region's answer
 	AllAnswersWithin = 5 * time.Second  // for the answer of a region that asks all others
 	TraceWithin      = 3 * time.Second  // to search the log for a commit
 	TrySchemaWithin  = 30 * time.Minute // to dump and restore the schema
 )
+
+// answerTravels is the time that an answer gets for its way, once the work for it must have ended.
+const answerTravels = time.Second
+
+// Within returns how long a request lets a region examine itself.
+func Within(r *diagnosispb.ExamineRequest) time.Duration {
+	if r.GetWithinNs() <= 0 {
+		return ExamineWithin
+	}
+	return min(time.Duration(r.GetWithinNs()), ExamineWithinMax)
+}
+
+// AllReportsWithin returns how long a region may take to collect the reports of all regions, if each may examine itself for within.
+func AllReportsWithin(within time.Duration) time.Duration {
+	return AnswerWithin + within + 2*answerTravels
+}
+
+// ExamineLonger is the fix for what was not examined within a time.
+func ExamineLonger(within time.Duration) string {
+	return fmt.Sprint("paxosctl doctor --timeout ", min(10*max(within, ExamineWithin), ExamineWithinMax))
+}
 
 // CheckSchema names the check whether the schema can be restored.
 const CheckSchema = "schema"
@@ -38,6 +60,7 @@ const (
 const (
 	checkReachable = "reachable"
 	checkVersion   = "sidecar_version"
+	checkLate      = "not_examined"
 )
 
 // ShowSidecar is the fix for a sidecar that does not answer.
@@ -45,15 +68,21 @@ const ShowSidecar = "systemctl status quorate; journalctl -u quorate -n 50; syst
 
 const upgradeSidecar = "apt install ./quorate_VERSION_amd64.deb && systemctl restart quorate"
 
-// Region asks the sidecar of a region to examine itself.
-func Region(ctx context.Context, name string, conn grpc.ClientConnInterface) *diagnosispb.Report {
-	ctx, cancel := context.WithTimeout(ctx, AnswerWithin)
+// Region asks the sidecar of a region to examine itself, for at most within.
+func Region(ctx context.Context, name string, conn grpc.ClientConnInterface, within time.Duration) *diagnosispb.Report {
+	reaching, cancel := context.WithTimeout(ctx, AnswerWithin)
 	defer cancel()
-	clocks, err := readClocks(ctx, conn)
+	clocks, err := readClocks(reaching, conn)
 	if err != nil {
 		return Unexamined(name, err)
 	}
-	reply, err := diagnosispb.NewDiagnosisClient(conn).Examine(ctx, &diagnosispb.ExamineRequest{})
+	ctx, cancel = context.WithTimeout(ctx, within+answerTravels)
+	defer cancel()
+	reply, err := diagnosispb.NewDiagnosisClient(conn).Examine(ctx, &diagnosispb.ExamineRequest{WithinNs: int64(within)})
+	if status.Code(err) == codes.DeadlineExceeded { // it has just told its time
+		return &diagnosispb.Report{Region: name, Findings: []*diagnosispb.Finding{{Severity: SeverityWarning, Region: name, Check: checkLate,
+			Problem: fmt.Sprintf("the region answers, but has not examined itself within %v", within), Fix: ExamineLonger(within)}}}
+	}
 	if err != nil || len(reply.GetReports()) != 1 {
 		return Unexamined(name, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -61,6 +62,26 @@ func testDoctor(t *testing.T, c *Cluster) {
 	}
 	c.Exec(leader, "DROP VIEW locking")
 	await()
+
+	// A check that waits is no failure, and with more time it is made.
+	holder := c.Connect(others[0])
+	if _, err := holder.Exec(t.Context(), "BEGIN; LOCK pg_catalog.pg_stat_archiver"); err != nil {
+		t.Fatal(err)
+	}
+	if f := await(others[0] + " postgres")[0]; f.Severity != "warning" || !strings.Contains(f.Problem, "the archiving of WAL; ") || !strings.Contains(f.Fix, "--timeout 30s") {
+		t.Errorf("a check that waits for a lock: %+v", f)
+	}
+	var unlocking sync.WaitGroup
+	unlocking.Go(func() { // outlasts the usual limits of a region and of paxosctl
+		if _, err := holder.Exec(t.Context(), "SELECT pg_sleep(10); ROLLBACK"); err != nil {
+			t.Error(err)
+		}
+	})
+	out, _ := c.Paxosctl("doctor", "--timeout", "2m", "--addr", c.desc.Regions[slices.Index(c.Names, leader)].Address("admin"))
+	if unlocking.Wait(); !strings.Contains(out, "3 of 3 regions examined") || strings.Contains(out, "not examined") {
+		t.Errorf("with --timeout: %s", out)
+	}
+
 	c.KillNow(others[1], sandbox.Both)
 	await(others[1]+" reachable", " quorum")
 }

@@ -27,7 +27,8 @@ const (
 
 type ExamineRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	All           bool                   `protobuf:"varint,1,opt,name=all,proto3" json:"all,omitempty"` // ask the other regions too
+	All           bool                   `protobuf:"varint,1,opt,name=all,proto3" json:"all,omitempty"`                           // ask the other regions too
+	WithinNs      int64                  `protobuf:"varint,2,opt,name=within_ns,json=withinNs,proto3" json:"within_ns,omitempty"` // how long each region may examine itself; 0: three seconds, as in versions without this field
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -67,6 +68,13 @@ func (x *ExamineRequest) GetAll() bool {
 		return x.All
 	}
 	return false
+}
+
+func (x *ExamineRequest) GetWithinNs() int64 {
+	if x != nil {
+		return x.WithinNs
+	}
+	return 0
 }
 
 type ExamineReply struct {
@@ -1369,9 +1377,10 @@ var File_diagnosis_proto protoreflect.FileDescriptor
 
 const file_diagnosis_proto_rawDesc = "" +
 	"\n" +
-	"\x0fdiagnosis.proto\x12\x11quorate.diagnosis\"\"\n" +
+	"\x0fdiagnosis.proto\x12\x11quorate.diagnosis\"?\n" +
 	"\x0eExamineRequest\x12\x10\n" +
-	"\x03all\x18\x01 \x01(\bR\x03all\"C\n" +
+	"\x03all\x18\x01 \x01(\bR\x03all\x12\x1b\n" +
+	"\twithin_ns\x18\x02 \x01(\x03R\bwithinNs\"C\n" +
 	"\fExamineReply\x123\n" +
 	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\x12\n" +
 	"\x10TrySchemaRequest\"H\n" +
