@@ -21,6 +21,7 @@ type state struct {
 	admin.ClusterStatus
 	Source   string   `json:"source"`   // the region that answers
 	MayFail  int      `json:"may_fail"` // regions, before writes stop; negative: too many have
+	Unwell   []string `json:"unwell"`   // the regions that need attention
 	Shards   []shard  `json:"shards"`
 	Activity activity `json:"activity"`
 	Feed     *feed    `json:"feed"` // nil: not enabled
@@ -60,6 +61,12 @@ func (c *Console) state(ctx context.Context) (state, error) {
 	}
 	s := state{ClusterStatus: status, Source: c.cfg.Region, MayFail: diagnosis.QuorumOf(status, nil).Spare(), Shards: []shard{}, Activity: merge(activities)}
 	s.Condition, s.Events = diagnosis.ConditionOf(status), c.cfg.Events.list()
+	s.Unwell = []string{}
+	for _, r := range status.Regions {
+		if diagnosis.NeedsAttention(r) {
+			s.Unwell = append(s.Unwell, r.Name)
+		}
+	}
 	listed, _ := c.cfg.Shards(ctx, &adminpb.ShardListRequest{}) // none before the region has joined, as its health says
 	for _, l := range listed.GetShards() {
 		one := shard{Name: l.GetName(), Schemas: l.GetSchemas(), Folded: !l.GetApart() && l.GetName() != admin.MainShard,

@@ -50,10 +50,15 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 		text, next := describeArrival(coming[0])
 		return warning(ConditionJoining, next, text)
 	}
-	if unwell := where(v, func(r admin.RegionStatus) bool { return r.Health != "ok" }); len(unwell) > 0 {
+	if unwell := where(v, NeedsAttention); len(unwell) > 0 {
 		return warning(ConditionAttention, showFindings, leader.Name+" leads, and there is a problem in "+names(unwell))
 	}
 	return admin.Condition{Code: ConditionOK, Summary: "all regions are healthy"}
+}
+
+// NeedsAttention reports whether the HEALTH of a region has more than notes that need no action.
+func NeedsAttention(r admin.RegionStatus) bool {
+	return !r.Healthy || slices.ContainsFunc(health.Received(r.Problems.Codes(), r.Health), health.Kind.NeedsAction)
 }
 
 // leaderOf returns the region that leads and hears from a quorum.

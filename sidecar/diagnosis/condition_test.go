@@ -35,6 +35,8 @@ func TestCondition(t *testing.T) {
 		spare               int
 	}{
 		{func(regions) {}, ConditionOK, "healthy", "", 1},
+		{func(r regions) { r[0].Health, r[0].Problems = "ok, but", health.Kinds{health.WriterSlowed} }, ConditionOK, "healthy", "", 1},
+		{func(r regions) { r[0].Problems = health.Kinds{health.WriterSlowed, "of_a_newer_version"} }, ConditionAttention, "a problem in r1", "paxosctl doctor", 1},
 		{func(r regions) { r[1].Health = "ok, but" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},
 		{func(r regions) { r[2].Reachable, r[2].SilentSince = false, time.Unix(60, 0) }, ConditionRegionsDown, "1 of 3 regions is down (r3 since 1970-01-01 00:01:00 UTC)", "paxosctl doctor", 0},
 		{func(r regions) { r[2].Reachable, r[2].Standing, r[2].Health = false, admin.StandingJoining, "43 %" }, ConditionJoining, "r3 is joining: 43 %", "paxosctl status --watch", 0},
@@ -101,5 +103,15 @@ func TestDatabaseOfAnotherName(t *testing.T) {
 	reports := []*diagnosispb.Report{{Region: "r1", Database: "shop"}, {Region: "r2", Database: "app", Leads: true}, {Region: "r3", Database: "shop"}, {Region: "witness"}}
 	if got := told(databaseNames(reports)); got != "error r2 database_name" {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestNoteThatNeedsNoActionIsNoFinding(t *testing.T) {
+	report := &diagnosispb.Report{Region: "r1", Examined: true, Findings: []*diagnosispb.Finding{
+		{Severity: SeverityWarning, Code: string(health.WriterSlowed)}, {Severity: SeverityWarning, Code: string(health.Drained)}, {Severity: SeverityWarning, Check: "disk"},
+	}}
+	found := Findings([]*diagnosispb.Report{report}, QuorumOf(three(func(regions) {}), nil))
+	if len(found) != 2 || found[0].GetCode() != string(health.Drained) || found[1].GetCheck() != "disk" {
+		t.Errorf("got %v", found)
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"quorate/sidecar/admin"
 	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/health"
 )
 
 // Findings returns what the regions found, what is wrong between them, and any others,
@@ -25,7 +26,7 @@ func Findings(reports []*diagnosispb.Report, quorum Quorum, others ...*diagnosis
 	return append(errs, warnings...)
 }
 
-// findingsOf returns those of a report. A region that does not answer because it is on its way in has not failed.
+// findingsOf returns those of a report that need action. A region that does not answer because it is on its way in has not failed.
 func findingsOf(report *diagnosispb.Report, v admin.ClusterStatus) []*diagnosispb.Finding {
 	for _, r := range v.Regions {
 		if r.Name == report.GetRegion() && !report.GetExamined() && arriving(r) {
@@ -33,5 +34,5 @@ func findingsOf(report *diagnosispb.Report, v admin.ClusterStatus) []*diagnosisp
 			return []*diagnosispb.Finding{{Severity: SeverityWarning, Region: r.Name, Check: ConditionJoining, Problem: text, Fix: next}}
 		}
 	}
-	return report.GetFindings()
+	return slices.DeleteFunc(slices.Clone(report.GetFindings()), func(f *diagnosispb.Finding) bool { return !health.Kind(f.GetCode()).NeedsAction() })
 }

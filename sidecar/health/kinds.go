@@ -52,11 +52,11 @@ var (
 	ReplicationSlots       = define("replication_slot", Note, "#a-replication-slot-is-at-risk-or-lost")
 	TruncationBlocked      = define("truncation_blocked", Note, "#the-log-cannot-be-truncated")
 	RemoteApply            = define("remote_apply", Note, "#remote_apply-waits")
-	ReplayHeld             = define("replay_waits_for_image", Note, inTable)
+	ReplayHeld             = defineRoutine("replay_waits_for_image")
 	ReplayBlocked          = define("replay_blocked", Note, "#replay-is-behind")
 	ReplayLag              = define("replay_behind", Note, "#replay-is-behind")
 	Throttled              = define("commits_delayed", Note, "#replay-is-behind")
-	WriterSlowed           = define("writer_slowed", Note, inTable)
+	WriterSlowed           = defineRoutine("writer_slowed")
 	Certificate            = define("certificate", Note, "#a-certificate-expires")
 	AsyncCommits           = define("commits_do_not_wait", Note, "#commits-do-not-wait")
 	OtherDatabases         = define("other_databases", Note, inTable)
@@ -83,13 +83,14 @@ type Severity string
 const (
 	Alarm Severity = "alarm" // the cluster is in danger, although this region works and must go on getting clients
 	Fault Severity = "fault" // the region does not work
-	Note  Severity = "note"  // the region works, and an operator should look
+	Note  Severity = "note"  // the region works, and an operator should look if the kind needs action
 )
 
 type definition struct {
 	rank     int
 	severity Severity
 	section  string
+	routine  bool // it is part of ordinary work, and ends by itself
 }
 
 var (
@@ -99,8 +100,16 @@ var (
 
 // define runs in the order of the declarations above, which is how Go initializes variables.
 func define(kind Kind, severity Severity, section string) Kind {
-	definitions[kind] = definition{len(kinds), severity, section}
+	definitions[kind] = definition{rank: len(kinds), severity: severity, section: section}
 	kinds = append(kinds, kind)
+	return kind
+}
+
+// defineRoutine defines a note that needs no action.
+func defineRoutine(kind Kind) Kind {
+	d := define(kind, Note, inTable).definition()
+	d.routine = true
+	definitions[kind] = d
 	return kind
 }
 
@@ -111,11 +120,14 @@ func (k Kind) definition() definition {
 	if d, ok := definitions[k]; ok {
 		return d
 	}
-	return definition{len(kinds), Note, inTable}
+	return definition{rank: len(kinds), severity: Note, section: inTable}
 }
 
 // Severity returns the severity of a kind.
 func (k Kind) Severity() Severity { return k.definition().severity }
+
+// NeedsAction reports whether an operator has to do something about a problem of this kind. An unknown kind needs action.
+func (k Kind) NeedsAction() bool { return !k.definition().routine }
 
 // Runbook returns the path of the kind's section of the runbook, from the root of the manual's repository.
 func (k Kind) Runbook() string { return "docs/troubleshooting.md" + k.definition().section }

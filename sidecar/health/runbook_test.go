@@ -66,6 +66,16 @@ func TestRunbookHasEveryKind(t *testing.T) {
 	}
 }
 
+func TestRunbookAgreesOnWhatNeedsAction(t *testing.T) {
+	_, rows := readRunbook(t)
+	hasRemedy := func(r row) bool { return !strings.Contains(r.remedy, "You need not do anything") }
+	for _, kind := range All() {
+		if remedied := slices.ContainsFunc(rows[kind], hasRemedy); remedied != kind.NeedsAction() {
+			t.Errorf("%s: the runbook has a remedy: %v, but the kind needs action: %v", kind, remedied, kind.NeedsAction())
+		}
+	}
+}
+
 // A message that is spelled out where it is reported must be quoted in a row of its kind. For one that
 // another function puts together, the row of the kind has to do.
 func TestRunbookQuotesTheMessages(t *testing.T) {

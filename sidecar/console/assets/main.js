@@ -37,7 +37,7 @@ function draw(commitsToo = true) {
 // poll calls update while the page is visible: every so many ms, and after at least soonest
 // ms if a region has changed its condition. One request is in flight at most.
 async function poll(every, soonest, update) {
-  const conditions = () => JSON.stringify(page.state?.regions.map(r => [r.reachable, r.role, r.state, r.healthy, r.health === 'ok']));
+  const conditions = () => JSON.stringify(page.state?.regions.map(r => [r.reachable, r.role, r.state, r.healthy, page.state.unwell.includes(r.name)]));
   for (;;) {
     const began = performance.now(), before = conditions();
     await update();

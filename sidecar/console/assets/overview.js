@@ -8,7 +8,7 @@ export const writer = state => state.regions.find(r => r.name === state.leader &
 
 export function showOverview({state, viewer, history}) {
   const leader = writer(state);
-  const unwell = state.regions.filter(r => !r.healthy || r.health !== 'ok').length;
+  const unwell = state.unwell.length;
   const leaderless = state.shards.filter(s => !state.regions.some(r => r.name === s.leader && r.reachable)).length;
   document.title = `${leader ? '' : 'No leader · '}${state.cluster} · Quorate`;
   show('cluster', state.cluster);
@@ -30,7 +30,7 @@ export function showOverview({state, viewer, history}) {
       html('p', {}, muted(leader ? `Ballot ${leader.ballot}. A commit is on disk in ${plural(state.phase2_quorum, 'region')} before it returns.`
         : 'No region takes the writes of main.'))),
     figure('Can still lose', leader ? Math.max(state.may_fail, 0) : '–', leader && (state.may_fail === 1 ? 'region' : 'regions'),
-      html('div', {class: 'pips'}, state.regions.map(r => html('i', {class: !r.reachable ? 'bad' : r.health === 'ok' ? 'good' : 'warn'}))),
+      html('div', {class: 'pips'}, state.regions.map(r => html('i', {class: !r.reachable ? 'bad' : state.unwell.includes(r.name) ? 'warn' : 'good'}))),
       html('p', {}, muted(`${answering} of ${plural(state.regions.length, 'region')} answer.`))),
     figure('Commits a second', html('span', {id: 'rate'}, count(per_second)), uncounted.length > 0 && `without ${uncounted.map(r => r.name).join(', ')}`,
       chart(history, ['per_second'], count)),

@@ -4,7 +4,7 @@ import {writer} from './overview.js';
 
 const joining = r => r.standing === 'joining';
 const hasDatabase = r => r.kind !== 'witness' && r.kind !== 'gateway';
-const tone = r => joining(r) ? 'warn' : !r.reachable || !r.healthy ? 'bad' : r.health === 'ok' ? 'good' : 'warn';
+const tone = (state, r) => joining(r) ? 'warn' : !r.reachable || !r.healthy ? 'bad' : state.unwell.includes(r.name) ? 'warn' : 'good';
 const roundTrip = (trips, a, b) => trips[a]?.[b] ?? trips[b]?.[a];
 
 export function showRegions(page) {
@@ -56,7 +56,7 @@ function showTable({state, selected}) {
         replays ? html('span', {title: plural(r.lag_slots, 'slot')}, duration(1000 * r.lag_seconds)) : muted('–'),
         load?.per_second ? count(load.per_second) : muted('–'),
         load?.p50_ms != null ? duration(load.p50_ms) : muted('–'),
-        html('span', {class: `health ${tone(r)}`}, r.silent_since && `since ${moment(r.silent_since)}: `, plain(r.health)),
+        html('span', {class: `health ${tone(state, r)}`}, r.silent_since && `since ${moment(r.silent_since)}: `, plain(r.health)),
       ],
     };
   })));
