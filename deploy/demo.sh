@@ -141,8 +141,10 @@ SQL
 		fi
 		sleep 0.25
 	done
-	if [ -n "${found:-}" ]; then
+	if [ -n "${found:-}" ] && grep -q '"jaeger_ui": true' <<<"$("$ctl" dev status -o json --dir "$dir")"; then
 		echo "The trace of a commit just made: $jaeger/trace/$trace"
+	elif [ -n "${found:-}" ]; then
+		echo "The trace of a commit just made, as JSON: $jaeger/api/traces/$trace"
 	else
 		echo "No span of the commit just made has reached Jaeger in 15 s: $jaeger" >&2
 		exit 1

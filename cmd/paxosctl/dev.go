@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"quorate/deploy/jaeger"
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
 )
@@ -130,7 +131,7 @@ r1 in Frankfurt:
 	regions := f.Int("regions", 5, "number of regions; fixed at creation")
 	wan := f.String("wan", sandbox.WANNone, "`delays` between regions: none or global")
 	otlp := f.String("otlp", "", "OTLP/gRPC endpoint for traces, http://host:port")
-	jaeger := f.Bool("jaeger", false, "run Jaeger, building it if needed, and send traces there")
+	withJaeger := f.Bool("jaeger", false, "run Jaeger, and send traces there: jaeger-all-in-one on the PATH, or else one that is built")
 	feed := f.Bool("feed", false, "publish the change feed to NATS JetStream")
 	backups := f.Bool("backup", false, "keep backups in the directory backup of --dir, encrypted for its backup.key")
 	withTLS := f.Bool("tls", true, "require certificates on the sidecars' ports; they are created in the directory tls of --dir")
@@ -151,14 +152,14 @@ r1 in Frankfurt:
 		if err != nil {
 			return err
 		}
-		if *otlp != "" && *jaeger {
+		if *otlp != "" && *withJaeger {
 			return coded(exitUsage, "--otlp and --jaeger exclude each other: --jaeger sends traces to the Jaeger that it runs")
 		}
 		o := sandbox.Options{Dir: dir, QuorateBin: *quorate}
 		o.Regions = ifGiven(cmd, "regions", regions)
 		o.WAN = ifGiven(cmd, "wan", wan)
 		o.OTLP = ifGiven(cmd, "otlp", otlp)
-		o.Jaeger = ifGiven(cmd, "jaeger", jaeger)
+		o.Jaeger = ifGiven(cmd, "jaeger", withJaeger)
 		o.Feed = ifGiven(cmd, "feed", feed)
 		o.Backup = ifGiven(cmd, "backup", backups)
 		o.TLS = ifGiven(cmd, "tls", withTLS)
@@ -396,8 +397,10 @@ func printSandbox(w io.Writer, st sandbox.Status) error {
 		return err
 	}
 	fmt.Fprintf(w, "connect to the leader, whichever region that is: %s\n", st.GatewayDSN)
-	if st.JaegerURL != "" {
+	if st.JaegerUI {
 		fmt.Fprintf(w, "Jaeger %s\n", st.JaegerURL)
+	} else if st.JaegerURL != "" {
+		fmt.Fprintf(w, "Jaeger has no web UI, only its API at %s/api/services. For the UI, %s\n", st.JaegerURL, jaeger.HowToGetUI)
 	}
 	fmt.Fprintln(w)
 	rows := [][]string{{"REGION", "PLACE", "STATE", "WRITES", "APPLIED", "SIDECAR", "POSTGRES", "DSN"}}

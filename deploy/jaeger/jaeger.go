@@ -1,5 +1,6 @@
-// Package jaeger builds Jaeger, the viewer of traces that the sandbox runs, by
-// the recipe in build.sh. Nothing of Jaeger is linked into Quorate.
+// Package jaeger provides Jaeger, the viewer of traces that the sandbox runs. It takes the one on the PATH if that
+// receives OTLP. Otherwise it builds the server by the recipe in build.sh, and takes the web UI, which Jaeger's Go
+// module lacks, from conda-forge's package. Nothing of Jaeger is linked into Quorate.
 package jaeger
 
 import (
@@ -28,13 +29,9 @@ func Version() string {
 // directory the first time. That takes minutes, the Go toolchain, and the Go
 // module proxy.
 func Binary(ctx context.Context) (string, error) {
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		return "", fmt.Errorf("find a place for Jaeger: %w", err)
-	}
-	file := filepath.Join(cache, "quorate", "jaeger-"+Version())
-	if _, err := os.Stat(file); err == nil {
-		return file, nil
+	file, found, err := cached("jaeger-" + Version())
+	if found || err != nil {
+		return file, err
 	}
 	cmd := exec.CommandContext(ctx, "bash", "-s", "--", file)
 	cmd.Stdin = strings.NewReader(recipe)
@@ -47,4 +44,15 @@ func Binary(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("build Jaeger: %w\n%s", err, out)
 	}
 	return file, nil
+}
+
+// cached returns the path of something in the user's cache directory, and whether it is there.
+func cached(name string) (path string, found bool, err error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", false, fmt.Errorf("find a place for Jaeger: %w", err)
+	}
+	path = filepath.Join(cache, "quorate", name)
+	_, err = os.Stat(path)
+	return path, err == nil, nil
 }

@@ -4,15 +4,11 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
 	"quorate/deploy/jaeger"
 )
-
-func buildJaeger(ctx context.Context) (string, error) { return jaeger.Binary(ctx) }
 
 func (s *Supervisor) jaegerPIDFile() string { return filepath.Join(s.dir, "jaeger.pid") }
 
@@ -24,7 +20,7 @@ func (s *Supervisor) startJaeger(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	ports := s.description.JaegerPorts
-	cmd := exec.Command(s.jaegerBin,
+	cmd := s.jaegerServer.Command(
 		"--collector.otlp.grpc.host-port="+address(ports["otlp"]),
 		"--collector.otlp.http.host-port="+address(ports["otlp_http"]),
 		"--collector.http-server.host-port="+address(ports["collector_http"]),
@@ -34,7 +30,6 @@ func (s *Supervisor) startJaeger(ctx context.Context) error {
 		"--admin.http.host-port="+address(ports["admin"]),
 		"--memory.max-traces=50000",
 	)
-	cmd.Env = append(os.Environ(), "SPAN_STORAGE_TYPE=memory")
 	logFile := filepath.Join(s.dir, "jaeger.log")
 	p, err := launch(s.spawner, cmd, logFile, s.jaegerPIDFile())
 	if err != nil {
@@ -42,7 +37,8 @@ func (s *Supervisor) startJaeger(ctx context.Context) error {
 	}
 	s.jaeger = p
 	for {
-		if answers(ctx, "http://"+address(ports["query"])+"/api/services") {
+		if url := "http://" + address(ports["query"]); answers(ctx, url+"/api/services") {
+			s.jaegerHasUI.Store(jaeger.HasUI(ctx, url))
 			return nil
 		}
 		select {

@@ -17,6 +17,7 @@ type Status struct {
 	OTLP          string         `json:"otlp,omitempty"`
 	GatewayDSN    string         `json:"gateway_dsn"` // reaches the leader from anywhere
 	JaegerURL     string         `json:"jaeger_url,omitempty"`
+	JaegerUI      bool           `json:"jaeger_ui,omitempty"` // false: only the API answers at JaegerURL
 	JaegerPID     int            `json:"jaeger_pid,omitempty"`
 	Regions       []RegionStatus `json:"regions"`
 	Links         []LinkStatus   `json:"links"`
@@ -61,6 +62,7 @@ func (s *Supervisor) Status(ctx context.Context) Status {
 	st := Status{Dir: s.dir, SupervisorPID: os.Getpid(), WAN: d.WAN, OTLP: s.otlp(), GatewayDSN: d.GatewayDSN(), Regions: make([]RegionStatus, len(s.regions))}
 	if d.Jaeger {
 		st.JaegerURL = "http://" + address(d.JaegerPorts["query"])
+		st.JaegerUI = s.jaegerHasUI.Load()
 		if s.jaeger.running() {
 			st.JaegerPID = s.jaeger.pid
 		}

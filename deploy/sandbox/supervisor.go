@@ -9,9 +9,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
+	"quorate/deploy/jaeger"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/sidecar/config"
 )
@@ -37,17 +39,18 @@ var ErrRunning = errors.New("the sandbox is running already")
 // Supervisor runs one sandbox in this process. Its methods are safe for
 // concurrent use.
 type Supervisor struct {
-	dir         string
-	description *Description
-	binDir      string
-	lock        *os.File
-	spawner     *spawner
-	network     *network
-	regions     []*region
-	jaeger      *process
-	jaegerBin   string
-	progress    func(string)
-	control     *control
+	dir          string
+	description  *Description
+	binDir       string
+	lock         *os.File
+	spawner      *spawner
+	network      *network
+	regions      []*region
+	jaeger       *process
+	jaegerServer jaeger.Server
+	jaegerHasUI  atomic.Bool
+	progress     func(string)
+	control      *control
 
 	startOnce sync.Once
 	started   chan struct{} // closed when the first Start is over
@@ -139,8 +142,7 @@ func New(ctx context.Context, o Options) (_ *Supervisor, err error) {
 		return nil, fmt.Errorf("record the sandbox: %w", err)
 	}
 	if d.Jaeger {
-		s.progress("looking for Jaeger, building it if needed (about 2.5 minutes the first time)")
-		if s.jaegerBin, err = buildJaeger(ctx); err != nil {
+		if s.jaegerServer, err = jaeger.Find(ctx, s.progress); err != nil {
 			return nil, err
 		}
 	}

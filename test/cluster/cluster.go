@@ -162,7 +162,7 @@ func (c *Cluster) up(o Options) {
 		// The first time on a machine this takes longer than all the rest.
 		ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 		defer cancel()
-		if _, err := jaeger.Binary(ctx); err != nil {
+		if _, err := jaeger.Find(ctx, func(line string) { c.t.Log(line) }); err != nil {
 			c.t.Fatal(err)
 		}
 	}
