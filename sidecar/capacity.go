@@ -2,14 +2,16 @@ package sidecar
 
 import (
 	"context"
+	"fmt"
 
 	"golang.org/x/sys/unix"
 
+	"quorate/replication/pgsession"
 	"quorate/sidecar/console/consolepb"
 	"quorate/sidecar/pgserver/purpose"
 )
 
-// capacity returns what can run out in this region. What cannot be measured is left out: paxosctl doctor says why.
+// capacity returns what can run out in this region, and says why a disk could not be measured.
 func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
 	c := &consolepb.CapacityReply{LogBytesMax: int64(b.cfg.Log.MaxBytes)}
 	if p, err := b.serving(); err == nil {
@@ -19,21 +21,33 @@ func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
 		c.CertificateExpires = keeper.Expires().Unix()
 	}
 	for _, dir := range b.cfg.Log.Directories() {
-		if disk, err := diskOf(dir); err == nil && (c.LogDisk == nil || disk.Free < c.LogDisk.Free) {
+		if disk, err := diskOf(dir); err != nil {
+			c.Unknown = append(c.Unknown, fmt.Sprintf("the free space in %s is unknown: %v", dir, err))
+		} else if c.LogDisk == nil || disk.Free < c.LogDisk.Free {
 			c.LogDisk = disk
 		}
 	}
 	if b.db == nil {
 		return c
 	}
-	if conn, err := b.db.ConnectToServer(ctx, purpose.Console); err == nil {
-		defer conn.Close(context.WithoutCancel(ctx))
-		var dir string
-		if conn.QueryRow(ctx, "SELECT current_setting('data_directory')").Scan(&dir) == nil {
-			c.ServerDisk, _ = diskOf(dir)
-		}
+	var err error
+	if c.ServerDisk, err = b.diskOfServer(ctx); err != nil {
+		c.Unknown = append(c.Unknown, fmt.Sprintf("the free space of PostgreSQL is unknown: %v", err))
 	}
 	return c
+}
+
+func (b *backend) diskOfServer(ctx context.Context) (*consolepb.Disk, error) {
+	conn, err := b.db.ConnectToServer(ctx, purpose.Console)
+	if err != nil {
+		return nil, err
+	}
+	defer pgsession.Close(conn)
+	dir, err := dataDirectory(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
+	return diskOf(dir)
 }
 
 func diskOf(dir string) (*consolepb.Disk, error) {

@@ -5,6 +5,7 @@
 //	GET /console/api/state                  regions, shards and recent commits
 //	GET /console/api/round-trips            between all regions
 //	GET /console/api/doctor                 the findings of paxosctl doctor
+//	GET /console/api/capacity               disks, logs and certificates
 //	GET /console/api/services               backups, replication slots and the history
 //	GET /console/api/commit?shard=&slot=    one commit's way through the regions
 //	GET /console/api/viewer                 what only the proxy knows: see Viewer

@@ -1,7 +1,6 @@
 package release
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,8 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -52,26 +49,6 @@ func textOf(selector string) string {
 	return fmt.Sprintf("document.querySelector(%q)?.textContent", selector)
 }
 
-// openConsole runs paxosctl console until the test ends, and returns the address that it prints.
-func openConsole(t *testing.T, c *cluster.Cluster) string {
-	cmd := exec.Command(filepath.Join(cluster.Binaries(t), "paxosctl"), "console", "--dir", c.Dir)
-	cmd.Stderr = os.Stderr
-	out, err := cmd.StdoutPipe()
-	if err = errors.Join(err, cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := errors.Join(cmd.Process.Signal(os.Interrupt), cmd.Wait()); err != nil {
-			t.Errorf("paxosctl console after Ctrl-C: %v", err)
-		}
-	})
-	url, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		t.Fatalf("paxosctl console printed no address: %v", err)
-	}
-	return strings.TrimSpace(url)
-}
-
 // In a real browser the console shows the true leader and a commit's way, and follows when
 // the leader is killed, although its sidecar served the page.
 func TestConsoleFollowsAKill(t *testing.T) {
@@ -104,7 +81,7 @@ func TestConsoleFollowsAKill(t *testing.T) {
 	})
 
 	page := browser.Start(t)
-	page.Open(openConsole(t, c))
+	page.Open(c.Console())
 	page.Await(textOf("#leader"), "r1")
 	page.Await(textOf("#source"), "live, as r1 sees it")
 	page.Await(textOf("#rate")+" > 0", "true")
@@ -131,7 +108,7 @@ func TestConsoleFollowsAKill(t *testing.T) {
 	page.Await(textOf("#regions [data-name=r1] .badge"), "unreachable")
 	page.Await(textOf("#condition")+".includes('1 of 3 regions is down (r1 since ')", "true")
 	page.Await(textOf("#events")+".includes('"+leader+" leads')", "true")
-	page.Await("/of .*iB.*days/.test("+textOf("#capacity [data-name="+leader+"]")+")", "true")
+	page.Await("/(iB of .*){3}days/.test("+textOf("#capacity [data-name="+leader+"]")+")", "true")
 	page.Await("document.querySelector('[data-shard=main]').closest('.group').dataset.leader", leader)
 	page.Await(textOf("#findings")+".includes('dev start r1')", "true")
 	page.Await(textOf("#commits tbody .region"), leader)
@@ -144,6 +121,10 @@ func TestConsoleFollowsAKill(t *testing.T) {
 	if logged := page.Logged(); len(logged) > 0 {
 		t.Errorf("the browser logged %s", logged)
 	}
+
+	// The link leads to Jaeger's UI, in which each row names its region.
+	page.Open(link)
+	page.Await("[...new Set([...document.querySelectorAll('.span-svc-name')].map(name => name.textContent.trim()))].sort().join()", "quorate-r1,quorate-r2,quorate-r3")
 }
 
 // crowdedConsole is that of seven regions and 200 shards, in which all texts are markup.

@@ -318,6 +318,7 @@ type CapacityReply struct {
 	LogBytes           int64                  `protobuf:"varint,3,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
 	LogBytesMax        int64                  `protobuf:"varint,4,opt,name=log_bytes_max,json=logBytesMax,proto3" json:"log_bytes_max,omitempty"`
 	CertificateExpires int64                  `protobuf:"varint,5,opt,name=certificate_expires,json=certificateExpires,proto3" json:"certificate_expires,omitempty"` // in seconds since 1970; 0 without TLS
+	Unknown            []string               `protobuf:"bytes,6,rep,name=unknown,proto3" json:"unknown,omitempty"`                                                  // says of each disk that could not be measured why
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -385,6 +386,13 @@ func (x *CapacityReply) GetCertificateExpires() int64 {
 		return x.CertificateExpires
 	}
 	return 0
+}
+
+func (x *CapacityReply) GetUnknown() []string {
+	if x != nil {
+		return x.Unknown
+	}
+	return nil
 }
 
 // Disk is in bytes.
@@ -464,14 +472,15 @@ const file_console_proto_rawDesc = "" +
 	"\x10NanosecondsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x11\n" +
-	"\x0fCapacityRequest\"\xeb\x01\n" +
+	"\x0fCapacityRequest\"\x85\x02\n" +
 	"\rCapacityReply\x126\n" +
 	"\vserver_disk\x18\x01 \x01(\v2\x15.quorate.console.DiskR\n" +
 	"serverDisk\x120\n" +
 	"\blog_disk\x18\x02 \x01(\v2\x15.quorate.console.DiskR\alogDisk\x12\x1b\n" +
 	"\tlog_bytes\x18\x03 \x01(\x03R\blogBytes\x12\"\n" +
 	"\rlog_bytes_max\x18\x04 \x01(\x03R\vlogBytesMax\x12/\n" +
-	"\x13certificate_expires\x18\x05 \x01(\x03R\x12certificateExpires\".\n" +
+	"\x13certificate_expires\x18\x05 \x01(\x03R\x12certificateExpires\x12\x18\n" +
+	"\aunknown\x18\x06 \x03(\tR\aunknown\".\n" +
 	"\x04Disk\x12\x12\n" +
 	"\x04free\x18\x01 \x01(\x03R\x04free\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size2\xf9\x01\n" +
