@@ -16,7 +16,8 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, client, "CREATE TYPE mood AS ENUM ('sad', 'calm')", "CREATE TABLE moods (m mood)", "CREATE TABLE other (id int)",
-		"CREATE SCHEMA live", "CREATE SCHEMA staging", "CREATE TABLE staging.loaded (id int)")
+		"CREATE SCHEMA live", "CREATE SCHEMA staging", "CREATE TABLE staging.loaded (id int)",
+		"CREATE MATERIALIZED VIEW m AS SELECT 1 AS id", "CREATE UNIQUE INDEX ON m (id)")
 	const (
 		undone    = "SAVEPOINT s; ALTER TYPE mood RENAME VALUE 'sad' TO 'x'; ROLLBACK TO s"
 		failed    = "DO $$ BEGIN CREATE SCHEMA undone; RAISE 'no'; EXCEPTION WHEN raise_exception THEN END $$"
@@ -24,6 +25,7 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 		row       = "INSERT INTO moods VALUES ('calm')"
 		freeLabel = "ALTER TYPE mood RENAME VALUE 'sad' TO 'x'"
 		passLabel = "ALTER TYPE mood RENAME VALUE 'calm' TO 'sad'"
+		refresh   = "REFRESH MATERIALIZED VIEW CONCURRENTLY m"
 		load      = "INSERT INTO staging.loaded VALUES (1)"
 		goLive    = "ALTER SCHEMA staging RENAME TO live"
 	)
@@ -35,10 +37,14 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 	}{
 		{"labels", []string{undone, kept, row, freeLabel}, passLabel, true},
 		{"a rollback between commands that stay", []string{kept, failed, kept, row, freeLabel}, passLabel, true},
+		{"rows of CREATE TABLE AS", []string{undone, "CREATE TABLE made AS SELECT 'calm'::mood", freeLabel}, passLabel, true},
+		{"settings that were reset", []string{undone, kept, row, freeLabel, "RESET ALL"}, passLabel, true},
+		{"a rollback after a refresh", []string{refresh, undone, row, freeLabel}, passLabel, true},
 		{"schemas", []string{failed, load, "ALTER SCHEMA live RENAME TO former"}, goLive, true},
 		{"a dropped schema", []string{failed, load, "DROP SCHEMA live"}, goLive, true},
 		{"the rollback was in the last transaction", []string{kept, row, freeLabel}, passLabel, false},
 		{"no schema change was rolled back", []string{"SAVEPOINT s; " + row + "; ROLLBACK TO s", load, "DROP SCHEMA live"}, goLive, false},
+		{"a concurrent refresh", []string{refresh, row, freeLabel}, passLabel, false},
 		{"one renaming", []string{undone, kept, row}, freeLabel, false},
 		{"rows of another table", []string{undone, "INSERT INTO other VALUES (1)", freeLabel}, passLabel, false},
 		{"the names of a table and a type", []string{undone, row, "ALTER TABLE moods RENAME TO feelings"}, "ALTER TYPE mood RENAME TO feeling", false},

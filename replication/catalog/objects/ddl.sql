@@ -201,7 +201,8 @@ BEGIN
             PERFORM set_config('quorate.residents', quorate.residents()::text, true); -- see quorate.reached
         END IF;
     END IF;
-    IF tag NOT LIKE '% INDEX' THEN -- with CONCURRENTLY it must be the first to write
+    -- A concurrent command on an index must be the first to write. A concurrent refresh takes back the settings of its own commands.
+    IF tag NOT LIKE '% INDEX' AND (tag = 'REFRESH MATERIALIZED VIEW' OR current_setting('quorate.in_refresh', true) IS DISTINCT FROM 'on') THEN
         context := quorate.note_begun();
     END IF;
     PERFORM quorate.begin_footprint();

@@ -27,17 +27,21 @@ BEGIN
 END $$;
 
 -- refuse_passed_name runs after a renaming that changes the text of the values of some types, and the schema of some tables.
+-- An advisory lock notes an earlier renaming, because RESET ALL would clear a setting. The transaction has written to a table
+-- if it has a writer's lock on it, or that of CREATE TABLE AS.
 CREATE OR REPLACE FUNCTION quorate.refuse_passed_name(tag text, types oid[], tables oid[]) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
-    may_pass CONSTANT boolean := 'on' IN (current_setting('quorate.has_renamed', true), current_setting('quorate.has_dropped', true));
-    written  regclass;
+    renamed CONSTANT oid := 'quorate.commands_begun'::regclass;
+    written regclass;
 BEGIN
-    PERFORM set_config('quorate.has_renamed', 'on', true);
-    IF may_pass AND quorate.count_begun()::text <> current_setting('quorate.commands_kept', true) THEN
-        SELECT l.relation INTO written FROM pg_lock_status() l
-         WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation = ANY (tables || ARRAY(SELECT quorate.tables_with(types))) LIMIT 1;
+    IF quorate.count_begun()::text IS DISTINCT FROM current_setting('quorate.commands_kept', true) THEN
+        WITH own AS MATERIALIZED (SELECT * FROM pg_lock_status() l WHERE l.pid = pg_backend_pid())
+        SELECT l.relation INTO written FROM own l
+         WHERE (current_setting('quorate.has_dropped', true) = 'on' OR EXISTS (SELECT FROM own a WHERE a.locktype = 'advisory' AND a.classid = renamed))
+           AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND l.relation = ANY (tables || ARRAY(SELECT quorate.tables_with(types))) LIMIT 1;
     END IF;
+    PERFORM pg_try_advisory_xact_lock_shared(renamed::integer, 0);
     IF written IS NOT NULL THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
             MESSAGE = format('%s cannot be replicated in a transaction that has rolled back a schema change, and has written to %s', tag, written),
