@@ -45,7 +45,7 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 		{"the rollback was in the last transaction", []string{kept, row, freeLabel}, passLabel, false},
 		{"no schema change was rolled back", []string{"SAVEPOINT s; " + row + "; ROLLBACK TO s", load, "DROP SCHEMA live"}, goLive, false},
 		{"a concurrent refresh", []string{refresh, row, freeLabel}, passLabel, false},
-		{"one renaming", []string{undone, kept, row}, freeLabel, false},
+		{"one renaming", []string{undone, "DROP TABLE other", row}, freeLabel, false},
 		{"rows of another table", []string{undone, "INSERT INTO other VALUES (1)", freeLabel}, passLabel, false},
 		{"the names of a table and a type", []string{undone, row, "ALTER TABLE moods RENAME TO feelings"}, "ALTER TYPE mood RENAME TO feeling", false},
 	} {

@@ -82,7 +82,7 @@ BEGIN
     SELECT array_agg(a.id) FILTER (WHERE a.class = 'pg_type'::regclass) || array_agg(c.reltype) FILTER (WHERE c.relkind = 'c'),
            array_agg(c.oid) FILTER (WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND tag IN ('ALTER EXTENSION', 'ALTER SCHEMA'))
       INTO types, moved FROM altered a LEFT JOIN pg_class c ON a.class = 'pg_class'::regclass AND c.oid = a.id;
-    PERFORM quorate.refuse_passed_name(tag, CASE WHEN renames THEN naming ELSE types END, moved); -- no value has the name of its own type
+    PERFORM quorate.refuse_passed_name(tag, CASE WHEN renames THEN naming ELSE types END, moved, renames); -- no value has the name of its own type
     FOR relation IN SELECT quorate.tables_with(types || naming) UNION SELECT unnest(moved) ORDER BY 1 LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN SHARE MODE', relation);
     END LOOP;

@@ -29,7 +29,7 @@ END $$;
 -- refuse_passed_name runs after a renaming that changes the text of the values of some types, and the schema of some tables.
 -- An advisory lock notes an earlier renaming, because RESET ALL would clear a setting. The transaction has written to a table
 -- if it has a writer's lock on it, or that of CREATE TABLE AS.
-CREATE OR REPLACE FUNCTION quorate.refuse_passed_name(tag text, types oid[], tables oid[]) RETURNS void
+CREATE OR REPLACE FUNCTION quorate.refuse_passed_name(tag text, types oid[], tables oid[], may_take_dropped_name boolean) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
     renamed CONSTANT oid := 'quorate.commands_begun'::regclass;
@@ -38,7 +38,7 @@ BEGIN
     IF quorate.count_begun()::text IS DISTINCT FROM current_setting('quorate.commands_kept', true) THEN
         WITH own AS MATERIALIZED (SELECT * FROM pg_lock_status() l WHERE l.pid = pg_backend_pid())
         SELECT l.relation INTO written FROM own l
-         WHERE (current_setting('quorate.has_dropped', true) = 'on' OR EXISTS (SELECT FROM own a WHERE a.locktype = 'advisory' AND a.classid = renamed))
+         WHERE (may_take_dropped_name AND current_setting('quorate.has_dropped', true) = 'on' OR EXISTS (SELECT FROM own a WHERE a.locktype = 'advisory' AND a.classid = renamed))
            AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND l.relation = ANY (tables || ARRAY(SELECT quorate.tables_with(types))) LIMIT 1;
     END IF;
     PERFORM pg_try_advisory_xact_lock_shared(renamed::integer, 0);
