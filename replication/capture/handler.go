@@ -26,6 +26,7 @@ type Times struct {
 	Committed time.Time // Begin.CommitTime
 	Sent      time.Time // the server sent its first change or, if it had sent the transaction while that ran, its commit
 	Received  time.Time // that arrived
+	Merged    time.Time // the streams of all other databases had got as far; zero: it has not waited for them
 }
 
 // Disposition is what the Handler decides to do with a transaction.

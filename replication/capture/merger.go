@@ -152,7 +152,8 @@ func (l *Lane) Begin(b Begin) Disposition {
 		l.err = fmt.Errorf("%w: database %s has a commit at %s, which the others have passed", ErrOutOfOrder, l.database, b.CommitLSN)
 	}
 	m.wake()
-	if l.err == nil && !m.order.MayPass(l.database) {
+	waits := l.err == nil && !m.order.MayPass(l.database)
+	if waits {
 		m.mu.Unlock()
 		l.err = l.Drained(m.ctx) // earlier commits do not wait with this one
 		m.mu.Lock()
@@ -163,6 +164,9 @@ func (l *Lane) Begin(b Begin) Disposition {
 	m.mu.Unlock()
 	if l.err != nil {
 		return Digest
+	}
+	if waits {
+		b.Times.Merged = time.Now()
 	}
 	if l.database != 0 {
 		b.Schema = "" // shards divide only the first database

@@ -20,6 +20,7 @@ type Commit struct {
 	Committed time.Time // PostgreSQL began to write the commit record
 	Sent      time.Time // PostgreSQL began to send the commit
 	Received  time.Time // the sidecar began to receive it
+	Merged    time.Time // the streams of the other databases had got as far; zero: it has not waited for them
 	Captured  time.Time // the sidecar had all of it
 	Proposed  time.Time // the group took the proposal; its proposer may have been told of that only after Chosen
 	Chosen    time.Time // the entry was known to be effective

@@ -17,6 +17,10 @@ func (r *Recorder) Explain(parts Parts, c *Commit) Parts {
 	d.finish(Sidecar)
 
 	d.begin(Capturing, captured)
+	if c.Merged.After(d.at) {
+		running := r.explainByOtherTransactions(&d, c)
+		d.add(c.Merged, Decoder, running)
+	}
 	d.finish(OwnSize)
 
 	// A proposal waits only while the log has no room for more entries that are not chosen.
@@ -48,12 +52,7 @@ func (r *Recorder) explainServer(d *divider, c *Commit) {
 	}
 	unflushed, flushed := r.flushOf(c)
 	d.add(unflushed, Flush, nil)
-	if earlier := r.largest(func(l *Commit) bool { return l.precedes(c) && l.Captured.After(d.at) }); earlier != nil {
-		d.add(earlier.Captured, EarlierCommit, earlier)
-	}
-	running := r.largest(func(l *Commit) bool {
-		return l != c && !l.precedes(c) && l.Pieces.Last.After(d.at) && l.Pieces.First.Before(d.end)
-	})
+	running := r.explainByOtherTransactions(d, c)
 	switch {
 	case running != nil:
 		d.add(c.Sent, Decoder, running)
@@ -63,6 +62,17 @@ func (r *Recorder) explainServer(d *divider, c *Commit) {
 		d.add(earliest(flushed, c.Sent), Server, nil)
 		d.add(c.Sent, Decoder, nil)
 	}
+}
+
+// explainByOtherTransactions blames a large earlier commit for as long as that was being captured. It returns the largest
+// transaction that was sent while it ran in the rest of the stage; nil if none was.
+func (r *Recorder) explainByOtherTransactions(d *divider, c *Commit) (running *Commit) {
+	if earlier := r.largest(func(l *Commit) bool { return l.precedes(c) && l.Captured.After(d.at) }); earlier != nil {
+		d.add(earlier.Captured, EarlierCommit, earlier)
+	}
+	return r.largest(func(l *Commit) bool {
+		return l != c && !l.precedes(c) && l.Pieces.Last.After(d.at) && l.Pieces.First.Before(d.end)
+	})
 }
 
 // flushOf returns when a commit's record was last seen not to be on disk, and when it was first seen to be there.

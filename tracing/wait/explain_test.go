@@ -57,6 +57,17 @@ func TestEachWaitNamesItsCause(t *testing.T) {
 			r.Captured(enlarged(commitAt(6, 10, 2002, 2005, 2010, 2010)))
 			return commitAt(5, 0, 2000, 2001, 2010, 2010)
 		}},
+		{"another database sends a large commit", "capture earlier_commit 1.948s 4", func(r *Recorder) *Commit {
+			r.Captured(enlarged(commitAt(4, -10, -5, 1900, 1950, 1950)))
+			c := commitAt(5, 0, 1, 1902, 1950, 1950)
+			c.Merged = at(1901)
+			return c
+		}},
+		{"the decoder of another database is behind", "capture decoder 1.9s 0", func(*Recorder) *Commit {
+			c := commitAt(5, 0, 1, 1902, 1950, 1950)
+			c.Merged = at(1901)
+			return c
+		}},
 		{"a small commit before it is not to blame", "server server 2s 0", func(r *Recorder) *Commit {
 			r.Captured(commitAt(4, -10, 1999, 2000, 2010, 2010))
 			return commitAt(5, 0, 2000, 2001, 2010, 2010)
