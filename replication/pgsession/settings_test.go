@@ -34,7 +34,7 @@ var inherited = map[string]string{
 	"the applications' functions rest on it":  `plpgsql\.(check_asserts|variable_conflict)`,
 	"those who read messages set it":          `lc_messages`,
 	"it says which libraries the server has":  `dynamic_library_path|extension_control_path|extension_destdir|session_preload_libraries|output_plugin_libraries`,
-	"a superuser permits more with it":        `allow_.*|lo_compat_privileges|ignore_checksum_failure|zero_damaged_pages|ignore_system_indexes`,
+	"a superuser permits more with it":        `allow_.*|composite_type_mismatch|lo_compat_privileges|ignore_checksum_failure|zero_damaged_pages|ignore_system_indexes`,
 	"a superuser debugs the server with it":   `debug_discard_caches|wal_consistency_checking|post_auth_delay`,
 }
 
@@ -193,6 +193,9 @@ func TestDefaultsChangeNoSession(t *testing.T) {
 				maps.DeleteFunc(values, func(name, _ string) bool {
 					return strings.Contains(name, ".") || strings.HasPrefix(name, "transaction_") && name != "transaction_timeout"
 				})
+				if _, has := values["transaction_timeout"]; has { // The server's value also limits the login, before any session can override it.
+					values["transaction_timeout"] = "1h"
+				}
 			} else {
 				values["role"], values["session_authorization"] = "owner", "owner"
 				delete(values, "transaction_isolation") // ALTER refuses them within its own transaction
