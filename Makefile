@@ -94,6 +94,10 @@ HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterr
 CLUSTERS_A := ^Test(Restore|Rules|Shards|SeedSeveralDatabases|_existing_database|Operations|EndingsAcrossFailover|StartBesideWaitingCommit|Pieces|RealTimeOrderAcrossShards|Restarts|HoldsYieldBeforeTheDiskIsFull|Guard|SubscriberOfAShard|BusyIsNotDead|Operating|RolesUnderFaults|SessionsFollowTheirShard|ShardCommands|FullDiskAndLostLogOfOneRegion)$$
 CLUSTERS_B := ^Test(DatabasesInBackups|Heal|Rewind|LogIsCut|RulesOfShards|Maintenance|GentleTransfer|ShardIndexes|LostFeatures|ClusterRecord|RolesOfFailedLoad|SubscriberSurvivesLeaders|Recovery|RolesWhereOnlyAShardIsLed|ServersThatDiffer|CommitInDoubt|WhatTheLeaderDoesBesideRows|FullDataDir|PgxOutlastsLeaders|WhatNoEventReports)$$
 OTHER_HALF = $(if $(filter A,$(HALF)),$(CLUSTERS_B))$(if $(filter B,$(HALF)),$(CLUSTERS_A))
+# For a slow machine QUARTER, from 0 to 3, names every fourth of all clusters instead, and one of the two SAMPLED packages.
+OTHER_QUARTERS = ^($(shell grep -ho '^func Test[[:alnum:]_]*' test/cluster/*_test.go | cut -c6- | LC_ALL=C sort | awk 'NR % 4 != $(QUARTER)' | paste -sd'|'))$$
+OTHER_CLUSTERS = $(if $(QUARTER),$(OTHER_QUARTERS),$(OTHER_HALF))
+OTHER_SAMPLED = $(if $(QUARTER),$(word $(if $(filter 0 2,$(QUARTER)),1,2),$(SAMPLED)))
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
 LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
@@ -154,14 +158,15 @@ test-long: versions build ## the other tests that need no foreign program, and u
 	@deploy/setup.sh plpgsql_check
 	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools)
 	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
-	$(if $(OTHER_HALF),@echo 'NOT RUN quorate/test/cluster $(OTHER_HALF): make test-long without HALF runs these too')
+	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without HALF or QUARTER runs these too')
+	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(OTHER_SAMPLED) beyond the tests of make test: make test-long without QUARTER runs it whole')
 
 step-cluster:
-	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_HALF),|$(OTHER_HALF))' ./test/cluster
+	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
 step-others:
 	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED),$(LONG))
 step-sampled:
-	@$(GO_TEST) -timeout 30m -p 1 $(SAMPLED)
+	@$(GO_TEST) -timeout 30m -p 1 $(filter-out $(OTHER_SAMPLED),$(SAMPLED))
 step-slow-one-server:
 	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-raft:
