@@ -79,7 +79,7 @@ func (c *connection) watchFlushes(ctx context.Context) error {
 
 // sampleFlushes returns when the region no longer leads. It calls leads under mu.
 func (c *connection) sampleFlushes(ctx context.Context, leads func() bool) error {
-	conn, err := c.server.Connect(ctx, purpose.Confirmation)
+	conn, err := c.server.Connect(ctx, purpose.FlushWatch)
 	if err != nil {
 		return err
 	}

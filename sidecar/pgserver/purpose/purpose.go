@@ -27,7 +27,7 @@ var (
 	Undo           = ordinary("undo")            // reads commits from the replication slot
 	Export         = ordinary("export")          // writes a message
 	Decoding       = ordinary("decoding")        // writes a message
-	Confirmation   = ordinary("confirmation")    // writes a message
+	FlushWatch     = ordinary("flush watch")     // reads how far the WAL is on disk
 	Notifications  = ordinary("notifications")   // listens for other regions
 	TransactionIDs = ordinary("transaction ids") // uses them up
 	Knock          = ordinary("knock")           // only logs in
@@ -37,6 +37,7 @@ var (
 // These sessions are a superuser's.
 var (
 	Control            = superuser("control", "open and close the fence, end superusers' sessions, ALTER SYSTEM, move sequences")
+	Confirmation       = superuser("confirmation", "see when a client's session began")
 	Watchdog           = superuser("watchdog", "close the fence, read all settings")
 	Sequences          = superuser("sequences", "read the WAL's files and all sequences")
 	Draws              = superuser("draws", "end superusers' sessions, reset sequences")
