@@ -121,7 +121,7 @@ func TestRowsOfATableRewrittenMeanwhile(t *testing.T) {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, client, "ALTER TABLE t ALTER n TYPE bigint")
-	q.Table = "t"
+	q.Table, q.Columns = "t", []string{"id", "n"}
 	if n, err := rows.Copy(t.Context(), q, io.Discard); err == nil || !strings.Contains(err.Error(), "rewritten") {
 		t.Errorf("%d rows, %v", n, err)
 	}
