@@ -59,7 +59,7 @@ type Config struct {
 
 	// Omitted has the oids of local tables whose rows are not wanted: their changes are passed over.
 	Omitted map[uint32]bool
-	// AcceptMisfit is told of rows that lack a column of their table or have another type in it, which are then
+	// AcceptMisfit is called for rows that lack a column of their table or have another type in it, which are then
 	// written with the column's default or converted. It may be told twice. Nil: they stop replay.
 	AcceptMisfit func(*ConflictError)
 	// SpareCommits reports whether sessions that wait in COMMIT for other regions must not

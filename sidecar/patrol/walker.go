@@ -78,7 +78,7 @@ func (w *walker) turn(ctx context.Context, a attendance) {
 		return
 	}
 	// A time in the future is that of another region's wrong clock.
-	// An upgrade begins the pass anew, because the release before may have left a difference in what is compared already.
+	// An upgrade begins the pass again, because the release before may have left a difference in what is compared already.
 	if since := time.Since(w.state.Began); w.state.Pass == nil && (since >= w.every || since < 0) || !slices.Equal(a.builds, w.state.Builds) {
 		w.state.Began, w.state.Builds = time.Now().UTC(), a.builds
 		w.state.Pass, w.tables, w.judged = &Pass{Began: w.state.Began}, nil, ""

@@ -118,7 +118,7 @@ func TestUpgrade(t *testing.T) {
 			s.t.Errorf("a minute after the upgrade, the comparison says %q", s.w.state.comparison())
 		}
 	})
-	play(t, "a pass that is under way begins anew", func(s *scene) {
+	play(t, "a running pass begins again", func(s *scene) {
 		s.create("t", 10, true)
 		s.rows["r3"]["t"][key(1)] = "lost"
 		began := time.Now()

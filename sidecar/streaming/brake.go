@@ -24,7 +24,7 @@ const (
 	standstillAfter = time.Second
 	// reportAfter is for how long writers must have been slowed before HEALTH says so.
 	reportAfter = 2 * time.Second
-	// reportEvery is the interval at which it is told again.
+	// reportEvery is the interval between two updates of that note in HEALTH.
 	reportEvery = time.Second
 	// fitAgain is the pause before tables are tried again that were locked.
 	fitAgain = 10 * time.Second
