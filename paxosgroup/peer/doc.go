@@ -42,7 +42,7 @@
 //     particular, no leader or candidate among them has counted what depends on n.
 //
 // If the replicas that heard of n are unavailable, or lost that in a power failure before
-// it was saved, the restored disk is not recognised; docs/decisions/0026-lives.md argues
+// it was saved, the restored disk is not recognised; docs/decisions/consensus.md#0026 argues
 // why that would need a second round trip.
 //
 // # Links

@@ -1,6 +1,6 @@
 // Package database runs the further databases of a region's server: those that are replicated beside the first one.
 // All their commits go into main's log, in the order of the server's WAL. A Database is one of them with its
-// sessions, and a Set does each step of a region for all of them. See docs/decisions/0230-further-databases.md.
+// sessions, and a Set does each step of a region for all of them. See docs/decisions/roles-and-databases.md#0230.
 //
 // What is always true:
 //

@@ -209,7 +209,7 @@ func (s *Set) MarkAgain(ctx context.Context) error {
 
 func everySchema(string) bool { return true }
 
-// DropMargins lowers the marks before a planned transfer. See docs/decisions/0074-margins-at-a-transfer.md.
+// DropMargins lowers the marks before a planned transfer. See docs/decisions/sequences-and-types.md#0074.
 func (s *Set) DropMargins(ctx context.Context) error {
 	return s.remark(ctx, func(t *sequence.Tracker) *sequence.Tracker { return t.Tightened(everySchema) })
 }

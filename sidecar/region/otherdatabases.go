@@ -20,7 +20,7 @@ const guardEvery = 10 * time.Second
 const guardSkippedMax = time.Minute
 
 // guardOtherDatabases keeps tables out of the server's other databases. What it finds there never ends the
-// session: the region goes on, and HEALTH tells. See docs/decisions/0043-other-databases.md.
+// session: the region goes on, and HEALTH tells. See docs/decisions/roles-and-databases.md#0043.
 func (c *connection) guardOtherDatabases(ctx context.Context) error {
 	looking := pgserver.PeriodicCheck{What: "guard the other databases", Log: c.log}
 	due := c.server.Gauge.DueWithin(guardSkippedMax)

@@ -14,7 +14,7 @@ import (
 )
 
 // What a leader does when it loses its sessions with PostgreSQL depends on the answer to
-// its next connection (docs/decisions/0028-restarts-in-place.md):
+// its next connection (docs/decisions/leadership.md#0028):
 //
 //   - The server accepts connections: only the sessions were lost. The leader starts a
 //     new one, and clients that wait in COMMIT keep waiting.

@@ -15,7 +15,7 @@ var (
 
 // tellsHistory reports whether a file may speak of the project's past. The manual describes the present.
 func tellsHistory(name string) bool {
-	return !strings.HasPrefix(name, "docs/") || strings.HasPrefix(name, "docs/decisions/") || name == "docs/upgrading.md"
+	return !strings.HasPrefix(name, "docs/") || strings.HasPrefix(name, decisionsDir) || name == "docs/upgrading.md"
 }
 
 // checkDiary reports commit hashes and past versions in a paragraph, heading or table cell of the manual.

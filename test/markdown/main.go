@@ -1,5 +1,6 @@
 // Command markdown checks the code fences and the links of all Markdown files that git tracks.
-// In the manual it also refuses commit hashes and talk of past versions. It prints each fault as
+// In the manual it also refuses commit hashes and talk of past versions, and in every tracked file
+// a citation of a decision that docs/decisions does not have. It prints each fault as
 // "file:line: what is wrong". It makes no network request, so a link to another site is not followed.
 //
 //	go run ./test/markdown
@@ -65,7 +66,8 @@ type fault struct {
 
 func (f fault) String() string { return fmt.Sprintf("%s:%d: %s", f.file, f.line, f.what) }
 
-// check returns the faults of the Markdown files among tracked, by file and line.
+// check returns the faults of the Markdown files among tracked, by file and line, and then the
+// faults in the citations of all tracked files.
 func check(files fs.FS, tracked []string) ([]fault, error) {
 	repo := repository{files: files, tracked: map[string]bool{".": true}, pages: map[string]*page{}}
 	for _, name := range tracked {
@@ -96,6 +98,16 @@ func check(files fs.FS, tracked []string) ([]fault, error) {
 		}
 		slices.SortStableFunc(p.faults, func(a, b fault) int { return cmp.Compare(a.line, b.line) })
 		all = append(all, p.faults...)
+	}
+	for _, name := range tracked {
+		if !repo.tracked[name] {
+			continue
+		}
+		faults, err := repo.checkCitations(name)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, faults...)
 	}
 	return all, nil
 }

@@ -82,10 +82,35 @@ func TestDiary(t *testing.T) {
 		{"numbers, words and ids", "1000000, defaced, '1f0c3a5be2d84c77'", nil},
 		{"in output and addresses", "[a](https://example.com/0e3dff1)\n\n'''\n0e3dff1, an older version\n'''\n", nil},
 	})
-	for _, name := range []string{"CHANGELOG.md", "docs/upgrading.md", "docs/decisions/0001-a.md"} {
+	for _, name := range []string{"CHANGELOG.md", "docs/upgrading.md", decisionsDir + "a.md"} {
 		if faults := parsePage(name, []byte("0e3dff1, an older version")).faults; len(faults) > 0 {
 			t.Errorf("%s may tell history: %v", name, faults)
 		}
+	}
+}
+
+func TestCitations(t *testing.T) {
+	// The source is put together here, because this file's own citations are checked too.
+	source := strings.NewReplacer("WORD", "decision", "DIR/", decisionsDir).Replace(`// See WORD 0001, and DIR/log.md#0001.
+// See WORDs 0001 and
+// 0002.
+// See DIR/log.md#0003 and DIR/gone.md.
+`)
+	faults, err := check(fstest.MapFS{
+		decisionsDir + "log.md": {Data: []byte(`# Log <a id="0001"></a>`)},
+		"docs/other.md":         {Data: []byte(`# Other <a id="0002"></a>`)},
+		"main.go":               {Data: []byte(source)},
+	}, []string{decisionsDir + "log.md", "docs/other.md", "main.go", "deleted.go"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []fault{
+		{"main.go", 2, "decision " + "0002 is no anchor of a page in " + decisionsDir},
+		{"main.go", 4, "reference to " + decisionsDir + "log.md#0003: " + decisionsDir + "log.md has no anchor #0003"},
+		{"main.go", 4, "reference to " + decisionsDir + "gone.md: " + decisionsDir + "gone.md does not exist"},
+	}
+	if !slices.Equal(faults, want) {
+		t.Errorf("got  %v\nwant %v", faults, want)
 	}
 }
 

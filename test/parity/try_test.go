@@ -201,7 +201,7 @@ var (
 )
 
 // mayStopDecoder reports whether logical decoding may fail for the rest of a transaction, if its first statement was rolled back to
-// a savepoint before. PostgreSQL has that fault without Quorate too: see docs/decisions/0243-rolled-back-catalog-rows.md.
+// a savepoint before. PostgreSQL has that fault without Quorate too: see docs/decisions/replay.md#0243.
 func mayStopDecoder(rest []string) bool {
 	text := strings.Join(rest, "\n")
 	return !onlyRows.MatchString(rest[0]) && (fills.MatchString(text) || rowsThenChange.MatchString(text))
