@@ -119,7 +119,7 @@ func TestKubernetesManifest(t *testing.T) {
 }
 
 func TestDockerExampleRestartsItsContainers(t *testing.T) {
-	text, err := os.ReadFile("../../docs/guides/containers.md")
+	text, err := os.ReadFile("../../docs/guides/installation.md")
 	if err != nil {
 		t.Fatal(err)
 	}

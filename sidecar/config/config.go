@@ -167,10 +167,10 @@ type Gateway struct {
 	// request. 0: every client gets a new one.
 	ReuseSessions time.Duration `yaml:"reuse_sessions"`
 	// KeepSessions is what becomes of a session at listen.postgres [when the leader
-	// fails](../guides/connecting.md#when-the-leader-fails), unless its role, its database or the session
+	// fails](sessions.md#when-the-leader-fails), unless its role, its database or the session
 	// sets quorate.keep_session. With safe it goes on with the next leader, unless it has lost a
 	// transaction. With always or true it goes on then too, after the error 40001. With off or false it
-	// ends. [An upgraded cluster](../upgrading.md#upgrade-from-1e8eb32c) keeps the default that it had.
+	// ends. [An upgraded cluster](../../CHANGELOG.md#upgrade-from-1e8eb32c) keeps the default that it had.
 	KeepSessions Keep `yaml:"keep_sessions,omitempty"`
 }
 
@@ -362,7 +362,7 @@ type Verify struct {
 // Tracing is the export of trace spans.
 type Tracing struct {
 	// OTLP is the OTLP/gRPC endpoint, http://host:port or https://host:port;
-	// empty turns tracing off, unless OpenTelemetry's [environment variables](../guides/tracing.md#environment-variables) name one.
+	// empty turns tracing off, unless OpenTelemetry's [environment variables](tracing.md#environment-variables) name one.
 	OTLP string `yaml:"otlp"`
 	// SampleRatio is the share of transactions that are traced although their client
 	// started no trace, above 0 and up to 1. Set the same in all regions, or traces are

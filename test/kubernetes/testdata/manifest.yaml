@@ -1,6 +1,6 @@
 # One region on Kubernetes 1.29 or newer: a PostgreSQL server and its sidecar in one pod. Each region has a
 # Kubernetes cluster, or a namespace, of its own: apply this file there with the region's name at "region:", and
-# the same in all other places. docs/guides/containers.md explains it.
+# the same in all other places. docs/guides/kubernetes.md explains it.
 #
 #   kubectl create secret generic postgres --from-literal=password=…      the superuser's
 #   kubectl apply -f region.yaml
