@@ -203,6 +203,8 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 	a := &applier{s: s, ctx: ctx, rowByRow: s.fallbacks.rowByRow, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}}
 	defer a.pl.copied() // after an error
 	a.unpublishing.wanted = s.cfg.Publication != "" && isLarge(batch) && s.cfg.MayUnpublish()
+	changes, _ := sizeOf(batch)
+	a.merging.wanted = changes >= mergeChangesMin
 	for _, t := range s.plans.targets {
 		t.run.reset() // nothing of an earlier batch may be left
 		t.judged = false
@@ -328,6 +330,7 @@ type applier struct {
 	lifts    lifts
 	touched  *touched // of a Repair; nil in ordinary replay
 
+	merging       merging
 	unpublishing  unpublishing
 	admit         func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
 	guessed       *guessed                  // of a Running; nil: the last change was no guess
@@ -522,6 +525,8 @@ func (a *applier) sendRun(t *target) error {
 	defer r.reset()
 	p := r.plan
 	switch {
+	case r.op == merged:
+		return a.sendMerged(r)
 	case p.whole && r.op == entry.Update:
 		return a.sendMixture(r)
 	case p.whole && r.op == entry.Delete:
@@ -533,9 +538,12 @@ func (a *applier) sendRun(t *target) error {
 }
 
 // sendPlain sends inserts, or changes of rows that are found by a key.
-func (a *applier) sendPlain(r *run) error {
+func (a *applier) sendPlain(r *run) error { return a.sendExpecting(r, r.rows) }
+
+// sendExpecting is sendPlain for a statement that must change so many rows.
+func (a *applier) sendExpecting(r *run, rows int) error {
 	p, t := r.plan, r.plan.target
-	want := expectation{rows: int64(r.rows), slot: r.slot, plan: p}
+	want := expectation{rows: int64(rows), slot: r.slot, plan: p}
 	var one func() *statement
 	var many func() *statement
 	switch r.op {
@@ -543,6 +551,10 @@ func (a *applier) sendPlain(r *run) error {
 		want.want, one, many = "to insert", p.insertStatement, p.insertManyStatement
 	case entry.Update:
 		want.want, one, many = "to update", p.updateAllStatement, p.updateManyStatement
+		if set := r.assigned(); len(set) < len(p.rest) {
+			one = func() *statement { return p.updateSomeStatement(set, nil) }
+			many = func() *statement { return p.updateSomeOfManyStatement(set) }
+		}
 	case entry.Delete:
 		want.want, one, many = "to delete", p.deleteStatement, p.deleteManyStatement
 	}

@@ -117,6 +117,11 @@ func (a *applier) insert(p *plan, c *entry.Change) error {
 	if r := &p.target.run; r.op == entry.Update && r.plan == p && a.mixes(p) {
 		return a.mix(p, nil, a.keyOf(p, c.New))
 	}
+	if merges, err := a.merges(p, entry.Insert, true); err != nil {
+		return err
+	} else if merges {
+		return a.merge(p, entry.Insert, c.New, c.New)
+	}
 	if !a.singly(p) && !p.target.casts && len(p.cols) > 0 {
 		r, err := a.run(p, entry.Insert)
 		if err != nil {
@@ -160,13 +165,13 @@ func (a *applier) update(p *plan, c *entry.Change) error {
 			}
 		}
 	}
-	restSent := true
+	sent := 0 // columns of the rest
 	for _, k := range p.rest {
-		if c.New[p.cols[k].source].Kind == entry.Unchanged {
-			restSent = false
-			break
+		if c.New[p.cols[k].source].Kind != entry.Unchanged {
+			sent++
 		}
 	}
+	restSent := sent == len(p.rest)
 	for _, k := range p.key {
 		if old[p.cols[k].source].Kind == entry.Unchanged {
 			return &ConflictError{Slot: a.slot, Table: p.target.shown, Want: "the value of each key column"}
@@ -181,6 +186,13 @@ func (a *applier) update(p *plan, c *entry.Change) error {
 			}
 		}
 		return a.mix(p, was, is)
+	}
+	if keySame && sent > 0 {
+		if merges, err := a.merges(p, entry.Update, restSent && p.free); err != nil {
+			return err
+		} else if merges {
+			return a.merge(p, entry.Update, old, c.New)
+		}
 	}
 	allRest := keySame && restSent && !p.whole
 	if allRest && p.free && len(p.rest) > 0 && !a.singly(p) && !p.target.casts {
@@ -283,6 +295,11 @@ func (a *applier) remove(p *plan, c *entry.Change) error {
 	}
 	if a.mixes(p) {
 		return a.mix(p, a.keyOf(p, c.Old), nil)
+	}
+	if merges, err := a.merges(p, entry.Delete, true); err != nil {
+		return err
+	} else if merges {
+		return a.merge(p, entry.Delete, c.Old, nil)
 	}
 	if !a.singly(p) && !p.target.casts && len(p.key) > 0 {
 		r, err := a.run(p, entry.Delete)

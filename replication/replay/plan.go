@@ -30,6 +30,10 @@ type plan struct {
 	// So updates of rows with different keys commute, and of two with the same key and
 	// columns the later one replaces the earlier.
 	free bool
+	// mergeable: the key has at most one row, and statements for many rows can make all changes. See merge.go.
+	mergeable bool
+	// constrained are those of rest that a unique index or an exclusion constraint may read.
+	constrained []int
 
 	insert, insertMany, update, updateMany, remove, removeMany *statement
 	copyIn                                                     string
@@ -132,6 +136,10 @@ func newPlan(rel *entry.Relation, t *target) (*plan, error) {
 		if x.exclusion || x.partial || !sameColumns(x.columns, p.keyNames()) {
 			p.free = false
 		}
+	}
+	p.mergeable = p.byKey != nil && !t.partitioned && !t.casts && !p.restHasIdentityAlways()
+	if p.mergeable && !p.free {
+		p.constrained = slices.DeleteFunc(slices.Clone(p.rest), func(k int) bool { return !t.constrains(p.cols[k].targetColumn) })
 	}
 	p.copyIn = "COPY " + t.name + " (" + p.columnList(p.all()) + ") FROM STDIN"
 	return p, nil
@@ -439,13 +447,21 @@ func (p *plan) other(id string, build func() *statement) *statement {
 
 func (p *plan) updateManyStatement() *statement {
 	if p.updateMany == nil {
-		assignments := make([]string, len(p.rest))
-		for i, c := range p.rest {
-			assignments[i] = p.cols[c].name + " = " + p.unnested(c)
-		}
-		p.updateMany = p.onManyRows("UPDATE "+p.target.aliased()+" SET "+strings.Join(assignments, ", ")+" FROM ", slices.Concat(p.key, p.rest))
+		p.updateMany = p.updateManyOf(p.rest)
 	}
 	return p.updateMany
+}
+
+func (p *plan) updateSomeOfManyStatement(set []int) *statement {
+	return p.other(fmt.Sprint("many", set), func() *statement { return p.updateManyOf(set) })
+}
+
+func (p *plan) updateManyOf(set []int) *statement {
+	assignments := make([]string, len(set))
+	for i, c := range set {
+		assignments[i] = p.cols[c].name + " = " + p.unnested(c)
+	}
+	return p.onManyRows("UPDATE "+p.target.aliased()+" SET "+strings.Join(assignments, ", ")+" FROM ", slices.Concat(p.key, set))
 }
 
 func (p *plan) deleteStatement() *statement { return p.deleteSomeStatement(nil) }

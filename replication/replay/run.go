@@ -16,6 +16,7 @@ import (
 //     if none changes the key: rows with different keys commute. Of two with the same key
 //     the later one replaces the earlier;
 //   - deletes by key;
+//   - all three by turns, also beside further unique constraints, with a few statements: see merge.go;
 //   - deletes of rows that are found by all their values: see whole.go. All changes of such rows
 //     if the table has no unique constraint: see mixture.
 //
@@ -32,6 +33,8 @@ type run struct {
 	index map[string]int // of updates and deletes: key to row
 	slot  uint64         // of the first row
 
+	set     []int    // the columns that an update assigns; nil: all but the key
+	fates   []fate   // of the rows of a merged run
 	whole   wholeRun // without a key
 	mixture mixture
 }
@@ -66,6 +69,7 @@ func (r *run) full() bool {
 func (r *run) reset() {
 	clear(r.vals) // releases the bodies
 	r.op, r.plan, r.rows, r.bytes, r.vals = 0, nil, 0, 0, r.vals[:0]
+	r.fates = r.fates[:0]
 	r.whole.reset()
 	r.mixture.reset()
 	clear(r.index)
@@ -73,13 +77,21 @@ func (r *run) reset() {
 
 func (r *run) width() int {
 	switch r.op {
-	case entry.Insert:
+	case entry.Insert, merged:
 		return len(r.plan.cols)
 	case entry.Delete:
 		return len(r.plan.key)
 	default:
-		return len(r.plan.key) + len(r.plan.rest)
+		return len(r.plan.key) + len(r.assigned())
 	}
+}
+
+// assigned returns the columns that a run of updates assigns.
+func (r *run) assigned() []int {
+	if r.set == nil {
+		return r.plan.rest
+	}
+	return r.set
 }
 
 // sortByKey orders a run of updates by the length and the text of its keys, which for most keys is near to the

@@ -224,6 +224,7 @@ func (r *Running) work(ctx context.Context) error {
 	a := &applier{s: s, ctx: ctx, volatile: true, admit: r.admit, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}}
 	defer a.pl.copied() // after an error
 	a.unpublishing.wanted = s.cfg.Publication != "" && s.cfg.MayUnpublish()
+	a.merging.wanted = true
 	a.tx = &Transaction{Payload: entry.Payload{Type: entry.TypeCommit}, Fragments: r.again}
 	if err := a.pl.query("BEGIN", nil, expectation{anyRows: true}); err != nil {
 		return err

@@ -56,6 +56,8 @@ type targetIndex struct {
 	partial   bool // has a predicate or expressions, or is not valid
 	exclusion bool
 	columns   []string // key columns
+
+	expressions string // these and the predicate, as a pg_node_tree
 }
 
 func (t *target) column(name string) *targetColumn {
@@ -136,14 +138,15 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	rows, err = query(ctx, conn, `
 		SELECT i.indexrelid, i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisexclusion,
 		       ARRAY (SELECT coalesce(a.attname::text, '') FROM generate_series(0, i.indnkeyatts - 1) k
-		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k)
+		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k),
+		       concat(i.indexprs, i.indpred)
 		  FROM pg_index i
 		 WHERE i.indrelid = ANY (ARRAY (SELECT relid::oid FROM pg_partition_tree($1::oid) UNION SELECT $1))
 		   AND (i.indrelid = $1 OR NOT EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = i.indexrelid OFFSET 0))
 		   AND (i.indisunique OR i.indisexclusion) ORDER BY i.indexrelid::int8`, t.oid)
 	if err == nil {
 		t.indexes, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (x targetIndex, err error) {
-			err = row.Scan(&x.oid, &x.primary, &x.deferred, &x.partial, &x.exclusion, &x.columns)
+			err = row.Scan(&x.oid, &x.primary, &x.deferred, &x.partial, &x.exclusion, &x.columns, &x.expressions)
 			return x, err
 		})
 	}

@@ -27,7 +27,10 @@ const (
 // transaction, which has an id by then.
 const unpublishSQL = `UPDATE pg_catalog.pg_publication SET pubinsert = false, pubupdate = false, pubdelete = false
 	WHERE oid = (SELECT oid FROM pg_catalog.pg_publication WHERE pubname = $1 AND pubinsert AND pubupdate AND pubdelete FOR UPDATE SKIP LOCKED)
-	  AND NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE database = current_database() AND NOT starts_with(slot_name::text, 'quorate_'))`
+	  AND NOT EXISTS (` + slotsOfOthers + `)`
+
+// slotsOfOthers finds the replication slots of this database's own subscribers.
+const slotsOfOthers = `SELECT FROM pg_catalog.pg_replication_slots WHERE database = current_database() AND NOT starts_with(slot_name::text, 'quorate_')`
 
 // unpublishing is how far a batch has come with that.
 type unpublishing struct {
@@ -37,13 +40,17 @@ type unpublishing struct {
 }
 
 func isLarge(batch []Transaction) bool {
-	var changes, bytes uint64
+	changes, bytes := sizeOf(batch)
+	return changes >= largeChanges || bytes >= largeBytes
+}
+
+func sizeOf(batch []Transaction) (changes, bytes uint64) {
 	for i := range batch {
 		if p := &batch[i].Payload; p.Type == entry.TypeTransaction || p.Type == entry.TypeCommit {
 			changes, bytes = changes+uint64(p.Header.Changes), bytes+p.Header.BodyBytes
 		}
 	}
-	return changes >= largeChanges || bytes >= largeBytes
+	return changes, bytes
 }
 
 // unpublish is called before rows of a schema are written.
