@@ -35,6 +35,9 @@ type Config struct {
 	// EarlierLease is how long such a lease may last, if LeaseDuration was longer then.
 	EarlierLease time.Duration
 
+	// AppliesFirst has a leader open a term after another database's only when SetApplied has reached every earlier slot.
+	AppliesFirst bool
+
 	// AtRisk reports whether the replica's database may hold commits that another leader, in
 	// this group or any other, is free to make void. Nil means never. See Replica.abstains.
 	AtRisk func(now Instant) bool

@@ -48,7 +48,7 @@
 // what its sender accepted above its own chosen slot, and that slot; the
 // candidate fetches what is chosen and it has not (learner.go) before it goes
 // on. It then proposes again, slot by slot, the entry of the highest ballot
-// reported, no-ops in the gaps, its opening, and from then on what callers hand
+// reported, no-ops in the gaps, its opening (opening.go), and from then on what callers hand
 // in (leader.go). Phase 1 is not run again in this leadership, but for the
 // members that a new configuration adds: those are asked before it is proposed
 // (reconfigure.go). What allows it to be skipped is asserted at each Accept

@@ -117,8 +117,7 @@ func (r *Replica) canCampaign() bool {
 // each other divergent, until none is left to repair them from. A successor that the leader has
 // named does not abstain.
 func (r *Replica) abstains() bool {
-	followsAnother := !r.judge.Term.IsZero() && r.judge.Incarnation != r.incarnation
-	return r.cfg.AtRisk != nil && followsAnother && r.candidacy.released.IsZero() && r.cfg.AtRisk(r.now)
+	return r.cfg.AtRisk != nil && r.followsAnother() && r.candidacy.released.IsZero() && r.cfg.AtRisk(r.now)
 }
 
 func (r *Replica) onElectionTimeout() {

@@ -119,9 +119,9 @@ func (r *Replica) pump() {
 				delete(l.recovered, l.next)
 			}
 			if _, takes := r.membership.Next(e); takes {
-				if l.opened {
+				if r.role == Leader {
 					// A promise that came late tells of it. It is chosen nowhere: of
-					// those whose promises this leadership opened with none had
+					// those whose promises this leadership began with none had
 					// anything here. And the lease in use was not counted under it,
 					// as it is for one that this leader proposes itself.
 					e = noop
@@ -130,10 +130,11 @@ func (r *Replica) pump() {
 				}
 			}
 			r.propose(e)
-		case !l.opened:
-			r.role, l.opened, l.incarnation = Leader, true, r.incarnation
-			r.candidacy.failures = 0
+		case r.role != Leader:
+			r.role, r.candidacy.failures = Leader, 0
 			r.noteTenure(r.ballot)
+		case !l.opened && r.mayOpen():
+			l.opened, l.incarnation = true, r.incarnation
 			r.propose(Entry{Kind: KindOpening, Term: r.ballot, Region: r.cfg.Region, Incarnation: r.incarnation})
 		default:
 			return
@@ -175,7 +176,7 @@ func (r *Replica) ProposeOnce(now Instant, session, sequence uint64, payload []b
 		return Ballot{}, 0, ErrNotLeader
 	}
 	l := &r.lead
-	if l.transfer != nil || l.inheritedAt != 0 || !l.phase1 || l.next <= l.recoveredMax || l.next-r.chosen > Slot(r.cfg.WindowSlotsMax) ||
+	if !l.opened || l.transfer != nil || l.inheritedAt != 0 || !l.phase1 || l.next <= l.recoveredMax || l.next-r.chosen > Slot(r.cfg.WindowSlotsMax) ||
 		l.windowBytes > 0 && l.windowBytes+len(payload) > r.cfg.WindowBytesMax {
 		return Ballot{}, 0, ErrWindowFull
 	}
@@ -364,6 +365,9 @@ func (r *Replica) sendHeartbeats() {
 
 func (r *Replica) tickLeader() {
 	l := &r.lead
+	if r.tickOpening(); r.stage != proposing {
+		return
+	}
 	r.sendHeartbeats()
 	for _, p := range r.peers {
 		r.tickFlow(p)

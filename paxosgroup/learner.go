@@ -300,7 +300,7 @@ func (r *Replica) deposedBy(e SlotEntry) bool {
 	if st := r.log.at(e.Slot); st != nil && st.ballot == r.ballot {
 		return !sameValue(st.entry, e.Entry)
 	}
-	return r.lead.opened
+	return r.role == Leader
 }
 
 func (r *Replica) onNeedSnapshot(m Message) {

@@ -98,7 +98,7 @@ func (r *Replica) ProposeMembership(now Instant, m Membership) error {
 // tryChange takes the next step of a membership change, if that is allowed.
 func (r *Replica) tryChange() {
 	l := &r.lead
-	if r.role != Leader || l.transfer != nil || !l.phase1 || l.next <= l.recoveredMax {
+	if !l.opened || l.transfer != nil || !l.phase1 || l.next <= l.recoveredMax {
 		return
 	}
 	r.settle()

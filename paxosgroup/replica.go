@@ -444,7 +444,7 @@ func (r *Replica) sendAfterSync(m Message) {
 func (r *Replica) ledLast() bool { return r.promised.Replica == r.cfg.ID }
 
 // SetElectable sets whether this replica's database could lead. If not, the replica
-// never campaigns, but keeps a leadership that it has.
+// never campaigns, but keeps a leadership whose term it has opened.
 func (r *Replica) SetElectable(now Instant, ok bool) {
 	r.clock(now)
 	if ok && !r.electable {
@@ -468,8 +468,12 @@ func (r *Replica) SetElectable(now Instant, ok bool) {
 // SetIncarnation sets the incarnation for future openings.
 func (r *Replica) SetIncarnation(i Incarnation) { r.incarnation = i }
 
-// SetApplied sets the applied slot sent in pre-votes and heartbeat acknowledgements.
-func (r *Replica) SetApplied(s Slot) { r.applied = s }
+// SetApplied sets the applied slot. It is sent in pre-votes and heartbeat acknowledgements, and an opening may wait for it.
+func (r *Replica) SetApplied(s Slot) {
+	if r.applied = s; r.AwaitsOpening() {
+		r.pump()
+	}
+}
 
 // Restart replaces everything at or below the slot of b by an image, after which the
 // log begins there. A replica that has already learned that far keeps its log, because

@@ -14,7 +14,7 @@ func (r *Replica) Status() Status {
 		return s
 	}
 	s.Leader, s.Ballot, s.LastSlot = r.cfg.ID, r.ballot, r.lead.next-1
-	s.LeaseUntil = r.reportedLease()
+	s.Opened, s.LeaseUntil = r.lead.opened, r.reportedLease()
 	s.HandBackDue = r.handBackDue()
 	for _, p := range r.peers {
 		x := PeerStatus{ID: p.id, Chosen: p.chosen, Applied: p.applied, LastHeard: p.lastHeard, RoundTrip: p.rtt}
@@ -33,6 +33,7 @@ type Brief struct {
 	Term   Ballot // the judge's
 	Base   Slot
 	Epoch  uint64
+	Opened bool
 	Leased bool
 	Change Change
 
@@ -45,7 +46,7 @@ func (r *Replica) Brief() Brief {
 	b := Brief{Role: r.role, Leader: r.leader.Replica, Ballot: r.highest, Term: r.judge.Term, Base: r.base.Slot, Epoch: r.membership.Epoch, Change: r.changeState()}
 	if r.role == Leader {
 		b.Leader, b.Ballot, b.Leased = r.cfg.ID, r.ballot, r.reportedLease() != 0
-		b.HandBackDue = r.handBackDue()
+		b.Opened, b.HandBackDue = r.lead.opened, r.handBackDue()
 	}
 	return b
 }
@@ -89,7 +90,7 @@ func (r *Replica) NextDeadline() Instant {
 		if at := r.heldUntil(); at != 0 {
 			next = min(next, at)
 		}
-		if r.lead.next > r.chosen+1 || r.lead.transfer != nil || r.changeState() != ChangeNone || !r.lead.phase1 {
+		if r.lead.next > r.chosen+1 || r.lead.transfer != nil || r.changeState() != ChangeNone || !r.lead.phase1 || !r.lead.opened {
 			next = min(next, r.now.Add(r.cfg.TickInterval))
 		}
 	}

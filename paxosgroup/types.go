@@ -323,7 +323,7 @@ type Role uint8
 const (
 	Follower  Role = 1
 	Candidate Role = 2 // pre-vote or phase 1
-	Leader    Role = 3 // phase 1 done; opening proposed
+	Leader    Role = 3 // phase 1 done, and the inherited entries proposed
 )
 
 func (r Role) String() string {
@@ -349,6 +349,7 @@ type Status struct {
 	Base       Slot
 	Chosen     Slot
 	LastSlot   Slot // leader: highest slot proposed
+	Opened     bool // leader: its opening is proposed
 	Judge      Judge
 	Membership Membership
 	Change     Change

@@ -44,6 +44,8 @@ type EngineGroup struct {
 	needImage atomic.Bool
 	unsettled atomic.Bool // see SetUnsettled
 
+	awaitsApplied atomic.Bool // the opening may wait for SetApplied
+
 	guard   sync.Locker // guards what other goroutines may read
 	recent  recent
 	history *paxosgroup.History
@@ -241,6 +243,7 @@ func (g *EngineGroup) settle(now paxosgroup.Instant) {
 		}
 		g.pay(rd)
 	}
+	g.awaitsApplied.Store(g.core.AwaitsOpening())
 	g.giveUpWaiting()
 	if len(g.proposals.arrived) > 0 {
 		e.touch(g)

@@ -141,9 +141,12 @@ func (g *Group) SetIncarnation(i paxosgroup.Incarnation) {
 // SetUnsettled is EngineGroup.SetUnsettled.
 func (g *Group) SetUnsettled(on bool) { g.engine.SetUnsettled(on) }
 
-// SetApplied sets the slot that peers are told is applied here. It costs one atomic
-// store.
-func (g *Group) SetApplied(s paxosgroup.Slot) { g.engine.SetApplied(s) }
+// SetApplied sets the slot that is applied here. Unless an opening waits for that, it costs two atomic operations.
+func (g *Group) SetApplied(s paxosgroup.Slot) {
+	if g.engine.SetApplied(s); g.engine.awaitsApplied.Load() {
+		g.runner.tell(func(paxosgroup.Instant) { g.engine.engine.touch(g.engine) })
+	}
+}
 
 // Resign gives up leadership and lease. The other replicas learn why.
 func (g *Group) Resign(why paxosgroup.Reason) {

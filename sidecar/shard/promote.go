@@ -39,44 +39,14 @@ func (se *Session) promote(ctx context.Context, ballot paxosgroup.Ballot) error 
 }
 
 func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) error {
+	if err := se.applyInherited(ctx); err != nil {
+		return err
+	}
 	// The database prepares while the opening entry is in flight, a round trip during
-	// which no client could write anyway. The preparation stays valid unless entries of
-	// other regions are applied after it, which is rare.
-	o := opening{term: ballot}
-	for ready := false; !ready; {
-		known, _ := se.group.Chosen()
-		se.shard.hasten(known)
-		if err := se.mu.Await(ctx, func() bool { return se.role.applied >= known }); err != nil {
-			return fmt.Errorf("apply everything up to slot %d: %w", known, err)
-		}
-		if err := se.mu.Await(ctx, se.further.Complete); err != nil {
-			return fmt.Errorf("connect the databases that were released: %w", err)
-		}
-		if err := se.set.transactionIDs().BeforeWrites(ctx, se.shard.previousWriter()); err != nil {
-			return err
-		}
-		last, err := se.moveSequences(ctx)
-		if err != nil {
-			return err
-		}
-		err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-			if o.horizon, err = catalog.Horizon(ctx, conn); err != nil {
-				return err
-			}
-			// Every transaction that has an id by now is below the horizon. On a follower,
-			// SELECT FOR UPDATE and temporary tables assign one.
-			return se.endWriters(ctx, conn)
-		})
-		if err != nil {
-			return err
-		}
-		if err := se.mu.Await(ctx, func() bool { return se.view.term.ballot == ballot && se.role.applied >= se.view.term.slot }); err != nil {
-			return fmt.Errorf("apply everything below the term's opening: %w", err)
-		}
-		if err := se.openLog(ctx, ballot); err != nil {
-			return err
-		}
-		ready = se.databases.Applied() == last
+	// which no client could write anyway.
+	o, err := se.prepareForWrites(ctx, ballot)
+	if err != nil {
+		return err
 	}
 	if err := se.concludeFurther(ctx); err != nil {
 		return err
@@ -87,7 +57,7 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	se.mu.Lock()
 	slot := se.view.term.slot
 	se.mu.Unlock()
-	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		if err := sequence.ForgetStored(ctx, conn, se.schemas()); err != nil {
 			return err
 		}
@@ -111,6 +81,59 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 		}
 	}
 	return se.openTerm(ctx, o)
+}
+
+// applyInherited returns when the opening is proposed, and everything before it is applied. The group
+// holds the opening back until then, so that a replay which stops has made nobody's commits void.
+func (se *Session) applyInherited(ctx context.Context) error {
+	for {
+		changed := se.group.StatusChanged()
+		st := se.group.Status()
+		if st.Opened {
+			break
+		}
+		se.shard.hasten(st.LastSlot)
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("apply everything up to slot %d: %w", st.LastSlot, ctx.Err())
+		}
+	}
+	known := se.group.Status().Chosen
+	se.shard.hasten(known)
+	if err := se.mu.Await(ctx, func() bool { return se.role.applied >= known }); err != nil {
+		return fmt.Errorf("apply everything up to slot %d: %w", known, err)
+	}
+	return nil
+}
+
+// prepareForWrites moves the counters of a database that has applied all earlier terms, and returns when its own term is effective.
+func (se *Session) prepareForWrites(ctx context.Context, ballot paxosgroup.Ballot) (o opening, err error) {
+	o.term = ballot
+	if err := se.mu.Await(ctx, se.further.Complete); err != nil {
+		return o, fmt.Errorf("connect the databases that were released: %w", err)
+	}
+	if err := se.set.transactionIDs().BeforeWrites(ctx, se.shard.previousWriter()); err != nil {
+		return o, err
+	}
+	if err := se.moveSequences(ctx); err != nil {
+		return o, err
+	}
+	err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if o.horizon, err = catalog.Horizon(ctx, conn); err != nil {
+			return err
+		}
+		// Every transaction that has an id by now is below the horizon. On a follower,
+		// SELECT FOR UPDATE and temporary tables assign one.
+		return se.endWriters(ctx, conn)
+	})
+	if err != nil {
+		return o, err
+	}
+	if err := se.mu.Await(ctx, func() bool { return se.view.term.ballot == ballot && se.role.applied >= se.view.term.slot }); err != nil {
+		return o, fmt.Errorf("wait for the term's opening: %w", err)
+	}
+	return o, se.openLog(ctx, ballot)
 }
 
 // concludeFurther ends the replay of the further databases. The first database's origin passes all their entries,
@@ -144,19 +167,17 @@ func (se *Session) forceProgress(ctx context.Context) error {
 	return se.replay.ForceProgress(bounded, []replay.Transaction{{Slot: applied}})
 }
 
-// moveSequences moves the sequences past their marks and stored values, and returns the
-// last slot that replay had applied before. Replay waits meanwhile: a mark set between
-// reading a sequence and moving it would be lost, and the sequence would repeat values.
-func (se *Session) moveSequences(ctx context.Context) (last uint64, err error) {
+// moveSequences moves the sequences past their marks and stored values. Replay waits meanwhile: a mark
+// set between reading a sequence and moving it would be lost, and the sequence would repeat values.
+func (se *Session) moveSequences(ctx context.Context) error {
 	if err := se.shard.LockApplying(ctx); err != nil {
-		return 0, err
+		return err
 	}
 	defer se.shard.UnlockApplying()
-	last = se.databases.Applied()
 	if err := se.further.RestoreSequences(ctx); err != nil {
-		return 0, err
+		return err
 	}
-	return last, se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return se.conn.RestoreSequences(ctx, conn, se.schemas())
 	})
 }

@@ -91,7 +91,7 @@ func (r *replayer) repairFrom(ctx context.Context, region string, tx replay.Tran
 	if err != nil {
 		return err
 	}
-	r.mu.Update(func() { r.shard.role.applied = max(r.shard.role.applied, slot) })
+	r.mu.Update(func() { r.shard.setApplied(max(r.shard.role.applied, slot)) })
 	r.shard.log.Info("rows restored from another region", "peer_region", region, "slot", slot, "rows", done.Touched, "restored", done.Restored, "took", time.Since(begun))
 	return nil
 }
@@ -160,7 +160,7 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 	}
 	se.mu.Update(func() {
 		se.shard.account.Repaired = last
-		se.role.applied = max(se.role.applied, slot)
+		se.shard.setApplied(max(se.role.applied, slot))
 	})
 	return done, nil
 }

@@ -73,7 +73,7 @@ func sessionEnded(err error) bool {
 		return strings.HasPrefix(pg.Code, "57P0")
 	}
 	_, network := errors.AsType[*net.OpError](err)
-	return network || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return network || errors.Is(err, pgconn.ErrConnClosed) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // interrupted reports whether replay has only lost its session at slot. That happens

@@ -121,7 +121,7 @@ func TestSequencesAreMovedBetweenBatches(t *testing.T) {
 		if want == 1 {
 			time.AfterFunc(100*time.Millisecond, cancel)
 		}
-		_, err := se.moveSequences(ctx)
+		err := se.moveSequences(ctx)
 		cancel()
 		var at int
 		if err := conn.QueryRow(t.Context(), "SELECT last_value FROM public.t_id_seq").Scan(&at); err != nil {

@@ -170,6 +170,7 @@ func (s *Shard) standAt(progress paxosgroup.Slot) {
 	if progress != paxosgroup.Slot(s.role.progress) || s.role.applied < progress {
 		s.role.applied = progress
 	}
+	s.setApplied(s.role.applied)
 	// A server that was restored to an earlier state has lost part of what it had:
 	// neither this region's log nor another's may be truncated on account of it.
 	s.role.durable = min(s.role.durable, s.view.keptAfter(progress))

@@ -165,6 +165,14 @@ func (s *Shard) setSettled(settled bool) {
 	}
 }
 
+// setApplied also tells the group, whose next opening may wait for that.
+func (s *Shard) setApplied(slot paxosgroup.Slot) {
+	s.role.applied = slot
+	if s.group != nil {
+		s.group.SetApplied(slot)
+	}
+}
+
 // connected begins a session, in which the database was found with this opening and this fence.
 func (s *Shard) connected(opened opening, open bool) {
 	s.role.state, s.role.opened, s.role.open = admin.StateStarting, opened, open
