@@ -10,4 +10,5 @@
 //     database is divergent.
 //   - A region is promoted only from a settled database, and only while the shard's log may
 //     order commits.
+//   - The database that has opened a log's last term is replaced only when another one can go on: see FateOf.
 package role
