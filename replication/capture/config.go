@@ -22,6 +22,9 @@ type Config struct {
 	Handler         Handler
 	Logger          *slog.Logger // default slog.Default()
 
+	// SameServer refuses a connection that does not reach the server which the caller knows; nil accepts all.
+	SameServer pgsession.Check
+
 	// First is the stream whose confirmations this one repeats, because both go into one Merger. It also says
 	// when this one is relaxed. Nil: this is that stream.
 	First *Stream

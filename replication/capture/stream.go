@@ -88,6 +88,11 @@ func Open(ctx context.Context, cfg Config) (*Stream, error) {
 }
 
 func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (*Stream, error) {
+	if cfg.SameServer != nil {
+		if err := cfg.SameServer(ctx, conn); err != nil {
+			return nil, err
+		}
+	}
 	newest, err := newestXid(ctx, conn)
 	if err != nil {
 		return nil, err

@@ -50,6 +50,12 @@ func NewWatcher(ctx context.Context, conn *pgx.Conn, from uint64) (*Watcher, err
 	return w, w.begin(ctx)
 }
 
+// Resume continues in another session with the same database, where the Watcher has stopped.
+func (w *Watcher) Resume(ctx context.Context, conn *pgx.Conn) error {
+	w.conn = conn
+	return w.reader.Resume(ctx, conn.PgConn())
+}
+
 // OnlyCertain makes the Watcher err to the other side, for a caller that cannot examine what is
 // reported: it reports only the commits that it has seen write such a catalog. pg_shdepend does not
 // count, because DROP TABLE and CREATE TYPE write it as REASSIGN OWNED does. Nor does pg_index.

@@ -7,6 +7,7 @@
 //     from PostgreSQL 17 on. A trigger that writes, like the example in PostgreSQL's documentation,
 //     fails where the fence is closed. So every connection would fail, including those of the
 //     sidecar, which is the only one that can open the fence again.
+//   - lost.go tells a session that the server has ended from other failures.
 //   - role.go has sessions begin as another role.
 //   - version.go knows which settings a server has before a session begins.
 //   - discreet.go keeps what rows hold out of the sidecar's errors, which are logged and shown in HEALTH.

@@ -75,8 +75,17 @@ func (s *Session) apply(ctx context.Context, batch []Transaction, force bool) (e
 	defer stopWatching()
 	s.fallbacks.beginBatch()
 	s.fallbacks.hiddenIndexes = s.cfg.Builder.HasIndexes()
-	for attempt := 0; ; attempt++ {
+	for attempt, losses := 0, 0; ; attempt++ {
 		wrote, err := s.attempt(ctx, batch, force)
+		if s.lost(ctx, err) && losses < lossesMax {
+			losses++
+			if wrote, err = s.committedBeforeLoss(ctx, at); err != nil {
+				return fmt.Errorf("replay slots %d to %d: %w", batch[0].Slot, at, err)
+			}
+			if !wrote {
+				continue
+			}
+		}
 		if err == nil {
 			if wrote {
 				s.progress.Store(at)
@@ -130,7 +139,7 @@ func (s *Session) fallBack(ctx context.Context, err error, slot uint64) bool {
 
 // reconnect opens a new connection after one in which nothing was committed.
 func (s *Session) reconnect(ctx context.Context) error {
-	progress, err := s.stand(ctx)
+	progress, err := s.standAgain(ctx)
 	if err != nil {
 		return err
 	}

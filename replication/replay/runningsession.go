@@ -106,7 +106,7 @@ func (s *Session) adopt(ctx context.Context, t *Transaction) (committed bool, er
 	if err := r.end(ctx); err != nil {
 		return false, err
 	}
-	progress, err := s.stand(ctx)
+	progress, err := s.standAgain(ctx)
 	if err != nil || progress == t.Slot {
 		return err == nil, err
 	}

@@ -39,6 +39,10 @@ type Config struct {
 	MaxReaderDelay  time.Duration // default 30 s: how long other sessions may block a batch before they are terminated
 	ConnectTimeout  time.Duration // default 20 s: how long to wait for the origin
 
+	// SameServer refuses a connection that does not reach the server which the caller knows. With it, the Session
+	// replaces the connections that the server ends. Nil: Apply fails then.
+	SameServer pgsession.Check
+
 	// DDL applies a schema change at its place in the transaction. It must not commit.
 	// The caller restores the session's settings afterwards.
 	DDL func(ctx context.Context, conn *pgx.Conn, content []byte) error
@@ -259,7 +263,15 @@ func (c *Config) open(ctx context.Context, suffix string, settings map[string]st
 	// changes, are not repeated.
 	pc.DefaultQueryExecMode = pgx.QueryExecModeExec
 	pc.StatementCacheCapacity, pc.DescriptionCacheCapacity = 0, 0
-	return pgsession.ConnectSearching(ctx, pc, pgsession.Options{Name: c.ApplicationName + suffix, Settings: settings})
+	conn, err := pgsession.ConnectSearching(ctx, pc, pgsession.Options{Name: c.ApplicationName + suffix, Settings: settings})
+	if err != nil || c.SameServer == nil {
+		return conn, err
+	}
+	if err := c.SameServer(ctx, conn.PgConn()); err != nil {
+		pgsession.Close(conn)
+		return nil, err
+	}
+	return conn, nil
 }
 
 var holderPID = regexp.MustCompile(`PID (\d+)`)
@@ -362,8 +374,11 @@ func (s *Session) endFormerLife(ctx context.Context, inUse error) {
 func (s *Session) adminConn(ctx context.Context) (*pgx.Conn, error) {
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
-	if s.admin.conn != nil && !s.admin.conn.IsClosed() {
-		return s.admin.conn, nil
+	if s.admin.conn != nil {
+		if !pgsession.Ended(s.admin.conn.PgConn()) {
+			return s.admin.conn, nil
+		}
+		pgsession.Close(s.admin.conn)
 	}
 	conn, err := s.cfg.open(ctx, " control", map[string]string{
 		"synchronous_commit": "off", "search_path": "pg_catalog", "default_transaction_read_only": "off",

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"quorate/replication/entry"
+	"quorate/replication/pgsession"
 )
 
 // Shared is a connection in which the sessions of several shards replay in turn. A turn is
@@ -66,7 +67,7 @@ func (c *Shared) use(ctx context.Context, s *Session) error {
 // lend gives the connection to a session, and first opens it if there is none.
 func (c *Shared) lend(ctx context.Context, s *Session) error {
 	h := c.holder
-	if h.conn == nil || h.conn.IsClosed() {
+	if h.conn == nil || pgsession.Ended(h.conn.PgConn()) {
 		h.drop()
 		_, err := h.adminConn(ctx)
 		if err == nil {

@@ -85,16 +85,33 @@ func NewSamplerWithoutWAL(ctx context.Context, conn *pgx.Conn) (*Sampler, error)
 }
 
 func newSampler(ctx context.Context, conn *pgx.Conn, readsWAL bool) (*Sampler, error) {
+	s := &Sampler{last: make(map[uint32]State), waiting: make(map[file]move), rests: make(map[uint32]Rest)}
+	if err := s.use(ctx, conn, readsWAL); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Resume continues in another session with the same database. Moves since the last sample are
+// not reported, so the caller's next one must be a Sample.
+func (s *Sampler) Resume(ctx context.Context, conn *pgx.Conn) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.use(ctx, conn, s.wal.reader != nil)
+}
+
+// use prepares a new session.
+func (s *Sampler) use(ctx context.Context, conn *pgx.Conn, readsWAL bool) error {
+	s.conn, s.wal.conn, s.reads, s.follow = conn.PgConn(), conn.PgConn(), nil, false
 	for _, setting := range []string{
 		fmt.Sprintf("SET lock_timeout = '%dms'", lockTimeout.Milliseconds()),
 		"SET synchronous_commit = off", // it must never wait for its own confirmation
 		"SET default_transaction_read_only = on",
 	} {
 		if _, err := conn.Exec(ctx, setting); err != nil {
-			return nil, fmt.Errorf("set up sequence sampling: %w", err)
+			return fmt.Errorf("set up sequence sampling: %w", err)
 		}
 	}
-	s := &Sampler{conn: conn.PgConn(), last: make(map[uint32]State), wal: wal{conn: conn.PgConn()}, waiting: make(map[file]move), rests: make(map[uint32]Rest)}
 	_, err := s.conn.Prepare(ctx, listStatement, listQuery+" ORDER BY c.oid", nil)
 	if err == nil {
 		_, err = s.conn.Prepare(ctx, findStatement, findQuery, nil)
@@ -111,15 +128,16 @@ func newSampler(ctx context.Context, conn *pgx.Conn, readsWAL bool) (*Sampler, e
 	if err == nil && readsWAL {
 		err = s.wal.prepare(ctx)
 	}
+	if err == nil {
+		err = s.adopt(ctx, s.known)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("prepare sequence sampling: %w", err)
+		return fmt.Errorf("prepare sequence sampling: %w", err)
 	}
 	// Not only for the sake of the first sample: this loads the catalogs into the
 	// session's caches before another session can lock them.
-	if _, err := s.Sample(ctx); err != nil {
-		return nil, err
-	}
-	return s, nil
+	_, err = s.sample(ctx)
+	return err
 }
 
 // IsClosed reports whether the connection is broken. If it is not, an error of another
@@ -481,9 +499,11 @@ func parseState(known []definition, row [][]byte) (State, error) {
 	return s, errors.Join(e1, e2)
 }
 
+// pgCode returns the SQLSTATE with which the server has refused a statement. The end of the session has none,
+// because it says nothing about a sequence.
 func pgCode(err error) string {
 	var e *pgconn.PgError
-	if errors.As(err, &e) {
+	if errors.As(err, &e) && e.SeverityUnlocalized != "FATAL" {
 		return e.Code
 	}
 	return ""

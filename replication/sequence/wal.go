@@ -42,6 +42,9 @@ func (w *wal) prepare(ctx context.Context) (err error) {
 		return r.Err
 	}
 	w.logical = string(r.Rows[0][0]) == "logical"
+	if w.reader != nil {
+		return w.reader.Resume(ctx, w.conn)
+	}
 	w.reader, err = serverwal.NewReader(ctx, w.conn)
 	return err
 }

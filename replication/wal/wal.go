@@ -94,17 +94,23 @@ func NewReader(ctx context.Context, conn *pgconn.PgConn) (*Reader, error) {
 		errs = append(errs, err)
 		return n
 	}
-	w := &Reader{conn: conn, page: number(0, 10, 32), segment: number(1, 10, 64), timeline: uint32(number(2, 16, 32)), Database: uint32(number(3, 10, 32))}
+	w := &Reader{page: number(0, 10, 32), segment: number(1, 10, 64), timeline: uint32(number(2, 16, 32)), Database: uint32(number(3, 10, 32))}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
+	return w, w.Resume(ctx, conn)
+}
+
+// Resume continues in another session with the same server.
+func (w *Reader) Resume(ctx context.Context, conn *pgconn.PgConn) error {
+	w.conn = conn
 	// An earlier Reader may have used the session. The server does not mind if there is no such statement.
 	if err := conn.Deallocate(ctx, readStatement); err != nil {
-		return nil, err
+		return err
 	}
 	_, err := conn.Prepare(ctx, readStatement, `SELECT lsn, pg_catalog.pg_read_binary_file('pg_wal/' || $1::text, $2::int8, least(greatest(lsn - $3::int8, 0), $4::int8), true)
 		FROM (SELECT (pg_catalog.pg_current_wal_flush_lsn() - '0/0')::int8 AS lsn) flushed`, nil)
-	return w, err
+	return err
 }
 
 // SeekEnd continues at the current end of the WAL.

@@ -32,11 +32,12 @@ type Database struct {
 	catalog.Database
 	Server  *pgserver.Server
 	Gauge   activity.Gauge // what the reads of the WAL have found of this database
-	Status  *pgx.Conn      // for Config.Serve, which also calls Upkeep
+	Status  *pgx.Conn      // for Config.Serve, which also calls Renew and Upkeep
 	Builder *ahead.Builder
 	Log     *slog.Logger
 
 	set         *Set
+	reopener    *pgserver.Reopener
 	since       entry.LSN // where its replication slot was when the sessions began
 	publication string
 	keys        catalog.Keys
@@ -95,7 +96,10 @@ func (d *Database) open(ctx context.Context, how opening) (err error) {
 			return err
 		}
 	}
-	if _, err := d.Status.Exec(ctx, "SET lock_timeout = '3s'"); err != nil {
+	if d.reopener, err = d.Server.NewReopener(ctx, d.control); err != nil {
+		return err
+	}
+	if err := SetUpStatus(ctx, d.Status); err != nil {
 		return err
 	}
 	if err := cfg.Prepare(ctx, d, d.control, how == made); err != nil {

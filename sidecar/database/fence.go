@@ -33,7 +33,12 @@ func (s *Set) control(ctx context.Context, before func(), step func(*Database) e
 	}
 	defer s.unlock()
 	before()
-	return each(s.All(), func(d *Database) error { return d.checked(step(d)) })
+	return each(s.All(), func(d *Database) error {
+		if err := d.renewControl(ctx); err != nil {
+			return err
+		}
+		return d.checked(step(d))
+	})
 }
 
 // checked ends the connection if an error has cost the control session. Then nobody knows whether the step had an effect.

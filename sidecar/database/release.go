@@ -193,7 +193,7 @@ func (s *Set) yield(ctx context.Context, d *Database, force bool) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseWithin) // the end of ctx would cost the session
 	defer cancel()
-	var err error
+	err := d.renewControl(ctx)
 	for complete := force; !complete && err == nil; {
 		complete, err = catalog.SendUnreported(ctx, d.control, true, yieldWithin)
 	}

@@ -70,7 +70,7 @@ func (s *Set) Cover(ctx context.Context, first *catalog.Committed, need wal.Need
 		if leads {
 			done, err = d.mark(ctx, need, now.Proposing)
 		} else {
-			err = d.vet(func() error { return d.refuseDraws(ctx, need) })
+			err = d.vet(ctx, func() error { return d.refuseDraws(ctx, need) })
 		}
 		if !done || err != nil {
 			open.Store(true)
@@ -90,7 +90,7 @@ func (d *Database) mark(ctx context.Context, need wal.Need, term paxosgroup.Ball
 	var sample sequence.Sample
 	var tracker *sequence.Tracker
 	var wanted []entry.Mark
-	err = d.vet(func() error {
+	err = d.vet(ctx, func() error {
 		s.mu.Lock()
 		begins := d.marks.term != term
 		if begins {

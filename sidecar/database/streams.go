@@ -65,7 +65,7 @@ func (st *Streams) open(ctx context.Context, d *Database) error {
 	cfg := st.first
 	cfg.ConnString, cfg.ReplicationSlot, cfg.ApplicationName, cfg.Logger = d.Server.DSN, d.SlotName(), d.Server.StreamName(), d.Log
 	cfg.Handler, cfg.Pieces, cfg.Session, cfg.Authentic = lane, nil, d.keeper.Session, d.keys.Authentic
-	cfg.OneLog, cfg.Torn, cfg.AppliedApart = nil, nil, nil
+	cfg.OneLog, cfg.Torn, cfg.AppliedApart, cfg.SameServer = nil, nil, nil, d.reopener.Check
 	if d.keeper.Next() {
 		cfg.Pieces = lane
 	}

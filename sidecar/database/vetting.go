@@ -3,12 +3,14 @@ package database
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/replication/pgsession"
 )
 
 // The region confirms no position before it has searched the WAL for commits that logical decoding does not show.
@@ -89,14 +91,18 @@ func (s *Set) SuspectAll() {
 func (s *Set) CensusDue() bool { return s.due.census.Load() }
 
 // vet runs a step on the sessions for vetting, unless the database is being disconnected.
-func (d *Database) vet(step func() error) error {
+func (d *Database) vet(ctx context.Context, step func() error) error {
 	d.vetting.Lock()
 	defer d.vetting.Unlock()
 	if d.left {
 		return nil
 	}
+	if err := d.renewVetting(ctx); err != nil {
+		d.set.fail(fmt.Errorf("database %s: %w", d.Name, err))
+		return err
+	}
 	err := step()
-	if err != nil && (d.committed.IsClosed() || d.sampler.IsClosed()) {
+	if err != nil && !pgsession.Lost(err) && (d.committed.IsClosed() || d.sampler.IsClosed()) {
 		d.set.fail(errors.Join(errors.New("a connection to database "+d.Name+" is closed"), err))
 	}
 	return err
@@ -148,7 +154,7 @@ func (s *Set) Announce(ctx context.Context, first *catalog.Committed, term paxos
 
 // announce sends the database's state if it may have changed, and once in each term.
 func (d *Database) announce(ctx context.Context, term paxosgroup.Ballot, noteOwners bool) (sent bool, err error) {
-	err = d.vet(func() error {
+	err = d.vet(ctx, func() error {
 		if !d.suspect.Swap(false) && d.sentIn == term {
 			return nil
 		}
@@ -166,7 +172,7 @@ func (d *Database) announce(ctx context.Context, term paxosgroup.Ballot, noteOwn
 func (s *Set) Changed(ctx context.Context, term paxosgroup.Ballot) (bool, error) {
 	changed := false
 	for _, d := range s.All() {
-		err := d.vet(func() error {
+		err := d.vet(ctx, func() error {
 			if changed = changed || d.sentIn != term; !d.refreshDue() {
 				return nil
 			}
@@ -198,7 +204,7 @@ func (s *Set) Refuse(ctx context.Context, first *catalog.Committed, waiting []ui
 		if !d.suspect.Load() {
 			continue
 		}
-		if err := d.vet(func() error { return d.refuse(ctx, waiting, applied) }); err != nil {
+		if err := d.vet(ctx, func() error { return d.refuse(ctx, waiting, applied) }); err != nil {
 			return err
 		}
 		d.suspect.Store(false)

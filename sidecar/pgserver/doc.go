@@ -3,6 +3,7 @@
 // from outside.
 //
 //   - server.go: connecting, and checking that the server can be replicated
+//   - reopen.go: replacing the sessions that the server has ended
 //   - access.go: closing and opening the replicated database
 //   - incarnation.go: its replication slot, its origin, and what it records about itself
 //   - further.go: the further databases

@@ -9,8 +9,8 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
-// A client that cancels a query of the sidecar does not end the sidecar's session. One
-// that terminates the connection does, and so does a query that never succeeds.
+// A client that cancels a query of the sidecar, or terminates its session, does not end the
+// checks. A query that never succeeds does, and so does one that had to be given up.
 func TestLooksAreRepeated(t *testing.T) {
 	server := postgrestest.Start(t, nil)
 	admin, conn := postgrestest.Connect(t, server, "postgres"), postgrestest.Connect(t, server, "postgres")
@@ -55,7 +55,10 @@ func TestLooksAreRepeated(t *testing.T) {
 	if err := l.Outcome(conn, unsent); unsent == nil || err != nil || !l.since.IsZero() {
 		t.Errorf("when the session ends: %v, %v, failing since %s", unsent, err, l.since)
 	}
-	if err := l.Outcome(conn, interrupted("pg_terminate_backend")); !IsCode(err, "57P01") {
-		t.Errorf("with the connection ended: %v", err)
+	if err := l.Outcome(conn, interrupted("pg_terminate_backend")); err != nil {
+		t.Errorf("with the session terminated: %v", err)
+	}
+	if err := l.Outcome(conn, context.DeadlineExceeded); err == nil {
+		t.Error("the checks go on although the server has not answered")
 	}
 }

@@ -242,12 +242,17 @@ var busyWithin = 10 * time.Second
 
 // Knock reports whether the server accepts connections.
 func (db *Server) Knock(ctx context.Context) error {
-	ctx, cancel := WhileAlive(ctx, knockWithin, busyWithin, func() bool {
+	ctx, cancel := db.whileWorking(ctx, knockWithin)
+	defer cancel()
+	return db.login(ctx)
+}
+
+// whileWorking returns the context for a login. It ends when no process of the server has run for silent.
+func (db *Server) whileWorking(ctx context.Context, silent time.Duration) (context.Context, context.CancelFunc) {
+	return WhileAlive(ctx, silent, busyWithin, func() bool {
 		main := db.main.Load()
 		return main != nil && anyRuns("/proc", *main)
 	})
-	defer cancel()
-	return db.login(ctx)
 }
 
 // login opens and closes a session in the maintenance database, where no lock or trigger of the application holds it up.

@@ -16,8 +16,10 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/activity"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/shard"
 )
@@ -151,6 +153,9 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+		if err := c.reopener.Renew(ctx, &c.globals, purpose.Globals, nil); err != nil {
+			return endOf(ctx, err)
+		}
 		if leads && f.saved != pgserver.RolesOfLeader {
 			if err := pgserver.SaveRoles(c.cfg, pgserver.RolesOfLeader); err != nil {
 				c.log.Warn("cannot note that this region leads: if it is re-seeded, roles that were never acknowledged may stay", "err", err)
@@ -165,7 +170,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 		if leads || f.refused && !settled {
 			continue
 		}
-		if err := c.followGlobals(ctx, &f); err != nil {
+		if err := c.followGlobals(ctx, &f); err != nil && !pgsession.Lost(err) {
 			return endOf(ctx, err)
 		}
 	}

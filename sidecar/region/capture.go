@@ -148,7 +148,7 @@ func (r *Region) Confirm() {
 		leads = leads || s.State() == admin.StateLeading
 	}
 	r.stream.Relax(follows)
-	if r.held || !r.shards.Directory().Decided() {
+	if r.held || r.unwatched || !r.shards.Directory().Decided() {
 		r.noteHold(wait.Suspension, nil)
 		return
 	}

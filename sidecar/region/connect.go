@@ -47,9 +47,7 @@ func (c *connection) connectFirst(ctx context.Context) error {
 	if c.start, err = c.server.PassLostIDs(ctx, c.ctl); err != nil {
 		return err
 	}
-	// A client that locks one of our tables delays the views, but does not end the
-	// session.
-	if _, err := c.viewsConn.Exec(ctx, "SET lock_timeout = '3s'"); err != nil {
+	if err := c.setUpSessions(ctx); err != nil {
 		return err
 	}
 	state, err := c.server.ReadState(ctx, c.ctl)
@@ -143,7 +141,11 @@ func (c *connection) connectReplay(ctx context.Context) (err error) {
 
 // newSession adds a session of a shard, which end closes.
 func (c *connection) newSession(s *shard.Shard) *shard.Session {
-	se := s.NewSession(shard.SessionConfig{Connection: c, Server: c.server, Member: c.member, Done: c.done, Control: c.ctl, Controls: c.controls, Further: c.further})
+	cfg := shard.SessionConfig{Connection: c, Server: c.server, Member: c.member, Done: c.done, Controls: c.controls, Further: c.further}
+	if s.IsMain() {
+		cfg.Control = c.ctl
+	}
+	se := s.NewSession(cfg)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.parts = append(c.parts, se)
@@ -200,7 +202,7 @@ func (c *connection) replayConfig(se *shard.Session, origin string) replay.Confi
 	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
 		ConnString: c.server.SuperuserDSN(), Origin: origin, ApplicationName: c.server.SessionName(purpose.Replay), Shard: se.Shard().Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
-		MayUnpublish: c.mayUnpublish.Load, Place: se.ReplayPlacement, Logger: se.Shard().Logger(),
+		MayUnpublish: c.mayUnpublish.Load, Place: se.ReplayPlacement, Logger: se.Shard().Logger(), SameServer: c.reopener.Check,
 		// Only where the region leads another shard does a COMMIT wait while replay runs.
 		SpareCommits: func() bool { return len(se.Shard().Neighbours()) > 0 },
 	}, shardlog.ReplayHandlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: c.applyGlobals}))

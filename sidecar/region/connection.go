@@ -42,8 +42,8 @@ var errRewound = errors.New("the database was repaired")
 const sendingSeen = answerWithin
 
 // connection is one period of being connected to the region's PostgreSQL. It opens all
-// sessions that it will need when it begins, and ends when the first of them breaks. The
-// acceptor, the log and the learner continue without it.
+// sessions that it will need when it begins, and each loop replaces its own if the server ends them: see renew.go.
+// The connection ends when that fails, as it does after a restart. The acceptor, the log and the learner continue without it.
 type connection struct {
 	region *Region
 	shards *shard.Set
@@ -53,9 +53,10 @@ type connection struct {
 	mu     *monitor.Monitor
 	log    *slog.Logger
 
-	server *pgserver.Server
-	member *cluster.Member
-	done   chan struct{} // closed when it has ended
+	server   *pgserver.Server
+	reopener *pgserver.Reopener
+	member   *cluster.Member
+	done     chan struct{} // closed when it has ended
 
 	levelAgreed int // every member supports it, although the database may not say so yet; under mu
 
@@ -71,7 +72,7 @@ type connection struct {
 	position     *pgx.Conn         // reads the replication slot's position
 	syncTestConn *pgx.Conn         // runs the test commit, and then those of proveFlushes
 	globals      *pgx.Conn         // roles and settings
-	undo         *pgx.Conn         // reads what must be undone, if anything; otherwise only waits for the server to close it
+	undo         *pgx.Conn         // reads what must be undone, if anything
 	committed    catalog.Committed // reads commits that wait, for changes of roles
 	replays      []*replay.Shared  // connections that replay secondary shards in turn
 	aside        *replay.Shared    // another one, for what takes long; nil if the server has no room for it
@@ -168,13 +169,13 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 	g, together := errgroup.WithContext(ctx)
 	c.controls.CancelOn(together.Done())
 	views := &sqlviews.Publisher{
-		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Conn: c.viewsConn, Health: c.region.health, Log: c.log,
+		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Session: c.renewViews, Health: c.region.health, Log: c.log,
 		Synchronous: c.synchronous,
 	}
 	for _, run := range []func(context.Context) error{
-		c.untilEnded, c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
+		c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
 		c.announceBuilds, c.tidyBuilds, c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles,
-		c.further.Run, c.proveFlushes, c.watchFlushes, c.fitBrakes, c.endOversized, c.tryLogins,
+		c.further.Run, c.proveFlushes, c.watchFlushes, c.fitBrakes, c.endOversized, c.tryLogins, c.sampleSequences,
 	} {
 		g.Go(func() error { return run(together) })
 	}
@@ -183,9 +184,6 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 		return c.session.RunReplay(together)
 	})
 	g.Go(func() error { return c.captureToTheEnd(ctx, together) })
-	g.Go(func() error {
-		return c.region.sampleSequences(together, c.sampler, c.nextvalConn, &c.wal, &c.server.Gauge)
-	})
 	g.Go(func() error { return c.region.recogniseShards(together, names, applied) })
 	g.Go(func() error { return c.confirmApplied(together) })
 	c.shards.ForEach(together, g, func(ctx context.Context, s *shard.Shard) (err error) {
@@ -242,7 +240,7 @@ func (c *connection) end() {
 		if r.conn == c {
 			r.database.further = c.further.Records()
 		}
-		r.conn, r.stream, r.unapplied = nil, nil, unapplied{}
+		r.conn, r.stream, r.unapplied, r.unwatched = nil, nil, unapplied{}, false
 		r.health.Clear(health.TruncationBlocked)
 		r.health.Clear(health.ServerAtRisk)
 		for _, part := range c.parts {

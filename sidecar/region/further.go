@@ -99,7 +99,7 @@ func (c *connection) furtherReplay(d *database.Database) replay.Config {
 	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
 		ConnString: d.Server.SuperuserDSN(), Origin: d.OriginName(), ApplicationName: d.Server.SessionName(purpose.Replay), Shard: c.main.Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
-		MayUnpublish: c.mayUnpublish.Load, Builder: d.Builder, Logger: d.Log,
+		MayUnpublish: c.mayUnpublish.Load, Builder: d.Builder, Logger: d.Log, SameServer: d.SameServer(),
 	}, shardlog.ReplayHandlers{
 		Compare: c.region.outcomes.Compare, Level: c.applyLevel,
 		Globals: func(ctx context.Context, conn *pgx.Conn, content []byte) error {
@@ -123,7 +123,7 @@ func (c *connection) serveFurther(ctx context.Context, d *database.Database) err
 	upkeep := furtherUpkeep{conn: c, database: d, due: d.Gauge.DueWithin(idleLookEvery), busy: d.Gauge.DueWithin(idleViewsEvery)}
 	upkeep.checking = pgserver.PeriodicCheck{What: "check the database", Log: d.Log}
 	views := &sqlviews.Publisher{
-		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Conn: d.Status, Health: c.region.health, Log: d.Log,
+		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Session: upkeep.session, Health: c.region.health, Log: d.Log,
 		Synchronous: c.synchronous, Database: d.ID, Between: upkeep.untilViewsDue,
 	}
 	g.Go(func() error { return views.Run(ctx) })
@@ -148,10 +148,20 @@ type furtherUpkeep struct {
 	checking   pgserver.PeriodicCheck
 }
 
+// session implements sqlviews.Publisher.Session.
+func (u *furtherUpkeep) session(ctx context.Context) (*pgx.Conn, error) {
+	err := u.database.Renew(ctx)
+	return u.database.Status, err
+}
+
 // untilViewsDue implements sqlviews.Publisher.Between.
 func (u *furtherUpkeep) untilViewsDue(ctx context.Context, leaderChanged <-chan struct{}) error {
 	for published := time.Now(); ; {
-		if err := u.checking.Outcome(u.database.Status, u.look(ctx)); err != nil {
+		conn, err := u.session(ctx)
+		if err != nil {
+			return err
+		}
+		if err := u.checking.Outcome(conn, u.look(ctx)); err != nil {
 			return err
 		}
 		select {

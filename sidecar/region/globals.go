@@ -93,6 +93,9 @@ func (c *connection) vet(ctx context.Context) error {
 			return c.ledger.Arrivals > c.ledger.Vetting.Vetted || c.further.SampleWanted() || !term.IsZero() && term != v.sentIn
 		})
 		cancel()
+		if err := v.renew(ctx); err != nil {
+			return endOf(ctx, err)
+		}
 		c.mu.Lock()
 		upTo, c.ledger.Vetting.Reading, relaxed = c.ledger.Arrivals, c.ledger.Arrivals, !slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Proposing().IsZero() })
 		arrived, newTerm := upTo > v.need.Arrival, !c.sendsGlobalsIn().IsZero() && c.sendsGlobalsIn() != v.sentIn

@@ -6,7 +6,9 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/prover"
 	"quorate/sidecar/shard"
 )
@@ -47,11 +49,15 @@ func (c *connection) proveFlushes(ctx context.Context) error {
 	if c.mu.Await(ctx, func() bool { return c.region.database.synchronous }) != nil {
 		return nil
 	}
-	if _, err := c.syncTestConn.Exec(ctx, "SET synchronous_commit = local"); err != nil {
+	setUp := pgserver.Executing("SET synchronous_commit = local")
+	if err := setUp(ctx, c.syncTestConn); err != nil && !pgsession.Lost(err) {
 		return endOf(ctx, err)
 	}
 	committing := pgserver.PeriodicCheck{What: "commit a message that proves that the server flushes its WAL", Log: c.log}
 	return c.region.proofs.ProveFlushes(ctx, func(ctx context.Context) (bool, error) {
+		if err := c.reopener.Renew(ctx, &c.syncTestConn, purpose.Proof, setUp); err != nil {
+			return false, endOf(ctx, err)
+		}
 		_, err := catalog.Nudge(ctx, c.syncTestConn)
 		return err == nil, endOf(ctx, committing.Outcome(c.syncTestConn, err))
 	})

@@ -2,7 +2,6 @@ package region
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -13,11 +12,11 @@ import (
 	"quorate/sidecar/shard"
 )
 
-// What a leader does when it loses its sessions with PostgreSQL depends on the answer to
-// its next connection (docs/decisions/leadership.md#0028):
+// What a leader does when its connection to PostgreSQL ends depends on the answer to
+// its next login (docs/decisions/leadership.md#0028):
 //
-//   - The server accepts connections: only the sessions were lost. The leader starts a
-//     new one, and clients that wait in COMMIT keep waiting.
+//   - The server accepts connections: the leader starts a new connection in the same
+//     term, and clients that wait in COMMIT keep waiting.
 //   - The server is shutting down. The leader still proposes its last commits; then
 //     another region leads.
 //   - The server crashed, or is gone. Another region leads at once, if there is one with
@@ -29,11 +28,6 @@ const (
 	lastCommitsWithin = 2 * time.Second
 )
 
-// A leader must have kept its sessions for comeBackEvery before it reconnects after
-// losing them again. A server that keeps losing them, because it answers too slowly for
-// example, should not lead.
-const comeBackEvery = 30 * time.Second
-
 // followerAsksWithin bounds a follower's question whether its server is shutting down.
 const followerAsksWithin = time.Second
 
@@ -43,15 +37,6 @@ const cannotConnectNow = "57P03"
 
 // adminShutdown is the SQLSTATE with which a server ends its sessions.
 const adminShutdown = "57P01"
-
-// untilEnded returns when the server closes our sessions. Other connections notice that
-// only at their next query.
-func (c *connection) untilEnded(ctx context.Context) error {
-	if err := c.undo.PgConn().WaitForNotification(ctx); ctx.Err() == nil {
-		return fmt.Errorf("PostgreSQL ended the connection: %w", err)
-	}
-	return nil
-}
 
 // captureToTheEnd runs capture as long as the rest of the session, and longer while a
 // leader's server is shutting down. Any server that is shutting down keeps the stream's
@@ -142,7 +127,7 @@ func (c *connection) lastCommits(ctx context.Context) {
 	}
 }
 
-// comeBack is called when a session has ended with err, and reports whether the next one
+// comeBack is called when a connection has ended with err, and reports whether the next one
 // should begin at once. If not, a leader has given up leadership, unless no other region can
 // take it.
 func (r *Region) comeBack(ctx context.Context, db *pgserver.Server, err error) bool {
@@ -150,12 +135,10 @@ func (r *Region) comeBack(ctx context.Context, db *pgserver.Server, err error) b
 	led := r.database.led
 	r.database.led = false
 	r.mu.Unlock()
-	alone := r.main.Alone()
 	leads := slices.ContainsFunc(r.shards.All(), func(s *shard.Shard) bool { return s.Group().Status().Role == paxosgroup.Leader })
-	// Only once: a server that accepts connections but does not work is no better than
-	// one that is down.
-	if led && leads && (alone || time.Since(r.cameBack) > comeBackEvery) && db.Knock(ctx) == nil {
-		r.cameBack = time.Now()
+	// A server that accepts connections but does not work loses the leadership all the same: either the next
+	// connection takes no writes, or the proofs fail.
+	if led && leads && db.Knock(ctx) == nil {
 		return true
 	}
 	r.shards.GiveWay(err)

@@ -67,6 +67,7 @@ type Region struct {
 	stream    *capture.Stream
 	receiving capture.Times // of the transaction that is being received
 	held      bool          // confirm nothing, because a test commit is in flight or the database is divergent
+	unwatched bool          // confirm nothing, because the watchdog has lost its session and not seen the server since
 	paced     time.Duration // minimum time between confirmations, because replay in other regions is behind
 	told      time.Time     // time of the last confirmation
 
@@ -81,7 +82,6 @@ type Region struct {
 	endedDraws  atomic.Uint64 // sessions that called nextval where the region does not lead
 	replayedDDL atomic.Uint64 // schema changes
 	rewindTries int           // interrupted repairs; only connections use it
-	cameBack    time.Time     // when a leader last reconnected to a server that had lost its sessions; only comeBack uses it
 	crowded     time.Time     // since when clients have left no connection to the sidecar; only makeRoom uses it
 }
 

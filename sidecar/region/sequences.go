@@ -13,7 +13,6 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/sequence"
 	"quorate/replication/wal"
-	"quorate/sidecar/activity"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/shard"
@@ -28,7 +27,8 @@ const (
 // sampleSequences covers pending positions by sequence samples: a position is confirmed
 // only when a chosen mark covers a sample taken after the position arrived. One
 // sample serves all positions that wait for one.
-func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler, draws *pgx.Conn, tail *wal.Tail, gauge *activity.Gauge) error {
+func (c *connection) sampleSequences(ctx context.Context) error {
+	r, sampler, tail, gauge := c.region, c.sampler, &c.wal, &c.server.Gauge
 	var told *shard.Scope // of the last sample; nil: the next one reads all sequences
 	var sampled time.Time
 	var need wal.Need // of the last sample
@@ -51,6 +51,12 @@ func (r *Region) sampleSequences(ctx context.Context, sampler *sequence.Sampler,
 		if ctx.Err() != nil {
 			return nil
 		}
+		if replaced, err := c.renewSampling(ctx); err != nil {
+			return endOf(ctx, err)
+		} else if replaced {
+			told = nil
+		}
+		draws := c.nextvalConn
 		if err != nil {
 			// No position waits. Values may still have been handed out under the WAL
 			// record of another session's nextval; the marks are kept ahead of them.

@@ -12,6 +12,7 @@ import (
 
 	"quorate/replication/capture"
 	"quorate/replication/catalog"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
@@ -21,7 +22,7 @@ import (
 // slotBusyMax bounds how long a new stream waits for the previous stream's walsender.
 const slotBusyMax = 10 * time.Second
 
-// runCapture runs one stream after the other, until ctx ends or a stream fails.
+// runCapture runs one stream after the other, until ctx ends or a stream fails. The end of its session alone is no failure.
 func (c *connection) runCapture(ctx context.Context) error {
 	authentic := func(xid uint64, content []byte) bool {
 		ok := c.keys.Authentic(xid, content)
@@ -53,13 +54,13 @@ func (c *connection) runCapture(ctx context.Context) error {
 			ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
 			Handler: lane, Authentic: authentic, Unawaited: c.region.noteUnawaited, Logger: c.log, AppliedApart: c.remoteApply,
 			OneLog: c.shards.OneLog, Torn: c.region.torn, TagsAllowed: c.tagsAllowed, HeldUp: c.region.noteHoldup,
-			Pieces: pieces, Session: keeper.Session,
+			Pieces: pieces, Session: keeper.Session, SameServer: c.reopener.Check,
 			Working: func() bool { return time.Since(time.Unix(0, c.sending.Load())) < sendingSeen },
 		})
-		if pgserver.IsCode(err, "55006") && (busy.IsZero() || time.Since(busy) < slotBusyMax) {
+		if (pgserver.IsCode(err, "55006") || pgsession.Lost(err)) && (busy.IsZero() || time.Since(busy) < slotBusyMax) {
 			stop()
 			// The previous stream's walsender is still decoding, and has not noticed
-			// that the stream ended.
+			// that the stream ended. Or the new walsender was terminated at once.
 			if busy.IsZero() {
 				busy = time.Now()
 			}
@@ -100,7 +101,7 @@ func (c *connection) runCapture(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !keeper.Reopens(err) && !again && !reopens {
+		if !keeper.Reopens(err) && !again && !reopens && !c.outlastsLoss(ctx, err) {
 			if err == nil {
 				err = errors.New("the stream ended")
 			}
@@ -110,6 +111,30 @@ func (c *connection) runCapture(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// lostStreamWithin bounds the wait for the outcome of what a lost stream has proposed. The replication slot has no user meanwhile.
+const lostStreamWithin = 5 * time.Second
+
+// outlastsLoss reports whether err is the loss of a stream's session, and a new stream can follow in this connection. A
+// new stream forgets the commits that are not decided until the server sends them again. Only a shard that takes
+// writes can bear that, because the others may be about to conclude that they have no such commit. Intact needs
+// everything from the beginning of the connection in one stream.
+func (c *connection) outlastsLoss(ctx context.Context, err error) bool {
+	if !pgsession.Lost(err) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, lostStreamWithin)
+	defer cancel()
+	var bears bool
+	if c.mu.Await(ctx, func() bool {
+		bears = !c.ledger.Looking && !slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return s.Unresolved() > 0 && !s.Writable() })
+		return c.shards.NoProposalsInFlight()
+	}) != nil || !bears {
+		return false
+	}
+	c.log.Warn("PostgreSQL ended the stream of commits, opening another", "err", err)
+	return true
 }
 
 // openStreams opens those of all databases, also while a shard that is not settled keeps these closed.

@@ -12,6 +12,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/tick"
 )
@@ -83,6 +84,12 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 	defer c.shards.NoteWriter(nil)
 	turn, resumptionDue := 0, c.server.Gauge.Due()
 	for tick.Wait(ctx, shard.TruncateEvery) == nil {
+		if err := c.reopener.Renew(ctx, &c.position, purpose.Position, nil); err != nil {
+			return endOf(ctx, err)
+		}
+		if err := c.session.Replay().Renew(ctx); err != nil {
+			return endOf(ctx, err)
+		}
 		parts, due := c.shards.DueForTruncation(turn)
 		turn += len(due)
 		var err error

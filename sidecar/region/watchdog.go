@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"quorate/replication/catalog"
+	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/liveness"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -30,7 +32,7 @@ const (
 	answerWithin = time.Minute
 )
 
-// watchdog ends the session when the server does not answer, was restarted, or is no
+// watchdog ends the connection when the server does not answer, was restarted, or is no
 // longer configured so that COMMIT waits for the sidecar and for nothing else.
 func (c *connection) watchdog(ctx context.Context) error {
 	w := &watchdog{
@@ -40,8 +42,14 @@ func (c *connection) watchdog(ctx context.Context) error {
 	}
 	for checked := time.Now(); ; {
 		var seen observation
-		err := c.watchCommits(ctx)
+		var err error
+		if !c.watch.IsClosed() {
+			err = c.watchCommits(ctx)
+		}
 		if err == nil && ctx.Err() == nil {
+			if err := w.renew(ctx); err != nil {
+				return endOf(ctx, err)
+			}
 			seen, err = w.observe(ctx)
 		}
 		if ctx.Err() != nil {
@@ -57,11 +65,12 @@ func (c *connection) watchdog(ctx context.Context) error {
 			continue
 		}
 		if !seen.start.Equal(c.start) {
-			return errors.New("PostgreSQL was restarted")
+			return pgserver.ErrRestarted
 		}
 		if fault := cmp.Or(w.checkPublication(seen), w.checkStandbys(seen)); fault != nil {
 			return w.stopWrites(ctx, fault)
 		}
+		w.setUnwatched(false)
 		if time.Since(checked) > checkEvery-watchInterval/2 { // Ticks are not exactly apart.
 			checked = time.Now()
 			if err := w.checkSettings(ctx); err != nil {
@@ -80,6 +89,27 @@ type watchdog struct {
 	suspected          bool   // the last round saw another standby with the sidecar's name
 }
 
+// renew replaces the watchdog's session if the server has ended it. Confirmations then wait for the next complete round.
+func (w *watchdog) renew(ctx context.Context) error {
+	c := w.conn
+	if !pgsession.Ended(c.watch.PgConn()) {
+		return nil
+	}
+	w.setUnwatched(true)
+	return c.reopener.Renew(ctx, &c.watch, purpose.Watchdog, nil)
+}
+
+func (w *watchdog) setUnwatched(on bool) {
+	c := w.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.region.unwatched != on {
+		c.region.unwatched = on
+		c.region.Confirm()
+		c.mu.Notify()
+	}
+}
+
 // observation is the server's state in one round.
 type observation struct {
 	start       time.Time // of the postmaster
@@ -96,7 +126,7 @@ const askState = `SELECT pg_postmaster_start_time(), current_setting('synchronou
 		` + pgserver.PublicationMark + `
 	FROM (SELECT count(*) FILTER (WHERE application_name = $2 AND pid = ANY (senders) AND pid IS DISTINCT FROM ours) AS standbys,
 			bool_or(pid = ours) IS TRUE AS sending, bool_or(wait_event = 'SyncRep') IS TRUE AS commit_waits, count(datid) AS sessions
-		FROM pg_stat_get_activity(NULL), (SELECT ARRAY(SELECT pid FROM pg_stat_get_wal_senders()),
+		FROM pg_stat_get_activity(NULL), (SELECT ARRAY(SELECT pid FROM pg_stat_get_wal_senders() WHERE state <> 'startup'),
 			(SELECT active_pid FROM pg_get_replication_slots() WHERE slot_name = $3) OFFSET 0) s (senders, ours)) a,
 		(SELECT sum(oid::int8)::text AS databases, sum(pg_stat_get_db_sessions(oid)) AS logins FROM pg_database) d`
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,6 +29,8 @@ type Controls struct {
 	over <-chan struct{}
 	mu   sync.Mutex
 	all  []*pgx.Conn
+
+	Reopener *pgserver.Reopener // set before any goroutine uses the pool
 }
 
 // NewControls returns a pool without connections. Steps are cancelled when over is closed.
@@ -54,11 +57,39 @@ func (c *Controls) add(open func() (*pgx.Conn, error)) error {
 	return nil
 }
 
+// renew replaces a free connection that the server has ended.
+func (c *Controls) renew(ctx context.Context, conn **pgx.Conn) error {
+	old := *conn
+	if err := c.Reopener.Renew(ctx, conn, purpose.Control, setUpControl); err != nil || *conn == old {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.all[slices.Index(c.all, old)] = *conn
+	return nil
+}
+
 // Close closes the connections, after the goroutines that use them have ended.
 func (c *Controls) Close(ctx context.Context) {
 	for _, conn := range c.all {
 		conn.Close(ctx)
 	}
+}
+
+// betweenSteps replaces main's control connection if the server has ended it while it was idle. If a step has lost its
+// connection, nobody knows whether the step had an effect. Then the session ends, and the next one reads the fence again.
+func (se *Session) betweenSteps(ctx context.Context) error {
+	if !se.shard.IsMain() {
+		return se.uncertain
+	}
+	if se.ctl.IsClosed() {
+		return errors.New("the control connection to PostgreSQL is closed")
+	}
+	conn, err := se.conn.RenewControl(ctx)
+	if err == nil {
+		se.ctl = conn
+	}
+	return err
 }
 
 // Control runs a step on a control connection. A secondary shard finishes the step
@@ -75,6 +106,9 @@ func (se *Session) Control(ctx context.Context, step func(context.Context, *pgx.
 		return fmt.Errorf("wait for a control connection to PostgreSQL: %w", ctx.Err())
 	}
 	defer func() { se.controls.free <- conn }()
+	if err := se.controls.renew(ctx, &conn); err != nil {
+		return err
+	}
 	if err := ctx.Err(); err != nil { // a term may be lost, and its gate must not open
 		return err
 	}
@@ -96,6 +130,9 @@ func (se *Session) Control(ctx context.Context, step func(context.Context, *pgx.
 	return err
 }
 
+// setUpControl keeps plans. To plan a step takes longer than to run it, and hundreds of shards may take the same one at once.
+var setUpControl = pgserver.Executing("SET plan_cache_mode = force_generic_plan")
+
 // connect is add for a connection to a server.
 func (c *Controls) connect(ctx context.Context, server *pgserver.Server) error {
 	return c.add(func() (*pgx.Conn, error) {
@@ -103,9 +140,7 @@ func (c *Controls) connect(ctx context.Context, server *pgserver.Server) error {
 		if err != nil {
 			return nil, err
 		}
-		// To plan a step takes longer than to run it, and hundreds of shards may take the
-		// same one at once.
-		if _, err := conn.Exec(ctx, "SET plan_cache_mode = force_generic_plan"); err != nil {
+		if err := setUpControl(ctx, conn); err != nil {
 			conn.Close(ctx)
 			return nil, err
 		}

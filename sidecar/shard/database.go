@@ -43,6 +43,8 @@ type Connection interface {
 	// it again, unless it waits for another shard.
 	BlockClients(context.Context, *Shard) error
 	AdmitClients(context.Context, *Shard) error
+	// RenewControl returns main's control session, which is a new one if the server has ended the last.
+	RenewControl(context.Context) (*pgx.Conn, error)
 	// SetReadOnlyDefault sets whether clients' transactions are read-only by default.
 	SetReadOnlyDefault(ctx context.Context, se *Session, on bool) error
 	// RestoreSequences is sequence.Restore, for the sequences that are not known to be at their marks.

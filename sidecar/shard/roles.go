@@ -54,11 +54,8 @@ func (se *Session) RunRoles(ctx context.Context) error {
 	turns := se.mu.Watch(func() bool { return se.shard.IsMain() || se.stance() != seen })
 	defer se.mu.Unwatch(turns)
 	for {
-		if se.shard.IsMain() && se.ctl.IsClosed() { // a cancelled step has closed the connection
-			return errors.New("the control connection to PostgreSQL is closed")
-		}
-		if se.uncertain != nil {
-			return se.uncertain
+		if err := se.betweenSteps(ctx); err != nil {
+			return endOf(ctx, err)
 		}
 		statusChanged := se.group.StatusChanged()
 		status := se.group.Status()
@@ -123,6 +120,10 @@ func (se *Session) RunRoles(ctx context.Context) error {
 		case <-turns.Woken():
 		case <-again:
 		case r := <-se.requests:
+			if err := se.betweenSteps(ctx); err != nil {
+				r.done <- errSessionEnded
+				return endOf(ctx, err)
+			}
 			r.done <- r.do(ctx)
 		}
 	}

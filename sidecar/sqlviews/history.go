@@ -34,9 +34,9 @@ func (p *Publisher) publishHistory(ctx context.Context, v *views) error {
 	if err != nil {
 		return err
 	}
-	err = catalog.PublishHistory(ctx, p.Conn, acts)
+	err = catalog.PublishHistory(ctx, p.conn, acts)
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == untranslatableCharacter { // in the database's encoding
-		err = catalog.PublishHistory(ctx, p.Conn, []byte(strings.Map(asASCII, string(acts))))
+		err = catalog.PublishHistory(ctx, p.conn, []byte(strings.Map(asASCII, string(acts))))
 	}
 	if err == nil {
 		v.history = now

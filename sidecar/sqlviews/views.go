@@ -35,27 +35,38 @@ type Publisher struct {
 	Region      *config.Config // of this region
 	ClusterID   uint64
 	Shards      Shards
-	Conn        *pgx.Conn
+	Session     func(context.Context) (*pgx.Conn, error) // returns another one if the last has ended
 	Health      *health.Board
 	Synchronous func() bool // whether COMMIT was seen to wait for the sidecar
 	Log         *slog.Logger
 
-	// Database is the one that Conn leads to. A further one shows only main, and asks no other region. For that,
-	// Between returns when the next publication is due, and may use Conn meanwhile.
+	// Database is the one that Session leads to. A further one shows only main, and asks no other region. For that,
+	// Between returns when the next publication is due, and may use that session meanwhile.
 	Database entry.Database
 	Between  func(ctx context.Context, leaderChanged <-chan struct{}) error
+
+	conn *pgx.Conn
 }
 
 // Run keeps the SQL views current to about a second: the state of the regions, and
 // the newest part of the log, packed into a few rows each time. The log costs this
 // database nothing else.
 func (p *Publisher) Run(ctx context.Context) error {
-	v := &views{shown: make(map[*shard.Shard]*view)}
+	var v *views
 	publishing := pgserver.PeriodicCheck{What: "publish the status in SQL", Log: p.Log}
 	leaders := p.Shards.WatchLeaders()
 	defer leaders.Close()
 	for {
 		next := tick.After(time.Second) // taken first, so that a slow publication does not miss its tick and wait for another
+		conn, err := p.Session(ctx)
+		if ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if conn != p.conn { // the last publication of a lost session may have committed
+			p.conn, v = conn, &views{shown: make(map[*shard.Shard]*view)}
+		}
 		leaders.Mark()
 		var parts []*shard.Shard
 		for _, se := range p.Shards.Sessions() {
@@ -67,12 +78,12 @@ func (p *Publisher) Run(ctx context.Context) error {
 				break
 			}
 		}
-		err := p.publishOnce(ctx, parts, v)
+		err = p.publishOnce(ctx, parts, v)
 		p.Health.NoteWrite(err, time.Now())
 		if err == nil && p.Database == 0 {
 			leaders.Published()
 		}
-		if err := publishing.Outcome(p.Conn, err); err != nil {
+		if err := publishing.Outcome(p.conn, err); err != nil {
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -168,7 +179,7 @@ func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, v *vi
 			states = append(states, state)
 		}
 	}
-	if err := catalog.Publish(ctx, p.Conn, states...); err != nil {
+	if err := catalog.Publish(ctx, p.conn, states...); err != nil {
 		for _, shown := range v.shown {
 			shown.at = time.Time{}
 		}
@@ -184,7 +195,7 @@ func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, v *vi
 		return nil
 	}
 	began := time.Now()
-	if _, err := catalog.PruneLog(ctx, p.Conn, p.Region.TransactionLog.MaxAge, int64(p.Region.TransactionLog.MaxBytes)); err != nil {
+	if _, err := catalog.PruneLog(ctx, p.conn, p.Region.TransactionLog.MaxAge, int64(p.Region.TransactionLog.MaxBytes)); err != nil {
 		return err
 	}
 	took := time.Since(began)
@@ -261,7 +272,7 @@ func (p *Publisher) publishLogs(ctx context.Context, parts []*shard.Shard, v *vi
 		if rows < logRowsMax && i < len(parts)-1 {
 			continue
 		}
-		if err := catalog.AppendLog(ctx, p.Conn, batches...); err != nil {
+		if err := catalog.AppendLog(ctx, p.conn, batches...); err != nil {
 			return err
 		}
 		v.appended = v.appended || rows > 0
@@ -274,7 +285,7 @@ func (p *Publisher) publishLogs(ctx context.Context, parts []*shard.Shard, v *vi
 // newestRows returns the entries of the shard's log that are not shown yet.
 func (p *Publisher) newestRows(ctx context.Context, s *shard.Shard, next *logEnd) ([]catalog.LogRow, error) {
 	if next.next == 0 {
-		last, err := catalog.LogEnd(ctx, p.Conn, s.Name())
+		last, err := catalog.LogEnd(ctx, p.conn, s.Name())
 		if err != nil {
 			return nil, err
 		}

@@ -28,7 +28,11 @@ func (s *session) do(ctx context.Context, use func(context.Context, *pgx.Conn) e
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), useWithin)
 	defer cancel()
-	if s.conn == nil || s.conn.IsClosed() {
+	if s.conn != nil && pgsession.Ended(s.conn.PgConn()) {
+		pgsession.Close(s.conn)
+		s.conn = nil
+	}
+	if s.conn == nil {
 		conn, err := s.connect(ctx)
 		if err != nil {
 			return err

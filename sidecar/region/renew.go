@@ -1,0 +1,58 @@
+package region
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/sidecar/database"
+	"quorate/sidecar/pgserver/purpose"
+)
+
+// Operators and their jobs terminate sessions, idle ones above all. So each loop of a connection begins a round with
+// pgserver.Reopener.Renew for the sessions that it owns, and repeats a round that has lost one. The stream goes on
+// meanwhile. No commit is confirmed without the rounds of the vetting and the sampler, or while the watchdog has no session.
+
+// setUpSessions prepares the plain sessions that a connection has just opened.
+func (c *connection) setUpSessions(ctx context.Context) (err error) {
+	if c.reopener, err = c.server.NewReopener(ctx, c.ctl); err != nil {
+		return err
+	}
+	c.controls.Reopener = c.reopener
+	return database.SetUpStatus(ctx, c.viewsConn)
+}
+
+// RenewControl implements shard.Connection. It also renews the session of a repair, because the next step may close the database.
+func (c *connection) RenewControl(ctx context.Context) (*pgx.Conn, error) {
+	if err := c.reopener.Renew(ctx, &c.undo, purpose.Undo, nil); err != nil {
+		return nil, err
+	}
+	err := c.reopener.Renew(ctx, &c.ctl, purpose.Control, nil)
+	return c.ctl, err
+}
+
+func (c *connection) renewViews(ctx context.Context) (*pgx.Conn, error) {
+	err := c.reopener.Renew(ctx, &c.viewsConn, purpose.Status, database.SetUpStatus)
+	return c.viewsConn, err
+}
+
+// renewSampling reports whether a session was replaced. Moves of sequences may have gone unreported then.
+func (c *connection) renewSampling(ctx context.Context) (replaced bool, err error) {
+	samples, draws := c.samples, c.nextvalConn
+	if err = c.reopener.Renew(ctx, &c.samples, purpose.Sequences, c.sampler.Resume); err == nil {
+		err = c.reopener.Renew(ctx, &c.nextvalConn, purpose.Draws, nil)
+	}
+	return c.samples != samples || c.nextvalConn != draws, err
+}
+
+// renew replaces the sessions of the vetting. The search of the WAL goes on where it has stopped.
+func (v *vetter) renew(ctx context.Context) error {
+	c := v.conn
+	if err := c.reopener.Renew(ctx, &c.committed.Importer, purpose.VettingSnapshot, nil); err != nil {
+		return err
+	}
+	if v.watcher == nil {
+		return c.reopener.Renew(ctx, &c.committed.Exporter, purpose.Vetting, nil)
+	}
+	return c.reopener.Renew(ctx, &c.committed.Exporter, purpose.Vetting, v.watcher.Resume)
+}
