@@ -2,10 +2,12 @@ package region
 
 import (
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
 )
 
@@ -14,8 +16,28 @@ func (c *connection) BlockClients(ctx context.Context, s *shard.Shard) error {
 	c.region.accessMu.Lock()
 	defer c.region.accessMu.Unlock()
 	defer c.discardDoubtful()
+	c.repaired = false
 	c.mu.Update(func() { c.region.KeepBlocked(s) })
 	return c.server.ShutOut(ctx)
+}
+
+// staysClosed reports whether the database is to be closed again when the sidecar has its sessions. One that was
+// just repaired has nothing to hide from the superusers who have entered beside the sidecar. The caller holds accessMu.
+func (c *connection) staysClosed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.region.Blocked() && !c.repaired
+}
+
+// closeIfAjar closes a database that the set-up has left open for a connection which has not come about.
+func (r *Region) closeIfAjar(db *pgserver.Server) error {
+	if !r.ajar {
+		return nil
+	}
+	r.ajar = false
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return db.RefuseConnections(ctx)
 }
 
 // KeepBlocked has the database stay closed until the shards are settled. The caller holds mu.

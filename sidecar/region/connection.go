@@ -58,7 +58,8 @@ type connection struct {
 	member   *cluster.Member
 	done     chan struct{} // closed when it has ended
 
-	levelAgreed int // every member supports it, although the database may not say so yet; under mu
+	repaired    bool // the last connection has repaired the database, and this one has not closed it since; under accessMu
+	levelAgreed int  // every member supports it, although the database may not say so yet; under mu
 
 	wal wal.Tail // read once for roles and for sequences
 
@@ -235,7 +236,7 @@ func (c *connection) end() {
 	}
 	var blocked bool
 	c.mu.Update(func() {
-		blocked = r.Blocked()
+		blocked, r.ajar = r.Blocked() || r.ajar, false
 		r.database.led, r.database.synchronous = false, false
 		if r.conn == c {
 			r.database.further = c.further.Records()

@@ -31,6 +31,9 @@ func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, membe
 		inc, err := r.setUpDatabase(ctx, db, member)
 		if err == nil {
 			err = r.runIncarnation(ctx, db, member, inc)
+			if err := r.closeIfAjar(db); err != nil {
+				r.log.Warn("cannot close the database to clients again", "err", err)
+			}
 		}
 		// The next incarnation starts with nothing proposed in the current term.
 		for _, s := range r.shards.All() {
@@ -231,12 +234,14 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 		return nil
 	})
 	g.Go(func() error {
-		for {
-			err := r.newConnection(ctx, db, member).run(ctx)
+		for repaired := false; ; {
+			c := r.newConnection(ctx, db, member)
+			c.repaired = repaired
+			err := c.run(ctx)
 			if ctx.Err() != nil || errors.Is(err, pgserver.ErrReplace) || errors.Is(err, pgserver.ErrBeginAgain) {
 				return err
 			}
-			if errors.Is(err, errRewound) {
+			if repaired = errors.Is(err, errRewound); repaired {
 				continue
 			}
 			if err == nil {

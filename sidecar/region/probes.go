@@ -35,7 +35,7 @@ func (r *Region) probe(ctx context.Context, start time.Time) (internals.Report, 
 // The database of a former leader is closed first.
 func (r *Region) openForSession(ctx context.Context, db *pgserver.Server) (shut bool, err error) {
 	closed, err := db.Closed(ctx)
-	if err == nil && !closed {
+	if err == nil && !closed && !r.ajar {
 		closed, err = r.closeIfSuperseded(ctx, db)
 	}
 	if err == nil && closed {
@@ -47,7 +47,10 @@ func (r *Region) openForSession(ctx context.Context, db *pgserver.Server) (shut 
 	if err != nil {
 		return false, err
 	}
-	return db.OpenForSession(ctx)
+	if shut, err = db.OpenForSession(ctx); err == nil {
+		r.ajar = false // the caller closes it
+	}
+	return shut, err
 }
 
 func (r *Region) probeClosed(ctx context.Context, db *pgserver.Server) error {

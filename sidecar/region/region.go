@@ -82,6 +82,7 @@ type Region struct {
 	endedDraws  atomic.Uint64 // sessions that called nextval where the region does not lead
 	replayedDDL atomic.Uint64 // schema changes
 	rewindTries int           // interrupted repairs; only connections use it
+	ajar        bool          // the set-up has left a closed database open to superusers, for the first connection; only these two use it
 	crowded     time.Time     // since when clients have left no connection to the sidecar; only makeRoom uses it
 }
 

@@ -110,11 +110,11 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 		return 0, err
 	}
 	if shut {
-		// The next session must find the database closed if it was closed before.
+		// The first connection follows at once, and closes the database when it has its sessions.
 		defer func() {
-			again, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-			defer cancel()
-			err = errors.Join(err, db.RefuseConnections(again))
+			if r.ajar = true; err != nil {
+				err = errors.Join(err, r.closeIfAjar(db))
+			}
 		}()
 	}
 	conn, err := db.Connect(setup, purpose.SetUp)

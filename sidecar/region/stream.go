@@ -141,9 +141,7 @@ func (c *connection) outlastsLoss(ctx context.Context, err error) bool {
 func (c *connection) openStreams(ctx context.Context, merger *capture.Merger, cfg capture.Config) (first *capture.Stream, further *database.Streams, err error) {
 	c.region.accessMu.Lock()
 	defer c.region.accessMu.Unlock()
-	c.mu.Lock()
-	shut := len(c.region.database.blockedBy) > 0
-	c.mu.Unlock()
+	shut := c.staysClosed()
 	if shut {
 		if _, err := c.server.OpenForSession(ctx); err != nil {
 			return nil, nil, err

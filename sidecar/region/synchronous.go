@@ -121,9 +121,9 @@ func (c *connection) prepare(ctx context.Context) error {
 	if err := c.mu.Await(ctx, func() bool { return c.region.stream != nil }); err != nil {
 		return nil
 	}
-	c.mu.Lock()
-	shut := len(c.region.database.blockedBy) > 0
-	c.mu.Unlock()
+	c.region.accessMu.Lock()
+	shut := c.staysClosed()
+	c.region.accessMu.Unlock()
 	if shut {
 		// An earlier session closed the database, because it may hold commits that must
 		// not be read. All our connections are open, so it stays closed to everyone

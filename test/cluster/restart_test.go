@@ -38,6 +38,7 @@ func TestRestarts(t *testing.T) {
 		c.scenario(t, r.name, func(t *testing.T, c *Cluster) { restartedUnderLoad(t, c, r.do) })
 	}
 	c.scenario(t, "a former leader closes first", formerLeaderClosesFirst)
+	c.scenario(t, "a repaired database opens for good", repairedDatabaseOpensForGood)
 	c.scenario(t, "crashed without a quorum", crashedWithoutQuorum)
 	c.scenario(t, "publication_changed", publicationChanged)
 	c.scenario(t, "timeline_changed", timelineChanged)

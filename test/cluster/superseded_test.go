@@ -3,14 +3,17 @@ package cluster
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
 	"quorate/replication/catalog"
+	"quorate/sidecar/admin"
 )
 
 // formerLeaderClosesFirst: the sidecar of a leader that was replaced closes its database before it does anything slow. Here
@@ -45,5 +48,43 @@ func formerLeaderClosesFirst(t *testing.T, c *Cluster) {
 		return nil
 	})
 	holder.Close(context.Background())
+	c.AwaitEqual()
+}
+
+// A former leader restarts with a commit that the cluster lacks. A superuser keeps connecting to it. Once the
+// sidecar has closed the database, at most one of those sessions sees the commit, and none is ended after the repair.
+func repairedDatabaseOpensForGood(t *testing.T, c *Cluster) {
+	old := c.Leader()
+	c.Exec(old, "CREATE TABLE void (id int PRIMARY KEY)")
+	c.AwaitEqual()
+	c.KillNow(old, sandbox.Sidecar)
+	reader := c.Connect(old)
+	must(t, reader, "SET synchronous_commit = local", "INSERT INTO void VALUES (1)")
+	next := c.Leader(c.without(old)...)
+	c.Exec(next, "INSERT INTO void VALUES (2)")
+	c.StartAgain(old)
+	defer func() { reader.Close(context.Background()) }()
+	for rows, ended, deadline := "1", 0, time.Now().Add(2*time.Minute); ; time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%s does not follow, and shows rows %q", old, rows)
+		}
+		if reader.IsClosed() {
+			if again, err := pgx.Connect(t.Context(), c.DSN(old)); err == nil {
+				reader, rows = again, "1"
+			}
+			continue
+		}
+		follows := rows == "2" && c.replica(old).State == admin.StateFollowing
+		err := reader.QueryRow(t.Context(), "SELECT coalesce(string_agg(id::text, ' '), '') FROM void").Scan(&rows)
+		if err == nil && follows {
+			break
+		}
+		if err == nil {
+			continue
+		}
+		if ended++; !strings.Contains(rows, "1") || ended > 2 {
+			t.Fatalf("session %d was ended too, after it had seen rows %q: %v", ended, rows, err)
+		}
+	}
 	c.AwaitEqual()
 }
