@@ -158,6 +158,10 @@ type recovery struct {
 	findings tracker.Findings
 	plan     tracker.Plan
 	survey   *state.Survey // of the next leader's database
+
+	concluded *conclusion // nil until a server was admitted
+	refused   bool        // admitState has ended the session
+	reported  []byte      // the settings that the next server has reported
 }
 
 func (r *recovery) run(ctx context.Context) error {
@@ -174,22 +178,15 @@ func (r *recovery) run(ctx context.Context) error {
 		return err
 	}
 	decided := time.Now()
-	var leader routing.Leadership
-	next, err := state.Open(o, s.otherDefaults, func(o routing.Request) (b *routing.Backend, err error) {
-		b, leader, err = g.router.Reconnect(ctx, o, s.proof)
-		return b, err
-	})
+	next, leader, err := r.reach(ctx, o)
 	if err != nil {
+		r.giveUp(err)
 		return err
 	}
-	s.mu.Lock()
-	s.transit.next = next // the session closes it
-	s.mu.Unlock()
-	if shard, _ := g.leaders.ShardOf(o.Place); shard != leader.Shard {
-		return errors.New("its schema has changed shards")
+	if err := s.tell(slices.Concat(next.ClientGreeting(), r.reported, r.concluded.answer)); err != nil {
+		return err
 	}
-	defer context.AfterFunc(ctx, func() { next.Conn.Close() })()
-	if err := r.enter(ctx, next, leader); err != nil {
+	if err := r.resume(leader, r.concluded.state.Deferred); err != nil {
 		return err
 	}
 	if r.plan.Committed && r.findings.Last != 0 {
@@ -251,49 +248,6 @@ func (r *recovery) awaitVerdict(ctx context.Context, mark *verdict.Mark) (*verdi
 	}
 }
 
-// enter gives the next server the session's state and the client the rest of its answer.
-func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader routing.Leadership) error {
-	s := r.session
-	if err := r.admit(ctx, next, leader); err != nil {
-		return err
-	}
-	if r.plan.Action == tracker.Resend {
-		if err := s.awaitFresh(ctx, next.Region); err != nil {
-			return fmt.Errorf("the next leader cannot show data that is new enough for its request: %w", err)
-		}
-	}
-	s.mu.Lock()
-	answer := s.track.Conclude(r.plan) // which may confirm statements
-	now, knows := r.state.After(s.track), s.track.KnownTypes()
-	s.mu.Unlock()
-	reported, err := now.Restore(next, knows)
-	// A request is not sent again beside deferred statements.
-	loses := r.plan.Doomed || r.plan.Unconfirmed || tracker.TellsLoss(answer) || r.plan.Action == tracker.Resend && len(now.Deferred) > 0
-	if err == nil {
-		err = r.honourChoice(next, loses)
-	}
-	if err == nil && r.plan.Doomed {
-		err = state.FailBlock(next.Conn)
-	}
-	if err == nil && s.listening != nil {
-		err = s.listening.move(ctx, next.Region)
-	}
-	if err != nil && loses { // an error before the end would make the client believe that its session goes on
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		r.why = endsWithTransaction(err)
-		return err
-	}
-	if err != nil {
-		_ = s.tell(answer) // it is true whatever becomes of the session
-		return err
-	}
-	if err := s.tell(slices.Concat(next.ClientGreeting(), reported, answer)); err != nil {
-		return err
-	}
-	return r.resume(leader, now.Deferred)
-}
-
 // admit returns why the session cannot go on with a server.
 func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader routing.Leadership) error {
 	if err := r.session.checkDatabase(next); err != nil {
@@ -310,7 +264,9 @@ func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader rout
 		return err
 	}
 	r.survey = survey
-	return r.admitState(survey)
+	err = r.admitState(survey)
+	r.refused = err != nil
+	return err
 }
 
 // resume lets the client go on with the next server.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -11,6 +12,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/tracker"
+	"quorate/test/eventually"
 )
 
 func TestKeptSessions(t *testing.T) {
@@ -23,7 +25,7 @@ func TestKeptSessions(t *testing.T) {
 		{"state", testKeptState}, {"obstacles", testKeptObstacles}, {"a change just before", testKeptUnread}, {"a default that waits", testKeptDeferrable}, {"unnamed changers", testKeptChangers},
 		{"pools", testKeptPools}, {"the verdict first", testKeptVerdictFirst}, {"calls", testKeptCalls}, {"defaults", testKeptDefaults},
 		{"a reading that fails", testKeptRefused}, {"statements that have changed", testKeptStatements}, {"termination", testKeptTermination}, {"cancel", testKeptCancel}, {"a region that leads again", testKeptReturn},
-		{"choices", testKeptChoices}, {"lost transactions", testKeptLost}, {"routines that see the protocol", testKeptProtocol},
+		{"the next leader falls silent", testKeptTwice}, {"choices", testKeptChoices}, {"lost transactions", testKeptLost}, {"routines that see the protocol", testKeptProtocol},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			scene.t = t
@@ -211,4 +213,33 @@ func testKeptReturn(t *testing.T, s *keptScene) {
 	if !strings.HasPrefix(code(err), "08") || rows != 0 {
 		t.Errorf("a request for an earlier term has written %d rows: %v", rows, err)
 	}
+}
+
+// The next leader does not answer while it gets the session's statements, and another region takes over from it.
+func testKeptTwice(t *testing.T, s *keptScene) {
+	postgrestest.Exec(t, s.admin, "CREATE TABLE locked AS SELECT 7 AS n", "GRANT ALL ON locked TO PUBLIC")
+	conn := s.client("SET work_mem = '5MB'", "PREPARE seven AS SELECT n FROM locked")
+	s.awaitRead()
+	locker := postgrestest.Connect(t, s.servers["r1"], "app")
+	postgrestest.Exec(t, locker, "BEGIN", "LOCK locked")
+	awaitBlocked := func(sessions int) {
+		t.Helper()
+		eventually.True(t, time.Minute, "the session reaches the next leader", func() bool {
+			var n int
+			return s.admin.QueryRow(t.Context(), "SELECT count(*) FROM pg_locks WHERE NOT granted").Scan(&n) == nil && n >= sessions
+		})
+	}
+	s.failOver(false)
+	awaitBlocked(1)
+	s.leads = s.follower()
+	s.log.open(s.leads)
+	s.advance()
+	s.elect(s.leads)
+	awaitBlocked(2)
+	postgrestest.Exec(t, locker, "COMMIT")
+	var seven int
+	if err := conn.QueryRow(t.Context(), "EXECUTE seven").Scan(&seven); err != nil || seven != 7 {
+		t.Errorf("under the third leader its statement gives %d: %v", seven, err)
+	}
+	s.awaitRecovered()
 }

@@ -66,6 +66,9 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, err error) 
 	if reason == "" {
 		return nil, nil
 	}
+	if r.concluded != nil { // with an earlier server
+		return nil, errors.New(reason)
+	}
 	trusted := former == "" && !survey.Weakens(calls) // else the log may have a transaction without the tag
 	switch action := r.plan.Action; {
 	case action == tracker.Succeed && !r.plan.Unconfirmed, action == tracker.Deliver:
