@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"quorate/sidecar/admin"
+	"quorate/sidecar/health"
 	"quorate/tick"
 )
 
@@ -14,6 +16,12 @@ const (
 	handBackWaitMax = 15 * time.Minute
 	handBackLook    = time.Second
 )
+
+// leadsBetterThan reports whether this region keeps the leadership although the preferred one could take it. The
+// stall for which that gave way may return with the load, and a server at risk may fail.
+func (s *Shard) leadsBetterThan(preferred admin.RegionStatus) bool {
+	return preferred.Liveness.GaveWay() || preferred.Problems.Has(health.ServerAtRisk) && !s.set.risk.is()
+}
 
 // handBack hands leadership to the preferred region when the consensus group says that
 // it is due. It is a planned transfer like one that an operator starts, because the
@@ -26,8 +34,7 @@ func (s *Shard) handBack(ctx context.Context) error {
 		s.mu.Lock()
 		rests := !s.Apart()
 		s.mu.Unlock()
-		// The stall for which a region gave way may return with the load.
-		if s.group.Status().HandBackDue == 0 || rests || s.others.Heard(s.Preferred()).Liveness.GaveWay() {
+		if s.group.Status().HandBackDue == 0 || rests || s.leadsBetterThan(s.others.Heard(s.Preferred())) {
 			select {
 			case <-ctx.Done():
 				return ctx.Err()

@@ -1,6 +1,11 @@
 package shard
 
-import "testing"
+import (
+	"testing"
+
+	"quorate/sidecar/admin"
+	"quorate/sidecar/health"
+)
 
 func TestARegionAtRiskCampaignsLast(t *testing.T) {
 	main, eu := withShard()
@@ -17,5 +22,16 @@ func TestARegionAtRiskCampaignsLast(t *testing.T) {
 				t.Errorf("with risk %v, shard %s campaigns last: %v", on, s.name, last)
 			}
 		}
+	}
+}
+
+func TestLeadershipIsNotHandedBackToARegionAtRisk(t *testing.T) {
+	main, _ := withShard()
+	atRisk := admin.RegionStatus{Problems: health.Kinds{health.ServerAtRisk}}
+	if main.leadsBetterThan(admin.RegionStatus{}) || !main.leadsBetterThan(atRisk) {
+		t.Error("the risk of the preferred region does not decide")
+	}
+	if main.set.SetAtRisk(true); main.leadsBetterThan(atRisk) {
+		t.Error("a region that is at risk itself keeps the leadership")
 	}
 }
