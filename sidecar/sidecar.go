@@ -54,6 +54,7 @@ const unattendedMax = 5 * time.Second
 func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	log = log.With("region", cfg.Region)
 	fdstore.Inherit(unattendedMax)
+	takeServerStops(cfg.DataDir) // it was meant for an earlier process
 	for {
 		err := damagedLog(run(ctx, cfg, log))
 		if ctx.Err() == nil {

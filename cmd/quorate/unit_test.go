@@ -30,6 +30,7 @@ func TestUnitsAgree(t *testing.T) {
 		"Wants=", "AssertPathExists="+instance.ConfigFile()+"\nWants=",
 		"-main.service", "-%i.service",
 		"--config "+usualFile, "--instance %i",
+		"%S/quorate", "%S/"+strings.TrimPrefix(instance.DataDir(), "/var/lib/"),
 		"StateDirectory=quorate", "StateDirectory="+strings.TrimPrefix(instance.DataDir(), "/var/lib/"),
 	).Replace(settings("quorate.service"))
 	if got := settings("quorate@.service"); got != want {

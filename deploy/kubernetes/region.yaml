@@ -100,7 +100,7 @@ spec:
       annotations:
         quorate/configuration: 7d6c643afc85b769436cf56ff0c1076fa6e7d9242557213591ccf78e9e0aaad4
         quorate/postgres-version: "18"
-        quorate/revision: e443cb7003ccb1f6
+        quorate/revision: c85c83d392313f84
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -149,6 +149,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          lifecycle:
+            preStop: # end the sessions of clients, because those with temporary tables cannot exit without the sidecar
+              exec:
+                command: [touch, /var/lib/quorate/data/server-stops]
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

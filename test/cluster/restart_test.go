@@ -32,6 +32,7 @@ func TestRestarts(t *testing.T) {
 		{"the leader's sidecar", func(c *Cluster, leader string) { c.endSidecar(leader) }},
 		{"the leader's server, fast", func(c *Cluster, leader string) { c.stopServer(leader, syscall.SIGINT) }},
 		{"the leader's server, immediate", func(c *Cluster, leader string) { c.stopServer(leader, syscall.SIGQUIT) }},
+		{"the leader's machine, beside a temporary table", (*Cluster).shutDownMachine},
 		{"a backend of the leader's server killed", (*Cluster).killBackend},
 		{"the sidecar's sessions ended", (*Cluster).endSessions},
 	} {
@@ -125,6 +126,17 @@ func (c *Cluster) endSidecar(region string) {
 		}
 		return nil
 	})
+}
+
+// shutDownMachine stops the sidecar and then the server, as the systemd units and the chart do. A client has a temporary table.
+func (c *Cluster) shutDownMachine(region string) {
+	c.t.Helper()
+	must(c.t, c.Connect(region), "CREATE TEMPORARY TABLE scratch AS SELECT 1 AS n")
+	if err := os.WriteFile(filepath.Join(c.Region(region).DataDirs["sidecar"], "server-stops"), nil, 0o600); err != nil {
+		c.t.Fatal(err)
+	}
+	c.endSidecar(region)
+	c.stopServer(region, syscall.SIGINT)
 }
 
 func (c *Cluster) stopServer(region string, sig syscall.Signal) {

@@ -49,6 +49,12 @@ containers:
     readinessProbe:
       httpGet: {path: /healthz, port: probes}
     {{- include "quorate.liveness" . | nindent 4 }}
+    {{- if $r.database }}
+    lifecycle:
+      preStop: # end the sessions of clients, because those with temporary tables cannot exit without the sidecar
+        exec:
+          command: [touch, /var/lib/quorate/data/server-stops]
+    {{- end }}
     {{- include "quorate.unprivileged" . | nindent 4 }}
     {{- include "quorate.resources" (list $r.sidecar.resources (dict "cpu" "100m" "memory" "256Mi")) | nindent 4 }}
     volumeMounts:

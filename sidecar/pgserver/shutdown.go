@@ -1,0 +1,36 @@
+package pgserver
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
+	"quorate/tick"
+)
+
+// EndAllClients terminates the sessions of clients in all databases, as a fast shutdown does, and returns when they
+// have exited. Those with temporary objects exit only if the sidecar confirms their last commit meanwhile.
+func (db *Server) EndAllClients(ctx context.Context) error {
+	var sessions []string
+	err := db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		done := pgsession.Interrupt(ctx)
+		defer func() { done(sessions) }()
+		return conn.QueryRow(ctx, `WITH t AS MATERIALIZED (SELECT pid, backend_start FROM pg_stat_activity
+				WHERE backend_type = 'client backend' AND NOT (starts_with(application_name, $1) AND usename = session_user))
+			SELECT ARRAY(SELECT `+pgsession.Name+` FROM t WHERE pg_terminate_backend(t.pid))`, db.app).Scan(&sessions)
+	})
+	for left := len(sessions) > 0; left && err == nil; {
+		err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_stat_get_activity(NULL) t WHERE "+pgsession.Name+" = ANY ($1::text[]))", sessions).Scan(&left)
+		})
+		if left && err == nil {
+			err = tick.Sleep(ctx, releaseEvery)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("end the sessions of clients: %w", err)
+	}
+	return nil
+}
