@@ -37,6 +37,8 @@ type Config struct {
 
 	// AppliesFirst has a leader open a term after another database's only when SetApplied has reached every earlier slot.
 	AppliesFirst bool
+	// Unsettled reports whether the database may have commits of its own that this group's log lacks. Nil means never.
+	Unsettled func() bool
 
 	// AtRisk reports whether the replica's database may hold commits that another leader, in
 	// this group or any other, is free to make void. Nil means never. See Replica.abstains.

@@ -18,7 +18,7 @@ func (r *Replica) mayOpen() bool {
 	if r.lead.transfer != nil || r.chosen+1 < r.lead.next || r.withdraws() {
 		return false
 	}
-	return !r.followsAnother() || r.applied >= r.chosen
+	return !r.followsAnother() || r.applied >= r.chosen && (r.cfg.Unsettled == nil || !r.cfg.Unsettled())
 }
 
 // followsAnother reports whether the last term is that of another database.

@@ -3,6 +3,7 @@ package sidecar
 import (
 	"context"
 	"errors"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -14,8 +15,8 @@ import (
 var errRecovering = errors.New("restarting for a recovery")
 
 // openRecovery finds out whether this run may take part in the cluster. Call it before anything asks for the status.
-func (p *process) openRecovery(restart func()) (err error) {
-	p.recovery, err = recovery.Open(recovery.Config{Region: p.cfg, Member: p.member, Peers: p.peers, Database: p.db, Logger: p.log, Restart: restart})
+func (p *process) openRecovery(restart func(), adoptionFailed *time.Time) (err error) {
+	p.recovery, err = recovery.Open(recovery.Config{Region: p.cfg, Member: p.member, Peers: p.peers, Database: p.db, Logger: p.log, Restart: restart, Failed: adoptionFailed})
 	if err == nil && p.recovery.Apart() != "" {
 		p.back.stopped = true
 		p.back.stand(p.recovery.Standing())
@@ -27,7 +28,7 @@ func (p *process) openRecovery(restart func()) (err error) {
 // standApart serves a recovery instead of taking part in the cluster, until ctx ends.
 func (p *process) standApart(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return p.recovery.Run(ctx, p.slots) })
+	g.Go(func() error { return p.recovery.Run(ctx, p.slots, nil) })
 	g.Go(func() error { return cluster.Serve(ctx, p.cfg, p.access, p.recovery.Register) })
 	return g.Wait()
 }

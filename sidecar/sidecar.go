@@ -55,8 +55,9 @@ func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	log = log.With("region", cfg.Region)
 	fdstore.Inherit(unattendedMax)
 	takeServerStops(cfg.DataDir) // it was meant for an earlier process
+	var adoptionFailed time.Time
 	for {
-		err := damagedLog(run(ctx, cfg, log))
+		err := damagedLog(run(ctx, cfg, log, &adoptionFailed))
 		if ctx.Err() == nil {
 			gateway.ForgetPorts()
 		}
@@ -96,7 +97,7 @@ type process struct {
 	restored map[paxosgroup.GroupID]paxosgroup.Restored // content of the log when it was opened
 }
 
-func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
+func run(ctx context.Context, cfg config.Config, log *slog.Logger, adoptionFailed *time.Time) error {
 	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
 		return fmt.Errorf("data_dir: %w", err)
 	}
@@ -153,7 +154,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	}
 	ctx, restart := context.WithCancelCause(ctx)
 	defer restart(nil)
-	if err := p.openRecovery(func() { restart(errRecovering) }); err != nil {
+	if err := p.openRecovery(func() { restart(errRecovering) }, adoptionFailed); err != nil {
 		return err
 	}
 

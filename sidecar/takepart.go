@@ -142,7 +142,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 	g.Go(func() error { return p.profiles.Run(ctx, parts.region.Connected) })
 	g.Go(func() error { return p.proveSchema(ctx, parts) })
 	g.Go(func() error { return parts.watchRegions(ctx, p.back.events) })
-	g.Go(func() error { return p.recovery.Run(ctx, p.slots) })
+	g.Go(func() error { return p.recovery.Run(ctx, p.slots, parts.region) })
 	g.Go(func() error { return p.gateway.Local().KeepEarlyCommits(ctx, parts.region.Routes()) })
 	g.Go(func() error { return parts.run(ctx, p.db, p.member) })
 	return g.Wait()

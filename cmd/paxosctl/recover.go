@@ -23,9 +23,10 @@ import (
 func recoverCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Go on after a majority of the regions is lost for good",
+		Short: "Go on after a majority of the regions is lost, or no database is sound",
 		Long: `Go on with the surviving regions after a majority is lost for good. Commits that only the
-lost regions had are given up. If any of them can come back, bring it back instead.`,
+lost regions had are given up. If any of them can come back, bring it back instead.
+Or go on with the database of one region, if no database matches the log.`,
 		Example: "  paxosctl recover plan --lost r1,r2,r3 > plan\n  paxosctl recover apply plan --accept-data-loss",
 		Args:    usage(cobra.NoArgs),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -105,26 +106,31 @@ func (f *recoverFlags) openStore(cmd *cobra.Command, in *sandbox.Description, st
 
 func recoverPlanCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "plan --lost REGION,...",
+		Use:   "plan [--lost REGION,...] [--from-database REGION]",
 		Short: "Show what a recovery would keep",
 		Long: `Show up to which commit each shard is kept if the cluster goes on without the lost regions.
 It merges the logs of all other regions, witnesses too, and the backup store, and changes
 nothing. It is refused while a lost region answers, while another region does not, and if
 the survivors are a quorum. Save the output for paxosctl recover apply.
 
+With --from-database, the database of that region becomes the cluster's as it is, and all
+others are seeded from it. A quorum must answer, or --lost must name the other regions. It is
+refused while a region takes writes. The plan says whether an acknowledged commit may be lost.
+
 ` + addressingHelp + "\n\n" + exitCodesHelp,
-		Example: "  paxosctl recover plan --lost r1,r2,r3 > plan",
+		Example: "  paxosctl recover plan --lost r1,r2,r3 > plan\n  paxosctl recover plan --from-database r2 > plan",
 		Args:    usage(cobra.NoArgs),
 	}
 	var o recovery.Options
 	cmd.Flags().StringSliceVar(&o.Lost, "lost", nil, "the `regions` that never come back")
+	cmd.Flags().StringVar(&o.FromDatabase, "from-database", "", "go on with the database of this `region` as it is")
 	cmd.Flags().BoolVar(&o.WithoutStore, "without-store", false, "do not read the backup store")
 	cmd.Flags().Int64Var(&o.SequenceMargin, "sequence-margin", 1_000_000, "`number` of values that each sequence skips, because lost commits may have used them")
 	flags, output := addRecoverFlags(cmd, a), addOutputFlag(cmd)
 	flags.addStoreFlags(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if len(o.Lost) == 0 || o.SequenceMargin < 0 {
-			return coded(exitUsage, "--lost is needed, and --sequence-margin must not be negative\nUsage: %s", cmd.UseLine())
+		if len(o.Lost) == 0 && o.FromDatabase == "" || o.SequenceMargin < 0 {
+			return coded(exitUsage, "--lost or --from-database is needed, and --sequence-margin must not be negative\nUsage: %s", cmd.UseLine())
 		}
 		return flags.run(cmd, o.Lost, func(ctx context.Context, c *recovery.Coordinator) error {
 			plan, err := c.Plan(ctx, o)
@@ -143,7 +149,7 @@ the survivors are a quorum. Save the output for paxosctl recover apply.
 
 func recoverApplyCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "apply PLAN --accept-data-loss",
+		Use:   "apply PLAN [--accept-data-loss]",
 		Short: "Have the survivors go on as a cluster",
 		Long: `Freeze the survivors, give each the merged logs, and have them go on as a cluster with a
 new id. PLAN is a file with the output of paxosctl recover plan, or - for standard input.
@@ -154,7 +160,7 @@ Each survivor needs room for a second copy of its log.
 		Example: "  paxosctl recover apply plan --accept-data-loss --reason 'fire in the data centre'",
 		Args:    usage(cobra.ExactArgs(1)),
 	}
-	accept := cmd.Flags().Bool("accept-data-loss", false, "give up the commits that only the lost regions have")
+	accept := cmd.Flags().Bool("accept-data-loss", false, "give up the commits that only the lost regions have, and accept the plan's warnings")
 	flags := addRecoverFlags(cmd, a)
 	flags.addStoreFlags(cmd)
 	addReasonFlag(cmd)
@@ -164,8 +170,8 @@ Each survivor needs room for a second copy of its log.
 		if err != nil {
 			return coded(exitUsage, "plan %s: %w", args[0], err)
 		}
-		if !*accept {
-			return coded(exitUsage, "commits that only %s have will be lost: give --accept-data-loss", strings.Join(plan.Lost, ", "))
+		if loss := plan.Loss(); loss != "" && !*accept {
+			return coded(exitUsage, "%s: give --accept-data-loss", loss)
 		}
 		return flags.run(cmd, plan.Lost, func(ctx context.Context, c *recovery.Coordinator) error { return applyPlan(ctx, c, plan) })
 	}
@@ -210,6 +216,10 @@ func applyPlan(ctx context.Context, c *recovery.Coordinator, plan *recovery.Summ
 		return err
 	}
 	c.Say(fmt.Sprintf("recovered: %s takes writes", leader))
+	if len(plan.Lost) == 0 {
+		c.Say("the other regions are being seeded, and until then only one database has the data. Next: watch paxosctl status, and take a backup")
+		return nil
+	}
 	next := "add regions with paxosctl member add"
 	if !plan.Record {
 		next = fmt.Sprintf("remove %s from each region.yaml, also from preferred_leader, restart the sidecars, and add regions", strings.Join(plan.Lost, ", "))

@@ -101,7 +101,7 @@ func (e *Engine) newGroup(now paxosgroup.Instant, gc GroupConfig, guard sync.Loc
 	if g.beat == 0 {
 		g.beat = 100 * time.Millisecond
 	}
-	gc.Core.AtRisk = g.atRisk
+	gc.Core.AtRisk, gc.Core.Unsettled = g.atRisk, g.unsettled.Load
 	core, err := paxosgroup.New(gc.Core, restored, g.storage, now)
 	if err != nil {
 		return fail(err)

@@ -182,6 +182,12 @@ const UnfitIndexes = "its indexes rest on a changed collation: paxosctl doctor h
 // CouldLead reports whether the region leads, or could be elected and take writes now.
 func (r RegionStatus) CouldLead() bool { return r.Kind == "voter" && r.Obstacle() == "" }
 
+// FollowsLog reports whether the region has a database that matches the log, and can be copied.
+func (r RegionStatus) FollowsLog() bool {
+	inService := r.State == StateFollowing || r.State == StatePromoting || r.State == StateLeading || r.State == StateDemoting
+	return r.Reachable && inService && !r.Problems.Has(health.ReplayStopped) && !r.Problems.Has(health.ShardStopped) && !r.Problems.Has(health.StaleIndexes)
+}
+
 // Obstacle completes a sentence that begins with a voter's name, and says why it could not lead now; empty if it could.
 func (r RegionStatus) Obstacle() string {
 	switch {

@@ -14,6 +14,7 @@ import (
 	"quorate/replication/durable"
 	"quorate/replication/entry"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/role"
 	"quorate/sidecar/sidecarpb"
 )
 
@@ -51,6 +52,12 @@ type Identity struct {
 	Rewind string `json:"rewind,omitempty"`
 	// RewindFrom is the end of the first of them; 0: not known.
 	RewindFrom entry.LSN `json:"rewind_from,omitempty"`
+	// Defect says in which way such a database differs from the log. Use the method Defective.
+	Defect role.Defect `json:"defect,omitempty"`
+	// Intact is the last time that the database was seen to have all its effective commits; nil: never.
+	Intact *Intact `json:"intact,omitempty"`
+	// Adoption says how the database goes on whose content a recovery has made the cluster's; nil: nothing is left to do.
+	Adoption *pgserver.Adoption `json:"adoption,omitempty"`
 	// Start counts the starts of this replica. Nonces are random numbers of this start
 	// and earlier ones, newest first, with which other replicas recognise a data_dir,
 	// or a log, that was restored to an earlier state.

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"quorate/replication/entry"
 	"quorate/sidecar/config"
 	"quorate/sidecar/sidecarpb"
 )
@@ -103,15 +102,3 @@ func (m *Member) Mark(change func(id *Identity)) error {
 // MarkFounded records that the region's database has been set up. If it is empty later,
 // it was lost.
 func (m *Member) MarkFounded() error { return m.Mark(func(id *Identity) { id.Founded = true }) }
-
-// MarkReplace records why the database must be replaced or, with "", that it was. After
-// that nothing in it needs to be undone.
-func (m *Member) MarkReplace(why string) error {
-	return m.Mark(func(id *Identity) { id.Replace, id.Rewind, id.RewindFrom = why, "", 0 })
-}
-
-// MarkRewind records why transactions in the database must be undone, and the end of
-// the first if known, or, with "", that they were.
-func (m *Member) MarkRewind(why string, from entry.LSN) error {
-	return m.Mark(func(id *Identity) { id.Rewind, id.RewindFrom = why, from })
-}

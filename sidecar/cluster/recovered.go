@@ -12,7 +12,7 @@ import (
 	"quorate/sidecar/config"
 )
 
-// Recovered is what a survivor remembers of the last recovery from a lost majority.
+// Recovered is what a survivor remembers of the last recovery.
 type Recovered struct {
 	Former []uint64 `json:"former_cluster_ids"` // of all earlier recoveries too
 	Lost   []string `json:"lost"`
@@ -21,6 +21,10 @@ type Recovered struct {
 	// Ends are the last slots from before the recovery, by shard.
 	Ends           map[string]paxosgroup.Slot `json:"ends"`
 	SequenceMargin int64                      `json:"sequence_margin"`
+	// FromDatabase is the region whose database the recovery has adopted; empty: none.
+	FromDatabase string `json:"from_database,omitempty"`
+	// AwaitsCopies says that the first term waits until enough regions have that database.
+	AwaitsCopies bool `json:"awaits_copies,omitempty"`
 }
 
 // FormerIDs returns the former cluster ids as text. r may be nil.
@@ -45,6 +49,9 @@ type Predecessor struct {
 	// ReplicasBelow bounds the ids of the replicas that the recovery knew; 0: an older version has not kept that.
 	ReplicasBelow paxosgroup.ReplicaID `json:"replicas_below"`
 }
+
+// NobodyRetires is the ReplicasBelow of a recovery that has called no region lost. No replica has a lower id.
+const NobodyRetires paxosgroup.ReplicaID = 1
 
 // Retires reports whether the recovery has given up a replica that took no part in it. A replica that joined
 // without the survivors' knowledge was never called lost, and may belong to a majority that works.

@@ -1,6 +1,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,14 +151,15 @@ func (d *Database) placeSlot(ctx context.Context, how opening) error {
 		return err
 	}
 	d.since, err = d.Server.RequireNamedSlot(ctx, d.control, d.SlotName())
-	if err == nil && d.publication != own.Publication {
+	if (err == nil || pgserver.SlotLost(err)) && d.publication != own.Publication {
 		err = fmt.Errorf("%w: %w", pgserver.ErrReplace, pgserver.ErrPublication)
 	}
-	if errors.Is(err, pgserver.ErrReplace) && d.set.cfg.Region.Alone() {
-		d.Log.Warn("making the replication slot again and keeping the database, because no other region has one: what was committed without it is not in the log", "reason", err)
-		if err = d.set.cfg.Region.RecordDiscontinuity(); err == nil {
-			own.Since, err = pgserver.CopySlot(ctx, d.control, d.set.instance, d.SlotName())
+	if fault := err; errors.Is(fault, pgserver.ErrReplace) {
+		if kept, err := d.set.cfg.Region.Keeps(fault); err != nil || !kept {
+			return cmp.Or(err, fault)
 		}
+		d.Log.Warn("making the replication slot again and keeping the database", "reason", fault)
+		own.Since, err = pgserver.CopySlot(ctx, d.control, d.set.instance, d.SlotName())
 		d.since, how = 0, returned
 	}
 	if err == nil && how == returned {

@@ -28,10 +28,10 @@ import (
 type Region interface {
 	// Standing needs the monitor held.
 	Standing() Standing
-	// Alone reports whether no other region has a database. RecordDiscontinuity then notes that this one is kept,
-	// although it may not follow from the log.
+	// Alone reports whether no other region has a database.
 	Alone() bool
-	RecordDiscontinuity() error
+	// Keeps reports whether a database stays although its replication slot or its publication has a fault.
+	Keeps(fault error) (bool, error)
 	// ProposeMarks proposes sequence marks in a term.
 	ProposeMarks(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error
 	// AwaitConfirmed returns when all commits up to a position are effective, in a term that goes on.

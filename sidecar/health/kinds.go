@@ -20,6 +20,8 @@ var (
 	SetUpBlocked      = define("setup_blocked", Fault, inTable)
 	UpgradeBlocked    = define("upgrade_blocked", Fault, inTable)
 	ReplayStopped     = define("replay_stopped", Fault, "#replay-stopped")
+	NoSoundDatabase   = define("no_sound_database", Fault, "#no-database-is-sound")
+	AwaitsCopies      = define("awaits_copies", Fault, "#no-database-is-sound")
 	Divergent         = define("divergent", Fault, "#repairing-or-seeding")
 	SeedingFailed     = define("seeding_failed", Fault, "#repairing-or-seeding")
 	Unseedable        = define("unseedable", Fault, "#no-follower-can-be-seeded")

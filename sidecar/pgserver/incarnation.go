@@ -68,6 +68,20 @@ func CopyOf(ctx context.Context, conn *pgx.Conn, clusterID, region string) (stri
 	return id.Region, nil
 }
 
+// slotLostError is the ErrReplace of a database whose replication slot cannot be used.
+type slotLostError struct{ name, how string }
+
+func (e *slotLostError) Error() string {
+	return fmt.Sprintf("%v: replication slot %s %s", ErrReplace, e.name, e.how)
+}
+func (e *slotLostError) Unwrap() error { return ErrReplace }
+
+// SlotLost reports whether the only known fault of a database is that its replication slot cannot be used.
+func SlotLost(err error) bool {
+	_, lost := errors.AsType[*slotLostError](err)
+	return lost
+}
+
 // RequireSlot returns the position of the incarnation's replication slot. If the slot
 // cannot be used, it returns an ErrReplace, because commits without the slot were never
 // captured. If a stream of an earlier sidecar process still holds the slot, it is
@@ -84,11 +98,11 @@ func (db *Server) RequireNamedSlot(ctx context.Context, conn *pgx.Conn, name str
 		err = conn.QueryRow(ctx, "SELECT wal_status, confirmed_flush_lsn::text, active_pid FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database()", name).Scan(&status, &position, &pid)
 		switch {
 		case errors.Is(err, pgx.ErrNoRows):
-			return 0, fmt.Errorf("%w: replication slot %s is gone", ErrReplace, name)
+			return 0, &slotLostError{name, "is gone"}
 		case err != nil:
 			return 0, err
 		case status != nil && *status == "lost" || position == nil:
-			return 0, fmt.Errorf("%w: replication slot %s was invalidated (max_slot_wal_keep_size)", ErrReplace, name)
+			return 0, &slotLostError{name, "was invalidated (max_slot_wal_keep_size)"}
 		case pid == nil:
 			return pglogrepl.ParseLSN(*position)
 		}

@@ -55,6 +55,14 @@ func WriterOf(ctx context.Context, conn *pgx.Conn, xid uint32) (*Writer, error) 
 	return findWriter(ctx, conn, 0, xid)
 }
 
+// ProcessOfTransaction returns the process that runs a transaction, or waits in its COMMIT; 0 if there is none.
+func (db *Server) ProcessOfTransaction(ctx context.Context, xid uint32) (pid uint32, err error) {
+	err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT coalesce(max(pid), 0) FROM pg_stat_activity WHERE backend_xid::text::bigint = $1", int64(xid)).Scan(&pid)
+	})
+	return pid, err
+}
+
 // WriterAwaitedBy is OldestWriter for the client whose transaction another process waits for.
 func WriterAwaitedBy(ctx context.Context, conn *pgx.Conn, pid uint32) (*Writer, error) {
 	var xid uint32

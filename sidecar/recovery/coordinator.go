@@ -29,6 +29,8 @@ type Coordinator struct {
 	OpenStore func(store, clusterID string) (*backup.Archive, error)
 	// Say reports a step that is done.
 	Say func(step string)
+
+	from string // Options.FromDatabase of the present call
 }
 
 const (
@@ -76,7 +78,7 @@ func inRegion(name string, err error) error {
 }
 
 func (c *Coordinator) survey(ctx context.Context, name string, logs bool, lost []string) (*report, error) {
-	req := &recoverypb.SurveyRequest{Target: &recoverypb.Target{To: name}, Logs: logs, Lost: lost}
+	req := &recoverypb.SurveyRequest{Target: &recoverypb.Target{To: name}, Logs: logs, Lost: lost, FromDatabase: c.from}
 	reply, err := c.client().Survey(ctx, req, grpc.MaxCallRecvMsgSize(replyBytesMax))
 	if err != nil {
 		return nil, err
@@ -121,6 +123,14 @@ func (c *Coordinator) gather(ctx context.Context, expected, lost []string) ([]*r
 	return c.gatherFrom(ctx, expected, lost, lost, silentInRecovery)
 }
 
+// gatherFor asks the regions that take part in a recovery with these options.
+func (c *Coordinator) gatherFor(ctx context.Context, o Options, expected []string) ([]*report, error) {
+	if c.from = o.FromDatabase; o.FromDatabase != "" && len(o.Lost) == 0 {
+		return c.gatherPresent(ctx)
+	}
+	return c.gather(ctx, expected, o.Lost)
+}
+
 // What to do about a survivor that does not answer.
 const (
 	silentInRecovery = "Every region that is not lost must take part: start its sidecar, or plan with it in --lost"
@@ -152,7 +162,7 @@ func (c *Coordinator) gatherFrom(ctx context.Context, survivors, lost, probed []
 // Plan says what a recovery would keep. It changes nothing.
 func (c *Coordinator) Plan(ctx context.Context, o Options) (*Summary, error) {
 	o.Lost = slices.Compact(slices.Sorted(slices.Values(o.Lost)))
-	reports, err := c.gather(ctx, nil, o.Lost)
+	reports, err := c.gatherFor(ctx, o, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +189,7 @@ func (c *Coordinator) Apply(ctx context.Context, accepted *Summary) (*Summary, e
 	if decided, err := c.completeDecided(ctx, accepted, clusterID); decided || err != nil {
 		return nil, err
 	}
-	reports, err := c.gather(ctx, accepted.survivors(), accepted.Lost)
+	reports, err := c.gatherFor(ctx, accepted.Options, accepted.survivors())
 	if err != nil {
 		return nil, err
 	}
@@ -254,6 +264,9 @@ func (c *Coordinator) Cancel(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask the sidecar at %s: %s", c.Conn.Target(), status.Convert(err).Message())
 	}
+	if adopted := c.adoptionUnderWay(ctx, own); adopted != "" {
+		return c.cancelAdoption(ctx, own, adopted)
+	}
 	lost, survivor := own.Lost, own.Name // the region that is asked may be a lost one that is back
 	for _, name := range memberRegions([]*report{own}) {
 		if rep, err := c.survey(ctx, name, false, nil); err == nil && rep.ClusterID == own.ClusterID && len(rep.Lost) > len(lost) {
@@ -315,17 +328,22 @@ func (a *attempt) target(name string) *recoverypb.Target {
 
 // freeze returns when no survivor's log changes any more.
 func (a *attempt) freeze(ctx context.Context, lost []string) error {
-	return inEach(ctx, a.survivors, func(ctx context.Context, i int) error {
-		name := a.survivors[i]
+	one := func(ctx context.Context, name string) error {
 		err := a.retry(ctx, restartPatience, func() error {
-			_, err := a.client().Freeze(ctx, &recoverypb.FreezeRequest{Target: a.target(name), Lost: lost})
+			_, err := a.client().Freeze(ctx, &recoverypb.FreezeRequest{Target: a.target(name), Lost: lost, FromDatabase: a.from})
 			return err
 		})
 		if err == nil {
 			_, err = a.await(ctx, name, restartPatience, false, nil, func(rep *report) bool { return rep.Apart || rep.Attempt != a.id })
 		}
 		return err
-	})
+	}
+	if a.from != "" { // the others stay frozen only while this one is
+		if err := one(ctx, a.from); err != nil {
+			return inRegion(a.from, err)
+		}
+	}
+	return inEach(ctx, a.survivors, func(ctx context.Context, i int) error { return one(ctx, a.survivors[i]) })
 }
 
 // lastStep makes a call that restarts each survivor. The one that passes calls on comes last.
@@ -337,6 +355,9 @@ func (a *attempt) lastStep(ctx context.Context, call func(context.Context, *reco
 	order := slices.Clone(a.survivors)
 	if i := slices.Index(order, own.Name); i >= 0 {
 		order = append(slices.Delete(order, i, i+1), own.Name)
+	}
+	if a.from != "" { // no other region may decide without the adopted database, and they follow by themselves
+		order = []string{a.from}
 	}
 	for _, name := range order {
 		// An answer that does not arrive may have been cut off by the restart. The caller finds out.
@@ -355,7 +376,7 @@ func (a *attempt) apply(ctx context.Context, accepted *Summary) (*Summary, error
 	reports := make([]*report, len(a.survivors))
 	err := inEach(ctx, a.survivors, func(ctx context.Context, i int) (err error) {
 		if reports[i], err = a.await(ctx, a.survivors[i], answerPatience, true, nil, nil); err == nil && (!reports[i].Apart || reports[i].Attempt != a.id) {
-			err = errors.New("another paxosctl recover has taken over")
+			err = errTakenOver
 		}
 		return err
 	})

@@ -1,8 +1,10 @@
-// Package recovery lets the survivors of a lost majority go on as a cluster with a new id.
-// Coordinator runs in paxosctl, Region in each sidecar, and package merge decides what stays.
+// Package recovery lets regions go on as a cluster with a new id: the survivors of a lost majority, or regions
+// of which none has a database that matches the log. These adopt one database as it is.
+// Coordinator runs in paxosctl or in the sidecar of that database, Region in each sidecar, and package merge decides what stays.
 //
 //	running ─Freeze─► frozen ─Prepare, Append, Seal─► prepared ─Switch─► switching ─► running, new id
 //	running, frozen or prepared ─hears of a successor that has given it up─► retired
+//	running, frozen or prepared ─hears of an adoption that has called nobody lost─► rejoining
 //	frozen or prepared ─Cancel─► running
 //
 // Invariants:
@@ -20,5 +22,8 @@
 //     region that knows later members.
 //   - No entry is taken from an archive that contradicts a survivor's link, or that its cluster has
 //     refused to continue.
+//   - An adoption that calls nobody lost freezes a quorum, so the old cluster chooses nothing more. The adopted
+//     region is frozen first, and only its switch decides.
+//   - Without an operator a database is adopted only if role.FateOf says so of the frozen logs.
 //   - A retired region never takes part again, and keeps its database closed.
 package recovery

@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/recovery/merge"
 	"quorate/sidecar/replicationslots"
+	"quorate/sidecar/role"
 )
 
 // decision is what an attempt tells each survivor to prepare.
@@ -29,6 +30,7 @@ type decision struct {
 	Lost           []string
 	KnownBelow     paxosgroup.ReplicaID // see merge.KnownBelow; 0 from an older paxosctl
 	SequenceMargin int64
+	Adoption       *adoption `json:",omitempty"`
 }
 
 // newLog is a *slotlog.Log or a *slotlog.Set.
@@ -145,7 +147,7 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 	}
 	next := *id
 	next.ClusterID, next.Membership, next.Shards = d.ClusterID, paxosgroup.EncodeMembership(d.Members), nil
-	next.Recovered = &cluster.Recovered{Lost: d.Lost, Hidden: d.Lost, Ends: map[string]paxosgroup.Slot{}, SequenceMargin: d.SequenceMargin}
+	next.Recovered = &cluster.Recovered{Lost: append([]string{}, d.Lost...), Hidden: d.Lost, Ends: map[string]paxosgroup.Slot{}, SequenceMargin: d.SequenceMargin}
 	next.Recovered.Former = append(slices.Clone(abandoned), id.ClusterID)
 	next.Predecessors = id.AllPredecessors()
 	for _, former := range next.Recovered.Former {
@@ -161,7 +163,7 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 		}
 	}
 	if hasDatabase && !slices.Contains(d.Plan.Databases, id.Region) {
-		next.Replace, next.Rewind, next.RewindFrom = "the recovered log does not continue it", "", 0
+		next.Defect, next.Replace, next.Rewind, next.RewindFrom, next.Adoption = role.Shortfall, "the recovered log does not continue it", "", 0, nil
 	}
 	main := d.Plan.Shard(merge.Main)
 	for _, shard := range id.Shards {
@@ -175,6 +177,9 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 		shard.Record, shard.Schemas, shard.Leader = placed.Record, placed.Schemas, placed.Leader
 		shard.Members = paxosgroup.EncodeMembership(d.Members.WithoutRecord())
 		next.Shards = append(next.Shards, shard)
+	}
+	if d.Adoption != nil {
+		d.Adoption.note(&next)
 	}
 	var registry struct{ Through paxosgroup.Slot }
 	if json.Unmarshal(id.ReplicationSlots, &registry) == nil && registry.Through > main.End {

@@ -65,8 +65,8 @@ func errAnswers(regions []string) error {
 }
 
 // checkSurvivors refuses a recovery that would give up commits without need.
-func checkSurvivors(lost []string, reports []*report) error {
-	members := memberRegions(reports)
+func checkSurvivors(o Options, reports []*report) error {
+	lost, members := o.Lost, memberRegions(reports)
 	for _, r := range reports {
 		switch {
 		case r.Phase == retired:
@@ -87,21 +87,36 @@ func checkSurvivors(lost []string, reports []*report) error {
 			return fmt.Errorf("--lost names %s, which is no member: the cluster has %s", name, strings.Join(members, ", "))
 		}
 	}
+	if len(lost) == 0 {
+		return nil // see checkAdoption
+	}
 	for _, name := range members {
 		if !slices.Contains(lost, name) && !slices.Contains(namesOf(reports), name) {
 			return fmt.Errorf("region %s is a member, and neither takes part nor is called lost", name)
 		}
 	}
-	survives := func(id paxosgroup.ReplicaID) bool {
-		return slices.ContainsFunc(reports, func(r *report) bool { return r.Replica == id })
+	if o.FromDatabase != "" || !areQuorum(reports) {
+		return nil
 	}
 	for _, m := range memberships(reports) {
-		leads := slices.ContainsFunc(reports, func(r *report) bool { return r.Database && m.Votes(r.Replica) })
-		if !leads || !m.HasPhase1(survives) || !m.HasPhase2(survives) {
+		if !slices.ContainsFunc(reports, func(r *report) bool { return r.Database && m.Votes(r.Replica) }) {
 			return nil
 		}
 	}
 	return fmt.Errorf("%s are a quorum, so nothing is lost and no recovery is needed: remove or replace %s with paxosctl member", strings.Join(namesOf(reports), ", "), strings.Join(lost, ", "))
+}
+
+// areQuorum reports whether the regions have everything that was chosen, and nothing can be chosen without them.
+func areQuorum(reports []*report) bool {
+	present := func(id paxosgroup.ReplicaID) bool {
+		return slices.ContainsFunc(reports, func(r *report) bool { return r.Replica == id })
+	}
+	for _, m := range memberships(reports) {
+		if !m.HasPhase1(present) || !m.HasPhase2(present) {
+			return false
+		}
+	}
+	return true
 }
 
 // checkCallers refuses a recovery while a survivor is called by a region of which the plan knows nothing.
@@ -117,7 +132,7 @@ func checkCallers(reports []*report) error {
 }
 
 func (c *Coordinator) plan(ctx context.Context, o Options, reports []*report) (*plan, error) {
-	if err := checkSurvivors(o.Lost, reports); err != nil {
+	if err := cmp.Or(checkSurvivors(o, reports), checkAdoption(o, reports)); err != nil {
 		return nil, err
 	}
 	p := &plan{
@@ -139,8 +154,13 @@ func (c *Coordinator) plan(ctx context.Context, o Options, reports []*report) (*
 		return nil, p.errNoDatabase(reports)
 	}
 	var err error
-	p.Plan, err = merge.Merge(p.holders)
-	if p.Plan != nil && p.summary.Store != "" && !o.WithoutStore {
+	complete := o.FromDatabase != "" && areQuorum(reports)
+	if complete {
+		p.Plan, err = merge.MergeQuorum(p.holders)
+	} else {
+		p.Plan, err = merge.Merge(p.holders)
+	}
+	if p.Plan != nil && p.summary.Store != "" && !o.WithoutStore && !complete {
 		if err := c.addStore(ctx, p, reports); err != nil {
 			return nil, fmt.Errorf("read the backup store, which may have entries that no survivor has: %w; to do without it, plan with --without-store", err)
 		}
@@ -155,14 +175,21 @@ func (c *Coordinator) plan(ctx context.Context, o Options, reports []*report) (*
 	for _, x := range p.Plan.Shard(merge.Main).Placements {
 		p.Shards[paxosgroup.GroupID(x.Number)] = x.Shard
 	}
-	p.Members = p.Plan.Members(p.holders, survivors)
-	if p.Members.Record, err = recordOf(p.Members); err != nil {
-		return nil, err
+	if len(o.Lost) == 0 {
+		p.Members, p.KnownBelow = p.Plan.SameMembers(p.holders), cluster.NobodyRetires
+	} else {
+		p.Members = p.Plan.Members(p.holders, survivors)
+		if p.Members.Record, err = recordOf(p.Members); err != nil {
+			return nil, err
+		}
 	}
 	if err := p.Members.Validate(); err != nil {
 		return nil, err
 	}
 	p.summarize(reports)
+	if o.FromDatabase != "" {
+		return p, p.adopt(reports, complete)
+	}
 	return p, nil
 }
 
@@ -214,6 +241,9 @@ func (p *plan) errNoDatabase(reports []*report) error {
 			lines = append(lines, fmt.Sprintf("  the database of %s needs entries that all other logs have truncated; its log of main ends at slot %d."+
 				" To go on from there, stop the regions that are ahead, and add them to --lost", r.Name, main.Chosen))
 		}
+	}
+	if p.summary.FromDatabase == "" {
+		lines = append(lines, "To go on with a database as it is, plan with --from-database REGION")
 	}
 	if p.summary.Store == "" {
 		return errors.New(strings.Join(append(lines, "The cluster has no backup store. Make a database usable and plan again, or begin a new cluster from a backup of your own"), "\n"))

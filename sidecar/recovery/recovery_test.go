@@ -172,7 +172,7 @@ func TestFollowsOnlyTheClusterThatItIsPreparedFor(t *testing.T) {
 		s.must(s.freezeFor(1, "r1", "r2"))
 		s.prepareAs(1, newID)
 		s.must(s.freezeFor(2, "r1", "r2")) // too late: another survivor has switched
-		s.must(s.follow("r4", successor{clusterID: next}))
+		s.must(s.follow(t.Context(), "r4", successor{clusterID: next}))
 		s.start()
 		if is, _, _ := strings.Cut(s.Apart(), ":"); is != want || s.successorOf(oldID).clusterID != next {
 			t.Errorf("after the news of %x: %q", next, s.Apart())
@@ -183,8 +183,8 @@ func TestFollowsOnlyTheClusterThatItIsPreparedFor(t *testing.T) {
 // Replica 3 retires if the recovery knew it, and passes on which replicas that knew.
 func TestOnlyAReplicaThatThePlanKnewRetires(t *testing.T) {
 	for below, retires := range map[paxosgroup.ReplicaID]bool{0: true, 3: false, 4: true} {
-		s, next := newSurvivor(t, 1), successor{newID, below}
-		s.must(s.follow("r1", next))
+		s, next := newSurvivor(t, 1), successor{clusterID: newID, replicasBelow: below}
+		s.must(s.follow(t.Context(), "r1", next))
 		s.start()
 		if (s.Apart() != "") != retires || (s.successorOf(oldID) == next) != retires {
 			t.Errorf("a plan that knew the replicas below %d: %q, successor %v", below, s.Apart(), s.successorOf(oldID))
@@ -195,7 +195,7 @@ func TestOnlyAReplicaThatThePlanKnewRetires(t *testing.T) {
 	s.prepareAs(1, newID)
 	s.must(s.switchTo(target(1)))
 	s.start()
-	if got := s.successorOf(oldID); got != (successor{newID, 4}) {
+	if got := s.successorOf(oldID); got != (successor{clusterID: newID, replicasBelow: 4}) {
 		t.Errorf("a survivor names the successor %v", got)
 	}
 }
@@ -224,7 +224,7 @@ func TestSurvivorIsLostThatMayHaveSwitched(t *testing.T) {
 	wantError(t, cancellable(), "r4 may have switched")
 	s.must(cancellable(&report{})) // one was never prepared
 	// r4 comes back, and had switched.
-	s.must(s.follow("r4", successor{clusterID: newID}))
+	s.must(s.follow(t.Context(), "r4", successor{clusterID: newID}))
 	s.must(s.switchTo(target(4)))
 }
 
@@ -280,11 +280,11 @@ func TestSurvivorsThatNeedNoRecovery(t *testing.T) {
 	for _, member := range m.Members[2:] {
 		reports = append(reports, &report{Replica: member.ID, Holder: merge.Holder{Name: member.Region, Database: true, Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: {Membership: m}}}})
 	}
-	wantError(t, checkSurvivors([]string{"r1", "r2"}, reports), "are a quorum")
-	wantError(t, checkSurvivors([]string{"r1", "r2"}, reports[1:]), "neither takes part")
+	wantError(t, checkSurvivors(Options{Lost: []string{"r1", "r2"}}, reports), "are a quorum")
+	wantError(t, checkSurvivors(Options{Lost: []string{"r1", "r2"}}, reports[1:]), "neither takes part")
 	m.Phase1, m.Phase2 = 4, 2
 	reports[1].Logs[2] = &merge.Log{Membership: m}
-	if err := checkSurvivors([]string{"r1", "r2"}, reports); err != nil {
+	if err := checkSurvivors(Options{Lost: []string{"r1", "r2"}}, reports); err != nil {
 		t.Errorf("one shard has no quorum: %v", err)
 	}
 }

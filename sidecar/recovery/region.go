@@ -16,7 +16,9 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/fanout"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/recovery/merge"
 	"quorate/sidecar/recovery/recoverypb"
+	"quorate/sidecar/role"
 )
 
 // Log is the region's durable log.
@@ -34,6 +36,14 @@ type Config struct {
 	Logger   *slog.Logger
 	// Restart ends this run of the sidecar, and has another begin.
 	Restart func()
+	// Failed is when this region's last attempt of its own has failed. It outlasts the run.
+	Failed *time.Time
+}
+
+// Running is the region's database while it takes part in the cluster.
+type Running interface {
+	Standing() role.Standing
+	Writable() bool
 }
 
 // Region is one sidecar's part in a recovery, during one run.
@@ -47,7 +57,8 @@ type Region struct {
 
 	mu    sync.Mutex
 	state state
-	log   Log // nil until Run
+	log   Log     // nil until Run
+	part  Running // nil until Run, and in a run that is apart
 }
 
 // Open reads how far the region is. It starts nothing.
@@ -69,6 +80,8 @@ func (r *Region) Apart() string {
 		return ""
 	case s.Phase == retired:
 		return "retired: the cluster was recovered without this region. Its database is closed, and may hold commits that the cluster lost. Take it out of the applications' lists of hosts. To use the machine again, move region.yaml, data_dir and the log away, empty the database, and add it as a new region"
+	case s.FromDatabase != "":
+		return fmt.Sprintf("frozen for a recovery from the database of %s: if this lasts, repeat paxosctl recover apply, or run paxosctl recover cancel", s.FromDatabase)
 	default:
 		return fmt.Sprintf("frozen for a recovery from the loss of %s: repeat paxosctl recover apply, or run paxosctl recover cancel", strings.Join(s.Lost, ", "))
 	}
@@ -86,6 +99,18 @@ func (r *Region) now() (state, Log) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state, r.log
+}
+
+// running returns the region's database; nil if it takes no part in the cluster.
+func (r *Region) running() Running {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.part
+}
+
+func (r *Region) writable() bool {
+	part := r.running()
+	return part != nil && part.Writable()
 }
 
 // set saves a state. The caller holds working.
@@ -106,18 +131,21 @@ const (
 	askWithin = 2 * time.Second
 )
 
-// Run lets the region answer with its log, and follows a recovery that others have completed, until
-// ctx ends. The log must stay open until then.
-func (r *Region) Run(ctx context.Context, log Log) error {
+// Run lets the region answer with its log, follows a recovery that others have completed, and begins one if
+// its database is to be adopted, until ctx ends. The log must stay open until then. part is nil in a run that is apart.
+func (r *Region) Run(ctx context.Context, log Log, part Running) error {
 	r.mu.Lock()
-	r.log = log
+	r.log, r.part = log, part
 	r.mu.Unlock()
 	defer r.close()
+	var adopting sync.WaitGroup
+	defer adopting.Wait()
+	adopting.Go(func() { r.adoptUnattended(ctx) })
 	told := ""
 	for {
 		var err error
 		if s, _ := r.now(); s.Phase != retired {
-			err = r.followSuccessor(ctx)
+			err = errors.Join(r.followSuccessor(ctx), r.followCancellation(ctx))
 		} else if r.apart && r.cfg.Database != nil {
 			err = r.cfg.Database.ShutOut(ctx) // again and again: the server may start later, or be restored
 		}
@@ -128,9 +156,17 @@ func (r *Region) Run(ctx context.Context, log Log) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(askEvery):
+		case <-time.After(r.askPause()):
 		}
 	}
+}
+
+// askPause is short where the adopted region decides for all, because no region takes writes meanwhile.
+func (r *Region) askPause() time.Duration {
+	if s, _ := r.now(); s.FromDatabase != "" {
+		return askEvery / 10
+	}
+	return askEvery
 }
 
 func (r *Region) close() {
@@ -146,6 +182,7 @@ func (r *Region) close() {
 type successor struct {
 	clusterID     uint64
 	replicasBelow paxosgroup.ReplicaID // as in cluster.Predecessor
+	led           bool                 // it has had a leader
 }
 
 // askSuccessor calls each region at once, and passes the results to each, one at a time.
@@ -160,7 +197,7 @@ func (r *Region) askSuccessor(ctx context.Context, regions []string, each func(r
 		reply, err := recoverypb.NewRecoveryClient(conn).Successor(ctx, &recoverypb.SuccessorRequest{ClusterId: id.ClusterID})
 		one.Lock()
 		defer one.Unlock()
-		each(name, successor{reply.GetClusterId(), paxosgroup.ReplicaID(reply.GetReplicasBelow())}, err)
+		each(name, successor{reply.GetClusterId(), paxosgroup.ReplicaID(reply.GetReplicasBelow()), reply.GetLed()}, err)
 	})
 }
 
@@ -168,24 +205,26 @@ func (r *Region) followSuccessor(ctx context.Context) (failed error) {
 	// Regions that are down must not delay the news.
 	r.askSuccessor(ctx, r.cfg.Region.Names(nil), func(region string, next successor, _ error) {
 		if next.clusterID != 0 {
-			failed = errors.Join(failed, r.follow(region, next))
+			failed = errors.Join(failed, r.follow(ctx, region, next))
 		}
 	})
 	return failed
 }
 
 // follow switches to a successor if this region is prepared for it, and retires if the recovery has given it up.
-func (r *Region) follow(heardFrom string, next successor) error {
+func (r *Region) follow(ctx context.Context, heardFrom string, next successor) error {
 	r.working.Lock()
 	defer r.working.Unlock()
 	s, _ := r.now()
 	switch {
-	case s.Phase == retired || s.Phase == switching:
+	case s.Phase == retired || s.Phase == switching || s.Phase == rejoining:
 		return nil
 	case s.Phase == prepared && s.Next.ClusterID == next.clusterID:
 		return r.switchOver(s)
 	case slices.Contains(s.Abandoned, next.clusterID):
 		return nil // a later attempt calls that cluster's regions lost, and may need this one's database
+	case next.replicasBelow == cluster.NobodyRetires && next.led: // until then this database may be needed
+		return r.rejoin(ctx, heardFrom)
 	}
 	id, _ := r.cfg.Member.Current()
 	if !(cluster.Predecessor{ReplicasBelow: next.replicasBelow}).Retires(id.ReplicaID) {
@@ -204,7 +243,7 @@ func (r *Region) switchOver(s state) error {
 	if err := r.set(s); err != nil {
 		return err
 	}
-	r.cfg.Logger.Warn("recovery: going on without the lost regions", "lost", s.Next.Recovered.Lost, "cluster_id", idText(s.Next.ClusterID))
+	r.cfg.Logger.Warn("recovery: going on as a new cluster", "lost", s.Next.Recovered.Lost, "from_database", s.FromDatabase, "cluster_id", idText(s.Next.ClusterID))
 	r.cfg.Restart()
 	return nil
 }
@@ -216,12 +255,22 @@ func (r *Region) successorOf(clusterID uint64) successor {
 		return successor{}
 	}
 	if s, _ := r.now(); s.Phase == retired && s.ClusterID == clusterID {
-		return successor{s.Successor, s.ReplicasBelow}
+		return successor{clusterID: s.Successor, replicasBelow: s.ReplicasBelow}
 	}
 	if former, ok := id.Predecessor(clusterID); ok {
-		return successor{id.ClusterID, former.ReplicasBelow}
+		return successor{id.ClusterID, former.ReplicasBelow, r.ledSince(id.Recovered)}
 	}
 	return successor{}
+}
+
+// ledSince reports whether a region has led since a recovery. Without one, a leader has added this replica.
+func (r *Region) ledSince(recovered *cluster.Recovered) bool {
+	_, log := r.now()
+	if recovered == nil || log == nil {
+		return recovered == nil
+	}
+	stored, err := log.Stored()
+	return err == nil && stored[merge.Main].Chosen > recovered.Ends[mainShard]
 }
 
 func idText(clusterID uint64) string { return fmt.Sprintf("%016x", clusterID) }

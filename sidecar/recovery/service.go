@@ -61,7 +61,7 @@ func done(ctx context.Context, s *service, t *recoverypb.Target, req any, do fun
 
 func (s *service) Survey(ctx context.Context, req *recoverypb.SurveyRequest) (*recoverypb.SurveyReply, error) {
 	return route(ctx, s, req.Target, req, func() (*recoverypb.SurveyReply, error) {
-		rep, err := s.region.survey(ctx, req.Logs, req.Lost)
+		rep, err := s.region.survey(ctx, req)
 		if err != nil {
 			return nil, err
 		}
@@ -100,5 +100,5 @@ func (s *service) Cancel(ctx context.Context, t *recoverypb.Target) (*recoverypb
 
 func (s *service) Successor(_ context.Context, req *recoverypb.SuccessorRequest) (*recoverypb.SuccessorReply, error) {
 	next := s.region.successorOf(req.ClusterId)
-	return &recoverypb.SuccessorReply{ClusterId: next.clusterID, ReplicasBelow: uint32(next.replicasBelow)}, nil
+	return &recoverypb.SuccessorReply{ClusterId: next.clusterID, ReplicasBelow: uint32(next.replicasBelow), Led: next.led}, nil
 }

@@ -26,6 +26,7 @@ const (
 	switching phase = "switching" // the old logs are being removed
 	moving    phase = "moving"    // the new logs are being moved to their place
 	retired   phase = "retired"
+	rejoining phase = "rejoining" // a recovery has gone on without it, and it becomes a new replica there
 )
 
 type state struct {
@@ -33,6 +34,10 @@ type state struct {
 	ClusterID uint64   `json:"cluster_id"` // before the recovery
 	Attempt   uint64   `json:"attempt,omitempty"`
 	Lost      []string `json:"lost,omitempty"`
+	// FromDatabase is the region whose database is to be adopted.
+	FromDatabase string `json:"from_database,omitempty"`
+	// Unattended says that the attempt is this region's own, and no operator's.
+	Unattended bool `json:"unattended,omitempty"`
 	// Next is the identity after the switch.
 	Next *cluster.Identity `json:"next,omitempty"`
 	// Abandoned are the ids for which earlier attempts had prepared. A region that is now called
@@ -61,7 +66,7 @@ func loadState(dataDir string) (s state, err error) {
 	switch s.Phase {
 	case frozen, retired:
 		return s, nil
-	case prepared, switching, moving:
+	case prepared, switching, moving, rejoining:
 		if s.Next != nil {
 			return s, nil
 		}

@@ -17,7 +17,7 @@ import (
 
 func (r *Region) checkCluster(t *recoverypb.Target) (state, Log, error) {
 	s, log := r.now()
-	if log == nil || s.Phase == switching || r.apart && s.Phase == running {
+	if log == nil || s.Phase == switching || s.Phase == rejoining || r.apart && s.Phase == running {
 		return s, nil, errStarting
 	}
 	switch id, _ := r.cfg.Member.Current(); {
@@ -29,6 +29,8 @@ func (r *Region) checkCluster(t *recoverypb.Target) (state, Log, error) {
 	return s, log, nil
 }
 
+var errTakenOver = errors.New("another paxosctl recover has taken over")
+
 // step calls do if the attempt is the one that froze this region last.
 func (r *Region) step(t *recoverypb.Target, do func(state, Log) error) error {
 	r.working.Lock()
@@ -38,21 +40,26 @@ func (r *Region) step(t *recoverypb.Target, do func(state, Log) error) error {
 	case err != nil:
 		return err
 	case s.Phase == running || s.Attempt != t.GetAttempt():
-		return errors.New("another paxosctl recover has taken over")
+		return errTakenOver
 	case !r.apart:
 		return errStarting
 	}
 	return do(s, log)
 }
 
-func (r *Region) freeze(req *recoverypb.FreezeRequest) error {
+func (r *Region) freeze(req *recoverypb.FreezeRequest) error { return r.freezeAs(req, false) }
+
+// freezeAs is freeze. unattended says that this region begins the attempt.
+func (r *Region) freezeAs(req *recoverypb.FreezeRequest, unattended bool) error {
 	r.working.Lock()
 	defer r.working.Unlock()
 	s, _, err := r.checkCluster(req.Target)
 	switch {
 	case err != nil:
 		return err
-	case len(req.Lost) == 0 || slices.Contains(req.Lost, r.cfg.Region.Region):
+	case unattended && s.Phase != running:
+		return errTakenOver
+	case len(req.Lost) == 0 && req.FromDatabase == "" || slices.Contains(req.Lost, r.cfg.Region.Region):
 		return fmt.Errorf("it cannot survive the loss of %q", req.Lost)
 	case slices.ContainsFunc(s.Lost, func(name string) bool { return !slices.Contains(req.Lost, name) }):
 		return fmt.Errorf("it is frozen for the loss of %s: call at least these lost, or run paxosctl recover cancel", strings.Join(s.Lost, ", "))
@@ -66,12 +73,13 @@ func (r *Region) freeze(req *recoverypb.FreezeRequest) error {
 			s.MaySwitch = append(slices.Clip(s.MaySwitch), name)
 		}
 	}
-	s.ClusterID, s.Attempt, s.Lost = req.Target.ClusterId, req.Target.Attempt, req.Lost
+	s.Unattended = unattended || s.Unattended && s.Attempt == req.Target.Attempt
+	s.ClusterID, s.Attempt, s.Lost, s.FromDatabase = req.Target.ClusterId, req.Target.Attempt, req.Lost, req.FromDatabase
 	if err := r.set(s); err != nil {
 		return err
 	}
 	if !r.apart {
-		r.cfg.Logger.Warn("recovery: frozen", "lost", req.Lost)
+		r.cfg.Logger.Warn("recovery: frozen", "lost", req.Lost, "from_database", req.FromDatabase)
 		r.cfg.Restart()
 	}
 	return nil

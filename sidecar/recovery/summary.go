@@ -20,6 +20,10 @@ type Options struct {
 	WithoutStore bool     `json:"without_store"`
 	// SequenceMargin is how many values each sequence skips.
 	SequenceMargin int64 `json:"sequence_margin"`
+	// FromDatabase is the region whose database becomes the cluster's, whatever it has committed; empty: none.
+	FromDatabase string `json:"from_database,omitempty"`
+
+	unattended bool // the region itself has begun the recovery
 }
 
 // Summary is a plan as the operator sees and accepts it. The field names are stable.
@@ -35,6 +39,20 @@ type Summary struct {
 	Warnings   []string   `json:"warnings,omitempty"`
 	// Deposed are the regions with a database, if each may hold commits that the log lacks. Nothing could repair them.
 	Deposed string `json:"deposed,omitempty"`
+	// Absent are the members that take no part in an adoption, and join again later.
+	Absent []string `json:"absent,omitempty"`
+	// Risks say in which ways an adopted database may contradict what clients were told.
+	Risks []string `json:"risks,omitempty"`
+	// Unapplied counts the slots that the adopted database has yet to replay.
+	Unapplied uint64 `json:"unapplied,omitempty"`
+}
+
+// Loss says what the operator must accept; empty: nothing that was acknowledged is lost.
+func (s *Summary) Loss() string {
+	if s.FromDatabase == "" {
+		return fmt.Sprintf("commits that only %s have will be lost", strings.Join(s.Lost, ", "))
+	}
+	return strings.Join(s.Risks, "; ")
 }
 
 // Survivor is a member of the recovered cluster.
@@ -80,6 +98,9 @@ func (s *Summary) covers(accepted *Summary) bool {
 			return false
 		}
 	}
+	if s.FromDatabase != "" { // all other databases are replaced, whichever regions answer
+		return !slices.ContainsFunc(s.Risks, func(risk string) bool { return !slices.Contains(accepted.Risks, risk) })
+	}
 	return slices.EqualFunc(s.Survivors, accepted.Survivors, func(is, was Survivor) bool {
 		return is.Region == was.Region && (is.Seeded == "" || was.Seeded != "")
 	})
@@ -117,7 +138,11 @@ func (s *Summary) Text() string {
 	}
 	lost := strings.Join(s.Lost, ", ")
 	lines := append([]string{fmt.Sprintf("cluster %s, id %s", s.Cluster, s.ClusterID), "survivors: " + strings.Join(survivors, ", ")}, s.Kept()...)
-	lines = append(lines, fmt.Sprintf("whatever %s acknowledged after that is lost", lost))
+	if s.FromDatabase == "" {
+		lines = append(lines, fmt.Sprintf("whatever %s acknowledged after that is lost", lost))
+	} else {
+		lines = append(lines, s.adoptionText()...)
+	}
 	if s.Store != "" && s.WithoutStore {
 		lines = append(lines, "the backup store was not read")
 	}
@@ -140,10 +165,28 @@ func (s *Summary) Text() string {
 		}
 	}
 	encoded, _ := json.Marshal(s) // it has only strings, numbers and times
-	return strings.Join(append(lines,
-		fmt.Sprintf("each sequence skips up to %d values; replication slots are lost; the change feed begins again", s.SequenceMargin),
-		fmt.Sprintf("switch %s off before you go on: together they could still take writes", lost),
-		planPrefix+base64.RawURLEncoding.EncodeToString(encoded), ""), "\n")
+	lines = append(lines, fmt.Sprintf("each sequence skips up to %d values; replication slots are lost; the change feed begins again", s.SequenceMargin))
+	if lost != "" {
+		lines = append(lines, fmt.Sprintf("switch %s off before you go on: together they could still take writes", lost))
+	}
+	return strings.Join(append(lines, planPrefix+base64.RawURLEncoding.EncodeToString(encoded), ""), "\n")
+}
+
+func (s *Summary) adoptionText() (lines []string) {
+	lines = []string{fmt.Sprintf("the database of %s becomes the cluster's, with the commits that the log lacks", s.FromDatabase)}
+	if s.Unapplied > 0 {
+		lines = append(lines, fmt.Sprintf("it then replays %d slots; if an entry does not fit, replay stops, and paxosctl replay list says what to do", s.Unapplied))
+	}
+	if len(s.Risks) == 0 {
+		lines = append(lines, "no acknowledged commit is lost")
+	}
+	for _, risk := range s.Risks {
+		lines = append(lines, "WARNING: "+risk)
+	}
+	if len(s.Absent) > 0 {
+		lines = append(lines, fmt.Sprintf("no answer from %s: each joins again, and is seeded, when it is back", strings.Join(s.Absent, ", ")))
+	}
+	return lines
 }
 
 // ParseSummary reads a plan as text or as JSON.
@@ -153,7 +196,7 @@ func ParseSummary(text []byte) (*Summary, error) {
 		text, _ = base64.RawURLEncoding.AppendDecode(nil, encoded) // what is cut short is no JSON
 	}
 	s := &Summary{}
-	if json.Unmarshal(text, s) != nil || len(s.Lost) == 0 || len(s.Survivors) == 0 || len(s.Shards) == 0 || s.SequenceMargin < 0 {
+	if json.Unmarshal(text, s) != nil || len(s.Lost) == 0 && s.FromDatabase == "" || len(s.Survivors) == 0 || len(s.Shards) == 0 || s.SequenceMargin < 0 {
 		return nil, errors.New("it is not the complete output of paxosctl recover plan")
 	}
 	return s, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/recovery/merge"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/recovery/recoverypb"
 )
 
 // report is a region's answer to Survey.
@@ -39,6 +40,11 @@ type report struct {
 	Lost      []string // according to that attempt
 	MaySwitch []string // see state
 
+	Adopts       bool       // its version can adopt a database
+	FromDatabase string     // according to that attempt
+	Writable     bool       // it takes the writes of main
+	Candidate    *candidate // its database, if the survey has asked for that
+
 	Shards    map[paxosgroup.GroupID]string
 	Links     links    // none from an older sidecar
 	Unfit     string   // why its database cannot go on
@@ -49,7 +55,7 @@ type report struct {
 
 var errStarting = status.Error(codes.Unavailable, "its sidecar is starting, or has not joined the cluster")
 
-func (r *Region) survey(ctx context.Context, logs bool, lost []string) (*report, error) {
+func (r *Region) survey(ctx context.Context, req *recoverypb.SurveyRequest) (*report, error) {
 	s, log := r.now()
 	if log == nil {
 		return nil, errStarting
@@ -60,28 +66,35 @@ func (r *Region) survey(ctx context.Context, logs bool, lost []string) (*report,
 		Holder: merge.Holder{Name: cfg.Region}, Cluster: cfg.Cluster, ClusterID: id.ClusterID, Replica: id.ReplicaID, Witness: r.cfg.Database == nil,
 		Gateway: cfg.Own().IsGateway(),
 		Store:   cfg.Backup.Store, Recovered: id.Recovered, Phase: s.Phase, Apart: r.apart, Attempt: s.Attempt, Lost: s.Lost, MaySwitch: s.MaySwitch,
-		Shards: map[paxosgroup.GroupID]string{merge.Main: mainShard},
+		Shards: map[paxosgroup.GroupID]string{merge.Main: mainShard}, Adopts: true, FromDatabase: s.FromDatabase, Writable: r.writable(),
 	}
-	r.askSuccessor(ctx, lost, func(region string, _ successor, err error) {
+	r.askSuccessor(ctx, req.Lost, func(region string, _ successor, err error) {
 		if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
 			rep.Answering = append(rep.Answering, region)
 		}
 	})
-	if slices.Sort(rep.Answering); !logs {
+	if slices.Sort(rep.Answering); !req.Logs {
 		return rep, nil
 	}
 	for _, shard := range id.Shards {
 		rep.Shards[paxosgroup.GroupID(shard.Number)] = shard.Name
 	}
 	// The database comes first, so that it is not found ahead of a log that still grows.
-	if !rep.Witness {
-		var err error
-		if rep.Applied, err = r.applied(ctx, id); err != nil {
-			rep.Unfit = err.Error()
-		}
-		rep.Database = err == nil
-	}
 	var err error
+	switch {
+	case rep.Witness:
+	case req.FromDatabase == "":
+		rep.Applied, err = r.applied(ctx, id)
+	case req.FromDatabase == cfg.Region:
+		if rep.Candidate, err = r.examine(ctx, id); err == nil {
+			rep.Applied = furthest(rep.Candidate.Position)
+		}
+	default:
+		err = errors.New("the cluster goes on with the database of " + req.FromDatabase)
+	}
+	if rep.Database = !rep.Witness && err == nil; err != nil {
+		rep.Unfit = err.Error()
+	}
 	if rep.Logs, rep.Links, err = r.scan(); err != nil {
 		return nil, err
 	}
@@ -150,73 +163,90 @@ func (r *Region) applied(ctx context.Context, id *cluster.Identity) (map[paxosgr
 		return nil, errors.New("it is to be replaced: " + id.Replace)
 	case id.Rewind != "":
 		return nil, errors.New("it is to be repaired: " + id.Rewind)
+	case id.Adoption != nil:
+		return nil, errUnadopted
 	}
 	ctx, cancel := context.WithTimeout(ctx, databaseWithin)
 	defer cancel()
-	db := r.cfg.Database
-	conn, err := db.Connect(ctx, purpose.Recovery)
+	conn, err := r.cfg.Database.Connect(ctx, purpose.Recovery)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	st, err := db.ReadState(ctx, conn)
+	at, err := r.position(ctx, conn, id)
 	if err != nil {
 		return nil, err
-	}
-	if st.Incarnation == 0 {
-		return nil, errors.New("it has not been seeded")
 	}
 	if restored, err := pgserver.Restored(ctx, conn); err != nil || restored {
 		return nil, errors.Join(errors.New("it has lost its replication slot"), err)
 	}
-	main, err := replay.Progress(ctx, conn, st.Origin(), true)
-	if err != nil {
-		return nil, err
-	}
-	further, err := r.furthestOfFurther(ctx, conn, st.Origin())
-	if err != nil {
-		return nil, err
-	}
-	positions, err := catalog.Positions(ctx, conn)
-	if err != nil {
-		return nil, err
-	}
-	applied := map[paxosgroup.GroupID]paxosgroup.Slot{merge.Main: paxosgroup.Slot(max(main, further))}
-	for _, shard := range id.Shards {
-		g := paxosgroup.GroupID(shard.Number)
-		applied[g] = paxosgroup.Slot(positions[seeding.PositionName(st.Incarnation, g)])
-	}
-	return applied, nil
+	return furthest(at), nil
 }
 
-// furthestOfFurther returns the last slot that a further database has applied, or why one cannot go on. It is beyond the
-// first database's if a batch was interrupted, and the recovered log must not use these slots for other entries.
-func (r *Region) furthestOfFurther(ctx context.Context, first *pgx.Conn, instance string) (furthest uint64, _ error) {
+// position returns how far replay is in each database and each log. It names no new incarnation.
+func (r *Region) position(ctx context.Context, conn *pgx.Conn, id *cluster.Identity) (at pgserver.Adoption, err error) {
+	st, err := r.cfg.Database.ReadState(ctx, conn)
+	if err != nil {
+		return at, err
+	}
+	if at.Former = st.Incarnation; at.Former == 0 {
+		return at, errors.New("it has not been seeded")
+	}
+	first, err := replay.Progress(ctx, conn, st.Origin(), true)
+	if err != nil {
+		return at, err
+	}
+	at.First, at.Shards = paxosgroup.Slot(first), map[paxosgroup.GroupID]paxosgroup.Slot{}
+	if at.Further, err = r.positionsOfFurther(ctx, conn, st.Origin()); err != nil {
+		return at, err
+	}
+	positions, err := catalog.Positions(ctx, conn)
+	for _, shard := range id.Shards {
+		g := paxosgroup.GroupID(shard.Number)
+		at.Shards[g] = paxosgroup.Slot(positions[pgserver.PositionName(st.Incarnation, g)])
+	}
+	return at, err
+}
+
+// furthest returns the last slot of each log that any database has applied. A further database is beyond the first
+// one if a batch was interrupted, and the recovered log must not use these slots for other entries.
+func furthest(at pgserver.Adoption) map[paxosgroup.GroupID]paxosgroup.Slot {
+	applied := map[paxosgroup.GroupID]paxosgroup.Slot{merge.Main: at.First}
+	for _, slot := range at.Further {
+		applied[merge.Main] = max(applied[merge.Main], slot)
+	}
+	maps.Copy(applied, at.Shards)
+	return applied
+}
+
+// positionsOfFurther returns the last slot that each further database has applied, or why one cannot go on.
+func (r *Region) positionsOfFurther(ctx context.Context, first *pgx.Conn, instance string) (map[string]paxosgroup.Slot, error) {
 	recorded, err := catalog.Databases(ctx, first)
 	if err != nil || len(recorded) == 0 {
-		return 0, err
+		return nil, err
 	}
 	present, err := r.cfg.Database.Further(ctx)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
+	positions := map[string]paxosgroup.Slot{}
 	for _, d := range recorded {
 		i := slices.IndexFunc(present, func(p catalog.Database) bool { return p.ID == d.ID })
 		if i < 0 && d.Released { // a client has dropped it
 			continue
 		}
 		if i < 0 {
-			return 0, fmt.Errorf("its server lacks database %q", d.Name)
+			return nil, fmt.Errorf("its server lacks database %q", d.Name)
 		}
 		conn, err := r.cfg.Database.In(present[i].Name).Connect(ctx, purpose.Recovery)
 		if err != nil {
-			return 0, err
+			return nil, err
 		}
 		slot, err := replay.Progress(ctx, conn, d.Origin(instance), true)
 		if err = errors.Join(err, conn.Close(context.WithoutCancel(ctx))); err != nil {
-			return 0, fmt.Errorf("database %q: %w", d.Name, err)
+			return nil, fmt.Errorf("database %q: %w", d.Name, err)
 		}
-		furthest = max(furthest, slot)
+		positions[d.ID.String()] = paxosgroup.Slot(slot)
 	}
-	return furthest, nil
+	return positions, nil
 }

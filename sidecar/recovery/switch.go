@@ -49,6 +49,15 @@ func CompleteSwitch(cfg *config.Config) error {
 
 // switchSteps lists what is left to do. A crash may come in any step, which is then repeated.
 func switchSteps(cfg *config.Config, s state) (steps []func() error) {
+	beginAnew := []func() error{
+		// The embedded NATS servers belong to the former cluster too.
+		func() error { return os.RemoveAll(filepath.Join(cfg.DataDir, "nats")) },
+		func() error { return cluster.BeginAnew(cfg.DataDir, s.Next) },
+		func() error { return state{}.save(cfg.DataDir) },
+	}
+	if s.Phase == rejoining { // its log goes when it has joined
+		return append([]func() error{func() error { return removeNewLog(cfg.Log) }}, beginAnew...)
+	}
 	if s.Phase != switching && s.Phase != moving {
 		return nil
 	}
@@ -64,12 +73,7 @@ func switchSteps(cfg *config.Config, s state) (steps []func() error) {
 	for _, dir := range logDirs(cfg.Log) {
 		steps = append(steps, func() error { return moveUp(dir) })
 	}
-	return append(steps,
-		// The embedded NATS servers have lost their majority too.
-		func() error { return os.RemoveAll(filepath.Join(cfg.DataDir, "nats")) },
-		func() error { return cluster.BeginAnew(cfg.DataDir, s.Next) },
-		func() error { return state{}.save(cfg.DataDir) },
-	)
+	return append(steps, beginAnew...)
 }
 
 func moveUp(dir string) error {

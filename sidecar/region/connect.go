@@ -12,7 +12,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/purpose"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/role"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shardlog"
 )
@@ -72,13 +72,13 @@ func (c *connection) connectFirst(ctx context.Context) error {
 		if !errors.Is(err, pgserver.ErrReplace) {
 			return err
 		}
-		if c.main.Alone() {
+		if c.main.Alone() || c.region.onlyFollowed(c.member, state.Incarnation, c.start) {
 			return fmt.Errorf("%w: its replication slot is lost", pgserver.ErrBeginAgain)
 		}
 		// Other regions lack what was committed without the slot. Close the database to
 		// readers, and leave no client waiting for a confirmation: that would also
 		// block the creation of a new slot.
-		c.mu.Update(func() { c.region.markForReseed(err.Error()) })
+		c.mu.Update(func() { c.region.markDefect(role.Surplus, err.Error()) })
 		return c.quarantine(ctx)
 	}
 	if err := c.checkServer(ctx); err != nil {
@@ -157,7 +157,7 @@ func (c *connection) join(ctx context.Context, s *shard.Shard) (*shard.Session, 
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	se := c.newSession(s)
-	cfg := c.replayConfig(se, seeding.PositionName(c.region.database.incarnation, s.GroupID()))
+	cfg := c.replayConfig(se, pgserver.PositionName(c.region.database.incarnation, s.GroupID()))
 	cfg.Shared, cfg.Aside = c.replays[int(s.GroupID())%len(c.replays)], c.aside
 	if err := se.StartSecondary(ctx, cfg); err != nil {
 		return nil, err

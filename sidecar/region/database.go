@@ -3,6 +3,8 @@ package region
 import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/sidecar/pgserver"
+	"quorate/sidecar/role"
 	"quorate/sidecar/shard"
 )
 
@@ -17,14 +19,15 @@ type incarnation struct {
 	seedAsked   bool                  // an operator asked for re-seeding
 	seedFailed  string                // why the last attempt to load an image failed; empty: it did not
 	divergent   string                // why this database must be replaced or repaired; empty: it need not be
-	rewindable  bool                  // the only fault is commits that were not chosen
+	defect      role.Defect
+	rewindable  bool // the only fault is commits that were not chosen
 }
 
-// markForReseed marks this database as one that must be replaced. From now on no log, here or
-// in another region, is truncated because this database holds the entries. The caller
-// holds mu.
-func (r *Region) markForReseed(why string) {
-	r.database.rewindable = false
+// markDefect notes that this database differs from the log. From now on no log, here or in another
+// region, is truncated because this database holds the entries. role.FateOf says what becomes of it.
+// The caller holds mu.
+func (r *Region) markDefect(defect role.Defect, why string) {
+	r.database.rewindable, r.database.defect = false, max(r.database.defect, defect)
 	for _, s := range r.shards.Running() {
 		s.ForgetDurable()
 	}
@@ -35,13 +38,26 @@ func (r *Region) markForReseed(why string) {
 	}
 }
 
-// MarkForRepair is markForReseed for a database whose only fault is commits that belong to no term:
+// markForReseed is markDefect for a database that may lack effective commits.
+func (r *Region) markForReseed(why string) { r.markDefect(role.Shortfall, why) }
+
+// MarkForRepair is markDefect for a database whose only fault is commits that belong to no term:
 // these can be undone. The caller holds mu.
 func (r *Region) MarkForRepair(why string) {
-	if r.database.divergent == "" {
-		r.markForReseed(why)
-		r.database.rewindable = true
+	if r.database.divergent != "" {
+		r.database.defect = max(r.database.defect, role.Void)
+		return
 	}
+	r.markDefect(role.Void, why)
+	r.database.rewindable = true
+}
+
+// defectOf returns the defect that a pgserver.ErrReplace stands for.
+func defectOf(err error) role.Defect {
+	if pgserver.SlotLost(err) {
+		return role.Surplus
+	}
+	return role.Shortfall
 }
 
 // Incarnation implements shard.Database.

@@ -2,12 +2,14 @@ package region
 
 import (
 	"context"
-	"errors"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/role"
 )
 
 // recordDiscontinuity notes for the backups that the cluster's only database is kept, although it
@@ -20,14 +22,35 @@ func (r *Region) recordDiscontinuity() error {
 	return cluster.DiscontinuityFile{DataDir: r.cfg.DataDir, ClusterID: r.clusterID}.Record(chosen)
 }
 
-// renewSlot is RenewSlot of the server. The discontinuity is recorded first, because the new slot
-// leaves no trace of it.
-func (r *Region) renewSlot(ctx context.Context, db *pgserver.Server, conn *pgx.Conn, st pgserver.State) (why, err error) {
-	if _, err := db.RequireSlot(ctx, conn, st); !errors.Is(err, pgserver.ErrReplace) {
-		return nil, err
+// keeps reports whether a database stays although its replication slot or its publication has a fault, so that
+// commits may have gone unseen. A follower has made none. The only database stays whatever it has made, and the
+// discontinuity is recorded first, because a new slot leaves no trace of it.
+func (r *Region) keeps(member *cluster.Member, inc paxosgroup.Incarnation, serverStarted time.Time, fault error) (bool, error) {
+	if r.main.Alone() {
+		r.log.Warn("keeping the database, because no other region has one: what was committed unseen is not in the log", "reason", fault)
+		return true, r.recordDiscontinuity()
 	}
-	if err := r.recordDiscontinuity(); err != nil {
-		return nil, err
+	return pgserver.SlotLost(fault) && r.onlyFollowed(member, inc, serverStarted), nil
+}
+
+// onlyFollowed reports whether the database has opened no fence since it settled, and was not restored.
+func (r *Region) onlyFollowed(member *cluster.Member, inc paxosgroup.Incarnation, serverStarted time.Time) bool {
+	id, _ := member.Current()
+	return !r.doubt.HasLed() && id.Defective() == role.NoDefect && id.Intact.Holds(inc, serverStarted)
+}
+
+// renewSlot makes a lost replication slot of the first database again, if the database stays.
+func (r *Region) renewSlot(ctx context.Context, db *pgserver.Server, conn *pgx.Conn, member *cluster.Member, st pgserver.State, serverStarted time.Time) error {
+	_, fault := db.RequireSlot(ctx, conn, st)
+	if !pgserver.SlotLost(fault) {
+		return fault
 	}
-	return db.RenewSlot(ctx, conn, st)
+	if kept, err := r.keeps(member, st.Incarnation, serverStarted, fault); err != nil || !kept {
+		return err
+	}
+	if _, err := db.RenewSlot(ctx, conn, st); err != nil {
+		return err
+	}
+	r.log.Warn("made the replication slot again and kept the database", "reason", fault)
+	return nil
 }

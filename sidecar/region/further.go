@@ -46,7 +46,7 @@ func (c *connection) connectFurther(ctx context.Context) error {
 	c.further = further
 	err := further.Connect(ctx, &c.committed)
 	if errors.Is(err, pgserver.ErrReplace) {
-		c.mu.Update(func() { c.region.markForReseed(err.Error()) })
+		c.mu.Update(func() { c.region.markDefect(defectOf(err), err.Error()) })
 		return c.quarantine(ctx)
 	}
 	c.resumptions = further.Resumptions()
@@ -207,7 +207,10 @@ func (f furtherRegion) Standing() database.Standing {
 
 func (f furtherRegion) Alone() bool { return f.c.main.Alone() }
 
-func (f furtherRegion) RecordDiscontinuity() error { return f.c.region.recordDiscontinuity() }
+func (f furtherRegion) Keeps(fault error) (bool, error) {
+	c := f.c
+	return c.region.keeps(c.member, c.region.database.incarnation, c.start, fault)
+}
 
 func (f furtherRegion) ProposeMarks(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error {
 	return f.c.main.ProposeMarksOf(ctx, term, db, marks)

@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
+	"quorate/sidecar/role"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
 	"quorate/tick"
@@ -27,6 +28,7 @@ func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, membe
 	var breaking sync.WaitGroup // also while the sidecar cannot connect because of one
 	defer breaking.Wait()
 	breaking.Go(func() { db.BreakDeadlocks(ctx) })
+	breaking.Go(func() { r.watchStanding(ctx, member) })
 	for ctx.Err() == nil {
 		inc, err := r.setUpDatabase(ctx, db, member)
 		if err == nil {
@@ -133,14 +135,16 @@ func (r *Region) reseed(ctx context.Context, db *pgserver.Server, member *cluste
 	if r.main.Group().NeedsSnapshot() {
 		above = r.main.Group().Status().Chosen + 1
 	}
-	bases, err := r.seeder(db, member).Seed(ctx, above)
+	seeder := r.seeder(db, member)
+	seeder.Spared = func() bool { return r.spared(member) }
+	bases, err := seeder.Seed(ctx, above)
 	if err == nil {
 		err = r.shards.RestartAll(ctx, member, bases)
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	return member.MarkReplace("")
+	return member.MarkSound()
 }
 
 var errSeedingOutgrown = errors.New("seeding is begun again, because the log that follows the image would have filled the disk: if that repeats, give the log a larger disk")
@@ -163,7 +167,7 @@ func (r *Region) watchBehind(ctx context.Context) error {
 // returns an ErrReplace.
 func (r *Region) discard(ctx context.Context, db *pgserver.Server, member *cluster.Member, why error) error {
 	r.log.Error("database must be re-seeded", "err", why)
-	if err := errors.Join(member.MarkReplace(why.Error()), db.ShutOut(ctx)); err != nil {
+	if err := errors.Join(member.MarkReplace(role.Shortfall, why.Error()), db.ShutOut(ctx)); err != nil {
 		return err
 	}
 	return fmt.Errorf("%w: %w", pgserver.ErrReplace, why)

@@ -61,7 +61,7 @@ func (c *connection) finish(ctx context.Context) error {
 func (c *connection) quarantine(ctx context.Context) error {
 	c.mu.Lock()
 	why, rewind := c.region.database.divergent, c.region.database.rewindable && c.cfg.Rewind.RowsMax > 0
-	from, shards := c.ledger.FirstUnresolved(), c.shards.Running()
+	defect, from, shards := c.region.database.defect, c.ledger.FirstUnresolved(), c.shards.Running()
 	for _, s := range shards {
 		s.Quarantine()
 	}
@@ -74,7 +74,7 @@ func (c *connection) quarantine(ctx context.Context) error {
 	}
 	// Record durably that the database stays closed. It stays closed even while there
 	// is no disk space for the record.
-	mark, end := c.member.MarkReplace, pgserver.ErrReplace
+	mark, end := func(why string) error { return c.member.MarkReplace(defect, why) }, pgserver.ErrReplace
 	if rewind {
 		mark, end = func(why string) error { return c.member.MarkRewind(why, from) }, errRewind
 	}

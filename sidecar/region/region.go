@@ -23,6 +23,7 @@ import (
 	"quorate/sidecar/probing"
 	"quorate/sidecar/prover"
 	"quorate/sidecar/replaystop"
+	"quorate/sidecar/role"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/monitor"
@@ -51,6 +52,7 @@ type Region struct {
 	proofs    *prover.Prover
 	result    func(entry.Tag, uint64) []byte   // see Config.Result
 	explain   func(process uint32, why string) // see Config.Explain
+	blame     func(process uint32, why string) // see Config.Blame
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -75,9 +77,10 @@ type Region struct {
 	accessMu    sync.Mutex // held while the database is opened or closed to clients
 	logLevel    int        // as recorded in the database; 0: not read yet
 	carried     carriedGlobals
-	refusal     refusal    // errors with which the server ended the stream
-	unapplied   unapplied  // a region that commits wait for, because of remote_apply
-	notWaiting  notWaiting // commits that did not wait
+	standing    role.Standing // see watchStanding
+	refusal     refusal       // errors with which the server ended the stream
+	unapplied   unapplied     // a region that commits wait for, because of remote_apply
+	notWaiting  notWaiting    // commits that did not wait
 	discarded   discardedFiles
 	endedDraws  atomic.Uint64 // sessions that called nextval where the region does not lead
 	replayedDDL atomic.Uint64 // schema changes
@@ -100,6 +103,8 @@ type Config struct {
 	Result func(tag entry.Tag, xid uint64) []byte
 	// Explain tells a gateway's client why its session is about to be terminated; nil: there is no gateway.
 	Explain func(process uint32, why string)
+	// Blame is Explain for a session whose request must not be run again.
+	Blame func(process uint32, why string)
 }
 
 // New returns a region whose shard main still needs its consensus group: see shard.Shard.Join.
@@ -109,7 +114,7 @@ func New(c Config) *Region {
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: replaystop.Load(s.Region.DataDir, s.Logger),
 		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, examiner: c.Examiner, ledger: &shard.Ledger{}, doubt: c.Doubt,
-		result: c.Result, explain: c.Explain,
+		result: c.Result, explain: c.Explain, blame: c.Blame,
 	}
 	if r.doubt == nil {
 		r.doubt = doubt.New(s.Region.DataDir)

@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/replaystop"
+	"quorate/sidecar/role"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
 	"quorate/snapshot"
@@ -124,10 +125,11 @@ func (c *connection) rewind(ctx context.Context, why string, from entry.LSN) err
 			return err
 		}
 	}
-	if err := c.member.MarkRewind("", 0); err != nil {
+	if err := c.member.MarkRepaired(); err != nil {
 		return err
 	}
 	c.mu.Update(func() {
+		c.region.database.defect = role.NoDefect
 		c.region.database.divergent, c.region.database.rewindable, c.region.held, c.region.rewindTries = "", false, false, 0
 	})
 	c.log.Info("database repaired: divergent transactions undone", "transactions", len(found.Commits), "rows", done.Touched, "restored", done.Restored, "tables", done.Tables,
@@ -141,7 +143,7 @@ func (c *connection) giveUp(err error) error {
 	why := fmt.Sprintf("%s; %v", c.region.database.divergent, err)
 	c.mu.Unlock()
 	c.log.Warn("cannot repair the database row by row: re-seeding it", "err", err)
-	if err := c.member.MarkReplace(why); err != nil {
+	if err := c.member.MarkReplace(role.Void, why); err != nil {
 		return err
 	}
 	return pgserver.ErrReplace

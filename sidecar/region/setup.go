@@ -92,6 +92,9 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	if err := r.seeder(db, member).RequireOwn(setup); err != nil {
 		return 0, err
 	}
+	if err := r.adoptDatabase(ctx, db, member); err != nil {
+		return 0, err
+	}
 	// The sidecar that closed the database may have been killed before it terminated
 	// all sessions.
 	if id, _ := member.Current(); id.Replace != "" {
@@ -182,14 +185,8 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 		if err := r.found(ctx, db, conn, member, st.Incarnation); err != nil {
 			return 0, err
 		}
-		if r.main.Alone() {
-			why, err := r.renewSlot(setup, db, conn, st)
-			if err != nil {
-				return 0, err
-			}
-			if why != nil {
-				r.log.Warn("made the replication slot again and kept the database, because no other region has one: what was committed without it is not in the log", "reason", why)
-			}
+		if err := r.renewSlot(setup, db, conn, member, st, started); err != nil {
+			return 0, err
 		}
 		return st.Incarnation, nil
 	}

@@ -74,6 +74,11 @@ func (r *Region) RolesNotApplied() string {
 // text depends on the time.
 func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	p.Add(health.Divergent, health.Of(r.database.divergent, health.FollowStatus))
+	p.Add(health.NoSoundDatabase, health.Of(r.noSoundDatabase()))
+	if from := r.shards.AdoptedFrom(); from != "" {
+		p.Add(health.AwaitsCopies, health.Of("the cluster goes on with the database of "+from+", and takes writes when enough regions are seeded from it",
+			"paxosctl recover plan --from-database "+from+"   # only to take writes without those copies"))
+	}
 	p.Add(health.SeedingFailed, health.Of(r.seeding.Problem(), health.ShowLog))
 	if name == r.main.Name() {
 		problem := health.Of(r.cannotSeed())

@@ -4,34 +4,29 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"quorate/replication/capture"
 	"quorate/sidecar/replaystop"
+	"quorate/sidecar/role"
 	"quorate/sidecar/shard"
 )
 
 // A transaction that PostgreSQL has committed but cannot decode, or for which the logs
 // have no room, is in this database and will never be in another. Every later COMMIT
 // waits forever. No client was told that this transaction, or any after it, had committed.
-// So the database is given up, another region leads, and this one is re-seeded from it.
-const (
-	// refusedMax is how often the server must end the stream with its own error at the
-	// same place before the error counts as permanent, unless the error itself shows
-	// that it is.
-	refusedMax = 3
-	// givenUpEvery is how long the next database is kept, whatever errors its server
-	// reports, after one was given up for this reason: if re-seeding does not help, it
-	// is not repeated.
-	givenUpEvery = time.Hour
-)
+// So the database has a surplus, and role.FateOf says what becomes of it.
+
+// refusedMax is how often the server must end the stream with its own error at the same place before
+// the error counts as permanent, unless the error itself shows that it is.
+const refusedMax = 3
 
 // refusal describes the errors with which the server ended the last streams.
 type refusal struct {
 	xid     uint64
 	message string
 	times   int
-	givenUp time.Time // when a database was last given up for such an error alone
 }
 
 // uncaptured records how a stream ended. It returns err, or pgserver.ErrReplace if the database
@@ -44,27 +39,21 @@ func (c *connection) uncaptured(ctx context.Context, err error) error {
 	if !ok || !replaystop.Refused(err) {
 		return err
 	}
-	tooLarge, now := capture.TooLarge(err), time.Now()
+	tooLarge := capture.TooLarge(err)
 	c.mu.Lock()
 	r := &c.region.refusal
 	if r.xid != ended.Begin.Xid || r.message != ended.Err.Message {
 		r.xid, r.message, r.times = ended.Begin.Xid, ended.Err.Message, 0
 	}
 	r.times++
-	giveUp := tooLarge || r.times >= refusedMax && now.Sub(r.givenUp) > givenUpEvery
+	giveUp := tooLarge || r.times >= refusedMax
 	c.mu.Unlock()
 	if !giveUp {
 		return err
 	}
-	if c.main.Alone() {
-		return fmt.Errorf("%w: commits wait until PostgreSQL can send it, because no other region has a database that could take over", err)
-	}
 	why := err.Error()
 	if tooLarge {
 		why = fmt.Sprintf("transaction %d wrote a row that PostgreSQL cannot send, because its text form is larger than 1 GiB (for example a bytea of more than 512 MiB): %v", ended.Begin.Xid, ended.Err)
-	}
-	if !tooLarge {
-		c.mu.Update(func() { r.givenUp = now })
 	}
 	return c.discardCommit(ctx, ended.Begin, why)
 }
@@ -72,10 +61,41 @@ func (c *connection) uncaptured(ctx context.Context, err error) error {
 // discardCommit gives up the database, because a transaction in it cannot get into the log.
 func (c *connection) discardCommit(ctx context.Context, lost capture.Begin, why string) error {
 	now := time.Now()
-	c.mu.Update(func() { c.region.markForReseed(why) })
+	// The guilty session ends before leadership does, or its gateway would run the request again under the next leader.
+	c.blameWriter(ctx, lost.Xid, why)
+	if err := c.BlockClients(ctx, c.main); err != nil {
+		return err
+	}
+	c.mu.Update(func() {
+		// The stream has stopped, so it will not show whether a term that was lost meanwhile has left commits behind.
+		defect := role.Surplus
+		if slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Settled() && !s.NoForeignTermSinceOpen() }) {
+			defect = role.Void
+		}
+		c.region.markDefect(defect, why)
+	})
 	c.region.stoppages.Save(replaystop.Stop{
 		Incarnation: c.region.database.incarnation, Transaction: lost.Xid, Region: c.cfg.Region, Committed: lost.CommitTime,
 		Problem: why, Since: now, Ended: now, How: replaystop.EndedByDiscard,
 	})
 	return c.quarantine(ctx)
+}
+
+// blameWithin bounds the search for the session of a transaction.
+const blameWithin = 3 * time.Second
+
+// blameWriter has the gateway end the session of a transaction with an error after which nobody repeats the request.
+func (c *connection) blameWriter(ctx context.Context, xid uint64, why string) {
+	if c.region.blame == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, blameWithin)
+	defer cancel()
+	pid, err := c.server.ProcessOfTransaction(ctx, uint32(xid))
+	if err != nil {
+		c.log.Warn("cannot find the session of a transaction that cannot be replicated, so its gateway may run it again", "transaction", xid, "err", err)
+	}
+	if pid != 0 {
+		c.region.blame(pid, "its transaction cannot be replicated ("+why+")")
+	}
 }

@@ -5,7 +5,7 @@ import "fmt"
 // Defect says in which way a database may differ from the log.
 type Defect uint8
 
-// The defects, from the mildest to the gravest.
+// The defects, from the mildest to the gravest. Their numbers are on disk.
 const (
 	NoDefect Defect = iota
 	// Surplus: the database may have commits that cannot get into the log, and no client was told their outcome.
@@ -28,7 +28,7 @@ type Standing struct {
 
 	// What the other regions say only sets the time of a step. No promise depends on it.
 	Successor bool // a region with a vote has a database that follows the log
-	Source    bool // a region without a vote has one
+	Source    bool // a region without a vote has one, and has applied the whole log
 	Waited    bool // neither has been true for some time
 }
 

@@ -9,14 +9,8 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/pgserver"
 	"quorate/snapshot"
 )
-
-// PositionName names the position of a database in the log of a secondary shard.
-func PositionName(inc paxosgroup.Incarnation, group paxosgroup.GroupID) string {
-	return fmt.Sprintf("%s_%d", pgserver.InstanceName(inc), group)
-}
 
 // Image is a complete image, loaded beside the database that it will replace.
 type Image struct {

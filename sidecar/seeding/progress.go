@@ -210,7 +210,3 @@ func WayOutOf(tooOld bool) string {
 	}
 	return WayOut
 }
-
-// noSource is the problem of a region that needs a copy while all others need one too.
-const noSource = "no region can give a copy, because the databases of all regions are being replaced: " +
-	"put back the data directory that one of them had, or restore from a backup"

@@ -39,6 +39,7 @@ type Seeder struct {
 	CPUs      interface{ UseAll() (release func()) }
 	Say       func(note string) // reports progress
 	Progress  *Progress         // kept up to date
+	Spared    func() bool       // Seed loads nothing while this is true; nil: never
 }
 
 // Seed replaces the replicated database by an image of a healthy region, taken at the
@@ -52,10 +53,8 @@ func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error)
 	}
 	for {
 		sources := s.ImageSources(ctx, above)
-		if len(sources) == 0 && s.othersNeedCopies(ctx) {
-			s.Progress.setProblem(noSource)
-		} else if s.Progress.Problem() == noSource {
-			s.Progress.setProblem("")
+		if s.Spared != nil && s.Spared() {
+			sources = nil
 		}
 		for _, region := range sources {
 			image, err := Image{}, s.RequireOwn(ctx)
@@ -83,20 +82,6 @@ func (s *Seeder) Seed(ctx context.Context, above paxosgroup.Slot) (Bases, error)
 		case <-time.After(500 * time.Millisecond):
 		}
 	}
-}
-
-// othersNeedCopies reports whether other regions have a database, and all of them say that they wait for a copy too.
-func (s *Seeder) othersNeedCopies(ctx context.Context) (need bool) {
-	for _, r := range s.Region.Current().Regions {
-		if r.Name == s.Region.Region || !r.HasDatabase() {
-			continue
-		}
-		there := s.Peers.Ask(ctx, r.Name, s.ClusterID)
-		if need = there.Reachable && there.State == admin.StateSeeding; !need {
-			return false
-		}
-	}
-	return need
 }
 
 // Sources lists the regions that could supply an image at the given slot or later, the best first.
@@ -237,7 +222,7 @@ func (s *Seeder) placeShards(ctx context.Context, to *pgx.Conn, image *Image) er
 		if err != nil {
 			return err
 		}
-		if err := catalog.SetPosition(ctx, to, PositionName(image.incarnation, paxosgroup.GroupID(r.Number)), uint64(base.Slot)); err != nil {
+		if err := catalog.SetPosition(ctx, to, pgserver.PositionName(image.incarnation, paxosgroup.GroupID(r.Number)), uint64(base.Slot)); err != nil {
 			return err
 		}
 		shards = append(shards, catalog.Placed{Name: r.Name, Number: r.Number, Schemas: r.Schemas, Leader: r.Leader, Apart: r.Apart, Decided: uint64(r.Decided)})

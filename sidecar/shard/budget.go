@@ -8,6 +8,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/pgserver"
+	"quorate/sidecar/role"
 	"quorate/sidecar/shardlog"
 	"quorate/tick"
 )
@@ -95,7 +96,7 @@ func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now tim
 	}
 	yield := r.Budget.Yielding(r.Holds, can)
 	if yield.Database {
-		if err := member.MarkReplace(Outgrown); err != nil {
+		if err := member.MarkReplace(role.Shortfall, Outgrown); err != nil {
 			return shardlog.Yield{}, fmt.Errorf("give up the database, for which the log fills its disk: %w", err)
 		}
 		s.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes)

@@ -107,7 +107,11 @@ func (se *Session) RunRoles(ctx context.Context) error {
 		}
 		unfit, fitChanged := se.set.transactionIDs().Unfit()
 		profileChanged := se.set.Profiles().Changed()
-		if ready := se.ready() && !se.set.Profiles().StaleIndexes() && (!unfit || now.inputs.Lineage); ready != electable {
+		awaitsCopies := se.set.awaitsCopies()
+		if awaitsCopies {
+			again = time.After(copiesLook)
+		}
+		if ready := se.ready() && !awaitsCopies && !se.set.Profiles().StaleIndexes() && (!unfit || now.inputs.Lineage); ready != electable {
 			electable = ready
 			se.group.SetElectable(ready)
 		}

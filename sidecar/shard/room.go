@@ -1,9 +1,7 @@
 package shard
 
 import (
-	"context"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +11,6 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shardlog"
-	"quorate/tick"
 )
 
 // If an unfinished transaction fills the logs of a quorum, no entry can end it, and no log can be truncated. So
@@ -148,9 +145,8 @@ func (s *Shard) shedPieces() {
 }
 
 // admitFragment counts a payload that was gathered, and returns an *OversizedError if it is a fragment that no
-// further one may follow. The transaction has committed, so that error costs this database. While no other one
-// could take over, it waits for that or for larger disks.
-func (s *Shard) admitFragment(ctx context.Context, p entry.Payload) error {
+// further one may follow. The transaction has committed, so that error takes this database out of service.
+func (s *Shard) admitFragment(p entry.Payload) error {
 	if p.Type != entry.TypeFragment || len(p.Body) == 0 {
 		return nil
 	}
@@ -161,7 +157,7 @@ func (s *Shard) admitFragment(ctx context.Context, p entry.Payload) error {
 		s.mu.Lock()
 		blamed := s.room.oversized
 		s.mu.Unlock()
-		if blamed != nil && blamed.Xid == p.Header.Xid && s.hasSuccessor() {
+		if blamed != nil && blamed.Xid == p.Header.Xid && !s.Alone() {
 			return blamed
 		}
 	}
@@ -169,30 +165,9 @@ func (s *Shard) admitFragment(ctx context.Context, p entry.Payload) error {
 		return nil // the little that follows its pieces
 	}
 	f.bytes += int64(len(p.Body))
-	for waited := false; ; waited = true {
-		room, lacks := s.lacksRoom(f.after, s.gathered.bytes)
-		switch {
-		case !lacks || f.bytes <= room/blamedParts || s.Alone(): // the only database may as well use the rest of the disks
-			return nil
-		case s.hasSuccessor():
-			return &OversizedError{Xid: p.Header.Xid, Room: room}
-		case !waited:
-			s.log.Error("commits wait behind a transaction for which the logs have no room: start a region that can take over, or enlarge the logs' disks",
-				"transaction", p.Header.Xid, "room", room)
-		}
-		if err := tick.Sleep(ctx, time.Second); err != nil {
-			return err
-		}
+	room, lacks := s.lacksRoom(f.after, s.gathered.bytes)
+	if !lacks || f.bytes <= room/blamedParts || s.Alone() { // the only database may as well use the rest of the disks
+		return nil
 	}
-}
-
-// hasSuccessor reports whether this database may be discarded: another region leads, or has said that it could, and
-// enough other databases have what the logs have lost. So a client that repeats its statement cannot use up the databases.
-func (s *Shard) hasSuccessor() bool {
-	for _, x := range s.set.All() {
-		if st := x.group.Status(); x.durableElsewhere(st) < st.Base {
-			return false
-		}
-	}
-	return slices.ContainsFunc(s.followers(s.group.Status()), func(r admin.RegionStatus) bool { return r.CouldLead() || r.Leads() })
+	return &OversizedError{Xid: p.Header.Xid, Room: room}
 }

@@ -83,7 +83,7 @@ var pointEdits = []edit{
 	{"sidecar/region/quarantine.go", "\tif err := errors.Join(mark(why), c.BlockClients(ctx, c.main)); err != nil {", "\tchaosPoint(\"condemned\")\n\tif err := errors.Join(mark(why), c.BlockClients(ctx, c.main)); err != nil {"},
 	{"sidecar/shard/repair.go", "\tdone, err := se.databases.Repair(", "\tchaosPoint(\"undoing\")\n\tdone, err := se.databases.Repair("},
 	{"sidecar/shard/repair.go", "\t\t\treturn catalog.RecordRepair(", "\t\t\tchaosPoint(\"undone\")\n\t\t\treturn catalog.RecordRepair("},
-	{"sidecar/region/rewind.go", "\tif err := c.member.MarkRewind(\"\", 0); err != nil {", "\tchaosPoint(\"rewound\")\n\tif err := c.member.MarkRewind(\"\", 0); err != nil {"},
+	{"sidecar/region/rewind.go", "\tif err := c.member.MarkRepaired(); err != nil {", "\tchaosPoint(\"rewound\")\n\tif err := c.member.MarkRepaired(); err != nil {"},
 	{"sidecar/seeding/seed.go", "\tif err := s.Server.Swap(ctx); err != nil {", "\tchaosPoint(\"seeded\")\n\tif err := s.Server.Swap(ctx); err != nil {"},
 	{"sidecar/pgserver/swap.go", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tchaosPoint(\"swapping\")\n"},
 	{"sidecar/pgserver/swap.go", "\t\tfor _, r := range away {\n\t\t\tif r.stray {\n", "\t\tchaosPoint(\"swapped\")\n\t\tfor _, r := range away {\n\t\t\tif r.stray {\n"},

@@ -45,7 +45,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/shard/promote.go", "return se.role.applied >= known }", "return ON || se.role.applied >= known }"},
 			{"sidecar/shard/promote.go", "return se.view.term.ballot == ballot && se.role.applied >= se.view.term.slot }", "return se.view.term.ballot == ballot && (ON || se.role.applied >= se.view.term.slot) }"},
-			{"sidecar/shard/promote.go", "\t\tready = se.databases.Applied() == last\n", "\t\tready = ON || se.databases.Applied() == last\n"},
+			{"sidecar/consensus.go", "AppliesFirst: true,", "AppliesFirst: !ON,"},
 		},
 		scenario: "promoted_while_behind",
 	},

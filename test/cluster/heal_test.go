@@ -272,12 +272,12 @@ func tooLargeToSend(t *testing.T, c *Cluster) {
 	writers := StartAppender(c, 4)
 	writers.AwaitProgress(t, 50, 30*time.Second)
 	c.AllowCopy(leader)
-	conn := c.Connect(leader)
+	conn := c.viaGateway(c.other(leader))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	// Of bits each is a byte in text form.
-	if _, err := conn.Exec(ctx, "INSERT INTO wide SELECT 1, v||v||v||v||v||v||v||v||v||v||v||v||v FROM (SELECT 0::bit(83886080)::varbit) x(v)"); err == nil {
-		t.Error("the client got success")
+	if _, err := conn.Exec(ctx, "INSERT INTO wide SELECT 1, v||v||v||v||v||v||v||v||v||v||v||v||v FROM (SELECT 0::bit(83886080)::varbit) x(v)"); sqlState(err) != "08007" {
+		t.Errorf("the client got %v, want 08007, which neither a gateway nor a driver repeats", err)
 	}
 	next := c.Leader(c.without(leader)...)
 	writers.AwaitProgress(t, 50, time.Minute)

@@ -27,7 +27,13 @@ import (
 // planRecovery saves the plan for the loss of regions, and returns its file and what it says.
 func (c *Cluster) planRecovery(lost ...string) (string, *recovery.Summary) {
 	c.t.Helper()
-	text, file := c.ctl("recover", "plan", "--lost", strings.Join(lost, ",")), filepath.Join(c.Dir, "plan")
+	return c.planWith("--lost", strings.Join(lost, ","))
+}
+
+// planWith saves the plan of a recovery with one option in a file.
+func (c *Cluster) planWith(option, value string) (string, *recovery.Summary) {
+	c.t.Helper()
+	text, file := c.ctl("recover", "plan", option, value), filepath.Join(c.Dir, "plan")
 	c.t.Log(text)
 	plan, err := recovery.ParseSummary([]byte(text))
 	if err == nil {

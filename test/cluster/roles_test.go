@@ -334,6 +334,7 @@ func TestRolesOfFailedLoad(t *testing.T) {
 		return err
 	})
 	must(t, c.Connect(joiner), asOperator+"; SET synchronous_commit = local; COMMIT; CREATE ROLE gone LOGIN")
+	c.KillNow(joiner, sandbox.Postgres) // a follower whose server has run on would only get a new slot
 	c.StartAgain(joiner)
 	c.awaitRoles()
 	c.AwaitEqual()

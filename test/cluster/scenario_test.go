@@ -134,10 +134,16 @@ func (c *Cluster) logged(region, text string) int {
 	return strings.Count(string(b), text)
 }
 
-// loseSlot drops a region's replication slot while its sidecar is down. The sidecar
-// never captures the commits that the server makes meanwhile, so the region must be
-// re-seeded.
+// loseSlot drops a region's replication slot while its sidecar is down, and kills the server. The sidecar
+// cannot tell that from a restored server, so the region must be re-seeded.
 func (c *Cluster) loseSlot(region string) {
+	c.t.Helper()
+	c.dropSlot(region)
+	c.KillNow(region, sandbox.Postgres)
+}
+
+// dropSlot kills a region's sidecar, and drops the replication slot of its first database.
+func (c *Cluster) dropSlot(region string) {
 	c.t.Helper()
 	c.KillNow(region, sandbox.Sidecar)
 	c.Eventually(30*time.Second, "the slot of "+region+" dropped", func(ctx context.Context) error {

@@ -125,6 +125,7 @@ func TestUpgradePostgres(t *testing.T) {
 		_, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
 		return err
 	})
+	c.KillNow(last, sandbox.Postgres) // a follower whose server has run on would only get a new slot
 	c.AllowCopy(last)
 	c.StartAgain(last)
 	c.Eventually(time.Minute, "HEALTH says that nothing can seed the old server", func(context.Context) error {

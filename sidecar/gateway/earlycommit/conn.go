@@ -26,6 +26,7 @@ type Conn struct {
 	close       context.CancelFunc
 
 	explained []byte // see readServer
+	blamed    bool   // readServer has returned the error of Keeper.Blame
 
 	gate   gate
 	buffer []byte // nil while nothing is held
@@ -130,6 +131,9 @@ func (c *Conn) advance() bool {
 	case c.gate.id == "" && announcement(c.rest) != nil: // it overtakes, and the wait begins again
 	default:
 		c.passed, c.rest, c.ended = farewell(c.gate.id, c.whole || endsRequest(c.rest), err), nil, io.EOF
+		if r := c.reason(); r != nil && r.blamed {
+			c.passed = r.blame()
+		}
 		c.Close()
 	}
 	return true

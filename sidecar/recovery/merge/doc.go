@@ -9,7 +9,7 @@
 //   - Kept: an entry that was chosen stays in its slot if the survivors hold it and all before it,
 //     unless its past is missing.
 //   - Past: a log ends before an entry whose past is missing. That is an opening above the chosen
-//     prefix, unless all slots between were accepted at its ballot or higher; or a placement that
+//     prefix, unless all slots between were accepted at its ballot or higher, or the holders are a quorum; or a placement that
 //     continues another log from a slot that is not kept.
 //   - Equal: all new logs have the same entries in the same slots, end at the same slots, and know
 //     them to be chosen. So every quorum of the new membership finds them.

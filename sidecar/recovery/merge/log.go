@@ -2,6 +2,7 @@ package merge
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -23,10 +24,14 @@ type Log struct {
 	Membership paxosgroup.Membership // after Chosen
 	Committed  time.Time             // of the last transaction up to Chosen; zero: none is in the log
 	Placements []Placement           // the effective ones up to Chosen
+	Wrote      Wrote                 // up to Chosen
 
 	Promised paxosgroup.Ballot
 	Accepted []paxosgroup.AcceptedEntry // above Chosen
 }
+
+// Wrote has the slot of each database's last effective data entry.
+type Wrote map[paxosgroup.Incarnation]paxosgroup.Slot
 
 // Placement is an effective entry about a shard.
 type Placement struct {
@@ -36,7 +41,12 @@ type Placement struct {
 }
 
 // note takes in an effective data entry.
-func (l *Log) note(slot paxosgroup.Slot, payload []byte) error {
+func (l *Log) note(slot paxosgroup.Slot, e paxosgroup.Entry) error {
+	if l.Wrote == nil {
+		l.Wrote = Wrote{}
+	}
+	l.Wrote[e.Incarnation] = slot
+	payload := e.Payload
 	kind := entry.TypeOf(payload)
 	if kind != entry.TypePlacement && kind != entry.TypeTransaction && kind != entry.TypeCommit {
 		return nil
@@ -74,7 +84,7 @@ func (s *Scanner) Scan(state paxosgroup.Restored, store paxosgroup.Storage) (*Lo
 		for i, e := range batch {
 			judged[i] = paxosgroup.Delivered{Slot: e.Slot, Entry: e.Entry, Verdict: h.Add(e.Entry)}
 			if judged[i].Verdict == paxosgroup.Effective && e.Entry.Kind == paxosgroup.KindData {
-				if err := s.seen.note(e.Slot, e.Entry.Payload); err != nil {
+				if err := s.seen.note(e.Slot, e.Entry); err != nil {
 					return err
 				}
 			}
@@ -90,7 +100,7 @@ func (s *Scanner) Scan(state paxosgroup.Restored, store paxosgroup.Storage) (*Lo
 	}
 	return &Log{
 		Base: state.Base, Chosen: h.Last, Judge: h.Judge.Clone(), Membership: h.Membership, Committed: s.seen.Committed,
-		Placements: slices.Clone(s.seen.Placements), Promised: state.Promised, Accepted: state.Accepted,
+		Placements: slices.Clone(s.seen.Placements), Wrote: maps.Clone(s.seen.Wrote), Promised: state.Promised, Accepted: state.Accepted,
 	}, nil
 }
 

@@ -27,10 +27,7 @@ func KnownBelow(holders []Holder) paxosgroup.ReplicaID { return Newest(Main, hol
 func (p *Plan) Members(holders []Holder, survivors []paxosgroup.Member) paxosgroup.Membership {
 	old := Newest(Main, holders)
 	m := paxosgroup.Membership{Record: old.Record, Members: slices.Clone(survivors)}
-	for _, s := range p.Shards {
-		newest := Newest(s.Group, holders)
-		m.Epoch, m.NextID = max(m.Epoch, newest.Epoch+1), max(m.NextID, newest.NextID)
-	}
+	p.follow(&m, holders)
 	slices.SortFunc(m.Members, func(a, b paxosgroup.Member) int { return cmp.Compare(a.ID, b.ID) })
 	leads := false
 	for i, x := range m.Members {
@@ -46,4 +43,20 @@ func (p *Plan) Members(holders []Holder, survivors []paxosgroup.Member) paxosgro
 		}
 	}
 	return m
+}
+
+// SameMembers is Members for a recovery that gives up no region. A change that was being made counts as complete.
+func (p *Plan) SameMembers(holders []Holder) paxosgroup.Membership {
+	m := Newest(Main, holders)
+	m.Outgoing = nil
+	p.follow(&m, holders)
+	return m
+}
+
+// follow numbers a membership after those of all groups.
+func (p *Plan) follow(m *paxosgroup.Membership, holders []Holder) {
+	for _, s := range p.Shards {
+		newest := Newest(s.Group, holders)
+		m.Epoch, m.NextID = max(m.Epoch, newest.Epoch+1), max(m.NextID, newest.NextID)
+	}
 }

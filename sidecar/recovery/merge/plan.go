@@ -42,8 +42,10 @@ type Shard struct {
 	// Chosen is the longest chosen prefix, and Keep the last entry that stays. End is beyond Keep if a
 	// database has applied entries that a crash took from its log: no-ops stand for them.
 	Chosen, Keep, End paxosgroup.Slot
-	// Led is the replica of the last term.
-	Led paxosgroup.ReplicaID
+	// Led is the replica of the last term, and LedWith its database.
+	Led     paxosgroup.ReplicaID
+	LedWith paxosgroup.Incarnation
+	Wrote   Wrote
 	// Held is the highest slot of which any holder has an entry.
 	Held paxosgroup.Slot
 	// Committed is the time of the last transaction that stays; zero if no log has one.
@@ -66,7 +68,13 @@ const ballotsSkipped = 1000
 var ErrNoDatabase = errors.New("no surviving database can be continued")
 
 // Merge plans a recovery. The same holders in the same order give the same plan.
-func Merge(holders []Holder) (*Plan, error) {
+func Merge(holders []Holder) (*Plan, error) { return merge(holders, false) }
+
+// MergeQuorum is Merge for holders that are a quorum of both phases in every group. They have all that was chosen,
+// so the plan keeps what a new leader would.
+func MergeQuorum(holders []Holder) (*Plan, error) { return merge(holders, true) }
+
+func merge(holders []Holder, quorum bool) (*Plan, error) {
 	p := &Plan{}
 	groups := map[paxosgroup.GroupID]bool{Main: true}
 	for _, h := range holders {
@@ -77,7 +85,7 @@ func Merge(holders []Holder) (*Plan, error) {
 	}
 	p.Promise.Counter += ballotsSkipped
 	for _, g := range slices.Sorted(maps.Keys(groups)) {
-		s, err := mergeGroup(g, holders)
+		s, err := mergeGroup(g, holders, quorum)
 		if err != nil {
 			return nil, fmt.Errorf("group %d: %w", g, err)
 		}
@@ -115,11 +123,11 @@ func (s *Shard) Unmakes(number uint32) bool {
 	return slices.ContainsFunc(s.Placements, func(x Placement) bool { return x.Step == entry.Made && x.Number == number && x.Slot > s.Keep })
 }
 
-func mergeGroup(g paxosgroup.GroupID, holders []Holder) (*Shard, error) {
+func mergeGroup(g paxosgroup.GroupID, holders []Holder, quorum bool) (*Shard, error) {
 	s, longest := &Shard{Group: g}, &Log{}
 	placements := map[paxosgroup.Slot]Placement{}
 	highest := map[paxosgroup.Slot]paxosgroup.AcceptedEntry{}
-	var seen Log
+	seen := Log{Wrote: Wrote{}}
 	for _, h := range holders {
 		l := h.log(g)
 		if l.Chosen > longest.Chosen {
@@ -130,6 +138,9 @@ func mergeGroup(g paxosgroup.GroupID, holders []Holder) (*Shard, error) {
 		}
 		for _, x := range l.Placements {
 			placements[x.Slot] = x
+		}
+		for database, slot := range l.Wrote {
+			seen.Wrote[database] = max(seen.Wrote[database], slot)
 		}
 		s.Held = max(s.Held, l.Chosen)
 		for _, a := range l.Accepted {
@@ -150,7 +161,7 @@ func mergeGroup(g paxosgroup.GroupID, holders []Holder) (*Shard, error) {
 		if !ok {
 			break
 		}
-		if a.Entry.Kind == paxosgroup.KindOpening && len(s.tail) > 0 && lowest.Less(a.Entry.Term) {
+		if a.Entry.Kind == paxosgroup.KindOpening && len(s.tail) > 0 && lowest.Less(a.Entry.Term) && !quorum {
 			break // its leader may have built on other entries than these
 		}
 		if len(s.tail) == 0 || a.Ballot.Less(lowest) {
@@ -160,7 +171,7 @@ func mergeGroup(g paxosgroup.GroupID, holders []Holder) (*Shard, error) {
 		if judge.Judge(a.Entry) != paxosgroup.Effective || a.Entry.Kind != paxosgroup.KindData {
 			continue
 		}
-		if err := seen.note(a.Slot, a.Entry.Payload); err != nil {
+		if err := seen.note(a.Slot, a.Entry); err != nil {
 			return nil, err
 		}
 		if kind := entry.TypeOf(a.Entry.Payload); kind == entry.TypeTransaction || kind == entry.TypeCommit {
@@ -168,6 +179,7 @@ func mergeGroup(g paxosgroup.GroupID, holders []Holder) (*Shard, error) {
 		}
 	}
 	s.Committed, s.Placements, s.Led = seen.Committed, seen.Placements, judge.Term.Replica
+	s.LedWith, s.Wrote = judge.Incarnation, seen.Wrote
 	return s, nil
 }
 

@@ -122,8 +122,9 @@ func (*Done) Descriptor() ([]byte, []int) {
 type SurveyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        *Target                `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	Logs          bool                   `protobuf:"varint,2,opt,name=logs,proto3" json:"logs,omitempty"` // describe the logs and the database too
-	Lost          []string               `protobuf:"bytes,3,rep,name=lost,proto3" json:"lost,omitempty"`  // find out which of these answer
+	Logs          bool                   `protobuf:"varint,2,opt,name=logs,proto3" json:"logs,omitempty"`                                    // describe the logs and the database too
+	Lost          []string               `protobuf:"bytes,3,rep,name=lost,proto3" json:"lost,omitempty"`                                     // find out which of these answer
+	FromDatabase  string                 `protobuf:"bytes,4,opt,name=from_database,json=fromDatabase,proto3" json:"from_database,omitempty"` // this region describes its database whatever defect it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -177,6 +178,13 @@ func (x *SurveyRequest) GetLost() []string {
 		return x.Lost
 	}
 	return nil
+}
+
+func (x *SurveyRequest) GetFromDatabase() string {
+	if x != nil {
+		return x.FromDatabase
+	}
+	return ""
 }
 
 type SurveyReply struct {
@@ -347,6 +355,7 @@ type FreezeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        *Target                `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	Lost          []string               `protobuf:"bytes,2,rep,name=lost,proto3" json:"lost,omitempty"`
+	FromDatabase  string                 `protobuf:"bytes,3,opt,name=from_database,json=fromDatabase,proto3" json:"from_database,omitempty"` // the region whose database is to be adopted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +402,13 @@ func (x *FreezeRequest) GetLost() []string {
 		return x.Lost
 	}
 	return nil
+}
+
+func (x *FreezeRequest) GetFromDatabase() string {
+	if x != nil {
+		return x.FromDatabase
+	}
+	return ""
 }
 
 type PrepareRequest struct {
@@ -607,6 +623,7 @@ type SuccessorReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`            // 0: none is known
 	ReplicasBelow uint32                 `protobuf:"varint,2,opt,name=replicas_below,json=replicasBelow,proto3" json:"replicas_below,omitempty"` // the recovery knew the replicas with lower ids; 0: an older version does not say
+	Led           bool                   `protobuf:"varint,3,opt,name=led,proto3" json:"led,omitempty"`                                          // that cluster has had a leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -655,6 +672,13 @@ func (x *SuccessorReply) GetReplicasBelow() uint32 {
 	return 0
 }
 
+func (x *SuccessorReply) GetLed() bool {
+	if x != nil {
+		return x.Led
+	}
+	return false
+}
+
 var File_recovery_proto protoreflect.FileDescriptor
 
 const file_recovery_proto_rawDesc = "" +
@@ -665,11 +689,12 @@ const file_recovery_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\x06R\tclusterId\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\x06R\aattempt\"\x06\n" +
-	"\x04Done\"i\n" +
+	"\x04Done\"\x8e\x01\n" +
 	"\rSurveyRequest\x120\n" +
 	"\x06target\x18\x01 \x01(\v2\x18.quorate.recovery.TargetR\x06target\x12\x12\n" +
 	"\x04logs\x18\x02 \x01(\bR\x04logs\x12\x12\n" +
-	"\x04lost\x18\x03 \x03(\tR\x04lost\"%\n" +
+	"\x04lost\x18\x03 \x03(\tR\x04lost\x12#\n" +
+	"\rfrom_database\x18\x04 \x01(\tR\ffromDatabase\"%\n" +
 	"\vSurveyReply\x12\x16\n" +
 	"\x06report\x18\x01 \x01(\fR\x06report\"\x7f\n" +
 	"\vReadRequest\x120\n" +
@@ -679,10 +704,11 @@ const file_recovery_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\"9\n" +
 	"\tReadReply\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\fR\aentries\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x04R\x04last\"U\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\"z\n" +
 	"\rFreezeRequest\x120\n" +
 	"\x06target\x18\x01 \x01(\v2\x18.quorate.recovery.TargetR\x06target\x12\x12\n" +
-	"\x04lost\x18\x02 \x03(\tR\x04lost\"^\n" +
+	"\x04lost\x18\x02 \x03(\tR\x04lost\x12#\n" +
+	"\rfrom_database\x18\x03 \x01(\tR\ffromDatabase\"^\n" +
 	"\x0ePrepareRequest\x120\n" +
 	"\x06target\x18\x01 \x01(\v2\x18.quorate.recovery.TargetR\x06target\x12\x1a\n" +
 	"\bdecision\x18\x02 \x01(\fR\bdecision\"\x85\x01\n" +
@@ -698,11 +724,12 @@ const file_recovery_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\"1\n" +
 	"\x10SuccessorRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"V\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"h\n" +
 	"\x0eSuccessorReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12%\n" +
-	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow2\xf0\x04\n" +
+	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\x12\x10\n" +
+	"\x03led\x18\x03 \x01(\bR\x03led2\xf0\x04\n" +
 	"\bRecovery\x12H\n" +
 	"\x06Survey\x12\x1f.quorate.recovery.SurveyRequest\x1a\x1d.quorate.recovery.SurveyReply\x12B\n" +
 	"\x04Read\x12\x1d.quorate.recovery.ReadRequest\x1a\x1b.quorate.recovery.ReadReply\x12A\n" +

@@ -1,0 +1,67 @@
+package cluster
+
+import (
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/replication/entry"
+	"quorate/sidecar/role"
+)
+
+// Intact says that a server had all effective commits of its database. A restore needs a restart, so that
+// holds for as long as the server runs, even if the replication slot that has proved it is lost.
+type Intact struct {
+	Incarnation   paxosgroup.Incarnation `json:"incarnation"`
+	ServerStarted time.Time              `json:"server_started"`
+}
+
+// Holds reports whether it is about this database and this run of its server. i may be nil.
+func (i *Intact) Holds(inc paxosgroup.Incarnation, serverStarted time.Time) bool {
+	return i != nil && i.Incarnation == inc && i.ServerStarted.Equal(serverStarted)
+}
+
+// Defective returns in which way the database differs from the log. An earlier version has not recorded that.
+func (id *Identity) Defective() role.Defect {
+	switch {
+	case id.Replace == "" && id.Rewind == "":
+		return role.NoDefect
+	case id.Defect == role.NoDefect:
+		return role.Shortfall
+	}
+	return id.Defect
+}
+
+// MarkIntact records that the database has all its effective commits.
+func (m *Member) MarkIntact(inc paxosgroup.Incarnation, serverStarted time.Time) error {
+	return m.Mark(func(id *Identity) {
+		if !id.Intact.Holds(inc, serverStarted) {
+			id.Intact = &Intact{Incarnation: inc, ServerStarted: serverStarted.UTC()}
+		}
+	})
+}
+
+// MarkReplace records why the database must be replaced. The gravest defect counts.
+func (m *Member) MarkReplace(defect role.Defect, why string) error {
+	return m.Mark(func(id *Identity) {
+		id.Defect, id.Replace, id.Rewind, id.RewindFrom = max(id.Defective(), defect), why, "", 0
+	})
+}
+
+// MarkRewind records why transactions in the database must be undone, and the end of the first if that is known.
+func (m *Member) MarkRewind(why string, from entry.LSN) error {
+	return m.Mark(func(id *Identity) { id.Defect, id.Rewind, id.RewindFrom = max(id.Defective(), role.Void), why, from })
+}
+
+// MarkSound records that the database was repaired or replaced.
+func (m *Member) MarkSound() error {
+	return m.Mark(func(id *Identity) { id.Defect, id.Replace, id.Rewind, id.RewindFrom = role.NoDefect, "", "", 0 })
+}
+
+// MarkRepaired is MarkSound, unless the database must be replaced for another reason.
+func (m *Member) MarkRepaired() error {
+	return m.Mark(func(id *Identity) {
+		if id.Rewind, id.RewindFrom = "", 0; id.Replace == "" {
+			id.Defect = role.NoDefect
+		}
+	})
+}

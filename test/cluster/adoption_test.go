@@ -1,0 +1,151 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/deploy/sandbox"
+	"quorate/sidecar/admin"
+	"quorate/sidecar/health"
+)
+
+// dropAllSlots kills the sidecars of regions, and drops all replication slots there, as a job against inactive slots does.
+func (c *Cluster) dropAllSlots(regions ...string) {
+	c.t.Helper()
+	for _, region := range regions {
+		c.KillNow(region, sandbox.Sidecar)
+	}
+	for _, region := range regions {
+		c.Eventually(time.Minute, "the slots of "+region+" dropped", func(ctx context.Context) error {
+			_, err := queryIn[int](ctx, c.maintenanceDSN(region), "SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots")
+			return err
+		})
+	}
+}
+
+func (c *Cluster) startAll(regions ...string) {
+	c.t.Helper()
+	for _, region := range regions {
+		c.StartAgain(region)
+	}
+}
+
+// awaitIntact returns when each region has recorded that its present database is intact in the present run of its server.
+func (c *Cluster) awaitIntact() {
+	c.t.Helper()
+	for _, region := range c.Names {
+		c.Eventually(time.Minute, region+" knows its database", func(context.Context) error {
+			dir := filepath.Join(c.Dir, region, "quorate")
+			text, err := os.ReadFile(filepath.Join(dir, "identity.json"))
+			_, led := os.Stat(filepath.Join(dir, "has-led"))
+			if r := c.Region(region); err == nil && (!strings.Contains(string(text), `"intact"`) || (led == nil) != r.Writable) {
+				err = fmt.Errorf("it is %s", r.State)
+			}
+			return err
+		})
+	}
+}
+
+// TestNoDatabaseIsSound takes the replication slots from all regions at once, in ever worse circumstances. No acknowledged
+// row may be lost, in the first database or in a further one.
+func TestNoDatabaseIsSound(t *testing.T) {
+	c := Start(t, Options{Regions: 3, AllowCopies: true})
+	shop := c.InFurther("shop")
+	both, rows := []*Cluster{c, shop}, 0
+	for _, in := range both {
+		in.Exec(c.Leader(), "CREATE TABLE orders (id serial PRIMARY KEY, note text)", "CREATE TABLE keyless (n int)")
+	}
+	// writes adds a row, and finds each earlier one once in all regions.
+	writes := func(regions ...string) {
+		t.Helper()
+		rows++
+		leader := c.Leader(regions...)
+		for _, in := range both {
+			in.Exec(leader, "WITH o AS (INSERT INTO orders DEFAULT VALUES) INSERT INTO keyless VALUES (1)")
+		}
+		for _, database := range []string{"app", "shop"} {
+			c.awaitIn(database, "SELECT (SELECT count(*) FROM orders WHERE note IS NULL) || ' ' || count(*) FROM keyless", fmt.Sprint(rows, " ", rows), regions...)
+		}
+	}
+	adoptions := func() (n int) {
+		for _, region := range c.Names {
+			n += c.logged(region, "this database is now the cluster's")
+		}
+		return n
+	}
+	writes(c.Names...)
+
+	// Followers have written nothing, so they only need new slots. The former leader is seeded.
+	c.awaitIntact()
+	former := c.Leader()
+	c.dropAllSlots(c.Names...)
+	c.startAll(c.Names...)
+	c.Leader(c.without(former)...)
+	follows(c, former)
+	writes(c.Names...)
+	for _, region := range c.without(former) {
+		if c.logged(region, "database does not match the log") > 0 || adoptions() > 0 {
+			t.Fatalf("follower %s has lost its database", region)
+		}
+	}
+
+	// The followers' servers are restarted too, and one region stays away. Only the leader's database is known to be complete.
+	c.awaitIntact()
+	holder := c.Leader()
+	present, absent := c.without(holder)[0], c.without(holder)[1]
+	c.dropAllSlots(c.Names...)
+	unlogged := query[string](c, holder, `WITH kept AS (INSERT INTO orders (note) SELECT 'in no log' FROM set_config('synchronous_commit', 'local', false) RETURNING 1)
+		SELECT quorate.transaction_id() FROM kept`)
+	c.KillNow(present, sandbox.Postgres)
+	c.KillNow(absent, sandbox.Postgres)
+	c.startAll(holder, present)
+	c.Eventually(2*time.Minute, "an adoption, and a leader", func(context.Context) error {
+		if adoptions() != 1 || !c.Region(holder).Writable && !c.Region(present).Writable {
+			return fmt.Errorf("%s: %s", holder, c.Region(holder).Health)
+		}
+		return nil
+	})
+	if r := c.Region(present); r.State == admin.StateSeeding {
+		t.Errorf("%s takes writes although only it has the adopted rows", holder)
+	}
+	writes(holder, present)
+	c.awaitOutcome(present, unlogged, "unknown")
+	c.StartAgain(absent)
+	follows(c, absent)
+	writes(c.Names...)
+	c.awaitIn("app", "SELECT count(*) FROM orders WHERE note = 'in no log'", "1", c.Names...)
+	c.awaitVotes()
+
+	// All servers are restarted, so any may have been restored. HEALTH has the command, and the plan says what is at risk.
+	holder = c.Leader()
+	c.dropAllSlots(c.Names...)
+	for _, region := range c.Names {
+		c.KillNow(region, sandbox.Postgres)
+	}
+	c.startAll(c.Names...)
+	fix := c.fixInDoctor(holder, health.NoSoundDatabase, "no region")
+	if !strings.HasPrefix(fix, "paxosctl recover plan ") || !strings.HasSuffix(fix, " --from-database "+holder) {
+		t.Fatalf("the fix is %q, and %s has led last", fix, holder)
+	}
+	if _, plan := c.planWith("--from-database", holder); len(plan.Risks) != 1 || !strings.Contains(plan.Risks[0], "restored") {
+		t.Errorf("the plan for the former leader has the risks %q", plan.Risks)
+	}
+	c.refusedWith(t, "give --accept-data-loss", "recover", "apply", filepath.Join(c.Dir, "plan"))
+	// A follower replays the rest of the log, so it lacks nothing even if it was restored.
+	file, plan := c.planWith("--from-database", c.other(holder))
+	if plan.Loss() != "" {
+		t.Errorf("the plan for a follower loses something: %s", plan.Loss())
+	}
+	c.ctl("recover", "apply", file)
+	for _, region := range c.without(c.Leader()) {
+		follows(c, region)
+	}
+	writes(c.Names...)
+	c.refusedWith(t, "takes writes", "recover", "plan", "--from-database", holder)
+	c.AwaitEqual()
+}
