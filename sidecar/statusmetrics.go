@@ -18,7 +18,7 @@ var (
 	problemDesc   = prometheus.NewDesc("quorate_health_problem", "1: the HEALTH of this region has a problem with this code, which the runbook explains.", []string{"code", "severity"}, nil)
 	chosenDesc    = prometheus.NewDesc("quorate_chosen_slot", "Highest slot of the log that this region knows to be chosen.", nil, nil)
 	appliedDesc   = prometheus.NewDesc("quorate_applied_slot", "Slot up to which this region's database has the log.", nil, nil)
-	lagDesc       = prometheus.NewDesc("quorate_replay_lag_seconds", "Age of the oldest commit that this region's database lacks.", nil, nil)
+	lagDesc       = prometheus.NewDesc("quorate_replay_lag_seconds", "Age of the oldest commit that this region's database lacks, or the time that replay needs to catch up if that is longer.", nil, nil)
 	roleDesc      = prometheus.NewDesc("quorate_role", "1 at the role that this region has in the Paxos group, 0 at the others.", []string{"role"}, nil)
 	stateDesc     = prometheus.NewDesc("quorate_state", "1 at what this region's database is doing, 0 at the others; see STATE in paxosctl status.", []string{"state"}, nil)
 	reachableDesc = prometheus.NewDesc("quorate_region_reachable", "1: the sidecar of this other region answered the one that is asked.", []string{"peer_region"}, nil)

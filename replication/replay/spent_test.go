@@ -28,6 +28,21 @@ func TestSpent(t *testing.T) {
 	}
 }
 
+func TestDiskPart(t *testing.T) {
+	var s spent
+	at := time.Now()
+	if s.look(true, watchElse, at); s.diskPart(at) >= 0.5 {
+		t.Errorf("after one look %.2f", s.diskPart(at))
+	}
+	for i := range 40 {
+		at = at.Add(watchElse)
+		s.look(i%4 != 0, watchElse, at)
+	}
+	if part, later := s.diskPart(at), s.diskPart(at.Add(time.Minute)); part < 0.7 || part > 0.8 || later > 0.05 {
+		t.Errorf("%.2f, and a minute later %.2f", part, later)
+	}
+}
+
 func TestSlowest(t *testing.T) {
 	p := newPair(t)
 	p.both(`CREATE FUNCTION idle(id int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS 'BEGIN PERFORM pg_sleep(0.3); RETURN id; END'`,

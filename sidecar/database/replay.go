@@ -94,6 +94,14 @@ func (r *Replay) Slowest() (table string, part float64) {
 	return table, part
 }
 
+// DiskPart returns the largest part of one database's long batches in which replay waits for pages.
+func (r *Replay) DiskPart() (part float64) {
+	for _, s := range r.sessions() {
+		part = max(part, s.DiskPart())
+	}
+	return part
+}
+
 // Stats returns the sum of the counts. The caller holds the monitor.
 func (r *Replay) Stats() replay.Stats {
 	var sum replay.Stats

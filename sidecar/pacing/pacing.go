@@ -1,4 +1,4 @@
-// Package pacing decides how replay divides the log into batches, and when it yields CPU time. It
+// Package pacing decides how replay divides the log into batches, when it yields CPU time, and how far it is behind. It
 // is pure: the caller passes the time and the load. docs/internals/benchmarks.md says how to measure what each rule gains.
 package pacing
 
@@ -48,7 +48,7 @@ const (
 
 	// A batch is visible when all of it is applied, and the leader slows writes only for a region
 	// whose replay moves. So a batch has as many entries as take about batchTime, by the last one.
-	batchTime    = 2 * time.Second
+	batchTime    = time.Second
 	entriesFirst = 1_024
 	entriesMin   = 16
 	entriesMax   = 16_384

@@ -44,8 +44,8 @@ func TestEntriesOfABatch(t *testing.T) {
 		want int
 	}{
 		{entriesMax, 300 * time.Millisecond, entriesMax},
-		{1, time.Millisecond, 2_000},
-		{500, 10 * time.Second, 100},
+		{1, time.Millisecond, 1_000},
+		{500, 10 * time.Second, 50},
 		{2, 5 * time.Second, entriesMin},
 		{100, 0, entriesMax},
 	} {

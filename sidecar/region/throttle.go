@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"quorate/sidecar/health"
+	"quorate/sidecar/pacing"
 	"quorate/sidecar/shard"
 )
 
@@ -14,11 +15,7 @@ import (
 // So a leader whose followers fall behind delays the confirmation of commits: each
 // client waits for its own commit, so that together they write no faster than the
 // others replay.
-const (
-	paceInterval = 100 * time.Millisecond
-	paceShare    = 2           // the delay is the lag beyond its limit, divided by this,
-	paceMax      = time.Second // and at most this: writes are slowed, not stopped
-)
+const paceInterval = 100 * time.Millisecond
 
 // throttle delays commits while replay cannot keep up with them.
 func (c *connection) throttle(ctx context.Context) error {
@@ -31,7 +28,7 @@ func (c *connection) throttle(ctx context.Context) error {
 			return nil
 		}
 		lag := meter.Measure(c.shards, time.Now()) // all shards share the stream of confirmations
-		wait := min(max(lag-c.cfg.Replay.MaxLag, 0)/paceShare, paceMax)
+		wait := pacing.Delay(lag, c.cfg.Replay.MaxLag)
 		c.mu.Lock()
 		switch {
 		case wait > 0 && c.region.paced == 0:

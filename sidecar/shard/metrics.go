@@ -17,7 +17,7 @@ var (
 	shardWritableDesc = prometheus.NewDesc("quorate_shard_writable", "1: this region takes the writes of the shard.", []string{"shard"}, nil)
 	shardChosenDesc   = prometheus.NewDesc("quorate_shard_chosen_slot", "Highest slot of the shard's log that this region knows to be chosen.", []string{"shard"}, nil)
 	shardAppliedDesc  = prometheus.NewDesc("quorate_shard_applied_slot", "Slot up to which this region's database has the shard's log.", []string{"shard"}, nil)
-	shardLagDesc      = prometheus.NewDesc("quorate_shard_replay_lag_seconds", "Age of the oldest commit in the shard's log that this region's database lacks.", []string{"shard"}, nil)
+	shardLagDesc      = prometheus.NewDesc("quorate_shard_replay_lag_seconds", "Age of the oldest commit in the shard's log that this region's database lacks, or the time that replay needs to catch up if that is longer.", []string{"shard"}, nil)
 )
 
 // Describe implements prometheus.Collector.

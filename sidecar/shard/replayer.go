@@ -97,10 +97,14 @@ func (r *replayer) batch(ctx context.Context) error {
 		return err
 	}
 	r.next = next
-	r.pacer.End(time.Now(), len(batch.steps), next <= learned, r.cpus.Busy())
+	ended := time.Now()
+	r.pacer.End(ended, len(batch.steps), next <= learned, r.cpus.Busy())
 	if r.pacer.Backlog() && next > learned {
 		r.postponeCapture(time.Time{})
 	}
+	r.mu.Lock()
+	r.shard.role.catchUp.Applied(ended, uint64(len(batch.steps)), ended.Sub(begun))
+	r.mu.Unlock()
 	r.reached(next - 1)
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/ledger"
+	"quorate/sidecar/pacing"
 	"quorate/sidecar/role"
 )
 
@@ -42,6 +43,7 @@ func (s *Shard) enter(to State, from ...State) bool {
 type roleState struct {
 	state       State
 	applied     paxosgroup.Slot
+	catchUp     pacing.CatchUp    // how long replay needs for the rest
 	asked       paxosgroup.Slot   // up to here something waits, or has waited, for replay
 	durable     paxosgroup.Slot   // everything up to here is on disk in this database, with no large transaction cut in two
 	redelivered entry.LSN         // the server sends no commit again that ends below it

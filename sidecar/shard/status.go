@@ -40,10 +40,11 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 		Ballot: st.Ballot, Base: st.Base, Chosen: st.Chosen, Applied: s.role.applied, Incarnation: s.database.Incarnation(), Void: st.Void,
 		Durable: s.role.durable, FeedNext: known.FeedNext, LogBytes: uint64(s.disk.Bytes()), Discarded: known.Discarded,
 		LogLevel: known.LogLevel, LogLevelMax: catalog.LevelMax,
-		Lag: s.view.chosenAt.lag(s.role.applied, s.view.learned, time.Now()), Decoding: s.set.decoding(), Unfit: known.Unfit, IndexBuilds: known.IndexBuilds,
+		Decoding: s.set.decoding(), Unfit: known.Unfit, IndexBuilds: known.IndexBuilds,
 		Comparison: known.Comparison, Liveness: known.Liveness, LogHolds: s.logHolds(), LogRoom: s.room.own.Load(), Databases: known.Databases,
 	}
 	r.StandsStill = s.session != nil && s.session.databases.StandsStill()
+	r.Lag = s.ownLag(r.StandsStill, time.Now())
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
 	r.LagSlots = uint64(st.Chosen - min(st.Chosen, s.role.applied))
 	r.CaughtUp = s.role.applied >= st.Chosen && s.readable()

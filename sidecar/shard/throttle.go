@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/health"
+	"quorate/sidecar/pacing"
 )
 
 // standsAfter is how long replay may stand still and count, unless its region says that it is at work.
@@ -29,10 +31,11 @@ type progress struct {
 	applied paxosgroup.Slot
 	moved   time.Time     // when replay was last seen to get that far; zero: not yet
 	excused time.Duration // the part of its lag that is left from standstills
+	catchUp pacing.CatchUp
 }
 
 // lag returns the lag of the slowest database in the fastest majority, which includes
-// the leader's own. A database that is behind and does not move is left out if its region
+// the leader's own: see pacing.CatchUp. A database that is behind and does not move is left out if its region
 // is down, stopped, being re-seeded or held by an image, because slower writes would not help. One that
 // follows counts, however long a batch takes. Also left out is one whose sidecar
 // has just started: it reports slot 0 until it knows its database, and then where that
@@ -56,17 +59,21 @@ func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behin
 			if was.applied == 0 || peer.Applied < was.applied {
 				moved = time.Time{}
 			}
+			if !moved.IsZero() { // replay has had work since it last moved, or since the next slot was chosen
+				was.catchUp.Applied(now, uint64(peer.Applied-was.applied), min(now.Sub(was.moved), behind(was.applied)))
+			}
 			was.applied, was.moved = peer.Applied, moved
 		}
 		lag, still := behind(peer.Applied), others.standsStill(peer.ID)
 		if still {
+			was.catchUp.Interrupt()
 			was.excused = min(was.excused+passed, lag)
 		} else {
 			was.excused = min(max(was.excused-passed/catchUpShare, 0), lag)
 		}
 		p.seen[peer.ID] = was
 		if lag == 0 || !still && (now.Sub(was.moved) < standsAfter || peer.Applied != 0 && others.replaying(peer.ID)) {
-			lags = append(lags, lag-was.excused)
+			lags = append(lags, was.catchUp.Lag(now, uint64(st.Chosen-min(st.Chosen, peer.Applied)), lag)-was.excused)
 		}
 	}
 	needed := cluster.DatabasesOf(st.Membership) / 2 // beside the leader's own
@@ -77,18 +84,24 @@ func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behin
 	return lags[min(needed, len(lags))-1]
 }
 
-// slowed says that replay is behind, names the table that keeps it there if one does, and says
+// ownLag returns how far this region's replay is behind. The caller holds mu.
+func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
+	if standsStill || s.role.held {
+		s.role.catchUp.Interrupt()
+	}
+	applied, learned := s.role.applied, s.view.learned
+	return s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now))
+}
+
+// slowed says that replay is behind, names the disk or the table that keeps it there if one does, and says
 // how to look at it; "": it is not behind. The caller holds mu.
 func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 	if lag <= s.cfg.Replay.MaxLag || s.session == nil {
 		return "", ""
 	}
 	table, part := s.session.databases.Slowest()
-	if part < 0.5 {
-		return fmt.Sprintf("replay is %v behind", lag.Round(time.Second)), health.FollowStatus
-	}
-	return fmt.Sprintf("replay is %v behind, and table %s takes %.0f %% of its time", lag.Round(time.Second), table, 100*min(part, 1)),
-		`psql -c '\d+ ` + table + `'   # look for slow functions in indexes or generated columns, and for many indexes; a table without a key needs a selective index`
+	text, fix = pacing.Advice(lag, pacing.Causes{Table: table, TablePart: part, DiskPart: s.session.databases.DiskPart()})
+	return text, cmp.Or(fix, health.FollowStatus)
 }
 
 // heldUp names the session whose lock has held up replay for longer than the given time, and

@@ -121,3 +121,20 @@ func TestPacerLagOfStandstill(t *testing.T) {
 		})
 	}
 }
+
+// Writers are ten times as fast as replay. They are slowed for the work that is left, long before a commit is that old.
+func TestPacerLagOfBurst(t *testing.T) {
+	const first, written, replayed = 100, 200, 20
+	st := paxosgroup.Status{Membership: paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Kind: paxosgroup.Voter}, {ID: 2, Kind: paxosgroup.Voter}}}}
+	var p pacer
+	var lag time.Duration
+	for now := range paxosgroup.Slot(3) {
+		st.Chosen, st.Peers = first+written*now, []paxosgroup.PeerStatus{{ID: 2, Applied: first + replayed*now}}
+		lag = p.lag(st, nil, time.Unix(int64(now), 0), func(applied paxosgroup.Slot) time.Duration {
+			return time.Duration(st.Chosen-applied) * time.Second / written
+		})
+	}
+	if lag != 18*time.Second {
+		t.Errorf("the lag that counts is %v", lag)
+	}
+}
