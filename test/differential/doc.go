@@ -5,7 +5,8 @@
 // names, so that they meet each other's tables, columns and roles without a model of what
 // exists. A statement that PostgreSQL or Quorate refuses does not count; one that is accepted
 // must reach every region. Several sessions take turns, with transactions that stay open
-// across turns, and with settings that change how text is read and written.
+// across turns, and with settings that change how text is read and written. Each try ends with
+// transactions that reuse keys and exchange unique values, whose changes replay merges.
 //
 // The seed also chooses which of these dimensions the try has:
 //

@@ -96,6 +96,7 @@ func draw(seed uint64, with dimensions) try {
 		drawn.turns = append(drawn.turns, turn{i, d, lists[d][0]})
 		lists[d] = lists[d][1:]
 	}
+	drawn.turns = append(drawn.turns, turn{len(order), plain, churn(rand.New(rand.NewPCG(seed, 3)))})
 	return drawn
 }
 
