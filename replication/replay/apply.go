@@ -212,6 +212,8 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 	a := &applier{s: s, ctx: ctx, rowByRow: s.fallbacks.rowByRow, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}}
 	defer a.pl.copied() // after an error
 	a.unpublishing.wanted = s.cfg.Publication != "" && isLarge(batch) && s.cfg.MayUnpublish()
+	a.prefetching.allowed = true
+	defer a.settlePrefetch() // after an error
 	changes, _ := sizeOf(batch)
 	a.merging.wanted = changes >= mergeChangesMin
 	for _, t := range s.plans.targets {
@@ -267,6 +269,7 @@ func (a *applier) finish() error {
 	if err := a.pl.drain(); err != nil {
 		return err
 	}
+	a.settlePrefetch()
 	return a.publishAgain()
 }
 
@@ -340,6 +343,7 @@ type applier struct {
 	touched  *touched // of a Repair; nil in ordinary replay
 
 	merging       merging
+	prefetching   prefetching
 	unpublishing  unpublishing
 	admit         func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
 	guessed       *guessed                  // of a Running; nil: the last change was no guess
@@ -551,6 +555,7 @@ func (a *applier) sendPlain(r *run) error { return a.sendExpecting(r, r.rows) }
 
 // sendExpecting is sendPlain for a statement that must change so many rows.
 func (a *applier) sendExpecting(r *run, rows int) error {
+	a.prefetchFor(r)
 	p, t := r.plan, r.plan.target
 	want := expectation{rows: int64(rows), slot: r.slot, plan: p}
 	var one func() *statement

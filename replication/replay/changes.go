@@ -330,6 +330,7 @@ func (a *applier) truncate(c *entry.Change) error {
 	if err := a.sendRuns(); err != nil {
 		return err
 	}
+	a.stopPrefetch()
 	var tables []string
 	var targets []*target
 	var first *plan

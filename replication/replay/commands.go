@@ -24,6 +24,7 @@ func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []by
 	if err := a.beforeCommand(); err != nil {
 		return err
 	}
+	a.stopPrefetch()
 	defer a.s.beginStep()()
 	if err := run(a.ctx, a.s.conn, content); err != nil {
 		// Unless the connection broke or another session is in the way, the command
@@ -86,6 +87,7 @@ func (a *applier) state(name string, apply func(context.Context, *pgx.Conn, []by
 	if err := a.settle(); err != nil {
 		return err
 	}
+	a.stopPrefetch()
 	if err := apply(a.ctx, a.s.conn, content); err != nil {
 		if isCode(err, "QR002") { // see quorate.remember_roles
 			return &ConflictError{Slot: a.slot, Want: "the " + name + " to apply", Err: err}
@@ -116,6 +118,7 @@ func (a *applier) place(p *entry.Placement) error {
 	if err := a.putBack(); err != nil {
 		return err
 	}
+	a.stopPrefetch()
 	if err := a.s.cfg.Place(a.ctx, a.s.conn, p); err != nil {
 		return a.at(err)
 	}

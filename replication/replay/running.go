@@ -85,7 +85,7 @@ func (s *Session) RunAhead(ctx context.Context, mayChangeSchema func() bool) *Ru
 	cfg := s.cfg
 	cfg.Origin, cfg.ApplicationName, cfg.Builder = cfg.Origin+"_ahead"+strconv.Itoa(r.number), cfg.ApplicationName+" ahead", nil
 	relations := entry.NewRelationCache()
-	r.session = &Session{cfg: cfg, relations: relations, reader: entry.NewReader(relations), admin: s.admin}
+	r.session = &Session{cfg: cfg, relations: relations, reader: entry.NewReader(relations), admin: s.admin, prefetcher: cfg.newPrefetcher()}
 	set.all = append(set.all, r)
 	set.ending.Go(func() { r.run(ctx) })
 	return r
@@ -224,7 +224,8 @@ func (r *Running) work(ctx context.Context) error {
 	a := &applier{s: s, ctx: ctx, volatile: true, admit: r.admit, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}}
 	defer a.pl.copied() // after an error
 	a.unpublishing.wanted = s.cfg.Publication != "" && s.cfg.MayUnpublish()
-	a.merging.wanted = true
+	a.merging.wanted, a.prefetching.allowed = true, true
+	defer s.prefetcher.Close()
 	a.tx = &Transaction{Payload: entry.Payload{Type: entry.TypeCommit}, Fragments: r.again}
 	if err := a.pl.query("BEGIN", nil, expectation{anyRows: true}); err != nil {
 		return err
@@ -253,10 +254,7 @@ func (r *Running) work(ctx context.Context) error {
 			return err
 		}
 		sum, size = entry.Checksum(sum, body), size+uint64(len(body))
-		if err := a.body(body); err != nil {
-			return err
-		}
-		if err := a.endPart(); err != nil {
+		if err := a.part(body); err != nil {
 			return err
 		}
 		r.mu.Lock()
@@ -264,6 +262,15 @@ func (r *Running) work(ctx context.Context) error {
 		r.mu.Unlock()
 		signal(r.moved)
 	}
+}
+
+func (a *applier) part(body []byte) error {
+	defer a.s.watchReads(a.ctx)()
+	defer a.settlePrefetch()
+	if err := a.body(body); err != nil {
+		return err
+	}
+	return a.endPart()
 }
 
 // endPart applies what a part has left in runs, except for runs that may read their whole table. These stay open

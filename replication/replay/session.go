@@ -21,6 +21,7 @@ import (
 	"quorate/replication/ahead"
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
+	"quorate/replication/prefetch"
 	"quorate/replication/sequence"
 	"quorate/replication/sqltext"
 )
@@ -70,6 +71,10 @@ type Config struct {
 	// be terminated, although they block a batch: others would see what no other region may
 	// have. Nil: they may be.
 	SpareCommits func() bool
+
+	// PrefetchAlways has one session read ahead for updates and deletes also while the disk is not slow. That pays if
+	// processors are idle and the server's buffers are small.
+	PrefetchAlways bool
 
 	// Builder builds the indexes that the leader announces; nil: replay builds all. Not with Shared.
 	Builder *ahead.Builder
@@ -137,6 +142,8 @@ type Session struct {
 	restoring  string // the query of afterCommand
 	notesMoves bool   // the database can note the moves of the origin: see rollback.go
 
+	prefetcher *prefetch.Reader // nil in the holder of a Shared
+
 	running   runningSet
 	fallbacks fallbackState
 	announced []byte      // the batch's list of index builds; nil: it has none
@@ -161,7 +168,7 @@ func Connect(ctx context.Context, cfg Config) (*Session, error) {
 		return nil, fmt.Errorf("replay: %w", err)
 	}
 	relations := entry.NewRelationCache()
-	s := &Session{cfg: cfg, relations: relations, reader: entry.NewReader(relations), admin: new(control)}
+	s := &Session{cfg: cfg, relations: relations, reader: entry.NewReader(relations), admin: new(control), prefetcher: cfg.newPrefetcher()}
 	if cfg.Shared != nil {
 		s.admin = cfg.Shared.holder.admin
 	} else if _, err := s.adminConn(ctx); err != nil {
@@ -445,6 +452,7 @@ func (s *Session) Close() {
 	s.ended = true
 	s.AbandonRunning("")
 	s.AwaitRunning()
+	s.prefetcher.Close()
 	if s.cfg.Shared != nil {
 		return // its connections are those of the others, too
 	}

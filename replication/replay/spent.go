@@ -100,7 +100,9 @@ func (s *Session) noteRunning(ctx context.Context, took time.Duration) error {
 	if err := conn.QueryRow(ctx, look, int32(s.replayPID.Load())).Scan(&running, &reading); err != nil {
 		return fmt.Errorf("look what replay is doing: %w", err)
 	}
-	s.spent.look(reading, took, time.Now())
+	if s.spent.look(reading, took, time.Now()); reading {
+		s.prefetcher.Suspect()
+	}
 	if table := tableOf.FindString(running); table != "" {
 		s.spent.add(strings.ReplaceAll(table, `"`, ""), took, time.Now())
 	}

@@ -14,8 +14,8 @@ import (
 	"quorate/sidecar/shardlog"
 )
 
-// batchBytes is how much of all logs is read before it is applied. The pages of two batches should
-// fit into the default shared_buffers: see prefetch.
+// batchBytes is how much of all logs is read before it is applied. The pages of a batch should
+// fit into the default shared_buffers, because replay has them read ahead.
 const batchBytes = 2 << 20
 
 // lane is what one log has for one database.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
@@ -49,7 +48,7 @@ func (l *Loaded) replay(ctx context.Context, s *server) error {
 	var receivers []receiver
 	replayers := make(map[entry.Database]*replayer)
 	for _, one := range l.all() {
-		r := &replayer{loaded: one, sessions: make(map[paxosgroup.GroupID]*replay.Session), ahead: make(chan batch)}
+		r := &replayer{loaded: one, sessions: make(map[paxosgroup.GroupID]*replay.Session)}
 		defer r.close()
 		from := backup.Cut{backup.MainGroup: one.Database.created - 1}
 		if one.loaded {
@@ -68,27 +67,9 @@ func (l *Loaded) replay(ctx context.Context, s *server) error {
 	l.cfg.Progress(progress)
 	batches := make(chan batch) // the next one is read while one is applied
 	g, working := errgroup.WithContext(ctx)
-	prefetch := func(r *replayer) {
-		g.Go(func() error {
-			r.loaded.prefetch(working, r.ahead, &r.schema)
-			return nil
-		})
-	}
-	for _, r := range replayers {
-		if r.loaded.loaded {
-			prefetch(r)
-		}
-	}
 	g.Go(func() error {
 		defer close(batches)
-		for _, r := range replayers {
-			defer close(r.ahead)
-		}
 		return l.Plan.order(receivers, func(b batch) error {
-			select {
-			case replayers[b.database].ahead <- b:
-			default: // replay never waits for a prefetch
-			}
 			select {
 			case batches <- b:
 				return nil
@@ -104,9 +85,8 @@ func (l *Loaded) replay(ctx context.Context, s *server) error {
 				if err := r.create(working, s); err != nil {
 					return r.loaded.named(err)
 				}
-				prefetch(r)
 			}
-			if err := r.applyBesidePrefetch(working, b); err != nil {
+			if err := r.apply(working, b); err != nil {
 				return r.loaded.named(err)
 			}
 			progress.Slots += b.slots
@@ -132,8 +112,6 @@ type replayer struct {
 	roles    *roleKeeper
 	cfg      replay.Config
 	sessions map[paxosgroup.GroupID]*replay.Session
-	ahead    chan batch // see prefetch
-	schema   sync.Mutex // the same
 	source   sourceName
 }
 
@@ -186,7 +164,7 @@ func (r *replayer) configure() (err error) {
 	}
 	r.cfg = shardlog.ReplayConfig(replay.Config{
 		ConnString: withDatabase(l.cfg.Server, l.cfg.Database), Origin: originOf(l.cfg.Database), ApplicationName: applicationName + " replay",
-		Shard: mainShard, Omitted: make(map[uint32]bool), Logger: l.cfg.Logger,
+		Shard: mainShard, Omitted: make(map[uint32]bool), PrefetchAlways: true, Logger: l.cfg.Logger,
 	}, handlers)
 	if r.roles.further {
 		r.cfg.States[rolesState] = r.roles.apply
@@ -228,14 +206,6 @@ func (r *replayer) close() {
 	if r.cfg.Shared != nil {
 		r.cfg.Shared.Close()
 	}
-}
-
-func (r *replayer) applyBesidePrefetch(ctx context.Context, b batch) error {
-	if len(b.work) == 1 && shardlog.NeedsOwnBatch(&b.work[0]) { // as every schema change is
-		r.schema.Lock()
-		defer r.schema.Unlock()
-	}
-	return r.apply(ctx, b)
 }
 
 func (r *replayer) apply(ctx context.Context, b batch) (err error) {
