@@ -13,7 +13,7 @@ import (
 
 const (
 	// answerWithin bounds a login or a query, also if the server hangs.
-	answerWithin = 2 * time.Second
+	answerWithin = 5 * time.Second
 	// measureEvery is after how many queries a session measures one again, which is then planned anew.
 	measureEvery = 8
 	// preparedMax is after how many different queries a session makes way for a new one.

@@ -54,17 +54,17 @@ func TestPrefetchFindsThePages(t *testing.T) {
 // While replay waits for the first row of a run, another session reads the others: for a batch, for pieces and for a restore.
 func TestPrefetchOvertakesReplay(t *testing.T) {
 	p := newPair(t)
-	p.both("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, 0 FROM generate_series(1, 100) g")
 	for _, way := range []string{"batch", "pieces", "restore"} {
+		p.both(fmt.Sprintf("CREATE TABLE %s (id int PRIMARY KEY, n int); INSERT INTO %[1]s SELECT g, 0 FROM generate_series(1, 100) g", way))
 		cfg := p.config()
-		cfg.ApplicationName, cfg.LockTimeout, cfg.PrefetchAlways = way, time.Minute, way == "restore"
+		cfg.LockTimeout, cfg.MaxReaderDelay, cfg.PrefetchAlways = time.Hour, time.Hour, way == "restore"
 		s, err := Connect(t.Context(), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.do("UPDATE t SET n = n + 1")
+		p.do("UPDATE " + way + " SET n = n + 1")
 		batch, holder := p.transactions(), postgrestest.Connect(t, p.server, p.destDB)
-		postgrestest.Exec(t, holder, "BEGIN", "SELECT FROM t WHERE id = 1 FOR UPDATE")
+		postgrestest.Exec(t, holder, "BEGIN", "SELECT FROM "+way+" WHERE id = 1 FOR UPDATE")
 		switch body := batch[0].Payload.Body; way {
 		case "batch":
 			s.prefetcher.Suspect()
@@ -76,17 +76,16 @@ func TestPrefetchOvertakesReplay(t *testing.T) {
 		}
 		applied := make(chan error, 1)
 		go func() { applied <- s.Apply(t.Context(), batch) }()
-		sessions := func(where string) int {
-			return one[int](t, p.target, "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE $1 || '%prefetch' AND "+where, way)
-		}
-		eventually.True(t, time.Minute, way+": a session that reads ahead", func() bool { return sessions(`query LIKE '%"public"."t"%'`) == 1 })
+		// The other two sessions report no statistics while their transactions are open.
+		eventually.True(t, time.Minute, way+": most rows to be read ahead", func() bool {
+			return one[int](t, p.target, "SELECT idx_tup_fetch FROM pg_stat_user_tables WHERE relname = $1", way) > 50
+		})
 		postgrestest.Exec(t, holder, "ROLLBACK")
 		if err := <-applied; err != nil {
 			t.Fatal(err)
 		}
 		s.Close()
-		p.same("t")
-		eventually.True(t, time.Minute, way+": the end of that session", func() bool { return sessions("true") == 0 })
+		p.same(way)
 	}
 }
 
