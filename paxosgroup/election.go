@@ -117,7 +117,15 @@ func (r *Replica) canCampaign() bool {
 // each other divergent, until none is left to repair them from. A successor that the leader has
 // named does not abstain.
 func (r *Replica) abstains() bool {
-	return r.cfg.AtRisk != nil && r.followsAnother() && r.candidacy.released.IsZero() && r.cfg.AtRisk(r.now)
+	return r.cfg.AtRisk != nil && r.followsAnother() && r.candidacy.released.IsZero() && r.cfg.AtRisk(r.now) && !r.mayHaveLedLast()
+}
+
+// mayHaveLedLast reports whether the database has written in a term whose opening the replica has accepted, and does
+// not know to be chosen. A power failure can take that knowledge, and only an election brings it back.
+func (r *Replica) mayHaveLedLast() bool {
+	return r.cfg.Unsettled != nil && r.cfg.Unsettled() && slices.ContainsFunc(r.log.places, func(st slotState) bool {
+		return st.slot != 0 && st.entry.Kind == KindOpening && st.entry.Incarnation == r.incarnation && r.judge.Term.Less(st.entry.Term)
+	})
 }
 
 func (r *Replica) onElectionTimeout() {
