@@ -345,9 +345,9 @@ race-all: versions ## the race detector, on all tests of the product's packages
 	go test -race -count=1 -timeout 15m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_ALL))
 
 # The simulator under SEEDS (1000) seeds drawn anew; what fails prints the seed to replay.
-sim: ## the simulators of consensus, shards, databases and pieces, with new seeds
+sim: ## the simulators of consensus, shards, databases, pieces and outages, with new seeds
 	@go test -c -o bin/sim.test ./test/sim
-	@bin/sim.test -test.run '^Test(Safety|Shards|Databases|Pieces)UnderFaults$$' -test.v -test.timeout 600m -sim.seeds=$(or $(SEEDS),1000) -sim.from=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+	@bin/sim.test -test.run '^Test((Safety|Shards|Databases|Pieces)UnderFaults|Outages)$$' -test.v -test.timeout 600m -sim.seeds=$(or $(SEEDS),1000) -sim.from=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
 
 # Every order of events of a few replicas within small bounds; about three minutes.
 explore: ## every order of events of a few replicas

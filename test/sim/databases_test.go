@@ -74,7 +74,6 @@ func (s *shard) replayFurther(t *task, entries []paxosgroup.Delivered) (behind p
 			db.apply(c.check.transactionOf(mustDecode(d)))
 			db.origin[id] = d.Slot
 		}
-		s.applications++
 		sc.query(t, "between databases")
 	}
 	return behind

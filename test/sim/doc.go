@@ -64,12 +64,35 @@
 //   - a linearizable read shows every commit that was confirmed before it began;
 //   - outcomes: a commit is effective, or another incarnation has opened a term in its log since
 //     it began, which is the rule by which quorate.outcome says never;
+//   - the holder: a database that opens a term has every effective commit of that log, and none whose
+//     outcome there is never. Nor does a linearizable read show such a commit;
 //   - no shard is unfolded with a foreign key to main;
 //   - in runs without faults, no reader and no slow entry stops a shard's writes for long;
 //   - when the faults end, every shard takes writes and all databases become equal.
 //
 // Not modelled: the creation of a shard, roles, marks that setval or a planned transfer lowers on
 // purpose, and SQL itself. Only runs with pieces have large transactions, truncation and images.
+//
+// # Outages
+//
+// TestOutages adds what takes databases out of service: replication slots are lost, also in all regions at once and
+// in each new leader; an entry fits no other database; a commit cannot be captured, and its client repeats it whenever
+// its outcome is never. Some clusters have a witness or a learner. A repair or a seeding needs a sound source for as long
+// as four elections. The shipped role.FateOf says what becomes of a database with a defect, merge.MergeQuorum who
+// holds the logs before an adoption, and role.MayFollowAdoption when writes go on after it. Further checks:
+//
+//   - an adopted database has every effective commit, and none whose outcome is or becomes never;
+//   - no commit after an adoption is confirmed before more databases have had the adopted ones than regions may be lost;
+//   - no image overwrites a holder's confirmed commit that no other database can apply;
+//   - liveness: the faults freeze at a random moment, and only a random majority is healed. Each shard takes a write
+//     within an election, the holder's wait and one seeding, unless the regions are in a state that needsOperator
+//     names. The same then holds with all regions.
+//
+// The model's adoption freezes, merges and switches at one moment, in all regions, and begins with empty logs and folded
+// shards. So an interrupted recovery, an absent region that goes on in the old cluster, the replay of other logs into
+// the adopted database, and the operator's command are not modelled. Nor is a restored server. Regions see each other's
+// state without delay. A region whose replay stops closes and is seeded, from a source that has that entry and the
+// region's own commits.
 //
 // # Databases
 //

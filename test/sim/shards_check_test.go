@@ -17,28 +17,47 @@ type shardCheck struct {
 	did map[string]int
 
 	transactions []*transaction
-	seen         [shardCount]int // slots of each log
+	databases    map[paxosgroup.Incarnation]*database
+	adoption     *adoption // the last one
+	mayLose      int       // regions
+	logsCheck
 
 	// By shard.
-	log    [shardCount]int // which may order its commits; noLog between two
-	mark   [shardCount]int64
 	given  [shardCount]map[int64]*transaction
 	openAt [shardCount]time.Duration // when some gate was last seen open
 
 	// By schema.
-	head         [schemaCount]*transaction    // the last effective commit
-	acknowledged [schemaCount]*transaction    // the newest
-	decided      [schemaCount]paxosgroup.Slot // of main's log: the last fold or unfold
+	head         [schemaCount]*transaction // the last effective commit
+	acknowledged [schemaCount]*transaction // the newest
 	owner        [schemaCount]int
+}
 
-	openings [shardCount][]paxosgroup.Delivered // by log
-	running  [shardCount]map[uint64]bool        // by log: the attempts that have pieces and no end
+// logsCheck is what shardCheck knows of the logs. An adoption begins new ones.
+type logsCheck struct {
+	// By shard.
+	log  [shardCount]int // which may order its commits; noLog between two
+	mark [shardCount]int64
+
+	decided [schemaCount]paxosgroup.Slot // by schema: the last fold or unfold in main's log
+
+	// By log.
+	seen     [shardCount]int // slots
+	openings [shardCount][]paxosgroup.Delivered
+	last     [shardCount][schemaCount]*transaction // effective commit of each schema
+	running  [shardCount]map[uint64]bool           // the attempts that have pieces and no end
+}
+
+func newLogsCheck() (c logsCheck) {
+	for log := range c.running {
+		c.running[log] = map[uint64]bool{}
+	}
+	return c
 }
 
 func newShardCheck(w *world) *shardCheck {
-	c := &shardCheck{w: w, did: map[string]int{}, owner: [schemaCount]int{0, 1, 2}}
+	c := &shardCheck{w: w, did: map[string]int{}, databases: map[paxosgroup.Incarnation]*database{}, logsCheck: newLogsCheck(), owner: [schemaCount]int{0, 1, 2}}
 	for shard := range c.given {
-		c.given[shard], c.running[shard] = map[int64]*transaction{}, map[uint64]bool{}
+		c.given[shard] = map[int64]*transaction{}
 	}
 	return c
 }
@@ -62,7 +81,7 @@ func (c *shardCheck) observe() {
 			case d.Verdict != paxosgroup.Effective:
 			case d.Entry.Kind == paxosgroup.KindOpening:
 				c.trace("%s opens term %v of %s in slot %d", d.Entry.Region, d.Entry.Term, shardNames[log], d.Slot)
-				c.openings[log] = append(c.openings[log], d)
+				c.opens(log, d)
 				if len(c.running[log]) > 0 {
 					c.did["pieces at a term's end"]++
 					clear(c.running[log])
@@ -166,7 +185,7 @@ func (c *shardCheck) committed(log int, d paxosgroup.Delivered, t *transaction) 
 	case t.prev != c.head[t.shard]:
 		c.w.fail("two writers: %v follows %v in its database, and %v in the log", t, t.prev, c.head[t.shard])
 	}
-	t.effective, c.head[t.shard] = true, t
+	t.effective, t.slot, c.head[t.shard], c.last[log][t.shard] = true, d.Slot, t, t
 	c.did["commits"]++
 	c.give(t)
 	switch {
@@ -180,8 +199,12 @@ func (c *shardCheck) committed(log int, d paxosgroup.Delivered, t *transaction) 
 }
 
 // never is the rule of quorate.outcome for a transaction that is in no log: another incarnation has
-// opened a term in the log that the transaction's id names, after the slot that the id names.
+// opened a term in the log that the transaction's id names, after the slot that the id names. An adoption
+// makes the outcome unknown, but a client may have asked before.
 func (c *shardCheck) never(t *transaction) bool {
+	if t.adoption != c.adoption {
+		return t.neverBefore
+	}
 	return slices.ContainsFunc(c.openings[t.log], func(d paxosgroup.Delivered) bool {
 		return d.Slot > t.named && d.Entry.Incarnation != t.db.incarnation
 	})
@@ -210,6 +233,7 @@ func (c *shardCheck) acknowledge(t *transaction) {
 		c.w.fail("%v is confirmed, and is not effective", t)
 	default:
 		c.acknowledged[t.shard] = t
+		c.durable(t)
 	}
 }
 
@@ -276,10 +300,7 @@ func (c *shardCheck) pauses(dbs []*database) {
 // someSource checks that a database without divergent commits is left. The others are repaired
 // with its rows.
 func (c *shardCheck) someSource(dbs []*database) {
-	divergent := func(t *transaction) bool {
-		return t != nil && t.log != noLog && !t.effective && !t.undone && c.never(t)
-	}
-	if !slices.ContainsFunc(dbs, func(db *database) bool { return !slices.ContainsFunc(db.wal, divergent) }) {
+	if !slices.ContainsFunc(dbs, func(db *database) bool { return !slices.ContainsFunc(db.wal, c.isVoid) }) {
 		c.w.fail("every database is divergent, so none can be repaired")
 	}
 }

@@ -53,6 +53,14 @@ type transaction struct {
 	savepoints []savepoint
 	hasWAL     bool
 
+	// In runs with outages.
+	uncapturable bool      // the stream cannot pass it
+	unfit        bool      // no other database can apply it
+	adoption     *adoption // the last one before it began
+	neverBefore  bool      // its outcome at the next one
+
+	slot paxosgroup.Slot // in which it is effective
+
 	ended, acknowledged, effective, undone bool
 }
 
@@ -103,6 +111,10 @@ type database struct {
 	blocked     bool // to clients
 	mixed       bool // replay has written on top of a divergent commit, so that only a new database helps
 
+	adoption *adoption // whose content it began with
+	slotLost bool
+	intact   bool // the server has run since a sidecar saw that it has all effective commits
+
 	wal      []*transaction // record i ends at position 10(i+1); nil: a record without a commit
 	nextXid  uint64
 	sessions []*transaction // that are running, or wait in COMMIT
@@ -134,15 +146,19 @@ type database struct {
 	image     [shardCount]paxosgroup.Slot // from which it was seeded
 	published [shardCount]paxosgroup.Slot
 	repaired  [shardCount]entry.LSN
-	reader    [shardCount]bool // a session's locks block replay
+	reader    [shardCount]bool            // a session's locks block replay
+	unsettled [shardCount]bool            // a gate was opened since the database last settled
+	stoppedAt [shardCount]paxosgroup.Slot // replay cannot pass it
 }
 
 func newDatabase(check *shardCheck, region paxosgroup.ReplicaID, number int) *database {
-	return &database{
+	db := &database{
 		check: check, region: region, incarnation: paxosgroup.Incarnation(uint64(region)<<40 + uint64(number)),
 		nextXid: 1, gate: [shardCount]int{noLog, noLog, noLog}, owner: [schemaCount]int{0, 1, 2},
 		changes: map[entry.LSN]change{}, rolledBack: map[uint64]bool{},
 	}
+	check.databases[db.incarnation] = db
+	return db
 }
 
 const recordBytes = 10
@@ -155,6 +171,7 @@ func (db *database) write(t *transaction) entry.LSN {
 // begin starts a transaction, which draws some values.
 func (db *database) begin(t *transaction, values int64) {
 	t.db, t.xid, t.placed, t.mixed = db, db.nextXid, db.moved[t.shard], db.mixed
+	t.adoption = db.adoption
 	db.nextXid++
 	if t.log != noLog {
 		t.named = db.published[t.log]
@@ -218,7 +235,7 @@ func (db *database) blockClients() {
 
 // crash loses the sessions, the gates, and the newest positions of the replication slots.
 func (db *database) crash() {
-	db.down, db.slot, db.gate = true, db.savedSlot, [shardCount]int{noLog, noLog, noLog}
+	db.down, db.intact, db.slot, db.gate = true, false, db.savedSlot, [shardCount]int{noLog, noLog, noLog}
 	db.terminate(func(*transaction) bool { return true })
 }
 

@@ -81,11 +81,14 @@ func (s *shard) runRoles(t *task) {
 			s.whileLeading(t, in.Ballot, s.promote)
 			s.promoting = false
 		}
-		if ready := role.Electable(s.inputs()); ready != electable {
+		awaitsCopies := sc.awaitsCopies
+		if ready := role.Electable(s.inputs()) && !awaitsCopies; ready != electable {
 			electable = ready
 			s.setElectable(ready)
 		}
-		t.await(func() bool { return s.inputs() != in || len(s.requests) > 0 || again() })
+		t.await(func() bool {
+			return s.inputs() != in || sc.awaitsCopies != awaitsCopies || len(s.requests) > 0 || again()
+		})
 		if len(s.requests) > 0 && (s.inputs() == in || sc.r.c.w.rng.IntN(2) == 0) {
 			do := s.requests[0]
 			s.requests = s.requests[1:]
@@ -158,7 +161,7 @@ func (s *shard) openGates(t *task, p promotion) {
 	}
 	for _, x := range sc.directory().Gates(s) {
 		sc.query(t, "open the gate")
-		sc.db.gate[x.index] = s.index
+		sc.db.gate[x.index], sc.db.unsettled[s.index] = s.index, true
 		if x == s {
 			s.open = true
 			if p.horizon > 0 {
@@ -183,7 +186,7 @@ func (s *shard) settle(t *task) {
 	if sc.captureAll(t); sc.divergent || s.unresolved() > 0 {
 		return
 	}
-	sc.ledger.Looking = false
+	sc.ledger.Looking, sc.db.intact = false, true
 	marks := dir.LastMarks(s)
 	sc.query(t, "follow marks")
 	sc.db.applyMarks(marks)
@@ -193,7 +196,7 @@ func (s *shard) settle(t *task) {
 		other.blocked = other.blocked || lost && other.unresolved() > 0
 	}
 	s.admitClients()
-	s.settled = true
+	s.settled, sc.db.unsettled[s.index] = true, false
 	sc.r.c.check.follows(sc.db, s.index)
 	sc.confirm()
 }
@@ -201,19 +204,16 @@ func (s *shard) settle(t *task) {
 func (s *shard) promote(t *task, ballot paxosgroup.Ballot) {
 	sc, db, dir := s.sc, s.sc.db, s.sc.directory()
 	p := promotion{term: ballot}
-	for ready := false; !ready; {
-		known := s.group().Chosen()
-		t.await(func() bool { return s.applied >= known })
-		sc.query(t, "promoting")
-		before := s.applications
-		db.advanceSequences(dir.SequencesOf(s))
-		p.horizon = db.nextXid
-		s.endWriters(t)
-		t.await(func() bool { return s.ballot() == ballot && s.applied >= s.term.Slot })
-		if s.index != mainShard && !s.openLog(t, ballot) {
-			return
-		}
-		ready = s.applications == before
+	t.await(func() bool { return s.group().Brief().Opened })
+	known := s.group().Chosen()
+	t.await(func() bool { return s.applied >= known })
+	sc.query(t, "promoting")
+	db.advanceSequences(dir.SequencesOf(s))
+	p.horizon = db.nextXid
+	s.endWriters(t)
+	t.await(func() bool { return s.ballot() == ballot && s.applied >= s.term.Slot })
+	if s.index != mainShard && !s.openLog(t, ballot) {
+		return
 	}
 	sc.query(t, "")
 	if s.index == mainShard && sc.r.c.plan.further > 0 { // No entry of a further database is read again while this region leads.
@@ -264,7 +264,7 @@ func (s *shard) resume(t *task, ballot paxosgroup.Ballot) {
 	if sc.divergent {
 		return
 	}
-	sc.ledger.Looking = false
+	sc.ledger.Looking, sc.db.intact = false, true
 	t.await(func() bool { return s.applied >= slot })
 	if s.unresolved() == 0 {
 		s.admitClients()
@@ -339,6 +339,7 @@ func (sc *sidecar) repair(t *task) {
 	}
 	t.await(func() bool { return !slices.ContainsFunc(sc.shards, func(s *shard) bool { return !dir.MayRepair(s) }) })
 	sc.query(t, "repairing")
+	needsImage := db.mixed
 	for _, tx := range db.wal {
 		if tx == nil || tx.end <= db.slot[tx.database()] {
 			continue
@@ -346,16 +347,21 @@ func (sc *sidecar) repair(t *task) {
 		s := dir.LogOfCommit(tx.schema(), commitOf(tx))
 		if commitOf(tx).LSN < s.account.Judged() {
 			// A commit that the log lacks below one that it has takes a new database.
-			sc.r.replace = sc.r.replace || tx.end > s.account.Repaired && !s.account.Own.Matches(headerOf(tx))
+			needsImage = needsImage || tx.end > s.account.Repaired && !s.account.Own.Matches(headerOf(tx))
 			continue
 		}
 		sc.r.c.check.undo(tx)
+		needsImage = needsImage || tx.uncapturable
 		if db.head[tx.shard].contains(tx) {
 			db.head[tx.shard] = tx.prev
 		}
 		db.repaired[s.index] = tx.end
 	}
-	sc.r.replace = sc.r.replace || db.mixed
+	if needsImage && sc.r.c.plan.outages.on {
+		sc.r.defect = role.Void
+	} else if needsImage {
+		sc.r.replace = true
+	}
 	sc.query(t, "repaired")
 	sc.r.repair, sc.divergent, sc.held = false, false, false
 	sc.quit(t)
@@ -465,7 +471,7 @@ func (s *shard) closeLog(t *task, ballot paxosgroup.Ballot) {
 		return s.place(t, ballot, s, entry.Closed, 0, func() bool { return !s.placed.MayOpen() })
 	})
 	if err == nil {
-		s.proposing, s.settled = paxosgroup.Ballot{}, true
+		s.proposing, s.settled, s.sc.db.unsettled[s.index] = paxosgroup.Ballot{}, true, false
 	}
 }
 

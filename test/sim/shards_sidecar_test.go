@@ -26,6 +26,10 @@ type region struct {
 	repair  bool                        // the database must be repaired,
 	replace bool                        // or replaced
 	sidecar *sidecar                    // nil while the host is down
+
+	// In runs with outages.
+	defect role.Defect // that no repair mends
+	loaded *image      // which replaces the database
 }
 
 // sidecar stands in for the goroutines of packages region and shard. It performs on the model of
@@ -47,6 +51,8 @@ type sidecar struct {
 	divergent   bool
 	held        bool // confirm nothing
 
+	awaitsCopies bool // of an adopted database
+
 	hindered entry.LSN // streams have no running transactions until this is confirmed
 }
 
@@ -62,11 +68,11 @@ type shard struct {
 	term                       paxosgroup.Delivered // its opening entry
 	number                     uint64               // of the term's last effective entry
 	lastForeign                paxosgroup.Ballot
+	lastOwn                    paxosgroup.Slot // of an effective commit
 
 	opened                            promotion
 	proposing, restart                paxosgroup.Ballot
 	open, settled, promoting, blocked bool
-	applications                      int           // counts what replay has written
 	requests                          []func(*task) // for the role loop
 
 	// In runs with pieces.
@@ -115,6 +121,9 @@ func (r *region) startSidecar() {
 		if r.c.plan.pieces {
 			r.seed()
 		}
+		if r.c.plan.outages.on {
+			r.load()
+		}
 	}
 	sc := &sidecar{r: r, db: r.db, life: r.h.life, tasks: scheduler{w: r.h.w}}
 	r.sidecar = sc
@@ -123,9 +132,13 @@ func (r *region) startSidecar() {
 		s.attempts, s.chosenAtStart = map[uint64]attempt{}, s.group().Chosen()
 		sc.shards = append(sc.shards, s)
 		s.group().SetIncarnation(r.db.incarnation)
+		s.group().SetApplied(0)
 		s.setElectable(false)
 		s.resign()
 		sc.tasks.spawn(s.learn)
+	}
+	if sc.awaitsCopies = r.db.adoption != nil; sc.awaitsCopies {
+		sc.tasks.spawn(sc.awaitCopies)
 	}
 	sc.tasks.spawn(sc.connect)
 }
@@ -155,6 +168,7 @@ func (r *region) step() {
 	}
 	for _, s := range sc.shards {
 		s.group().SetUnsettled(!s.settled)
+		s.group().SetApplied(s.applied)
 	}
 }
 
@@ -229,6 +243,7 @@ func (s *shard) learnOne(d paxosgroup.Delivered) {
 		case !own, p.Type.IsRunning(), p.Type == entry.TypeFragment:
 		case p.Type != entry.TypeMarks:
 			s.account.Learn(d.Slot, p.Header)
+			s.lastOwn = d.Slot
 		case sc.marks.Tracker != nil:
 			sc.marks.Tracker.Chosen(p.Marks)
 		}
@@ -255,6 +270,10 @@ func (sc *sidecar) connect(t *task) {
 		}
 	}
 	sc.ledger.Looking, sc.ledger.Seen = true, nil
+	if sc.checkSlot(); sc.r.c.plan.outages.on && sc.r.gravestDefect() != role.NoDefect {
+		sc.session = []*task{sc.tasks.spawn(sc.meetFate)}
+		return
+	}
 	if sc.r.repair {
 		sc.session = []*task{sc.tasks.spawn(sc.repair)}
 		return
@@ -358,6 +377,9 @@ func (sc *sidecar) receive(t *task, tx *transaction, end entry.LSN) {
 	if tx == nil {
 		sc.ledger.Add(ledger.Position[struct{}]{LSN: end})
 		return
+	}
+	if tx.uncapturable {
+		sc.stepAside(t, sc.defectOfStoppedStream(), "capture stopped")
 	}
 	did := sc.r.c.check.did
 	s := sc.directory().LogOfCommit(tx.schema(), commitOf(tx))
@@ -562,12 +584,14 @@ func (s *shard) replay(t *task) {
 				if c.plan.pieces {
 					s.assemble(d)
 				}
+				if c.check.transactionOf(p).unfit && d.Slot > db.image[s.index] {
+					db.stoppedAt[s.index] = d.Slot
+					sc.stepAside(t, role.Shortfall, "replay stopped")
+				}
 				db.apply(c.check.transactionOf(p))
 			}
 			db.progress[s.index], s.applied = d.Slot, d.Slot
-			s.applications++
 		}
-		s.group().SetApplied(s.applied)
 	}
 }
 
@@ -580,7 +604,7 @@ func (s *shard) record() {
 // freshRead is a linearizable read of all shards.
 func (sc *sidecar) freshRead(t *task) {
 	check := sc.r.c.check
-	before := check.acknowledged
+	before, void := check.acknowledged, check.voidCommits(sc.db)
 	_ = t.unless(t.deadline(3*time.Second), func() error { // a read may fail
 		index, err := sc.shards[mainShard].readIndex(t)
 		if err != nil {
@@ -601,6 +625,9 @@ func (sc *sidecar) freshRead(t *task) {
 		})
 		if !sc.db.blocked && !sc.db.down {
 			check.read(sc.db, before)
+			if sc.directory().Decided() { // until then the gateway shows nothing
+				check.served(sc.db, void)
+			}
 		}
 		return nil
 	})

@@ -43,6 +43,8 @@ type shardPlan struct {
 	favourite  string // if set, the only point at which faults are aimed
 	blackouts  bool   // the only fault is that all regions are cut off at once; some database must survive it
 
+	outages outagePlan // not with further databases or pieces
+
 	watch func(*world, map[string]int) // as in plan
 }
 
@@ -165,9 +167,9 @@ var regionFaults = []struct {
 	{"leader resigned", func(r *region, _ time.Duration) { r.sidecar.shards[r.c.w.rng.IntN(shardCount)].resign() }},
 	{"sidecar paused", func(r *region, lasts time.Duration) { r.h.pause(lasts) }},
 	{"region cut off", func(r *region, lasts time.Duration) {
-		for _, other := range r.c.regions {
-			r.c.cutFor(link{r.h.id, other.h.id}, lasts)
-			r.c.cutFor(link{other.h.id, r.h.id}, lasts)
+		for _, other := range r.c.w.hosts {
+			r.c.cutFor(link{r.h.id, other.id}, lasts)
+			r.c.cutFor(link{other.id, r.h.id}, lasts)
 		}
 	}},
 	{"link cut one way", func(r *region, lasts time.Duration) { r.c.cutFor(link{r.h.id, r.c.anyRegion().h.id}, lasts) }},
@@ -475,10 +477,10 @@ func (c *cluster) finish() {
 
 func (c *cluster) describe() (text string) {
 	for _, r := range c.regions {
-		if r.sidecar == nil {
+		if r.sidecar == nil || r.h.engine == nil {
 			continue
 		}
-		text += fmt.Sprintf("\n\tr%d: blocked %v, mixed %v, sessions %v, coverage %+v", r.h.id, r.db.blocked, r.db.mixed, r.db.sessions, r.sidecar.ledger.Coverage)
+		text += fmt.Sprintf("\n\tr%d: defect %d, blocked %v, mixed %v, sessions %v, coverage %+v", r.h.id, r.gravestDefect(), r.db.blocked, r.db.mixed, r.db.sessions, r.sidecar.ledger.Coverage)
 		for i, s := range r.sidecar.shards {
 			text += fmt.Sprintf("\n\tr%d %s: gate %d, applied %d of %d, at %v, %+v, %+v", r.h.id, shardNames[i], r.db.gate[i], s.applied, s.learned, r.db.head[i], s.placed, s.inputs())
 		}
@@ -494,6 +496,7 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 	}
 	w := newWorld(seed, voters(regions), shardCount, func(c *paxosgroup.Config) {
 		c.LeaseDuration, c.HeartbeatInterval, c.ElectionTimeoutMin = 400*time.Millisecond, 60*time.Millisecond, 100*time.Millisecond
+		c.AppliesFirst = true
 	})
 	c := &cluster{w: w, check: newShardCheck(w), actors: scheduler{w: w}, plan: drawShardPlan(w, seed)}
 	if narrow != nil {
@@ -505,6 +508,10 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 	}
 	if c.plan.pieces {
 		c.plan.drawPieces(w)
+	}
+	if c.plan.outages.on {
+		c.plan.drawOutages(w)
+		c.check.mayLose = c.plan.outages.mayLose
 	}
 	w.shared, w.segmentBytes, w.delayMin, w.delayMax = true, 64<<10, 200*time.Microsecond, c.plan.networkMax
 	defer func() {
@@ -524,10 +531,13 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 			res.err = fmt.Errorf("at %v: %w", w.now, w.err)
 		}
 	}()
-	for _, h := range w.begin().hosts {
+	for i, h := range w.begin().hosts {
+		if w.first.Members[i].Kind == paxosgroup.Witness {
+			continue
+		}
 		c.regions = append(c.regions, &region{c: c, h: h, schemas: [shardCount][]string{shardSchema[:1], shardSchema[1:2], shardSchema[2:]}, db: newDatabase(c.check, h.id, 0)})
 	}
-	if !c.plan.blackouts {
+	if !c.plan.blackouts && (!c.plan.outages.on || c.plan.outages.moves) {
 		c.actors.spawn(c.operate)
 	}
 	if c.plan.watch != nil {
@@ -546,10 +556,17 @@ func runShards(seed uint64, narrow func(*shardPlan)) (res result) {
 		c.every(2*time.Second, c.blockReplay)
 		c.every(50*time.Millisecond, func() { c.check.pauses(c.dbs()) })
 	default:
+		if c.plan.outages.on {
+			c.every(c.plan.faultEvery, c.provokeOutage)
+		}
 		c.every(c.plan.faultEvery, func() { c.strike(c.anyRegion()) })
 		c.every(c.plan.faultEvery/2, func() { c.trap = cmp.Or(c.plan.favourite, points[w.rng.IntN(len(points))]) })
 	}
-	if c.runUntil(c.plan.length, func() bool { return false }); w.err == nil {
+	switch c.runUntil(c.plan.length, func() bool { return false }); {
+	case w.err != nil:
+	case c.plan.outages.on:
+		c.finishOutage()
+	default:
 		c.finish()
 	}
 	return res
@@ -640,7 +657,7 @@ func TestShardsUnderFaults(t *testing.T) {
 }
 
 func TestSameSeedSameShards(t *testing.T) {
-	for i, narrow := range []func(*shardPlan){nil, nil, nil, withDatabases, withPieces} {
+	for i, narrow := range []func(*shardPlan){nil, nil, nil, withDatabases, withPieces, withOutages} {
 		seed := uint64(i + 1)
 		if a, b := runShards(seed, narrow), runShards(seed, narrow); a.trace != b.trace || a.steps != b.steps || !maps.Equal(a.did, b.did) {
 			t.Errorf("seed %d: two runs differ", seed)

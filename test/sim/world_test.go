@@ -19,6 +19,7 @@ type world struct {
 	seq   uint64
 	trace uint64 // of all that happened
 	steps int
+	era   int // counts the clusters that these hosts have formed
 
 	hosts  []*host // by id; grows when members are replaced
 	groups []*groupCheck
@@ -71,6 +72,15 @@ func newWorld(seed uint64, first paxosgroup.Membership, groups int, tune func(*p
 		w.groups = append(w.groups, newGroupCheck(w, paxosgroup.GroupID(g), first))
 	}
 	return w
+}
+
+// found makes a new cluster, with empty logs. It takes no message of the old one.
+func (w *world) found(first paxosgroup.Membership) {
+	w.first = first
+	w.era++
+	for i, g := range w.groups {
+		w.groups[i] = newGroupCheck(w, g.id, first)
+	}
 }
 
 // begin starts the first members.
@@ -160,7 +170,12 @@ func (w *world) sendAll(h *host, g paxosgroup.GroupID, msgs []paxosgroup.Message
 				})
 				continue
 			}
-			w.after(d, func() { w.arrive(to, peer.GroupMessage{Group: g, Message: m}) })
+			era := w.era
+			w.after(d, func() {
+				if w.era == era {
+					w.arrive(to, peer.GroupMessage{Group: g, Message: m})
+				}
+			})
 		}
 	}
 }

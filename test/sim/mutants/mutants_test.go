@@ -37,7 +37,7 @@ const (
 	readme = "README.md"
 )
 
-var tables = []string{"table_test.go", "shards_test.go", "databases_test.go", "pieces_test.go", "recovery_test.go"}
+var tables = []string{"table_test.go", "shards_test.go", "databases_test.go", "pieces_test.go", "recovery_test.go", "outages_test.go"}
 
 func variable(i int) string { return fmt.Sprintf("mutant%d", i) }
 

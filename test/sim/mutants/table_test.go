@@ -17,7 +17,7 @@ type mutant struct {
 
 type edit overlay.Edit
 
-var table = slices.Concat(consensusMutants, shardMutants, databaseMutants, pieceMutants, recoveryMutants)
+var table = slices.Concat(consensusMutants, shardMutants, databaseMutants, pieceMutants, recoveryMutants, outageMutants)
 
 const timingsTest = "TestTimingsChange"
 
