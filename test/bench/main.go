@@ -103,7 +103,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|flexible|seed|fence|ddl)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, near, transfer, availability, repair, backup, against")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, near, transfer, availability, repair, backup, against")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
@@ -178,6 +178,8 @@ func run(ctx context.Context) (err error) {
 		{"sequences", b.sequences},
 		{"tls", b.tls},
 		{"replay", b.replay},
+		{"orm", b.orm},
+		{"slowdisk", b.slowDisk},
 		{"migration", b.migration},
 		{"jobs", func(ctx context.Context) error { return b.jobs(ctx, sandbox.WANNone) }},
 		{"imports", b.imports},

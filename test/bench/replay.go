@@ -23,6 +23,7 @@ type backlog struct {
 	before []string                    // rows that exist already
 	load   func(from, many int) string // of transactions from one number on
 	whole  bool                        // one transaction of many rows
+	weight int                         // each transaction counts as so many; 0: one
 }
 
 // backlogs are written by one session, which does not wait for each commit.
@@ -72,15 +73,20 @@ func each(from, many int, statements string) string {
 // logical replication with the same one. Both have it before they begin: the follower in
 // its log, the subscriber in the publisher's WAL.
 func (b *bench) replay(ctx context.Context) error {
+	return b.replayBacklogs(ctx, "replay", backlogs, b.visible)
+}
+
+// replayBacklogs measures that for some backlogs, after it has given the idle cluster to visible.
+func (b *bench) replayBacklogs(ctx context.Context, part string, backlogs []backlog, visible func(context.Context, *quorateCluster) error) error {
 	regions, wan := 3, sandbox.WANNone
-	ours, err := b.startQuorateAs(ctx, sandbox.Options{Dir: filepath.Join(b.dir, "replay", "quorate"), Regions: &regions, WAN: &wan,
+	ours, err := b.startQuorateAs(ctx, sandbox.Options{Dir: filepath.Join(b.dir, part, "quorate"), Regions: &regions, WAN: &wan,
 		Settings:         map[string]string{"replay.max_reader_delay": "1h"}, // this benchmark holds replay up
 		PostgresSettings: map[string]string{"autovacuum": "off"}})
 	if err != nil {
 		return err
 	}
 	defer ours.stop()
-	native, err := startSubscription(ctx, filepath.Join(b.dir, "replay", "peer"), b.pgBin)
+	native, err := startSubscription(ctx, filepath.Join(b.dir, part, "peer"), b.pgBin)
 	if err != nil {
 		return fmt.Errorf("start the peer: %w", err)
 	}
@@ -90,13 +96,13 @@ func (b *bench) replay(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := b.visible(ctx, ours); err != nil {
+	if err := visible(ctx, ours); err != nil {
 		return fmt.Errorf("visible: %w", err)
 	}
 	from, marker := 1, 0
 	applies := []string{ours.dsns[ours.names[len(ours.names)-1]], native.subscriber.DSN(benchDatabase)}
 	for _, l := range backlogs {
-		many := b.backlogTransactions
+		many := b.backlogTransactions / max(l.weight, 1)
 		if l.whole {
 			many = b.backlogRows
 		}
