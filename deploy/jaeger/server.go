@@ -30,6 +30,9 @@ func Find(ctx context.Context, progress func(string)) (Server, error) {
 		}
 		progress(binary + " is not used, because it does not receive OTLP")
 	}
+	if binary, err := exec.LookPath("jaeger"); err == nil { // the name of version 2, which has a file of settings instead of flags
+		progress(binary + " is not used, because the sandbox cannot configure Jaeger 2. Start it yourself, and give paxosctl dev up --otlp http://127.0.0.1:4317 instead of --jaeger")
+	}
 	var s Server
 	if os.Getenv("QUERY_STATIC_FILES") == "" { // Jaeger's own variable for the directory of a UI
 		if dir, err := webUI(ctx, progress); err != nil {

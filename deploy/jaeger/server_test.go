@@ -12,14 +12,16 @@ import (
 func TestFind(t *testing.T) {
 	const withOTLP, withoutOTLP = "--collector.otlp.enabled Enables --collector.otlp.grpc.host-port string", "--collector.zipkin.host-port string"
 	for _, tc := range []struct {
-		name, help   string // of the program on the PATH; empty: there is none
-		cachedUI     bool
-		onPath       bool
-		flag, saying string
+		name, program string
+		help          string // of that program on the PATH; empty: there is none
+		cachedUI      bool
+		onPath        bool
+		flag, saying  string
 	}{
-		{"a release with OTLP", withOTLP, false, true, "--collector.otlp.enabled=true", "using "},
-		{"a release without OTLP", withoutOTLP, true, false, "--query.static-files=", "does not receive OTLP"},
-		{"no source of a UI", "", false, false, "", "no web UI, only its API (micromamba"},
+		{"a release with OTLP", onPath, withOTLP, false, true, "--collector.otlp.enabled=true", "using "},
+		{"a release without OTLP", onPath, withoutOTLP, true, false, "--query.static-files=", "does not receive OTLP"},
+		{"version 2", "jaeger", "--config", true, false, "--query.static-files=", "--otlp"},
+		{"no source of a UI", "", "", false, false, "", "no web UI, only its API (micromamba"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			bin := t.TempDir()
@@ -40,7 +42,7 @@ func TestFind(t *testing.T) {
 				create(filepath.Join(ui, "index.html"), "")
 			}
 			if tc.help != "" {
-				create(filepath.Join(bin, onPath), "#!/bin/sh\necho '"+tc.help+"'\n")
+				create(filepath.Join(bin, tc.program), "#!/bin/sh\necho '"+tc.help+"'\n")
 			}
 			if tc.onPath {
 				want = filepath.Join(bin, onPath)

@@ -330,8 +330,9 @@ func (r *region) startSidecar(ctx context.Context) error {
 	if !p.running() {
 		cmd := exec.Command(r.command[0], append(r.command[1:], "run", "--config", r.configFile())...)
 		cmd.Dir = r.dir
-		// Jaeger names and colours spans by their service. The user's own variable comes later, and so counts.
-		cmd.Env = append([]string{"OTEL_SERVICE_NAME=quorate-" + r.Name}, cmd.Environ()...)
+		// Jaeger names and colours spans by their service. It suspects the clock of a span that outlasts its parent, unless
+		// both have one address. The user's own variables come later, and so count.
+		cmd.Env = append([]string{"OTEL_SERVICE_NAME=quorate-" + r.Name, "OTEL_RESOURCE_ATTRIBUTES=ip=127.0.0.1,host.ip=127.0.0.1"}, cmd.Environ()...)
 		var err error
 		if p, err = launch(r.spawner, cmd, r.sidecarLog(), r.pidFile()); err != nil {
 			return err
