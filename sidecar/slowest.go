@@ -47,6 +47,16 @@ func (d *diagnoser) Slowest(ctx context.Context, r *diagnosispb.SlowestRequest) 
 	return reply, nil
 }
 
+// Answers implements diagnosispb.DiagnosisServer.
+func (d *diagnoser) Answers(_ context.Context, r *diagnosispb.AnswersRequest) (*diagnosispb.AnswersReply, error) {
+	p, err := d.back.serving()
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, "this sidecar has not joined the cluster yet: "+err.Error())
+	}
+	p.region.Shards().Answered(diagnosis.AnswersOf(r))
+	return &diagnosispb.AnswersReply{}, nil
+}
+
 // addSlowestElsewhere adds the commits of the other regions to a reply.
 func (d *diagnoser) addSlowestElsewhere(ctx context.Context, r *diagnosispb.SlowestRequest, reply *diagnosispb.SlowestReply) {
 	answers := fanout.Ask(ctx, d.back.cfg.Others(), diagnosis.AnswerWithin, func(ctx context.Context, region string) (*diagnosispb.SlowestReply, error) {

@@ -4,9 +4,10 @@
 // The spans of a commit:
 //
 //	(the client's own span, if its transaction carried a traceparent)
-//	└─ commit         leader: the client's wait, from the commit record to the confirmation
+//	└─ commit         leader: the client's wait
 //	   ├─ pieces      leader: a large transaction's way to the log while it ran
 //	   ├─ brake       leader: how long its writer was slowed meanwhile
+//	   ├─ request     leader: from the arrival of COMMIT to the commit record
 //	   ├─ server      leader: PostgreSQL's flush and decoding
 //	   ├─ capture     leader: receipt and encoding of the transaction
 //	   ├─ propose     leader: from the proposal to the accepts' sending
@@ -14,13 +15,15 @@
 //	   │  └─ flush    one in each region: the log's flush alone
 //	   ├─ chosen      leader: from the accepts' sending to the quorum's answers
 //	   ├─ release     leader: from effective to the confirmation sent to PostgreSQL
+//	   ├─ remote_apply  leader: until the regions that the session waits for show the commit
+//	   ├─ answer      leader: until the gateway has passed the answer on
 //	   └─ apply       one in each follower: replay of the transaction
 //
 // Package wait finds the causes of the leader's stages, and a cause that took long has
 // a span below its stage. If the leader is lost, the gateway that answers the client
 // makes the span commit, with the stages election and resume.
 //
-// Nothing travels between regions for this beyond what an entry holds anyway.
+// No id travels between regions for this beyond what an entry holds anyway.
 // A commit is identified by cluster, incarnation and end LSN; from these each
 // region computes the same trace id, the same id of the commit span, and the
 // same decision whether the trace is sampled. A client's traceparent, which

@@ -21,8 +21,8 @@ const (
 type Wait struct {
 	Parts  wait.Parts // at least one
 	Pieces wait.Pieces
-	// Deposed says that another region has led since the commit was proposed here, so that the client's gateway
-	// may record the wait too. The span of this region then gets another id.
+	// Deposed says that another region may have led since, and that the client's gateway has not reported its answer. The
+	// gateway may record the wait too. The span of this region then gets another id.
 	Deposed bool
 }
 

@@ -189,6 +189,8 @@ func inMilliseconds(d time.Duration) float64 { return float64(d.Microseconds()) 
 
 // eventTexts say what the events are.
 var eventTexts = map[string]string{
+	"requested": "COMMIT reached the gateway, or PostgreSQL",
+	"returned":  "the wait for remote_apply or the gateway ended: the client had its answer",
 	"committed": "PostgreSQL began to write its commit record",
 	"answered":  "its leader was lost, and this gateway answered: COMMIT returned",
 	"received":  "PostgreSQL began to send it to the sidecar",

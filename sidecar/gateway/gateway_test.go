@@ -138,6 +138,8 @@ func (s standing) Verdicts() *verdict.Judge {
 
 func (standing) NoteFailover(wait.Failover) {}
 
+func (standing) NoteAnswer(string, wait.Answer, time.Duration) {}
+
 func (s standing) Departures() uint64 { return s.returns.Load() }
 
 func (s standing) Returned(string) uint64 { return s.returns.Load() }

@@ -49,6 +49,7 @@ func (s *session) up() {
 	defer in.Release()
 	for {
 		p, err := in.Read(s.client)
+		read := time.Now()
 		s.mu.Lock()
 		verdict, waited := s.admit(p, err != nil)
 		if verdict == flow.Withdraw {
@@ -64,6 +65,7 @@ func (s *session) up() {
 		if waited && s.track.Runs(p) && hasLeft(s.socket) { // it has given up what no server has
 			p, err = nil, errLeft
 		}
+		s.noteRequest(read)
 		p, rest := s.upwards(&in, p)
 		if rest {
 			err = nil // the next read has it again
@@ -254,6 +256,7 @@ func (s *session) heard(b *routing.Backend, in *readbuffer.Buffer, p []byte) ([]
 	}
 	if s.keeping != nil {
 		s.keeping.remember()
+		s.reportCommits(b.Region)
 	}
 	if e == tracker.Await {
 		in.Again()

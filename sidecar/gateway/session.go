@@ -71,6 +71,7 @@ type session struct {
 	catchingUp bool
 	silent     *routing.Backend // the one that has ended last
 
+	times   requestTimes
 	transit transit
 }
 

@@ -176,7 +176,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 	for _, run := range []func(context.Context) error{
 		c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
 		c.announceBuilds, c.tidyBuilds, c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles,
-		c.further.Run, c.proveFlushes, c.watchFlushes, c.fitBrakes, c.endOversized, c.tryLogins, c.sampleSequences, c.noteIntact,
+		c.further.Run, c.proveFlushes, c.watchWaits, c.fitBrakes, c.endOversized, c.tryLogins, c.sampleSequences, c.noteIntact,
 	} {
 		g.Go(func() error { return run(together) })
 	}

@@ -55,6 +55,7 @@ func (c *connection) confirmApplied(ctx context.Context) error {
 			confirmed := c.region.stream.Confirmed()
 			to, behind := c.shards.AppliedInAll(shards, statuses)
 			c.region.stream.ConfirmApplied(min(to, confirmed))
+			c.shards.Waits().Applied(min(to, confirmed), c.region.unapplied.region, time.Now())
 			c.mu.Notify()
 			switch {
 			case to >= confirmed:

@@ -1,19 +1,12 @@
 package region
 
 import (
-	"context"
-	"slices"
 	"time"
-
-	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/capture"
 	"quorate/replication/entry"
 	"quorate/sidecar/ledger"
-	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
-	"quorate/tick"
 	"quorate/tracing/wait"
 )
 
@@ -51,67 +44,6 @@ func (r *Region) noteObstacle() {
 	}
 }
 
-// flushesEvery is how often a leader that exports spans asks its server how far the WAL is on disk.
-const flushesEvery = 50 * time.Millisecond
-
-// watchFlushes lets traces tell the server's flush from its decoding, until ctx ends. The stream cannot: it is
-// silent during both. A failure costs only that distinction, so it does not end the connection.
-func (c *connection) watchFlushes(ctx context.Context) error {
-	leads := func() bool {
-		return slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Proposing().IsZero() })
-	}
-	for c.shards.Traces() && ctx.Err() == nil {
-		c.mu.Lock()
-		wanted := leads()
-		c.mu.Unlock()
-		if wanted {
-			if err := c.sampleFlushes(ctx, leads); err != nil && ctx.Err() == nil {
-				c.log.Debug("cannot read how far the WAL is flushed, retrying", "err", err)
-			}
-		}
-		select {
-		case <-ctx.Done():
-		case <-tick.After(tick.Idle):
-		}
-	}
-	return nil
-}
-
-// sampleFlushes returns when the region no longer leads. It calls leads under mu.
-func (c *connection) sampleFlushes(ctx context.Context, leads func() bool) error {
-	conn, err := c.server.Connect(ctx, purpose.FlushWatch)
-	if err != nil {
-		return err
-	}
-	defer conn.Close(ctx)
-	for wanted := true; wanted; {
-		asked := time.Now()
-		position, err := flushedTo(ctx, conn)
-		if err != nil {
-			return err
-		}
-		answered := time.Now()
-		c.mu.Lock()
-		c.shards.Waits().Flushed(position, asked, answered)
-		wanted = leads()
-		c.mu.Unlock()
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(flushesEvery):
-		}
-	}
-	return nil
-}
-
-func flushedTo(ctx context.Context, conn *pgx.Conn) (entry.LSN, error) {
-	var position string
-	if err := conn.QueryRow(ctx, "SELECT pg_catalog.pg_current_wal_flush_lsn()::text").Scan(&position); err != nil {
-		return 0, err
-	}
-	return pglogrepl.ParseLSN(position)
-}
-
 // DatabaseName implements shard.Database.
 func (r *Region) DatabaseName(db entry.Database) string {
 	if first := r.firstDatabase.Load(); db == 0 && first != nil {
@@ -127,6 +59,11 @@ func (r *Region) DatabaseName(db entry.Database) string {
 
 // NoteFailover implements routing.Shards.
 func (r Routes) NoteFailover(f wait.Failover) { r.region.shards.NoteFailover(f) }
+
+// NoteAnswer implements routing.Shards.
+func (r Routes) NoteAnswer(region string, a wait.Answer, took time.Duration) {
+	r.region.shards.NoteAnswer(region, a, took)
+}
 
 // noteBraked is streaming.Config.Braked.
 func (r *Region) noteBraked(xids []uint64, from, to time.Time, paceOf string) {

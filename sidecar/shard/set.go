@@ -93,6 +93,7 @@ type Set struct {
 	slowQuorums chan commitSpans
 	accepted    chan acceptedEntry
 	failovers   chan wait.Failover
+	answers     chan gatewayAnswer
 }
 
 // Config is what the shards need.
@@ -133,6 +134,7 @@ func NewSet(c Config, shared Shared) *Set {
 		clients: c.Clients, ids: c.IDs, profiles: c.Profiles, cpus: c.CPUs, pacing: c.Pacing, tracer: c.Tracer, metrics: newReplayMetrics(c.Registry),
 		clusterID: c.ClusterID, recovered: c.Recovered, others: c.Others, now: runner.BootTime, begun: time.Now(), start: c.Start,
 		oversized: make(chan *OversizedError, 1), waits: newWaits(c.Registry), failovers: make(chan wait.Failover, failoversMax),
+		answers: make(chan gatewayAnswer, answersMax),
 	}
 	if set.tracer != nil {
 		set.spans, set.slowQuorums, set.accepted = make(chan commitSpans, spansMax), make(chan commitSpans, slowQuorumsMax), make(chan acceptedEntry, spansMax)
@@ -160,6 +162,9 @@ func (set *Set) Run(ctx context.Context, member *cluster.Member) error {
 	g.Go(func() error { return set.makeSpans(ctx) })
 	g.Go(func() error { return set.explainQuorums(ctx) })
 	g.Go(func() error { return set.measureFailovers(ctx) })
+	g.Go(func() error { return set.reportAnswers(ctx) })
+	g.Go(func() error { return set.expireWaits(ctx) })
+	g.Go(func() error { return set.watchStalls(ctx) })
 	g.Go(func() error { return set.assemble(ctx, member) })
 	g.Go(func() error { return set.advanceMarks(ctx) })
 	g.Go(func() error { return set.keepBudget(ctx, member) })

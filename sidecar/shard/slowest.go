@@ -55,7 +55,7 @@ func (s *Shard) waitOf(c *recent.Commit) *diagnosispb.Wait {
 	if c.Cause == wait.Unexplained {
 		return w
 	}
-	w.Cause, w.Description, w.CauseNs = c.Cause.String(), c.Cause.Description(), int64(c.CauseTook)
+	w.Cause, w.Description, w.CauseNs, w.Region = c.Cause.String(), c.Cause.Description(), int64(c.CauseTook), c.Region
 	if c.BehindXid != 0 {
 		w.Behind = s.set.entryOfTransaction(c.BehindXid)
 	}

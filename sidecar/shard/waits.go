@@ -2,6 +2,7 @@ package shard
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"quorate/paxosgroup"
+	"quorate/tick"
 	"quorate/tracing"
 	"quorate/tracing/recent"
 	"quorate/tracing/wait"
@@ -29,12 +31,16 @@ type waits struct {
 	recorder wait.Recorder
 	parts    wait.Parts // of the commit that was explained last, to save allocations
 	seconds  prometheus.Histogram
+	sessions wait.Sessions // as the server has last shown them; nil without tracing
+
+	open   map[uint64]*confirmedWait // by transaction id
+	opened chan struct{}             // holds a token when open has got its first wait
 }
 
 func newWaits(reg prometheus.Registerer) waits {
-	return waits{seconds: promauto.With(reg).NewHistogram(prometheus.HistogramOpts{
+	return waits{open: map[uint64]*confirmedWait{}, opened: make(chan struct{}, 1), seconds: promauto.With(reg).NewHistogram(prometheus.HistogramOpts{
 		Name:    "quorate_commit_wait_seconds",
-		Help:    "Time for which a COMMIT waited: from its record in PostgreSQL's WAL to its confirmation, or to this gateway's answer after a failover.",
+		Help:    "Time for which a COMMIT waited, counted where it committed, or by its gateway after a failover.",
 		Buckets: prometheus.ExponentialBuckets(1.0/2048, 2, 18),
 	})}
 }
@@ -45,7 +51,7 @@ func (set *Set) Waits() *wait.Recorder { return &set.waits.recorder }
 // Traces reports whether this region exports spans.
 func (set *Set) Traces() bool { return set.tracer != nil }
 
-// Released notes the times of a confirmed commit, measures its wait, and queues its spans. The caller holds mu.
+// Released notes the times of a confirmed commit, and measures its wait unless that may go on. The caller holds mu.
 func (s *Shard) Released(p *Position, now time.Time) {
 	c := p.Note
 	slot, effective := s.account.Own.SlotAt(p.LSN)
@@ -61,27 +67,43 @@ func (s *Shard) Released(p *Position, now time.Time) {
 		return // The server has sent it again, and probably no client waits any more.
 	}
 	c.Chosen = cmp.Or(chosen, now)
-	w, waited := &s.set.waits, c.Wait()
-	w.seconds.Observe(waited.Seconds())
-	if s.set.tracer == nil && waited < explainedFrom {
-		return
+	w := confirmedWait{shard: s, stamps: c, slot: slot}
+	if s.set.tracer != nil {
+		s.set.waits.recorder.Running(now)
+		w.commit, w.outside.Begun = s.traced(s.database.Incarnation(), slot, c.term, p.Header), s.set.waits.sessions.Begun(&c.Commit)
+		if c.term.IsZero() {
+			c.Traced = s.set.tracer.Sampled(w.commit)
+		}
+		c.Traced = c.Traced || s.set.tracer.AdmitSlow(w.commit, c.Wait(), now)
 	}
-	commit := s.traced(s.database.Incarnation(), slot, c.term, p.Header)
-	if c.term.IsZero() {
-		c.Traced = s.set.tracer.Sampled(commit)
+	if c.Traced || c.Wait() >= explainedFrom {
+		w.explain()
 	}
-	if c.Traced = c.Traced || s.set.tracer.AdmitSlow(commit, waited, now); !c.Traced && waited < explainedFrom {
-		return
+	if !w.mayGoOn() || !s.set.keepOpen(w) {
+		w.measure()
 	}
-	var deposed bool
-	if waited >= tracing.Slow { // no election is faster
-		st := s.group.Status()
-		c.Reelected = st.Ballot != c.term
-		deposed = st.Ballot.Replica != st.ID && p.Header.Tag != 0
+}
+
+// explain divides the wait up to the confirmation, while the evidence is new. The caller holds mu.
+func (w *confirmedWait) explain() {
+	s, c := w.shard, w.stamps
+	if c.Wait() >= tracing.Slow { // no election is faster
+		c.Reelected = s.group.Status().Ballot != c.term
 	}
-	w.parts = w.recorder.Explain(w.parts[:0], &c.Commit)
-	s.recent.Explained(slot, recent.ExplanationOf(w.parts, c.Traced))
-	if c.Traced {
-		s.queueSpans(commit, tracing.Wait{Parts: slices.Clone(w.parts), Pieces: c.Pieces, Deposed: deposed})
+	waits := &s.set.waits
+	waits.parts = waits.recorder.Explain(waits.parts[:0], &c.Commit)
+	s.recent.Explained(w.slot, recent.ExplanationOf(waits.parts, c.Traced))
+	if c.Traced { // Few of the others need their parts again, and are explained anew.
+		w.parts = slices.Clone(waits.parts)
 	}
+}
+
+// watchStalls notes when the sidecar does not run, until ctx ends. Its timer is worth its cost only for traces.
+func (set *Set) watchStalls(ctx context.Context) error {
+	for set.tracer != nil && tick.Wait(ctx, wait.LookEvery) == nil {
+		set.mu.Lock()
+		set.waits.recorder.Running(time.Now())
+		set.mu.Unlock()
+	}
+	return nil
 }

@@ -48,6 +48,9 @@ func TestTraceInJaeger(t *testing.T) {
 	if t.Failed() {
 		t.Fatalf("spans: %+v", trace.Spans)
 	}
+	if warnings := trace.skewWarnings(); len(warnings) > 0 {
+		t.Errorf("Jaeger warns: %q", warnings)
+	}
 	root := byName["commit"][0]
 	if root.parent() != parent {
 		t.Errorf("the parent of commit is %q, not the client's %q", root.parent(), parent)
@@ -114,6 +117,18 @@ func (t jaegerTrace) span(name string) jaegerSpan {
 		}
 	}
 	return jaegerSpan{}
+}
+
+// skewWarnings returns the warnings in which Jaeger suspects a clock.
+func (t jaegerTrace) skewWarnings() (warnings []string) {
+	for _, s := range t.Spans {
+		for _, warning := range s.Warnings {
+			if strings.Contains(warning, "calculated delta") {
+				warnings = append(warnings, s.OperationName+": "+warning)
+			}
+		}
+	}
+	return warnings
 }
 
 func (s jaegerSpan) parent() string {

@@ -30,7 +30,7 @@ const injected = 1200 * time.Millisecond
 // what. The sampler drops all commits, so each of these is traced because it is slow.
 func TestWaitsInJaeger(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Regions: 3, Jaeger: true, Settings: map[string]string{"tracing.sample_ratio": "0.000000001", "replay.max_lag": "2s"}})
-	c.Exec(c.Leader(), "CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), v text)", "INSERT INTO t DEFAULT VALUES")
+	c.Exec(c.Leader(), createTable, "INSERT INTO t DEFAULT VALUES")
 	jaeger := c.Status(t.Context()).JaegerURL
 	for _, scenario := range []struct {
 		name string
@@ -38,7 +38,9 @@ func TestWaitsInJaeger(t *testing.T) {
 	}{
 		{"decoder", waits.decoder}, {"server_flush", waits.serverFlush}, {"wal_search", waits.walSearch}, {"sequences", waits.sequences},
 		{"network", waits.network}, {"disk", waits.disk}, {"earlier_commit", waits.earlierCommit}, {"streamed", waits.streamed},
-		{"declined", waits.declined}, {"throttle", waits.throttle}, {"election", waits.election},
+		{"declined", waits.declined}, {"deferred_triggers", waits.deferredTriggers}, {"gateway", waits.gateway}, {"statement", waits.statement},
+		{"idle", waits.idle}, {"remote_apply", waits.remoteApply}, {"stall", waits.stall}, {"other_database", waits.otherDatabase},
+		{"lost_answer", waits.lostAnswer}, {"throttle", waits.throttle}, {"election", waits.election},
 	} {
 		t.Run(scenario.name, func(t *testing.T) {
 			c.AwaitEqual()
@@ -55,7 +57,8 @@ type waits struct {
 }
 
 const (
-	insertRow = "INSERT INTO t (v) VALUES ('a value that no span has')"
+	createTable = "CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), v text)"
+	insertRow   = "INSERT INTO t (v) VALUES ('a value that no span has')"
 	// insertRows is a format with the number of rows, each of which has about 1 kB that cannot be compressed much.
 	insertRows = "INSERT INTO t (v) SELECT (SELECT string_agg(md5(random()::text || i || n), '') FROM generate_series(1, 32) n) FROM generate_series(1, %d) i"
 )
@@ -112,9 +115,18 @@ func (w waits) disk() {
 	w.check(tx, "disk", follower)
 }
 
-func (w waits) earlierCommit() {
+func (w waits) earlierCommit() { w.behindCommitOn(w.cluster.Connect(w.leader)) }
+
+func (w waits) otherDatabase() {
+	other := w.cluster.InFurther("other")
+	other.Exec(w.leader, createTable)
+	w.behindCommitOn(other.Connect(w.leader))
+}
+
+// behindCommitOn has a small commit wait for a large one of another session.
+func (w waits) behindCommitOn(conn *pgx.Conn) {
 	follower := w.onlyFollower()
-	large, small := w.begin(fmt.Sprintf(insertRows, 600)), w.begin(insertRow)
+	large, small := w.beginOn(conn, fmt.Sprintf(insertRows, 600)), w.begin(insertRow)
 	end := w.limitRate(follower, 300_000)
 	var committing sync.WaitGroup
 	committing.Go(func() { large.commit() })
@@ -145,6 +157,9 @@ func (w waits) streamed() {
 	trace := w.fetch(traceID)
 	if pieces := trace.span("pieces"); pieces.tag("pieces.count") == "" || pieces.tag("pieces.count") == "1" || len(trace.Spans) > 40 {
 		w.Errorf("the trace has %d spans, and the span pieces has the attributes %v", len(trace.Spans), pieces.Tags)
+	}
+	if warnings := trace.skewWarnings(); len(warnings) > 0 {
+		w.Errorf("Jaeger warns: %q", warnings)
 	}
 	if brake := trace.span("brake"); brake.Duration == 0 || brake.tag("brake.pace_of") == "" {
 		w.Errorf("the span brake is %+v", brake)
@@ -183,12 +198,7 @@ func (w waits) throttle() {
 // election loses the leader when the followers have a commit that it has not confirmed.
 func (w waits) election() {
 	follower := w.cluster.Others(w.leader)[0]
-	conn, err := pgx.Connect(w.Context(), w.cluster.GatewayAt(follower, "gateway", ""))
-	if err != nil {
-		w.Fatal(err)
-	}
-	defer conn.Close(context.Background())
-	tx := w.beginOn(conn, "INSERT INTO t (v) VALUES ('in doubt')")
+	tx := w.beginOn(w.through(follower), "INSERT INTO t (v) VALUES ('in doubt')")
 	w.pause(time.Minute, readersOfWAL)
 	var committing sync.WaitGroup
 	committing.Go(func() { tx.commit() })
@@ -205,14 +215,26 @@ func (w waits) election() {
 
 // transaction is one whose COMMIT the client times.
 type transaction struct {
-	test   *testing.T
-	conn   *pgx.Conn
-	xid    uint64
-	waited time.Duration
+	test    *testing.T
+	conn    *pgx.Conn
+	xid     uint64
+	process int // of the server
+	waited  time.Duration
 }
 
 func (w waits) begin(statements ...string) *transaction {
 	return w.beginOn(w.cluster.Connect(w.leader), statements...)
+}
+
+// through opens a session through the gateway of a region.
+func (w waits) through(region string) *pgx.Conn {
+	w.Helper()
+	conn, err := pgx.Connect(w.Context(), w.cluster.GatewayAt(region, "gateway", ""))
+	if err != nil {
+		w.Fatal(err)
+	}
+	w.Cleanup(func() { conn.Close(context.Background()) })
+	return conn
 }
 
 func (w waits) beginOn(conn *pgx.Conn, statements ...string) *transaction {
@@ -223,7 +245,7 @@ func (w waits) beginOn(conn *pgx.Conn, statements ...string) *transaction {
 			w.Fatal(err)
 		}
 	}
-	if err := conn.QueryRow(w.Context(), "SELECT pg_current_xact_id()::text::bigint").Scan(&tx.xid); err != nil {
+	if err := conn.QueryRow(w.Context(), "SELECT pg_current_xact_id()::text::bigint, pg_backend_pid()").Scan(&tx.xid, &tx.process); err != nil {
 		w.Fatal(err)
 	}
 	return tx
@@ -250,7 +272,13 @@ func (w waits) processes(condition string) (pids []int) {
 
 // pause stops processes of the leader's server for a time, or until the scenario ends.
 func (w waits) pause(length time.Duration, condition string) {
-	for _, pid := range w.processes(condition) {
+	w.stop(length, w.processes(condition)...)
+}
+
+// stop stops processes for a time, until the scenario ends, or until end is called.
+func (w waits) stop(length time.Duration, pids ...int) (end func()) {
+	var resumes []func()
+	for _, pid := range pids {
 		process, err := os.FindProcess(pid)
 		if err == nil {
 			err = process.Signal(syscall.SIGSTOP)
@@ -258,10 +286,16 @@ func (w waits) pause(length time.Duration, condition string) {
 		if err != nil {
 			w.Fatal(err)
 		}
-		resume := func() { _ = process.Signal(syscall.SIGCONT) } // It may have been killed.
-		time.AfterFunc(length, resume)
-		w.Cleanup(resume)
+		resumes = append(resumes, func() { _ = process.Signal(syscall.SIGCONT) }) // It may have been killed.
 	}
+	end = sync.OnceFunc(func() {
+		for _, resume := range resumes {
+			resume()
+		}
+	})
+	time.AfterFunc(length, end)
+	w.Cleanup(end)
+	return end
 }
 
 // delayFlushes has strace make each flush of some processes slow, until end is called.
@@ -346,10 +380,13 @@ func (w waits) fetch(id string) (trace jaegerTrace) {
 // check compares what paxosctl and Jaeger say of a commit with the client's clock and with the injected cause.
 func (w waits) check(tx *transaction, cause, region string) jaegerTrace {
 	w.Helper()
-	told := w.told(tx)
-	if told.Wait.Cause != cause || cause != "election" && told.Wait.Region != region || told.TraceID == "" {
-		w.Fatalf("paxosctl trace has the wait %+v and the trace %q, want the cause %s %s", told.Wait, told.TraceID, cause, region)
-	}
+	var told admin.TraceView
+	eventually.NoError(w, 20*time.Second, "paxosctl trace to know the whole wait", func(context.Context) error { // A gateway reports after its answer.
+		if told = w.told(tx); told.Wait.Cause != cause || told.Wait.Region != region || told.TraceID == "" {
+			return fmt.Errorf("it has the wait %+v and the trace %q, want the cause %s %s", told.Wait, told.TraceID, cause, region)
+		}
+		return nil
+	})
 	trace := w.fetch(told.TraceID)
 	root := trace.span("commit")
 	took := time.Duration(root.Duration) * time.Microsecond
@@ -370,16 +407,29 @@ func (w waits) check(tx *transaction, cause, region string) jaegerTrace {
 	return trace
 }
 
-// gap says where the stages of the span commit leave one, or which id two spans share; empty: all is well.
-func (t jaegerTrace) gap() string {
-	root, ids := t.span("commit"), map[string]bool{}
-	var stages []jaegerSpan
+var stageNames = []string{"request", "server", "capture", "propose", "chosen", "release", "remote_apply", "answer", "election", "resume"}
+
+// sharedID returns the name of a span whose id another one has too; empty: there is none.
+func (t jaegerTrace) sharedID() string {
+	ids := map[string]bool{}
 	for _, s := range t.Spans {
 		if ids[s.SpanID] || slices.ContainsFunc(s.Warnings, func(warning string) bool { return strings.Contains(warning, "duplicate") }) {
-			return "a second span has the id of " + s.OperationName
+			return s.OperationName
 		}
 		ids[s.SpanID] = true
-		if s.parent() == root.SpanID && slices.Contains([]string{"server", "capture", "propose", "chosen", "release", "election", "resume"}, s.OperationName) {
+	}
+	return ""
+}
+
+// gap says where the stages of the span commit leave one, or which id two spans share; empty: all is well.
+func (t jaegerTrace) gap() string {
+	if name := t.sharedID(); name != "" {
+		return "a second span has the id of " + name
+	}
+	root := t.span("commit")
+	var stages []jaegerSpan
+	for _, s := range t.Spans {
+		if s.parent() == root.SpanID && slices.Contains(stageNames, s.OperationName) {
 			stages = append(stages, s)
 		}
 	}

@@ -1,6 +1,7 @@
 package recent
 
 import (
+	"cmp"
 	"time"
 
 	"quorate/paxosgroup"
@@ -11,6 +12,7 @@ import (
 type Explanation struct {
 	CauseTook time.Duration
 	BehindXid uint64 // the transaction that is the cause; 0: none is
+	Region    string // the region that is the cause; empty: none is known to be
 	Cause     wait.Cause
 	Traced    bool // this region has exported the span commit
 }
@@ -18,16 +20,16 @@ type Explanation struct {
 // ExplanationOf sums up the parts of a wait.
 func ExplanationOf(parts wait.Parts, traced bool) Explanation {
 	main := parts.Main()
-	return Explanation{CauseTook: parts.Took(main.Cause), BehindXid: main.Behind.Header.Xid, Cause: main.Cause, Traced: traced}
+	return Explanation{CauseTook: parts.Took(main.Cause), BehindXid: main.Behind.Header.Xid, Region: main.Region, Cause: main.Cause, Traced: traced}
 }
 
 // Wait returns how long the commit's client waited, and whether this region has seen the end of that.
 func (c *Commit) Wait() (time.Duration, bool) {
 	end := c.returned()
-	return time.Duration(max(end-c.at[Committed], 0)), end != 0
+	return time.Duration(max(end-cmp.Or(c.at[Requested], c.at[Committed]), 0)), end != 0
 }
 
-func (c *Commit) returned() int64 { return max(c.at[Confirmed], c.at[Answered]) }
+func (c *Commit) returned() int64 { return max(c.at[Confirmed], c.at[Returned], c.at[Answered]) }
 
 // Confirmed notes the times of a commit of this region's own database, when PostgreSQL is told that it may return
 // from COMMIT. It returns when the commit was known to be effective, and false if the commit is not remembered
@@ -56,6 +58,23 @@ func (c *Commits) Explained(slot paxosgroup.Slot, e Explanation) {
 	if r := c.of(slot); r.Slot == slot {
 		r.Explanation = e
 	}
+}
+
+// Surrounded notes the whole wait of a confirmed commit, which may begin before its record and end after its confirmation.
+func (c *Commits) Surrounded(slot paxosgroup.Slot, begun, ended time.Time, e Explanation) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.of(slot)
+	if r.Slot != slot {
+		return
+	}
+	if begun.UnixNano() < r.at[Committed] {
+		r.note(Requested, begun)
+	}
+	if ended.UnixNano() > r.at[Confirmed] {
+		r.note(Returned, ended)
+	}
+	r.Explanation = e
 }
 
 // Answered notes the wait of a commit whose leader was lost, and whose client this region's gateway has answered.

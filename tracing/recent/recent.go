@@ -30,29 +30,31 @@ const partSize = 1 << 8
 // Moment is a point on a commit's way through one region.
 type Moment uint8
 
-// The moments. The first four, Chosen and Confirmed are of the region where the
+// The moments. The first five, Chosen, Confirmed and Returned are of the region where the
 // transaction committed.
 const (
-	Committed Moment = iota // PostgreSQL began to write its commit record
+	Requested Moment = iota // COMMIT reached the gateway or the server
+	Committed               // PostgreSQL began to write its commit record
 	Received                // the sidecar got its beginning from PostgreSQL
 	Captured                // and all of it
 	Proposed                // it was sent to the other regions
 	Accepted                // this region got the entry
 	Flushed                 // and has it on disk
 	Chosen                  // it was known here to be effective
-	Confirmed               // PostgreSQL was told, and COMMIT returned
+	Confirmed               // PostgreSQL was told that COMMIT may return
+	Returned                // remote_apply or the gateway let it return
 	Answered                // its leader was lost, and this region's gateway told the client that it has committed
 	Applied                 // replay has committed it to the database
 	moments
 )
 
-var names = [moments]string{"committed", "received", "captured", "proposed", "accepted", "flushed", "chosen", "confirmed", "answered", "applied"}
+var names = [moments]string{"requested", "committed", "received", "captured", "proposed", "accepted", "flushed", "chosen", "confirmed", "returned", "answered", "applied"}
 
 func (m Moment) String() string { return names[m] }
 
 // Moments returns all moments, in their usual order.
 func Moments() []Moment {
-	return []Moment{Committed, Received, Captured, Proposed, Accepted, Flushed, Chosen, Confirmed, Answered, Applied}
+	return []Moment{Requested, Committed, Received, Captured, Proposed, Accepted, Flushed, Chosen, Confirmed, Returned, Answered, Applied}
 }
 
 // Commit is what is remembered of one slot. Xid and EndLSN are zero if it is no commit,

@@ -12,6 +12,13 @@ const (
 	Releasing Stage = "release" // until PostgreSQL is told
 )
 
+// The stages that a commit has only if something is known of them.
+const (
+	Requesting Stage = "request"      // before all others: until PostgreSQL writes the commit record
+	Applying   Stage = "remote_apply" // after the confirmation: until remote_apply_regions show the commit
+	Answering  Stage = "answer"       // after all others: until the gateway passes the answer on
+)
+
 // The stages of a commit whose leader was lost, and whose client a gateway has answered.
 const (
 	Electing Stage = "election" // until another region leads, and the log shows that the commit is effective
@@ -39,6 +46,11 @@ const (
 	Throttle
 	Suspension
 	Election
+	Stall
+	Gateway
+	Triggers
+	Request
+	RemoteApply
 	causes
 )
 
@@ -58,6 +70,11 @@ var causeTexts = [causes]struct{ name, description string }{
 	Throttle:      {"throttle", "commits were delayed because replay is behind in other regions"},
 	Suspension:    {"suspension", "the region confirmed nothing while it checked or repaired its database, or moved a shard"},
 	Election:      {"election", "a leader was elected"},
+	Stall:         {"stall", "the leader's sidecar did not run"},
+	Gateway:       {"gateway", "the gateway did not run or held the session, or its network to the leader was slow"},
+	Triggers:      {"deferred_triggers", "PostgreSQL ran what precedes the commit record, such as deferred triggers and constraints"},
+	Request:       {"request", "COMMIT travelled from the gateway to PostgreSQL, or ran deferred triggers and constraints"},
+	RemoteApply:   {"remote_apply", "a region of remote_apply_regions had not applied it yet"},
 }
 
 // String returns the name that spans and paxosctl give the cause; it is empty for Unexplained.

@@ -4,12 +4,12 @@
 //
 // What is always true:
 //
-//   - The parts of a wait are in order, do not overlap, and leave no gap between the time in the commit's
-//     record and its confirmation, whatever the clocks have done meanwhile.
+//   - The parts of a wait are in order, do not overlap, and leave no gap between its beginning and
+//     its end, whatever the clocks have done meanwhile.
 //   - A part names a cause only if there is evidence for it. Otherwise it has a wider one: Server instead of
-//     Flush or Decoder, and Quorum instead of Network or Disk.
+//     Flush or Decoder, Quorum instead of Network or Disk, and Request instead of Gateway or Triggers.
 //   - The memory of a Recorder is bounded. It forgets the oldest evidence first.
 //
-// Left out: what a COMMIT does before PostgreSQL writes its record, such as deferred triggers, and the wait of
-// synchronous_commit = remote_apply after the confirmation. The stream shows neither.
+// The stream shows a wait from the commit's record to its confirmation, and Explain divides that. Surround adds what
+// the gateway and the server's list of sessions show before and after it.
 package wait

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Explain appends the parts of a confirmed commit's wait to a list. Every stage has at least one part.
+// Explain appends the parts of a commit's wait up to its confirmation to an empty list. Every stage has at least one part.
 func (r *Recorder) Explain(parts Parts, c *Commit) Parts {
 	d := divider{parts: parts, at: c.Committed.Round(0)}
 	received := earliest(c.Received, c.Confirmed)
@@ -39,7 +39,7 @@ func (r *Recorder) Explain(parts Parts, c *Commit) Parts {
 	d.begin(Releasing, c.Confirmed)
 	r.explainRelease(&d, c)
 	d.finish(Sidecar)
-	return d.parts
+	return r.blameStalls(d.parts)
 }
 
 // explainServer divides the time until the server sent the commit.

@@ -88,6 +88,11 @@ func TestEachWaitNamesItsCause(t *testing.T) {
 		}},
 		{"the commit is large", "capture own_size 2s 0", func(*Recorder) *Commit { return enlarged(commitAt(5, 0, 1, 2001, 2010, 2010)) }},
 		{"the other regions are slow", "chosen quorum 2s 0", func(*Recorder) *Commit { return commitAt(5, 0, 1, 2, 2002, 2003) }},
+		{"the leader stalls after it has sent the entry", "chosen stall 1.942s 0", func(r *Recorder) *Commit {
+			r.Running(at(10))
+			r.Running(at(2003))
+			return commitAt(5, 0, 1, 2, 2002, 2003)
+		}},
 		{"a large commit fills the network", "chosen earlier_commit 1.9s 4", func(r *Recorder) *Commit {
 			r.Captured(enlarged(commitAt(4, -10, -5, -1, 1902, 1902)))
 			return commitAt(5, 0, 1, 2, 2002, 2003)
@@ -128,6 +133,39 @@ func TestBlame(t *testing.T) {
 	}
 }
 
+func TestWaitsOutsideTheStream(t *testing.T) {
+	answer := func(remote bool, arrived, forwarded, answered int) Answer {
+		return Answer{Gateway: "r2", Remote: remote, Arrived: at(arrived), Forwarded: at(forwarded), Answered: at(answered)}
+	}
+	for _, tc := range []struct {
+		name, want string
+		outside    Outside
+		total      int
+	}{
+		{"a direct COMMIT runs triggers", "request deferred_triggers 2s 0", Outside{Begun: at(-2000)}, 2010},
+		{"so does one of the leader's gateway", "request deferred_triggers 2s 0", Outside{Answer: answer(false, -2001, -2000, 11)}, 2012},
+		{"nothing tells the network from triggers", "request request 2s 0", Outside{Answer: answer(true, -2001, -2000, 11)}, 2012},
+		{"the server has begun late", "request gateway 1.997s r20", Outside{Answer: answer(true, -2001, -2000, 11), Begun: at(-5)}, 2012},
+		{"the gateway's clock is behind", "request gateway 2s r20", Outside{Answer: answer(true, -2050, -50, -30)}, 2020},
+		{"the gateway answers before the release", "answer gateway 890ms r20", Outside{Answer: Answer{Gateway: "r2", Answered: at(900)}}, 900},
+		{"the gateway answers after the release", "remote_apply remote_apply 990ms r30", Outside{Answer: Answer{Gateway: "r2", Answered: at(1001)}}, 1001},
+		{"a direct session waits for the release", "remote_apply remote_apply 990ms r30", Outside{Waiting: at(960)}, 1000},
+		{"a direct session gives up", "remote_apply remote_apply 290ms r30", Outside{Waiting: at(300)}, 300},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			var r Recorder
+			r.Applied(400, "", at(-100))
+			r.Applied(500, "r3", at(1000))
+			r.Applied(600, "r4", at(1050))
+			c := commitAt(5, 0, 1, 2, 9, 10)
+			parts := r.Surround(r.Explain(nil, c), c, tc.outside)
+			if got, total := describeMain(parts), parts[len(parts)-1].To.Sub(parts[0].From); got != tc.want || total != time.Duration(tc.total)*time.Millisecond {
+				t.Errorf("the main part of %v is %q, want %q of %d ms", total, got, tc.want, tc.total)
+			}
+		})
+	}
+}
+
 func TestPiecesOutlastOtherLargeTransactions(t *testing.T) {
 	var r Recorder
 	for i := range 1000 {
@@ -152,7 +190,7 @@ func TestPartsLeaveNoGap(t *testing.T) {
 	for n := range uint64(20_000) {
 		c := commitAt(n+1, ms(), ms(), ms(), ms(), ms())
 		c.Received, c.Proposed, c.Reelected = at(ms()), at(ms()), n%7 == 0
-		switch random.IntN(6) {
+		switch random.IntN(8) {
 		case 0:
 			r.Piece(piece(n+uint64(random.IntN(9)), uint32(random.IntN(3))), at(ms()))
 		case 1:
@@ -161,6 +199,10 @@ func TestPartsLeaveNoGap(t *testing.T) {
 			r.TermOpened(at(ms()))
 		case 3:
 			r.StreamOpened(at(ms()))
+		case 4:
+			r.Running(at(ms()))
+		case 5:
+			r.Applied(c.Header.EndLSN+entry.LSN(ms())-500, "r3", at(ms()))
 		default:
 			r.Flushed(c.Header.EndLSN+entry.LSN(ms())-500, at(ms()), at(ms()))
 		}
@@ -176,6 +218,13 @@ func TestPartsLeaveNoGap(t *testing.T) {
 		}
 		if end.Sub(c.Committed) != c.Wait() || !slices.Equal(slices.Compact(stages), []Stage{InServer, Capturing, Proposing, Choosing, Releasing}) {
 			t.Fatalf("commit %d has waited %v, and its parts are %+v", n, c.Wait(), parts)
+		}
+		maybe := func() time.Time { return []time.Time{{}, at(ms())}[random.IntN(2)] }
+		whole := r.Surround(parts, c, Outside{Answer{Remote: n%2 == 0, Arrived: maybe(), Forwarded: maybe(), Answered: maybe()}, maybe(), maybe()})
+		for i, p := range whole {
+			if i > 0 && !p.From.Equal(whole[i-1].To) || p.Took() < 0 {
+				t.Fatalf("commit %d: the whole wait has a gap: %+v", n, whole)
+			}
 		}
 	}
 	if len(r.large) > largeMax || len(r.holds) > holdsMax || len(r.flushes) > flushesMax {

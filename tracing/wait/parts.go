@@ -7,7 +7,7 @@ type Part struct {
 	Stage    Stage
 	From, To time.Time
 	Cause    Cause
-	Region   string      // the slow one of Network and Disk, or the new leader of Election; empty if it is not known
+	Region   string      // the slow one of Network, Disk, Gateway and RemoteApply, or the new leader of Election; empty if it is not known
 	Behind   Transaction // that of EarlierCommit, or the running one that kept the Decoder busy; its Xid is zero if it is not known
 }
 
@@ -25,6 +25,15 @@ func (parts Parts) Took(cause Cause) (took time.Duration) {
 		}
 	}
 	return took
+}
+
+// name gives a region to the parts of a cause.
+func (parts Parts) name(cause Cause, region string) {
+	for i := range parts {
+		if parts[i].Cause == cause {
+			parts[i].Region = region
+		}
+	}
 }
 
 // Main returns the longest part of the cause that took most of the time. There must be a part.
@@ -89,8 +98,6 @@ func (f Failover) Parts(committed time.Time) Parts {
 	d.finish(Election)
 	d.begin(Resuming, f.Answered)
 	d.finish(Election)
-	for i := range d.parts {
-		d.parts[i].Region = f.NewLeader
-	}
+	d.parts.name(Election, f.NewLeader)
 	return d.parts
 }

@@ -12,6 +12,8 @@ const (
 	largeMax   = 32
 	holdsMax   = 256
 	flushesMax = 2048
+	appliedMax = 2048
+	stallsMax  = 64
 )
 
 // Recorder remembers what has kept a region's commits waiting lately. The zero value is ready for use.
@@ -21,6 +23,9 @@ type Recorder struct {
 	large        []*Commit // the one that was last heard of comes last
 	holds        []hold    // oldest first
 	flushes      []flush   // oldest first
+	applied      []applied // oldest first
+	stalls       []stall   // oldest first
+	ran          time.Time // see Running
 }
 
 // hold is why the oldest unconfirmed position of the WAL could not be confirmed, from a time until the next hold.

@@ -48,11 +48,11 @@ export function showWaterfall({state, viewer, waterfall: w}) {
   const lanes = w.lanes.toSorted((a, b) => (b.moments === origin) - (a.moments === origin) || (a.moments.flushed ?? 1e9) - (b.moments.flushed ?? 1e9));
   const end = Math.max(0.001, ...lanes.flatMap(lane => Object.values(lane.moments)));
   const percent = ms => `${100 * ms / end}%`;
-  const returned = lanes.find(lane => lane.moments.answered != null)?.moments.answered ?? origin.confirmed;
+  const returned = lanes.find(lane => lane.moments.answered != null)?.moments.answered ?? origin.returned ?? origin.confirmed;
   const marker = () => returned != null && svg('line', {class: 'returned', x1: percent(returned), x2: percent(returned), y1: 0, y2: '100%'});
   const row = lane => {
     const at = lane.moments;
-    const summary = at === origin ? `returned ${duration(at.confirmed)}`
+    const summary = at === origin ? `returned ${duration(at.returned ?? at.confirmed)}`
       : `on disk ${duration(at.flushed)}${lane.witness ? '' : `, applied ${duration(at.applied)}`}`;
     return [
       regionName(state, lane.region),

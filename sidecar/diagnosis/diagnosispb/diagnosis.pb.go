@@ -1039,7 +1039,7 @@ type Wait struct {
 	Cause         string                 `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`             // see package wait; empty: it was too fast to be explained
 	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"` // of the cause
 	CauseNs       int64                  `protobuf:"varint,4,opt,name=cause_ns,json=causeNs,proto3" json:"cause_ns,omitempty"`
-	Region        string                 `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`                  // whose network or disk is the cause
+	Region        string                 `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`                  // that is the cause
 	Behind        *Entry                 `protobuf:"bytes,6,opt,name=behind,proto3" json:"behind,omitempty"`                  // the transaction that is the cause
 	TraceId       string                 `protobuf:"bytes,7,opt,name=trace_id,json=traceId,proto3" json:"trace_id,omitempty"` // in hex; empty: no spans are exported for it
 	unknownFields protoimpl.UnknownFields
@@ -1127,7 +1127,7 @@ func (x *Wait) GetTraceId() string {
 
 type Moment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`              // committed, received, captured, proposed, accepted, flushed, chosen, confirmed, answered, applied
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`              // requested, committed, received, captured, proposed, accepted, flushed, chosen, confirmed, returned, answered, applied
 	AtNs          int64                  `protobuf:"varint,2,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"` // since 1970, by the region's clock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1177,6 +1177,163 @@ func (x *Moment) GetAtNs() int64 {
 	return 0
 }
 
+type AnswersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gateway       string                 `protobuf:"bytes,1,opt,name=gateway,proto3" json:"gateway,omitempty"` // its region
+	Answers       []*Answer              `protobuf:"bytes,2,rep,name=answers,proto3" json:"answers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnswersRequest) Reset() {
+	*x = AnswersRequest{}
+	mi := &file_diagnosis_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnswersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnswersRequest) ProtoMessage() {}
+
+func (x *AnswersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnswersRequest.ProtoReflect.Descriptor instead.
+func (*AnswersRequest) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AnswersRequest) GetGateway() string {
+	if x != nil {
+		return x.Gateway
+	}
+	return ""
+}
+
+func (x *AnswersRequest) GetAnswers() []*Answer {
+	if x != nil {
+		return x.Answers
+	}
+	return nil
+}
+
+// Answer is wait.Answer. Its times are since 1970, by the clock of the region that is told; 0: not known.
+type Answer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Xid           uint64                 `protobuf:"varint,1,opt,name=xid,proto3" json:"xid,omitempty"`
+	ArrivedNs     int64                  `protobuf:"varint,2,opt,name=arrived_ns,json=arrivedNs,proto3" json:"arrived_ns,omitempty"`
+	ForwardedNs   int64                  `protobuf:"varint,3,opt,name=forwarded_ns,json=forwardedNs,proto3" json:"forwarded_ns,omitempty"`
+	AnsweredNs    int64                  `protobuf:"varint,4,opt,name=answered_ns,json=answeredNs,proto3" json:"answered_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Answer) Reset() {
+	*x = Answer{}
+	mi := &file_diagnosis_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Answer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Answer) ProtoMessage() {}
+
+func (x *Answer) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Answer.ProtoReflect.Descriptor instead.
+func (*Answer) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Answer) GetXid() uint64 {
+	if x != nil {
+		return x.Xid
+	}
+	return 0
+}
+
+func (x *Answer) GetArrivedNs() int64 {
+	if x != nil {
+		return x.ArrivedNs
+	}
+	return 0
+}
+
+func (x *Answer) GetForwardedNs() int64 {
+	if x != nil {
+		return x.ForwardedNs
+	}
+	return 0
+}
+
+func (x *Answer) GetAnsweredNs() int64 {
+	if x != nil {
+		return x.AnsweredNs
+	}
+	return 0
+}
+
+type AnswersReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnswersReply) Reset() {
+	*x = AnswersReply{}
+	mi := &file_diagnosis_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnswersReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnswersReply) ProtoMessage() {}
+
+func (x *AnswersReply) ProtoReflect() protoreflect.Message {
+	mi := &file_diagnosis_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnswersReply.ProtoReflect.Descriptor instead.
+func (*AnswersReply) Descriptor() ([]byte, []int) {
+	return file_diagnosis_proto_rawDescGZIP(), []int{18}
+}
+
 type SlowestRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	WithinNs      int64                  `protobuf:"varint,1,opt,name=within_ns,json=withinNs,proto3" json:"within_ns,omitempty"` // only commits that returned at most this long ago
@@ -1189,7 +1346,7 @@ type SlowestRequest struct {
 
 func (x *SlowestRequest) Reset() {
 	*x = SlowestRequest{}
-	mi := &file_diagnosis_proto_msgTypes[16]
+	mi := &file_diagnosis_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1358,7 @@ func (x *SlowestRequest) String() string {
 func (*SlowestRequest) ProtoMessage() {}
 
 func (x *SlowestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[16]
+	mi := &file_diagnosis_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1371,7 @@ func (x *SlowestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowestRequest.ProtoReflect.Descriptor instead.
 func (*SlowestRequest) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{16}
+	return file_diagnosis_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SlowestRequest) GetWithinNs() int64 {
@@ -1255,7 +1412,7 @@ type SlowestReply struct {
 
 func (x *SlowestReply) Reset() {
 	*x = SlowestReply{}
-	mi := &file_diagnosis_proto_msgTypes[17]
+	mi := &file_diagnosis_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1424,7 @@ func (x *SlowestReply) String() string {
 func (*SlowestReply) ProtoMessage() {}
 
 func (x *SlowestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[17]
+	mi := &file_diagnosis_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1437,7 @@ func (x *SlowestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowestReply.ProtoReflect.Descriptor instead.
 func (*SlowestReply) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{17}
+	return file_diagnosis_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SlowestReply) GetCommits() []*SlowCommit {
@@ -1310,7 +1467,7 @@ type SlowCommit struct {
 
 func (x *SlowCommit) Reset() {
 	*x = SlowCommit{}
-	mi := &file_diagnosis_proto_msgTypes[18]
+	mi := &file_diagnosis_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1479,7 @@ func (x *SlowCommit) String() string {
 func (*SlowCommit) ProtoMessage() {}
 
 func (x *SlowCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_diagnosis_proto_msgTypes[18]
+	mi := &file_diagnosis_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1492,7 @@ func (x *SlowCommit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowCommit.ProtoReflect.Descriptor instead.
 func (*SlowCommit) Descriptor() ([]byte, []int) {
-	return file_diagnosis_proto_rawDescGZIP(), []int{18}
+	return file_diagnosis_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SlowCommit) GetRegion() string {
@@ -1476,7 +1633,18 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\btrace_id\x18\a \x01(\tR\atraceId\"1\n" +
 	"\x06Moment\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x13\n" +
-	"\x05at_ns\x18\x02 \x01(\x03R\x04atNs\"k\n" +
+	"\x05at_ns\x18\x02 \x01(\x03R\x04atNs\"_\n" +
+	"\x0eAnswersRequest\x12\x18\n" +
+	"\agateway\x18\x01 \x01(\tR\agateway\x123\n" +
+	"\aanswers\x18\x02 \x03(\v2\x19.quorate.diagnosis.AnswerR\aanswers\"}\n" +
+	"\x06Answer\x12\x10\n" +
+	"\x03xid\x18\x01 \x01(\x04R\x03xid\x12\x1d\n" +
+	"\n" +
+	"arrived_ns\x18\x02 \x01(\x03R\tarrivedNs\x12!\n" +
+	"\fforwarded_ns\x18\x03 \x01(\x03R\vforwardedNs\x12\x1f\n" +
+	"\vanswered_ns\x18\x04 \x01(\x03R\n" +
+	"answeredNs\"\x0e\n" +
+	"\fAnswersReply\"k\n" +
 	"\x0eSlowestRequest\x12\x1b\n" +
 	"\twithin_ns\x18\x01 \x01(\x03R\bwithinNs\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x10\n" +
@@ -1496,12 +1664,13 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x05shard\x18\x02 \x01(\tR\x05shard\x12\x15\n" +
 	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\x12.\n" +
 	"\x05entry\x18\x04 \x01(\v2\x18.quorate.diagnosis.EntryR\x05entry\x12+\n" +
-	"\x04wait\x18\x05 \x01(\v2\x17.quorate.diagnosis.WaitR\x04wait2\x90\x03\n" +
+	"\x04wait\x18\x05 \x01(\v2\x17.quorate.diagnosis.WaitR\x04wait2\xdf\x03\n" +
 	"\tDiagnosis\x12M\n" +
 	"\aExamine\x12!.quorate.diagnosis.ExamineRequest\x1a\x1f.quorate.diagnosis.ExamineReply\x12G\n" +
 	"\x05Clock\x12\x1f.quorate.diagnosis.ClockRequest\x1a\x1d.quorate.diagnosis.ClockReply\x12G\n" +
 	"\x05Trace\x12\x1f.quorate.diagnosis.TraceRequest\x1a\x1d.quorate.diagnosis.TraceReply\x12M\n" +
-	"\aSlowest\x12!.quorate.diagnosis.SlowestRequest\x1a\x1f.quorate.diagnosis.SlowestReply\x12S\n" +
+	"\aSlowest\x12!.quorate.diagnosis.SlowestRequest\x1a\x1f.quorate.diagnosis.SlowestReply\x12M\n" +
+	"\aAnswers\x12!.quorate.diagnosis.AnswersRequest\x1a\x1f.quorate.diagnosis.AnswersReply\x12S\n" +
 	"\tTrySchema\x12#.quorate.diagnosis.TrySchemaRequest\x1a!.quorate.diagnosis.TrySchemaReplyB'Z%quorate/sidecar/diagnosis/diagnosispbb\x06proto3"
 
 var (
@@ -1516,7 +1685,7 @@ func file_diagnosis_proto_rawDescGZIP() []byte {
 	return file_diagnosis_proto_rawDescData
 }
 
-var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_diagnosis_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_diagnosis_proto_goTypes = []any{
 	(*ExamineRequest)(nil),   // 0: quorate.diagnosis.ExamineRequest
 	(*ExamineReply)(nil),     // 1: quorate.diagnosis.ExamineReply
@@ -1534,46 +1703,52 @@ var file_diagnosis_proto_goTypes = []any{
 	(*Passage)(nil),          // 13: quorate.diagnosis.Passage
 	(*Wait)(nil),             // 14: quorate.diagnosis.Wait
 	(*Moment)(nil),           // 15: quorate.diagnosis.Moment
-	(*SlowestRequest)(nil),   // 16: quorate.diagnosis.SlowestRequest
-	(*SlowestReply)(nil),     // 17: quorate.diagnosis.SlowestReply
-	(*SlowCommit)(nil),       // 18: quorate.diagnosis.SlowCommit
-	nil,                      // 19: quorate.diagnosis.Report.TypeOidsEntry
-	nil,                      // 20: quorate.diagnosis.Report.SettingsEntry
-	nil,                      // 21: quorate.diagnosis.SlowestReply.UnansweredEntry
+	(*AnswersRequest)(nil),   // 16: quorate.diagnosis.AnswersRequest
+	(*Answer)(nil),           // 17: quorate.diagnosis.Answer
+	(*AnswersReply)(nil),     // 18: quorate.diagnosis.AnswersReply
+	(*SlowestRequest)(nil),   // 19: quorate.diagnosis.SlowestRequest
+	(*SlowestReply)(nil),     // 20: quorate.diagnosis.SlowestReply
+	(*SlowCommit)(nil),       // 21: quorate.diagnosis.SlowCommit
+	nil,                      // 22: quorate.diagnosis.Report.TypeOidsEntry
+	nil,                      // 23: quorate.diagnosis.Report.SettingsEntry
+	nil,                      // 24: quorate.diagnosis.SlowestReply.UnansweredEntry
 }
 var file_diagnosis_proto_depIdxs = []int32{
 	4,  // 0: quorate.diagnosis.ExamineReply.reports:type_name -> quorate.diagnosis.Report
 	6,  // 1: quorate.diagnosis.TrySchemaReply.findings:type_name -> quorate.diagnosis.Finding
 	6,  // 2: quorate.diagnosis.Report.findings:type_name -> quorate.diagnosis.Finding
 	7,  // 3: quorate.diagnosis.Report.clock:type_name -> quorate.diagnosis.Offset
-	19, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
+	22, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
 	5,  // 5: quorate.diagnosis.Report.site:type_name -> quorate.diagnosis.Site
-	20, // 6: quorate.diagnosis.Report.settings:type_name -> quorate.diagnosis.Report.SettingsEntry
+	23, // 6: quorate.diagnosis.Report.settings:type_name -> quorate.diagnosis.Report.SettingsEntry
 	12, // 7: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
 	13, // 8: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
 	15, // 9: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
 	7,  // 10: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
 	14, // 11: quorate.diagnosis.Passage.wait:type_name -> quorate.diagnosis.Wait
 	12, // 12: quorate.diagnosis.Wait.behind:type_name -> quorate.diagnosis.Entry
-	18, // 13: quorate.diagnosis.SlowestReply.commits:type_name -> quorate.diagnosis.SlowCommit
-	21, // 14: quorate.diagnosis.SlowestReply.unanswered:type_name -> quorate.diagnosis.SlowestReply.UnansweredEntry
-	12, // 15: quorate.diagnosis.SlowCommit.entry:type_name -> quorate.diagnosis.Entry
-	14, // 16: quorate.diagnosis.SlowCommit.wait:type_name -> quorate.diagnosis.Wait
-	0,  // 17: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
-	8,  // 18: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
-	10, // 19: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
-	16, // 20: quorate.diagnosis.Diagnosis.Slowest:input_type -> quorate.diagnosis.SlowestRequest
-	2,  // 21: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
-	1,  // 22: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
-	9,  // 23: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
-	11, // 24: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
-	17, // 25: quorate.diagnosis.Diagnosis.Slowest:output_type -> quorate.diagnosis.SlowestReply
-	3,  // 26: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
-	22, // [22:27] is the sub-list for method output_type
-	17, // [17:22] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	17, // 13: quorate.diagnosis.AnswersRequest.answers:type_name -> quorate.diagnosis.Answer
+	21, // 14: quorate.diagnosis.SlowestReply.commits:type_name -> quorate.diagnosis.SlowCommit
+	24, // 15: quorate.diagnosis.SlowestReply.unanswered:type_name -> quorate.diagnosis.SlowestReply.UnansweredEntry
+	12, // 16: quorate.diagnosis.SlowCommit.entry:type_name -> quorate.diagnosis.Entry
+	14, // 17: quorate.diagnosis.SlowCommit.wait:type_name -> quorate.diagnosis.Wait
+	0,  // 18: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
+	8,  // 19: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
+	10, // 20: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
+	19, // 21: quorate.diagnosis.Diagnosis.Slowest:input_type -> quorate.diagnosis.SlowestRequest
+	16, // 22: quorate.diagnosis.Diagnosis.Answers:input_type -> quorate.diagnosis.AnswersRequest
+	2,  // 23: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
+	1,  // 24: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
+	9,  // 25: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
+	11, // 26: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
+	20, // 27: quorate.diagnosis.Diagnosis.Slowest:output_type -> quorate.diagnosis.SlowestReply
+	18, // 28: quorate.diagnosis.Diagnosis.Answers:output_type -> quorate.diagnosis.AnswersReply
+	3,  // 29: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
+	24, // [24:30] is the sub-list for method output_type
+	18, // [18:24] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_diagnosis_proto_init() }
@@ -1587,7 +1762,7 @@ func file_diagnosis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_diagnosis_proto_rawDesc), len(file_diagnosis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

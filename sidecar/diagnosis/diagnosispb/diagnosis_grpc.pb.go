@@ -27,6 +27,7 @@ const (
 	Diagnosis_Clock_FullMethodName     = "/quorate.diagnosis.Diagnosis/Clock"
 	Diagnosis_Trace_FullMethodName     = "/quorate.diagnosis.Diagnosis/Trace"
 	Diagnosis_Slowest_FullMethodName   = "/quorate.diagnosis.Diagnosis/Slowest"
+	Diagnosis_Answers_FullMethodName   = "/quorate.diagnosis.Diagnosis/Answers"
 	Diagnosis_TrySchema_FullMethodName = "/quorate.diagnosis.Diagnosis/TrySchema"
 )
 
@@ -43,6 +44,8 @@ type DiagnosisClient interface {
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (*TraceReply, error)
 	// Slowest lists the recent commits whose clients have waited longest in this region and, if asked, in all.
 	Slowest(ctx context.Context, in *SlowestRequest, opts ...grpc.CallOption) (*SlowestReply, error)
+	// Answers tells when the caller's gateway has handled the requests of commits that were made in this region.
+	Answers(ctx context.Context, in *AnswersRequest, opts ...grpc.CallOption) (*AnswersReply, error)
 	// TrySchema restores this region's schema into a scratch database, as seeding would.
 	TrySchema(ctx context.Context, in *TrySchemaRequest, opts ...grpc.CallOption) (*TrySchemaReply, error)
 }
@@ -95,6 +98,16 @@ func (c *diagnosisClient) Slowest(ctx context.Context, in *SlowestRequest, opts 
 	return out, nil
 }
 
+func (c *diagnosisClient) Answers(ctx context.Context, in *AnswersRequest, opts ...grpc.CallOption) (*AnswersReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AnswersReply)
+	err := c.cc.Invoke(ctx, Diagnosis_Answers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *diagnosisClient) TrySchema(ctx context.Context, in *TrySchemaRequest, opts ...grpc.CallOption) (*TrySchemaReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TrySchemaReply)
@@ -118,6 +131,8 @@ type DiagnosisServer interface {
 	Trace(context.Context, *TraceRequest) (*TraceReply, error)
 	// Slowest lists the recent commits whose clients have waited longest in this region and, if asked, in all.
 	Slowest(context.Context, *SlowestRequest) (*SlowestReply, error)
+	// Answers tells when the caller's gateway has handled the requests of commits that were made in this region.
+	Answers(context.Context, *AnswersRequest) (*AnswersReply, error)
 	// TrySchema restores this region's schema into a scratch database, as seeding would.
 	TrySchema(context.Context, *TrySchemaRequest) (*TrySchemaReply, error)
 	mustEmbedUnimplementedDiagnosisServer()
@@ -141,6 +156,9 @@ func (UnimplementedDiagnosisServer) Trace(context.Context, *TraceRequest) (*Trac
 }
 func (UnimplementedDiagnosisServer) Slowest(context.Context, *SlowestRequest) (*SlowestReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Slowest not implemented")
+}
+func (UnimplementedDiagnosisServer) Answers(context.Context, *AnswersRequest) (*AnswersReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Answers not implemented")
 }
 func (UnimplementedDiagnosisServer) TrySchema(context.Context, *TrySchemaRequest) (*TrySchemaReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method TrySchema not implemented")
@@ -238,6 +256,24 @@ func _Diagnosis_Slowest_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Diagnosis_Answers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AnswersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DiagnosisServer).Answers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Diagnosis_Answers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DiagnosisServer).Answers(ctx, req.(*AnswersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Diagnosis_TrySchema_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TrySchemaRequest)
 	if err := dec(in); err != nil {
@@ -278,6 +314,10 @@ var Diagnosis_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Slowest",
 			Handler:    _Diagnosis_Slowest_Handler,
+		},
+		{
+			MethodName: "Answers",
+			Handler:    _Diagnosis_Answers_Handler,
 		},
 		{
 			MethodName: "TrySchema",

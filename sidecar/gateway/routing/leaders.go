@@ -51,6 +51,9 @@ type Shards interface {
 	Verdicts() *verdict.Judge
 	// NoteFailover reports a commit that has outlasted its leader, for metrics and traces. It never blocks.
 	NoteFailover(wait.Failover)
+	// NoteAnswer reports the times of a request that has taken some time and ended a transaction in a region, for
+	// metrics and traces. It never blocks.
+	NoteAnswer(region string, a wait.Answer, took time.Duration)
 	// Departures counts how often another region has taken a log over from this one. Returned is the number of
 	// the last departure of a shard that this region leads again.
 	Departures() uint64

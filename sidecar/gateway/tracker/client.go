@@ -36,6 +36,7 @@ func (in *inbound) between() bool { return in.have == 0 }
 // unless a request begins for which Stale, AwaitsTurn or UsesDeferred is true.
 func (t *Tracker) Sent(b []byte) (n int) {
 	in := &t.up
+	t.commits.sent(t.Quiet())
 	recorded := 0
 	record := func() {
 		if t.options.Keeps {

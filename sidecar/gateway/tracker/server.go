@@ -176,8 +176,12 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	t.unnamed.finished(done, out.failed)
 	t.descriptions.finished(done, kind, body, whole)
 	if t.gate.passed(kind, body) {
+		if t.options.Keeps && t.loss.running {
+			t.commits.end(t.loss.announced)
+		}
 		t.id, t.unmuted, t.loss.running = "", false, false
 	}
+	t.commits.heard(kind, body, t.Due())
 	switch kind {
 	case readyForQuery:
 		t.status, out.struck = body[0], false

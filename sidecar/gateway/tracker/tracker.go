@@ -119,6 +119,8 @@ type Tracker struct {
 	loss   loss
 	doom   doom
 	stakes stakes
+
+	commits commits
 }
 
 // New returns the tracker of a session that has just logged in.

@@ -27,7 +27,6 @@ var (
 	Undo           = ordinary("undo")            // reads commits from the replication slot
 	Export         = ordinary("export")          // writes a message
 	Decoding       = ordinary("decoding")        // writes a message
-	FlushWatch     = ordinary("flush watch")     // reads how far the WAL is on disk
 	Notifications  = ordinary("notifications")   // listens for other regions
 	TransactionIDs = ordinary("transaction ids") // uses them up
 	Knock          = ordinary("knock")           // only logs in
@@ -56,6 +55,7 @@ var (
 	Level              = superuser("level", "send a command through the log")
 	Verify             = superuser("verify", "lock and read all tables")
 	ExportWatch        = superuser("export watch", "see all transactions, end superusers' sessions")
+	WaitWatch          = superuser("wait watch", "see which sessions run COMMIT")
 	Transfer           = superuser("transfer", "see all transactions")
 	Analyze            = superuser("analyze", "analyze all tables, and send their names through the log")
 	IndexBuild         = superuser("index build", "build and drop indexes of all tables")
