@@ -71,3 +71,37 @@ func TestShardsShareControlConnections(t *testing.T) {
 		t.Errorf("a step outlives the session, or its outcome counts as known: %v, %v", err, se.uncertain)
 	}
 }
+
+// A control connection that the server has ended between two steps is replaced, and leaves no doubt.
+func TestEndedControlConnectionIsReplaced(t *testing.T) {
+	open, _ := ownDatabase(t, "ended_controls")
+	db := open()
+	admin, err := db.Connect(t.Context(), purpose.Control)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer admin.Close(context.Background())
+	controls := NewControls(nil)
+	defer controls.Close(context.Background())
+	if controls.Reopener, err = db.NewReopener(t.Context(), admin); err == nil {
+		err = controls.connect(t.Context(), db)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, eu := withShard()
+	se := eu.NewSession(SessionConfig{Controls: controls})
+	for range 3 {
+		var pid int
+		var plans string
+		err := se.Control(t.Context(), func(ctx context.Context, conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, "SELECT pg_backend_pid(), current_setting('plan_cache_mode')").Scan(&pid, &plans)
+		})
+		if err != nil || se.uncertain != nil || plans != "force_generic_plan" {
+			t.Fatalf("a step has plan_cache_mode %q: %v, %v", plans, err, se.uncertain)
+		}
+		if _, err := admin.Exec(t.Context(), "SELECT pg_terminate_backend($1, 60000)", pid); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
