@@ -95,35 +95,73 @@ func (w *Reader) headsBefore(ctx context.Context, positions []uint64) (begins []
 
 // heads returns the first n bytes of the records at some positions, in one query.
 func (w *Reader) heads(ctx context.Context, positions []uint64, n uint64) ([]Record, error) {
-	const query = `SELECT pg_catalog.pg_read_binary_file('pg_wal/' || part.file, part.at, part.length)
-		FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::int8[]), pg_catalog.unnest($3::int8[])) part (file, at, length)`
-	var files, offsets, lengths []string
+	var parts []span
 	for _, at := range positions {
 		for left := n; left > 0; { // a second part follows the header of the next page
 			at = w.after(at, 0)
 			length := min(left, w.page-at%w.page)
-			files = append(files, w.fileOf(at))
-			offsets, lengths = append(offsets, strconv.FormatUint(at%w.segment, 10)), append(lengths, strconv.FormatUint(length, 10))
+			parts = append(parts, span{at, at + length})
 			at, left = at+length, left-length
 		}
 	}
-	array := func(items []string) []byte { return []byte("{" + strings.Join(items, ",") + "}") }
-	result := w.conn.ExecParams(ctx, query, [][]byte{array(files), array(offsets), array(lengths)}, nil, nil, []int16{1}).Read()
-	if result.Err != nil {
-		return nil, result.Err
-	}
-	all := make([]byte, 0, uint64(len(positions))*n)
-	for _, row := range result.Rows {
-		all = append(all, row[0]...)
-	}
-	if len(all) != cap(all) {
-		return nil, fmt.Errorf("%w: a file ends within a record", ErrUnexpected)
+	all, err := w.readSpans(ctx, parts)
+	if err != nil {
+		return nil, err
 	}
 	records := make([]Record, len(positions))
 	for i := range records {
 		records[i], all = all[:n], all[n:]
 	}
 	return records, nil
+}
+
+// span is a part of the WAL within one file.
+type span struct{ from, to uint64 }
+
+// Opening a file costs the server as much as reading some pages, so spans that are close to each other are read as one.
+const (
+	joinGapMax   = 16 << 10
+	joinBytesMax = 1 << 20
+)
+
+// joined returns the spans to read in place of some others, and for each of those the index of the one that has it.
+func joined(parts []span, segment uint64) (reads []span, within []int) {
+	for _, part := range parts {
+		last := len(reads) - 1
+		if last >= 0 && part.from >= reads[last].from && part.from <= reads[last].to+joinGapMax &&
+			part.to-reads[last].from <= joinBytesMax && part.from/segment == reads[last].from/segment {
+			reads[last].to = max(reads[last].to, part.to)
+		} else {
+			reads = append(reads, part)
+		}
+		within = append(within, len(reads)-1)
+	}
+	return reads, within
+}
+
+// readSpans returns the bytes of some spans, one after the other.
+func (w *Reader) readSpans(ctx context.Context, parts []span) (all []byte, err error) {
+	const query = `SELECT pg_catalog.pg_read_binary_file('pg_wal/' || part.file, part.at, part.length)
+		FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::int8[]), pg_catalog.unnest($3::int8[])) part (file, at, length)`
+	reads, within := joined(parts, w.segment)
+	var files, offsets, lengths []string
+	for _, read := range reads {
+		files = append(files, w.fileOf(read.from))
+		offsets, lengths = append(offsets, strconv.FormatUint(read.from%w.segment, 10)), append(lengths, strconv.FormatUint(read.to-read.from, 10))
+	}
+	array := func(items []string) []byte { return []byte("{" + strings.Join(items, ",") + "}") }
+	result := w.conn.ExecParams(ctx, query, [][]byte{array(files), array(offsets), array(lengths)}, nil, nil, []int16{1}).Read()
+	if result.Err != nil {
+		return nil, result.Err
+	}
+	for i, part := range parts {
+		read, bytes := reads[within[i]], result.Rows[within[i]][0]
+		if uint64(len(bytes)) != read.to-read.from {
+			return nil, fmt.Errorf("%w: a file ends within a record", ErrUnexpected)
+		}
+		all = append(all, bytes[part.from-read.from:part.to-read.from]...)
+	}
+	return all, nil
 }
 
 // fileOf returns the name of the file that has a position.
