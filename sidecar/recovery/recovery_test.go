@@ -195,7 +195,7 @@ func TestOnlyAReplicaThatThePlanKnewRetires(t *testing.T) {
 	s.prepareAs(1, newID)
 	s.must(s.switchTo(target(1)))
 	s.start()
-	if got := s.successorOf(oldID); got != (successor{clusterID: newID, replicasBelow: 4}) {
+	if got := s.successorOf(oldID); got != (successor{newID, 4, true}) {
 		t.Errorf("a survivor names the successor %v", got)
 	}
 }
