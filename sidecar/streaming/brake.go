@@ -18,7 +18,7 @@ import (
 
 const (
 	// undecodedBytesMax is how much WAL the server may have yet to decode. Every commit waits behind that.
-	undecodedBytesMax = 1 << 20
+	undecodedBytesMax = 512 << 10
 	// standstillAfter is after what time without progress the decoder no longer slows anybody. It may wait for the
 	// lock of the very transaction that would be slowed.
 	standstillAfter = time.Second
@@ -41,6 +41,7 @@ type Backlog struct {
 type brake struct {
 	keeper   *Keeper
 	ordered  bool // the database has an order of this brake
+	prepared bool // its session has been used
 	on       bool
 	since    time.Time // when it was first applied
 	steered  time.Time // when steer was last called
@@ -63,10 +64,13 @@ func (b *brake) steer(ctx context.Context, large []uint64) bool {
 	}
 	b.steered = now
 	if !backlog.Leads || len(large) == 0 {
+		if backlog.Leads {
+			b.prepare(ctx)
+		}
 		b.release(ctx)
 		return false
 	}
-	b.ordered = true
+	b.ordered, b.prepared = true, true
 	err := b.keeper.braking.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		state, err := catalog.SteerBrake(ctx, conn, cfg.Slot, large, b.undecodedLimit(), backlog.Unchosen || len(backlog.Replay) > 0)
 		if err == nil && state.Decoded != b.decoded {
@@ -87,6 +91,19 @@ func (b *brake) steer(ctx context.Context, large []uint64) bool {
 		cfg.Log.Warn("cannot slow the writers of large transactions, so other commits may wait behind them", "err", err)
 	}
 	return b.on
+}
+
+// prepare opens the session and plans its statement while the first block arrives. A writer runs free until
+// the first order, and all commits wait behind what it writes meanwhile.
+func (b *brake) prepare(ctx context.Context) {
+	if b.prepared {
+		return
+	}
+	b.prepared = true
+	_ = b.keeper.braking.do(ctx, func(ctx context.Context, conn *pgx.Conn) error { // the first order reports a failure
+		_, err := catalog.SteerBrake(ctx, conn, b.keeper.cfg.Slot, []uint64{}, math.MaxInt64, false)
+		return err
+	})
 }
 
 // report tells HEALTH which jobs are slowed and why, once that has lasted.
