@@ -20,6 +20,14 @@ func (i *Intact) Holds(inc paxosgroup.Incarnation, serverStarted time.Time) bool
 	return i != nil && i.Incarnation == inc && i.ServerStarted.Equal(serverStarted)
 }
 
+// Incarnation returns that of the database to which the sidecar has last connected; 0 if there is none.
+func (id *Identity) Incarnation() paxosgroup.Incarnation {
+	if id.Server == nil {
+		return 0
+	}
+	return id.Server.Incarnation
+}
+
 // Defective returns in which way the database differs from the log. An earlier version has not recorded that.
 func (id *Identity) Defective() role.Defect {
 	switch {

@@ -49,7 +49,7 @@ func TestSwapKeepsSchedulerOfCron(t *testing.T) {
 			t.Fatal(err)
 		}
 		waits(pid)
-		if err := db.Tidy(t.Context()); err != nil {
+		if err := db.Tidy(t.Context(), 0); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -29,7 +29,7 @@ func TestWhatIsLeftOfASeeding(t *testing.T) {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, admin, "CREATE DATABASE seeded_quorate_seed")
-	if err := db.Tidy(t.Context()); err != nil {
+	if err := db.Tidy(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(db.cfg.SeedDir); !os.IsNotExist(err) {

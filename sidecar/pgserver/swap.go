@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
@@ -46,8 +47,8 @@ func (db *Server) ConnectToSeed(ctx context.Context) (*pgx.Conn, error) {
 }
 
 // Tidy removes what a seeding left behind. Dropping a database waits for a checkpoint,
-// so it uses a separate connection, to delay nothing else.
-func (db *Server) Tidy(ctx context.Context) error {
+// so it uses a separate connection, to delay nothing else. present is the incarnation of the replicated database; 0: it has none.
+func (db *Server) Tidy(ctx context.Context, present paxosgroup.Incarnation) error {
 	if err := errors.Join(os.RemoveAll(db.SeedDir()), os.RemoveAll(db.scratchDir())); err != nil {
 		return fmt.Errorf("remove what an earlier seeding left behind: %w", err)
 	}
@@ -64,17 +65,18 @@ func (db *Server) Tidy(ctx context.Context) error {
 	if err := dropFurtherLeftovers(ctx, conn); err != nil {
 		return err
 	}
-	return dropOrigins(ctx, conn)
+	return dropOrigins(ctx, conn, present)
 }
 
 // dropOrigins drops the replication origins that have no replication slot. Origins
 // belong to the server, not to a database, and their number is limited. Those of shards
 // beside main are named after the slot, with the number of the shard. That of a further
 // database stays as long as the database: by it Swap tells which ones are the cluster's.
-func dropOrigins(ctx context.Context, conn *pgx.Conn) error {
+// The present incarnation keeps its origins without a slot too, because an adoption goes on from there.
+func dropOrigins(ctx context.Context, conn *pgx.Conn, present paxosgroup.Incarnation) error {
 	_, err := conn.Exec(ctx, `SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin
-		WHERE roname LIKE 'quorate\_%' AND substring(roname FROM '^quorate_[^_]*') NOT IN (SELECT slot_name FROM pg_replication_slots)
-		  AND NOT EXISTS (SELECT FROM pg_database d WHERE roname ~ ('^quorate_[0-9a-f]+_d[0-9a-f]{16}_' || d.oid || '$') AND NOT starts_with(d.datname, 'quorate_'))`)
+		WHERE roname LIKE 'quorate\_%' AND NOT starts_with(roname, $1) AND substring(roname FROM '^quorate_[^_]*') NOT IN (SELECT slot_name FROM pg_replication_slots)
+		  AND NOT EXISTS (SELECT FROM pg_database d WHERE roname ~ ('^quorate_[0-9a-f]+_d[0-9a-f]{16}_' || d.oid || '$') AND NOT starts_with(d.datname, 'quorate_'))`, InstanceName(present))
 	if err != nil {
 		return fmt.Errorf("drop replication origins: %w", err)
 	}

@@ -76,7 +76,7 @@ func TestSwapFurther(t *testing.T) {
 		t.Error("a further database may have the name of the first")
 	}
 	must(db.DropOwnSlots(ctx))
-	must(db.Tidy(ctx))
+	must(db.Tidy(ctx, 0))
 	expect("after the interruption", databases, "app=quorate_a dropped=quorate_a/dropped one=quorate_a/one taken=local two=quorate_a/two")
 
 	incarnation("quorate_c", db.seedName(), "two", "one", "taken")
@@ -84,7 +84,7 @@ func TestSwapFurther(t *testing.T) {
 	const inService = "app=quorate_c one=quorate_c/one quorate_stray=local taken=quorate_c/taken two=quorate_c/two"
 	expect("after the swap", databases+" AND datallowconn", inService)
 	expect("after the swap", "SELECT left(slot_name, 9) FROM pg_replication_slots", "quorate_c quorate_c quorate_c quorate_c")
-	must(db.Tidy(ctx))
+	must(db.Tidy(ctx, 0))
 	expect("in the end", databases, inService)
 	expect("in the end", "SELECT left(roname, 9) FROM pg_replication_origin", "quorate_c quorate_c quorate_c quorate_c")
 }

@@ -129,6 +129,9 @@ func (p *plan) adopt(reports []*report, complete bool) error {
 		replayed := pass(at, log.Group, wrote)
 		hasWritten = hasWritten || wrote > replayed
 		slot := max(wrote, replayed)
+		if c.Unplaced && log.Group == merge.Main && (log.LedWith != at.Former || wrote == 0) {
+			return fmt.Errorf("the server of %s has lost its replication origin, so it is not known where its database stands in the log: choose the region that led last", from.Name)
+		}
 		if own := from.Logs[log.Group]; own != nil && slot < own.Base.Slot {
 			return fmt.Errorf("the database of %s is at slot %d of shard %s, and its log begins after slot %d: choose another region, or restore a backup", from.Name, slot, p.Shards[log.Group], own.Base.Slot)
 		}

@@ -16,6 +16,7 @@ import (
 // candidate describes a database that is to be adopted.
 type candidate struct {
 	Position pgserver.Adoption // of replay
+	Unplaced bool              // the server has lost that position, as in pg_upgrade
 	Defect   role.Defect
 	Intact   bool                 // see cluster.Intact
 	HasLed   bool                 // see package doubt
@@ -52,6 +53,9 @@ func (r *Region) examine(ctx context.Context, id *cluster.Identity) (c *candidat
 		return nil, err
 	}
 	if c.Position, err = r.position(ctx, conn, id); err != nil {
+		return nil, err
+	}
+	if err := conn.QueryRow(ctx, "SELECT pg_replication_origin_oid($1) IS NULL", pgserver.InstanceName(c.Position.Former)).Scan(&c.Unplaced); err != nil {
 		return nil, err
 	}
 	c.Intact = id.Intact.Holds(c.Position.Former, started)

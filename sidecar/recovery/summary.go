@@ -165,7 +165,11 @@ func (s *Summary) Text() string {
 		}
 	}
 	encoded, _ := json.Marshal(s) // it has only strings, numbers and times
-	lines = append(lines, fmt.Sprintf("each sequence skips up to %d values; replication slots are lost; the change feed begins again", s.SequenceMargin))
+	effects := "replication slots are lost; the change feed begins again"
+	if s.SequenceMargin > 0 {
+		effects = fmt.Sprintf("each sequence skips up to %d values; %s", s.SequenceMargin, effects)
+	}
+	lines = append(lines, effects)
 	if lost != "" {
 		lines = append(lines, fmt.Sprintf("switch %s off before you go on: together they could still take writes", lost))
 	}

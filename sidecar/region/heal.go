@@ -122,7 +122,7 @@ func (r *Region) seedingIsUrgent(succession *seeding.Succession, now time.Time) 
 // available. It returns false if ctx ended first.
 func (r *Region) tidyUp(ctx context.Context, db *pgserver.Server) bool {
 	for tried := 0; ; tried++ {
-		err := db.Tidy(ctx)
+		err := db.Tidy(ctx, r.Incarnation())
 		if err == nil {
 			return true
 		}

@@ -138,7 +138,8 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 	if _, err := pgserver.RolesBeforeSeeding(s.Region); err != nil { // not only after the load
 		return image, err
 	}
-	if err := s.Server.Tidy(ctx); err != nil {
+	id, _ := s.Member.Current()
+	if err := s.Server.Tidy(ctx, id.Incarnation()); err != nil {
 		return image, err
 	}
 	bin, err := s.Server.BinDir(ctx)
