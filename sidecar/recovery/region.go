@@ -44,6 +44,8 @@ type Config struct {
 type Running interface {
 	Standing() role.Standing
 	Writable() bool
+	// NoteUnadopted says why the cluster does not go on with the database by itself.
+	NoteUnadopted(why error)
 }
 
 // Region is one sidecar's part in a recovery, during one run.

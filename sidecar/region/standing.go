@@ -35,6 +35,13 @@ func (r *Region) Standing() role.Standing {
 // Writable reports whether this region takes the writes of main.
 func (r *Region) Writable() bool { return r.main.Snapshot().Writable }
 
+// NoteUnadopted has HEALTH say why the cluster does not go on with this database by itself.
+func (r *Region) NoteUnadopted(why error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unadopted = why.Error()
+}
+
 // watchStanding keeps Standing up to date until ctx ends.
 func (r *Region) watchStanding(ctx context.Context, member *cluster.Member) {
 	var stranded time.Time // since when no sound database is known
@@ -101,8 +108,12 @@ func (r *Region) noSoundDatabase() (text, fix string) {
 		return "", ""
 	}
 	text = "no region that answers has a database that matches the log: start one that has, or go on with the database that led last"
-	if role.FateOf(r.standing) == role.Adopt {
-		text = "no region that answers has a database that matches the log: this one led last, and the cluster goes on with it when enough regions answer"
+	switch {
+	case role.FateOf(r.standing) != role.Adopt:
+	case r.unadopted == "":
+		text = "no region that answers has a database that matches the log: this one led last, so the sidecar looks whether the cluster can go on with it"
+	default:
+		text = "no region that answers has a database that matches the log, and the cluster does not go on with this one by itself: " + r.unadopted
 	}
 	last := r.main.Group().Status().Judge.Region
 	if !slices.Contains(r.cfg.Current().Names(nil), last) {
