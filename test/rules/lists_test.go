@@ -46,7 +46,7 @@ func TestEveryTargetIsInAWorkflowOrExplained(t *testing.T) {
 	_, explained, _ := strings.Cut(read(t, "CONTRIBUTING.md"), "\n### Targets in no workflow\n")
 	explained, _, _ = strings.Cut(explained, "\n#")
 	workflows := read(t, ".ci/run", ".github/workflows/*.yml")
-	targets := regexp.MustCompile(`(?m)^([a-z-]+):.* ## `).FindAllStringSubmatch(read(t, "Makefile"), -1)
+	targets := regexp.MustCompile(`(?m)^([a-z-]+):.* ## `).FindAllStringSubmatch(read(t, "Makefile")+read(t, "test/suites.mk"), -1)
 	if len(targets) == 0 {
 		t.Fatal("the Makefile has no target with a line of help")
 	}

@@ -1,0 +1,213 @@
+# The Makefile includes this file, which says which tests each target runs, and in which order.
+
+# Tests are chosen by package; CONTRIBUTING.md has the table. A package that is not named here runs with -short in
+# make test, and in full in make test-long.
+PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
+# make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
+WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
+	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay rules sqlmap) \
+	$(addprefix ./sidecar/,activity admin admin/adminserver archiver changefeed cluster compare config console control cputuning credentials diagnosis doubt fanout fdstore \
+		gateway/flow gateway/lookup gateway/routing health history ledger machine pacing patrol pgwire placement recovery recovery/merge replaystop replicationslots role \
+		schemaproof seeding shard/monitor shardlog site site/neighbours socket sqlviews verdict)
+ONE_SERVER := ./replication/capture ./sidecar/gateway
+CORE := ./test/core
+# Every test of these needs a server. make test-long runs them, and make test does not link them only to skip them.
+NO_UNITS := $(addprefix ./replication/,asowner typinput verify xid) $(addprefix ./sidecar/,gateway/state restore/undo xidfloor) \
+	$(addprefix ./test/,applications clients instances sqlcheck typenumbers)
+# make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
+SLOW_CONSENSUS := Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost
+SLOW_UNITS := ^Test($(SLOW_CONSENSUS)|LogOfOverlappingWriters|FlippedByte|Choice|RestoredStateIsTheServers)$$
+SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|ReuseIsNotNoticed|ConversationsAcrossLoss|RequestsThatAreGivenUp)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
+# Each of these takes minutes of processor time, so make test runs only their central tests.
+SAMPLED := ./replication/catalog ./replication/replay
+CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|OutcomeOfOwnTransactions|Identity|SecondInstallOnlyReads
+REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
+# What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
+RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
+# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last three,
+# and make test-generated the short forms of the rest.
+GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./test/differential ./test/parity
+# make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
+# clients, or much data.
+HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
+# The longest of the other clusters, in two halves of equal length. make test-long runs both, unless HALF names one.
+CLUSTERS_A := ^Test(Restore|Rules|Shards|SeedSeveralDatabases|_existing_database|Operations|EndingsAcrossFailover|StartBesideWaitingCommit|Pieces|RealTimeOrderAcrossShards|Restarts|HoldsYieldBeforeTheDiskIsFull|Guard|SubscriberOfAShard|BusyIsNotDead|Operating|RolesUnderFaults|SessionsFollowTheirShard|ShardCommands|FullDiskAndLostLogOfOneRegion)$$
+CLUSTERS_B := ^Test(DatabasesInBackups|Heal|Rewind|LogIsCut|RulesOfShards|Maintenance|GentleTransfer|ShardIndexes|LostFeatures|ClusterRecord|RolesOfFailedLoad|SubscriberSurvivesLeaders|Recovery|RolesWhereOnlyAShardIsLed|ServersThatDiffer|CommitInDoubt|WhatTheLeaderDoesBesideRows|FullDataDir|PgxOutlastsLeaders|WhatNoEventReports)$$
+OTHER_HALF = $(if $(filter A,$(HALF)),$(CLUSTERS_B))$(if $(filter B,$(HALF)),$(CLUSTERS_A))
+# For a slow machine QUARTER, from 0 to 3, names every fourth of all clusters instead, and one of the two SAMPLED packages.
+OTHER_QUARTERS = ^($(shell grep -ho '^func Test[[:alnum:]_]*' test/cluster/*_test.go | cut -c6- | LC_ALL=C sort | awk 'NR % 4 != $(QUARTER)' | paste -sd'|'))$$
+OTHER_CLUSTERS = $(if $(QUARTER),$(OTHER_QUARTERS),$(OTHER_HALF))
+OTHER_SAMPLED = $(if $(QUARTER),$(word $(if $(filter 0 2,$(QUARTER)),1,2),$(SAMPLED)))
+SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
+LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
+# Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
+CONSENSUS := test/consensus
+TOOLS := test/tools
+
+# Tests that call psql or pg_dump by name get those of the servers.
+ifdef QUORATE_POSTGRES_BIN
+export PATH := $(QUORATE_POSTGRES_BIN):$(PATH)
+endif
+
+# $(call steps,ARGUMENTS) runs steps by a further make, prints the slowest tests, and ends as that make did.
+steps = rm -rf bin/results/$@ && $(MAKE) --no-print-directory RESULTS=bin/results/$@ $(1); \
+	status=$$?; bin/report summary bin/results/$@/*.json; exit $$status
+# A step keeps go test's events in a file of its name. -count=1, because go's cache of results knows nothing of the
+# servers and programs that tests start. -vet=off, because make lint runs all of vet.
+RESULTS := bin/results
+STEP = bin/report run $(RESULTS)/$@.json
+GO_TEST = $(STEP) go test -json -count=1 -vet=off
+# $(call have_run,A|B) fails unless TestA and TestB have run in this step: go test succeeds if a name matches nothing.
+have_run = for name in $(subst |, ,$(1)); do \
+	grep -qF "\"Test\":\"Test$$name\"" $(RESULTS)/$@.json || { echo "Test$$name has not run" >&2; exit 1; }; done
+
+report:
+	@go build -o bin/ ./test/report
+
+versions: setup report
+	@bin/report versions
+
+test-unit: report ## the tests that need no PostgreSQL, with short simulations; again only what has changed
+	@go version
+	+@$(call steps,step-cached-units)
+
+step-cached-units:
+	@$(STEP) go test -json -short -timeout 5m ./...
+
+test: versions build ## units, single servers and four clusters, within five minutes
+	+@$(call steps,-j1 step-short-units step-whole-units step-one-server step-core)
+	@echo "passed; make test-long, make test-generated and make test-release run the other tests"
+
+step-short-units:
+	@$(GO_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(filter-out $(NO_UNITS),$(SHORT_UNITS))
+step-whole-units:
+	@$(GO_TEST) -timeout 5m $(WHOLE_UNITS)
+step-one-server:
+	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples
+step-samples:
+	@$(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
+	@$(call have_run,$(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))
+step-whole-servers:
+	@$(GO_TEST) -timeout 10m -skip '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
+step-core:
+	@$(GO_TEST) -timeout 10m -parallel 2 $(CORE)
+
+# Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
+# clusters at a time and step-others one; the steps that start none take turns in the third lane.
+test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
+	@deploy/setup.sh plpgsql_check
+	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools)
+	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
+	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without HALF or QUARTER runs these too')
+	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(OTHER_SAMPLED) beyond the tests of make test: make test-long without QUARTER runs it whole')
+
+step-cluster:
+	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
+step-others:
+	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED),$(LONG))
+step-sampled:
+	@$(GO_TEST) -timeout 30m -p 1 $(filter-out $(OTHER_SAMPLED),$(SAMPLED))
+step-slow-one-server:
+	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
+step-raft:
+	@$(STEP) go -C $(CONSENSUS) test -json -count=1 -timeout 10m ./...
+step-short-tools:
+	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
+
+test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
+	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential step-short-parity step-short-decoding)
+
+step-short-consensus:
+	@$(GO_TEST) -timeout 10m -short -run '^Test($(SLOW_CONSENSUS))$$' ./paxosgroup ./paxosgroup/slotlog
+	@$(call have_run,$(SLOW_CONSENSUS))
+step-short-differential:
+	@$(GO_TEST) -timeout 20m ./test/differential
+step-short-parity:
+	@$(GO_TEST) -timeout 10m ./test/parity
+step-short-decoding:
+	@$(GO_TEST) -timeout 15m -run '^TestDecoding$$' ./test/decoding
+	@$(call have_run,Decoding)
+
+# WITHOUT names steps to leave out.
+RELEASE_STEPS := generating many-statements further-statements differential-mutants parity decoding race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
+test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
+	deploy/setup.sh browser
+	deploy/setup.sh drivers
+	+@$(call steps,-j1 --keep-going $(addprefix step-,$(filter-out $(WITHOUT),$(RELEASE_STEPS))))
+
+step-generating:
+	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
+step-many-statements:
+	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=10m -differential.kills
+step-further-statements:
+	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=5m -differential.kills -differential.further
+step-differential-mutants:
+	@$(GO_TEST) -timeout 1h -run '^TestMutants$$' ./test/differential -differential.mutants
+step-parity:
+	@$(GO_TEST) -timeout 1h ./test/parity -parity.duration=10m -parity.mutants
+step-decoding:
+	@$(GO_TEST) -timeout 90m -run '^Test(Decoding|ReusedCatalogRows|Mutants)$$' ./test/decoding -decoding.duration=10m -decoding.reuses-for=5m -decoding.mutants \
+		-decoding.seed=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+step-release:
+	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
+step-tools:
+	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 30m -p 1 -skip '^TestPools$$' ./...
+step-pools:
+	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 60m ./pools -pools
+step-applications:
+	@$(GO_TEST) -timeout 60m ./test/applications -applications
+step-clients:
+	@$(GO_TEST) -timeout 30m ./test/clients -clients
+step-upgrades:
+	@$(GO_TEST) -timeout 60m ./test/upgrade -upgrade.release
+step-many-groups:
+	@$(GO_TEST) -timeout 15m -run '^TestManyGroups$$' ./paxosgroup/runner -groups 1000
+step-speed:
+	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed
+step-chaos:
+	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release
+step-stalls:
+	@$(GO_TEST) -timeout 1h -run '^TestStalls$$' ./test/chaos -chaos.stalls
+step-chaos-mutants:
+	@$(GO_TEST) -timeout 5h -run '^TestMutants$$' ./test/chaos -chaos.mutants
+
+# On the newest minor release of each; see test/versions/fetch.sh. SHORT=1: the set that CI runs.
+VERSIONS ?= 16 17 18 19
+test-versions: setup build report ## SQL, replay, roles and repairs on PostgreSQL 16 to 19
+	+@$(call steps,step-versions)
+
+step-versions:
+	@test/versions/run.sh $(RESULTS) $(if $(filter 1,$(SHORT)),short,full) $(VERSIONS)
+
+# The tests without PostgreSQL, and those of the gateway and of capture. The pure packages have one goroutine.
+# SHORT=1: without the slowest tests, as CI runs it.
+RACE_SKIP = $(if $(filter 1,$(SHORT)),-skip '$(SLOW_UNITS)|$(SLOW_ONE_SERVER)')
+RACE_UNITS = ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed $(filter ./tracing%,$(PACKAGES)) \
+	$(addprefix ./sidecar/gateway/,earlycommit localserver lookup notify results routing) \
+	$(filter-out $(foreach name,gateway restore role ledger placement,./sidecar/$(name) ./sidecar/$(name)/%),$(filter ./sidecar%,$(PACKAGES)))
+# In Go 1.26 the timers of a testing/synctest bubble share one context of the race detector, which crashes when two threads
+# fire such timers at once (https://go.dev/issue/78156). So the packages with bubbles get one processor. The detector still
+# finds their races, because it looks for accesses that nothing orders, not for those that coincide.
+BUBBLES = $(patsubst quorate/%,./%,$(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/testing\/synctest/ { print $$1 }'))
+ONE_PROCESSOR := -cpu 1 -parallel 2
+race: versions ## the race detector, on the packages where goroutines meet
+	+@$(call steps,-j1 step-race-units step-race-bubbles step-race-servers)
+
+step-race-units:
+	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) $(filter-out $(BUBBLES),$(RACE_UNITS))
+step-race-bubbles:
+	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_UNITS))
+step-race-servers:
+	@$(GO_TEST) -race -timeout 10m $(RACE_SKIP) ./sidecar/gateway ./replication/capture
+
+RACE_ALL = $(filter $(foreach name,deploy paxosgroup replication sidecar snapshot tracing,./$(name)%),$(PACKAGES))
+race-all: versions ## the race detector, on all tests of the product's packages
+	go test -race -count=1 -timeout 15m $(filter-out $(BUBBLES),$(RACE_ALL))
+	go test -race -count=1 -timeout 15m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_ALL))
+
+# Without a container engine. Helm and the API server come from conda-forge; see test/kubernetes/fetch.sh.
+test-chart: setup report ## the Helm chart: drawn values, rendered regions as processes, and a real API server
+	+@$(call steps,step-chart)
+
+step-chart:
+	@$(GO_TEST) -timeout 30m ./test/kubernetes -kubernetes.server
