@@ -134,7 +134,7 @@ func checkPresence(r *run, what string, known map[int64]outcome, present []int64
 		r.survivors.check(r, what, id, there[id] > 0)
 		switch {
 		case o == acknowledged && there[id] == 0:
-			r.violate("%s %d was acknowledged and is lost", what, id)
+			r.fail("%s %d was acknowledged and is lost", what, id)
 		case o == acknowledged:
 			r.count("checked", 1)
 		case o == unknown && there[id] > 0:

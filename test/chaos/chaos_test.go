@@ -40,9 +40,9 @@ var (
 var (
 	// shortGames are played without flags. They name their features, so that a new one does not make them longer.
 	shortGames = []game{
-		{seed: 449512, features: features{withFiveRegions, withEarlyCommits, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
+		{seed: 449512, short: true, features: features{withFiveRegions, withEarlyCommits, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 			withLargeObjects, withListeners, withSubscriber, withAwkward, withKeptSessions}},
-		{seed: 5022077, features: features{withShards, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withSubscriber, withBackups}},
+		{seed: 5022077, short: true, features: features{withShards, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withSubscriber, withBackups}},
 	}
 	// releaseSeeds draw their features.
 	releaseSeeds = []uint64{449512, 5022077, 11731544, 207, 398}
@@ -72,6 +72,7 @@ type game struct {
 	features features
 	duration time.Duration // for which it begins rounds
 
+	short  bool // it leaves out the kinds of faults that can take minutes: safeguardKinds, and those with wider targets
 	spoils bool // it ends with corruptions that the checks must notice
 }
 
@@ -137,11 +138,15 @@ func (g game) play(t *testing.T) {
 	dir = r.Dir
 	defer r.report()
 	r.prepare()
-	rng, drawn := rand.New(rand.NewPCG(g.seed, 0)), kindsOf(g.seed, g.features, *only)
+	rng, drawn := rand.New(rand.NewPCG(g.seed, 0)), g.kinds(*only)
 	for last := false; !last; {
 		p := draw(rng, min(roundLength, max(g.duration, shortRoundLength)), drawn)
 		r.note("round %d:%v", r.rounds+1, p)
 		kept := r.round(rng.Uint64(), p)
+		if kept && r.excused() {
+			t.Logf("the run ends after round %d: the database that the operator has chosen had void commits, as the plan had warned", r.rounds)
+			return
+		}
 		if last = time.Since(r.begun) >= g.duration; kept && last {
 			kept = r.finish(t.Context(), rng)
 		}
@@ -205,6 +210,7 @@ func (r *run) prepare() {
 		r.adopt()
 	}
 	r.works = workloads(r)
+	r.Exec(r.Leader(), safeguardTables...)
 	if r.features.has(withShards) {
 		r.split(*shards)
 	}
@@ -233,7 +239,7 @@ func (r *run) prepare() {
 	}
 }
 
-// finish checks the feed and the backups, before the last round's rows are deleted. It reports whether all
+// finish checks the backups, before the last round's rows are deleted. It reports whether all
 // promises were kept.
 func (r *run) finish(ctx context.Context, rng *rand.Rand) bool {
 	if r.features.has(withAwkward) {
@@ -241,11 +247,6 @@ func (r *run) finish(ctx context.Context, rng *rand.Rand) bool {
 		r.AwaitEqual()
 		if r.features.has(withBackups) { // for the restore
 			r.checked = r.checkEverything(ctx)
-		}
-	}
-	if r.features.has(withFeed) {
-		for _, s := range r.shards {
-			workloadOf[*feed](s).checkStreams(ctx)
 		}
 	}
 	if r.features.has(withBackups) && r.checked != nil {
@@ -270,6 +271,7 @@ func (r *run) roundWith(seed uint64, inflict func(ctx context.Context, begun tim
 	}
 	begun := time.Now()
 	r.rounds++
+	r.warnedOfVoid.Store(false)
 	l := r.start(seed)
 	stopped := false
 	defer func() {
@@ -279,35 +281,14 @@ func (r *run) roundWith(seed uint64, inflict func(ctx context.Context, begun tim
 	}()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
 	defer cancel()
-	if !inflict(ctx, begun) {
+	if !inflict(ctx, begun) || !r.comeBack(ctx) {
 		return false
 	}
-	mendCtx, cancelMend := context.WithTimeout(ctx, 2*time.Minute)
-	err := r.mendAll(mendCtx)
-	cancelMend()
-	if err != nil {
-		r.violate("not everything starts again: %v", err)
-		return false
-	}
-	mended := time.Now()
-	r.note("all is mended")
-	for _, s := range r.shards {
-		for s.lastAcknowledged().Before(mended) {
-			if time.Since(mended) > *within {
-				r.violate("%s: no write was acknowledged within %v after all faults had ended: %s", s.shard, *within, r.states(ctx))
-				return false
-			}
-			sleep(ctx, 10*time.Millisecond)
-		}
-	}
-	r.mu.Lock()
-	r.recovered = append(r.recovered, time.Since(mended))
-	r.mu.Unlock()
 	sleep(ctx, time.Second)
 	l.stop()
 	stopped = true
 	r.note("the clients have ended")
-	return r.makeUp(ctx, ^seed) && r.check(ctx)
+	return r.endLingering(ctx) && r.makeUp(ctx, ^seed) && r.check(ctx) || r.excused() && r.broken() == 0
 }
 
 // noFault begins the report of a round in which no fault came about.
@@ -333,7 +314,7 @@ func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
 // inflict does one fault of a plan. It returns an error if the fault did not come about.
 func (r *run) inflict(ctx context.Context, f fault) error {
 	var k kind
-	for _, k = range slices.Concat(kinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds, gatewayKinds, spaceKinds) {
+	for _, k = range withWiderTargets(slices.Concat(kinds, safeguardKinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds, gatewayKinds, spaceKinds)) {
 		if k.name == f.kind {
 			break
 		}
@@ -395,8 +376,15 @@ func (r *run) check(ctx context.Context) bool {
 		return false
 	}
 	if err := r.eventually(ctx, *within, r.equal); err != nil {
-		r.violate("the regions are not equal %v after the faults: %v; %s", *within, err, r.states(ctx))
+		r.fail("the regions are not equal %v after the faults: %v; %s", *within, err, r.states(ctx))
 		return false
+	}
+	if err := r.noteClusterID(ctx); err != nil {
+		r.fail("cannot read the cluster's id: %v", err)
+		return false
+	}
+	if r.adoptedInRound {
+		r.followAdoption(ctx)
 	}
 	r.checked = r.checkEverything(ctx)
 	for _, s := range r.shards {

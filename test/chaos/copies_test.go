@@ -27,8 +27,10 @@ type cause int
 const (
 	wiped cause = iota
 	slotDropped
-	diskFilled // its log may have had no room
-	oversized  // it may have committed a transaction that fits into no log
+	diskFilled   // its log may have had no room
+	oversized    // it may have committed a transaction that fits into no log
+	uncapturable // it may have committed a row that its server cannot send
+	adoption     // the cluster has adopted a database
 )
 
 // copies is what a run knows of the regions' databases since its last check.
@@ -55,7 +57,7 @@ func startUnderFaults(t *testing.T, o cluster.Options) *run {
 	r.copies.incarnations, r.copies.judged, r.copies.causes = map[string]int64{}, map[string]int{}, map[string][]cause{}
 	r.Do("note the first databases", func(ctx context.Context) error {
 		_, err := r.readHistories(ctx)
-		return err
+		return errors.Join(err, r.noteClusterID(ctx))
 	})
 	return r
 }
@@ -107,9 +109,17 @@ func (r *run) checkCopies(ctx context.Context) {
 		r.violate("cannot tell which regions have taken a new copy: %v", err)
 		return
 	}
-	truncated := false
-	for _, h := range histories {
+	truncated, defective := false, false
+	for region, h := range histories {
+		defective = defective || slices.ContainsFunc(h.causes, func(c cause) bool { return c != wiped })
+		if r.adoptedInRound {
+			h.causes = append(h.causes, adoption)
+			histories[region] = h
+		}
 		truncated = truncated || slices.ContainsFunc(h.lines, func(l logLine) bool { return strings.HasPrefix(l.Msg, "log truncated beyond what regions") })
+	}
+	if r.adoptedInRound && !defective {
+		r.fail("the cluster has adopted a database, although no fault has given one a defect")
 	}
 	for _, region := range r.Names {
 		if r.features.has(withSmallDisks) {
@@ -168,12 +178,17 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 	if slices.Contains(h.causes, wiped) {
 		explanation = "it was wiped"
 	}
+	if slices.Contains(h.causes, adoption) {
+		explanation = "a database was adopted"
+	}
 	for _, line := range h.lines {
 		var explained bool
 		own := strings.HasPrefix(line.Msg, mismatchMsg) || strings.HasPrefix(line.Msg, "database must be re-seeded") // Other lines may quote another region.
 		switch text := line.Err + line.Reason; {
 		case own && slotGone.MatchString(text):
 			explained = slices.Contains(h.causes, slotDropped)
+		case own && strings.Contains(text, "a row that PostgreSQL cannot send"):
+			explained = slices.Contains(h.causes, uncapturable)
 		case own && droppedAlone.MatchString(text):
 			explained = h.features.has(withDatabaseCommands)
 		case own && strings.Contains(text, "needs more of the log than"):
@@ -183,7 +198,7 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 		case strings.HasPrefix(line.Msg, "cannot repair the database row by row"):
 			explained = h.isBeyondRepair(text) || slices.Contains(h.causes, oversized) && strings.Contains(text, "larger than rewind.bytes_max")
 		case strings.HasPrefix(line.Msg, "region too far behind"):
-			explained = truncated || slices.Contains(h.causes, wiped)
+			explained = truncated || slices.Contains(h.causes, wiped) || slices.Contains(h.causes, adoption)
 		case strings.HasPrefix(line.Msg, "database must be re-seeded"):
 		default:
 			continue
@@ -231,6 +246,8 @@ func TestCopiesAreJudged(t *testing.T) {
 		{"a slot that no fault has dropped", history{true, nil, []logLine{slot}, nil}, false, false},
 		{"the slot of another region", history{false, nil, []logLine{quoted}, nil}, false, true},
 		{"a copy beside the slot of another region", history{true, []cause{slotDropped}, []logLine{quoted}, nil}, false, false},
+		{"an adoption", history{true, []cause{adoption}, nil, nil}, false, true},
+		{"a slot that is gone beside an adoption", history{true, []cause{adoption}, []logLine{slot}, nil}, false, false},
 		{"a full disk", history{true, []cause{diskFilled}, []logLine{givenUp}, nil}, false, true},
 		{"a disk that no fault has filled", history{true, nil, []logLine{givenUp}, nil}, true, false},
 		{"an oversized transaction", history{true, []cause{oversized}, []logLine{tooLarge}, nil}, false, true},

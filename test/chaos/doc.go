@@ -53,6 +53,8 @@
 //   - no sidecar's own comparison has raised the alarm that the regions differ;
 //   - the cluster takes writes again, no process runs that should not, and the log and
 //     the WAL that replication slots retain return to their normal size;
+//   - while all machines run, the cluster does not stand still for 30 s, unless HEALTH prints a
+//     fix, which the suite then runs: see outages_test.go;
 //   - while a fault of time or space lasts, a leader that is killed is replaced, if it was
 //     healthy and paxosctl doctor has said that a further region may fail;
 //   - no region's replay has stopped, and no region has taken a new copy of the database

@@ -62,7 +62,7 @@ func (r *run) checkEverything(ctx context.Context) (want cluster.State) {
 			return err
 		})
 		if err != nil {
-			r.violate("%s does not equal the leader %s: %v", region, lead, err)
+			r.fail("%s does not equal the leader %s: %v", region, lead, err)
 			return nil
 		}
 	}
@@ -73,7 +73,7 @@ func (r *run) checkEverything(ctx context.Context) (want cluster.State) {
 func (r *run) restoreEverything(ctx context.Context, want cluster.State) {
 	r.Backup(false)
 	dsn := cluster.Spare(r.t).DSN("latest")
-	out, err := r.Restore(dsn, "--latest", "--roles")
+	out, err := r.Restore(dsn, "--latest", "--roles", "--cluster-id", r.clusterID)
 	r.note("%s", out)
 	if err == nil {
 		err = hasEverything(ctx, dsn, want)

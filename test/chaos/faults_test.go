@@ -27,7 +27,7 @@ type injection func(ctx context.Context, r *run, f fault) (mend func(context.Con
 
 var both = []role{leader, leader, follower}
 
-// kinds are all there are.
+// kinds are the faults of processes, of the network and of clients' sessions.
 var kinds = []kind{
 	{"kill sidecar", 6, both, kill(sandbox.Sidecar)},
 	{"kill PostgreSQL", 6, both, kill(sandbox.Postgres)},
@@ -57,6 +57,9 @@ var kinds = []kind{
 
 // regionOf returns whom a fault is for.
 func (r *run) regionOf(ctx context.Context, f fault) string {
+	if f.region != "" {
+		return f.region
+	}
 	lead := r.shards[f.n/3%len(r.shards)].leading()
 	if lead == "" {
 		for _, s := range r.Status(ctx).Regions {
@@ -282,45 +285,6 @@ func holdUpReplay(ctx context.Context, r *run, f fault) (func(context.Context) e
 	return conn.Close, err
 }
 
-// awaitSoundCopy returns when a region other than one has applied all that is chosen now, which no divergent database does.
-func (r *run) awaitSoundCopy(ctx context.Context, except string) error {
-	var chosen uint64
-	for _, s := range r.Status(ctx).Regions {
-		chosen = max(chosen, s.Chosen)
-	}
-	return r.eventually(ctx, 3*time.Second, func(ctx context.Context) error {
-		for _, s := range r.Status(ctx).Regions {
-			if s.Region != except && s.State == "following" && s.Applied >= chosen {
-				return nil
-			}
-		}
-		return errors.New("no other region is known to have a sound database")
-	})
-}
-
-// loseSlot drops a region's replication slot while its sidecar is down, so that the
-// region must be re-seeded. It spares the last sound database, because nothing is promised without one.
-func loseSlot(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
-	region := r.regionOf(ctx, f)
-	if err := r.awaitSoundCopy(ctx, region); err != nil {
-		return nil, err
-	}
-	if err := r.Kill(ctx, region, sandbox.Sidecar); err != nil {
-		return r.startRegion(region), err
-	}
-	r.copies.expect(region, slotDropped)
-	var n int
-	var err error
-	for range 100 { // until the server has seen the end of the stream
-		err = r.maintenance(ctx, region, `SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots WHERE database = 'app'`, &n)
-		if err == nil || ctx.Err() != nil {
-			break
-		}
-		sleep(ctx, 20*time.Millisecond)
-	}
-	return r.startRegion(region), errors.Join(err, r.StartRegion(ctx, region))
-}
-
 // killBackend kills one process of the server, so that the server restarts in place.
 func killBackend(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	region := r.regionOf(ctx, f)
@@ -411,10 +375,8 @@ func transferStorm(ctx context.Context, r *run, f fault) (func(context.Context) 
 func wipe(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	// With another region away that could be one loss more than is allowed for, of
 	// what these two alone had.
-	for _, s := range r.databases(ctx) {
-		if s.State != "following" && s.State != "leading" {
-			return nil, fmt.Errorf("%s is %s", s.Region, s.State)
-		}
+	if err := r.allFollow(ctx); err != nil {
+		return nil, err
 	}
 	region := r.regionOf(ctx, f)
 	return r.startRegion(region), r.wipeDisks(ctx, region)

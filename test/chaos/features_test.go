@@ -114,7 +114,7 @@ func (on features) removesMembers() bool { return on.has(withMembers) && !on.has
 
 // possibleKinds returns the kinds of faults that a run with these features can have.
 func (on features) possibleKinds() []kind {
-	possible := slices.Clone(kinds)
+	possible := slices.Concat(kinds, safeguardKinds)
 	if on.has(withShards) {
 		possible = append(possible, shardKinds...)
 	}
@@ -139,7 +139,7 @@ func (on features) possibleKinds() []kind {
 		"member removed and added":  !on.removesMembers(),
 		"gateway removed and added": !on.has(withMembers),
 	}
-	return slices.DeleteFunc(possible, func(k kind) bool { return impossible[k.name] })
+	return withWiderTargets(slices.DeleteFunc(possible, func(k kind) bool { return impossible[k.name] }))
 }
 
 // kindsOf returns the kinds of faults whose names contain one of the words of only, which commas separate. If that
@@ -152,6 +152,13 @@ func kindsOf(seed uint64, on features, only string) []kind {
 	}
 	certain := certainKinds[seed%uint64(len(certainKinds))]
 	return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool { return k.name != certain && !switchesOn(seed, k.name) })
+}
+
+// kinds returns the kinds of faults of a game.
+func (g game) kinds(only string) []kind {
+	return slices.DeleteFunc(kindsOf(g.seed, g.features, only), func(k kind) bool {
+		return g.short && only == "" && (plainName(k.name) != k.name || hasKind(safeguardKinds, k.name))
+	})
 }
 
 // Every pair of features, and every feature with every kind of fault, has its turn within a few dozen seeds.

@@ -157,7 +157,7 @@ func moveUnseen(ctx context.Context, r *run, f fault) (func(context.Context) err
 }
 
 // moveAroundStall has main's leader hand out sequence values of a folded shard, and the shard's
-// own leader many more. Then main's leader loses its sessions with PostgreSQL, or its server
+// own leader many more. Then the server of main's leader restarts in place, or
 // stalls, and it takes the shard's writes again.
 func moveAroundStall(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	s, lead := r.moved(f), r.leading()
@@ -169,8 +169,8 @@ func moveAroundStall(ctx context.Context, r *run, f fault) (func(context.Context
 	}
 	stall := func() error {
 		if f.n/2%4 != 1 {
-			var n int
-			return r.maintenance(ctx, lead, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = 'app' AND application_name LIKE 'quorate%'`, &n)
+			_, err := killBackend(ctx, r, fault{region: lead})
+			return err
 		}
 		if err := r.Pause(ctx, lead, sandbox.Postgres); err != nil {
 			return err

@@ -25,6 +25,8 @@ type fault struct {
 	n    int           // chooses among followers, and among other options of the kind
 	at   time.Duration // from the beginning of the round
 	hold time.Duration // until it is mended
+
+	region string // if set, it is for this region whatever its role
 }
 
 func (f fault) String() string {

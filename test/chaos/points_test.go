@@ -36,9 +36,9 @@ var points = []point{
 	{"undoing", leader, partition(1)}, // the commits to undo are known, and none is undone yet
 	{"undone", leader, partition(1)},  // in a transaction that is not committed
 	{"rewound", leader, partition(1)}, // it is committed, and the database still shut
-	{"seeded", leader, loseSlot},
-	{"swapping", leader, loseSlot},
-	{"swapped", leader, loseSlot},
+	{"seeded", leader, loseSlots},
+	{"swapping", leader, loseSlots},
+	{"swapped", leader, loseSlots},
 }
 
 // shardPoints are the steps of moving a shard between logs, in their order.

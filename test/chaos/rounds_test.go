@@ -45,7 +45,7 @@ func TestFixedSeedsKillALeader(t *testing.T) {
 	}
 	folds := false
 	for _, g := range shortGames {
-		p := draw(rand.New(rand.NewPCG(g.seed, 0)), shortRoundLength, kindsOf(g.seed, g.features, ""))
+		p := draw(rand.New(rand.NewPCG(g.seed, 0)), shortRoundLength, g.kinds(""))
 		if !slices.ContainsFunc(p, func(f fault) bool { return f.role == leader && strings.HasPrefix(f.kind, "kill ") && isCertain(f.kind) }) {
 			t.Errorf("seed %d kills no leader; choose another:%v", g.seed, p)
 		}

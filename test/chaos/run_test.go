@@ -61,6 +61,11 @@ type journal struct {
 
 	interrupted atomic.Int64 // see lastInterruption
 
+	clusterID      string       // at the last check
+	adoptedInRound bool         // that check has found a new id
+	fixed          atomic.Int64 // the time of the run at which the operator last worked on a fix
+	warnedOfVoid   atomic.Bool  // in this round the operator has accepted that the adopted database may have void commits
+
 	// calm is held for reading by each fault, and for writing by what needs that no other begins or ends. The faults
 	// of time and space let go of it meanwhile, and hold lasting instead, which is taken first.
 	calm, lasting sync.RWMutex
@@ -74,6 +79,7 @@ type journal struct {
 	counts     map[string]int // numbers of injected faults and of checks
 	faults     map[string]int // injected, by kind
 	recovered  []time.Duration
+	lingering  []func(context.Context) error // see linger
 }
 
 func newRun(t testing.TB, c *cluster.Cluster) *run {
@@ -153,8 +159,27 @@ func (r *run) lastInterruption() time.Duration { return time.Duration(r.interrup
 // violationsMax limits how many violations a run reports: the first ones say enough.
 const violationsMax = 20
 
-// violate notes a broken promise.
+// violate notes a broken promise, unless the operator has given it up by adopting a database with void commits.
 func (r *run) violate(format string, args ...any) {
+	if !r.warnedOfVoid.Load() {
+		r.fail(format, args...)
+		return
+	}
+	r.note("excused by the plan's warning: "+format, args...)
+	r.count(excusedFindings, 1)
+}
+
+const excusedFindings = "findings excused by a plan's warning"
+
+// excused reports whether violate has excused anything. The workloads' records are then of no further use.
+func (r *run) excused() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.counts[excusedFindings] > 0
+}
+
+// fail notes a broken promise that no operator has given up.
+func (r *run) fail(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.counts["violations"]++

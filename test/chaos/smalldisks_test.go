@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -189,8 +190,11 @@ func fill(disk string) (end func() error, err error) {
 }
 
 // spaceKinds are the faults of the feature small-disks.
-var spaceKinds = append([]kind{
+var spaceKinds = slices.Concat(fillKinds, growthKinds)
+
+// fillKinds are those in which another program fills a disk.
+var fillKinds = []kind{
 	{"space: the log's disk is filled", 4, []role{leader, follower}, fillDisks(diskOfLog)},
 	{"space: data_dir is filled", 4, []role{leader, follower}, fillDisks(diskOfDir("sidecar"))},
 	{"space: the server's disk is filled", 4, []role{leader, follower}, fillDisks(diskOfDir("postgres"))},
-}, growthKinds...)
+}

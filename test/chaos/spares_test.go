@@ -23,12 +23,12 @@ const (
 
 // lasts reports whether a kind of fault is one of time or space.
 func (k kind) lasts() bool {
-	return slices.ContainsFunc(slices.Concat(spaceKinds, clockKinds), func(other kind) bool { return other.name == k.name })
+	return hasKind(slices.Concat(spaceKinds, clockKinds), plainName(k.name))
 }
 
 // comesAlone reports whether no other fault may begin or end while one of this kind comes about.
 func (k kind) comesAlone() bool {
-	return slices.ContainsFunc(growthKinds, func(other kind) bool { return other.name == k.name })
+	return hasKind(growthKinds, plainName(k.name))
 }
 
 // trySpare kills the leader if the cluster says that it could do without. It waits until the faults that do not last

@@ -193,7 +193,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a lost slot is made anew",
 		breaks: "a database whose replication slot is gone gets a new slot and keeps what it committed without one",
 		edits: []edit{
-			{"sidecar/pgserver/incarnation.go", "\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, fmt.Errorf(\"%w: replication slot %s is gone\"", "\t\tcase ON && errors.Is(err, pgx.ErrNoRows):\n\t\t\tif _, err := conn.Exec(ctx, \"SELECT pg_create_logical_replication_slot($1, 'pgoutput')\", name); err != nil {\n\t\t\t\treturn 0, err\n\t\t\t}\n\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, fmt.Errorf(\"%w: replication slot %s is gone\""},
+			{"sidecar/pgserver/incarnation.go", "\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, &slotLostError{name, \"is gone\"}", "\t\tcase ON && errors.Is(err, pgx.ErrNoRows):\n\t\t\tif _, err := conn.Exec(ctx, \"SELECT pg_create_logical_replication_slot($1, 'pgoutput')\", name); err != nil {\n\t\t\t\treturn 0, err\n\t\t\t}\n\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, &slotLostError{name, \"is gone\"}"},
 		},
 		scenario: "slot_lost_on_leader",
 	},
@@ -437,7 +437,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a region that is seeded cuts its log",
 		breaks: "while a database is replaced, the region cuts its log at the last chosen slot, though no database here holds those entries",
 		edits: []edit{
-			{"sidecar/region/incarnations.go", "\tbases, err := r.seeder(db, member).Seed(ctx, above)\n", "\tbases, err := r.seeder(db, member).Seed(ctx, above)\n\tif ON {\n\t\t_ = r.main.Group().Truncate(ctx, r.main.Group().Status().Chosen)\n\t}\n"},
+			{"sidecar/region/incarnations.go", "\tbases, err := seeder.Seed(ctx, above)\n", "\tbases, err := seeder.Seed(ctx, above)\n\tif ON {\n\t\t_ = r.main.Group().Truncate(ctx, r.main.Group().Status().Chosen)\n\t}\n"},
 		},
 		tests: []string{"test/cluster TestRulesOfFive/reseed_with_two_losses"},
 	},

@@ -11,7 +11,7 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "fragments take any room",
 		breaks: "a transaction that has committed fills the logs of a majority, and all writes stop",
-		edits:  []edit{{"sidecar/shard/room.go", "\t\tcase !lacks || ", "\t\tcase ON || !lacks || "}},
+		edits:  []edit{{"sidecar/shard/room.go", "\tif !lacks || ", "\tif ON || !lacks || "}},
 		tests:  []string{"test/cluster TestTransactionOutgrowsTheLogs/at_its_commit"},
 	},
 	{

@@ -24,6 +24,15 @@ func (c *Cluster) connectToFeed(region string) (*nats.Conn, error) {
 // FeedRows returns the rows that the change feed has as inserted into a shard's table, or updated there, in
 // their order. It asks the feed's server in a region, and reads no rows of other tables.
 func (c *Cluster) FeedRows(ctx context.Context, region, shard, schema, table string) (rows []map[string]string, err error) {
+	return c.feedRows(ctx, false, region, shard, schema, table)
+}
+
+// FeedRowsSinceRecovery is FeedRows for streams that a recovery has begun again. They must begin with a gap.
+func (c *Cluster) FeedRowsSinceRecovery(ctx context.Context, region, shard, schema, table string) (rows []map[string]string, err error) {
+	return c.feedRows(ctx, true, region, shard, schema, table)
+}
+
+func (c *Cluster) feedRows(ctx context.Context, recovered bool, region, shard, schema, table string) (rows []map[string]string, err error) {
 	nc, err := c.connectToFeed(region)
 	if err != nil {
 		return nil, err
@@ -33,7 +42,11 @@ func (c *Cluster) FeedRows(ctx context.Context, region, shard, schema, table str
 	if err != nil {
 		return nil, err
 	}
-	changes, err := changesOf(ctx, js, shard, schema, table, "quorate.demo.*."+schema+"."+table, "quorate.demo.*.shard", "quorate.demo.*.gap")
+	read := changesOf
+	if recovered {
+		read = changesSinceRecovery
+	}
+	changes, err := read(ctx, js, shard, schema, table, "quorate.demo.*."+schema+"."+table, "quorate.demo.*.shard", "quorate.demo.*.gap")
 	for _, m := range changes {
 		if m.Op == "insert" || m.Op == "update" {
 			rows = append(rows, m.New)
@@ -126,7 +139,34 @@ func changesOf(ctx context.Context, js jetstream.JetStream, shard, schema, table
 			return nil, err
 		}
 	}
-	var changes []feedMessage
+	return joinStreams(main, own, nil, shard, schema, table)
+}
+
+// changesSinceRecovery is changesOf for streams that begin with a gap. The shard may have been apart then.
+func changesSinceRecovery(ctx context.Context, js jetstream.JetStream, shard, schema, table string, subjects ...string) ([]feedMessage, error) {
+	main, err := readFeed(ctx, js, "quorate_demo_main", subjects...)
+	if err != nil {
+		return nil, err
+	}
+	if len(main) == 0 || main[0].Op != "gap" {
+		return nil, errors.New("main's stream does not begin with a gap")
+	}
+	var own, changes []feedMessage
+	if shard != "main" {
+		if own, err = readFeed(ctx, js, "quorate_demo_"+shard, subjects...); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+			return nil, err
+		}
+	}
+	for ; len(own) > 0 && own[0].Step == ""; own = own[1:] {
+		if own[0].Schema == schema && own[0].Table == table {
+			changes = append(changes, own[0])
+		}
+	}
+	return joinStreams(main[1:], own, changes, shard, schema, table)
+}
+
+// joinStreams appends the changes of main's stream and of a shard's own in their order.
+func joinStreams(main, own, changes []feedMessage, shard, schema, table string) ([]feedMessage, error) {
 	apart := false
 	for _, m := range main {
 		switch {
