@@ -199,6 +199,8 @@ func (r RegionStatus) Obstacle() string {
 		return "is " + r.State
 	case r.Liveness.Stalled():
 		return "is stalled"
+	case r.Problems.Has(health.AwaitsCopies):
+		return "waits until enough regions are seeded from the adopted database"
 	case r.Role == RoleLeader:
 		return ""
 	case r.State == StateDemoting:

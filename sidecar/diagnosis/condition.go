@@ -81,6 +81,9 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 	up, needed := where(v, func(r admin.RegionStatus) bool { return r.Reachable && voting(r) && r.Standing == "" }), max(v.Phase1, v.Phase2)
 	if v.Voters > 0 && len(up) >= needed {
 		if len(where(v, admin.RegionStatus.CouldLead)) == 0 {
+			if slices.ContainsFunc(up, func(r admin.RegionStatus) bool { return r.Problems.Has(health.NoSoundDatabase) }) {
+				return failure(ConditionNoneCanLead, showFindings, "no region that answers has a sound database, so that writes wait: %s", obstacles(where(v, hasVotingDatabase)))
+			}
 			return failure(ConditionNoneCanLead, showFindings, "no region can lead, so that writes wait: %s", obstacles(where(v, hasVotingDatabase)))
 		}
 		return failure(ConditionElecting, health.FollowStatus, "no region leads, so that writes wait: a majority answers, and an election takes about two seconds")

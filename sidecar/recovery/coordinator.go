@@ -275,7 +275,7 @@ func (c *Coordinator) Cancel(ctx context.Context) error {
 	}
 	if len(lost) == 0 {
 		c.Say("no region that answers is frozen")
-		if own.Recovered != nil {
+		if own.Recovered != nil && len(own.Recovered.Lost) > 0 {
 			c.Say(fmt.Sprintf("the recovery from the loss of %s is decided, and stays", strings.Join(own.Recovered.Lost, ", ")))
 		}
 		return nil
