@@ -23,7 +23,7 @@ const (
 type notWaiting struct {
 	settings string    // roles and databases configured that way; empty: none
 	seen     time.Time // when one was last seen
-	through  entry.LSN // end of the last one that was seen
+	through  entry.LSN // commits up to here are not looked at any more
 }
 
 func (n notWaiting) String() string {

@@ -117,6 +117,9 @@ func (r *Region) Position(_ context.Context, lsn entry.LSN) error {
 func (r *Region) startOver(stream *capture.Stream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.stream != nil { // the server may send commits again that were confirmed, and those are rightly visible
+		r.notWaiting.through = max(r.notWaiting.through, r.stream.Confirmed())
+	}
 	r.stream = stream
 	r.shards.Waits().StreamOpened(time.Now())
 	r.ledger.StartOver()
