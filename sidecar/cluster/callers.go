@@ -119,6 +119,7 @@ func (c *Callers) Evidence(id *Identity, epoch uint64) (e Evidence) {
 			if !left && x.members.Record != "" && x.members.Epoch > e.newest.Epoch {
 				e.newest = x.members
 			}
+		case succeeded && former.ReplicasBelow == NobodyRetires: // it has missed an adoption, and joins again by itself
 		case !succeeded || !former.Retires(x.replica):
 			e.Rivals = append(e.Rivals, x.region)
 		}
