@@ -158,6 +158,23 @@ func CloseFence(ctx context.Context, conn *pgx.Conn, shard string, counter, repl
 	return nil
 }
 
+// CloseAllFences closes the fences of all shards, whatever ballots have opened them. It terminates all clients
+// of the database if any is in the way.
+func CloseAllFences(ctx context.Context, conn *pgx.Conn) error {
+	var tables string
+	err := conn.QueryRow(ctx, `SELECT concat_ws(', ', 'quorate.open', string_agg(to_regclass(format('quorate.gate_%s', s.number))::text, ', ')) FROM quorate.shard s`).Scan(&tables)
+	for err == nil {
+		if _, err = moveFence(ctx, conn, "TRUNCATE "+tables+" RESTART IDENTITY"); !IsLocked(err) {
+			break
+		}
+		err = TerminateClientsOf(ctx, conn, []string{conn.Config().Database})
+	}
+	if err != nil {
+		return fmt.Errorf("close all fences: %w", err)
+	}
+	return nil
+}
+
 // Which sessions to terminate: each is a condition on a, a row of pg_stat_activity that
 // is not the sidecar's. The first two are for sessions of conn's own database.
 //

@@ -43,7 +43,7 @@ func (db *Server) Adopt(ctx context.Context, a Adoption, clusterID uint64, regio
 	if err != nil {
 		return err
 	}
-	if err := prepare(first); err != nil {
+	if err := prepareAdopted(ctx, first, prepare); err != nil {
 		return err
 	}
 	instance := InstanceName(a.Incarnation)
@@ -86,11 +86,20 @@ func (db *Server) adoptFurther(ctx context.Context, setUp FurtherSetUp, prepare 
 		return err
 	}
 	defer pgsession.Close(conn)
-	if err := prepare(conn); err != nil {
+	if err := prepareAdopted(ctx, conn, prepare); err != nil {
 		return err
 	}
 	if _, err := db.SetUpFurther(ctx, conn, setUp); err != nil {
 		return err
 	}
 	return sequence.Remember(ctx, conn)
+}
+
+// prepareAdopted precedes a database's new replication slot. The former leader's fences may still be open, and a
+// superuser who committed behind the slot would make the database divergent again.
+func prepareAdopted(ctx context.Context, conn *pgx.Conn, prepare func(*pgx.Conn) error) error {
+	if err := catalog.CloseAllFences(ctx, conn); err != nil {
+		return err
+	}
+	return prepare(conn)
 }

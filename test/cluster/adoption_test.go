@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -49,6 +50,19 @@ func (c *Cluster) awaitIntact() {
 			return err
 		})
 	}
+}
+
+// knockAsSuperuser commits in a region whenever its server lets a superuser in, as it does for the sidecar's own sessions.
+func (c *Cluster) knockAsSuperuser(region string) (stop func()) {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	dsn := c.DSN(region)
+	var knocking sync.WaitGroup
+	knocking.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
+			_, _ = queryIn[int](ctx, dsn, "INSERT INTO orders (note) VALUES ('knocked') RETURNING id") // most attempts are refused
+		}
+	})
+	return func() { cancel(); knocking.Wait() }
 }
 
 // TestNoDatabaseIsSound takes the replication slots from all regions at once, in ever worse circumstances. No acknowledged
@@ -103,6 +117,7 @@ func TestNoDatabaseIsSound(t *testing.T) {
 		SELECT quorate.transaction_id() FROM kept`)
 	c.KillNow(present, sandbox.Postgres)
 	c.KillNow(absent, sandbox.Postgres)
+	stopKnocking := c.knockAsSuperuser(holder)
 	c.startAll(holder, present)
 	c.Eventually(2*time.Minute, "an adoption, and a leader", func(context.Context) error {
 		if adoptions() != 1 || !c.Region(holder).Writable && !c.Region(present).Writable {
@@ -110,6 +125,7 @@ func TestNoDatabaseIsSound(t *testing.T) {
 		}
 		return nil
 	})
+	stopKnocking()
 	if r := c.Region(present); r.State == admin.StateSeeding {
 		t.Errorf("%s takes writes although only it has the adopted rows", holder)
 	}
