@@ -49,6 +49,18 @@ func (c *copies) expect(region string, why cause) {
 	c.causes[region] = append(c.causes[region], why)
 }
 
+// expects reports whether some region has that cause since the last check.
+func (c *copies) expects(why cause) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, causes := range c.causes {
+		if slices.Contains(causes, why) {
+			return true
+		}
+	}
+	return false
+}
+
 // startUnderFaults starts a cluster whose copies checkCopies judges. The cluster's guard forbids stops of replay.
 func startUnderFaults(t *testing.T, o cluster.Options) *run {
 	t.Helper()

@@ -155,6 +155,9 @@ func (r *run) runFix(fix string) error {
 		apply = append(apply, "--accept-data-loss")
 	}
 	if strings.Contains(plan.Loss(), voidRisk) {
+		if len(r.shards) == 1 && !r.copies.expects(wiped) {
+			r.fail("the database that has led last may have void commits, although there is one shard and no region was wiped: %s", r.states(r.t.Context()))
+		}
 		r.warnedOfVoid.Store(true)
 	}
 	if err := os.WriteFile(apply[2], []byte(text), 0o600); err != nil {

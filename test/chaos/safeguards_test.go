@@ -11,6 +11,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/replication/catalog"
+	"quorate/sidecar/doubt"
 )
 
 // safeguardKinds are ordinary acts that a single server survives, and that a safeguard might answer with an outage.
@@ -67,7 +68,7 @@ func (r *run) allFollow(ctx context.Context) error {
 // for all that its sidecar knows. So in all regions at once, these three need an election, an adoption, and an operator.
 func loseSlots(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	region := r.regionOf(ctx, f)
-	restarts := [...]bool{false, !r.Region(region).Writable, true}[f.n/13%3]
+	restarts := [...]bool{false, !doubt.New(r.Region(region).DataDirs["sidecar"]).HasLed(), true}[f.n/13%3]
 	if err := r.Kill(ctx, region, sandbox.Sidecar); err != nil {
 		return r.startRegion(region), err
 	}

@@ -62,7 +62,7 @@ var mutantsOfPieces = []mutant{
 	{
 		name:   "the brake slows every writer",
 		breaks: "a small transaction sleeps with its locks for the backlog of another",
-		edits:  []edit{{"sidecar/streaming/brake.go", "\tb.ordered = true\n", "\tb.ordered = true\n\tif ON {\n\t\tfor i := range uint64(200) {\n\t\t\tlarge = append(large, large[0]+i)\n\t\t}\n\t}\n"}},
+		edits:  []edit{{"sidecar/streaming/brake.go", "\tb.ordered, b.prepared = true, true\n", "\tb.ordered, b.prepared = true, true\n\tif ON {\n\t\tfor i := range uint64(200) {\n\t\t\tlarge = append(large, large[0]+i)\n\t\t}\n\t}\n"}},
 		tests:  []string{"test/cluster TestBrake/only_the_large_writer_is_slowed"},
 	},
 	{
