@@ -151,6 +151,9 @@ func (p *plan) adopt(reports []*report, complete bool) error {
 	if len(s.Risks) == 0 { // no value of a sequence is unaccounted for
 		p.SequenceMargin, s.SequenceMargin = 0, 0
 	}
+	if last, member := p.Members.Member(p.Plan.Shard(merge.Main).Led); member && last.Region != from.Name {
+		s.LedLast = last.Region
+	}
 	s.Deposed = ""
 	s.Absent = slices.DeleteFunc(memberRegions(reports), func(name string) bool { return reportOf(reports, name) != nil || slices.Contains(s.Lost, name) })
 	if s.unattended {
@@ -176,6 +179,11 @@ func pass(at *pgserver.Adoption, log paxosgroup.GroupID, slot paxosgroup.Slot) (
 	return before
 }
 
+// succeededError names the region that has led after one whose own log does not show that.
+type succeededError string
+
+func (e succeededError) Error() string { return "region " + string(e) + " has led since" }
+
 // checkUnattended refuses what only an operator may decide, and an adoption that could not get its copies.
 func (p *plan) checkUnattended(standing role.Standing, reports []*report) error {
 	databases := 0
@@ -185,6 +193,8 @@ func (p *plan) checkUnattended(standing role.Standing, reports []*report) error 
 		}
 	}
 	switch {
+	case p.summary.LedLast != "":
+		return succeededError(p.summary.LedLast)
 	case len(p.summary.Risks) > 0:
 		return errors.New(p.summary.Loss())
 	case role.FateOf(standing) != role.Adopt:

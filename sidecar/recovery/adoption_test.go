@@ -41,6 +41,15 @@ func TestAdoptionKeepsTheMembersAndPassesOwnEntries(t *testing.T) {
 	}
 }
 
+func TestRegionThatHasLedSinceIsNamed(t *testing.T) {
+	reports := stranded()
+	reports[1].Logs[merge.Main].Chosen = 11
+	reports[1].Logs[merge.Main].Judge = paxosgroup.Judge{Term: paxosgroup.Ballot{Counter: 2, Replica: 2}, Incarnation: 8}
+	if _, err := (&Coordinator{}).plan(t.Context(), Options{FromDatabase: "r1", unattended: true}, reports); err != succeededError("r2") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestWhatAnAdoptionRisks(t *testing.T) {
 	succeeded := func(reports []*report) {
 		opening := paxosgroup.Entry{Kind: paxosgroup.KindOpening, Term: paxosgroup.Ballot{Counter: 2, Replica: 3}, Incarnation: 9}

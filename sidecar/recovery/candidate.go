@@ -11,6 +11,7 @@ import (
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/role"
+	"quorate/tick"
 )
 
 // candidate describes a database that is to be adopted.
@@ -25,13 +26,26 @@ type candidate struct {
 
 var errUnadopted = errors.New("an earlier recovery has chosen it, and its sidecar has not completed that: start its server")
 
+// notAccepting is the SQLSTATE of a database that is closed.
+const notAccepting = "55000"
+
 // examine describes this region's database, also while that is closed because of a defect.
-func (r *Region) examine(ctx context.Context, id *cluster.Identity) (c *candidate, err error) {
+func (r *Region) examine(ctx context.Context, id *cluster.Identity) (*candidate, error) {
 	if id.Adoption != nil {
 		return nil, errUnadopted
 	}
 	ctx, cancel := context.WithTimeout(ctx, databaseWithin)
 	defer cancel()
+	for {
+		c, err := r.examineOnce(ctx, id)
+		// A region that tries to repair its databases closes them after each attempt.
+		if !pgserver.IsCode(err, notAccepting) || tick.Sleep(ctx, 10*retryEvery) != nil {
+			return c, err
+		}
+	}
+}
+
+func (r *Region) examineOnce(ctx context.Context, id *cluster.Identity) (c *candidate, err error) {
 	db := r.cfg.Database
 	c = &candidate{Defect: id.Defective(), HasLed: doubt.New(r.cfg.Region.DataDir).HasLed()}
 	if c.Defect != role.NoDefect || r.apart { // otherwise the region itself may open it meanwhile

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -233,7 +234,10 @@ func (c *Coordinator) completeDecided(ctx context.Context, accepted *Summary, cl
 			continue
 		}
 		if decided = true; rep.succeeds(clusterID) && !slices.Equal(rep.Recovered.Lost, accepted.Lost) {
-			return true, fmt.Errorf("the cluster was recovered by another plan, from the loss of %s", strings.Join(rep.Recovered.Lost, ", "))
+			return true, fmt.Errorf("the cluster was recovered by another plan, from the loss of %s", cmp.Or(strings.Join(rep.Recovered.Lost, ", "), "no region"))
+		}
+		if rep.succeeds(clusterID) && rep.Recovered.FromDatabase != accepted.FromDatabase {
+			return true, fmt.Errorf("the cluster was recovered by another plan, from the database of %s", cmp.Or(rep.Recovered.FromDatabase, "no single region"))
 		}
 	}
 	if !decided {

@@ -44,8 +44,9 @@ type Config struct {
 type Running interface {
 	Standing() role.Standing
 	Writable() bool
-	// NoteUnadopted says why the cluster does not go on with the database by itself.
-	NoteUnadopted(why error)
+	// NoteUnadopted says why the cluster does not go on with the database by itself. successor is the
+	// region that has led since; empty: none.
+	NoteUnadopted(why error, successor string)
 }
 
 // Region is one sidecar's part in a recovery, during one run.

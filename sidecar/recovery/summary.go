@@ -43,6 +43,8 @@ type Summary struct {
 	Absent []string `json:"absent,omitempty"`
 	// Risks say in which ways an adopted database may contradict what clients were told.
 	Risks []string `json:"risks,omitempty"`
+	// LedLast is the region that has led main last, if that is not the adopted one.
+	LedLast string `json:"led_last,omitempty"`
 	// Unapplied counts the slots that the adopted database has yet to replay.
 	Unapplied uint64 `json:"unapplied,omitempty"`
 }
@@ -179,13 +181,16 @@ func (s *Summary) Text() string {
 func (s *Summary) adoptionText() (lines []string) {
 	lines = []string{fmt.Sprintf("the database of %s becomes the cluster's, with the commits that the log lacks", s.FromDatabase)}
 	if s.Unapplied > 0 {
-		lines = append(lines, fmt.Sprintf("it then replays %d slots; if an entry does not fit, replay stops, and paxosctl replay list says what to do", s.Unapplied))
+		lines = append(lines, fmt.Sprintf("it then replays the log's last slots, %d of them; if an entry does not fit, replay stops: then adopt another database, or use paxosctl replay skip", s.Unapplied))
 	}
 	if len(s.Risks) == 0 {
 		lines = append(lines, "no acknowledged commit is lost")
 	}
 	for _, risk := range s.Risks {
 		lines = append(lines, "WARNING: "+risk)
+	}
+	if len(s.Risks) > 0 && s.LedLast != "" {
+		lines = append(lines, fmt.Sprintf("%s has led last: prefer its database, if it has one", s.LedLast))
 	}
 	if len(s.Absent) > 0 {
 		lines = append(lines, fmt.Sprintf("no answer from %s: each joins again, and is seeded, when it is back", strings.Join(s.Absent, ", ")))

@@ -46,7 +46,8 @@ func (r *Region) adoptUnattended(ctx context.Context) {
 		}
 		if pause = planAgain; ctx.Err() == nil && err.Error() != told {
 			told = err.Error()
-			r.running().NoteUnadopted(err)
+			successor, _ := errors.AsType[succeededError](err)
+			r.running().NoteUnadopted(err, string(successor))
 			r.cfg.Logger.Error("the cluster cannot go on with this database by itself, retrying: paxosctl recover plan --from-database shows what an operator can do", "err", err)
 		}
 	}

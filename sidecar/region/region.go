@@ -78,7 +78,7 @@ type Region struct {
 	logLevel    int        // as recorded in the database; 0: not read yet
 	carried     carriedGlobals
 	standing    role.Standing // see watchStanding
-	unadopted   string        // see NoteUnadopted
+	unadopted   unadopted     // see NoteUnadopted
 	refusal     refusal       // errors with which the server ended the stream
 	unapplied   unapplied     // a region that commits wait for, because of remote_apply
 	notWaiting  notWaiting    // commits that did not wait

@@ -1,6 +1,7 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -35,11 +36,17 @@ func (r *Region) Standing() role.Standing {
 // Writable reports whether this region takes the writes of main.
 func (r *Region) Writable() bool { return r.main.Snapshot().Writable }
 
+// unadopted is what the merged logs of a quorum have shown of this database.
+type unadopted struct {
+	why       string // the cluster does not go on with it by itself
+	successor string // has led since, which this region's log may not say
+}
+
 // NoteUnadopted has HEALTH say why the cluster does not go on with this database by itself.
-func (r *Region) NoteUnadopted(why error) {
+func (r *Region) NoteUnadopted(why error, successor string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unadopted = why.Error()
+	r.unadopted = unadopted{why: why.Error(), successor: successor}
 }
 
 // watchStanding keeps Standing up to date until ctx ends.
@@ -56,7 +63,9 @@ func (r *Region) watchStanding(ctx context.Context, member *cluster.Member) {
 			now.Waited = time.Since(stranded) >= patience
 		}
 		r.mu.Lock()
-		r.standing = now
+		if r.standing = now; now.Defect == role.NoDefect {
+			r.unadopted = unadopted{}
+		}
 		r.mu.Unlock()
 	}
 }
@@ -110,12 +119,12 @@ func (r *Region) noSoundDatabase() (text, fix string) {
 	text = "no region that answers has a database that matches the log: start one that has, or go on with the database that led last"
 	switch {
 	case role.FateOf(r.standing) != role.Adopt:
-	case r.unadopted == "":
+	case r.unadopted.why == "":
 		text = "no region that answers has a database that matches the log: this one led last, so the sidecar looks whether the cluster can go on with it"
 	default:
-		text = "no region that answers has a database that matches the log, and the cluster does not go on with this one by itself: " + r.unadopted
+		text = "no region that answers has a database that matches the log, and the cluster does not go on with this one by itself: " + r.unadopted.why
 	}
-	last := r.main.Group().Status().Judge.Region
+	last := cmp.Or(r.unadopted.successor, r.main.Group().Status().Judge.Region)
 	if !slices.Contains(r.cfg.Current().Names(nil), last) {
 		last = r.cfg.Region
 	}
