@@ -38,6 +38,8 @@ OTHER_HALF = $(if $(filter A,$(HALF)),$(CLUSTERS_B))$(if $(filter B,$(HALF)),$(C
 OTHER_QUARTERS = ^($(shell grep -ho '^func Test[[:alnum:]_]*' test/cluster/*_test.go | cut -c6- | LC_ALL=C sort | awk 'NR % 4 != $(QUARTER)' | paste -sd'|'))$$
 OTHER_CLUSTERS = $(if $(QUARTER),$(OTHER_QUARTERS),$(OTHER_HALF))
 OTHER_SAMPLED = $(if $(QUARTER),$(word $(if $(filter 0 2,$(QUARTER)),1,2),$(SAMPLED)))
+# A quarter of the clusters ends long before step-others, so that lane then takes these.
+AFTER_CLUSTERS = $(if $(QUARTER),./test/upgrade)
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
 LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
@@ -96,7 +98,7 @@ step-core:
 # clusters at a time and step-others one; the steps that start none take turns in the third lane.
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	@deploy/setup.sh plpgsql_check
-	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools)
+	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools $(if $(AFTER_CLUSTERS),step-after-clusters))
 	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
 	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without HALF or QUARTER runs these too')
 	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(OTHER_SAMPLED) beyond the tests of make test: make test-long without QUARTER runs it whole')
@@ -104,7 +106,9 @@ test-long: versions build ## the other tests that need no foreign program, and u
 step-cluster:
 	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
 step-others:
-	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED),$(LONG))
+	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED) $(AFTER_CLUSTERS),$(LONG))
+step-after-clusters: step-cluster
+	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(AFTER_CLUSTERS)
 step-sampled:
 	@$(GO_TEST) -timeout 30m -p 1 $(filter-out $(OTHER_SAMPLED),$(SAMPLED))
 step-slow-one-server:
