@@ -179,18 +179,18 @@ func (w waits) declined() {
 func (w waits) throttle() {
 	w.cluster.Exec(w.leader, "CREATE TABLE slow (id bigint PRIMARY KEY)",
 		`CREATE FUNCTION slow_replay(id bigint) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
-			IF pg_replication_origin_session_is_setup() THEN PERFORM pg_sleep(0.02); END IF;
+			IF pg_replication_origin_session_is_setup() THEN PERFORM pg_sleep(0.3); END IF;
 			RETURN id;
 		END $$`,
 		"CREATE INDEX ON slow (slow_replay(id))")
 	var tx *transaction
 	conn := w.cluster.Connect(w.leader)
 	for i := 0; tx == nil || tx.waited < 700*time.Millisecond || !strings.Contains(w.cluster.Region(w.leader).Health, "commits take"); i++ {
-		if i == 1000 {
+		if i == 100 {
 			w.Fatal("no commit was throttled")
 		}
-		// Replay takes three times as long as the writer.
-		tx = w.beginOn(conn, fmt.Sprintf("INSERT INTO slow SELECT generate_series(%d, %d)", 3*i, 3*i+2), "SELECT pg_sleep(0.02)").commit()
+		// Replay takes 0.8 s longer than the writer, so the throttle settles at that delay, below its limit of a second.
+		tx = w.beginOn(conn, fmt.Sprintf("INSERT INTO slow SELECT generate_series(%d, %d)", 3*i, 3*i+2), "SELECT pg_sleep(0.1)").commit()
 	}
 	w.check(tx, "throttle", "")
 }
