@@ -69,9 +69,10 @@ func TestConsoleFigures(t *testing.T) {
 	})
 	var slot uint64
 	var database string
-	if err := c.Connect(leader).QueryRow(t.Context(), "SELECT max(slot), current_database() FROM quorate.log").Scan(&slot, &database); err != nil {
-		t.Fatal(err)
-	}
+	conn := c.Connect(leader)
+	c.Eventually(time.Minute, "a commit in quorate.log, which the sidecar fills periodically", func(ctx context.Context) error {
+		return conn.QueryRow(ctx, "SELECT max(slot), current_database() FROM quorate.log").Scan(&slot, &database)
+	})
 	c.Eventually(time.Minute, "the figures of a sound cluster", func(ctx context.Context) error {
 		var s consoleState
 		if err := readConsole(ctx, console, "state", &s); err != nil {
