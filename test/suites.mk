@@ -187,7 +187,7 @@ step-versions:
 # SHORT=1: without the slowest tests, as CI runs it.
 RACE_SKIP = $(if $(filter 1,$(SHORT)),-skip '$(SLOW_UNITS)|$(SLOW_ONE_SERVER)')
 RACE_UNITS = ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed $(filter ./tracing%,$(PACKAGES)) \
-	$(addprefix ./sidecar/gateway/,earlycommit localserver lookup notify results routing) \
+	$(addprefix ./sidecar/gateway/,databasecommand earlycommit localserver lookup notify results routing) \
 	$(filter-out $(foreach name,gateway restore role ledger placement,./sidecar/$(name) ./sidecar/$(name)/%),$(filter ./sidecar%,$(PACKAGES)))
 # In Go 1.26 the timers of a testing/synctest bubble share one context of the race detector, which crashes when two threads
 # fire such timers at once (https://go.dev/issue/78156). So the packages with bubbles get one processor. The detector still

@@ -113,6 +113,8 @@ func (x *client) follow(head []byte, whole bool) (runs []sqltext.DatabaseCommand
 
 // Write implements io.Writer. With a command it waits for the answers to the earlier requests, and for the preparation.
 func (c *Conn) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
 	x := &c.client
 	b, from := x.up.Join(p), 0
 	at := x.up.Body(b)

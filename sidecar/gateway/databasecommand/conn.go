@@ -26,12 +26,13 @@ type Prepared struct {
 // PrepareFunc prepares a command. An error of type *pgconn.PgError reaches the client as it is.
 type PrepareFunc func(context.Context, sqltext.DatabaseCommand) (Prepared, error)
 
-// Conn is a session with this region's server. One goroutine may read while another writes.
+// Conn is a session with this region's server. As with any net.Conn, several goroutines may use it at once.
 type Conn struct {
 	net.Conn
 	prepare PrepareFunc
 
-	client client // belongs to the writer
+	writing sync.Mutex // guards client, and is taken before mu
+	client  client
 
 	reading sync.Mutex // guards the next two fields, and is taken before mu
 	down    pgwire.Stream

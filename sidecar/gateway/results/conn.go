@@ -11,7 +11,7 @@ import (
 	"quorate/replication/entry"
 )
 
-// Conn is a session with this region's server. One goroutine may read while another writes.
+// Conn is a session with this region's server. One goroutine may read while others write.
 type Conn struct {
 	net.Conn
 	board *Board
@@ -20,6 +20,8 @@ type Conn struct {
 
 	unread  []byte      // for the next Read
 	reading atomic.Bool // a Read waits for the server
+
+	writing sync.Mutex // held for a whole Write, so that the server gets the bytes in the order in which exchange has seen them
 
 	mu       sync.Mutex
 	exchange exchange
@@ -54,6 +56,8 @@ func (c *Conn) Read(p []byte) (int, error) {
 
 // Write implements io.Writer.
 func (c *Conn) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
 	c.mu.Lock()
 	out := c.exchange.sent(p)
 	c.mu.Unlock()

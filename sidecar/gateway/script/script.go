@@ -88,7 +88,7 @@ func (s *Script) Send(conn io.ReadWriter) (rows [][]string, reported []byte, err
 	for room, ready := answerBytesMax, 0; ready < s.syncs+2; {
 		kind, body, err := pgwire.ReadMessage(conn, room)
 		if err != nil {
-			return nil, reported, err // the caller closes the connection, which ends the write
+			return nil, reported, err // the write may go on beside the caller's last one, until the caller closes the connection
 		}
 		room -= pgwire.HeaderBytes + len(body)
 		switch kind {
