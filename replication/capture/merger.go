@@ -46,6 +46,7 @@ type Lane struct {
 	merger   *Merger
 	database entry.Database
 	left     bool        // the merger's lock guards it
+	late     *lateLane   // the same; nil: the other lanes wait for this one
 	gathered atomic.Bool // it has passed something on since its last Drained
 	err      error       // why Begin has not reached the Handler
 }
@@ -57,6 +58,45 @@ func (m *Merger) Join(db entry.Database, since entry.LSN) *Lane {
 	m.order.Join(db, since)
 	m.lanes++
 	return &Lane{merger: m, database: db}
+}
+
+// nearBytes is how far a late lane may be behind the others when they begin to wait for it.
+const nearBytes = 1 << 20
+
+// lateLane is the state of a lane between JoinLate and Enter.
+type lateLane struct {
+	reached entry.LSN
+	near    chan struct{} // nil once it is closed
+}
+
+// JoinLate adds the lane of a database that has no commit after since, and gets none before Enter. A new walsender
+// first reads all WAL since the oldest open transaction began, so no lane waits for this one yet. near is closed when the
+// lane has caught up with the others.
+func (m *Merger) JoinLate(db entry.Database, since entry.LSN) (_ *Lane, near <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lanes++
+	l := &Lane{merger: m, database: db, late: &lateLane{reached: since, near: make(chan struct{})}}
+	return l, l.late.near
+}
+
+// Enter makes the other lanes wait for one that has joined late.
+func (l *Lane) Enter() {
+	l.merger.mu.Lock()
+	defer l.merger.mu.Unlock()
+	l.merger.order.Join(l.database, l.late.reached)
+	l.late = nil
+}
+
+// reach notes a position of the lane's stream. The first ones only repeat where the replication slot stands.
+func (l *lateLane) reach(lsn, others entry.LSN) {
+	if lsn <= l.reached {
+		return
+	}
+	if l.reached = lsn; l.near != nil && lsn+nearBytes >= others {
+		close(l.near)
+		l.near = nil
+	}
 }
 
 // Interrupt ends the waits of a lane whose stream is being ended. The other lanes wait for it until Leave.
@@ -148,7 +188,7 @@ func (l *Lane) inTurn(ctx context.Context, call func() error) error {
 func (l *Lane) Begin(b Begin) Disposition {
 	m := l.merger
 	m.mu.Lock()
-	if !m.order.Hold(l.database, b.CommitLSN) {
+	if l.late != nil || !m.order.Hold(l.database, b.CommitLSN) {
 		l.err = fmt.Errorf("%w: database %s has a commit at %s, which the others have passed", ErrOutOfOrder, l.database, b.CommitLSN)
 	}
 	m.wake()
@@ -211,6 +251,10 @@ func (l *Lane) Position(ctx context.Context, lsn entry.LSN) error {
 	m := l.merger
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if l.late != nil {
+		l.late.reach(lsn, m.order.told)
+		return nil
+	}
 	m.order.Reach(l.database, lsn)
 	return m.advance(ctx)
 }

@@ -93,3 +93,39 @@ func TestMergerRefusesACommitThatOthersHavePassed(t *testing.T) {
 		t.Errorf("the late commit ends with %v", err)
 	}
 }
+
+func TestNoLaneWaitsForOneThatCatchesUp(t *testing.T) {
+	const since, now = 50 * nearBytes, 60 * nearBytes
+	handler := &merged{t: t}
+	merger := NewMerger(t.Context(), handler, nil)
+	first := merger.Join(0, 0)
+	late, near := merger.JoinLate(1, since)
+	step := func(l *Lane, lsn, passedOn entry.LSN, isNear bool) {
+		t.Helper()
+		if err := l.Position(t.Context(), lsn); err != nil {
+			t.Fatal(err)
+		}
+		closed := false
+		select {
+		case <-near:
+			closed = true
+		default:
+		}
+		if handler.reached != passedOn || closed != isNear {
+			t.Fatalf("after position %s of database %s, %s is passed on, and the late lane is near: %v", lsn, l.database, handler.reached, closed)
+		}
+	}
+	step(late, since, 0, false) // the walsender has not read anything yet
+	step(first, now, now, false)
+	step(late, since+1, now, false)
+	step(late, now-1, now, true)
+	late.Enter()
+	step(first, now+10, now, true)
+	step(late, now+5, now+5, true)
+
+	another, _ := merger.JoinLate(2, since)
+	another.Begin(Begin{CommitLSN: now + 20})
+	if err := another.Digest(t.Context(), entry.Header{EndLSN: now + 30}); !errors.Is(err, ErrOutOfOrder) {
+		t.Errorf("a commit for which no lane has waited ends with %v", err)
+	}
+}

@@ -98,6 +98,15 @@ func (c *Committed) Reveal(ctx context.Context, waiting []uint64, database uint3
 	return nil
 }
 
+// ProcessOf returns the server process that runs a transaction, or waits in its COMMIT; 0 if there is none.
+func ProcessOf(ctx context.Context, conn *pgx.Conn, xid uint32) (process uint32, err error) {
+	err = conn.QueryRow(ctx, "SELECT coalesce(max(pid), 0) FROM pg_stat_get_activity(NULL) WHERE backend_xid = $1", xid).Scan(&process)
+	if err != nil {
+		return 0, fmt.Errorf("look for the session of transaction %d: %w", xid, err)
+	}
+	return process, nil
+}
+
 // Cramps reports whether a database's connection limit is too low for the sidecar. No limit holds for a superuser.
 func Cramps(ctx context.Context, conn *pgx.Conn, limit int) (cramps bool, err error) {
 	if err := conn.QueryRow(ctx, "SELECT "+cramping("$1::bigint"), limit).Scan(&cramps); err != nil {

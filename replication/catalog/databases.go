@@ -62,8 +62,8 @@ func Databases(ctx context.Context, conn globals.Conn) (all []Database, err erro
 
 // RecordDatabase records a further database in the first one, with its origin.
 func RecordDatabase(ctx context.Context, conn globals.Conn, instance string, d Database) error {
-	_, err := conn.Exec(ctx, `WITH recorded AS (INSERT INTO quorate.database (id, oid, name) VALUES ($1, $2, $3::text))
-		SELECT pg_catalog.pg_replication_origin_create($4)`, d.ID.String(), d.OID, d.Name, d.Origin(instance))
+	_, err := conn.Exec(ctx, `WITH recorded AS (INSERT INTO quorate.database (id, oid, name, released) VALUES ($1, $2, $3::text, $5))
+		SELECT pg_catalog.pg_replication_origin_create($4)`, d.ID.String(), d.OID, d.Name, d.Origin(instance), d.Released)
 	if err != nil {
 		return fmt.Errorf("record database %s: %w", d.Name, err)
 	}

@@ -50,7 +50,7 @@ func (s *Set) lockLocal(ctx context.Context) (unlock func(), err error) {
 type survey struct {
 	catalog.Census
 	waiting []uint64
-	unknown []catalog.PresentDatabase // neither further nor local
+	unknown []catalog.PresentDatabase // neither further, nor local, nor that of an Arrival
 }
 
 // creator returns the waiting commit that has made a database; none if its session did not wait, or is gone.
@@ -66,7 +66,7 @@ func takeSurvey(ctx context.Context, first *catalog.Committed) (v survey, err er
 	return v, err
 }
 
-// survey also finds the unknown ones, and keeps the local list current.
+// survey also finds the unknown ones, keeps the local list current, and drops what unfinished creations have left.
 func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, err error) {
 	if !s.creates(s.standing()) {
 		return v, nil
@@ -77,6 +77,13 @@ func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, e
 	var local []string
 	var known []uint32
 	for _, p := range v.Present {
+		if !v.IsFurther(p.OID) {
+			if arrives, err := s.belongsToArrival(ctx, first.Exporter, p); err != nil {
+				return v, err
+			} else if arrives {
+				continue
+			}
+		}
 		switch {
 		case s.local.has(p.Name): // also while it is being made a further one
 			local = append(local, p.Name)
@@ -90,7 +97,11 @@ func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, e
 		known = append(known, p.OID)
 	}
 	s.due.known = known
-	return v, s.local.keep(local)
+	if err := s.local.keep(local); err != nil {
+		return v, err
+	}
+	err = s.dropUnanswered(ctx, first, &v)
+	return v, err
 }
 
 // announceDatabases sends what has become of released databases, and makes new ones further ones. It reports whether it has sent anything.
@@ -199,11 +210,8 @@ func (s *Set) refuseDatabases(ctx context.Context, first *catalog.Committed) err
 // crash, the database may have been used. It is then kept under another name, unless it is empty.
 func (s *Set) reject(ctx context.Context, first *catalog.Committed, v *survey, p catalog.PresentDatabase, why error) error {
 	s.cfg.Logger.Warn("a new database cannot be replicated, and is put aside", "database", p.Name, "reason", why)
-	if creator := v.creator(p); len(creator) > 0 {
-		if err := first.End(ctx, creator); err != nil {
-			return err
-		}
-		return s.putAside(ctx, first.Exporter, p.Name, p.OID, catalog.OldPrefix)
+	if len(v.creator(p)) > 0 {
+		return s.discard(ctx, first, v, p)
 	}
 	// The renaming ends its sessions, so that all their commits are visible.
 	if err := s.putAside(ctx, first.Exporter, p.Name, p.OID, catalog.StrayPrefix); err != nil {
@@ -215,6 +223,16 @@ func (s *Set) reject(ctx context.Context, first *catalog.Committed, v *survey, p
 	}
 	s.cfg.Logger.Warn("the database may hold data, and is kept under another name: save what you need, and drop it", "database", p.Name, "kept_as", kept)
 	return nil
+}
+
+// discard has a database dropped whose creation was never acknowledged, and ends its creator's session if that waits.
+func (s *Set) discard(ctx context.Context, first *catalog.Committed, v *survey, p catalog.PresentDatabase) error {
+	if creator := v.creator(p); len(creator) > 0 {
+		if err := first.End(ctx, creator); err != nil {
+			return err
+		}
+	}
+	return s.putAside(ctx, first.Exporter, p.Name, p.OID, catalog.OldPrefix)
 }
 
 // knownEmpty reports whether a database could be entered, and has no object of a user.

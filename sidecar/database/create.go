@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
@@ -25,9 +26,9 @@ import (
 )
 
 const (
-	// templateBytesMax bounds the size of a new database. All commits wait while its image is taken.
+	// templateBytesMax bounds the size of a new database. Followers apply nothing else while they load its image.
 	templateBytesMax = 64 << 20
-	// createWithin bounds that wait.
+	// createWithin bounds the installation of Quorate in a new database, and the taking of its image.
 	createWithin = time.Minute
 )
 
@@ -101,48 +102,52 @@ func (s *Set) fits(ctx context.Context, first *pgx.Conn, p catalog.PresentDataba
 // Holding reports whether commits wait for the creation of a database. The caller holds the monitor.
 func (s *Set) Holding() bool { return s != nil && s.holding }
 
-// hold returns the context for work on a new database, during which no commit is confirmed.
-func (s *Set) hold(ctx context.Context) (_ context.Context, release func()) {
-	ctx, cancel := context.WithTimeout(ctx, createWithin)
+// hold says that no commit is confirmed until release is called, because the vetting works on a new database.
+func (s *Set) hold() (release func()) {
 	s.mu.Update(func() { s.holding = true })
-	return ctx, func() {
-		cancel()
-		s.mu.Update(func() { s.holding = false })
-	}
+	return func() { s.mu.Update(func() { s.holding = false }) }
 }
 
-// admit makes a new database a further one while its creator waits. If that is impossible, it rejects the database.
+// admit makes a new database of a direct connection a further one while its creator waits, and all other commits too. If
+// that is impossible, it rejects the database.
 func (s *Set) admit(ctx context.Context, first *catalog.Committed, v *survey, p catalog.PresentDatabase) error {
 	defer s.expect(p.Name)()
-	bounded, release := s.hold(ctx)
-	defer release()
+	defer s.hold()()
 	if len(v.creator(p)) > 0 {
 		if err := first.Reveal(ctx, v.waiting, p.OID); err != nil {
 			return err
 		}
 	}
-	var bytes int64
-	err := first.Exporter.QueryRow(ctx, "SELECT pg_database_size($1::oid)", p.OID).Scan(&bytes)
-	if err == nil {
-		err = s.fits(ctx, first.Exporter, p, bytes)
-	}
-	var record catalog.Database
-	var image *os.File
-	if err == nil {
-		elsewhere := s.askElsewhere(bounded, first.Exporter, p.Name)
-		if record, image, err = s.pack(bounded, p.Name); err == nil {
-			if err = elsewhere(); err != nil {
-				image.Close()
-			}
-		}
-	}
+	record, image, err := s.packNew(ctx, first.Exporter, p)
 	if err != nil && ctx.Err() == nil {
 		return s.reject(ctx, first, v, p, err)
 	}
 	if err != nil {
 		return err
 	}
-	return s.publish(ctx, first.Exporter, record, image)
+	return s.publish(ctx, first.Exporter, record, image, nil)
+}
+
+// packNew is pack for a database that a client has just created. It fails if some region cannot have the database.
+func (s *Set) packNew(ctx context.Context, first *pgx.Conn, p catalog.PresentDatabase) (record catalog.Database, image *os.File, err error) {
+	var bytes int64
+	if err := first.QueryRow(ctx, "SELECT pg_database_size($1::oid)", p.OID).Scan(&bytes); err != nil {
+		return record, nil, err
+	}
+	if err := s.fits(ctx, first, p, bytes); err != nil {
+		return record, nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, createWithin)
+	defer cancel()
+	elsewhere := s.askElsewhere(ctx, first, p.Name)
+	if record, image, err = s.pack(ctx, p.Name); err != nil {
+		return record, nil, err
+	}
+	if err := elsewhere(); err != nil {
+		image.Close()
+		return record, nil, err
+	}
+	return record, image, nil
 }
 
 // pack installs Quorate in a database, and then takes its image. The file has no name.
@@ -211,31 +216,7 @@ func writeImage(ctx context.Context, in *pgserver.Server, to *os.File) error {
 	return err
 }
 
-// publish commits the creation of a database to the log, and puts it into service. It closes the image.
-func (s *Set) publish(ctx context.Context, first *pgx.Conn, record catalog.Database, image *os.File) error {
-	defer image.Close()
-	err := s.record(ctx, first, catalog.DatabaseChange{Step: catalog.DatabaseCreated, ID: record.ID, Name: record.Name}, func(tx pgx.Tx) error {
-		if err := catalog.SendDatabaseImage(ctx, tx, record.ID, image); err != nil {
-			return err
-		}
-		return catalog.RecordDatabase(ctx, tx, s.instance, record)
-	})
-	if err != nil && !first.IsClosed() {
-		return err
-	}
-	var d *Database
-	if err == nil {
-		d, err = s.connect(ctx, record, made)
-	}
-	if err != nil {
-		s.fail(err) // the next connection reads whether it is recorded
-		return err
-	}
-	s.cfg.Logger.Info("database created", "database", record.Name, "id", record.ID.String())
-	return s.attach(ctx, d)
-}
-
-// Replicate makes a local database of the leader a further one. No commit waits meanwhile, except behind the image in the log.
+// Replicate makes a local database of the leader a further one. No commit waits meanwhile.
 func (s *Set) Replicate(ctx context.Context, name string) error {
 	now := s.standing()
 	switch {
@@ -256,7 +237,7 @@ func (s *Set) Replicate(ctx context.Context, name string) error {
 	defer pgsession.Close(first)
 	done, err := s.checkLocal(ctx, first, name)
 	if err == nil && !done {
-		err = s.adopt(ctx, first, name)
+		err = s.adopt(ctx, first, name, now.Proposing)
 	}
 	if err != nil {
 		return err
@@ -294,14 +275,15 @@ func (s *Set) checkLocal(ctx context.Context, first *pgx.Conn, name string) (don
 	return false, fmt.Errorf("region %s, which leads, has no database %s: transfer the leadership to the region that has it", s.cfg.Name, name)
 }
 
-func (s *Set) adopt(ctx context.Context, first *pgx.Conn, name string) error {
+func (s *Set) adopt(ctx context.Context, first *pgx.Conn, name string, term paxosgroup.Ballot) error {
+	recorded := false
 	record, image, err := s.pack(ctx, name)
-	if err != nil {
+	if err == nil {
+		defer s.expect(name)()
+		err = s.publish(ctx, first, record, image, &besideCommits{term: term, recorded: func() { recorded = true }})
+	}
+	if err != nil && !recorded {
 		return errors.Join(err, s.cfg.Server.In(name).DropOwnSlots(context.WithoutCancel(ctx)))
 	}
-	if !s.standing().Writable {
-		return errors.Join(errors.New("the leader has changed meanwhile"), image.Close(), s.cfg.Server.In(name).DropOwnSlots(ctx))
-	}
-	defer s.expect(name)()
-	return s.publish(ctx, first, record, image)
+	return err
 }

@@ -10,7 +10,7 @@
 //     entries up to it.
 //   - A database counts as dropped only if this region had released it. Any other that is missing makes the region
 //     unfit, and it is seeded again.
-//   - A database that the cluster does not know is dropped only if it is empty, or if its creator still waits.
+//   - A database that the cluster does not know is dropped only if it is empty, or if its creator has got no answer.
 //
 // Assumed: a crash of the server leaves a prefix of its WAL, which all databases share.
 package database

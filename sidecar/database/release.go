@@ -451,8 +451,9 @@ func (s *Set) freeCopy(ctx context.Context, first *catalog.Committed, v *survey,
 			return err
 		}
 	}
-	ctx, release := s.hold(ctx)
-	defer release()
+	defer s.hold()()
+	ctx, cancel := context.WithTimeout(ctx, createWithin)
+	defer cancel()
 	conn, err := s.cfg.Server.In(p.Name).Connect(ctx, purpose.Databases)
 	if err != nil {
 		return err

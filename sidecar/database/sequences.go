@@ -48,7 +48,7 @@ func (s *Set) SampleWanted() bool { return s.marking.asked > s.marking.covered }
 // Cover reports whether the positions that had arrived before the last Note may be confirmed, as far as the sequences
 // go. A leader waits for marks. A follower ends the sessions that have drawn a value.
 func (s *Set) Cover(ctx context.Context, first *catalog.Committed, need wal.Need) (covered bool, err error) {
-	if err := s.endReleasedDraws(ctx, first); err != nil {
+	if err := errors.Join(s.endEarlyClients(ctx, first.Exporter), s.endReleasedDraws(ctx, first)); err != nil {
 		return false, err
 	}
 	s.mu.Lock()
@@ -149,10 +149,7 @@ func (d *Database) sample(ctx context.Context, need wal.Need, begins, whole bool
 // refuseDraws keeps the clients of a follower from values that the leader hands out as well.
 func (d *Database) refuseDraws(ctx context.Context, need wal.Need) error {
 	ended, err := catalog.EndDraws(ctx, d.committed.Exporter, catalog.Schemas{})
-	if ended > 0 {
-		d.Log.Warn("terminated sessions that called nextval: this region does not lead, and the leader hands out the same values. Call nextval on the leader", "sessions", ended)
-	}
-	if err != nil {
+	if d.set.cfg.NoteDraws(d.Log, ended); err != nil {
 		return err
 	}
 	var whole bool

@@ -70,24 +70,27 @@ type Config struct {
 	// Prepare brings what is installed in a database up to date. made says that it was installed a moment ago.
 	Prepare    func(ctx context.Context, d *Database, conn *pgx.Conn, made bool) error
 	NewSampler func(context.Context, *pgx.Conn) (*sequence.Sampler, error)
-	Replay     func(*Database) replay.Config
-	Streaming  func(*Database) streaming.Config
+	// NoteDraws reports how many sessions were terminated because they had called nextval.
+	NoteDraws func(log *slog.Logger, ended int)
+	Replay    func(*Database) replay.Config
+	Streaming func(*Database) streaming.Config
 	// Serve does the periodic work in a database until ctx ends. An error ends the connection.
 	Serve func(ctx context.Context, d *Database) error
 }
 
 // Set is the further databases of one connection to the server. The nil Set has none, and serves the shards beside main.
 type Set struct {
-	cfg      Config
-	mu       *monitor.Monitor
-	instance string // names the first database's replication slot
-	all      atomic.Pointer[[]*Database]
-	failed   chan error      // has the first error that ends the connection
-	ended    context.Context // is cancelled by that error, or when the connection ends otherwise
-	end      context.CancelFunc
-	untidy   chan struct{} // holds a token when a database was put aside
-	local    *localList
-	due      vetDue
+	cfg        Config
+	mu         *monitor.Monitor
+	instance   string // names the first database's replication slot
+	all        atomic.Pointer[[]*Database]
+	failed     chan error      // has the first error that ends the connection
+	ended      context.Context // is cancelled by that error, or when the connection ends otherwise
+	end        context.CancelFunc
+	untidy     chan struct{} // holds a token when a database was put aside
+	local      *nameFile     // the databases that stay in this region although their names do not say so
+	unanswered *nameFile     // see Arrival
+	due        vetDue
 
 	changing chan struct{}   // holds a token while databases come or go, or their control sessions are used
 	fence    fence           // under that lock
@@ -104,6 +107,7 @@ type Set struct {
 	releases map[entry.Database]*release
 	unvetted map[entry.Database]string // the stamp of each database that this connection has let go of: see catalog.PresentDatabase
 	arriving map[string]int            // names that are about to be those of further databases
+	arrivals map[string]*Arrival       // by the name in the command
 	holding  bool                      // commits wait for a creation
 	marking  marking
 	replayed replay.Stats // of the databases that have left
@@ -114,9 +118,9 @@ func NewSet(cfg Config) *Set {
 	ended, end := context.WithCancel(context.Background())
 	return &Set{
 		ended: ended, end: end,
-		cfg: cfg, mu: cfg.Monitor, instance: pgserver.InstanceName(cfg.Incarnation), local: loadLocal(cfg.DataDir, cfg.Logger),
+		cfg: cfg, mu: cfg.Monitor, instance: pgserver.InstanceName(cfg.Incarnation), local: loadLocal(cfg.DataDir, cfg.Logger), unanswered: loadUnanswered(cfg.DataDir, cfg.Logger),
 		failed: make(chan error, 1), untidy: make(chan struct{}, 1), changing: make(chan struct{}, 1), guarding: make(chan struct{}, 1),
-		releases: make(map[entry.Database]*release), unvetted: make(map[entry.Database]string), arriving: make(map[string]int),
+		releases: make(map[entry.Database]*release), unvetted: make(map[entry.Database]string), arriving: make(map[string]int), arrivals: make(map[string]*Arrival),
 	}
 }
 
@@ -377,12 +381,19 @@ func (s *Set) attach(ctx context.Context, d *Database) (err error) {
 			s.fail(err)
 		}
 	}()
-	if err := s.lock(ctx); err != nil {
+	late, err := s.catchUp(ctx, d)
+	if err == nil {
+		err = s.lock(ctx)
+	}
+	if err != nil {
+		if d.stopStream != nil {
+			d.stopStream()
+		}
 		d.close()
 		return err
 	}
 	defer s.unlock()
-	if err := s.join(ctx, d); err != nil {
+	if err := s.join(ctx, d, late); err != nil {
 		return err
 	}
 	if s.fence.open {

@@ -30,7 +30,7 @@ func (s *Set) OpenStreams(ctx context.Context, merger *capture.Merger, first cap
 	st.ctx, st.end = context.WithCancelCause(ctx)
 	s.capturing.Lock()
 	defer s.capturing.Unlock()
-	if err := each(s.All(), func(d *Database) error { return st.open(ctx, d) }); err != nil {
+	if err := each(s.All(), func(d *Database) error { return st.open(ctx, d, merger.Join(d.ID, d.since)) }); err != nil {
 		st.end(err)
 		st.running.Wait()
 		return nil, err
@@ -60,8 +60,7 @@ func (st *Streams) Close() {
 }
 
 // open adds the stream of one database. The caller holds the Set's lock for capture.
-func (st *Streams) open(ctx context.Context, d *Database) error {
-	lane := st.merger.Join(d.ID, d.since)
+func (st *Streams) open(ctx context.Context, d *Database, lane *capture.Lane) error {
 	cfg := st.first
 	cfg.ConnString, cfg.ReplicationSlot, cfg.ApplicationName, cfg.Logger = d.Server.DSN, d.SlotName(), d.Server.StreamName(), d.Log
 	cfg.Handler, cfg.Pieces, cfg.Session, cfg.Authentic = lane, nil, d.keeper.Session, d.keys.Authentic
@@ -122,18 +121,52 @@ func (st *Streams) run(ctx context.Context, d *Database, stream *capture.Stream)
 
 var errStreamEnded = errors.New("its stream has ended")
 
+// lateStream is the stream of a database that is not one of the Set yet. The zero value stands for no stream.
+type lateStream struct {
+	among *Streams
+	lane  *capture.Lane
+}
+
+// catchUp opens the stream of a database whose fence is closed, and returns when the commits of the other databases
+// would hardly have to wait for it. It does nothing in a region that takes no writes.
+func (s *Set) catchUp(ctx context.Context, d *Database) (late lateStream, err error) {
+	if !s.standing().Writable {
+		return late, nil
+	}
+	var near <-chan struct{}
+	s.capturing.Lock()
+	if late.among = s.streams; late.among != nil {
+		late.lane, near = late.among.merger.JoinLate(d.ID, d.since)
+		err = late.among.open(ctx, d, late.lane)
+	}
+	s.capturing.Unlock()
+	if late.among == nil || err != nil {
+		return late, err
+	}
+	select {
+	case <-near:
+	case <-late.among.ctx.Done():
+	case <-ctx.Done():
+	}
+	return late, ctx.Err()
+}
+
 // join makes a database one of the Set. From then on no position is confirmed that its stream has not passed.
-func (s *Set) join(ctx context.Context, d *Database) error {
+func (s *Set) join(ctx context.Context, d *Database, late lateStream) error {
 	s.capturing.Lock()
 	defer s.capturing.Unlock()
 	s.mu.Update(func() {
 		all := append(slices.Clone(s.All()), d)
 		s.all.Store(&all)
 	})
-	if s.streams == nil {
-		return nil // the next ones include it
+	switch s.streams {
+	case nil: // the next ones include it
+		return nil
+	case late.among:
+		late.lane.Enter()
+		return nil
 	}
-	return s.streams.open(ctx, d)
+	return s.streams.open(ctx, d, s.streams.merger.Join(d.ID, d.since))
 }
 
 // leave undoes join.

@@ -80,6 +80,10 @@ func (l *listing) ReleaseDatabase(ctx context.Context, r further.Release) (func(
 	return func() { l.release(r.Name, false) }, nil
 }
 
+func (l *listing) ExpectCreation(context.Context, string, uint32) (*further.Arrival, error) {
+	return nil, nil
+}
+
 func (l *listing) CheckCreation(context.Context, further.Creation) error { return nil }
 
 func (l *listing) CheckAccess(context.Context, string, sqltext.AccessOptions) error { return nil }

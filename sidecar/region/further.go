@@ -41,7 +41,7 @@ func (c *connection) connectFurther(ctx context.Context) error {
 	further := database.NewSet(database.Config{
 		Region: furtherRegion{c}, Monitor: c.mu, Server: c.server, Logger: c.log, Name: c.cfg.Region, Shard: c.main.Name(), DataDir: c.cfg.DataDir,
 		ClusterID: c.region.clusterID, Incarnation: c.region.database.incarnation, Unfit: c.unfitForFurther(), ObstacleElsewhere: c.region.obstacleElsewhere,
-		Prepare: c.prepareFurther, NewSampler: c.newSampler, Replay: c.furtherReplay, Streaming: c.furtherStreaming, Serve: c.serveFurther,
+		Prepare: c.prepareFurther, NewSampler: c.newSampler, NoteDraws: c.region.noteDraws, Replay: c.furtherReplay, Streaming: c.furtherStreaming, Serve: c.serveFurther,
 	})
 	c.further = further
 	err := further.Connect(ctx, &c.committed)
@@ -336,6 +336,15 @@ func (r Routes) CheckCreation(ctx context.Context, creation database.Creation) e
 		return err
 	}
 	return further.CheckCreation(ctx, creation)
+}
+
+// ExpectCreation is database.Set.ExpectCreation.
+func (r Routes) ExpectCreation(ctx context.Context, name string, process uint32) (*database.Arrival, error) {
+	further, err := r.connected(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return further.ExpectCreation(ctx, name, process)
 }
 
 // CheckAccess is database.Set.CheckAccess. Without a connection it leaves the command to the vetting of its commit.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -74,11 +75,7 @@ func (c *connection) sampleSequences(ctx context.Context) error {
 			// This region follows: its clients must not see values that the leader
 			// hands out as well.
 			ended, err := catalog.EndDraws(ctx, draws, catalog.Schemas(sc.Elsewhere))
-			if ended > 0 {
-				r.endedDraws.Add(uint64(ended))
-				r.log.Warn("terminated sessions that called nextval: this region does not lead, and the leader hands out the same values. "+
-					"Call nextval on the leader, and turn default_transaction_read_only off only for roles that need temporary tables here", "sessions", ended)
-			}
+			r.noteDraws(r.log, ended)
 			if ended := refusing.Outcome(draws, err); ended != nil {
 				return endOf(ctx, ended)
 			}
@@ -187,6 +184,15 @@ func (c *connection) sampleSequences(ctx context.Context) error {
 		if same && !sc.Partial {
 			r.cover(upTo)
 		}
+	}
+}
+
+// noteDraws logs and counts the sessions of some database that were terminated because they had called nextval.
+func (r *Region) noteDraws(log *slog.Logger, ended int) {
+	if ended > 0 {
+		r.endedDraws.Add(uint64(ended))
+		log.Warn("terminated sessions that called nextval: this region does not lead, and the leader hands out the same values. "+
+			"Call nextval on the leader, and turn default_transaction_read_only off only for roles that need temporary tables here", "sessions", ended)
 	}
 }
 

@@ -205,9 +205,9 @@ func (c *Conn) prepareAll(ctx context.Context, commands []sqltext.DatabaseComman
 		prepared, err := c.prepare(ctx, command)
 		if err != nil {
 			endAll(held)
-			return nil, outcome{refusal: errorResponse(err)}
+			return nil, outcome{refusal: errorResponse(err, "ERROR")}
 		}
-		if result.warning = prepared.Warning; prepared.End != nil {
+		if result.warning, result.finish = prepared.Warning, prepared.Finish; prepared.End != nil {
 			held = append(held, hold{command: command, end: prepared.End})
 		}
 	}
@@ -215,9 +215,9 @@ func (c *Conn) prepareAll(ctx context.Context, commands []sqltext.DatabaseComman
 }
 
 // errorResponse returns the message for a refusal.
-func errorResponse(err error) []byte {
+func errorResponse(err error, severity string) []byte {
 	const objectNotInPrerequisiteState = "55000"
-	m := pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: objectNotInPrerequisiteState,
+	m := pgproto3.ErrorResponse{Severity: severity, SeverityUnlocalized: severity, Code: objectNotInPrerequisiteState,
 		Message: "the sidecar could not prepare this command", Detail: err.Error(), Hint: "The command was not run. Try again, and see paxosctl status if it fails again."}
 	if refused, is := errors.AsType[*pgconn.PgError](err); is {
 		m.Code, m.Message, m.Detail, m.Hint = refused.Code, refused.Message, refused.Detail, refused.Hint

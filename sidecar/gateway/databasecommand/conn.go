@@ -19,6 +19,9 @@ const outlastMax = 10 * time.Minute
 
 // Prepared is what the region has done for a command.
 type Prepared struct {
+	// Finish, unless it is nil, follows the success of a command that runs alone, before the client learns of that. The
+	// client gets its error instead, and the session ends.
+	Finish  func() error
 	End     func() // nil: nothing has to end
 	Warning []byte // a NoticeResponse that the client gets if the command succeeds; nil: none
 }
@@ -34,9 +37,10 @@ type Conn struct {
 	writing sync.Mutex // guards client, and is taken before mu
 	client  client
 
-	reading sync.Mutex // guards the next two fields, and is taken before mu
+	reading sync.Mutex // guards the next three fields, and is taken before mu
 	down    pgwire.Stream
 	unread  []byte
+	failed  bool // Prepared.Finish has ended the session
 
 	mu       sync.Mutex
 	changed  *sync.Cond // of mu: the server has finished all requests, or over is set
@@ -55,6 +59,7 @@ type outcome struct {
 	request uint64
 	warning []byte
 	refusal []byte
+	finish  func() error
 }
 
 // hold is a preparation.
@@ -135,7 +140,7 @@ func (c *Conn) CloseWrite() error {
 func (c *Conn) Unwrap() net.Conn {
 	c.reading.Lock()
 	defer c.reading.Unlock()
-	if len(c.unread) > 0 || c.down.Keeps() {
+	if len(c.unread) > 0 || c.failed || c.down.Keeps() {
 		return nil
 	}
 	return c.Conn

@@ -52,6 +52,14 @@ func newScene(t *testing.T, server *postgres.Server, pieces bool) *scene {
 			return Prepared{}, &pgconn.PgError{Code: "0A000", Message: "not this one"}
 		case "broken":
 			return Prepared{}, errors.New("no leader")
+		case "finished", "unfinished":
+			finish := func() error {
+				if s.note("finish " + c.Name); c.Name == "unfinished" {
+					return &pgconn.PgError{Code: "08007"}
+				}
+				return nil
+			}
+			return Prepared{Finish: finish, End: func() { s.note("end " + c.Name) }}, nil
 		case "warned":
 			return Prepared{Warning: pgwire.Frame(pgwire.NoticeResponse, []byte("C01000\x00\x00"))}, nil
 		}
@@ -182,5 +190,32 @@ func TestConn(t *testing.T) {
 	eventually.True(t, time.Minute, "the preparation ends", func() bool { events += s.taken(); return strings.Contains(events, "end") })
 	if !strings.HasSuffix(events, "end a []") {
 		t.Errorf("the preparation has ended before the command: %s", events)
+	}
+}
+
+func TestNoSuccessBeforeFinish(t *testing.T) {
+	server := postgrestest.Start(t, map[string]string{"fsync": "off"})
+	for _, form := range []func(string) messages{query, func(sql string) messages { return slices.Concat(unsynced(sql), synced) }} {
+		for _, pieces := range []bool{false, true} {
+			s := newScene(t, server, pieces)
+			answers := s.converse(slices.Concat(form("CREATE DATABASE finished"), form("CREATE DATABASE finished")), 1<<20)
+			if events := s.taken(); answers != "CREATE DATABASE, I, 42P04, I" || events != "finish finished [], end finished [], end finished []" {
+				t.Errorf("the client has got %s, after %s", answers, events)
+			}
+			var request []byte
+			for _, m := range form("CREATE DATABASE unfinished") {
+				request, _ = m.Encode(request)
+			}
+			go s.conn.Write(request) // it waits for the answers to Parse and Bind, and its failure shows below
+			var last string
+			kind, body, err := pgwire.ReadMessage(s.conn, 1<<20)
+			for ; err == nil && kind != pgwire.CommandComplete; kind, body, err = pgwire.ReadMessage(s.conn, 1<<20) {
+				last = string(pgwire.Field(body, 'V')) + " " + pgwire.ErrorCode(body)
+			}
+			if events := s.taken(); err == nil || last != "FATAL 08007" || events != "finish unfinished [], end unfinished []" {
+				t.Errorf("the session ends with %q and %v, after %s", last, err, events)
+			}
+			postgrestest.Exec(t, s.admin, "DROP DATABASE finished", "DROP DATABASE unfinished")
+		}
 	}
 }

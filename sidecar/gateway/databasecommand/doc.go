@@ -12,6 +12,7 @@
 //   - A preparation ends when the server has finished the command's transaction, or the session. That is before the client
 //     learns of it. If the connection is closed earlier, the server still has outlastMax.
 //   - The server raises a refusal instead of running the command: it fails the transaction, and the session goes on.
+//   - The client learns of a command's success only when Prepared.Finish has succeeded.
 //   - Apart from these errors and a warning, the reader of a Conn gets what the server has sent.
 //
 // A command that is not recognised reaches the server as it would on a direct connection: one in a routine, or in a text of

@@ -2,6 +2,7 @@ package databasecommand
 
 import (
 	"errors"
+	"io"
 	"net"
 	"os"
 	"slices"
@@ -17,6 +18,9 @@ func (c *Conn) Read(p []byte) (int, error) {
 	for len(c.unread) == 0 {
 		if c.isClosed() {
 			return 0, net.ErrClosed
+		}
+		if c.failed {
+			return 0, io.EOF
 		}
 		n, err := c.Conn.Read(p)
 		if n == 0 {
@@ -63,6 +67,12 @@ func (c *Conn) received(b []byte) []byte {
 			break
 		}
 		if kind := head[0]; kind != pgwire.DataRow && kind != pgwire.CopyData {
+			if err := c.finishCommand(kind); err != nil {
+				over, c.failed = append(over, c.finishLocked()...), true
+				b = slices.Concat(b[:at], errorResponse(err, "FATAL"))
+				at = len(b)
+				break
+			}
 			instead := c.reword(head, whole)
 			over = c.finished(over, head)
 			if instead != nil {
@@ -81,6 +91,19 @@ func (c *Conn) received(b []byte) []byte {
 	c.changed.Broadcast()
 	c.mu.Unlock()
 	return b[:at]
+}
+
+// finishCommand calls Prepared.Finish if a message of some kind reports the success of the last command. The caller holds
+// mu, which is free meanwhile.
+func (c *Conn) finishCommand(kind byte) error {
+	finish := c.last.finish
+	if finish == nil || kind != pgwire.CommandComplete || c.last.request != c.requests.Head() {
+		return nil
+	}
+	c.last.finish = nil
+	c.mu.Unlock()
+	defer c.mu.Lock()
+	return finish()
 }
 
 // reword returns what the client gets instead of the head of a message; nil: that itself. The caller holds mu.

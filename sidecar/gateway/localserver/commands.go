@@ -43,6 +43,7 @@ func (c commands) prepare(ctx context.Context, command sqltext.DatabaseCommand) 
 	defer stop()
 	if prepared.End, err = c.makeWay(ctx, command); err == nil {
 		prepared.Warning = c.warning(command)
+		prepared, err = c.expect(ctx, command, prepared)
 	}
 	if context.Cause(ctx) != error(errCancelled) {
 		return prepared, err
@@ -96,6 +97,29 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 		return nil, err
 	}
 	return sync.OnceFunc(func() { takeBack(); unbar() }), nil
+}
+
+// expect adds to the preparation of a CREATE DATABASE that the region replicates the database before the client gets its
+// answer. After an error the preparation has ended.
+func (c commands) expect(ctx context.Context, command sqltext.DatabaseCommand, prepared databasecommand.Prepared) (databasecommand.Prepared, error) {
+	databases := c.local.connected()
+	if command.Verb != sqltext.CreateDatabase || databases == nil || !utf8.ValidString(command.Name) {
+		return prepared, nil
+	}
+	returnTemplate := prepared.End
+	if returnTemplate == nil {
+		returnTemplate = func() {}
+	}
+	arrival, err := databases.ExpectCreation(ctx, command.Name, c.key.Process)
+	if err != nil {
+		returnTemplate()
+		return databasecommand.Prepared{}, err
+	}
+	if arrival != nil {
+		prepared.Finish = func() error { returnTemplate(); return arrival.Finish() }
+		prepared.End = func() { returnTemplate(); arrival.End() }
+	}
+	return prepared, nil
 }
 
 // warning tells a client that its command concerns a database which is not replicated; nil: it does not.

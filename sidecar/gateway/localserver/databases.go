@@ -41,6 +41,8 @@ type Databases interface {
 	ReleaseDatabase(context.Context, database.Release) (end func(), err error)
 	// CheckCreation returns the refusal that a new database would get, as a *pgconn.PgError.
 	CheckCreation(context.Context, database.Creation) error
+	// ExpectCreation announces the CREATE DATABASE of a server process. It returns nil if nothing has to follow the command.
+	ExpectCreation(ctx context.Context, name string, process uint32) (*database.Arrival, error)
 	// CheckAccess returns such a refusal for options that would keep the sidecar out of a further database.
 	CheckAccess(ctx context.Context, name string, _ sqltext.AccessOptions) error
 }
