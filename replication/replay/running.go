@@ -333,7 +333,9 @@ func (r *Running) again(yield func([]byte) error) error {
 // itself knows.
 func (r *Running) admit(c *entry.Change) error {
 	switch {
-	case c.Op == entry.Truncate || c.Op == entry.DDL || c.Prefix == entry.GuessPrefix || c.Prefix == entry.ContentsPrefix:
+	case c.Prefix == entry.DatabasePrefix || c.Prefix == entry.UnfinishedPrefix:
+		return fmt.Errorf("it has a message %s", c.Prefix)
+	case c.ChangesSchema() || c.Prefix == entry.GuessPrefix:
 		if p := r.parent; p.cfg.Builder.HasIndexes() || !p.follows.Load() || !r.mayChangeSchema() {
 			return errors.New("it changes the schema while an index is built or an image is taken, or first in a term")
 		}

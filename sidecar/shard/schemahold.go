@@ -52,7 +52,7 @@ func changesSchema(tx replay.Transaction) bool {
 			if err != nil || !more {
 				return err
 			}
-			if c.Op == entry.DDL || c.Op == entry.Truncate || c.Prefix == entry.ContentsPrefix {
+			if c.ChangesSchema() {
 				return found
 			}
 		}

@@ -45,6 +45,7 @@ func TestWhatASchemaHoldHolds(t *testing.T) {
 	}{
 		"a schema change":     {message(entry.DDLPrefix), true},
 		"a refreshed view":    {message(entry.ContentsPrefix), true},
+		"a renamed database":  {message(entry.DatabasePrefix), true},
 		"TRUNCATE":            {[]byte{6, 'T', 0, 0, 0, 0, 0}, true},
 		"a change of roles":   {message(entry.GlobalsPrefix), false},
 		"another application": {message("shop"), false},

@@ -3,6 +3,7 @@ package verdict
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
@@ -76,11 +77,13 @@ func (p *stretch) add(d *paxosgroup.Delivered) error {
 
 // The prefixes of messages as a body has them.
 var (
-	globalsMessage  = []byte(entry.GlobalsPrefix + "\x00")
-	databaseMessage = []byte(entry.DatabasePrefix + "\x00")
-	ddlMessage      = []byte(entry.DDLPrefix + "\x00")
-	contentsMessage = []byte(entry.ContentsPrefix + "\x00")
-	indexesMessage  = []byte(entry.UnfinishedPrefix + "\x00")
+	globalsMessage = []byte(entry.GlobalsPrefix + "\x00")
+	schemaMessages = func() (all [][]byte) {
+		for _, prefix := range entry.SchemaPrefixes {
+			all = append(all, []byte(prefix+"\x00"))
+		}
+		return all
+	}()
 )
 
 // onBehalf reports whether an entry may do what another session than its writer has asked for. The sidecar
@@ -94,7 +97,7 @@ func onBehalf(p *entry.Payload) bool {
 	has := func(message []byte) bool {
 		return bytes.Contains(p.Body, message) || (p.Type == entry.TypeFragment || p.Type == entry.TypePiece) && cutThrough(p.Body, message)
 	}
-	return has(globalsMessage) || p.Header.Tag == 0 && (has(databaseMessage) || has(ddlMessage) || has(contentsMessage) || has(indexesMessage))
+	return has(globalsMessage) || p.Header.Tag == 0 && slices.ContainsFunc(schemaMessages, has)
 }
 
 // cutThrough reports whether a fragment ends or begins with half of a text or more. If a text is divided
