@@ -37,6 +37,7 @@ var (
 	Machine                = define("machine_mismatch", Note, inTable)
 	NoSuccessor            = define("no_successor", Note, inTable)
 	ServerAtRisk           = define("server_at_risk", Note, "#the-server-is-not-fit")
+	CommitsBlocked         = define("commits_blocked", Note, inTable)
 	CopyBlocked            = define("copy_blocked", Note, "#repairing-or-seeding")
 	DataDirFull            = define("data_dir_full", Note, "#data_dir-is-full")
 	StaleIndexes           = define("stale_indexes", Note, inTable)

@@ -138,7 +138,9 @@ func (db *Server) noCommitWaits(ctx context.Context) bool {
 // it, and then neither can continue. PostgreSQL does not detect this, because COMMIT does
 // not wait for a lock. New connections to that database block as well, so the check uses a
 // standing connection to another one. Activity gets its answers through the same connection.
-func (db *Server) BreakDeadlocks(ctx context.Context) {
+//
+// After each check it calls report with the other sessions whose locks keep commits waiting.
+func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 	var conn *pgx.Conn
 	defer func() {
 		if conn != nil {
@@ -150,6 +152,8 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 	var again time.Duration // the period of the next check
 	var checked time.Time
 	look := func() error {
+		var staying []Blocker
+		defer func() { report(staying) }()
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		if again == deadlocksEvery && time.Since(checked) < deadlocksSkippedMax && !conn.IsClosed() && db.noCommitWaits(ctx) {
@@ -171,6 +175,9 @@ func (db *Server) BreakDeadlocks(ctx context.Context) {
 			db.broken.Add(uint64(len(ended)))
 			db.log.Warn("terminated sessions that blocked replication: they held a lock on a system catalog, or on a composite type whose values they had stored, while waiting in COMMIT. "+
 				"Their transactions are committed and will be replicated; lock catalogs with synchronous_commit = local, and create types and store values of them through the gateway", "pids", ended)
+		}
+		if err == nil {
+			staying, err = db.passBlockers(ctx, conn)
 		}
 		if err != nil {
 			return err

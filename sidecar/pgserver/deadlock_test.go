@@ -137,7 +137,7 @@ func breakDeadlocks(t *testing.T, dsn string) (stop func()) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { db.BreakDeadlocks(ctx) })
+	running.Go(func() { db.BreakDeadlocks(ctx, func([]Blocker) {}) })
 	stop = func() {
 		cancel()
 		running.Wait()

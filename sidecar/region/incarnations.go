@@ -27,7 +27,7 @@ import (
 func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
 	var breaking sync.WaitGroup // also while the sidecar cannot connect because of one
 	defer breaking.Wait()
-	breaking.Go(func() { db.BreakDeadlocks(ctx) })
+	breaking.Go(func() { db.BreakDeadlocks(ctx, r.noteBlockers) })
 	breaking.Go(func() { r.watchStanding(ctx, member) })
 	for ctx.Err() == nil {
 		inc, err := r.setUpDatabase(ctx, db, member)

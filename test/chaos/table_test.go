@@ -359,7 +359,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "deadlocks stand",
 		breaks: "the sidecar does not end a session that waits in COMMIT and holds a lock that decoding this commit needs",
 		edits: []edit{
-			{"sidecar/region/incarnations.go", "\tbreaking.Go(func() { db.BreakDeadlocks(ctx) })\n", "\tif !ON {\n\t\tbreaking.Go(func() { db.BreakDeadlocks(ctx) })\n\t}\n"},
+			{"sidecar/region/incarnations.go", "\tbreaking.Go(func() { db.BreakDeadlocks(ctx, r.noteBlockers) })\n", "\tif !ON {\n\t\tbreaking.Go(func() { db.BreakDeadlocks(ctx, r.noteBlockers) })\n\t}\n"},
 		},
 		tests: []string{"test/cluster TestRules/lock_pg_class"},
 	},
