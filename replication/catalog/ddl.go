@@ -126,6 +126,10 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	if d.Tag == "ALTER COLLATION" && refreshes.MatchString(d.Statement) {
 		return nil // this region's libraries may have another version, with which its indexes were not built
 	}
+	trusted, err := d.skipValidation(ctx, db)
+	if err != nil {
+		return err
+	}
 	if made, differ := d.named(); differ {
 		told, err := json.Marshal(made)
 		if err != nil {
@@ -177,6 +181,11 @@ func ReplayDDL(ctx context.Context, db Executor, content []byte) error {
 	}
 	if !known {
 		return &MissingRoleError{Role: d.Role, Tag: d.Tag}
+	}
+	if trusted != nil {
+		if err := trusted.markValid(ctx, db); err != nil {
+			return err
+		}
 	}
 	if d.Numbered != nil {
 		if _, err := db.Exec(ctx, "SELECT quorate.take_numbers($1)", string(d.Numbered)); err != nil {

@@ -63,7 +63,7 @@ func TestOwnersGainNoRights(t *testing.T) {
 		{"a domain", "v short", "", "v"},
 		{"a range", "v span", "CREATE INDEX ON %s USING gist (v)", "[1,5]"},
 		{"a cast", "v pair", "", "(1,2)"},
-		{"a new constraint", "v text", "INSERT INTO %[1]s VALUES (0, 'v'); ALTER TABLE %[1]s ADD CHECK (calls(v) = 0)", "v"},
+		{"a new constraint", "v text", "INSERT INTO %[1]s VALUES (0, 'v'); ALTER TABLE %[1]s ADD CHECK (calls(v) = 0), ALTER v SET NOT NULL", "v"},
 	} {
 		name := fmt.Sprintf("t%d", i)
 		switch table.what {

@@ -283,7 +283,7 @@ func TestNewConstraintsAreNotJudgedAgain(t *testing.T) {
 	if _, err := p.target.Exec(t.Context(), `SET quorate.bookkeeping = on; CREATE OR REPLACE FUNCTION fits() RETURNS boolean LANGUAGE sql AS 'SELECT false'; RESET quorate.bookkeeping`); err != nil {
 		t.Fatal(err)
 	}
-	for _, sql := range []string{`ALTER TABLE offer ADD CONSTRAINT c CHECK (public.fits())`, `ALTER TABLE parts ADD CHECK (public.fits())`,
+	for _, sql := range []string{`ALTER TABLE offer ADD CONSTRAINT c CHECK (public.fits())`, `ALTER TABLE parts ADD CHECK (public.fits()), ALTER id SET DEFAULT 0`,
 		`ALTER DOMAIN d ADD CONSTRAINT fitting CHECK (public.fits())`, `BEGIN; UPDATE offer SET until = NULL WHERE id = 3; ALTER TABLE offer ADD x int CHECK (public.fits() OR x > 5); DELETE FROM offer WHERE id = 4; COMMIT`} {
 		p.do(sql)
 		p.apply(s, p.transactions())

@@ -57,6 +57,38 @@ func TestValidationIsNotRepeated(t *testing.T) {
 	}
 }
 
+// The follower has one name taken that was free on the leader, so it must rename that constraint too.
+func TestNewConstraintsReadNoRow(t *testing.T) {
+	p, s := installed(t)
+	p.carried(s,
+		"CREATE TABLE target (id int PRIMARY KEY)", "CREATE TABLE targets (id int PRIMARY KEY) PARTITION BY HASH (id)",
+		"CREATE TABLE targets0 PARTITION OF targets FOR VALUES WITH (MODULUS 1, REMAINDER 0)",
+		"CREATE TABLE plain (id int PRIMARY KEY, n int)", "CREATE TABLE parent (n int)", `CREATE TABLE "Child" () INHERITS (parent)`,
+		"CREATE TABLE parted (n int) PARTITION BY RANGE (n)", "CREATE TABLE part PARTITION OF parted FOR VALUES FROM (0) TO (10)",
+		`INSERT INTO target VALUES (1); INSERT INTO targets VALUES (1); INSERT INTO plain VALUES (1, 1); INSERT INTO "Child" VALUES (1); INSERT INTO parted VALUES (1)`,
+		`ALTER TABLE "Child" ADD CONSTRAINT violated CHECK (n > 1) NOT VALID`)
+	postgrestest.Exec(t, p.target, "SET quorate.bookkeeping = on", "CREATE DOMAIN namesake AS int CONSTRAINT plain_n_check CHECK (true)", "RESET quorate.bookkeeping")
+
+	const scans = "SELECT sum(pg_stat_get_xact_numscans(oid))::int FROM pg_class WHERE relname IN ('plain', 'parent', 'Child', 'part')"
+	ddl := s.cfg.DDL
+	s.cfg.DDL = counting(t, ddl, scans)
+	for _, sql := range []string{
+		"ALTER TABLE plain ADD CHECK (n > 0)",
+		"BEGIN; ALTER TABLE plain ADD CHECK (n > 1) NOT VALID; ALTER TABLE plain ADD FOREIGN KEY (n) REFERENCES target DEFERRABLE, ADD CONSTRAINT spreads FOREIGN KEY (n) REFERENCES targets; COMMIT",
+		"ALTER TABLE parent ADD CHECK (n > 0)", "ALTER TABLE parent ADD CHECK (n > 5) NO INHERIT", "ALTER TABLE parted ADD CHECK (n > 0)",
+	} {
+		p.do(sql)
+		p.apply(s, p.transactions())
+	}
+	s.cfg.DDL = ddl
+	p.carried(s, "ALTER TABLE parted ADD FOREIGN KEY (n) REFERENCES target")
+	const valid = `SELECT string_agg(format('%s %s %s %s', conrelid::regclass, CASE conparentid WHEN 0 THEN conname END, pg_get_constraintdef(oid), convalidated), E'\n'
+		ORDER BY conrelid::regclass::text, pg_get_constraintdef(oid)) FROM pg_constraint WHERE connamespace = 'public'::regnamespace AND conrelid <> 0`
+	if want, got := one[string](t, p.source, valid), one[string](t, p.target, valid); got != want {
+		t.Errorf("the follower has\n%s\nwant\n%s", got, want)
+	}
+}
+
 // counting returns a function for schema changes that fails the test if a counter rises meanwhile.
 func counting(t *testing.T, ddl func(context.Context, *pgx.Conn, []byte) error, counter string) func(context.Context, *pgx.Conn, []byte) error {
 	return func(ctx context.Context, conn *pgx.Conn, content []byte) error {

@@ -1,6 +1,7 @@
 -- VALIDATE CONSTRAINT reads a whole table beside its writers. Replay is the only writer of other
 -- regions, so there the same scan would stop everything. The leader has checked the rows: its
--- message lists the constraints, and replay marks them valid before it runs the command.
+-- message lists the constraints, and replay marks them valid before it runs the command. Replay
+-- adds a new constraint as NOT VALID, and marks it afterwards.
 
 -- validated lists the valid constraints of tables and their descendants that this transaction has
 -- written, and perhaps some that others have written while it ran. It leaves out the parts of a
@@ -22,11 +23,33 @@ DECLARE
         SELECT k.oid FROM jsonb_array_elements(listed) l
           JOIN pg_constraint k ON k.conrelid = to_regclass(l->>'table') AND k.conname = (l->>'name')::name AND k.contype::text = l->>'kind'
          WHERE to_jsonb(k)->>'conenforced' IS DISTINCT FROM 'false'); -- a column from PostgreSQL 18 on
-    item  record;
 BEGIN
-    IF cardinality(named) <> jsonb_array_length(listed) OR quorate.lost_features() ? 'table_changes' THEN
-        RETURN;
+    IF cardinality(named) = jsonb_array_length(listed) AND NOT quorate.lost_features() ? 'table_changes' THEN
+        PERFORM quorate.mark_valid(named);
     END IF;
+END $$;
+
+-- invalid_constraints lists those of a table and its descendants.
+CREATE OR REPLACE FUNCTION quorate.invalid_constraints(relation oid) RETURNS oid[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ARRAY(SELECT k.oid FROM unnest(quorate.family(relation)) f JOIN pg_constraint k ON k.conrelid = f WHERE NOT k.convalidated)
+$$;
+
+-- present_constraints describes a table to which replay is about to add constraints: the names of
+-- those that it has, and its invalid_constraints. It returns no row if the new ones must be
+-- checked here too, as a foreign key of a partitioned table is.
+CREATE OR REPLACE FUNCTION quorate.present_constraints(relation text, foreign_key boolean) RETURNS TABLE (id oid, names text[], invalid oid[])
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT c.oid, ARRAY(SELECT k.conname::text FROM pg_constraint k WHERE k.conrelid = c.oid), quorate.invalid_constraints(c.oid)
+      FROM pg_class c WHERE c.oid = to_regclass(relation) AND (c.relkind = 'r' OR NOT foreign_key) AND NOT quorate.lost_features() ? 'table_changes'
+$$;
+
+-- mark_valid makes constraints and their parts valid without reading a row.
+CREATE OR REPLACE FUNCTION quorate.mark_valid(named oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    item record;
+BEGIN
     FOR item IN
         WITH RECURSIVE part (oid) AS (SELECT unnest(named) UNION SELECT k.oid FROM pg_constraint k JOIN part p ON k.conparentid = p.oid)
         SELECT c.oid::regclass AS relation, c.relkind, array_agg(k.oid) AS constraints
