@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ type LogRow struct {
 	Incarnation uint64   // of the database where it committed; 0: not known
 	Tables      []string // nil: it changed none
 	Rows        uint64
+	Elsewhere   bool // it belongs to another database, so Tables and Rows are not known
 	Bytes       uint64
 	Trace       string // "": none
 	Opening     string // region and incarnation that began to lead, as in quorate.transaction_id
@@ -88,7 +90,11 @@ func (c *logColumns) values() []any {
 	if first.Incarnation != 0 {
 		writer = new(OpeningOf(first.Region, first.Incarnation))
 	}
-	values = append(values, writer, first.Region, first.Tables, int64(first.Transaction), first.Time, int64(first.Rows), int64(first.Bytes), c.slots, c.transactions)
+	var rows *int64
+	if !first.Elsewhere {
+		rows = new(int64(first.Rows))
+	}
+	values = append(values, writer, first.Region, first.Tables, int64(first.Transaction), first.Time, rows, int64(first.Bytes), c.slots, c.transactions)
 	for _, column := range [...][]int32{c.times, c.rows, c.bytes} {
 		if !slices.ContainsFunc(column, func(distance int32) bool { return distance != 0 }) {
 			column = nil
@@ -110,9 +116,9 @@ func (b LogBatch) columns() []*logColumns {
 			all = append(all, &logColumns{shard: b.Shard, first: r, last: r})
 			continue
 		}
-		if last == nil || last.first.Region != r.Region || last.first.Incarnation != r.Incarnation || !slices.Equal(last.first.Tables, r.Tables) {
+		if last == nil || last.first.Region != r.Region || last.first.Incarnation != r.Incarnation || last.first.Elsewhere != r.Elsewhere || !slices.Equal(last.first.Tables, r.Tables) {
 			key = binary.BigEndian.AppendUint64(key[:0], r.Incarnation)
-			key = append(append(key, r.Region...), 0)
+			key = append(append(strconv.AppendBool(key, r.Elsewhere), r.Region...), 0)
 			for _, table := range r.Tables {
 				key = append(append(key, table...), 0)
 			}

@@ -82,7 +82,10 @@ func (s *describer) row(d *paxosgroup.Delivered) (catalog.LogRow, bool, error) {
 	if p.Header.Trace != (entry.Trace{}) {
 		row.Trace = hex.EncodeToString(p.Header.Trace.TraceID[:])
 	}
-	if p.Header.Database != s.database { // quorate.outcome needs its id
+	if p.Type == entry.TypeCommit {
+		row.Bytes = p.Header.BodyBytes
+	}
+	if row.Elsewhere = p.Header.Database != s.database; row.Elsewhere { // quorate.outcome needs its id
 		return row, true, nil
 	}
 	s.reader.Reset()
@@ -91,7 +94,6 @@ func (s *describer) row(d *paxosgroup.Delivered) (catalog.LogRow, bool, error) {
 	if p.Type == entry.TypeTransaction {
 		err = body(p.Body)
 	} else {
-		row.Bytes = p.Header.BodyBytes
 		err = shardlog.Fragments(s.log, *d, p, body)
 	}
 	if err != nil {

@@ -53,6 +53,16 @@ func TestFurtherDatabases(t *testing.T) {
 		"CREATE TABLE bulk AS SELECT 0 AS n, '' AS filler", "INSERT INTO bulk SELECT n, repeat('x', 200) FROM generate_series(1, 30000) n")
 	c.awaitIn("shop", "concat_ws(' ', (SELECT count(*) FROM bulk), has_table_privilege('clerk', 'item', 'SELECT'), current_setting('work_mem'))", "30001 t 5MB", c.Names...)
 
+	c.Eventually(time.Minute, "the import in quorate.log", func(ctx context.Context) error {
+		const largest = "SELECT concat_ws(' ', tables, rows, bytes > 6000000) FROM quorate.log ORDER BY bytes DESC LIMIT 1"
+		own, err := queryIn[string](ctx, pgserver.WithDatabase(c.DSN(leader), "shop"), largest)
+		other, otherErr := queryIn[string](ctx, c.DSN(leader), largest)
+		if own != "{public.bulk} 30000 t" || other != "t" {
+			return fmt.Errorf("its own database shows %q (%v), and the first one %q (%v)", own, err, other, otherErr)
+		}
+		return nil
+	})
+
 	c.scenario(t, "no client keeps the sidecar out", sidecarIsNotKeptOut)
 	c.scenario(t, "a follower refuses", followerRefusesDatabases)
 	c.scenario(t, "an empty stray is dropped", emptyStrayIsDropped)
@@ -99,6 +109,12 @@ func followerRefusesDatabases(t *testing.T, c *Cluster) {
 			t.Errorf("%s succeeds in a follower", sql)
 		}
 	}
+	c.Eventually(time.Minute, "the metric of ended sessions", func(context.Context) error {
+		if n := c.metric(follower, `quorate_ended_sessions_total\{.*reason="nextval".*\}`); n != 1 {
+			return fmt.Errorf("it counts %d for nextval", n)
+		}
+		return nil
+	})
 	c.awaitIn("shop", "concat_ws(' ', current_setting('work_mem'), (SELECT count(*) FROM pg_database WHERE oid >= 16384))", "5MB 2", follower)
 	for _, option := range []string{"IS_TEMPLATE", "ALLOW_CONNECTIONS"} {
 		conn := c.connectIn(follower, "postgres")
