@@ -3,6 +3,8 @@ package catalog_test
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -276,11 +278,26 @@ func TestShortCutOfFence(t *testing.T) {
 	if got := query[string](t, client, looked); got != "quorate.opened" {
 		t.Errorf("the first write has looked into %q", got)
 	}
-	postgrestest.Exec(t, client, "COMMIT", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM t")
+	postgrestest.Exec(t, client, "COMMIT")
+	for _, level := range []string{"REPEATABLE READ", "SERIALIZABLE"} {
+		postgrestest.Exec(t, client, "BEGIN ISOLATION LEVEL "+level, "INSERT INTO t VALUES (1)")
+		if got := query[string](t, client, looked); !slices.Equal(slices.Sorted(strings.FieldsSeq(got)), []string{"quorate.opened", "quorate.opened_below"}) {
+			t.Errorf("the first write under %s has looked into %q", level, got)
+		}
+		postgrestest.Exec(t, client, "COMMIT")
+	}
+
+	// A snapshot from before the opening may not write, also in a transaction that has begun afterwards.
+	importer := postgrestest.Connect(t, s, "postgres")
 	closed(t, own, 2)
+	postgrestest.Exec(t, client, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+	old := query[string](t, client, "SELECT pg_export_snapshot()")
 	open(t, own, 3)
-	refused(t, client, "25006", "INSERT INTO t VALUES (2)")
-	postgrestest.Exec(t, client, "ROLLBACK")
+	postgrestest.Exec(t, importer, "INSERT INTO t VALUES (2)", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SET TRANSACTION SNAPSHOT '"+old+"'")
+	for _, conn := range []*pgx.Conn{importer, client} {
+		refused(t, conn, "25006", "INSERT INTO t VALUES (2)")
+		postgrestest.Exec(t, conn, "ROLLBACK")
+	}
 
 	// An earlier version closes the fence, and is then upgraded.
 	postgrestest.Exec(t, own, "SET default_transaction_read_only = off", "TRUNCATE quorate.open")

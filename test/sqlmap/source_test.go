@@ -19,18 +19,19 @@ const objects = "replication/catalog/objects"
 
 // otherNames look like settings where they are a whole string in Go.
 var otherNames = map[string]string{
-	"quorate.cluster":    "an attribute of traces",
-	"quorate.cut":        "a channel of notifications",
-	"quorate.ddl":        "a prefix of logical messages",
-	"quorate.local":      "a prefix of logical messages",
-	"quorate.log":        "a file",
-	"quorate.lost_":      "a prefix of messages between gateways",
-	"quorate.open":       "a table",
-	"quorate.opened":     "a sequence",
-	"quorate.region":     "an attribute of traces",
-	"quorate.sequences":  "a key among the settings of a message",
-	"quorate.tags_from":  "a sequence",
-	"quorate.undo_rows_": "a prefix of tables",
+	"quorate.cluster":      "an attribute of traces",
+	"quorate.cut":          "a channel of notifications",
+	"quorate.ddl":          "a prefix of logical messages",
+	"quorate.local":        "a prefix of logical messages",
+	"quorate.log":          "a file",
+	"quorate.lost_":        "a prefix of messages between gateways",
+	"quorate.open":         "a table",
+	"quorate.opened":       "a sequence",
+	"quorate.opened_below": "a sequence",
+	"quorate.region":       "an attribute of traces",
+	"quorate.sequences":    "a key among the settings of a message",
+	"quorate.tags_from":    "a sequence",
+	"quorate.undo_rows_":   "a prefix of tables",
 }
 
 var (

@@ -29,6 +29,11 @@ $$ BEGIN RETURN (SELECT i.shard FROM quorate.identity i); END $$;
 -- without it quorate.open decides.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.opened OWNED BY quorate.open.counter;
 
+-- opened_below extends that short cut to transactions that keep their snapshot. No transaction with
+-- this id or a higher one had ended when the fence opened. So a snapshot in which one has ended is
+-- younger than the opening.
+CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.opened_below OWNED BY quorate.open.counter;
+
 -- tags_from is a short cut of the same kind for quorate.quick_tag: a moment just after this region's
 -- opening, in microseconds. It has a value only while the fence is open, and from log level 11 on.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.tags_from OWNED BY quorate.open.counter;
@@ -78,8 +83,8 @@ END $ensure$;
 -- is rolled back. The value names a C function that does not exist, so it has no effect. If
 -- an operator uses the setting, each statement is checked.
 --
--- quorate.opened has no snapshot, so it is not for transactions that keep theirs: an old one
--- may not write. Sessions of gateways begin with '0' in quorate.announced and learn the
+-- quorate.opened has no snapshot, and a transaction that keeps an old one may not write. So such
+-- transactions have a second short cut, in an expression that the others never prepare. Sessions of gateways begin with '0' in quorate.announced and learn the
 -- transaction's id: see quorate.announce.
 --
 -- A table that needs more has a trigger with an argument, so that other tables pay nothing for it: see
@@ -97,14 +102,19 @@ DECLARE
             IF NOT FOUND THEN
                 PERFORM quorate.refuse(%L, TG_OP);
             END IF;$silent$, replace(look, 'quorate.open ', 'quorate.open_view '), quorate.shard()); -- it announces nothing
-    short  CONSTANT text := CASE WHEN NOT beside THEN format($short$
-    IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
-      AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
+    short  CONSTANT text := (SELECT string_agg(format($short$
+    IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND %s THEN
         IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
             RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %s;
         END IF;
         RETURN NEW;
-    END IF;$short$, quorate.told_id('quick_tag')) END;
+    END IF;$short$, format(c.condition, $open$pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()$open$),
+        quorate.told_id('quick_tag')), '' ORDER BY c.place)
+      FROM (VALUES (1, $if$pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
+      AND %s$if$), (2, $if$%s
+      AND pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())::pg_catalog.text::bigint
+          OPERATOR(pg_catalog.>) pg_catalog.pg_sequence_last_value('quorate.opened_below'::pg_catalog.regclass)$if$)) c (place, condition)
+     WHERE NOT beside);
 BEGIN
     PERFORM quorate.ensure_function('quorate.pass(text, oid)', format($create$
 CREATE OR REPLACE FUNCTION quorate.pass(command text, relation oid) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $pass$
@@ -169,14 +179,15 @@ $fence$ $create$, silent, CASE WHEN beside THEN 'true' ELSE
     END IF;
 END $make$;
 
--- note_opened sets quorate.tags_from and quorate.opened if the fence is open. The millisecond is more
--- than quick_tag loses by rounding.
+-- note_opened sets the sequences of the short cuts if the fence is open, and quorate.opened last. It runs
+-- after the opening has committed. The millisecond is more than quick_tag loses by rounding.
 CREATE OR REPLACE FUNCTION quorate.note_opened() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
         PERFORM setval('quorate.tags_from', coalesce((1e6 * extract(epoch FROM t.opened))::bigint, 0) + 1000)
            FROM quorate.level l LEFT JOIN quorate.opening_time t ON t.shard = quorate.shard() WHERE l.level >= /* catalog.LevelUnfinished */;
+        PERFORM setval('quorate.opened_below', pg_snapshot_xmax(pg_current_snapshot())::text::bigint);
         PERFORM setval('quorate.opened', quorate.started());
     END IF;
 END $$;
@@ -441,6 +452,6 @@ DECLARE
 BEGIN
     LOCK TABLE quorate.open IN ACCESS EXCLUSIVE MODE;
     others := array(SELECT o FROM quorate.open o WHERE o.shard <> empty_fence.shard);
-    TRUNCATE quorate.open RESTART IDENTITY; -- resets quorate.opened, quorate.tags_from and quorate.early_permit
+    TRUNCATE quorate.open RESTART IDENTITY; -- resets the short cuts and quorate.early_permit
     INSERT INTO quorate.open SELECT * FROM unnest(others);
 END $$;

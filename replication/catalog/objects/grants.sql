@@ -34,7 +34,7 @@ LANGUAGE sql STABLE AS $$
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
         (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema <> 'quorate' OR name = ANY (quorate.public_functions()))),
         (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
-        (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'reached')),
+        (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'opened_below', 'reached')),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('move_by', 'move_from', 'move_to', 'tags_from') AND level < /* catalog.LevelPrivateTables */),
         (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|log_batch|log_columns|open|published|shard|slot_state|version|gate_[0-9]+)$' AND level < /* catalog.LevelPrivateTables */),
         ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),

@@ -75,7 +75,8 @@ BEGIN
     IF current_setting('quorate.watching', true) IS DISTINCT FROM 'on' AND (xid IS NOT NULL OR command <> 'DROP INDEX')
        AND current_setting('transaction_read_only') = 'off'
        AND EXISTS (SELECT FROM pg_sequence q WHERE q.seqrelid NOT IN ('quorate.opened'::regclass, 'quorate.reached'::regclass, 'quorate.early_permit'::regclass,
-                       'quorate.move_to'::regclass, 'quorate.move_from'::regclass, 'quorate.move_by'::regclass, 'quorate.tags_from'::regclass)) THEN
+                       'quorate.move_to'::regclass, 'quorate.move_from'::regclass, 'quorate.move_by'::regclass, 'quorate.tags_from'::regclass,
+                       'quorate.opened_below'::regclass)) THEN
         PERFORM quorate.watch_draws(log);
     END IF;
     IF current_setting('quorate.announced', true) <> '' THEN
