@@ -82,7 +82,7 @@ func (r *Region) completeUnattended(ctx context.Context, s state) {
 		}
 		return err
 	})
-	if ctx.Err() != nil { // as after the switch
+	if err == nil || ctx.Err() != nil { // the switch ends ctx
 		return
 	}
 	*r.cfg.Failed = time.Now()

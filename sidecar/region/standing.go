@@ -25,6 +25,13 @@ const (
 	standingLook       = tick.Idle
 )
 
+const (
+	// markRetry is the pause after the identity could not be saved.
+	markRetry = 3 * time.Second
+	// adoptWithin bounds one attempt to begin an adopted incarnation. A new replication slot waits for running transactions.
+	adoptWithin = 5 * time.Minute
+)
+
 // Standing returns what role.FateOf decides by, as far as this region knows. Intact does not say whether the
 // server has been restarted since.
 func (r *Region) Standing() role.Standing {
@@ -73,10 +80,10 @@ func (r *Region) watchStanding(ctx context.Context, member *cluster.Member) {
 // standingOf leaves out Waited, and returns how long that takes.
 func (r *Region) standingOf(member *cluster.Member) (s role.Standing, patience time.Duration) {
 	id, _ := member.Current()
-	if s.Defect = id.Defective(); s.Defect == role.NoDefect || id.Server == nil {
+	if s.Defect = id.Defective(); s.Defect == role.NoDefect || id.Incarnation() == 0 {
 		return s, waitForUnknown
 	}
-	own := id.Server.Incarnation
+	own := id.Incarnation()
 	s.Intact, s.HoldsAll = id.Intact != nil && id.Intact.Incarnation == own, true
 	for _, log := range r.shards.All() {
 		if log.IsMain() || log.Snapshot().Apart {
@@ -137,7 +144,7 @@ func (c *connection) noteIntact(ctx context.Context) error {
 		return nil
 	}
 	for c.member.MarkIntact(c.state.Incarnation, c.start) != nil { // HEALTH reports a data_dir that cannot be written
-		if tick.Sleep(ctx, waitAmongDefective) != nil {
+		if tick.Sleep(ctx, markRetry) != nil {
 			break
 		}
 	}
@@ -151,6 +158,8 @@ func (r *Region) adoptDatabase(ctx context.Context, db *pgserver.Server, member 
 	if id.Adoption == nil {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, adoptWithin)
+	defer cancel()
 	if err := db.ShutOut(ctx); err != nil {
 		return err
 	}
