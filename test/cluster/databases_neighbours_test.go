@@ -1,0 +1,132 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/health"
+)
+
+// TestNeighbours has the first database commit while another one is created, locked or dropped. Each scenario holds
+// that work at one of its steps, so none depends on a time.
+func TestNeighbours(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3})
+	c.Exec(c.Leader(), "CREATE TABLE sale (n int)")
+	c.gatewayClient(c.Leader(), "gateway", "postgres", "").run("CREATE DATABASE staging").leave()
+	c.gatewayClient(c.Leader(), "gateway", "staging", "").run("CREATE TABLE t AS SELECT repeat(md5(n::text), 2) AS v FROM generate_series(1, 60000) n").leave()
+
+	c.scenario(t, "no commit waits for a creation", commitsPassACreation)
+	c.scenario(t, "a lock on a catalog", commitsPassACatalogLock)
+	c.scenario(t, "sessions are ended before a drop", commitsPassADrop)
+	c.scenario(t, "an unanswered creation is undone", unansweredCreationIsUndone)
+}
+
+// later runs a statement in the background.
+func later(t *testing.T, conn *pgx.Conn, sql string) <-chan error {
+	done := make(chan error, 1)
+	go func() { done <- conn.PgConn().Exec(t.Context(), sql).Close() }()
+	return done
+}
+
+// holdCreation begins a CREATE DATABASE through a gateway, and returns when the leader waits to record the database.
+func (c *Cluster) holdCreation(t *testing.T, leader, sql string) (holder *pgx.Conn, done <-chan error) {
+	holder = c.Connect(leader)
+	postgrestest.Exec(t, holder, "BEGIN", "LOCK quorate.database IN SHARE MODE")
+	done = later(t, c.gatewayClient(c.Others(leader)[0], "gateway", "postgres", "").Conn, sql)
+	c.awaitCountIn(leader, 1, fmt.Sprintf("pg_stat_activity WHERE pg_blocking_pids(pid) = '{%d}' AND query ~ 'INSERT INTO quorate.database'", holder.PgConn().PID()))
+	return holder, done
+}
+
+func commitsPassACreation(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	holder, first := c.holdCreation(t, leader, "CREATE DATABASE review TEMPLATE template1")
+	second := later(t, c.gatewayClient(leader, "gateway", "postgres", "").Conn, "CREATE DATABASE preview")
+	c.awaitCountIn(leader, 2, "pg_database WHERE datname IN ('review', 'preview')")
+	c.Exec(leader, "INSERT INTO sale VALUES (1)")
+	select {
+	case err := <-first:
+		t.Fatalf("the creation has returned before the log had it: %v", err)
+	default:
+	}
+	// The second database has no fence yet.
+	if _, err := c.connectIn(leader, "preview").Exec(t.Context(), "CREATE VIEW early AS SELECT 1"); err == nil {
+		t.Error("a commit was acknowledged in a database that no other region has")
+	}
+	holder.Close(t.Context())
+	if err := errors.Join(<-first, <-second); err != nil {
+		t.Fatal(err)
+	}
+	c.gatewayClient(leader, "gateway", "postgres", "").run("CREATE DATABASE copy TEMPLATE staging").leave()
+	postgrestest.Exec(t, c.connectIn(leader, "copy"), "INSERT INTO t VALUES ('')")
+	c.awaitIn("copy", "SELECT count(*) FROM t", "60001", c.Names...)
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_database WHERE datname ~ 'review'", "2", c.Names...)
+}
+
+func commitsPassACatalogLock(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	reader, upkeep, job := c.connectIn(leader, "staging"), c.connectIn(leader, "staging"), c.connectIn(leader, "staging")
+	const lock = "LOCK pg_publication_rel"
+
+	// The walsender reads that catalog for a table that it has not seen yet, and queues behind the second lock.
+	postgrestest.Exec(t, job, "CREATE TABLE one (n int)", "CREATE TABLE two (n int)", "BEGIN", "INSERT INTO one VALUES (1)")
+	postgrestest.Exec(t, reader, "BEGIN", lock+" IN ACCESS SHARE MODE")
+	queued := later(t, upkeep, "BEGIN; "+lock)
+	c.awaitCountIn(leader, 1, "pg_stat_activity WHERE wait_event_type = 'Lock' AND query ~ 'LOCK pg_'")
+	committed := later(t, job, "COMMIT")
+	if pg, _ := errors.AsType[*pgconn.PgError](<-queued); pg == nil || pg.Code != "57014" {
+		t.Errorf("the statement that keeps all commits waiting ends with %v", pg)
+	}
+	if err := <-committed; err != nil {
+		t.Fatal(err)
+	}
+	c.Exec(leader, "INSERT INTO sale VALUES (2)")
+
+	// A session that has its lock may be at work, so it is only named.
+	postgrestest.Exec(t, job, "BEGIN", "INSERT INTO two VALUES (1)")
+	postgrestest.Exec(t, reader, lock)
+	committed = later(t, job, "COMMIT")
+	c.awaitNote(leader, health.CommitsBlocked, fmt.Sprint("process ", reader.PgConn().PID()))
+	postgrestest.Exec(t, reader, "ROLLBACK")
+	if err := <-committed; err != nil {
+		t.Fatal(err)
+	}
+}
+
+func commitsPassADrop(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	sale, admin := c.Connect(leader), c.gatewayClient(leader, "gateway", "postgres", "")
+	postgrestest.Exec(t, sale, "BEGIN", "INSERT INTO sale VALUES (3)")
+	for _, name := range []string{"review", "preview", "copy"} {
+		c.gatewayClient(leader, "gateway", name, "")
+		admin.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '"+name+"'", "DROP DATABASE "+name)
+	}
+	postgrestest.Exec(t, sale, "COMMIT")
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_database WHERE oid >= 16384", "2", c.Names...)
+}
+
+// The database has rows, so only the sidecar's note tells it from one that a client has used.
+func unansweredCreationIsUndone(t *testing.T, c *Cluster) {
+	former := c.Leader()
+	c.Exec(former, "CREATE DATABASE test_filled")
+	filled := c.connectIn(former, "test_filled")
+	postgrestest.Exec(t, filled, "CREATE TABLE t AS SELECT 1")
+	filled.Close(t.Context())
+	holder, done := c.holdCreation(t, former, "CREATE DATABASE lost TEMPLATE test_filled")
+	c.KillNow(former, sandbox.Sidecar)
+	holder.Close(t.Context())
+	c.Leader(c.Others(former)...)
+	want := "1"
+	if <-done != nil { // otherwise the gateway has repeated the command with the next leader
+		want = "0"
+	}
+	c.StartAgain(former)
+	c.AwaitEqual()
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_database WHERE datname = 'lost' OR datname ~ '^quorate_'", want, c.Names...)
+}
