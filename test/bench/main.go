@@ -103,7 +103,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|flexible|seed|fence|ddl)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, near, transfer, availability, repair, backup, against")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, transfer, availability, repair, backup, against")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
@@ -192,6 +192,7 @@ func run(ctx context.Context) (err error) {
 		{"kept", b.kept},
 		{"manytables", b.manyTables},
 		{"databases", b.databases},
+		{"neighbours", b.neighbours},
 		{"near", b.near},
 		{"transfer", b.transfer},
 		{"availability", b.availability},

@@ -118,7 +118,12 @@ func (m migrated) load(ctx context.Context, rows int) error {
 }
 
 // run runs a command beside a writer, which goes on until another server has what followed the command.
-func (m migrated) run(ctx context.Context, sql string) (e experience, err error) {
+func (m migrated) run(ctx context.Context, sql string) (experience, error) {
+	return m.during(ctx, func() error { return exec1(ctx, m.primary, sql) })
+}
+
+// during is run for any work.
+func (m migrated) during(ctx context.Context, work func() error) (e experience, err error) {
 	if err := m.settle(ctx); err != nil {
 		return e, err
 	}
@@ -137,7 +142,7 @@ func (m migrated) run(ctx context.Context, sql string) (e experience, err error)
 	begun := time.Now()
 	e.commits, err = commitsEvery(ctx, m.primary, migrationWriteEvery, func() error {
 		ended := make(chan error, 1)
-		go func() { ended <- exec1(ctx, m.primary, sql) }()
+		go func() { ended <- work() }()
 		for until := (time.Time{}); ; sleep(ctx, 50*time.Millisecond) {
 			select {
 			case err := <-ended:
