@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,6 +25,12 @@ import (
 
 // gatewaySession has the start-up settings that a gateway gives to a session that it keeps.
 const gatewaySession = "quorate.announced=0&quorate.awaits=on&quorate.unmutes=on&quorate.tag=0123456789"
+
+// ordinaryRole has the counted sessions check rights, as those of an application do.
+const (
+	ordinaryRole = "counted_user"
+	grantAll     = "GRANT ALL ON SCHEMA public TO " + ordinaryRole + "; GRANT ALL ON counted, counted_id_seq TO " + ordinaryRole
+)
 
 // countedServer is a server under valgrind, which writes a file for each process that ends.
 type countedServer struct{ postgres.Server }
@@ -89,12 +96,14 @@ func countInstructions(ctx context.Context, valgrind, dataDir, database string, 
 	ours, plain := s.DSN(database)+"?sslmode=disable", s.DSN("plain")+"?sslmode=disable"
 	// These first sessions also write the files from which later ones fill their caches.
 	if _, err := s.session(ctx, ours, queries([]string{"SELECT quorate.open_fence('main', 1000000, 1)", "SELECT quorate.note_opened()",
-		"SELECT quorate.permit_early(3600000)", "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", insertRow}, nil), 0); err != nil {
+		"SELECT quorate.permit_early(3600000)", "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", "CREATE ROLE " + ordinaryRole, grantAll, insertRow}, nil), 0); err != nil {
 		return err
 	}
-	if _, err := s.session(ctx, plain, queries([]string{createTable, insertRow}, nil), 0); err != nil {
+	if _, err := s.session(ctx, plain, queries([]string{createTable, grantAll, insertRow}, nil), 0); err != nil {
 		return err
 	}
+	ours, plain = ours+"&role="+ordinaryRole, plain+"&role="+ordinaryRole
+	counts := make(map[string]float64)
 	type way struct{ figure, dsn string }
 	for _, kind := range []struct {
 		script    script
@@ -118,8 +127,17 @@ func countInstructions(ctx context.Context, valgrind, dataDir, database string, 
 			if err != nil {
 				return fmt.Errorf("%s: %w", w.figure, err)
 			}
+			counts[w.figure] = n
 			report.addInstructions(w.figure, n, base)
 		}
+	}
+	for _, level := range []string{"repeatable read", "serializable"} {
+		n, err := s.each(ctx, ours+"&"+gatewaySession+"&default_transaction_isolation="+url.PathEscape(level), executedInserts, 20, 340)
+		if err != nil {
+			return fmt.Errorf("an insert under %s: %w", level, err)
+		}
+		committed := counts["insert_gateway_instructions"]
+		report.add("insert_"+strings.ReplaceAll(level, " ", "_")+"_factor", n/committed, fmt.Sprintf("%.0f, and %.0f under read committed", n, committed))
 	}
 	return nil
 }
