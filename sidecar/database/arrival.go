@@ -58,7 +58,7 @@ func loadUnanswered(dataDir string, log *slog.Logger) *nameFile {
 func unansweredKey(p catalog.PresentDatabase) string { return fmt.Sprint(p.OID, " ", p.Name) }
 
 // ExpectCreation announces the CREATE DATABASE of a server process. It waits for another one of the same name. The
-// result is nil if the database stays local or this region does not lead. Otherwise the caller must call End.
+// result is nil if the database exists or stays local, or if this region does not lead. Otherwise the caller must call End.
 func (s *Set) ExpectCreation(ctx context.Context, name string, process uint32) (*Arrival, error) {
 	now := s.standing()
 	if !now.Writable || s.IsLocal(name) {
@@ -69,6 +69,9 @@ func (s *Set) ExpectCreation(ctx context.Context, name string, process uint32) (
 		if err := s.mu.Await(ctx, func() bool { return s.arrivals[name] == nil }); err != nil {
 			return nil, refusal("55006", "Repeat the command.", "database %q is being created by another command", name)
 		}
+		if exists, err := s.exists(ctx, name); exists || err != nil { // the vetting must not take that database for the command's
+			return nil, err
+		}
 		s.mu.Update(func() {
 			if announced = s.arrivals[name] == nil; announced {
 				s.arrivals[name] = a
@@ -77,6 +80,16 @@ func (s *Set) ExpectCreation(ctx context.Context, name string, process uint32) (
 	}
 	a.done = s.expect(name)
 	return a, nil
+}
+
+func (s *Set) exists(ctx context.Context, name string) (exists bool, err error) {
+	first, err := s.cfg.Server.Connect(ctx, purpose.Databases)
+	if err != nil {
+		return false, err
+	}
+	defer pgsession.Close(first)
+	err = first.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text::name)", name).Scan(&exists)
+	return exists, err
 }
 
 // Finish follows the command's success. It returns when a majority has the database and clients can use it, or with a

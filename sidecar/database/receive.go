@@ -180,6 +180,9 @@ func (s *Set) freeName(ctx context.Context, conn *pgx.Conn, name, prefix string)
 	if slices.ContainsFunc(s.All(), func(d *Database) bool { return d.OID == oid }) || name == s.cfg.Server.DatabaseName() {
 		return fmt.Errorf("another replicated database has the name %s in this region", name)
 	}
+	if s.unanswered.has(unansweredKey(catalog.PresentDatabase{OID: oid, Name: name})) { // its client has repeated the command with the next leader
+		prefix = catalog.OldPrefix
+	}
 	if prefix == catalog.StrayPrefix {
 		s.cfg.Logger.Warn("a local database has the name of one of the cluster, and is kept under another name", "database", name, "kept_as", fmt.Sprint(prefix, oid))
 	}

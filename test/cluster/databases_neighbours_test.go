@@ -119,14 +119,17 @@ func unansweredCreationIsUndone(t *testing.T, c *Cluster) {
 	postgrestest.Exec(t, filled, "CREATE TABLE t AS SELECT 1")
 	filled.Close(t.Context())
 	holder, done := c.holdCreation(t, former, "CREATE DATABASE lost TEMPLATE test_filled")
+	queued := later(t, c.gatewayClient(c.Others(former)[0], "gateway", "postgres", "").Conn, "CREATE DATABASE repeated TEMPLATE test_filled")
+	c.awaitCountIn(former, 1, "pg_database WHERE datname = 'repeated'")
 	c.KillNow(former, sandbox.Sidecar)
 	holder.Close(t.Context())
-	c.Leader(c.Others(former)...)
-	want := "1"
-	if <-done != nil { // otherwise the gateway has repeated the command with the next leader
-		want = "0"
+	leader := c.Leader(c.Others(former)...)
+	if <-done == nil || <-queued == nil {
+		t.Error("a creation was acknowledged that no other region has")
 	}
+	c.gatewayClient(leader, "gateway", "postgres", "").run("CREATE DATABASE repeated")
 	c.StartAgain(former)
 	c.AwaitEqual()
-	c.awaitIn("postgres", "SELECT count(*) FROM pg_database WHERE datname = 'lost' OR datname ~ '^quorate_'", want, c.Names...)
+	c.awaitIn("postgres", "SELECT string_agg(datname, ' ') FROM pg_database WHERE datname ~ '^(lost|repeated|quorate_)'", "repeated", c.Names...)
+	c.awaitIn("repeated", "SELECT to_regclass('t') IS NULL", "true", c.Names...)
 }
