@@ -27,7 +27,8 @@ type Blocker struct {
 
 // blockers lists the clients for whose locks a walsender or the vetting has waited for $2 while a COMMIT waits, with the
 // length of that wait. It cancels the statements of those that have waited as long for a lock themselves: nobody can
-// tell when they will get on. Like deadlocked it reads no catalog, and cancels outside the WHERE clause.
+// tell when they will get on. Like deadlocked it reads no catalog, and cancels outside the WHERE clause. It looks once
+// more just before, because a statement that has got its lock may be in COMMIT by then.
 var blockers = `WITH session AS MATERIALIZED (SELECT pid, application_name, backend_type, wait_event FROM pg_stat_get_activity(NULL)),
 	queued AS MATERIALIZED (SELECT pid, clock_timestamp() - waitstart AS waited FROM pg_lock_status()
 		WHERE NOT granted AND waitstart <= clock_timestamp() - $2::interval AND EXISTS (SELECT FROM session WHERE wait_event = 'SyncRep')),
@@ -35,7 +36,8 @@ var blockers = `WITH session AS MATERIALIZED (SELECT pid, application_name, back
 		WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' ` + purpose.Stream.String() + `') OR starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `')),
 	clients AS MATERIALIZED (SELECT pid, application_name, max(waited) AS waited FROM blocking JOIN session USING (pid)
 		WHERE NOT starts_with(application_name, $1) GROUP BY pid, application_name ORDER BY pid)
-	SELECT pid, application_name, waited, CASE WHEN pid IN (SELECT pid FROM queued) THEN pg_cancel_backend(pid) ELSE false END FROM clients`
+	SELECT pid, application_name, waited, CASE WHEN pid NOT IN (SELECT pid FROM queued) THEN false
+		WHEN cardinality(pg_blocking_pids(pid)) > 0 THEN pg_cancel_backend(pid) ELSE false END FROM clients`
 
 // passBlockers runs the query blockers, and returns the sessions that stay in the way.
 func (db *Server) passBlockers(ctx context.Context, conn *pgx.Conn) (staying []Blocker, err error) {
