@@ -446,7 +446,9 @@ func TestCommitOfShardWithoutLeader(t *testing.T) {
 	if out, err := c.Paxosctl("shard", "create", "eu", "--schema", "eu", "--leader", leader); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	c.AwaitEqual()
+	// A follower ends its writers before it applies the first entry of a new term, so those below must come later.
+	c.Exec(leader, "INSERT INTO eu.orders VALUES (0, 'first')")
+	c.awaitValue(c.Names, "the first row of eu", "SELECT count(*)::int FROM eu.orders", 1)
 	// A region in which replay of eu has stopped does not lead it.
 	others := c.without(leader)
 	c.AllowStop(others...)
