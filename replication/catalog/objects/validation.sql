@@ -31,29 +31,30 @@ END $$;
 
 -- invalid_constraints lists those of a table and its descendants.
 CREATE OR REPLACE FUNCTION quorate.invalid_constraints(relation oid) RETURNS oid[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT ARRAY(SELECT k.oid FROM unnest(quorate.family(relation)) f JOIN pg_constraint k ON k.conrelid = f WHERE NOT k.convalidated)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+    SELECT ARRAY(SELECT k.oid FROM pg_constraint k WHERE k.conrelid = ANY (quorate.family(relation)) AND NOT k.convalidated)
 $$;
 
 -- present_constraints describes a table to which replay is about to add constraints: the names of
 -- those that it has, and its invalid_constraints. It returns no row if the new ones must be
 -- checked here too, as a foreign key of a partitioned table is.
 CREATE OR REPLACE FUNCTION quorate.present_constraints(relation text, foreign_key boolean) RETURNS TABLE (id oid, names text[], invalid oid[])
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
     SELECT c.oid, ARRAY(SELECT k.conname::text FROM pg_constraint k WHERE k.conrelid = c.oid), quorate.invalid_constraints(c.oid)
       FROM pg_class c WHERE c.oid = to_regclass(relation) AND (c.relkind = 'r' OR NOT foreign_key) AND NOT quorate.lost_features() ? 'table_changes'
 $$;
 
 -- mark_valid makes constraints and their parts valid without reading a row.
 CREATE OR REPLACE FUNCTION quorate.mark_valid(named oid[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     item record;
 BEGIN
     FOR item IN
-        WITH RECURSIVE part (oid) AS (SELECT unnest(named) UNION SELECT k.oid FROM pg_constraint k JOIN part p ON k.conparentid = p.oid)
-        SELECT c.oid::regclass AS relation, c.relkind, array_agg(k.oid) AS constraints
-          FROM part p JOIN pg_constraint k ON k.oid = p.oid JOIN pg_class c ON c.oid = k.conrelid WHERE NOT k.convalidated GROUP BY 1, 2 ORDER BY 1
+        WITH RECURSIVE part (oid) AS (
+            SELECT unnest(named) UNION SELECT k.oid FROM part p, LATERAL (SELECT k.oid FROM pg_constraint k WHERE k.conparentid = p.oid OFFSET 0) k)
+        SELECT k.conrelid::regclass AS relation, (SELECT c.relkind FROM pg_class c WHERE c.oid = k.conrelid), array_agg(k.oid) AS constraints
+          FROM pg_constraint k WHERE k.oid = ANY (ARRAY(TABLE part)) AND NOT k.convalidated GROUP BY k.conrelid ORDER BY k.conrelid
     LOOP
         IF item.relkind <> 'f' THEN -- LOCK refuses a foreign table
             EXECUTE format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE', item.relation);
