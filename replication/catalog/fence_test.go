@@ -238,6 +238,7 @@ func TestFence(t *testing.T) {
 	})
 	t.Run("a transaction passes once, and only an open fence", func(t *testing.T) {
 		open(t, own, 80)
+		postgrestest.Exec(t, own, "BEGIN READ WRITE", "SELECT setval('quorate.opened_below', 1, false)", "COMMIT") // without the short cut
 		app := postgrestest.Connect(t, s, "postgres")
 		postgrestest.Exec(t, app, "SET ROLE app", "BEGIN ISOLATION LEVEL REPEATABLE READ", "INSERT INTO t VALUES (1)", "INSERT INTO t VALUES (2)")
 		passed := func(conn *pgx.Conn) bool {
@@ -250,9 +251,17 @@ func TestFence(t *testing.T) {
 		if passed(app) {
 			t.Error("the next transaction is not checked")
 		}
-		// With the savepoint goes the lock that keeps the fence open.
-		postgrestest.Exec(t, app, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1 FROM t", "SAVEPOINT s", "DELETE FROM t WHERE id = -1", "ROLLBACK TO s")
+		// With the savepoint goes the lock on quorate.open, and so must the mark.
+		postgrestest.Exec(t, app, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SAVEPOINT s", "INSERT INTO t VALUES (1)", "INSERT INTO t VALUES (2)", "ROLLBACK TO s")
+		if passed(app) {
+			t.Error("the mark has outlasted its savepoint")
+		}
+		postgrestest.Exec(t, app, "ROLLBACK", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1 FROM t")
+		// The lock on the short cut's sequence stays, at every level, so the fence does not close beside such a transaction.
+		undone := postgrestest.Connect(t, s, "postgres")
+		postgrestest.Exec(t, undone, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SAVEPOINT s", "DELETE FROM t WHERE id = -1", "ROLLBACK TO s")
 		closed(t, own, 81)
+		refused(t, undone, "57P01", "INSERT INTO t VALUES (1)")
 		refused(t, app, "25006", "INSERT INTO t VALUES (1)")
 		postgrestest.Exec(t, app, "ROLLBACK")
 		refused(t, app, "42501", "SET backtrace_functions = 'quorate_passed'")
