@@ -61,7 +61,7 @@ func (h *history) step(log int, mayOpen bool) {
 	case n < 204:
 		e.untagged, e.slot = true, l.write(commit(e.tag, e.xid, "M"+string(globalsMessage)))
 	case n < 214:
-		e.untagged, e.slot = e.tag == 0, l.write(commit(e.tag, e.xid, "M"+string(ddlMessage)))
+		e.untagged, e.slot = e.tag == 0, l.write(commit(e.tag, e.xid, "M"+entry.DDLPrefix+"\x00"))
 	case n < 216:
 		e.tag, e.slot = 0, l.write(entry.Payload{Type: entry.TypeReplicationSlot, Body: []byte("{}")})
 	case n < 260:
@@ -287,7 +287,7 @@ func TestPiecesCountFromTheirCommit(t *testing.T) {
 	for _, commits := range []bool{false, true} {
 		l, j := newModelLog(lost), &Judge{}
 		from := markOf(j, l)
-		l.write(entry.Payload{Type: entry.TypePiece, Attempt: 7, Fragment: 1, Body: contentsMessage})
+		l.write(entry.Payload{Type: entry.TypePiece, Attempt: 7, Fragment: 1, Body: []byte(entry.ContentsPrefix + "\x00")})
 		large := entry.Payload{Type: entry.TypePiece, Attempt: 7, Fragment: 2, Body: make([]byte, 1<<20)}
 		for encoded, n := large.Append(nil), 0; !commits && n < searchBytesMax>>20+2*stretchSlots; n++ {
 			l.choose(paxosgroup.Entry{Kind: paxosgroup.KindData, Term: l.judge.Term, Number: l.judge.Next, Region: lost, Payload: encoded})
@@ -302,7 +302,7 @@ func TestPiecesCountFromTheirCommit(t *testing.T) {
 }
 
 func TestMessagesAcrossFragments(t *testing.T) {
-	for _, message := range [][]byte{globalsMessage, ddlMessage, contentsMessage} {
+	for _, message := range append([][]byte{globalsMessage}, schemaMessages...) {
 		body := strings.Repeat("x", 30) + string(message) + strings.Repeat("y", 30)
 		for cut := 1; cut < len(body); cut++ {
 			if !onBehalf(new(fragment(body[:cut]))) && !onBehalf(new(fragment(body[cut:]))) {
