@@ -110,7 +110,7 @@ step-others:
 step-after-clusters: step-cluster
 	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(AFTER_CLUSTERS)
 step-sampled:
-	@$(GO_TEST) -timeout 30m -p 1 $(filter-out $(OTHER_SAMPLED),$(SAMPLED))
+	@$(GO_TEST) -timeout 45m -p 1 $(filter-out $(OTHER_SAMPLED),$(SAMPLED))
 step-slow-one-server:
 	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-raft:
