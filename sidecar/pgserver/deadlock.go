@@ -156,7 +156,8 @@ func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 		defer func() { report(staying) }()
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		if again == deadlocksEvery && time.Since(checked) < deadlocksSkippedMax && !conn.IsClosed() && db.noCommitWaits(ctx) {
+		quiet := again == deadlocksEvery && !checked.IsZero() && !conn.IsClosed() && db.noCommitWaits(ctx)
+		if quiet && time.Since(checked) < deadlocksSkippedMax {
 			return db.readWaits(ctx, conn)
 		}
 		again, checked = deadlocksEvery, time.Time{}
@@ -176,7 +177,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 			db.log.Warn("terminated sessions that blocked replication: they held a lock on a system catalog, or on a composite type whose values they had stored, while waiting in COMMIT. "+
 				"Their transactions are committed and will be replicated; lock catalogs with synchronous_commit = local, and create types and store values of them through the gateway", "pids", ended)
 		}
-		if err == nil {
+		if err == nil && !quiet {
 			staying, err = db.passBlockers(ctx, conn)
 		}
 		if err != nil {
