@@ -35,6 +35,7 @@ type databaseLife struct {
 	number   int64
 	possible []string // its names; the empty one: it does not exist
 	stamped  bool     // a table was acknowledged there
+	cleared  bool     // it was dropped to make room, unless an unanswered command has made it since
 }
 
 func (l *databaseLife) made() string    { return fmt.Sprint("made_", l.number) }
@@ -46,21 +47,32 @@ func (w *databaseCommands) reset() []string     { return nil }
 func (w *databaseCommands) clients() int        { return 0 }
 func (w *databaseCommands) gatewayClients() int { return 1 }
 
-// begin returns nil if there is no room for one more database.
-func (w *databaseCommands) begin() (l *databaseLife, kept int) {
+// kept lists the databases that may exist.
+func (w *databaseCommands) kept() []*databaseLife {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, other := range w.lives {
-		if !slices.Equal(other.possible, []string{""}) {
-			kept++
+	return slices.DeleteFunc(slices.Clone(w.lives), func(l *databaseLife) bool { return l.cleared || slices.Equal(l.possible, []string{""}) })
+}
+
+// clear drops a database under all its names, because commands without an answer have used up the room for new ones.
+func (w *databaseCommands) clear(ctx context.Context, c *client, l *databaseLife) {
+	l.possible = append(l.possible, "")
+	for _, name := range []string{l.made(), l.renamed()} {
+		sql := "DROP DATABASE IF EXISTS " + name + " WITH (FORCE)"
+		result := c.single(ctx, sql)
+		if w.run.note("%s: %v", sql, result); result != acknowledged {
+			return
 		}
 	}
-	if kept >= keptDatabasesMax {
-		return nil, kept
-	}
+	l.cleared = true
+}
+
+func (w *databaseCommands) begin() (l *databaseLife) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	l = &databaseLife{number: w.run.values.Add(1), possible: []string{""}}
 	w.lives = append(w.lives, l)
-	return l, kept
+	return l
 }
 
 func (w *databaseCommands) step(ctx context.Context, c *client) {
@@ -68,10 +80,12 @@ func (w *databaseCommands) step(ctx context.Context, c *client) {
 	if c.early {
 		return
 	}
-	l, kept := w.begin()
-	if l == nil {
+	kept := w.kept()
+	if len(kept) >= keptDatabasesMax {
+		w.clear(ctx, c, kept[0])
 		return
 	}
+	l := w.begin()
 	// command reports whether the database's life goes on.
 	command := func(sql, name string) bool {
 		result := c.single(ctx, sql)
@@ -83,7 +97,7 @@ func (w *databaseCommands) step(ctx context.Context, c *client) {
 		case unknown:
 			l.possible = append(l.possible, name)
 		}
-		return result == acknowledged && (kept > 0 || c.rng.IntN(4) > 0)
+		return result == acknowledged && (len(kept) > 0 || c.rng.IntN(4) > 0)
 	}
 	goesOn := command("CREATE DATABASE "+l.made(), l.made())
 	if slices.Equal(l.possible, []string{l.made()}) {
