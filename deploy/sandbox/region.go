@@ -244,17 +244,12 @@ func (r *region) startPostgres(ctx context.Context) error {
 	if !r.HasDatabase() {
 		return nil
 	}
-	if _, ok := r.server.Running(); ok {
+	if _, ok := r.server.Running(); !ok {
+		if err := r.launchPostgres(ctx); err != nil {
+			return err
+		}
+	} else if _, err := os.Stat(r.createdFile()); err == nil { // otherwise its first start was interrupted
 		return nil
-	}
-	if err := r.server.Kill(ctx); err != nil { // backends that outlived their postmaster
-		return err
-	}
-	if err := r.server.Init(ctx); err != nil {
-		return err
-	}
-	if _, err := r.server.Start(ctx); err != nil {
-		return err
 	}
 	if err := r.prepareRoles(ctx); err != nil {
 		return fmt.Errorf("prepare the roles: %w", err)
@@ -266,6 +261,17 @@ func (r *region) startPostgres(ctx context.Context) error {
 		return fmt.Errorf("create database %s: %w", database, err)
 	}
 	return os.WriteFile(r.createdFile(), nil, 0o644)
+}
+
+func (r *region) launchPostgres(ctx context.Context) error {
+	if err := r.server.Kill(ctx); err != nil { // backends that outlived their postmaster
+		return err
+	}
+	if err := r.server.Init(ctx); err != nil {
+		return err
+	}
+	_, err := r.server.Start(ctx)
+	return err
 }
 
 // makeSidecarRole is in docs/guides/security.md too, for PostgreSQL 15. From 16 on the
