@@ -26,20 +26,24 @@ type Announcer struct {
 
 // Run works until ctx ends, the region stops leading, or its connection fails. All holds end with it.
 func (a Announcer) Run(ctx context.Context) error {
-	conn, err := a.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer pgsession.Close(conn)
-	if _, err := conn.Exec(ctx, "SET synchronous_commit = local; SET default_transaction_isolation = 'read committed'"); err != nil {
-		return fmt.Errorf("prepare the session that announces index builds: %w", err)
-	}
+	session := pgsession.OnDemand{Connect: a.Connect, SetUp: "SET synchronous_commit = local; SET default_transaction_isolation = 'read committed'"}
+	defer session.Close()
 	held := map[string]uint32{} // indexes, by token
+	var conn *pgx.Conn
 	for a.Leads() {
-		if len(held) > 0 || a.Due == nil || a.Due() {
-			if err := a.look(ctx, conn, held); err != nil {
-				return err
+		var err error
+		switch {
+		case len(held) > 0: // by this very session
+			err = a.look(ctx, conn, held)
+		case a.Due == nil || a.Due():
+			if conn, err = session.Conn(ctx); err == nil {
+				err = a.look(ctx, conn, held)
 			}
+		default:
+			session.CloseIfUnused(pgsession.RestAfter)
+		}
+		if err != nil {
+			return err
 		}
 		select {
 		case <-ctx.Done():

@@ -22,7 +22,7 @@ type Sightings struct {
 
 // Sighting is what has happened in one database.
 type Sighting struct {
-	Wrote   bool // a row was changed
+	Wrote   bool // a row was changed, or a change was committed
 	Drew    bool // a sequence has moved
 	Suspect bool // a reported commit was made here
 }
@@ -128,7 +128,14 @@ func (b *beside) noteCommit(xid uint64, r wal.Record) {
 	}
 }
 
-func (b *beside) noteEnd(xid uint64) {
+// noteEnd takes the record of any commit or abort. What a long transaction wrote becomes visible only now.
+func (b *beside) noteEnd(xid uint64, r wal.Record) {
+	if len(b.files) > 0 && !wal.ChangesNothing(r) {
+		database, _, _ := placeOfCommit(r)
+		if _, further := b.files[database]; further {
+			b.note(database, func(s *Sighting) { s.Wrote = true })
+		}
+	}
 	delete(b.shared.xids, xid)
 	delete(b.databases.xids, xid)
 }

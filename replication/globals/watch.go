@@ -172,7 +172,7 @@ func (w *Watcher) Visit(r wal.Record) error {
 			w.committed = append(w.committed, xid)
 			w.beside.noteCommit(xid, r)
 		}
-		w.beside.noteEnd(xid)
+		w.beside.noteEnd(xid, r)
 		delete(w.writers, xid)
 		return nil
 	}

@@ -8,6 +8,7 @@
 //     fails where the fence is closed. So every connection would fail, including those of the
 //     sidecar, which is the only one that can open the fence again.
 //   - lost.go tells a session that the server has ended from other failures.
+//   - ondemand.go has a session only while there is work for it.
 //   - role.go has sessions begin as another role.
 //   - version.go knows which settings a server has before a session begins.
 //   - discreet.go keeps what rows hold out of the sidecar's errors, which are logged and shown in HEALTH.

@@ -36,8 +36,9 @@ func (s *Session) committedBeforeLoss(ctx context.Context, last uint64) (bool, e
 	return false, s.standsWhereItWas(progress)
 }
 
-// Renew replaces the connections if the server has ended them between two batches, because the database may be closed
-// to new ones when they are needed. It does nothing during a batch, or with a Shared.
+// Renew replaces the connection that applies if the server has ended it between two batches, because the database may be
+// closed to new ones when it is needed. It closes the second connection while no batch takes long. It does nothing during
+// a batch, or with a Shared.
 func (s *Session) Renew(ctx context.Context) error {
 	if s.cfg.Shared != nil || !s.mu.TryLock() {
 		return nil
@@ -46,14 +47,12 @@ func (s *Session) Renew(ctx context.Context) error {
 	if s.closed() {
 		return nil
 	}
-	_, err := s.adminConn(ctx)
-	if s.lost(ctx, err) {
-		err = nil // its next use tries again
+	s.admin.closeIfUnused()
+	if !pgsession.Ended(s.conn.PgConn()) {
+		return nil
 	}
-	if err == nil && pgsession.Ended(s.conn.PgConn()) {
-		s.drop()
-		err = s.reconnect(ctx)
-	}
+	s.drop()
+	err := s.reconnect(ctx)
 	if err != nil {
 		return fmt.Errorf("replay: %w", err)
 	}

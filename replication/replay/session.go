@@ -158,6 +158,16 @@ type Session struct {
 type control struct {
 	mu   sync.Mutex
 	conn *pgx.Conn
+	used time.Time
+}
+
+func (c *control) closeIfUnused() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.conn != nil && time.Since(c.used) >= pgsession.RestAfter {
+		pgsession.Close(c.conn)
+		c.conn = nil
+	}
 }
 
 // Connect opens the session: two connections, one of which holds the origin. If a
@@ -381,6 +391,7 @@ func (s *Session) endFormerLife(ctx context.Context, inUse error) {
 func (s *Session) adminConn(ctx context.Context) (*pgx.Conn, error) {
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
+	s.admin.used = time.Now()
 	if s.admin.conn != nil {
 		if !pgsession.Ended(s.admin.conn.PgConn()) {
 			return s.admin.conn, nil

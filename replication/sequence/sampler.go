@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// lockTimeout limits how long a sample waits for a locked sequence.
-	lockTimeout = 5 * time.Millisecond
+	// limitLockWaits limits how long a sample waits for a locked sequence.
+	limitLockWaits = "SET lock_timeout = '5ms'"
 	// lockedSteps is how far beyond its last reading a locked sequence is assumed to
 	// be, because a session may have called nextval between that reading and the lock.
 	lockedSteps = 10_000_000
@@ -24,8 +24,7 @@ const (
 	chunk = 200
 )
 
-// Sampler reads the sequences of a database, over a connection that only it uses. One goroutine
-// takes the samples, and others may call ForgetUnmoved.
+// Sampler reads the sequences of a database. One goroutine takes the samples, and others may call ForgetUnmoved.
 type Sampler struct {
 	mu      sync.Mutex // guards all fields
 	conn    *pgconn.PgConn
@@ -74,7 +73,7 @@ JOIN pg_catalog.pg_class c ON c.oid = s.seqrelid
 JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'quorate')`
 
-// NewSampler prepares sampling on conn, which only the Sampler may use from now on.
+// NewSampler prepares sampling on conn, and gives it a short lock_timeout. Others may use conn between two calls of the Sampler.
 func NewSampler(ctx context.Context, conn *pgx.Conn) (*Sampler, error) {
 	return newSampler(ctx, conn, true)
 }
@@ -103,14 +102,8 @@ func (s *Sampler) Resume(ctx context.Context, conn *pgx.Conn) error {
 // use prepares a new session.
 func (s *Sampler) use(ctx context.Context, conn *pgx.Conn, readsWAL bool) error {
 	s.conn, s.wal.conn, s.reads, s.follow = conn.PgConn(), conn.PgConn(), nil, false
-	for _, setting := range []string{
-		fmt.Sprintf("SET lock_timeout = '%dms'", lockTimeout.Milliseconds()),
-		"SET synchronous_commit = off", // it must never wait for its own confirmation
-		"SET default_transaction_read_only = on",
-	} {
-		if _, err := conn.Exec(ctx, setting); err != nil {
-			return fmt.Errorf("set up sequence sampling: %w", err)
-		}
+	if _, err := conn.Exec(ctx, limitLockWaits); err != nil {
+		return fmt.Errorf("set up sequence sampling: %w", err)
 	}
 	_, err := s.conn.Prepare(ctx, listStatement, listQuery+" ORDER BY c.oid", nil)
 	if err == nil {
@@ -137,6 +130,20 @@ func (s *Sampler) use(ctx context.Context, conn *pgx.Conn, readsWAL bool) error 
 	// Not only for the sake of the first sample: this loads the catalogs into the
 	// session's caches before another session can lock them.
 	_, err = s.sample(ctx)
+	return err
+}
+
+// WithoutLockTimeout runs a step of another user of the Sampler's connection, which waits for locks meanwhile.
+func (s *Sampler) WithoutLockTimeout(ctx context.Context, step func() error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err := s.conn.Exec(ctx, "RESET lock_timeout").Close()
+	if err == nil {
+		err = step()
+	}
+	if s.conn.Exec(ctx, limitLockWaits).Close() != nil {
+		_ = s.conn.Close(ctx) // a sample would wait for locks
+	}
 	return err
 }
 

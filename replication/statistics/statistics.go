@@ -42,22 +42,20 @@ type Worker struct {
 	Due     func() bool // whether the database can have changed since the last check; nil: always
 }
 
-// Run works until ctx ends or its connection fails.
+// Run works until ctx ends or its connection fails. It has no session while the database does not change.
 func (w Worker) Run(ctx context.Context) error {
-	conn, err := w.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	defer pgsession.Close(conn)
 	// The lock timeout exceeds the usual deadlock_timeout, after which autovacuum gives way.
-	if _, err := conn.Exec(ctx, "SET default_transaction_read_only = off; SET synchronous_commit = local; SET lock_timeout = '5s'"); err != nil {
-		return fmt.Errorf("prepare the session for ANALYZE: %w", err)
-	}
+	session := pgsession.OnDemand{Connect: w.Connect, SetUp: "SET default_transaction_read_only = off; SET synchronous_commit = local; SET lock_timeout = '5s'"}
+	defer session.Close()
 	for {
 		var rest time.Duration // beyond lookEvery
 		if w.Due == nil || w.Due() {
+			conn, err := session.Conn(ctx)
+			if err != nil {
+				return err
+			}
 			began := time.Now()
-			err := Send(ctx, conn, 0)
+			err = Send(ctx, conn, 0)
 			rest = min(100*time.Since(began), 10*lookEvery).Truncate(lookEvery)
 			if err == nil {
 				err = w.drain(ctx, conn)
@@ -65,6 +63,8 @@ func (w Worker) Run(ctx context.Context) error {
 			if err != nil && !gaveWay(err) {
 				return err
 			}
+		} else {
+			session.CloseIfUnused(pgsession.RestAfter)
 		}
 		if tick.Sleep(ctx, rest+tick.Until(lookEvery)) != nil {
 			return nil

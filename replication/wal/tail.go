@@ -44,7 +44,7 @@ type Need struct {
 }
 
 // Changes returns a number that grows when a read meets a record that may have changed a database. A
-// server without clients writes none: see changesNothing.
+// server without clients writes none: see ChangesNothing.
 func (t *Tail) Changes() uint64 { return t.changes.Load() }
 
 // Invalidated returns the end of the newest commit record that a read has met, and that may have changed a
@@ -109,7 +109,7 @@ type noticing struct {
 }
 
 func (n noticing) Wants(header Record) uint64 {
-	if !changesNothing(header) {
+	if !ChangesNothing(header) {
 		n.tail.changes.Add(1)
 	}
 	if header.Manager() == ManagerXact && !header.Invalidates() && header.Length() >= invalidatingCommitBytes {
@@ -125,10 +125,10 @@ func (n noticing) Wants(header Record) uint64 {
 // changed a catalog writes a longer one, and so does replay.
 const bareCommitBytes = HeaderBytes + 2 + 8 + 4 + 8
 
-// changesNothing reports whether a record is one of a checkpoint, a list of running transactions, the
+// ChangesNothing reports whether a record is one of a checkpoint, a list of running transactions, the
 // pruning of a page, which any reader may do, or a bare commit or abort. The sidecar writes these when it changes
 // its unlogged tables, and when it uses up transaction ids. What else a transaction wrote has its own records.
-func changesNothing(r Record) bool {
+func ChangesNothing(r Record) bool {
 	const operation, commit, abort, prune = 0x70, 0x00, 0x20, 0x10
 	switch r.Manager() {
 	case managerXLOG, managerStandby:

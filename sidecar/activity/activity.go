@@ -27,6 +27,9 @@ const (
 // ScanSkippedMax is for how long a scan of whole catalogs may be skipped while none of them changes.
 const ScanSkippedMax = 30 * time.Second
 
+// RestMax is for how long work may be skipped that would have to open a session, while its database does not change.
+const RestMax = time.Hour
+
 // Gauge knows when a server last changed. The zero value skips nothing. It is safe for concurrent use.
 type Gauge struct {
 	mu        sync.Mutex

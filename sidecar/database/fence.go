@@ -3,112 +3,111 @@ package database
 import (
 	"context"
 	"errors"
-	"sync/atomic"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 )
 
-// fence is the state that the fences of all databases are to have.
-type fence struct {
-	open    bool
-	opening catalog.Opening // with the present ballot, and the horizon of the last opening after another region's term
-}
+// Step is what a region does in one database, on a session that it has to itself meanwhile.
+type Step func(ctx context.Context, db entry.Database, conn *pgx.Conn) error
 
-// Control runs a step on the control session of each database, all at the same time.
-func (s *Set) Control(ctx context.Context, step func(context.Context, *pgx.Conn) error) error {
-	return s.control(ctx, func() {}, func(d *Database) error { return step(ctx, d.control) })
-}
-
-// control calls before, and then runs a step in each database. No database comes or goes meanwhile.
-func (s *Set) control(ctx context.Context, before func(), step func(*Database) error) error {
+// Control runs a step in all databases at the same time. first is the caller's session with the first one.
+func (s *Set) Control(ctx context.Context, first *pgx.Conn, step Step) error {
 	if s == nil {
-		return nil
+		return step(ctx, entry.FirstDatabase, first)
 	}
 	if err := s.lock(ctx); err != nil {
 		return err
 	}
 	defer s.unlock()
-	before()
 	return each(s.All(), func(d *Database) error {
-		if err := d.renewControl(ctx); err != nil {
-			return err
+		if d.IsFirst() {
+			return step(ctx, d.ID, first)
 		}
-		return d.checked(step(d))
+		return d.control(ctx, step)
 	})
 }
 
-// checked ends the connection if an error has cost the control session. Then nobody knows whether the step had an effect.
-func (d *Database) checked(err error) error {
-	if d.control.IsClosed() {
-		d.set.fail(errors.Join(errors.New("the control connection to database "+d.Name+" is closed"), err))
-	}
-	return err
+// control runs a step in a further database. If that costs its session, nobody knows whether it had an effect, and the
+// connection ends.
+func (d *Database) control(ctx context.Context, step Step) error {
+	return d.urgently(ctx, func(conn *pgx.Conn) error {
+		err := step(ctx, d.ID, conn)
+		if conn.IsClosed() {
+			d.set.fail(errors.Join(errors.New("the control connection to database "+d.Name+" is closed"), err))
+		}
+		return err
+	})
 }
 
-// OpenFences lets clients write in all databases, after the first one's fence has opened. horizon is that of the
-// first database. Fences that are open stay as they are.
-func (s *Set) OpenFences(ctx context.Context, ballot paxosgroup.Ballot, horizon uint64) error {
-	f := fence{true, catalog.Opening{Counter: int64(ballot.Counter), Replica: int64(ballot.Replica), Horizon: horizon}}
-	return s.control(ctx, func() { s.fence = f }, func(d *Database) error { return d.openFence(ctx, f) })
+// Fence describes an open fence of main.
+type Fence struct {
+	Shard   string          // the name of main
+	Opening catalog.Opening // with the present ballot, and the horizon of the last opening after another region's term
+	Slot    uint64          // of the present term's opening
+	NewTerm bool            // another region's term has come since the fence was open
 }
 
-func (d *Database) openFence(ctx context.Context, f fence) error {
-	shard, o := d.set.cfg.Shard, f.opening
-	if state, err := catalog.ReadFence(ctx, d.control, shard); err != nil || state.Open || d.yielded {
+// open is the Step that lets clients write. A fence that is open in the same lineage stays as it is: to replace its
+// ballot takes a lock which clients hold that wait in COMMIT.
+func (f Fence) open(ctx context.Context, _ entry.Database, conn *pgx.Conn) error {
+	if !f.NewTerm {
+		if state, err := catalog.ReadFence(ctx, conn, f.Shard); err != nil || state.Open {
+			return err
+		}
+	}
+	if err := catalog.PublishApplied(ctx, conn, f.Shard, f.Slot); err != nil { // a crash empties what transactions take their ids from
 		return err
 	}
-	if err := catalog.PublishApplied(ctx, d.control, shard, uint64(d.set.standing().Opened)); err != nil {
-		return err
-	}
-	last, err := catalog.ReadOpening(ctx, d.control, shard)
-	if err != nil {
-		return err
-	}
-	if last.Horizon == o.Horizon {
-		return catalog.OpenFence(ctx, d.control, shard, o.Counter, o.Replica)
-	}
-	return catalog.OpenTerm(ctx, d.control, shard, o)
-}
-
-// CloseFences is catalog.CloseFence for all databases. It precedes that of the first.
-func (s *Set) CloseFences(ctx context.Context, ballot paxosgroup.Ballot, wait time.Duration) error {
-	return s.control(ctx, func() { s.fence.open = false }, func(d *Database) error {
-		state, err := catalog.ReadFence(ctx, d.control, s.cfg.Shard)
+	if !f.NewTerm {
+		last, err := catalog.ReadOpening(ctx, conn, f.Shard)
 		if err != nil {
 			return err
 		}
-		newest := paxosgroup.Ballot{Counter: uint64(state.Counter), Replica: paxosgroup.ReplicaID(state.Replica)}
-		if newest.Less(ballot) {
-			newest = ballot
+		if last.Horizon == f.Opening.Horizon {
+			return catalog.OpenFence(ctx, conn, f.Shard, f.Opening.Counter, f.Opening.Replica)
 		}
-		return catalog.CloseFence(ctx, d.control, s.cfg.Shard, int64(newest.Counter), int64(newest.Replica), wait)
-	})
+	}
+	return catalog.OpenTerm(ctx, conn, f.Shard, f.Opening)
 }
 
-// YieldFences is the same with catalog.YieldFence. It reports whether a database has writers that are still to be ended.
-func (s *Set) YieldFences(ctx context.Context, ballot paxosgroup.Ballot, p catalog.Patience) (writers bool, err error) {
-	var some atomic.Bool
-	err = s.control(ctx, func() { s.fence.open = false }, func(d *Database) error {
-		if err := catalog.YieldFence(ctx, d.control, s.cfg.Shard, int64(ballot.Counter), int64(ballot.Replica), p); err != nil {
+// OpenFences lets clients write in all databases, and in those that come into service later. The first database records
+// the promotion, so its fence opens before the others. opened reports whether it has, also with an error.
+func (s *Set) OpenFences(ctx context.Context, first *pgx.Conn, f Fence) (opened bool, err error) {
+	if err := f.open(ctx, entry.FirstDatabase, first); err != nil || s == nil {
+		return err == nil, err
+	}
+	if err := s.lock(ctx); err != nil {
+		return true, err
+	}
+	defer s.unlock()
+	later := f
+	later.NewTerm = false
+	s.fence = &later
+	return true, each(s.Further(), func(d *Database) error { return d.openFence(ctx, &f) })
+}
+
+// openFence does nothing with a nil Fence, or while the database is being released. The caller holds the Set's lock for changes.
+func (d *Database) openFence(ctx context.Context, f *Fence) error {
+	if f == nil || d.yielded {
+		return nil
+	}
+	return d.control(ctx, f.open)
+}
+
+// CloseFences runs a step that closes the fence in each database, in the first one last.
+func (s *Set) CloseFences(ctx context.Context, first *pgx.Conn, closeFence Step) error {
+	if s != nil {
+		if err := s.lock(ctx); err != nil {
 			return err
 		}
-		has, err := catalog.HasWriters(ctx, d.control)
-		if has {
-			some.Store(true)
+		s.fence = nil
+		err := each(s.Further(), func(d *Database) error { return d.control(ctx, closeFence) })
+		if s.unlock(); err != nil {
+			return err
 		}
-		return err
-	})
-	return some.Load(), err
-}
-
-// EndWriters is catalog.TerminateWriters for all databases.
-func (s *Set) EndWriters(ctx context.Context) error {
-	return s.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := catalog.TerminateWriters(ctx, conn)
-		return err
-	})
+	}
+	return closeFence(ctx, entry.FirstDatabase, first)
 }

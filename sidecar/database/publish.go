@@ -102,7 +102,7 @@ func (s *Set) lockWhileOpen(ctx context.Context, term paxosgroup.Ballot, name st
 	if err := s.lock(ctx); err != nil {
 		return err
 	}
-	if !s.fence.open || s.standing().Proposing != term {
+	if s.fence == nil || s.standing().Proposing != term {
 		s.unlock()
 		return refusal("40001", "Repeat the command.", "cannot replicate database %q while the leader changes", name)
 	}

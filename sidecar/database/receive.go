@@ -64,6 +64,7 @@ func (r *Replay) Receive(ctx context.Context, conn *pgx.Conn, content []byte) er
 	record := census.Recorded[i]
 	switch change.Step {
 	case catalog.DatabaseDropped:
+		s.cfg.Server.ForgetGauge(record.ID)
 		if err := s.putAside(ctx, conn, record.Name, record.OID, catalog.OldPrefix); err != nil {
 			return err
 		}
@@ -177,7 +178,7 @@ func (s *Set) freeName(ctx context.Context, conn *pgx.Conn, name, prefix string)
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(s.All(), func(d *Database) bool { return d.OID == oid }) || name == s.cfg.Server.DatabaseName() {
+	if slices.ContainsFunc(s.Further(), func(d *Database) bool { return d.OID == oid }) || name == s.cfg.Server.DatabaseName() {
 		return fmt.Errorf("another replicated database has the name %s in this region", name)
 	}
 	if s.unanswered.has(unansweredKey(catalog.PresentDatabase{OID: oid, Name: name})) { // its client has repeated the command with the next leader
@@ -210,7 +211,7 @@ func (r *Replay) reconcile(ctx context.Context) error {
 	}
 	s.noteRecords(records)
 	for _, record := range records {
-		if record.Released || s.withID(record.ID) != nil {
+		if record.Released || s.WithID(record.ID) != nil {
 			continue
 		}
 		how := found

@@ -106,7 +106,7 @@ func (s *Set) claim(ctx context.Context, r Release) (d *Database, own *release, 
 		further, final := s.Lookup(r.Name)
 		writable := s.cfg.Region.Standing().Writable
 		if further && final && writable {
-			d, own = s.withID(record.ID), &release{copied: r.Copy}
+			d, own = s.WithID(record.ID), &release{copied: r.Copy}
 			s.releases[record.ID] = own
 		}
 		s.mu.Unlock()
@@ -188,32 +188,34 @@ func (s *Set) yield(ctx context.Context, d *Database, force bool) error {
 		return err
 	}
 	defer s.unlock()
-	if !s.fence.open {
+	if s.fence == nil {
 		return refusal("40001", "Repeat the command.", "cannot drop, rename or copy database %q while the leader changes", d.Name)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseWithin) // the end of ctx would cost the session
 	defer cancel()
-	err := d.renewControl(ctx)
-	for complete := force; !complete && err == nil; {
-		complete, err = catalog.SendUnreported(ctx, d.control, true, yieldWithin)
-	}
-	if err == nil {
-		err = statistics.Send(ctx, d.control, yieldWithin)
-	}
-	p := catalog.Patience{Ends: time.Now().Add(yieldWithin), Until: time.Now().Add(yieldWithin)}
-	if force {
-		p.Ends = time.Now()
-	}
-	if err == nil {
-		err = catalog.YieldFence(ctx, d.control, s.cfg.Shard, s.fence.opening.Counter, s.fence.opening.Replica, p)
-	}
+	f := s.fence
+	err := d.control(ctx, func(ctx context.Context, _ entry.Database, conn *pgx.Conn) (err error) {
+		for complete := force; !complete; {
+			if complete, err = catalog.SendUnreported(ctx, conn, true, yieldWithin); err != nil {
+				return err
+			}
+		}
+		if err := statistics.Send(ctx, conn, yieldWithin); err != nil {
+			return err
+		}
+		p := catalog.Patience{Ends: time.Now().Add(yieldWithin), Until: time.Now().Add(yieldWithin)}
+		if force {
+			p.Ends = time.Now()
+		}
+		return catalog.YieldFence(ctx, conn, f.Shard, f.Opening.Counter, f.Opening.Replica, p)
+	})
 	if err == nil {
 		return nil
 	}
 	if _, busy := errors.AsType[*catalog.BusyError](err); busy {
 		err = refusal("55006", "Repeat the command.", "database %q is being accessed by other users", d.Name)
 	}
-	return d.checked(errors.Join(err, d.openFence(ctx, s.fence)))
+	return errors.Join(err, d.openFence(ctx, f))
 }
 
 // reopen undoes yield.
@@ -223,9 +225,7 @@ func (s *Set) reopen(d *Database) error {
 	err := s.lock(ctx)
 	if err == nil {
 		defer s.unlock()
-		if s.fence.open {
-			err = d.openFence(ctx, s.fence)
-		}
+		err = d.openFence(ctx, s.fence)
 	}
 	if err != nil {
 		s.fail(err)
@@ -251,10 +251,13 @@ func (s *Set) letGo(ctx context.Context, first *pgx.Conn, d *Database, term paxo
 	d.endVetting()
 	// A transfer that was given up may have opened the fence again.
 	d.yielded = true
-	state, err := catalog.ReadFence(ctx, d.control, s.cfg.Shard)
-	if err == nil && state.Open {
-		err = catalog.CloseFence(ctx, d.control, s.cfg.Shard, state.Counter, state.Replica, 0)
-	}
+	err := d.control(ctx, func(ctx context.Context, _ entry.Database, conn *pgx.Conn) error {
+		state, err := catalog.ReadFence(ctx, conn, s.cfg.Shard)
+		if err != nil || !state.Open {
+			return err
+		}
+		return catalog.CloseFence(ctx, conn, s.cfg.Shard, state.Counter, state.Replica, 0)
+	})
 	s.unlock()
 	var end entry.LSN
 	if err == nil {

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/jackc/pgx/v5"
-
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
@@ -39,7 +37,7 @@ func (r *Replay) Begin(first *replay.Session) { r.first = first }
 // sessions returns those of all databases.
 func (r *Replay) sessions() []*replay.Session {
 	all := []*replay.Session{r.first}
-	for _, d := range r.set.All() {
+	for _, d := range r.set.Further() {
 		all = append(all, d.replay)
 	}
 	return all
@@ -68,7 +66,7 @@ func (r *Replay) SetPromoting(promoting bool) {
 
 // EndBuilds ends the index builds beside replay.
 func (r *Replay) EndBuilds(ctx context.Context, why string) error {
-	return errors.Join(r.first.EndBuilds(ctx, why), each(r.set.All(), func(d *Database) error { return d.replay.EndBuilds(ctx, why) }))
+	return errors.Join(r.first.EndBuilds(ctx, why), each(r.set.Further(), func(d *Database) error { return d.replay.EndBuilds(ctx, why) }))
 }
 
 // StandsStill reports whether replay waits for a lock, or runs one long command.
@@ -119,7 +117,7 @@ func (r *Replay) Of(db entry.Database) *replay.Session {
 	if db == 0 {
 		return r.first
 	}
-	if d := r.set.withID(db); d != nil {
+	if d := r.set.WithID(db); d != nil {
 		return d.replay
 	}
 	return nil
@@ -130,7 +128,7 @@ func (r *Replay) Applied() uint64 { return max(r.first.Applied(), r.whole.Load()
 
 // Beyond reports whether a further database has entries after a slot, from a batch that was interrupted.
 func (r *Replay) Beyond(slot uint64) bool {
-	return slices.ContainsFunc(r.set.All(), func(d *Database) bool { return d.replay.Applied() > slot })
+	return slices.ContainsFunc(r.set.Further(), func(d *Database) bool { return d.replay.Applied() > slot })
 }
 
 // Apply is replay.Session.Apply, with one transaction in each database that the batch concerns.
@@ -216,11 +214,7 @@ func (r *Replay) Repair(ctx context.Context, all replay.Repair, rows *snapshot.R
 	if r.Beyond(all.Slot) {
 		return done, fmt.Errorf("repair: a further database is past slot %d", all.Slot)
 	}
-	ids := []entry.Database{0}
-	for _, d := range r.set.All() {
-		ids = append(ids, d.ID)
-	}
-	for _, id := range slices.Backward(ids) {
+	for _, id := range slices.Backward(r.set.IDs()) {
 		session, part := r.Of(id), all
 		part.Undo = slices.DeleteFunc(slices.Clone(all.Undo), func(tx replay.Transaction) bool { return tx.Payload.Header.Database != id })
 		part.Rows = rows.In(id).Copy
@@ -244,11 +238,11 @@ func (r *Replay) Repair(ctx context.Context, all replay.Repair, rows *snapshot.R
 
 // await returns a database, after it was taken back if it is released; nil if the Set does not have it.
 func (s *Set) await(ctx context.Context, id entry.Database) (d *Database, err error) {
-	if d = s.withID(id); d != nil || s == nil {
+	if d = s.WithID(id); d != nil || s == nil {
 		return d, nil
 	}
 	err = s.mu.Await(ctx, func() bool {
-		d = s.withID(id)
+		d = s.WithID(id)
 		return d != nil || !s.isReleased(id)
 	})
 	if d == nil && err == nil {
@@ -268,10 +262,5 @@ func (s *Set) someReleased() bool {
 
 // Complete reports whether all further databases are connected. The caller holds the monitor.
 func (s *Set) Complete() bool {
-	return !slices.ContainsFunc(s.Records(), func(d catalog.Database) bool { return d.Released || s.withID(d.ID) == nil })
-}
-
-// Peek returns what capture.Peek needs to read the database's commits. The caller is the only user of the Set.
-func (d *Database) Peek() (conn *pgx.Conn, authentic func(xid uint64, content []byte) bool) {
-	return d.control, d.keys.Authentic
+	return !slices.ContainsFunc(s.Records(), func(d catalog.Database) bool { return d.Released || s.WithID(d.ID) == nil })
 }

@@ -24,7 +24,7 @@ import (
 	"quorate/sidecar/streaming"
 )
 
-// Region is what the further databases need of their region, and of main's log.
+// Region is what the databases need of their region, and of main's log.
 type Region interface {
 	// Standing needs the monitor held.
 	Standing() Standing
@@ -32,8 +32,10 @@ type Region interface {
 	Alone() bool
 	// Keeps reports whether a database stays although its replication slot or its publication has a fault.
 	Keeps(fault error) (bool, error)
-	// ProposeMarks proposes sequence marks in a term.
-	ProposeMarks(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error
+	// Serves names the databases whose sequences have a sampler from now on. It needs the monitor held, as does NoteDraw.
+	Serves(all []entry.Database)
+	// NoteDraw reports that a sequence has moved in a further database.
+	NoteDraw(entry.Database)
 	// AwaitConfirmed returns when all commits up to a position are effective, in a term that goes on.
 	AwaitConfirmed(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error
 	// AwaitEffective is the same, but it does not wait for the vetting of these commits.
@@ -46,9 +48,8 @@ type Region interface {
 type Standing struct {
 	Proposing paxosgroup.Ballot // the term in which commits are proposed; zero: none
 	Writable  bool
-	Follows   bool            // another region leads, and no local commit is left
-	Opened    paxosgroup.Slot // of the present term's opening
-	Level     int             // of the log
+	Follows   bool // another region leads, and no local commit is left
+	Level     int  // of the log
 }
 
 // Config is what a Set needs. It is for one connection to the server.
@@ -62,38 +63,43 @@ type Config struct {
 	DataDir     string
 	ClusterID   uint64
 	Incarnation paxosgroup.Incarnation
+	// Committed has the region's sessions for the vetting. They are with the first database.
+	Committed *catalog.Committed
+	// WithoutRoles says that roles are not replicated.
+	WithoutRoles bool
 	// Unfit says why this region can have no further database; empty: it can.
 	Unfit string
 	// ObstacleElsewhere returns another region whose server cannot have a database, and the reason; nil if there is none.
 	ObstacleElsewhere func(context.Context, preflight.Newcomer) (region string, _ *preflight.Obstacle)
 
-	// Prepare brings what is installed in a database up to date. made says that it was installed a moment ago.
+	// Prepare brings what is installed in a further database up to date. made says that it was installed a moment ago.
 	Prepare    func(ctx context.Context, d *Database, conn *pgx.Conn, made bool) error
 	NewSampler func(context.Context, *pgx.Conn) (*sequence.Sampler, error)
-	// NoteDraws reports how many sessions were terminated because they had called nextval.
-	NoteDraws func(log *slog.Logger, ended int)
+	// Refused reports a session that was terminated because it had changed roles or settings in a region that follows.
+	Refused   func(d *Database, xid uint64)
 	Replay    func(*Database) replay.Config
 	Streaming func(*Database) streaming.Config
 	// Serve does the periodic work in a database until ctx ends. An error ends the connection.
 	Serve func(ctx context.Context, d *Database) error
 }
 
-// Set is the further databases of one connection to the server. The nil Set has none, and serves the shards beside main.
+// Set is the databases of one connection to the server. The nil Set serves the shards beside main: its steps concern only
+// the first database.
 type Set struct {
 	cfg        Config
 	mu         *monitor.Monitor
-	instance   string // names the first database's replication slot
-	all        atomic.Pointer[[]*Database]
-	failed     chan error      // has the first error that ends the connection
-	ended      context.Context // is cancelled by that error, or when the connection ends otherwise
+	instance   string                      // names the first database's replication slot
+	all        atomic.Pointer[[]*Database] // the first one first
+	failed     chan error                  // has the first error that ends the connection
+	ended      context.Context             // is cancelled by that error, or when the connection ends otherwise
 	end        context.CancelFunc
 	untidy     chan struct{} // holds a token when a database was put aside
 	local      *nameFile     // the databases that stay in this region although their names do not say so
 	unanswered *nameFile     // see Arrival
 	due        vetDue
 
-	changing chan struct{}   // holds a token while databases come or go, or their control sessions are used
-	fence    fence           // under that lock
+	changing chan struct{}   // holds a token while databases come or go, or a step runs in all of them
+	fence    *Fence          // under that lock; nil: the fences are to be closed
 	serving  context.Context // under that lock; nil: Run has not begun, or has ended
 
 	// guarding holds a token while local databases are guarded, or one of them is made a further one.
@@ -109,8 +115,7 @@ type Set struct {
 	arriving map[string]int            // names that are about to be those of further databases
 	arrivals map[string]*Arrival       // by the name in the command
 	holding  bool                      // commits wait for a creation
-	marking  marking
-	replayed replay.Stats // of the databases that have left
+	replayed replay.Stats              // of the databases that have left
 }
 
 // NewSet returns a Set without databases. It is to be closed.
@@ -124,29 +129,15 @@ func NewSet(cfg Config) *Set {
 	}
 }
 
-// Connect connects the databases that the first one has recorded. It returns a pgserver.ErrReplace if one of them
+// Connect connects the first database, and those that it has recorded. It returns a pgserver.ErrReplace if one of them
 // is missing, or may have commits that were never captured.
-func (s *Set) Connect(ctx context.Context, first *catalog.Committed) error {
-	records, err := catalog.Databases(ctx, first.Exporter)
+func (s *Set) Connect(ctx context.Context) error {
+	records, err := s.readRecords(ctx, s.cfg.Committed)
 	if err != nil {
 		return err
 	}
-	untidy, err := s.cfg.Server.DropUnrecorded(ctx, first.Exporter, s.instance, records)
-	if untidy {
-		s.wantTidy()
-	}
-	if err != nil || len(records) == 0 {
-		return err
-	}
-	if s.cfg.Unfit != "" {
-		return fmt.Errorf("the cluster has several databases, and %s", s.cfg.Unfit)
-	}
-	for i := range records {
-		if err := s.requirePresent(ctx, first, &records[i]); err != nil {
-			return err
-		}
-	}
 	s.noteRecords(records)
+	records = slices.Insert(slices.Clone(records), 0, catalog.Database{ID: entry.FirstDatabase, Name: s.cfg.Server.DatabaseName()})
 	connected := make([]*Database, len(records))
 	errs := make([]error, len(records))
 	var connecting sync.WaitGroup
@@ -157,8 +148,44 @@ func (s *Set) Connect(ctx context.Context, first *catalog.Committed) error {
 	}
 	connecting.Wait()
 	connected = slices.DeleteFunc(connected, func(d *Database) bool { return d == nil })
-	s.all.Store(&connected)
-	return errors.Join(errs...)
+	if err := errors.Join(errs...); err != nil {
+		for _, d := range connected {
+			d.close()
+		}
+		return err
+	}
+	s.mu.Update(func() { s.setAll(connected) })
+	return nil
+}
+
+// setAll needs the monitor held.
+func (s *Set) setAll(all []*Database) {
+	s.all.Store(&all)
+	s.cfg.Region.Serves(s.IDs())
+}
+
+// readRecords returns the further databases, after it has tidied what a crash or a client has done to them.
+func (s *Set) readRecords(ctx context.Context, first *catalog.Committed) ([]catalog.Database, error) {
+	records, err := catalog.Databases(ctx, first.Exporter)
+	if err != nil {
+		return nil, err
+	}
+	untidy, err := s.cfg.Server.DropUnrecorded(ctx, first.Exporter, s.instance, records)
+	if untidy {
+		s.wantTidy()
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(records) > 0 && s.cfg.Unfit != "" {
+		return nil, fmt.Errorf("the cluster has several databases, and %s", s.cfg.Unfit)
+	}
+	for i := range records {
+		if err := s.requirePresent(ctx, first, &records[i]); err != nil {
+			return nil, err
+		}
+	}
+	return records, nil
 }
 
 // requirePresent undoes or refuses what has happened to a database while no stream kept clients from it.
@@ -234,11 +261,17 @@ func (s *Set) serve(d *Database) {
 	}
 	ctx, cancel := context.WithCancel(s.serving)
 	var running sync.WaitGroup
-	running.Go(func() {
-		if err := s.cfg.Serve(ctx, d); err != nil && ctx.Err() == nil {
-			s.fail(fmt.Errorf("database %s: %w", d.Name, err))
-		}
-	})
+	run := func(work func(context.Context) error) {
+		running.Go(func() {
+			if err := work(ctx); err != nil && ctx.Err() == nil {
+				s.fail(d.named(err))
+			}
+		})
+	}
+	run(func(ctx context.Context) error { return s.cfg.Serve(ctx, d) })
+	if !d.IsFirst() {
+		run(d.keepUp)
+	}
 	d.stopServing = func() {
 		cancel()
 		running.Wait()
@@ -284,7 +317,7 @@ func (s *Set) lock(ctx context.Context) error {
 
 func (s *Set) unlock() { <-s.changing }
 
-// All returns the connected databases. It takes no lock.
+// All returns the connected databases, the first one first. It takes no lock, nor do the next four methods.
 func (s *Set) All() []*Database {
 	if s == nil || s.all.Load() == nil {
 		return nil
@@ -292,7 +325,26 @@ func (s *Set) All() []*Database {
 	return *s.all.Load()
 }
 
-func (s *Set) withID(id entry.Database) *Database {
+// First returns the first database. The Set is connected.
+func (s *Set) First() *Database { return s.All()[0] }
+
+// Further returns the connected databases beside the first.
+func (s *Set) Further() []*Database {
+	all := s.All()
+	return all[min(len(all), 1):]
+}
+
+// IDs returns those of the databases in which Control runs a step.
+func (s *Set) IDs() []entry.Database {
+	ids := []entry.Database{entry.FirstDatabase}
+	for _, d := range s.Further() {
+		ids = append(ids, d.ID)
+	}
+	return ids
+}
+
+// WithID returns a database; nil if it is not connected.
+func (s *Set) WithID(id entry.Database) *Database {
 	for _, d := range s.All() {
 		if d.ID == id {
 			return d
@@ -329,6 +381,8 @@ func (s *Set) noteRecord(changed ...catalog.Database) {
 			records = slices.DeleteFunc(records, func(d catalog.Database) bool { return d.ID == record.ID })
 			if record.Name != "" {
 				records = append(records, record)
+			} else {
+				s.cfg.Server.ForgetGauge(record.ID)
 			}
 			if !record.Released {
 				delete(s.unvetted, record.ID)
@@ -355,7 +409,7 @@ func (s *Set) expect(name string) (done func()) {
 // released, or about to be connected. The caller holds the monitor.
 func (s *Set) Lookup(name string) (further, final bool) {
 	record, further := s.named(name)
-	return further, s.arriving[name] == 0 && (!further || !record.Released && s.withID(record.ID) != nil && s.releases[record.ID] == nil)
+	return further, s.arriving[name] == 0 && (!further || !record.Released && s.WithID(record.ID) != nil && s.releases[record.ID] == nil)
 }
 
 // Resumptions returns where the stream of each connected database has begun.
@@ -377,7 +431,7 @@ func (s *Set) standing() Standing {
 func (s *Set) attach(ctx context.Context, d *Database) (err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("database %s: %w", d.Name, err)
+			err = d.named(err)
 			s.fail(err)
 		}
 	}()
@@ -396,7 +450,8 @@ func (s *Set) attach(ctx context.Context, d *Database) (err error) {
 	if err := s.join(ctx, d, late); err != nil {
 		return err
 	}
-	if s.fence.open {
+	s.serve(d)
+	if s.fence != nil {
 		// Its owner must be known in the other regions before a schema change needs that.
 		if _, err := d.announce(ctx, s.standing().Proposing, false); err != nil {
 			return err
@@ -405,7 +460,6 @@ func (s *Set) attach(ctx context.Context, d *Database) (err error) {
 			return err
 		}
 	}
-	s.serve(d)
 	s.due.attached.Store(true)
 	s.noteRecord(d.Database)
 	return nil
@@ -427,11 +481,7 @@ func (s *Set) detach(ctx context.Context, d *Database) error {
 // each runs a step in some databases at the same time, and returns when it has ended in all. The error is the first one's.
 func each(some []*Database, step func(*Database) error) error {
 	errs := make([]error, len(some))
-	run := func(i int) {
-		if err := step(some[i]); err != nil {
-			errs[i] = fmt.Errorf("database %s: %w", some[i].Name, err)
-		}
-	}
+	run := func(i int) { errs[i] = some[i].named(step(some[i])) }
 	var running sync.WaitGroup
 	for i := 1; i < len(some); i++ {
 		running.Go(func() { run(i) })

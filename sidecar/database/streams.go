@@ -1,21 +1,22 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"quorate/replication/capture"
 )
 
-// Streams are those of the further databases, beside one stream of the first. When one of them ends, all must begin again.
+// Streams are those of all databases. When one of them ends, all must begin again.
 type Streams struct {
 	set     *Set
 	merger  *capture.Merger
-	first   capture.Config
+	cfg     capture.Config // its First is the stream of the first database
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	begun   chan struct{} // closed when the streams may pass things on
@@ -23,14 +24,19 @@ type Streams struct {
 	reopens atomic.Bool
 }
 
-// OpenStreams opens the streams of all databases, which last until ctx ends. first is the configuration of the
-// first database's stream, with that stream in First. The caller then calls Run.
-func (s *Set) OpenStreams(ctx context.Context, merger *capture.Merger, first capture.Config) (*Streams, error) {
-	st := &Streams{set: s, merger: merger, first: first, begun: make(chan struct{})}
+// OpenStreams opens the streams of all databases, which last until ctx ends. cfg has what does not depend on the
+// database, and what concerns the shards. The caller then calls Run.
+func (s *Set) OpenStreams(ctx context.Context, merger *capture.Merger, cfg capture.Config) (*Streams, error) {
+	st := &Streams{set: s, merger: merger, cfg: cfg, begun: make(chan struct{})}
 	st.ctx, st.end = context.WithCancelCause(ctx)
 	s.capturing.Lock()
 	defer s.capturing.Unlock()
-	if err := each(s.All(), func(d *Database) error { return st.open(ctx, d, merger.Join(d.ID, d.since)) }); err != nil {
+	open := func(d *Database) error { return st.open(ctx, d, merger.Join(d.ID, d.since)) }
+	err := open(s.First())
+	if err == nil {
+		err = each(s.Further(), open)
+	}
+	if err != nil {
 		st.end(err)
 		st.running.Wait()
 		return nil, err
@@ -38,6 +44,9 @@ func (s *Set) OpenStreams(ctx context.Context, merger *capture.Merger, first cap
 	s.streams = st
 	return st, nil
 }
+
+// Standby returns the stream that is the server's synchronous standby, and so confirms the commits of all databases.
+func (st *Streams) Standby() *capture.Stream { return st.cfg.First }
 
 // Run returns when the context has ended, or one of the streams. reopens says that new ones may succeed.
 func (st *Streams) Run() (reopens bool, err error) {
@@ -61,16 +70,21 @@ func (st *Streams) Close() {
 
 // open adds the stream of one database. The caller holds the Set's lock for capture.
 func (st *Streams) open(ctx context.Context, d *Database, lane *capture.Lane) error {
-	cfg := st.first
-	cfg.ConnString, cfg.ReplicationSlot, cfg.ApplicationName, cfg.Logger = d.Server.DSN, d.SlotName(), d.Server.StreamName(), d.Log
-	cfg.Handler, cfg.Pieces, cfg.Session, cfg.Authentic = lane, nil, d.keeper.Session, d.keys.Authentic
-	cfg.OneLog, cfg.Torn, cfg.AppliedApart, cfg.SameServer = nil, nil, nil, d.reopener.Check
+	cfg := st.cfg
+	cfg.ConnString, cfg.ReplicationSlot, cfg.Logger = d.Server.DSN, d.SlotName(), d.Log
+	cfg.Handler, cfg.Session, cfg.Authentic, cfg.SameServer = lane, d.keeper.Session, d.authentic, d.reopener.Check
+	if !d.IsFirst() {
+		cfg.ApplicationName, cfg.OneLog, cfg.Torn, cfg.AppliedApart = d.Server.StreamName(), nil, nil, nil
+	}
 	if d.keeper.Next() {
 		cfg.Pieces = lane
 	}
 	stream, err := capture.Open(ctx, cfg)
 	if err != nil {
 		return err
+	}
+	if d.IsFirst() {
+		st.cfg.First = stream
 	}
 	own, stop := context.WithCancel(st.ctx)
 	ended := make(chan struct{})
@@ -94,6 +108,14 @@ func (st *Streams) open(ctx context.Context, d *Database, lane *capture.Lane) er
 	return nil
 }
 
+func (d *Database) authentic(xid uint64, content []byte) bool {
+	ok := d.Keys.Authentic(xid, content)
+	if !ok {
+		d.Log.Warn("ignored a forged DDL message, written by a client with pg_logical_emit_message")
+	}
+	return ok
+}
+
 // run runs one stream beside its keeper, and ends all streams unless ctx has ended.
 func (st *Streams) run(ctx context.Context, d *Database, stream *capture.Stream) {
 	select {
@@ -115,11 +137,11 @@ func (st *Streams) run(ctx context.Context, d *Database, stream *capture.Stream)
 		st.reopens.Store(true)
 	}
 	if ctx.Err() == nil {
-		st.end(fmt.Errorf("database %s: %w", d.Name, errors.Join(err, errStreamEnded)))
+		st.end(d.named(cmp.Or(err, errStreamEnded)))
 	}
 }
 
-var errStreamEnded = errors.New("its stream has ended")
+var errStreamEnded = errors.New("the stream ended")
 
 // lateStream is the stream of a database that is not one of the Set yet. The zero value stands for no stream.
 type lateStream struct {
@@ -128,7 +150,8 @@ type lateStream struct {
 }
 
 // catchUp opens the stream of a database whose fence is closed, and returns when the commits of the other databases
-// would hardly have to wait for it. It does nothing in a region that takes no writes.
+// would hardly have to wait for it. It does nothing in a region that takes no writes. It does not wait while
+// all commits wait for a creation anyway, because that comes into service behind this database.
 func (s *Set) catchUp(ctx context.Context, d *Database) (late lateStream, err error) {
 	if !s.standing().Writable {
 		return late, nil
@@ -143,22 +166,29 @@ func (s *Set) catchUp(ctx context.Context, d *Database) (late lateStream, err er
 	if late.among == nil || err != nil {
 		return late, err
 	}
+	patience, cancel := context.WithTimeout(late.among.ctx, catchUpWithin)
+	defer cancel()
+	go func() {
+		if s.mu.Await(patience, s.Holding) == nil {
+			cancel()
+		}
+	}()
 	select {
 	case <-near:
-	case <-late.among.ctx.Done():
+	case <-patience.Done():
 	case <-ctx.Done():
 	}
 	return late, ctx.Err()
 }
 
+// catchUpWithin bounds catchUp. After that, the commits of all databases wait for the new stream.
+const catchUpWithin = 5 * time.Minute
+
 // join makes a database one of the Set. From then on no position is confirmed that its stream has not passed.
 func (s *Set) join(ctx context.Context, d *Database, late lateStream) error {
 	s.capturing.Lock()
 	defer s.capturing.Unlock()
-	s.mu.Update(func() {
-		all := append(slices.Clone(s.All()), d)
-		s.all.Store(&all)
-	})
+	s.mu.Update(func() { s.setAll(append(slices.Clone(s.All()), d)) })
 	switch s.streams {
 	case nil: // the next ones include it
 		return nil
@@ -174,8 +204,7 @@ func (s *Set) leave(d *Database) {
 	s.capturing.Lock()
 	defer s.capturing.Unlock()
 	s.mu.Update(func() {
-		all := slices.DeleteFunc(slices.Clone(s.All()), func(other *Database) bool { return other == d })
-		s.all.Store(&all)
+		s.setAll(slices.DeleteFunc(slices.Clone(s.All()), func(other *Database) bool { return other == d }))
 		s.replayed = s.replayed.Plus(d.replay.Stats())
 	})
 	if s.streams != nil && d.stopStream != nil {

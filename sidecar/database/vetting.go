@@ -3,18 +3,19 @@ package database
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
-	"quorate/replication/pgsession"
+	"quorate/replication/sequence"
 )
 
 // The region confirms no position before it has searched the WAL for commits that logical decoding does not show.
-// That one goroutine calls the methods in this file, and Cover.
+// That one goroutine calls the methods in this file.
 
 // vetDue is what those searches have found, and is not dealt with yet.
 type vetDue struct {
@@ -29,14 +30,14 @@ type vetDue struct {
 func (s *Set) Followed() map[uint32]globals.Files {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.records) == 0 && len(s.All()) == 0 {
+	if len(s.records) == 0 && len(s.Further()) == 0 {
 		return nil
 	}
 	files := make(map[uint32]globals.Files, len(s.records))
 	for _, record := range s.records {
 		files[record.OID] = globals.Files{}
 	}
-	for _, d := range s.All() {
+	for _, d := range s.Further() {
 		files[d.OID] = *d.files.Load()
 	}
 	return files
@@ -45,7 +46,9 @@ func (s *Set) Followed() map[uint32]globals.Files {
 // Note takes what a read of the WAL has found. arrived says that the server had sent a new position.
 func (s *Set) Note(found globals.Sightings, arrived bool) {
 	s.due.inFurther = s.due.inFurther || found.InFurther
-	for _, d := range s.All() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, d := range s.Further() {
 		in := found.In[d.OID]
 		if in.Suspect || found.Shared {
 			d.suspect.Store(true)
@@ -54,7 +57,7 @@ func (s *Set) Note(found globals.Sightings, arrived bool) {
 			}
 		}
 		if in.Drew {
-			d.drew.Store(true)
+			s.cfg.Region.NoteDraw(d.ID)
 		}
 		if in.Wrote {
 			d.Gauge.Changed()
@@ -62,8 +65,6 @@ func (s *Set) Note(found globals.Sightings, arrived bool) {
 			d.Gauge.Unchanged()
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	census := found.Databases || !s.local.known() && s.creates(s.cfg.Region.Standing())
 	for _, record := range s.records {
 		if s.isUnvetted(record) {
@@ -81,7 +82,7 @@ func (s *Set) Note(found globals.Sightings, arrived bool) {
 // SuspectAll is Note for a part of the WAL that was not read.
 func (s *Set) SuspectAll() {
 	found := globals.Sightings{Databases: true, Shared: true, Local: true, In: make(map[uint32]globals.Sighting)}
-	for _, d := range s.All() {
+	for _, d := range s.Further() {
 		found.In[d.OID] = globals.Sighting{Wrote: true, Drew: true}
 	}
 	s.Note(found, false)
@@ -90,22 +91,28 @@ func (s *Set) SuspectAll() {
 // CensusDue reports whether the next round has work although no commit is suspect.
 func (s *Set) CensusDue() bool { return s.due.census.Load() }
 
-// vet runs a step on the sessions for vetting, unless the database is being disconnected.
-func (d *Database) vet(ctx context.Context, step func() error) error {
+// EndUncovered terminates the clients of databases that have no sampler, because these are released or not in the log yet.
+func (s *Set) EndUncovered(ctx context.Context) error {
+	return errors.Join(s.endEarlyClients(ctx, s.cfg.Committed.Exporter), s.endReleasedDraws(ctx, s.cfg.Committed))
+}
+
+// vet runs a step that reads waiting commits, unless the database is being disconnected. That takes two sessions, which
+// the region has in the first database anyway.
+func (d *Database) vet(ctx context.Context, step func(*catalog.Committed) error) error {
 	d.vetting.Lock()
 	defer d.vetting.Unlock()
-	if d.left {
+	switch {
+	case d.left:
 		return nil
+	case d.IsFirst():
+		return step(d.set.cfg.Committed)
 	}
-	if err := d.renewVetting(ctx); err != nil {
-		d.set.fail(fmt.Errorf("database %s: %w", d.Name, err))
-		return err
-	}
-	err := step()
-	if err != nil && !pgsession.Lost(err) && (d.committed.IsClosed() || d.sampler.IsClosed()) {
-		d.set.fail(errors.Join(errors.New("a connection to database "+d.Name+" is closed"), err))
-	}
-	return err
+	return d.urgently(ctx, func(importer *pgx.Conn) error {
+		return d.Sample(ctx, func(sampler *sequence.Sampler, exporter *pgx.Conn) error {
+			d.committed.Exporter, d.committed.Importer = exporter, importer
+			return sampler.WithoutLockTimeout(ctx, func() error { return step(&d.committed) })
+		})
+	})
 }
 
 func (d *Database) endVetting() {
@@ -114,115 +121,163 @@ func (d *Database) endVetting() {
 	d.left = true
 }
 
-// Announce follows the leader's state of the first database. It writes to the log which databases were created,
-// renamed or dropped, and the states that may have changed. It returns a position behind all that; 0 if it sent
-// nothing. again says that the first database's state must follow once more: a transaction in a further database may
-// have needed a role, or freed one of its objects, and then dropped it.
-func (s *Set) Announce(ctx context.Context, first *catalog.Committed, term paxosgroup.Ballot, noteOwners bool) (at entry.LSN, again bool, err error) {
+// Announce writes to the log the states that may have changed, and which databases were created, renamed or dropped. It
+// returns a position behind all that; 0 if it sent nothing. The first database's state comes first, because it has the
+// roles that the others name. It may follow once more: a transaction in a further database may have needed a role, or
+// freed one of its objects, and then dropped it.
+func (s *Set) Announce(ctx context.Context, term paxosgroup.Ballot, noteOwners bool) (at entry.LSN, err error) {
+	first := s.First()
+	defer func() {
+		if err != nil { // something may have been sent, and it is not known where
+			first.forgetSent()
+		}
+	}()
+	first.suspect.Store(true)
+	if at, err = first.announce(ctx, term, noteOwners); err != nil {
+		return 0, err
+	}
+	sent, err := s.announceFurther(ctx, term, noteOwners)
+	switch {
+	case err != nil:
+		return 0, err
+	case s.due.inFurther:
+		first.forgetSent()
+		at, err = first.announce(ctx, term, noteOwners)
+		s.due.inFurther = err != nil
+	case sent:
+		at, err = catalog.Nudge(ctx, s.cfg.Committed.Exporter)
+	}
+	return at, err
+}
+
+// announceFurther reports whether it has sent anything.
+func (s *Set) announceFurther(ctx context.Context, term paxosgroup.Ballot, noteOwners bool) (bool, error) {
 	var sent atomic.Bool
 	if s.due.census.Swap(false) {
-		changed, err := s.announceDatabases(ctx, first)
+		changed, err := s.announceDatabases(ctx, s.cfg.Committed)
 		if sent.Store(changed); err != nil {
 			s.due.census.Store(true)
-			return 0, false, err
+			return false, err
 		}
 	}
-	for due := true; due && err == nil; {
-		err = each(s.All(), func(d *Database) error {
-			some, err := d.announce(ctx, term, noteOwners)
-			if some {
+	for {
+		err := each(s.Further(), func(d *Database) error {
+			at, err := d.announce(ctx, term, noteOwners)
+			if at != 0 {
 				sent.Store(true)
 			}
 			return err
 		})
 		if err == nil {
-			err = s.recallChanged(ctx, first)
+			err = s.recallChanged(ctx, s.cfg.Committed)
 		}
-		if due = s.due.attached.Swap(false); due {
-			sent.Store(true)
+		if !s.due.attached.Swap(false) || err != nil {
+			return sent.Load(), err
 		}
+		sent.Store(true)
 	}
-	if err == nil && sent.Load() {
-		at, err = catalog.Nudge(ctx, first.Exporter)
-	}
-	if err != nil {
-		return 0, false, err
-	}
-	again, s.due.inFurther = s.due.inFurther, false
-	return at, again, nil
 }
 
-// announce sends the database's state if it may have changed, and once in each term.
-func (d *Database) announce(ctx context.Context, term paxosgroup.Ballot, noteOwners bool) (sent bool, err error) {
-	err = d.vet(ctx, func() error {
-		if !d.suspect.Swap(false) && d.sentIn == term {
-			return nil
-		}
-		d.committed.NoteOwners = noteOwners
-		at, err := d.committed.Announce(ctx, d.sentIn != term)
-		if d.sentIn, sent = term, at != 0; err != nil {
-			d.sentIn = paxosgroup.Ballot{} // it may have been sent, and it is not known where
-		}
+// announce sends the database's state if it may have changed, and once in each term, because what was sent in an
+// earlier term may not have been chosen.
+func (d *Database) announce(ctx context.Context, term paxosgroup.Ballot, noteOwners bool) (at entry.LSN, err error) {
+	d.vetting.Lock()
+	due := d.suspect.Swap(false) || d.sentIn != term
+	d.vetting.Unlock()
+	if !due {
+		return 0, nil
+	}
+	err = d.vet(ctx, func(committed *catalog.Committed) (err error) {
+		committed.NoteOwners = noteOwners
+		at, err = committed.Announce(ctx, d.sentIn != term)
+		d.sentIn = term
 		return err
 	})
-	return sent, err
+	if err != nil {
+		d.forgetSent()
+	}
+	return at, err
+}
+
+// forgetSent has the next announce send the state in any case.
+func (d *Database) forgetSent() {
+	d.vetting.Lock()
+	defer d.vetting.Unlock()
+	d.sentIn = paxosgroup.Ballot{}
 }
 
 // Changed reports whether Announce has something to send in a term for which no commit waits.
-func (s *Set) Changed(ctx context.Context, term paxosgroup.Ballot) (bool, error) {
-	changed := false
+func (s *Set) Changed(ctx context.Context, term paxosgroup.Ballot) (changed bool, err error) {
 	for _, d := range s.All() {
-		err := d.vet(ctx, func() error {
-			if changed = changed || d.sentIn != term; !d.refreshDue() {
-				return nil
-			}
-			differs, err := catalog.GlobalsChanged(ctx, d.committed.Exporter)
-			if differs {
-				changed = true
-				d.suspect.Store(true)
-			}
-			return errors.Join(err, d.locateFiles(ctx))
-		})
+		due, err := d.changed(ctx, term)
 		if err != nil {
-			return false, err
+			return false, d.named(err)
 		}
+		changed = changed || due
 	}
 	return changed, nil
 }
 
+// changed looks in the session of the sequences, because that is never busy for long.
+func (d *Database) changed(ctx context.Context, term paxosgroup.Ballot) (differs bool, err error) {
+	d.vetting.Lock()
+	defer d.vetting.Unlock()
+	if d.left || !d.refreshDue() {
+		return !d.left && d.sentIn != term, nil
+	}
+	err = d.Sample(ctx, func(_ *sequence.Sampler, conn *pgx.Conn) (err error) {
+		if differs, err = catalog.GlobalsChanged(ctx, conn); err != nil || d.IsFirst() { // the Watcher locates its files
+			return err
+		}
+		return d.locateFiles(ctx, conn)
+	})
+	if catalog.IsLocked(err) {
+		d.Gauge.Changed() // so that it is looked at again
+		err = nil
+	}
+	if differs {
+		d.suspect.Store(true)
+	}
+	return differs || d.sentIn != term, err
+}
+
 // Refuse is the follower's counterpart of Announce. It ends the sessions of waiting commits that change what the
 // leader decides, and takes back what they have done to the list of the databases.
-func (s *Set) Refuse(ctx context.Context, first *catalog.Committed, waiting []uint64, applied *catalog.AppliedGlobals) error {
+func (s *Set) Refuse(ctx context.Context, waiting []uint64, applied *catalog.AppliedGlobals) error {
 	s.due.inFurther = false
-	if s.due.census.Swap(false) {
-		if err := s.refuseDatabases(ctx, first); err != nil {
-			s.due.census.Store(true)
-			return err
-		}
-	}
+	s.First().suspect.Store(true)
 	for _, d := range s.All() {
-		if !d.suspect.Load() {
-			continue
-		}
-		if err := d.vet(ctx, func() error { return d.refuse(ctx, waiting, applied) }); err != nil {
-			return err
+		if d.suspect.Load() && len(waiting) > 0 {
+			err := d.vet(ctx, func(committed *catalog.Committed) error { return d.refuse(ctx, committed, waiting, applied) })
+			if err != nil {
+				return d.named(err)
+			}
 		}
 		d.suspect.Store(false)
+		if d.IsFirst() && s.due.census.Swap(false) {
+			if err := s.refuseDatabases(ctx, s.cfg.Committed); err != nil {
+				s.due.census.Store(true)
+				return err
+			}
+		}
 	}
 	return nil
 }
 
-func (d *Database) refuse(ctx context.Context, waiting []uint64, applied *catalog.AppliedGlobals) error {
+func (d *Database) refuse(ctx context.Context, committed *catalog.Committed, waiting []uint64, applied *catalog.AppliedGlobals) error {
 	for _, xid := range waiting {
-		changes, err := d.committed.Changes(ctx, []uint64{xid}, applied, false)
-		if err == nil && changes {
-			err = d.committed.End(ctx, []uint64{xid})
-			d.setBack.Store(true)
-			d.Log.Warn("terminated a session that changed the settings of a database: this region does not lead main, and sets the change back. Run the command through the gateway", "xid", xid)
-		}
+		changes, err := committed.Changes(ctx, []uint64{xid}, applied, d.set.cfg.WithoutRoles)
 		if err != nil {
 			return err
 		}
+		if !changes {
+			continue
+		}
+		if err := committed.End(ctx, []uint64{xid}); err != nil {
+			return err
+		}
+		d.setBack.Store(true)
+		d.set.cfg.Refused(d, xid)
 	}
 	return nil
 }

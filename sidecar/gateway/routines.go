@@ -49,39 +49,63 @@ func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
 // watchRoutines follows the routines of a database in this region's server, until ctx ends.
 func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
 	defer d.served.Indifferent.Store(false)
-	var conn *pgx.Conn
+	session := pgsession.OnDemand{Connect: func(ctx context.Context) (*pgx.Conn, error) { return g.local.Connect(ctx, d.id, purpose.Notifications) }}
+	defer session.Close()
 	var search routineSearch
-	due := g.cfg.Database.Catalogs.DueWithin(activity.ScanSkippedMax)
+	changes := routineChanges{catalogs: g.cfg.Database.Catalogs.DueWithin(activity.ScanSkippedMax), writes: g.cfg.Database.GaugeOf(d.id).DueWithin(activity.RestMax)}
 	for period, awaited := routinesEvery, d.id != 0; ; awaited = false {
-		if !awaited && tick.Wait(ctx, period) == nil && conn != nil && !due() {
+		if !awaited && tick.Wait(ctx, period) == nil && search.found != nil && !changes.due() {
+			if d.id != 0 {
+				session.CloseIfUnused(pgsession.RestAfter)
+			}
 			period = tick.Idle // makes up for the time until a change is found in the WAL
 			continue
 		}
 		period = routinesEvery
 		var err error
-		if conn == nil && g.leaders.Joined() != nil {
-			conn, err = g.local.Connect(ctx, d.id, purpose.Notifications)
-		}
-		if conn != nil {
-			within, cancel := context.WithTimeout(ctx, askWithin)
-			var found *state.Survey
-			if found, err = search.find(state.AskerOf(within, conn)); err == nil {
-				g.learnListeners(d, found.Listeners(), true)
-				g.learnChangers(d, found)
-				d.served.Indifferent.Store(!found.SeesProtocol())
-			} else {
-				pgsession.Close(conn)
-				conn, search = nil, routineSearch{}
+		if g.leaders.Joined() != nil && ctx.Err() == nil {
+			if err = g.surveyRoutines(ctx, d, &session, &search); err != nil {
+				session.Close()
+				search = routineSearch{}
 			}
-			cancel()
 		}
-		if d.noteSurveyed(); ctx.Err() != nil && conn == nil {
+		if d.noteSurveyed(); ctx.Err() != nil {
 			return
 		}
 		if err != nil {
 			g.cfg.Logger.Debug("cannot survey the routines of the database", "database", d.id, "err", err)
 		}
 	}
+}
+
+// routineChanges tells whether the routines of one database may have changed since the last survey.
+type routineChanges struct {
+	catalogs func() bool // some database's have changed, or that change may not be visible yet
+	writes   func() bool // rows of this database have
+	written  bool        // since all changes of catalogs were last known to be visible
+}
+
+func (c *routineChanges) due() bool {
+	c.written = c.writes() || c.written
+	c.written = c.catalogs() && c.written
+	return c.written
+}
+
+func (g *Gateway) surveyRoutines(ctx context.Context, d *database, session *pgsession.OnDemand, search *routineSearch) error {
+	conn, err := session.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, askWithin)
+	defer cancel()
+	found, err := search.find(state.AskerOf(ctx, conn))
+	if err != nil {
+		return err
+	}
+	g.learnListeners(d, found.Listeners(), true)
+	g.learnChangers(d, found)
+	d.served.Indifferent.Store(!found.SeesProtocol())
+	return nil
 }
 
 // learnChangers takes a survey of this region's routines. The next leader knows nothing of a routine that has been

@@ -18,19 +18,11 @@ type Ledger[N any] struct {
 	Seen       []entry.LSN   // ends of the commits received since the session began, until the check for missing ones
 	Looking    bool          // Seen is being filled
 
-	Arrivals uint64 // positions are numbered as they arrive
-	Coverage Coverage
-	Vetting  Vetting
-}
-
-// Coverage records which arrivals are covered by sequence marks.
-type Coverage struct {
-	Needed   bool     // there are, or may be, sequences to cover
-	Covered  uint64   // arrivals up to here need no further sample
-	Wanted   uint64   // arrivals up to here must be covered even if nothing waits for them
-	Sampling uint64   // the running sample covers arrivals up to here
-	DDL      []uint64 // captured commits with DDL that may not be visible yet: about one per session at most
-	DDLCount uint64   // how many such commits there have been
+	Arrivals  uint64 // positions are numbered as they arrive
+	Sampling  uint64 // a running sample of sequences covers arrivals up to here
+	DDLCount  uint64 // how many captured commits have had DDL
+	Vetting   Vetting
+	coverages map[entry.Database]*Coverage
 }
 
 // Vetting records up to which arrival no commit has changed roles or settings without a
@@ -136,7 +128,7 @@ func (l *Ledger[N]) Add(p Position[N]) {
 	}
 	// Positions are merged, but not into one that the running sample will cover: that
 	// one would then have to wait for the next sample, again and again.
-	if last := n - 1; p.Of == nil && last >= 0 && l.Pending[last].Of == nil && l.Pending[last].arrival > max(l.Coverage.Sampling, l.Vetting.Reading) {
+	if last := n - 1; p.Of == nil && last >= 0 && l.Pending[last].Of == nil && l.Pending[last].arrival > max(l.Sampling, l.Vetting.Reading) {
 		l.Pending[last].LSN, l.Pending[last].arrival = max(p.LSN, l.Pending[last].LSN), p.arrival
 	} else {
 		l.Pending = append(l.Pending, p)
@@ -147,7 +139,7 @@ func (l *Ledger[N]) Add(p Position[N]) {
 // commit among them that differs from the one in the log at that place, which means
 // that the database is not the one it was.
 func (l *Ledger[N]) Confirmable() (n int, stranger *entry.Header) {
-	for ; n < len(l.Pending); n++ {
+	for covered := l.covered(); n < len(l.Pending); n++ {
 		p := &l.Pending[n]
 		if of := p.Of; of != nil {
 			if p.LSN > of.Judged() {
@@ -160,7 +152,7 @@ func (l *Ledger[N]) Confirmable() (n int, stranger *entry.Header) {
 			}
 			p.Checked = true
 		}
-		if p.arrival > l.Coverage.Covered && l.Coverage.Needed {
+		if p.arrival > covered {
 			break
 		}
 		if p.arrival > l.Vetting.Vetted && l.Vetting.Needed {
@@ -189,7 +181,7 @@ func (l *Ledger[N]) Obstacle() Obstacle {
 	switch first := &l.Pending[0]; {
 	case first.Unresolved():
 		return NotEffective
-	case l.Coverage.Needed && first.arrival > l.Coverage.Covered:
+	case first.arrival > l.covered():
 		return NotCovered
 	case l.Vetting.Needed && first.arrival > l.Vetting.Vetted:
 		return NotVetted
@@ -239,24 +231,4 @@ func (l *Ledger[N]) FirstUnresolved() entry.LSN {
 // are effective.
 func (l *Ledger[N]) Drained(of *Account, end entry.LSN) bool {
 	return l.Captured >= end && l.Unresolved(of) == 0 && (len(l.Pending) == 0 || l.Pending[0].LSN > end)
-}
-
-// NoteDDL records a commit that may have created a sequence.
-func (l *Ledger[N]) NoteDDL(xid uint64) {
-	l.Coverage.Needed, l.Coverage.DDL = true, append(l.Coverage.DDL, xid)
-	l.Coverage.DDLCount++
-}
-
-// WantSample asks for a sample of the sequences although no position may wait for one. That
-// sample is marked when Coverage.Covered reaches the returned arrival.
-func (l *Ledger[N]) WantSample() uint64 {
-	l.Arrivals++
-	l.Coverage.Wanted = l.Arrivals
-	return l.Arrivals
-}
-
-// SampleDue reports whether something waits for a sample of the sequences.
-func (l *Ledger[N]) SampleDue() bool {
-	c := &l.Coverage
-	return c.Needed && (len(l.Pending) > 0 || c.Wanted > c.Covered) && c.Covered < l.Arrivals
 }

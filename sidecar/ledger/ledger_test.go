@@ -32,9 +32,13 @@ func undone(through entry.LSN) event {
 	return func(_ *Ledger[struct{}], a *Account) { a.Repaired = through }
 }
 
-func made(xid uint64) event { return func(l *Ledger[struct{}], _ *Account) { l.NoteDDL(xid) } }
+func made(xid uint64) event {
+	return func(l *Ledger[struct{}], _ *Account) { l.NoteDDL(entry.FirstDatabase, xid) }
+}
 
-func marked() event { return func(l *Ledger[struct{}], _ *Account) { l.Coverage.Covered = l.Arrivals } }
+func marked() event {
+	return func(l *Ledger[struct{}], _ *Account) { l.Coverage(entry.FirstDatabase).Covered = l.Arrivals }
+}
 
 // confirmable returns only positions that are safe to confirm, given what was captured
 // and what the log has.

@@ -227,7 +227,7 @@ func Crowded(err error) bool { return IsCode(err, "53300") }
 
 // roomNeeded is the number of connections that a sidecar needs at most, while it is seeded. Each further
 // database adds roomNeededFurther.
-const roomNeeded, roomNeededFurther = 25, 8
+const roomNeeded, roomNeededFurther = 25, 6
 
 // MakeRoom ends clients' sessions on a crowded server, so that the sidecar can connect.
 // superuser_reserved_connections let it in for that, but are too few for the rest. It ends no

@@ -15,6 +15,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/preflight"
+	"quorate/sidecar/activity"
 	"quorate/sidecar/pgserver/purpose"
 )
 
@@ -161,3 +162,16 @@ func (db *Server) AllEmpty(ctx context.Context, first *pgx.Conn) (bool, error) {
 	}
 	return true, nil
 }
+
+// GaugeOf returns what the reads of the WAL have found of one database. The first one has the server's Gauge, because its
+// periodic work also concerns the roles and the other databases.
+func (db *Server) GaugeOf(id entry.Database) *activity.Gauge {
+	if id == entry.FirstDatabase {
+		return &db.Gauge
+	}
+	gauge, _ := db.gauges.LoadOrStore(id, new(activity.Gauge))
+	return gauge.(*activity.Gauge)
+}
+
+// ForgetGauge follows the drop of a database.
+func (db *Server) ForgetGauge(id entry.Database) { db.gauges.Delete(id) }

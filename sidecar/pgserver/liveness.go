@@ -117,7 +117,7 @@ func (db *Server) isWorker(s sessionWait, w Worker) bool {
 	case Storer:
 		return s.name == db.SessionName(purpose.Storage)
 	}
-	return s.name == db.SessionName(purpose.Sequences) || s.name == db.SessionName(purpose.Draws) || strings.HasPrefix(s.name, db.SessionName(purpose.Vetting))
+	return s.name == db.SessionName(purpose.Sequences) || strings.HasPrefix(s.name, db.SessionName(purpose.Vetting))
 }
 
 // LoginBusy is Busy for a login that is late. It looks at the postmaster and at the processes that have started since

@@ -93,7 +93,7 @@ func (r *Reopener) Renew(ctx context.Context, conn **pgx.Conn, p purpose.Purpose
 		return nil
 	}
 	for begun := time.Now(); ; {
-		fresh, err := r.open(ctx, p, setUp)
+		fresh, err := r.Open(ctx, p, setUp)
 		if err == nil {
 			pgsession.Close(*conn)
 			*conn = fresh
@@ -106,7 +106,8 @@ func (r *Reopener) Renew(ctx context.Context, conn **pgx.Conn, p purpose.Purpose
 	}
 }
 
-func (r *Reopener) open(ctx context.Context, p purpose.Purpose, setUp SetUp) (*pgx.Conn, error) {
+// Open opens one more session with the same run of the server. setUp may be nil.
+func (r *Reopener) Open(ctx context.Context, p purpose.Purpose, setUp SetUp) (*pgx.Conn, error) {
 	login, cancel := r.server.whileWorking(ctx, reopenSilent)
 	defer cancel()
 	conn, err := r.server.Connect(login, p)

@@ -90,7 +90,7 @@ func TestOrdinaryRole(t *testing.T) {
 		}
 	}
 	db := open()
-	is(db, purpose.Status, false)
+	is(db, purpose.Proof, false)
 	is(db, purpose.Control, true)
 	must(db.ShutOut(t.Context()))
 	for range 2 { // the first sidecar is killed
@@ -98,7 +98,7 @@ func TestOrdinaryRole(t *testing.T) {
 		if shut, err := db.OpenForSession(t.Context()); err != nil || !shut {
 			t.Fatalf("found shut: %v, %v", shut, err)
 		}
-		is(db, purpose.Status, true)
+		is(db, purpose.Proof, true)
 		lent(true)
 		if _, err := pgx.Connect(t.Context(), strings.Replace(server.DSN("ordinary"), "postgres@", "visitor@", 1)); !IsCode(err, "53300") {
 			t.Errorf("a client of a database that is ajar: %v", err)
@@ -112,7 +112,7 @@ func TestOrdinaryRole(t *testing.T) {
 	lent(true)
 	must(db.AllowConnections(t.Context()))
 	lent(false)
-	is(db, purpose.Status, false)
+	is(db, purpose.Proof, false)
 	var settings int
 	if err := admin.QueryRow(t.Context(), "SELECT count(*) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase WHERE datname = 'ordinary'").Scan(&settings); err != nil || settings != 0 {
 		t.Errorf("%d settings of the database are left, %v", settings, err)

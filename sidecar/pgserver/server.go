@@ -50,6 +50,7 @@ type common struct {
 
 	Gauge    activity.Gauge // what the reads of the server's WAL have found
 	Catalogs activity.Gauge // the same, of changes of the catalogs alone
+	gauges   sync.Map       // see GaugeOf
 
 	version  atomic.Pointer[string]    // of the server, once it has been reached
 	broken   atomic.Uint64             // sessions that BreakDeadlocks ended

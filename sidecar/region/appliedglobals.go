@@ -17,11 +17,8 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/activity"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/purpose"
-	"quorate/sidecar/placement"
-	"quorate/sidecar/shard"
 )
 
 // PostgreSQL fires no event trigger for commands on roles and settings. So a region that
@@ -129,9 +126,6 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 		return endOf(ctx, err)
 	}
 	var f globalsFollower
-	var unreported unreportedSender
-	var led []placement.Tenure[*shard.Shard]
-	unreportedDue, catalogsDue := c.server.Gauge.Due(), c.server.Catalogs.DueWithin(activity.ScanSkippedMax)
 	// After seeding, roles that the image lacks are recorded, and no State may come to drop them.
 	recorded, err := catalog.ReplicatedRoles(ctx, c.globals)
 	if err != nil {
@@ -147,7 +141,7 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 		_ = c.mu.Await(idle, func() bool { return c.region.carried.refused }) // or the next comparison is due
 		cancel()
 		c.mu.Lock()
-		leads, settled, tenures := c.main.Writable(), c.main.Settled(), c.region.shards.Directory().Tenures()
+		leads, settled := c.main.Writable(), c.main.Settled()
 		f.refused, c.region.carried.refused = (f.refused || c.region.carried.refused) && !leads, false
 		c.mu.Unlock()
 		if ctx.Err() != nil {
@@ -161,11 +155,6 @@ func (c *connection) keepGlobals(ctx context.Context) error {
 				c.log.Warn("cannot note that this region leads: if it is re-seeded, roles that were never acknowledged may stay", "err", err)
 			}
 			f.saved = pgserver.RolesOfLeader
-		}
-		// All that is unreported changes a catalog. What a former leader has left is found when a term begins.
-		unreported.owed, led = unreported.owed || !slices.Equal(tenures, led), tenures
-		if len(tenures) > 0 && unreportedDue() && (catalogsDue() || unreported.owed) {
-			c.sendUnreported(ctx, &unreported)
 		}
 		if leads || f.refused && !settled {
 			continue

@@ -71,9 +71,8 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	commands := p.MayHaveCommands()
-	if commands {
-		r.ledger.NoteDDL(p.Header.Xid)
-		r.further().NoteDDL(p.Header.Database, p.Header.Xid)
+	if db := p.Header.Database; commands && (db == entry.FirstDatabase || r.databases().WithID(db) != nil) {
+		r.ledger.NoteDDL(db, p.Header.Xid)
 	}
 	if st != nil {
 		r.shards.Waits().Captured(&st.Commit)

@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/replication/catalog"
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/database"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/purpose"
@@ -22,7 +25,7 @@ func (c *connection) connect(ctx context.Context) error {
 	if err := c.connectFirst(ctx); err != nil {
 		return err
 	}
-	if err := c.connectFurther(ctx); err != nil {
+	if err := c.connectDatabases(ctx); err != nil {
 		return err
 	}
 	return c.connectReplay(ctx)
@@ -56,9 +59,6 @@ func (c *connection) connectFirst(ctx context.Context) error {
 	}
 	if state.Incarnation != c.region.database.incarnation {
 		return fmt.Errorf("%w: incarnation %s, not %s", pgserver.ErrBeginAgain, state.Incarnation, c.region.database.incarnation)
-	}
-	if c.keys, err = catalog.ReadKeys(ctx, c.ctl); err != nil {
-		return err
 	}
 	why, err := c.recognise(ctx)
 	if err != nil {
@@ -107,16 +107,13 @@ func (c *connection) connectReplay(ctx context.Context) (err error) {
 		return err
 	}
 	c.session = c.newSession(c.main)
-	if c.builder, err = c.newBuilder(ctx); err != nil {
-		return err
-	}
-	mainReplay := c.replayConfig(c.session, state.Origin())
-	mainReplay.Builder = c.builder
+	mainReplay := c.shardReplay(c.session, state.Origin())
+	mainReplay.Builder = c.databases.First().Builder
 	if err := c.session.StartMain(ctx, state.Opening, mainReplay); err != nil {
 		return err
 	}
 	for n := range catalog.SharedReplays {
-		shared, err := replay.NewShared(c.replayConfig(c.session, fmt.Sprintf("%s_shared%d", state.Origin(), n+1)))
+		shared, err := replay.NewShared(c.shardReplay(c.session, fmt.Sprintf("%s_shared%d", state.Origin(), n+1)))
 		if err != nil {
 			return err
 		}
@@ -127,7 +124,7 @@ func (c *connection) connectReplay(ctx context.Context) (err error) {
 		return err
 	}
 	if room {
-		if c.aside, err = replay.NewShared(c.replayConfig(c.session, state.Origin()+"_aside")); err != nil {
+		if c.aside, err = replay.NewShared(c.shardReplay(c.session, state.Origin()+"_aside")); err != nil {
 			return err
 		}
 	}
@@ -141,7 +138,7 @@ func (c *connection) connectReplay(ctx context.Context) (err error) {
 
 // newSession adds a session of a shard, which end closes.
 func (c *connection) newSession(s *shard.Shard) *shard.Session {
-	cfg := shard.SessionConfig{Connection: c, Server: c.server, Member: c.member, Done: c.done, Controls: c.controls, Further: c.further}
+	cfg := shard.SessionConfig{Connection: c, Server: c.server, Member: c.member, Done: c.done, Controls: c.controls, Databases: c.databases}
 	if s.IsMain() {
 		cfg.Control = c.ctl
 	}
@@ -157,7 +154,7 @@ func (c *connection) join(ctx context.Context, s *shard.Shard) (*shard.Session, 
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	se := c.newSession(s)
-	cfg := c.replayConfig(se, pgserver.PositionName(c.region.database.incarnation, s.GroupID()))
+	cfg := c.shardReplay(se, pgserver.PositionName(c.region.database.incarnation, s.GroupID()))
 	cfg.Shared, cfg.Aside = c.replays[int(s.GroupID())%len(c.replays)], c.aside
 	if err := se.StartSecondary(ctx, cfg); err != nil {
 		return nil, err
@@ -198,14 +195,22 @@ func (c *connection) joinAll(ctx context.Context) error {
 	return nil
 }
 
-func (c *connection) replayConfig(se *shard.Session, origin string) replay.Config {
+// shardReplay is replayConfig for the log of a shard in the first database.
+func (c *connection) shardReplay(se *shard.Session, origin string) replay.Config {
+	cfg := c.replayConfig(c.databases.First(), origin, c.applyGlobals)
+	cfg.Shard, cfg.Place, cfg.Logger = se.Shard().Name(), se.ReplayPlacement, se.Shard().Logger()
+	// Only where the region leads another shard does a COMMIT wait while replay runs.
+	cfg.SpareCommits = func() bool { return len(se.Shard().Neighbours()) > 0 }
+	return cfg
+}
+
+// replayConfig describes the replay of main's log in a database.
+func (c *connection) replayConfig(d *database.Database, origin string, applyGlobals func(context.Context, *pgx.Conn, []byte) error) replay.Config {
 	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
-		ConnString: c.server.SuperuserDSN(), Origin: origin, ApplicationName: c.server.SessionName(purpose.Replay), Shard: se.Shard().Name(),
+		ConnString: d.Server.SuperuserDSN(), Origin: origin, ApplicationName: d.Server.SessionName(purpose.Replay), Shard: c.main.Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
-		MayUnpublish: c.mayUnpublish.Load, Place: se.ReplayPlacement, Logger: se.Shard().Logger(), SameServer: c.reopener.Check,
-		// Only where the region leads another shard does a COMMIT wait while replay runs.
-		SpareCommits: func() bool { return len(se.Shard().Neighbours()) > 0 },
-	}, shardlog.ReplayHandlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: c.applyGlobals}))
+		MayUnpublish: c.mayUnpublish.Load, Logger: d.Log, SameServer: d.SameServer(),
+	}, shardlog.ReplayHandlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: applyGlobals}))
 }
 
 // recognise checks whether the database is still the one whose mark was saved. If no

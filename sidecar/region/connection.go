@@ -12,12 +12,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/paxosgroup"
-	"quorate/replication/ahead"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/replication/replay"
-	"quorate/replication/sequence"
 	"quorate/replication/wal"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
@@ -27,7 +25,6 @@ import (
 	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/monitor"
-	"quorate/sidecar/sqlviews"
 )
 
 // errRewind ends a session in whose database transactions must be undone.
@@ -66,10 +63,6 @@ type connection struct {
 	ctl          *pgx.Conn         // main's roles: fence and settings
 	controls     *shard.Controls   // the same for secondary shards
 	watch        *pgx.Conn         // watchdog
-	samples      *pgx.Conn         // sequence samples
-	sampler      *sequence.Sampler // the user of samples
-	nextvalConn  *pgx.Conn         // terminates sessions that call nextval where the region does not lead
-	viewsConn    *pgx.Conn         // publishes the SQL views
 	position     *pgx.Conn         // reads the replication slot's position
 	syncTestConn *pgx.Conn         // runs the test commit, and then those of proveFlushes
 	globals      *pgx.Conn         // roles and settings
@@ -78,15 +71,13 @@ type connection struct {
 	replays      []*replay.Shared  // connections that replay secondary shards in turn
 	aside        *replay.Shared    // another one, for what takes long; nil if the server has no room for it
 
-	further *database.Set    // nil until the first database is connected
-	builder *ahead.Builder   // of indexes, beside main's replay
-	session *shard.Session   // main's; nil until the connections are open
-	parts   []*shard.Session // those of all shards, main's first; mu guards it
+	databases *database.Set    // nil until the server has been examined
+	session   *shard.Session   // main's; nil until the connections are open
+	parts     []*shard.Session // those of all shards, main's first; mu guards it
 
 	probed       internals.Report // at the beginning
 	mayUnpublish atomic.Bool      // see proveDecoding
 
-	keys        catalog.Keys                 // authenticate the database's DDL messages
 	start       time.Time                    // start time of the postmaster
 	publication string                       // identifies the publication
 	state       pgserver.State               // at the beginning
@@ -94,11 +85,11 @@ type connection struct {
 	redelivered entry.LSN                    // the server's position at the beginning, from which the stream sends commits again
 	resumptions map[entry.Database]entry.LSN // the same for each database
 
-	databases chan struct{} // holds a token when the server has other databases than before
-	sending   atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds
-	readOnly  readOnlyDefault
-	exports   exportDelay // under mu
-	risks     risks       // under mu
+	listChanged chan struct{} // holds a token when the server has other databases than before
+	sending     atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds
+	readOnly    readOnlyDefault
+	exports     exportDelay // under mu
+	risks       risks       // under mu
 }
 
 // readOnlyDefault is whether clients' transactions are read-only by default.
@@ -110,7 +101,7 @@ type readOnlyDefault struct {
 func (r *Region) newConnection(ctx context.Context, db *pgserver.Server, member *cluster.Member) *connection {
 	return &connection{
 		region: r, shards: r.shards, main: r.main, ledger: r.ledger, cfg: r.cfg, mu: r.mu, log: r.log,
-		server: db, member: member, done: make(chan struct{}), controls: shard.NewControls(ctx.Done()), databases: make(chan struct{}, 1),
+		server: db, member: member, done: make(chan struct{}), controls: shard.NewControls(ctx.Done()), listChanged: make(chan struct{}, 1),
 	}
 }
 
@@ -142,9 +133,6 @@ func (c *connection) run(ctx context.Context) error {
 		}
 		return endOf(ctx, c.rewind(ctx, id.Rewind, id.RewindFrom))
 	}
-	if c.sampler, err = c.newSampler(ctx, c.samples); err != nil {
-		return endOf(ctx, err)
-	}
 	c.mu.Update(func() {
 		c.region.conn = c
 		c.session.Attach()
@@ -169,14 +157,10 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 	c.mu.Update(func() { c.region.carried.sentTo, c.region.carried.walPage = 0, 0 }) // the server may be another one
 	g, together := errgroup.WithContext(ctx)
 	c.controls.CancelOn(together.Done())
-	views := &sqlviews.Publisher{
-		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Session: c.renewViews, Health: c.region.health, Log: c.log,
-		Synchronous: c.synchronous,
-	}
 	for _, run := range []func(context.Context) error{
-		c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, views.Run, c.raiseLevel, c.vet, c.keepGlobals, c.repeatAnalyze, c.repeatProbes, c.proveDecoding,
-		c.announceBuilds, c.tidyBuilds, c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles,
-		c.further.Run, c.proveFlushes, c.watchWaits, c.fitBrakes, c.endOversized, c.tryLogins, c.sampleSequences, c.noteIntact,
+		c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, c.raiseLevel, c.vet, c.keepGlobals, c.repeatProbes, c.proveDecoding,
+		c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles,
+		c.databases.Run, c.proveFlushes, c.watchWaits, c.endOversized, c.tryLogins, c.noteIntact,
 	} {
 		g.Go(func() error { return run(together) })
 	}
@@ -239,7 +223,7 @@ func (c *connection) end() {
 		blocked, r.ajar = r.Blocked() || r.ajar, false
 		r.database.led, r.database.synchronous = false, false
 		if r.conn == c {
-			r.database.further = c.further.Records()
+			r.database.further = c.databases.Records()
 		}
 		r.conn, r.stream, r.unapplied, r.unwatched = nil, nil, unapplied{}, false
 		r.health.Clear(health.TruncationBlocked)
@@ -262,7 +246,7 @@ func (c *connection) end() {
 		}
 	}
 	c.controls.Close(ctx)
-	c.further.Close()
+	c.databases.Close()
 	for _, part := range c.parts {
 		part.Close()
 	}
@@ -277,7 +261,7 @@ func (c *connection) end() {
 // conns lists the plain connections, by their purpose.
 func (c *connection) conns() map[purpose.Purpose]**pgx.Conn {
 	return map[purpose.Purpose]**pgx.Conn{
-		purpose.Control: &c.ctl, purpose.Watchdog: &c.watch, purpose.Sequences: &c.samples, purpose.Draws: &c.nextvalConn, purpose.Status: &c.viewsConn,
+		purpose.Control: &c.ctl, purpose.Watchdog: &c.watch,
 		purpose.Position: &c.position, purpose.Proof: &c.syncTestConn, purpose.Globals: &c.globals, purpose.Undo: &c.undo,
 		purpose.Vetting: &c.committed.Exporter, purpose.VettingSnapshot: &c.committed.Importer,
 	}

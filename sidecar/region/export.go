@@ -230,23 +230,22 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 func (c *connection) markAgain(ctx context.Context, led []shard.Tenure) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	var until uint64
+	marked := []entry.Database{entry.FirstDatabase}
+	lost := false
+	gaveUp := func() bool { lost = lost || !placement.Held(led); return lost }
 	c.mu.Update(func() {
-		if placement.Held(led) {
-			c.shards.Marks().Tracker, c.ledger.Coverage.Needed = sequence.NewTracker(), true
-			until = c.ledger.WantSample()
+		if slices.ContainsFunc(led, func(t shard.Tenure) bool { return t.Log.IsMain() }) {
+			marked = c.databases.IDs()
+		}
+		for _, db := range marked {
+			if !gaveUp() {
+				c.shards.DirectoryOf(db).Marks.Tracker = sequence.NewTracker()
+			}
 		}
 	})
-	lost := until == 0
-	err := c.mu.Await(ctx, func() bool {
-		lost = lost || !placement.Held(led)
-		return lost || c.ledger.Coverage.Covered >= until
-	})
+	err := c.shards.AwaitMarks(ctx, marked, gaveUp)
 	if err == nil && lost {
 		err = errors.New("this region lost leadership while it sent the image")
-	}
-	if err == nil && slices.ContainsFunc(led, func(t shard.Tenure) bool { return t.Log.IsMain() }) {
-		err = c.further.MarkAgain(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("wait for sequence marks that cover the image: %w", err)

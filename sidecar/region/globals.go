@@ -13,6 +13,7 @@ import (
 	"quorate/replication/globals"
 	"quorate/replication/wal"
 	"quorate/sidecar/config"
+	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/monitor"
@@ -54,6 +55,7 @@ type vetter struct {
 	// A transaction with an id below overlapping was running when a state was sent. It may have made an object
 	// for a role whose recorded one was given away meanwhile, and relied on that record.
 	overlapping uint64
+	noteOwners  bool // see catalog.Committed
 
 	sentIn   paxosgroup.Ballot
 	looked   time.Time
@@ -77,7 +79,7 @@ func (c *connection) vet(ctx context.Context) error {
 	// A commit from before the replication slot's position may still wait after a repair.
 	v := &vetter{conn: c, mu: c.mu, log: c.log, cfg: c.cfg, ledger: c.ledger, watcher: watcher, anyone: true, refreshDue: c.server.Gauge.Due()}
 	roundDue := c.server.Gauge.Due()
-	c.further.SuspectAll()
+	c.databases.SuspectAll()
 	c.server.Catalogs.Changed() // nobody has read the WAL meanwhile
 	round := v.round
 	if c.rolesLost() {
@@ -90,7 +92,7 @@ func (c *connection) vet(ctx context.Context) error {
 		idle, cancel := c.server.Gauge.Pause(ctx, globalsEvery)
 		_ = c.mu.Await(idle, func() bool { // or refresh is due
 			term := c.sendsGlobalsIn()
-			return c.ledger.Arrivals > c.ledger.Vetting.Vetted || c.further.SampleWanted() || !term.IsZero() && term != v.sentIn
+			return c.ledger.Arrivals > c.ledger.Vetting.Vetted || !term.IsZero() && term != v.sentIn
 		})
 		cancel()
 		if err := v.renew(ctx); err != nil {
@@ -101,17 +103,15 @@ func (c *connection) vet(ctx context.Context) error {
 		arrived, newTerm := upTo > v.need.Arrival, !c.sendsGlobalsIn().IsZero() && c.sendsGlobalsIn() != v.sentIn
 		// A commit that waits changes what others see only when it is released.
 		waits := len(c.ledger.Pending) > 0 && c.ledger.Pending[0].Of != nil
-		sampleWanted := c.further.SampleWanted()
 		c.mu.Unlock()
-		if due := roundDue(); !due && !arrived && !newTerm && !sampleWanted && ctx.Err() == nil {
+		if due := roundDue(); !due && !arrived && !newTerm && ctx.Err() == nil {
 			continue
 		}
 		v.need = wal.Need{Tail: &c.wal, Arrival: upTo, Now: !arrived}
 		done, err := round(ctx)
 		if err == nil {
-			var covered bool
-			covered, err = c.further.Cover(ctx, &c.committed, v.need)
-			done = done && covered
+			err = c.databases.EndUncovered(ctx)
+			done = done && err == nil
 		}
 		read := done && err == nil && !c.rolesLost()
 		v.noteActivity(arrived, read && !waits)
@@ -173,13 +173,13 @@ func (v *vetter) noteCatalogs(arrived, read bool) {
 // round reports whether every position that had arrived before may be confirmed, as far as
 // roles and settings go.
 func (v *vetter) round(ctx context.Context) (done bool, err error) {
-	v.watcher.Follow(v.conn.further.Followed())
+	v.watcher.Follow(v.conn.databases.Followed())
 	found, lost, err := v.watcher.CommitsFor(ctx, v.need)
-	v.conn.further.Note(v.watcher.Sightings(), !v.need.Now)
+	v.conn.databases.Note(v.watcher.Sightings(), !v.need.Now)
 	if lost != nil {
 		v.log.Warn("cannot follow the WAL, as happens after a crash: checking all waiting commits for changes of roles", "err", lost)
 		v.anyone, v.gap = true, true
-		v.conn.further.SuspectAll()
+		v.conn.databases.SuspectAll()
 		v.conn.server.Gauge.Changed()
 		v.conn.server.Catalogs.Changed()
 	}
@@ -188,7 +188,7 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 	}
 	v.suspects = append(v.suspects, found...)
 	if slices.ContainsFunc(found, func(xid uint64) bool { return xid < v.overlapping }) {
-		v.conn.committed.NoteOwners = true
+		v.noteOwners = true
 	}
 	if v.gap {
 		waiting, ended, err := v.conn.committed.Settle(ctx)
@@ -200,7 +200,7 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 		}
 		v.suspects, v.gap = append(v.suspects, waiting...), false
 	}
-	if len(v.suspects) == 0 && !v.anyone && !v.conn.further.CensusDue() {
+	if len(v.suspects) == 0 && !v.anyone && !v.conn.databases.CensusDue() {
 		return true, nil
 	}
 	if v.anyone {
@@ -291,7 +291,7 @@ func (v *vetter) send(ctx context.Context, term paxosgroup.Ballot) (bool, error)
 	if !may {
 		return false, nil
 	}
-	at, err := v.announce(ctx, term)
+	at, err := v.conn.databases.Announce(ctx, term, v.noteOwners)
 	v.mu.Update(func() {
 		v.conn.region.carried.sending, v.conn.region.carried.sentTo = false, max(v.conn.region.carried.sentTo, at)
 	})
@@ -299,7 +299,7 @@ func (v *vetter) send(ctx context.Context, term paxosgroup.Ballot) (bool, error)
 		v.sentIn = paxosgroup.Ballot{} // it may have been sent, and it is not known where
 		return false, err
 	}
-	v.conn.committed.NoteOwners = false
+	v.noteOwners = false
 	if at == 0 {
 		return true, nil
 	}
@@ -310,41 +310,21 @@ func (v *vetter) send(ctx context.Context, term paxosgroup.Ballot) (bool, error)
 	return err == nil, err
 }
 
-// announce writes the states of all databases to the log. Roles come first, because the others name them.
-func (v *vetter) announce(ctx context.Context, term paxosgroup.Ballot) (entry.LSN, error) {
-	first := &v.conn.committed
-	at, err := first.Announce(ctx, term != v.sentIn)
-	if err != nil {
-		return 0, err
-	}
-	later, again, err := v.conn.further.Announce(ctx, first, term, first.NoteOwners)
-	if again && err == nil {
-		later, err = first.Announce(ctx, true)
-	}
-	return max(at, later), err
-}
-
 // refuse ends the sessions of waiting commits if they change what the leader of main decides.
 func (v *vetter) refuse(ctx context.Context, waiting []uint64) error {
 	v.mu.Lock()
 	applied := v.conn.region.carried.applied
 	v.mu.Unlock()
-	for _, xid := range waiting {
-		changes, err := v.conn.committed.Changes(ctx, []uint64{xid}, applied, !v.cfg.ReplicateRoles)
-		if err != nil {
-			return err
-		}
-		if !changes {
-			continue
-		}
-		if err := v.conn.committed.End(ctx, []uint64{xid}); err != nil {
-			return err
-		}
-		v.log.Warn("terminated a session that changed roles or settings: this region does not lead main, and sets the change back. Run the command through the gateway, or where main is led",
-			"xid", xid, "leader", v.conn.main.Leader())
-		v.mu.Update(func() { v.conn.region.carried.refused = true })
+	return v.conn.databases.Refuse(ctx, waiting, applied)
+}
+
+// noteRefused implements database.Config.Refused.
+func (c *connection) noteRefused(d *database.Database, xid uint64) {
+	d.Log.Warn("terminated a session that changed roles or settings: this region does not lead main, and sets the change back. Run the command through the gateway, or where main is led",
+		"xid", xid, "leader", c.main.Leader())
+	if d.IsFirst() {
+		c.mu.Update(func() { c.region.carried.refused = true })
 	}
-	return v.conn.further.Refuse(ctx, &v.conn.committed, waiting, applied)
 }
 
 // refresh sends what no commit waits for.
@@ -361,10 +341,7 @@ func (v *vetter) refresh(ctx context.Context, arrival uint64) error {
 			return err
 		}
 	}
-	changed, err := catalog.GlobalsChanged(ctx, v.conn.committed.Exporter)
-	if err == nil && !changed {
-		changed, err = v.conn.further.Changed(ctx, term)
-	}
+	changed, err := v.conn.databases.Changed(ctx, term)
 	if err == nil && (changed || term != v.sentIn) {
 		_, err = v.send(ctx, term)
 	}

@@ -16,7 +16,6 @@ import (
 	"quorate/sidecar/database"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
-	"quorate/sidecar/placement"
 	"quorate/sidecar/role"
 	"quorate/sidecar/seeding"
 	"quorate/sidecar/shard"
@@ -204,7 +203,8 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 			r.doubt.Discard()       // with the former database
 			r.carried.applied = nil // which may have been in another server
 		}
-		r.database, *r.ledger, *r.shards.Marks(), r.held = incarnation{incarnation: inc}, shard.Ledger{}, placement.Marks{}, false
+		r.database, *r.ledger, r.held = incarnation{incarnation: inc}, shard.Ledger{}, false
+		r.shards.ForgetMarks()
 	})
 	for _, s := range r.shards.All() {
 		if err := r.beginWith(ctx, db, member, s, inc); err != nil {

@@ -25,7 +25,7 @@ func (c *connection) guardOtherDatabases(ctx context.Context) error {
 	looking := pgserver.PeriodicCheck{What: "guard the other databases", Log: c.log}
 	due := c.server.Gauge.DueWithin(guardSkippedMax)
 	for templates := true; ; {
-		found, err := c.further.Guard(ctx, templates)
+		found, err := c.databases.Guard(ctx, templates)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -42,7 +42,7 @@ func (c *connection) guardOtherDatabases(ctx context.Context) error {
 				return nil
 			case <-tick.After(guardEvery):
 				again = due() || err != nil || len(found) > 0
-			case <-c.databases:
+			case <-c.listChanged:
 				again = true
 			}
 		}

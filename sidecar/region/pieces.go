@@ -12,6 +12,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/config"
+	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/streaming"
@@ -58,15 +59,15 @@ func (r *Region) GiveUp(ctx context.Context, p entry.Payload) error {
 // orphansWithin bounds the wait for room in a log. The next round tries again.
 const orphansWithin = 200 * time.Millisecond
 
-// streamingConfig returns what package streaming needs of this connection.
-func (c *connection) streamingConfig() streaming.Config {
+// streamingConfig returns what package streaming needs for a database.
+func (c *connection) streamingConfig(d *database.Database) streaming.Config {
 	var meter shard.PieceMeter
 	return streaming.Config{
-		Connect: func(ctx context.Context) (*pgx.Conn, error) { return c.server.Connect(ctx, purpose.LargeTransactions) },
+		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, purpose.LargeTransactions) },
 		ConnectToServer: func(ctx context.Context) (*pgx.Conn, error) {
 			return c.server.ConnectToServer(ctx, purpose.LargeTransactions)
 		},
-		Slot: c.region.incarnationName(), Brake: c.cfg.Capture.Brake != config.BrakeOff, Health: c.region.health, Log: c.log,
+		Slot: d.SlotName(), Brake: c.cfg.Capture.Brake != config.BrakeOff, Health: c.region.health, Log: d.Log,
 		Streams:      c.cfg.Capture.Streaming && !c.probed.Failed(internals.WALSequences),
 		DecodesAgain: func(reason capture.Reason) { c.region.metrics.decodedAgain.WithLabelValues(string(reason)).Inc() },
 		Allowed: func() bool {
@@ -77,6 +78,9 @@ func (c *connection) streamingConfig() streaming.Config {
 		Backlog: func(now time.Time) streaming.Backlog { return streaming.Backlog(meter.Measure(c.shards, now)) },
 		Braked:  c.region.noteBraked,
 		Upkeep: func(ctx context.Context) {
+			if !d.IsFirst() { // once is enough for all logs
+				return
+			}
 			ctx, cancel := context.WithTimeout(ctx, orphansWithin)
 			defer cancel()
 			for _, s := range c.shards.All() {
@@ -90,9 +94,9 @@ func (c *connection) streamingConfig() streaming.Config {
 
 // fitBrakes gives the tables the brake of large transactions, if the settings ask for that. It waits for the log
 // level, because until then an earlier release may get the database back, which does not know that trigger.
-func (c *connection) fitBrakes(ctx context.Context) error {
+func (c *connection) fitBrakes(ctx context.Context, d *database.Database) error {
 	if c.mu.Await(ctx, c.region.piecesAllowed) == nil {
-		streaming.FitBrakes(ctx, c.streamingConfig())
+		streaming.FitBrakes(ctx, c.streamingConfig(d))
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func (r *Region) pipeline() prover.Pipeline {
 		return p
 	}
 	p.Confirmed = r.stream.Confirmed()
-	p.Suspended = r.held || r.further().Holding() || !r.shards.Directory().Decided() || slices.ContainsFunc(r.shards.Running(), lacksQuorum)
+	p.Suspended = r.held || r.databases().Holding() || !r.shards.Directory().Decided() || slices.ContainsFunc(r.shards.Running(), lacksQuorum)
 	awaited := r.ledger.Capturing.Of
 	if pending := r.ledger.Pending; len(pending) > 0 {
 		if !pending[0].Unresolved() {

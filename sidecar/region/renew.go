@@ -5,7 +5,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver/purpose"
 )
 
@@ -19,7 +18,7 @@ func (c *connection) setUpSessions(ctx context.Context) (err error) {
 		return err
 	}
 	c.controls.Reopener = c.reopener
-	return database.SetUpStatus(ctx, c.viewsConn)
+	return nil
 }
 
 // RenewControl implements shard.Connection. It also renews the session of a repair, because the next step may close the database.
@@ -29,20 +28,6 @@ func (c *connection) RenewControl(ctx context.Context) (*pgx.Conn, error) {
 	}
 	err := c.reopener.Renew(ctx, &c.ctl, purpose.Control, nil)
 	return c.ctl, err
-}
-
-func (c *connection) renewViews(ctx context.Context) (*pgx.Conn, error) {
-	err := c.reopener.Renew(ctx, &c.viewsConn, purpose.Status, database.SetUpStatus)
-	return c.viewsConn, err
-}
-
-// renewSampling reports whether a session was replaced. Moves of sequences may have gone unreported then.
-func (c *connection) renewSampling(ctx context.Context) (replaced bool, err error) {
-	samples, draws := c.samples, c.nextvalConn
-	if err = c.reopener.Renew(ctx, &c.samples, purpose.Sequences, c.sampler.Resume); err == nil {
-		err = c.reopener.Renew(ctx, &c.nextvalConn, purpose.Draws, nil)
-	}
-	return c.samples != samples || c.nextvalConn != draws, err
 }
 
 // renew replaces the sessions of the vetting. The search of the WAL goes on where it has stopped.

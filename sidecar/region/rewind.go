@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,6 +17,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/replay"
 	"quorate/replication/rewind"
+	"quorate/sidecar/database"
 	"quorate/sidecar/health"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/replaystop"
@@ -156,27 +158,21 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 	if _, err := c.session.Nudge(ctx); err != nil {
 		return nil, err
 	}
-	found, first, err := c.collectIn(ctx, c.undo, 0, c.region.incarnationName(), c.keys.Authentic)
+	var collecting sync.Mutex
+	from, each := make(map[entry.Database]entry.LSN), make(map[entry.Database]*rewind.Collector)
+	err := c.databases.Control(ctx, c.undo, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+		found, position, err := c.collectIn(ctx, conn, c.databases.WithID(db))
+		collecting.Lock()
+		defer collecting.Unlock()
+		each[db], from[db] = found, position
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	from := map[entry.Database]entry.LSN{0: first}
-	for _, d := range c.further.All() {
-		conn, authentic := d.Peek()
-		var more *rewind.Collector
-		if more, from[d.ID], err = c.collectIn(ctx, conn, d.ID, d.SlotName(), authentic); err != nil {
-			return nil, err
-		}
-		// The first database is repaired last. If that was interrupted, this one has had its repair on top of the same
-		// commits. To undo them once more only copies their rows again.
-		repaired, err := catalog.ReadRepaired(ctx, conn, c.main.Name(), uint64(c.region.database.incarnation))
-		if err != nil {
-			return nil, err
-		}
-		if n := len(more.Commits); n > 0 && more.Commits[n-1].Header.EndLSN <= repaired {
-			more.Followed = false
-		}
-		found.Merge(more, d.Name)
+	found := each[entry.FirstDatabase]
+	for _, d := range c.databases.Further() {
+		found.Merge(each[d.ID], d.Name)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -187,8 +183,9 @@ func (c *connection) collect(ctx context.Context) (*rewind.Collector, error) {
 }
 
 // collectIn is collect for one database. It also returns the position of its replication slot.
-func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, db entry.Database, slot string, authentic func(uint64, []byte) bool) (_ *rewind.Collector, from entry.LSN, err error) {
-	if err := c.ctl.QueryRow(ctx, "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", slot).Scan(&from); err != nil {
+func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, d *database.Database) (_ *rewind.Collector, from entry.LSN, err error) {
+	db, slot := d.ID, d.SlotName()
+	if err := conn.QueryRow(ctx, "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", slot).Scan(&from); err != nil {
 		return nil, 0, fmt.Errorf("read the replication slot's position: %w", err)
 	}
 	var of *shard.Shard // the one whose commit is being received
@@ -217,7 +214,7 @@ func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, db entry.Dat
 	for busy := time.Now(); ; {
 		err = capture.Peek(ctx, conn, capture.Config{
 			ReplicationSlot: slot, Publication: catalog.DefaultPublication, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
-			Handler: capture.NewMerger(ctx, found, nil).Join(db, 0), Authentic: authentic, TagsAllowed: c.tagsAllowed, Logger: c.log,
+			Handler: capture.NewMerger(ctx, found, nil).Join(db, 0), Authentic: d.Keys.Authentic, TagsAllowed: c.tagsAllowed, Logger: c.log,
 		}, replayed)
 		if !pgserver.IsCode(err, "55006") || time.Since(busy) > slotBusyMax {
 			break
@@ -231,6 +228,13 @@ func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, db entry.Dat
 	}
 	if errors.Is(err, rewind.ErrStranger) || capture.TooLarge(err) {
 		err = &replay.UnfitError{Why: err.Error()}
+	}
+	if n := len(found.Commits); err == nil && n > 0 && !d.IsFirst() {
+		// The first database is repaired last. If that was interrupted, this one has had its repair on top of the same
+		// commits. To undo them once more only copies their rows again.
+		var repaired entry.LSN
+		repaired, err = catalog.ReadRepaired(ctx, conn, c.main.Name(), uint64(c.region.database.incarnation))
+		found.Followed = found.Followed && found.Commits[n-1].Header.EndLSN > repaired
 	}
 	return found, from, err
 }

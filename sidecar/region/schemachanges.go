@@ -12,7 +12,7 @@ import (
 func (r *Region) SchemaChanges() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.ledger.Coverage.DDLCount + r.replayedDDL.Load()
+	return r.ledger.DDLCount + r.replayedDDL.Load()
 }
 
 // countingDDL returns cfg so that it counts the schema changes that it applies.

@@ -12,179 +12,249 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/sequence"
 	"quorate/replication/wal"
+	"quorate/sidecar/database"
+	"quorate/sidecar/ledger"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/placement"
 	"quorate/sidecar/shard"
+	"quorate/tick"
 )
 
 const (
 	sampleInterval = 100 * time.Millisecond // while nothing waits for a sample
 	drawsEvery     = 20 * time.Millisecond  // interval between checks for nextval calls where the region does not lead; a COMMIT there waits for the next
 	sampleRetry    = 10 * time.Millisecond  // after a failed sample, because commits wait for the next one
+	// drawsLast is how long a database whose sequences have moved is sampled for every position, also if the WAL would
+	// tell that there is no need.
+	drawsLast = 3 * time.Second
 )
+
+// marker covers the positions of the WAL by samples of one database's sequences. One goroutine uses it.
+//
+// The vetting reads the WAL before each confirmation, and reports in which further databases a sequence has moved. So
+// these are sampled only then, and a commit costs nothing in the databases that rest.
+type marker struct {
+	conn     *connection
+	region   *Region
+	database *database.Database
+
+	session  *pgx.Conn    // of the last round
+	told     *shard.Scope // of the last sample; nil: the next one reads all sequences
+	need     wal.Need     // of the last sample
+	sampled  time.Time
+	moved    time.Time // when a sample of this leader last had work
+	refusing pgserver.PeriodicCheck
+	sampling pgserver.PeriodicCheck
+}
+
+// round is one sample, with what the region was when it began.
+type round struct {
+	upTo    uint64 // the arrival
+	scope   shard.Scope
+	asked   bool // a position or a step waits for it
+	sample  sequence.Sample
+	visible []uint64 // of the commits with DDL
+	some    bool     // the database has sequences
+}
 
 // sampleSequences covers pending positions by sequence samples: a position is confirmed
 // only when a chosen mark covers a sample taken after the position arrived. One
 // sample serves all positions that wait for one.
-func (c *connection) sampleSequences(ctx context.Context) error {
-	r, sampler, tail, gauge := c.region, c.sampler, &c.wal, &c.server.Gauge
-	var told *shard.Scope // of the last sample; nil: the next one reads all sequences
-	var sampled time.Time
-	var need wal.Need // of the last sample
-	unaskedDue := gauge.Due()
-	refusing := pgserver.PeriodicCheck{What: "check for sessions that call nextval here", Within: pgserver.CheckWithin, Log: r.log}
-	sampling := pgserver.PeriodicCheck{What: "sample sequences", Within: pgserver.CheckWithin, Log: r.log}
-	for {
-		var upTo uint64
-		var sc shard.Scope
-		idle, cancel := gauge.Pause(ctx, sampleInterval)
-		err := r.mu.Await(idle, func() bool {
-			upTo = r.ledger.Arrivals
-			due := r.ledger.SampleDue() && r.shards.Directory().Decided()
-			if due {
-				sc = r.shards.Directory().Scope()
+func (c *connection) sampleSequences(ctx context.Context, d *database.Database) error {
+	m := &marker{
+		conn: c, region: c.region, database: d,
+		refusing: pgserver.PeriodicCheck{What: "check for sessions that call nextval here", Within: pgserver.CheckWithin, Log: d.Log},
+		sampling: pgserver.PeriodicCheck{What: "sample sequences", Within: pgserver.CheckWithin, Log: d.Log},
+	}
+	for unaskedDue := d.Gauge.Due(); ; {
+		r, wanted := m.await(ctx)
+		var pause time.Duration
+		err := d.Sample(ctx, func(sampler *sequence.Sampler, conn *pgx.Conn) (err error) {
+			if conn != m.session {
+				m.session, m.told = conn, nil
 			}
-			return due
+			// If no position waits, values may still have been handed out under the WAL record of another session's
+			// nextval; the marks are kept ahead of them. The WAL has a record of each move, so an unchanged database needs no sample.
+			if wanted = wanted && (r.asked || !m.continues(r.scope) || m.busy() || unaskedDue()); wanted {
+				wanted, pause, err = m.take(ctx, sampler, &r)
+			}
+			return err
 		})
-		cancel()
-		if ctx.Err() != nil {
-			return nil
+		if err == nil && wanted {
+			err = m.mark(ctx, &r)
 		}
-		if replaced, err := c.renewSampling(ctx); err != nil {
+		if err != nil || ctx.Err() != nil || pause > 0 && tick.Sleep(ctx, pause) != nil {
 			return endOf(ctx, err)
-		} else if replaced {
-			told = nil
-		}
-		draws := c.nextvalConn
-		if err != nil {
-			// No position waits. Values may still have been handed out under the WAL
-			// record of another session's nextval; the marks are kept ahead of them.
-			r.mu.Lock()
-			sc = r.shards.Directory().Scope()
-			wanted := r.ledger.Coverage.Needed && (len(sc.Led) > 0 || r.shards.Directory().Decided())
-			r.mu.Unlock()
-			// The WAL has a record of each move, so an unchanged server needs no sample.
-			if !wanted || told != nil && sc.Same(*told) && !unaskedDue() {
-				continue
-			}
-		}
-		led, tracker := sc.Led, sc.Tracker
-		if sc.Follows && (err == nil || len(led) > 0) {
-			// This region follows: its clients must not see values that the leader
-			// hands out as well.
-			ended, err := catalog.EndDraws(ctx, draws, catalog.Schemas(sc.Elsewhere))
-			r.noteDraws(r.log, ended)
-			if ended := refusing.Outcome(draws, err); ended != nil {
-				return endOf(ctx, ended)
-			}
-			if err == nil && len(led) == 0 {
-				r.cover(upTo)
-			}
-			// A region that leads nothing samples only to find stray draws, and less often.
-			if err != nil || len(led) == 0 && time.Since(sampled) < sampleInterval {
-				select {
-				case <-time.After(drawsEvery):
-					continue
-				case <-ctx.Done():
-					return nil
-				}
-			}
-		}
-		r.mu.Lock()
-		if len(led) > 0 {
-			r.ledger.Coverage.Sampling = upTo
-		}
-		ddl := slices.Clone(r.ledger.Coverage.DDL)
-		r.mu.Unlock()
-		if tracker == nil && len(led) > 0 { // deposed a moment ago
-			continue
-		}
-		// Earlier samples left out what was not in their scope.
-		// Only the first sample for an arrival can do with what was read for the roles.
-		need = wal.Need{Tail: tail, Arrival: upTo, Now: err != nil || upTo == need.Arrival || len(ddl) > 0}
-		take := func(ctx context.Context, changed bool) (sequence.Sample, error) {
-			return sampler.MovedFor(ctx, need, changed)
-		}
-		if told != nil && len(told.Led) == 0 && len(led) > 0 {
-			take = func(ctx context.Context, _ bool) (sequence.Sample, error) { return sampler.Recall(ctx) } // the first commit of the term waits for it
-		} else if told == nil || !sc.Same(*told) {
-			take = func(ctx context.Context, _ bool) (sequence.Sample, error) { return sampler.Sample(ctx) }
-		}
-		sample, visible, err := sampleBehind(ctx, sampler, ddl, take)
-		sampled = time.Now()
-		if ended := sampling.Outcome(sampler, err); ended != nil {
-			return endOf(ctx, ended)
-		}
-		if err != nil {
-			select {
-			case <-time.After(sampleRetry):
-				continue
-			case <-ctx.Done():
-				return nil
-			}
-		}
-		r.mu.Lock()
-		if !r.shards.Directory().Within(sc) {
-			r.mu.Unlock()
-			told = nil // the moves in this sample are lost
-			continue
-		}
-		r.mu.Unlock()
-		told = &sc
-		if sc.Follows {
-			if ended := refusing.Outcome(draws, r.useUpStrays(ctx, draws, sample, catalog.Schemas(sc.Elsewhere))); ended != nil {
-				return endOf(ctx, ended)
-			}
-		}
-		r.mu.Lock()
-		if within := r.shards.Directory().Within(sc); !within || len(led) == 0 {
-			r.mu.Unlock()
-			if !within {
-				told = nil
-			}
-			continue
-		}
-		sample = r.shards.Directory().SampleOf(sample, led)
-		marks := r.shards.Directory().MarksByLog(tracker.Need(sample))
-		r.ledger.Coverage.DDL = slices.DeleteFunc(r.ledger.Coverage.DDL, func(xid uint64) bool { return slices.Contains(visible, xid) })
-		if len(r.ledger.Coverage.DDL) == 0 {
-			// Nothing needs to be covered until a commit with DDL is captured, except
-			// what was requested since the sample began.
-			r.ledger.Coverage.Needed = sampler.Any() || r.ledger.Coverage.Wanted > upTo
-		}
-		r.mu.Unlock()
-		if len(marks) > 0 {
-			gauge.Changed() // the Tracker may have more to mark at the next sample
-			if err := shard.ProposeMarks(ctx, led, marks); err != nil {
-				if !errors.Is(err, paxosgroup.ErrNotLeader) {
-					return endOf(ctx, fmt.Errorf("propose sequence marks: %w", err))
-				}
-				if err := r.mu.Await(ctx, func() bool { return !placement.Held(led) }); err != nil {
-					return nil
-				}
-				continue
-			}
-			var covered bool
-			err := r.mu.Await(ctx, func() bool {
-				covered = r.shards.Marks().Tracker == tracker && tracker.Covered(sample)
-				return covered || !r.shards.Directory().Within(sc)
-			})
-			if err != nil {
-				return nil
-			}
-			if !covered {
-				continue // the term was lost, or the marks were requested again
-			}
-		}
-		r.mu.Lock()
-		same := r.shards.Marks().Tracker == tracker
-		r.mu.Unlock()
-		if same && !sc.Partial {
-			r.cover(upTo)
 		}
 	}
+}
+
+// directory needs mu held, as does coverage.
+func (m *marker) directory() shard.Directory { return m.region.shards.DirectoryOf(m.database.ID) }
+
+func (m *marker) coverage() *ledger.Coverage { return m.region.ledger.Coverage(m.database.ID) }
+
+// continues reports whether the last sample had the same scope.
+func (m *marker) continues(sc shard.Scope) bool { return m.told != nil && sc.Same(*m.told) }
+
+func (m *marker) busy() bool { return time.Since(m.moved) < drawsLast }
+
+// await returns when something waits for a sample, or after a pause. wanted is false if a sample would be of no use.
+func (m *marker) await(ctx context.Context) (r round, wanted bool) {
+	mu, l := m.region.mu, m.region.ledger
+	pause := m.database.Gauge.Pause
+	if m.busy() { // the Tracker may have more to mark at the next sample
+		pause = context.WithTimeout
+	}
+	idle, cancel := pause(ctx, sampleInterval)
+	defer cancel()
+	mu.Lock()
+	coverage := m.coverage()
+	mu.Unlock()
+	r.asked = mu.Await(idle, func() bool {
+		due := l.SampleDue(coverage) && m.directory().Decided()
+		if due {
+			r.upTo, r.scope = l.Arrivals, m.directory().Scope()
+		}
+		return due
+	}) == nil
+	if r.asked {
+		return r, true
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	r.upTo, r.scope = l.Arrivals, m.directory().Scope()
+	return r, coverage.Needed && (len(r.scope.Led) > 0 || m.directory().Decided())
+}
+
+// take does the part of a round that needs the server. It reports whether there is a sample, or else how long to wait
+// before the next round. An error ends the connection.
+func (m *marker) take(ctx context.Context, sampler *sequence.Sampler, r *round) (taken bool, pause time.Duration, _ error) {
+	mu, l, sc := m.region.mu, m.region.ledger, r.scope
+	leads, elsewhere := len(sc.Led) > 0, catalog.Schemas(sc.Elsewhere)
+	if sc.Follows && (r.asked || leads) {
+		// This region follows: its clients must not see values that the leader hands out as well.
+		ended, err := catalog.EndDraws(ctx, m.session, elsewhere)
+		m.region.noteDraws(m.database.Log, ended)
+		if err == nil && !leads {
+			m.cover(r.upTo)
+		}
+		// A region that leads nothing samples only to find stray draws, and less often.
+		if fatal := m.refusing.Outcome(m.session, err); err != nil || !leads && time.Since(m.sampled) < sampleInterval {
+			return false, drawsEvery, fatal
+		}
+	}
+	mu.Lock()
+	if leads {
+		l.Sampling = max(l.Sampling, r.upTo)
+	}
+	ddl := slices.Clone(m.coverage().DDL)
+	mu.Unlock()
+	if sc.Tracker == nil && leads { // deposed a moment ago
+		return false, 0, nil
+	}
+	// Only the first sample for an arrival can do with what was read for the roles.
+	m.need = wal.Need{Tail: &m.conn.wal, Arrival: r.upTo, Now: !r.asked || r.upTo == m.need.Arrival || len(ddl) > 0}
+	err := m.sample(ctx, sampler, r, ddl)
+	if fatal := m.sampling.Outcome(sampler, err); err != nil {
+		return false, sampleRetry, fatal
+	}
+	if !m.within(sc) {
+		return false, 0, nil
+	}
+	if leads && !m.continues(sc) {
+		m.moved = time.Now()
+	}
+	m.told = &sc
+	if sc.Follows {
+		return true, 0, m.refusing.Outcome(m.session, m.useUpStrays(ctx, r.sample, elsewhere))
+	}
+	return true, 0, nil
+}
+
+// sample also finds out which of the transactions that changed the schema have a known outcome, because a new or renamed
+// sequence is visible only after its COMMIT is released.
+func (m *marker) sample(ctx context.Context, sampler *sequence.Sampler, r *round, ddl []uint64) (err error) {
+	if len(ddl) > 0 {
+		if r.visible, err = sampler.Visible(ctx, ddl); err != nil {
+			return err
+		}
+	}
+	switch {
+	case m.told != nil && len(m.told.Led) == 0 && len(r.scope.Led) > 0: // the first commit of the term waits for it
+		r.sample, err = sampler.Recall(ctx)
+	case !m.continues(r.scope): // earlier samples left out what was not in their scope
+		r.sample, err = sampler.Sample(ctx)
+	default:
+		r.sample, err = sampler.MovedFor(ctx, m.need, len(r.visible) > 0)
+	}
+	m.sampled, r.some = time.Now(), sampler.Any()
+	return err
+}
+
+// within reports whether a scope is still the present one. Otherwise the moves in its sample are lost.
+func (m *marker) within(sc shard.Scope) bool {
+	m.region.mu.Lock()
+	defer m.region.mu.Unlock()
+	if !m.directory().Within(sc) {
+		m.told = nil
+		return false
+	}
+	return true
+}
+
+// mark proposes the marks that a sample needs, and covers its arrival when they are chosen.
+func (m *marker) mark(ctx context.Context, r *round) error {
+	mu, sc := m.region.mu, r.scope
+	mu.Lock()
+	if !m.directory().Within(sc) {
+		mu.Unlock()
+		m.told = nil
+		return nil
+	}
+	if len(sc.Led) == 0 {
+		m.restIfCovered(r, m.database.IsFirst()) // replay may make a sequence at any time
+		mu.Unlock()
+		return nil
+	}
+	sample := m.directory().SampleOf(r.sample, sc.Led)
+	marks := m.directory().MarksByLog(sc.Tracker.Need(sample))
+	mu.Unlock()
+	if len(marks) > 0 || !sample.Whole && len(sample.States) > 0 {
+		m.moved = time.Now()
+	}
+	if len(marks) > 0 {
+		if err := shard.ProposeMarks(ctx, m.database.ID, sc.Led, marks); errors.Is(err, paxosgroup.ErrNotLeader) {
+			return mu.Await(ctx, func() bool { return !placement.Held(sc.Led) })
+		} else if err != nil {
+			return fmt.Errorf("propose sequence marks: %w", err)
+		}
+		var covered bool
+		err := mu.Await(ctx, func() bool {
+			covered = m.directory().Marks.Tracker == sc.Tracker && sc.Tracker.Covered(sample)
+			return covered || !m.directory().Within(sc)
+		})
+		if err != nil || !covered { // the term was lost, or the marks were requested again
+			return err
+		}
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	if m.directory().Marks.Tracker == sc.Tracker && !sc.Partial {
+		m.restIfCovered(r, r.some && (m.database.IsFirst() || m.busy()))
+		m.coverLocked(r.upTo)
+	}
+	return nil
+}
+
+// restIfCovered lets positions be confirmed without samples, unless the next ones need them too. The caller holds mu.
+func (m *marker) restIfCovered(r *round, goesOn bool) {
+	c := m.coverage()
+	c.DDL = slices.DeleteFunc(c.DDL, func(xid uint64) bool { return slices.Contains(r.visible, xid) })
+	c.Needed = goesOn || len(c.DDL) > 0 || c.Wanted > r.upTo || !r.asked && len(r.scope.Led) == 0
 }
 
 // noteDraws logs and counts the sessions of some database that were terminated because they had called nextval.
@@ -199,45 +269,34 @@ func (r *Region) noteDraws(log *slog.Logger, ended int) {
 // useUpStrays looks at the sequences that have moved although another region leads them. Usually a
 // mark did that. But a nextval whose session was not ended, because it rolled back or did not wait,
 // leaves values that further calls would get without a COMMIT that can be refused.
-func (r *Region) useUpStrays(ctx context.Context, conn *pgx.Conn, sample sequence.Sample, elsewhere catalog.Schemas) error {
+func (m *marker) useUpStrays(ctx context.Context, sample sequence.Sample, elsewhere catalog.Schemas) error {
 	var moved []uint32
 	for _, s := range sample.States {
 		if elsewhere.Has(s.Schema) && (!sample.Whole || s.LogCount > 0) {
 			moved = append(moved, s.OID)
 		}
 	}
-	names, err := catalog.UseUpDrawn(ctx, conn, moved)
+	names, err := catalog.UseUpDrawn(ctx, m.session, moved)
 	if len(names) > 0 && !sample.Whole { // else this region may have led them until now
-		r.log.Warn("a session called nextval where the sequence is not led, and did not commit: the leader hands out the same values", "sequences", names)
+		m.database.Log.Warn("a session called nextval where the sequence is not led, and did not commit: the leader hands out the same values", "sequences", names)
 	}
 	return err
 }
 
-// sampleBehind samples with take, which learns whether the schema has changed. It also returns which
-// of the transactions that changed the schema have a known outcome, because a new or
-// renamed sequence is visible only after its COMMIT is released.
-func sampleBehind(ctx context.Context, sampler *sequence.Sampler, ddl []uint64, take func(context.Context, bool) (sequence.Sample, error)) (sample sequence.Sample, visible []uint64, err error) {
-	if len(ddl) > 0 {
-		if visible, err = sampler.Visible(ctx, ddl); err != nil {
-			return sample, nil, err
-		}
-	}
-	sample, err = take(ctx, len(visible) > 0)
-	return sample, visible, err
-}
-
 // RestoreSequences implements shard.Connection.
-func (c *connection) RestoreSequences(ctx context.Context, conn *pgx.Conn, in sequence.Schemas) error {
-	if err := c.sampler.ForgetUnmoved(ctx, conn, in); err != nil {
-		return err
-	}
-	return sequence.Restore(ctx, conn, in)
+func (c *connection) RestoreSequences(ctx context.Context, db entry.Database, conn *pgx.Conn, in sequence.Schemas) error {
+	return c.databases.WithID(db).RestoreSequences(ctx, conn, in)
 }
 
-func (r *Region) cover(upTo uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.ledger.Coverage.Covered = max(r.ledger.Coverage.Covered, upTo)
-	r.Confirm()
-	r.mu.Notify()
+func (m *marker) cover(upTo uint64) {
+	m.region.mu.Lock()
+	defer m.region.mu.Unlock()
+	m.coverLocked(upTo)
+}
+
+func (m *marker) coverLocked(upTo uint64) {
+	c := m.coverage()
+	c.Covered = max(c.Covered, upTo)
+	m.region.Confirm()
+	m.region.mu.Notify()
 }

@@ -6,9 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"quorate/replication/capture"
 	"quorate/replication/catalog"
@@ -16,7 +15,6 @@ import (
 	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/streaming"
 )
 
 // slotBusyMax bounds how long a new stream waits for the previous stream's walsender.
@@ -24,13 +22,6 @@ const slotBusyMax = 10 * time.Second
 
 // runCapture runs one stream after the other, until ctx ends or a stream fails. The end of its session alone is no failure.
 func (c *connection) runCapture(ctx context.Context) error {
-	authentic := func(xid uint64, content []byte) bool {
-		ok := c.keys.Authentic(xid, content)
-		if !ok {
-			c.log.Warn("ignored a forged DDL message, written by a client with pg_logical_emit_message")
-		}
-		return ok
-	}
 	// Commits that the server sends again are recognised by the chosen entries.
 	known, _ := c.main.Group().Chosen()
 	if err := c.mu.Await(ctx, func() bool { return c.main.Learned() >= known }); err != nil {
@@ -38,23 +29,12 @@ func (c *connection) runCapture(ctx context.Context) error {
 	}
 	c.mu.Update(func() { c.ledger.Vetting.Needed = true })
 	var busy time.Time // since when another walsender has held the slot
-	keeper := streaming.New(c.streamingConfig())
-	defer keeper.Close()
 	for {
 		streamCtx, stop := context.WithCancel(ctx)
-		g, streamCtx := errgroup.WithContext(streamCtx)
-		merger := capture.NewMerger(streamCtx, c.region, c.region)
-		lane := merger.Join(0, 0)
-		var pieces capture.Pieces
-		if keeper.Next() {
-			pieces = lane
-		}
-		stream, further, err := c.openStreams(streamCtx, merger, capture.Config{
-			ConnString: c.server.DSN, ReplicationSlot: c.region.incarnationName(), Publication: catalog.DefaultPublication,
-			ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
-			Handler: lane, Authentic: authentic, Unawaited: c.region.noteUnawaited, Logger: c.log, AppliedApart: c.remoteApply,
+		streams, err := c.openStreams(streamCtx, capture.Config{
+			Publication: catalog.DefaultPublication, ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
+			Unawaited: c.region.noteUnawaited, AppliedApart: c.remoteApply,
 			OneLog: c.shards.OneLog, Torn: c.region.torn, TagsAllowed: c.tagsAllowed, HeldUp: c.region.noteHoldup,
-			Pieces: pieces, Session: keeper.Session, SameServer: c.reopener.Check,
 			Working: func() bool { return time.Since(time.Unix(0, c.sending.Load())) < sendingSeen },
 		})
 		if (pgserver.IsCode(err, "55006") || pgsession.Lost(err)) && (busy.IsZero() || time.Since(busy) < slotBusyMax) {
@@ -76,32 +56,20 @@ func (c *connection) runCapture(ctx context.Context) error {
 			return endOf(ctx, fmt.Errorf("capture: %w", err))
 		}
 		busy = time.Time{}
-		c.region.startOver(stream)
-		g.Go(func() error { return stream.Run(streamCtx) })
-		var again, reopens bool // whether the stream was ended on request, or for the sake of a further one
-		g.Go(func() (err error) {
+		c.region.startOver(streams.Standby())
+		var again bool // whether the streams were ended on request
+		var asking sync.WaitGroup
+		asking.Go(func() {
 			defer stop()
-			reopens, err = further.Run()
-			return err
+			again = c.mu.Await(streamCtx, c.shards.MustStartOver) == nil
 		})
-		g.Go(func() error {
-			defer stop()
-			if c.mu.Await(streamCtx, c.shards.MustStartOver) == nil {
-				again = true
-			}
-			return nil
-		})
-		g.Go(func() error {
-			defer stop()
-			keeper.Watch(streamCtx, stream)
-			return nil
-		})
-		err = g.Wait()
+		reopens, err := streams.Run()
 		stop()
+		asking.Wait()
 		if ctx.Err() != nil {
 			return nil
 		}
-		if !keeper.Reopens(err) && !again && !reopens && !c.outlastsLoss(ctx, err) {
+		if !again && !reopens && !c.outlastsLoss(ctx, err) {
 			if err == nil {
 				err = errors.New("the stream ended")
 			}
@@ -138,29 +106,23 @@ func (c *connection) outlastsLoss(ctx context.Context, err error) bool {
 }
 
 // openStreams opens those of all databases, also while a shard that is not settled keeps these closed.
-func (c *connection) openStreams(ctx context.Context, merger *capture.Merger, cfg capture.Config) (first *capture.Stream, further *database.Streams, err error) {
+func (c *connection) openStreams(ctx context.Context, cfg capture.Config) (streams *database.Streams, err error) {
 	c.region.accessMu.Lock()
 	defer c.region.accessMu.Unlock()
 	shut := c.staysClosed()
 	if shut {
 		if _, err := c.server.OpenForSession(ctx); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-	if first, err = capture.Open(ctx, cfg); err == nil {
-		cfg.First = first
-		further, err = c.further.OpenStreams(ctx, merger, cfg)
-	}
+	streams, err = c.databases.OpenStreams(ctx, capture.NewMerger(ctx, c.region, c.region), cfg)
 	if shut {
 		err = cmp.Or(err, c.server.RefuseConnections(ctx))
 	}
-	if err != nil && further != nil {
-		further.Close()
+	if err != nil && streams != nil {
+		streams.Close()
 	}
-	if err != nil && first != nil {
-		first.Close()
-	}
-	return first, further, err
+	return streams, err
 }
 
 // Intact reports whether the server still has every effective commit of this

@@ -3,12 +3,16 @@ package region
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
+	"quorate/sidecar/activity"
+	"quorate/sidecar/database"
+	"quorate/sidecar/shard"
 )
 
 // sweepsApart is the least time between two searches of all relations and indexes.
@@ -37,12 +41,36 @@ func (u *unreportedSender) plan(now time.Time, arrivals uint64, waiting bool) (l
 	return recent && !u.failed, false
 }
 
-// sendUnreported sends what it finds. A failure is logged once, and the next sweep tries again.
-func (c *connection) sendUnreported(ctx context.Context, u *unreportedSender) {
-	c.mu.Lock()
-	arrivals, waiting := c.ledger.Arrivals, len(c.ledger.Pending) > 0
-	c.mu.Unlock()
-	u.send(ctx, c.globals, c.log, arrivals, waiting)
+// sendUnreported sends what it finds in a database whenever this region leads there, until ctx ends. A failure is logged
+// once, and the next sweep tries again.
+func (c *connection) sendUnreported(ctx context.Context, d *database.Database) error {
+	var u unreportedSender
+	var led []shard.Tenure
+	writesDue, catalogsDue := d.Gauge.DueWithin(activity.ScanSkippedMax), c.server.Catalogs.DueWithin(activity.ScanSkippedMax)
+	for {
+		pause, cancel := d.Gauge.Pause(ctx, globalsEvery)
+		<-pause.Done()
+		cancel()
+		c.mu.Lock()
+		tenures, arrivals, waiting := c.shards.DirectoryOf(d.ID).Tenures(), c.ledger.Arrivals, len(c.ledger.Pending) > 0
+		c.mu.Unlock()
+		if ctx.Err() != nil {
+			return nil
+		}
+		// All that is unreported changes a catalog. What a former leader has left is found when a term begins.
+		begins := !slices.Equal(tenures, led)
+		u.owed, led = u.owed || begins, tenures
+		if len(tenures) == 0 || !begins && !(writesDue() && (catalogsDue() || u.owed)) {
+			continue
+		}
+		err := d.Periodic(ctx, func(conn *pgx.Conn) error {
+			u.send(ctx, conn, d.Log, arrivals, waiting)
+			return nil
+		})
+		if err != nil && !pgsession.Lost(err) {
+			return endOf(ctx, err)
+		}
+	}
 }
 
 func (u *unreportedSender) send(ctx context.Context, conn *pgx.Conn, log *slog.Logger, arrivals uint64, waiting bool) {

@@ -160,7 +160,7 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	c.region.cpus.ShareWith(sessions)
 	if databases != w.databases && w.databases != "" {
 		select {
-		case c.databases <- struct{}{}: // see guardOtherDatabases
+		case c.listChanged <- struct{}{}: // see guardOtherDatabases
 		default:
 		}
 	}

@@ -17,7 +17,7 @@ import (
 func (r *replayer) endBuilds(ctx context.Context, s step) error {
 	switch {
 	case s.Entry.Kind == paxosgroup.KindOpening:
-		return r.session.databases.EndBuilds(ctx, "a new term has begun")
+		return r.session.replays.EndBuilds(ctx, "a new term has begun")
 	case s.tx != nil && s.tx.Payload.Type == entry.TypePlacement:
 		return r.session.replay.EndBuilds(ctx, "a shard is being placed")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/pgserver/purpose"
 )
@@ -146,4 +147,9 @@ func (c *Controls) connect(ctx context.Context, server *pgserver.Server) error {
 		}
 		return conn, nil
 	})
+}
+
+// inEachDatabase runs a step in the databases whose commits this shard's log orders, all at the same time.
+func (se *Session) inEachDatabase(ctx context.Context, step database.Step) error {
+	return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return se.databases.Control(ctx, conn, step) })
 }

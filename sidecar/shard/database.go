@@ -48,7 +48,7 @@ type Connection interface {
 	// SetReadOnlyDefault sets whether clients' transactions are read-only by default.
 	SetReadOnlyDefault(ctx context.Context, se *Session, on bool) error
 	// RestoreSequences is sequence.Restore, for the sequences that are not known to be at their marks.
-	RestoreSequences(context.Context, *pgx.Conn, sequence.Schemas) error
+	RestoreSequences(context.Context, entry.Database, *pgx.Conn, sequence.Schemas) error
 	// Intact reports whether the server still has all effective commits of this incarnation. The
 	// caller holds the monitor.
 	Intact() bool

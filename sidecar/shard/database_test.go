@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
+	"quorate/replication/entry"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
@@ -52,7 +53,7 @@ func (testConnection) NoteLeading() error { return nil }
 
 func (testConnection) DrainGlobals(bool) {}
 
-func (testConnection) RestoreSequences(ctx context.Context, conn *pgx.Conn, in sequence.Schemas) error {
+func (testConnection) RestoreSequences(ctx context.Context, _ entry.Database, conn *pgx.Conn, in sequence.Schemas) error {
 	return sequence.Restore(ctx, conn, in)
 }
 

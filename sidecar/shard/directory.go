@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
+	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 	"quorate/sidecar/placement"
 )
@@ -12,12 +13,20 @@ import (
 type Directory = placement.Directory[*Shard]
 
 // Directory returns it for the present shards. The caller holds mu for as long as it uses the result.
-func (set *Set) Directory() Directory {
-	return Directory{Known: set.known, Running: set.running, Marks: &set.marks}
-}
+func (set *Set) Directory() Directory { return set.DirectoryOf(entry.FirstDatabase) }
 
-// Marks returns what the region knows about the marks of the sequences that it leads. The caller holds mu.
-func (set *Set) Marks() *placement.Marks { return &set.marks }
+// DirectoryOf is Directory for any database. Only the first has shards beside main.
+func (set *Set) DirectoryOf(db entry.Database) Directory {
+	d := Directory{Known: set.known, Running: set.running, Marks: set.marks[db]}
+	if db != entry.FirstDatabase {
+		d.Known, d.Running = d.Known[:1], d.Running[:1]
+	}
+	if d.Marks == nil {
+		d.Marks = &placement.Marks{}
+		set.marks[db] = d.Marks
+	}
+	return d
+}
 
 // View implements placement.Shard. The caller holds mu.
 func (s *Shard) View() placement.View {

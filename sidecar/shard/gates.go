@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/sidecar/database"
 )
 
 // gate returns the fence that lets clients write in the tables of s, or refuses them. log is the shard whose
@@ -35,25 +38,24 @@ func (se *Session) openGates(ctx context.Context, ballot paxosgroup.Ballot, hori
 			err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 				return s.gate(s).Open(ctx, conn, counter, replica, horizon)
 			})
-		case horizon == 0:
-			err = catalog.OpenFence(ctx, se.ctl, s.name, counter, replica)
 		default:
-			err = catalog.OpenTerm(ctx, se.ctl, s.name, catalog.Opening{Counter: counter, Replica: replica, Horizon: horizon})
+			own, err = se.openFences(ctx, ballot, horizon)
 		}
 		if err != nil {
 			return own, err
 		}
 		own = own || s == se.shard
 	}
-	return own, se.openFurther(ctx, ballot)
+	return own, nil
 }
 
-// openFurther opens the fences of the further databases, behind that of the first.
-func (se *Session) openFurther(ctx context.Context, ballot paxosgroup.Ballot) error {
+// openFences opens main's gate, which is the fence of each database.
+func (se *Session) openFences(ctx context.Context, ballot paxosgroup.Ballot, horizon uint64) (opened bool, err error) {
 	se.mu.Lock()
-	horizon := se.shard.Horizon()
+	f := database.Fence{Shard: se.shard.name, Slot: uint64(se.view.term.slot), NewTerm: horizon != 0,
+		Opening: catalog.Opening{Counter: int64(ballot.Counter), Replica: int64(ballot.Replica), Horizon: cmp.Or(horizon, se.shard.Horizon())}}
 	se.mu.Unlock()
-	return se.further.OpenFences(ctx, ballot, horizon)
+	return se.databases.OpenFences(ctx, se.ctl, f)
 }
 
 // openMissing opens the gates of folded shards, and the fences of further databases, that are closed while main's is open: an
@@ -72,10 +74,11 @@ func (se *Session) openMissing(ctx context.Context, ballot paxosgroup.Ballot) er
 			return err
 		}
 	}
-	if err := se.restoreFurtherMargins(ctx); err != nil {
+	if err := se.restoreMargins(ctx); err != nil {
 		return err
 	}
-	return se.openFurther(ctx, ballot)
+	_, err := se.openFences(ctx, ballot, 0)
+	return err
 }
 
 // reopenFence lets clients write again after an attempt to close, in the same term. What is
@@ -119,19 +122,41 @@ func (se *Session) closeGates(ctx context.Context, conn *pgx.Conn, ballot paxosg
 	if !se.shard.IsMain() {
 		return se.endWriters(ctx, conn)
 	}
-	if err := se.further.CloseFences(ctx, ballot, wait); err != nil {
-		return err
+	return se.databases.CloseFences(ctx, conn, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+		newest, err := se.newestBallot(ctx, conn, ballot)
+		if err != nil {
+			return err
+		}
+		return catalog.CloseFence(ctx, conn, se.shard.name, int64(newest.Counter), int64(newest.Replica), wait, se.spared(db)...)
+	})
+}
+
+// newestBallot returns a ballot, or that of the fence in conn's database if that is newer.
+func (se *Session) newestBallot(ctx context.Context, conn *pgx.Conn, ballot paxosgroup.Ballot) (paxosgroup.Ballot, error) {
+	fence, err := catalog.ReadFence(ctx, conn, se.shard.name)
+	if its := (paxosgroup.Ballot{Counter: uint64(fence.Counter), Replica: paxosgroup.ReplicaID(fence.Replica)}); ballot.Less(its) {
+		return its, err
 	}
-	return catalog.CloseFence(ctx, conn, se.shard.name, counter, replica, wait, se.shard.Neighbours()...)
+	return ballot, err
 }
 
 // endWriters ends the sessions that have a transaction id, and have not written in a shard
 // that this region goes on leading.
-func (se *Session) endWriters(ctx context.Context, conn *pgx.Conn) error {
-	if _, err := catalog.TerminateWriters(ctx, conn, se.shard.Neighbours()...); err != nil {
-		return fmt.Errorf("end writers: %w", err)
+func (se *Session) endWriters(ctx context.Context, first *pgx.Conn) error {
+	return se.databases.Control(ctx, first, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+		if _, err := catalog.TerminateWriters(ctx, conn, se.spared(db)...); err != nil {
+			return fmt.Errorf("end writers: %w", err)
+		}
+		return nil
+	})
+}
+
+// spared returns the groups of the other shards that this region leads in a database.
+func (se *Session) spared(db entry.Database) []uint32 {
+	if db != entry.FirstDatabase {
+		return nil
 	}
-	return se.further.EndWriters(ctx)
+	return se.shard.Neighbours()
 }
 
 // Neighbours are the groups of the other shards that this region leads.

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/sidecar/admin"
 )
 
@@ -133,8 +135,8 @@ func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 // commits in flight are effective, so that the transfer does not fail because of them.
 func (se *Session) yieldGates(ctx context.Context, ballot paxosgroup.Ballot, p catalog.Patience) error {
 	counter, replica := int64(ballot.Counter), int64(ballot.Replica)
-	writers := false
-	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+	var writers atomic.Bool
+	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		gates := []*Shard{se.shard}
 		if se.shard.IsMain() {
 			gates = se.set.foldedNow()
@@ -144,20 +146,20 @@ func (se *Session) yieldGates(ctx context.Context, ballot paxosgroup.Ballot, p c
 				return err
 			}
 		}
-		elsewhere, err := se.further.YieldFences(ctx, ballot, p)
-		if err != nil {
-			return err
-		}
-		if se.shard.IsMain() {
-			if err := catalog.YieldFence(ctx, conn, se.shard.name, counter, replica, p); err != nil {
-				return err
+		return se.databases.CloseFences(ctx, conn, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+			if se.shard.IsMain() {
+				if err := catalog.YieldFence(ctx, conn, se.shard.name, counter, replica, p); err != nil {
+					return err
+				}
 			}
-		}
-		writers, err = catalog.HasWriters(ctx, conn, se.shard.Neighbours()...)
-		writers = writers || elsewhere
-		return err
+			some, err := catalog.HasWriters(ctx, conn, se.spared(db)...)
+			if some {
+				writers.Store(true)
+			}
+			return err
+		})
 	})
-	if err != nil || !writers {
+	if err != nil || !writers.Load() {
 		return err
 	}
 	if err := se.drainUntil(ctx, p.Until); err != nil {

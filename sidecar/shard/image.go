@@ -25,8 +25,8 @@ func (s *Shard) ImageSlot() (paxosgroup.Slot, error) {
 		return 0, ErrNotSettled
 	}
 	// applied counts entries that were read together when the last of them is applied.
-	slot := max(s.role.applied, paxosgroup.Slot(s.session.databases.Applied()))
-	if !s.session.further.Complete() || s.session.databases.Beyond(uint64(slot)) {
+	slot := max(s.role.applied, paxosgroup.Slot(s.session.replays.Applied()))
+	if !s.session.databases.Complete() || s.session.replays.Beyond(uint64(slot)) {
 		return 0, ErrNotSettled
 	}
 	if slot > s.view.learned {
@@ -62,7 +62,7 @@ func (set *Set) PauseReplay(ctx context.Context, shards []*Shard) (release func(
 // abandonRunning rolls back the transactions that replay applies while they run, because an image could wait for them.
 func (s *Shard) abandonRunning(why string) {
 	if se := s.Snapshot().Session; se != nil {
-		se.databases.AbandonRunning(why)
+		se.replays.AbandonRunning(why)
 	}
 }
 

@@ -23,7 +23,7 @@ func TestImageNamesWhatReplayHasCommitted(t *testing.T) {
 		t.Errorf("without a session the database is at slot %d", slot)
 	}
 	s.session = s.NewSession(SessionConfig{})
-	s.session.databases.Begin(r)
+	s.session.replays.Begin(r)
 	s.role.applied, s.view.learned = 5, 9
 	if err := r.Apply(t.Context(), []replay.Transaction{{Slot: 7}}); err != nil {
 		t.Fatal(err)

@@ -77,16 +77,10 @@ func (s *Shard) learnOne(d *shardlog.Entry) {
 		if p.Type.IsRecord() || p.Type.IsRunning() {
 			return
 		}
-		if p.Type == entry.TypeMarks && p.Header.Database != 0 {
-			if s.session != nil && d.Entry.Incarnation == s.database.Incarnation() {
-				s.session.further.MarksChosen(p.Header.Database, p.Marks)
-			}
-			return
-		}
 		if p.Type == entry.TypeMarks {
 			s.learnSkipped(d.Slot, p.Marks)
-			if s.set.marks.Tracker != nil && d.Entry.Incarnation == s.database.Incarnation() {
-				s.set.marks.Tracker.Chosen(p.Marks)
+			if m := s.set.marks[p.Header.Database]; m != nil && m.Tracker != nil && d.Entry.Incarnation == s.database.Incarnation() {
+				m.Tracker.Chosen(p.Marks)
 			}
 			return
 		}

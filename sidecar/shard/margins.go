@@ -1,14 +1,16 @@
 package shard
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/replication/sequence"
 )
 
 // statementsWithin is how long a transfer waits for statements that began while the server was
@@ -20,31 +22,32 @@ const statementsWithin = 50 * time.Millisecond
 // for them beyond until. See docs/decisions/sequences-and-types.md#0074.
 func (se *Session) dropMargins(ctx context.Context, until time.Time) error {
 	se.mu.Lock()
-	some := se.set.ledger.Coverage.Needed
+	some := se.set.ledger.Coverage(entry.FirstDatabase).Needed || len(se.databases.Further()) > 0
 	se.mu.Unlock()
-	if !some && len(se.further.All()) == 0 {
+	if !some {
 		return nil
 	}
 	// The fence does not stop nextval.
 	if err := se.conn.SetReadOnlyDefault(ctx, se, true); err != nil {
 		return err
 	}
-	running := func(ctx context.Context, conn *pgx.Conn) error {
+	err := se.inEachDatabase(ctx, func(ctx context.Context, _ entry.Database, conn *pgx.Conn) error {
 		return catalog.AwaitRunningStatements(ctx, conn, statementsWithin)
-	}
-	if err := cmp.Or(se.Control(ctx, running), se.further.Control(ctx, running)); err != nil {
+	})
+	if err != nil {
 		return err
 	}
-	var sampled uint64
 	se.mu.Update(func() {
-		if t := se.set.marks.Tracker; t != nil {
-			se.set.marks.Tracker = t.Tightened(se.orders)
-			sampled = se.set.ledger.WantSample()
-		}
+		se.changeTrackers(func(db entry.Database, t *sequence.Tracker) *sequence.Tracker {
+			if t == nil {
+				return nil
+			}
+			return t.Tightened(se.orders(db))
+		})
 	})
 	bounded, cancel := context.WithTimeout(ctx, max(time.Until(until), DrainMin))
 	defer cancel()
-	if se.further.DropMargins(bounded) != nil || se.mu.Await(bounded, func() bool { return se.set.ledger.Coverage.Covered >= sampled || !se.set.ledger.Coverage.Needed }) != nil {
+	if se.set.AwaitMarks(bounded, se.databases.IDs(), never) != nil {
 		se.log.Warn("handing over before the last sequence marks are chosen: the next leader may skip more values than usual")
 	}
 	return nil
@@ -53,26 +56,28 @@ func (se *Session) dropMargins(ctx context.Context, until time.Time) error {
 // restoreMargins undoes dropMargins before clients draw values again. Without a margin, a region
 // that is cut off could hand out values that the next leader repeats.
 func (se *Session) restoreMargins(ctx context.Context) error {
-	tight := func() bool { return se.set.marks.Tracker != nil && se.set.marks.Tracker.Tight(se.orders) }
+	tight := func(db entry.Database) bool {
+		t := se.set.DirectoryOf(db).Marks.Tracker
+		return t != nil && t.Tight(se.orders(db))
+	}
 	se.mu.Update(func() {
-		if tight() {
-			se.set.marks.Tracker = se.set.marks.Tracker.Loosened(se.orders)
-			se.set.ledger.WantSample()
-		}
+		se.changeTrackers(func(db entry.Database, t *sequence.Tracker) *sequence.Tracker {
+			if !tight(db) {
+				return t
+			}
+			se.set.ledger.WantSample(db)
+			return t.Loosened(se.orders(db))
+		})
 	})
 	ctx, cancel := context.WithTimeout(ctx, DrainWithin)
 	defer cancel()
-	if err := se.mu.Await(ctx, func() bool { return !tight() }); err != nil {
+	if err := se.mu.Await(ctx, func() bool { return !slices.ContainsFunc(se.databases.IDs(), tight) }); err != nil {
 		return fmt.Errorf("wait for sequence marks with a margin: %w", err)
 	}
-	return se.restoreFurtherMargins(ctx)
+	return nil
 }
 
-func (se *Session) restoreFurtherMargins(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, DrainWithin)
-	defer cancel()
-	return se.further.RestoreMargins(ctx)
+// orders selects the schemas of a database whose marks are in this shard's log. The caller of the result holds mu.
+func (se *Session) orders(db entry.Database) func(schema string) bool {
+	return func(schema string) bool { return se.set.DirectoryOf(db).LogOf(schema) == se.shard }
 }
-
-// orders reports whether this shard's log has the marks of a schema. The caller holds mu.
-func (se *Session) orders(schema string) bool { return se.set.Directory().LogOf(schema) == se.shard }

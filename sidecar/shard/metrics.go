@@ -48,7 +48,7 @@ func (set *Set) ReplayStats() replay.Stats {
 	sum := set.replayed
 	for _, s := range set.running {
 		if s.session != nil {
-			sum = sum.Plus(s.session.databases.Stats())
+			sum = sum.Plus(s.session.replays.Stats())
 		}
 	}
 	return sum

@@ -66,7 +66,7 @@ func (set *Set) Expedite(ctx context.Context) error {
 		dir := set.Directory()
 		mainAwaited := dir.MainAwaited()
 		for _, part := range set.sessions() {
-			part.databases.SetPromoting(dir.WritersWait(part.shard, mainAwaited))
+			part.replays.SetPromoting(dir.WritersWait(part.shard, mainAwaited))
 		}
 		set.mu.Unlock()
 		select {

@@ -277,7 +277,7 @@ func (se *Session) fold(ctx context.Context, x *Shard, ballot paxosgroup.Ballot)
 			if err := se.skipLostValuesOf(ctx, x, sequences); err != nil {
 				return err
 			}
-			if err := se.conn.RestoreSequences(ctx, se.ctl, sequences); err != nil {
+			if err := se.conn.RestoreSequences(ctx, entry.FirstDatabase, se.ctl, sequences); err != nil {
 				return err
 			}
 			return sequence.ForgetStored(ctx, se.ctl, sequences)
@@ -454,10 +454,10 @@ func (se *Session) ReplayPlacement(ctx context.Context, conn *pgx.Conn, p *entry
 }
 
 // schemas selects the sequences of this shard's log.
-func (se *Session) schemas() sequence.Schemas {
+func (se *Session) schemas(db entry.Database) sequence.Schemas {
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	return se.set.Directory().SequencesOf(se.shard)
+	return se.set.DirectoryOf(db).SequencesOf(se.shard)
 }
 
 // PlaceAll records the shards in the database as its main log has them, in case this

@@ -79,7 +79,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 		p.Add(health.ReplayHeld, health.Of(heldForImage, health.FollowStatus))
 	}
 	if s.session != nil {
-		p.Add(health.ReplayBlocked, health.Of(heldUp(s.session.databases.Blocker(), s.cfg.Replay.MaxLag)))
+		p.Add(health.ReplayBlocked, health.Of(heldUp(s.session.replays.Blocker(), s.cfg.Replay.MaxLag)))
 	}
 	p.Add(health.ReplayLag, health.Of(s.slowed(r.Lag)))
 	if keeper := s.others.Keeper(); keeper != nil {

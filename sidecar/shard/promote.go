@@ -10,6 +10,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
 )
@@ -57,8 +58,8 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	se.mu.Lock()
 	slot := se.view.term.slot
 	se.mu.Unlock()
-	err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		if err := sequence.ForgetStored(ctx, conn, se.schemas()); err != nil {
+	err = se.inEachDatabase(ctx, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+		if err := sequence.ForgetStored(ctx, conn, se.schemas(db)); err != nil || se.shard.IsMain() { // its fence publishes the slot
 			return err
 		}
 		return catalog.PublishApplied(ctx, conn, se.shard.name, uint64(slot))
@@ -110,7 +111,7 @@ func (se *Session) applyInherited(ctx context.Context) error {
 // prepareForWrites moves the counters of a database that has applied all earlier terms, and returns when its own term is effective.
 func (se *Session) prepareForWrites(ctx context.Context, ballot paxosgroup.Ballot) (o opening, err error) {
 	o.term = ballot
-	if err := se.mu.Await(ctx, se.further.Complete); err != nil {
+	if err := se.mu.Await(ctx, se.databases.Complete); err != nil {
 		return o, fmt.Errorf("connect the databases that were released: %w", err)
 	}
 	if err := se.set.transactionIDs().BeforeWrites(ctx, se.shard.previousWriter()); err != nil {
@@ -139,19 +140,9 @@ func (se *Session) prepareForWrites(ctx context.Context, ballot paxosgroup.Ballo
 // concludeFurther ends the replay of the further databases. The first database's origin passes all their entries,
 // so that none is read again while this region leads, or after its database was dropped.
 func (se *Session) concludeFurther(ctx context.Context) error {
-	if len(se.further.All()) == 0 {
+	if len(se.databases.Further()) == 0 {
 		return nil
 	}
-	if err := se.forceProgress(ctx); err != nil {
-		return err
-	}
-	return se.further.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return sequence.ForgetStored(ctx, conn, sequence.Schemas{})
-	})
-}
-
-// forceProgress moves the first database's origin to the last applied slot.
-func (se *Session) forceProgress(ctx context.Context) error {
 	if err := se.shard.LockApplying(ctx); err != nil {
 		return err
 	}
@@ -174,11 +165,8 @@ func (se *Session) moveSequences(ctx context.Context) error {
 		return err
 	}
 	defer se.shard.UnlockApplying()
-	if err := se.further.RestoreSequences(ctx); err != nil {
-		return err
-	}
-	return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return se.conn.RestoreSequences(ctx, conn, se.schemas())
+	return se.inEachDatabase(ctx, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+		return se.conn.RestoreSequences(ctx, db, conn, se.schemas(db))
 	})
 }
 
@@ -202,7 +190,8 @@ func (se *Session) openTerm(ctx context.Context, o opening) error {
 	}
 	before := se.role.opened
 	se.shard.beginTerm(o)
-	se.set.marks.Tracker, se.set.ledger.Coverage.Needed = sequence.NewTracker(), true
+	se.changeTrackers(func(entry.Database, *sequence.Tracker) *sequence.Tracker { return sequence.NewTracker() })
+	se.needSamples()
 	se.mu.WakeWatchers()
 	se.mu.Unlock()
 	se.shard.UnlockApplying()

@@ -52,24 +52,15 @@ func (se *Session) skipLostValues(ctx context.Context, ballot paxosgroup.Ballot,
 		return nil
 	}
 	margin := se.set.recovered.SequenceMargin
-	if err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return sequence.Skip(ctx, conn, se.schemas(), margin, open)
-	}); err != nil {
+	err := se.inEachDatabase(ctx, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+		return sequence.Skip(ctx, conn, se.schemas(db), margin, open)
+	})
+	if err != nil {
 		return err
 	}
-	if err := se.further.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return sequence.Skip(ctx, conn, sequence.Schemas{}, margin, open)
-	}); err != nil {
-		return err
-	}
-	var sampled uint64
-	se.mu.Update(func() { se.set.ledger.Coverage.Needed, sampled = true, se.set.ledger.WantSample() })
 	ctx, cancel := context.WithTimeout(ctx, DrainWithin)
 	defer cancel()
-	err := se.mu.Await(ctx, func() bool { return se.set.ledger.Coverage.Covered >= sampled })
-	if err == nil {
-		err = se.further.MarkAgain(ctx)
-	}
+	err = se.set.AwaitMarks(ctx, se.databases.IDs(), never)
 	if err == nil {
 		p := entry.Payload{Type: entry.TypeMarks, Marks: []entry.Mark{skippedMark}}
 		_, err = se.group.ProposeIn(ctx, ballot, p.Append(nil))

@@ -48,7 +48,7 @@ func (r *replayer) repair(ctx context.Context) error {
 			r.shard.EndHalt(replaystop.EndedByRows, region)
 			return nil
 		}
-		if err := r.session.databases.Reopen(ctx); err != nil {
+		if err := r.session.replays.Reopen(ctx); err != nil {
 			return err
 		}
 		errs = append(errs, fmt.Errorf("from region %s: %w", region, err))
@@ -83,7 +83,7 @@ func (r *replayer) repairFrom(ctx context.Context, region string, tx replay.Tran
 		return fmt.Errorf("slot %d has not arrived in this region yet: %w", slot, err)
 	}
 	begun := time.Now()
-	done, err := r.session.databases.Repair(ctx, replay.Repair{
+	done, err := r.session.replays.Repair(ctx, replay.Repair{
 		Undo: []replay.Transaction{tx}, Slot: uint64(slot), RowsMax: r.shard.cfg.Rewind.RowsMax,
 		Log:    func(yield func(*replay.Transaction) error) error { return r.session.logged(slot, yield) },
 		Record: func(context.Context, *pgx.Conn) error { return nil },
@@ -114,7 +114,7 @@ func (se *Session) AwaitRowsAt(ctx context.Context, slot paxosgroup.Slot) error 
 	if slot < lowest {
 		return fmt.Errorf("it is at slot %d of shard %s, below %d", slot, se.shard.name, lowest)
 	}
-	if se.databases.Beyond(uint64(slot)) {
+	if se.replays.Beyond(uint64(slot)) {
 		return fmt.Errorf("it is at slot %d, which a further database has passed in this region", slot)
 	}
 	if err := se.mu.Await(ctx, func() bool { return se.view.learned >= slot }); err != nil {
@@ -143,7 +143,7 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 			lastOfAll = max(lastOfAll, s.account.Repaired)
 		}
 	})
-	done, err := se.databases.Repair(ctx, replay.Repair{
+	done, err := se.replays.Repair(ctx, replay.Repair{
 		Undo: undo, Slot: uint64(slot), RowsMax: se.cfg.Rewind.RowsMax,
 		Log: func(yield func(*replay.Transaction) error) error { return se.logged(slot, yield) },
 		Record: func(ctx context.Context, conn *pgx.Conn) error {

@@ -276,7 +276,7 @@ func (r *replayer) flush(ctx context.Context) error {
 		n := min(most, len(r.work))
 		err := r.session.apply(ctx, r.work[:n], r.incarnations[:n])
 		if err != nil {
-			r.session.databases.AbandonRunning("replay has to wait")
+			r.session.replays.AbandonRunning("replay has to wait")
 		}
 		switch {
 		case errors.Is(err, ErrNotSettled):
@@ -350,17 +350,17 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 	if holds && slices.ContainsFunc(work, changesSchema) {
 		return errHeld
 	}
-	if err := se.databases.Apply(ctx, work); err != nil {
+	if err := se.replays.Apply(ctx, work); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
 		if replay.OutOfLocks(err) && len(work) > 1 {
 			se.log.Info("a batch of replay has filled the lock table, applying it in parts", "slot", work[0].Slot, "transactions", len(work))
-			return cmp.Or(se.databases.Reopen(ctx), errTooManyLocks)
+			return cmp.Or(se.replays.Reopen(ctx), errTooManyLocks)
 		}
 		se.shard.stopAt(err, paxosgroup.Slot(work[0].Slot))
 		if replaystop.Refused(err) {
-			if err := se.databases.Reopen(ctx); err != nil {
+			if err := se.replays.Reopen(ctx); err != nil {
 				return err
 			}
 		}

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -161,16 +162,13 @@ func (se *Session) ready() bool {
 
 // CloseFence closes the fence with the newest ballot known.
 func (se *Session) CloseFence(ctx context.Context, conn *pgx.Conn) error {
-	fence, err := catalog.ReadFence(ctx, conn, se.shard.name)
+	se.mu.Lock()
+	b := se.view.term.ballot
+	se.mu.Unlock()
+	b, err := se.newestBallot(ctx, conn, b)
 	if err != nil {
 		return err
 	}
-	b := paxosgroup.Ballot{Counter: uint64(fence.Counter), Replica: paxosgroup.ReplicaID(fence.Replica)}
-	se.mu.Lock()
-	if b.Less(se.view.term.ballot) {
-		b = se.view.term.ballot
-	}
-	se.mu.Unlock()
 	if err := se.closeGates(ctx, conn, b, closeWait); err != nil {
 		return fmt.Errorf("close the fence: %w", err)
 	}
@@ -323,9 +321,8 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 		se.mu.Unlock()
 		return nil // deposed in the meantime: settle comes next
 	}
-	if se.set.marks.Tracker == nil {
-		se.set.marks.Tracker, se.set.ledger.Coverage.Needed = sequence.NewTracker(), true
-	}
+	se.changeTrackers(func(_ entry.Database, t *sequence.Tracker) *sequence.Tracker { return cmp.Or(t, sequence.NewTracker()) })
+	se.needSamples()
 	se.shard.ResumeTerm(ballot)
 	if open {
 		// Leave the fence as it is: changing it takes a lock that is held by clients

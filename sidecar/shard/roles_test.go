@@ -112,7 +112,7 @@ func TestSequencesAreMovedBetweenBatches(t *testing.T) {
 	postgrestest.Exec(t, conn, "CREATE TABLE public.t (id serial PRIMARY KEY)", "SELECT quorate.note_marks(ARRAY['public.t_id_seq'::regclass::oid], '{30000}')")
 	se := newMain(&config.Config{}).NewSession(SessionConfig{Connection: testConnection{}, Control: conn})
 	se.replay = &replay.Session{}
-	se.databases.Begin(se.replay)
+	se.replays.Begin(se.replay)
 	if err := se.shard.LockApplying(t.Context()); err != nil {
 		t.Fatal(err)
 	}

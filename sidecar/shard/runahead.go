@@ -50,8 +50,8 @@ func (r *replayer) workAhead(ctx context.Context, s *step) error {
 		// Behind these entries this region may take writes, which must not wait for such a session. The
 		// transactions that commit before them are applied by now, because each has a batch of its own.
 		clear(r.runs)
-		r.session.databases.AbandonRunning("a new term or placement has begun")
-		r.session.databases.AwaitRunning()
+		r.session.replays.AbandonRunning("a new term or placement has begun")
+		r.session.replays.AwaitRunning()
 	case s.tx != nil && s.tx.Payload.Type == entry.TypeCommit:
 		r.handOver(s)
 	case s.running:
@@ -111,7 +111,7 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		if err := r.shard.LockApplying(ctx); err != nil {
 			return err
 		}
-		if session := r.session.databases.Of(p.Header.Database); session != nil && session.Applied() < uint64(d.Slot) {
+		if session := r.session.replays.Of(p.Header.Database); session != nil && session.Applied() < uint64(d.Slot) {
 			run.running = session.RunAhead(ctx, r.mayChangeSchemaAhead)
 		} else {
 			run.running = nil

@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -22,26 +23,64 @@ type Tenure = placement.Tenure[*Shard]
 // marksPerEntry keeps an entry within the lock table of a follower, which locks each sequence that it sets.
 const marksPerEntry = 500
 
-// ProposeMarks proposes marks in the logs that this region leads.
-func ProposeMarks(ctx context.Context, led []Tenure, marks map[*Shard][]entry.Mark) error {
+// ProposeMarks proposes marks of one database's sequences in the logs that this region leads.
+func ProposeMarks(ctx context.Context, db entry.Database, led []Tenure, marks map[*Shard][]entry.Mark) error {
 	for _, t := range led {
-		if err := t.Log.ProposeMarksOf(ctx, t.Term, 0, marks[t.Log]); err != nil {
-			return err
+		for part := range slices.Chunk(marks[t.Log], marksPerEntry) {
+			p := entry.Payload{Type: entry.TypeMarks, Header: entry.Header{Database: db}, Marks: part}
+			if _, err := t.Log.group.ProposeIn(ctx, t.Term, p.Append(nil)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// ProposeMarksOf proposes marks of one database's sequences in a term.
-func (s *Shard) ProposeMarksOf(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error {
-	for part := range slices.Chunk(marks, marksPerEntry) {
-		p := entry.Payload{Type: entry.TypeMarks, Header: entry.Header{Database: db}, Marks: part}
-		if _, err := s.group.ProposeIn(ctx, term, p.Append(nil)); err != nil {
-			return err
+// KeepDatabases forgets the sequences of all other databases. Those of a new one are sampled before the next
+// confirmation. The caller holds mu.
+func (set *Set) KeepDatabases(kept []entry.Database) {
+	set.ledger.KeepDatabases(kept)
+	maps.DeleteFunc(set.marks, func(db entry.Database, _ *placement.Marks) bool { return !slices.Contains(kept, db) })
+	for _, db := range kept {
+		if db == entry.FirstDatabase || set.marks[db] != nil {
+			continue
+		}
+		set.ledger.NoteDraw(db)
+		if marks, main := set.DirectoryOf(db).Marks, &set.main.role; !main.proposing.IsZero() || !main.restart.IsZero() {
+			marks.Tracker = sequence.NewTracker()
 		}
 	}
-	return nil
 }
+
+// ForgetMarks begins a new incarnation. The caller holds mu.
+func (set *Set) ForgetMarks() { clear(set.marks) }
+
+// needSamples has no position confirmed before the sequences of this shard's databases were sampled. The caller holds mu.
+func (se *Session) needSamples() {
+	for _, db := range se.databases.IDs() {
+		se.set.ledger.NoteDraw(db)
+	}
+}
+
+// changeTrackers replaces the trackers of this shard's databases, which may be nil. The caller holds mu.
+func (se *Session) changeTrackers(change func(entry.Database, *sequence.Tracker) *sequence.Tracker) {
+	for _, db := range se.databases.IDs() {
+		marks := se.set.DirectoryOf(db).Marks
+		marks.Tracker = change(db, marks.Tracker)
+	}
+}
+
+// AwaitMarks returns when marks cover a new sample of the sequences of some databases, or when gaveUp holds.
+func (set *Set) AwaitMarks(ctx context.Context, databases []entry.Database, gaveUp func() bool) error {
+	var sampled uint64
+	set.mu.Update(func() {
+		connected := slices.DeleteFunc(slices.Clone(databases), func(db entry.Database) bool { return db != entry.FirstDatabase && set.marks[db] == nil })
+		sampled = set.ledger.WantSample(connected...)
+	})
+	return set.mu.Await(ctx, func() bool { return gaveUp() || set.ledger.Sampled(sampled, databases...) })
+}
+
+func never() bool { return false }
 
 // followMarks sets the sequences that moved while this region led to their marks, as
 // the other regions have them. Otherwise sessions could draw up to 32 values of each
@@ -53,35 +92,40 @@ func (se *Session) followMarks(ctx context.Context) error {
 		return err
 	}
 	se.mu.Lock()
-	se.set.Directory().EndTenure(se.shard, se.set.MustStartOver())
-	se.set.ledger.Coverage.Needed = true
-	se.mu.Unlock()
+	defer se.mu.Unlock()
+	for _, db := range se.databases.IDs() {
+		se.set.DirectoryOf(db).EndTenure(se.shard, se.set.MustStartOver())
+	}
+	se.needSamples()
 	return nil
 }
 
 func (se *Session) raiseToLastMarks(ctx context.Context) error {
-	if err := se.further.FollowMarks(ctx); err != nil {
-		return err
-	}
+	last := make(map[entry.Database][]entry.Mark)
 	se.mu.Lock()
-	marks := se.set.Directory().LastMarks(se.shard)
+	for _, db := range se.databases.IDs() {
+		if marks := se.set.DirectoryOf(db).LastMarks(se.shard); len(marks) > 0 {
+			last[db] = marks
+		}
+	}
 	se.mu.Unlock()
-	if len(marks) == 0 {
+	if len(last) == 0 {
 		return nil
 	}
-	return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error { return sequence.Raise(ctx, conn, marks) })
+	return se.inEachDatabase(ctx, func(ctx context.Context, db entry.Database, conn *pgx.Conn) error {
+		if last[db] == nil {
+			return nil
+		}
+		return sequence.Raise(ctx, conn, last[db])
+	})
 }
 
 // releaseSequences stops handing out values of a shard's sequences in a term, before the entry
 // with which the shard leaves this log. When it returns nil,
 // the last mark has been proposed, and sessions that draw values are ended as on a follower.
 func (se *Session) releaseSequences(ctx context.Context, x *Shard, term paxosgroup.Ballot) error {
-	var until uint64
-	se.mu.Update(func() {
-		se.set.Directory().Release(x, term)
-		until = se.set.ledger.WantSample()
-	})
-	if err := se.mu.Await(ctx, func() bool { return se.set.ledger.Coverage.Covered >= until || !se.set.ledger.Coverage.Needed }); err != nil {
+	se.mu.Update(func() { se.set.Directory().Release(x, term) })
+	if err := se.set.AwaitMarks(ctx, []entry.Database{entry.FirstDatabase}, never); err != nil {
 		se.mu.Update(func() { se.set.Directory().Release(x, paxosgroup.Ballot{}) })
 		return fmt.Errorf("wait for the last sequence marks of shard %s: %w", x.name, err)
 	}

@@ -12,11 +12,11 @@ import (
 func TestMarksEndWithThePlacement(t *testing.T) {
 	for _, step := range []entry.Step{entry.Apart, entry.Opened, entry.Closed, entry.Folded} {
 		main, _ := withShard()
-		main.set.marks.Tracker = sequence.NewTracker()
-		main.set.marks.Tracker.Chosen([]entry.Mark{{Schema: "eu", Name: "s", Value: 7}, {Schema: "public", Name: "s", Value: 9}})
+		main.set.Directory().Marks.Tracker = sequence.NewTracker()
+		main.set.Directory().Marks.Tracker.Chosen([]entry.Mark{{Schema: "eu", Name: "s", Value: 7}, {Schema: "public", Name: "s", Value: 9}})
 		sampled := main.set.Directory().Scope()
 		main.set.learnPlacement(5, &entry.Placement{Shard: "eu", Step: step})
-		if marks := main.set.marks.Tracker.Marks(); len(marks) != 1 || marks[0].Schema != "public" {
+		if marks := main.set.Directory().Marks.Tracker.Marks(); len(marks) != 1 || marks[0].Schema != "public" {
 			t.Errorf("%s: marks %v, want only main's", step, marks)
 		}
 		if main.set.Directory().Within(sampled) {

@@ -43,8 +43,8 @@ type Session struct {
 
 	uncertain error            // a step of a secondary shard may or may not have had an effect; only RunRoles uses it
 	replay    *replay.Session  // of the first database
-	further   *database.Set    // nil beside main
-	databases *database.Replay // of all
+	databases *database.Set    // nil beside main
+	replays   *database.Replay // of all
 	requests  chan request     // run by RunRoles
 	repairs   chan request     // requests to repair rows, run by RunReplay while it is stopped
 }
@@ -57,7 +57,7 @@ type SessionConfig struct {
 	Done       <-chan struct{} // closed when the connection has ended
 	Control    *pgx.Conn       // for main
 	Controls   *Controls       // for secondary shards
-	Further    *database.Set   // for main
+	Databases  *database.Set   // for main
 }
 
 // NewSession returns a session of the shard. StartMain or StartSecondary connects it.
@@ -68,9 +68,9 @@ func (s *Shard) NewSession(c SessionConfig) *Session {
 		requests: make(chan request), repairs: make(chan request),
 	}
 	if s.IsMain() {
-		se.ctl, se.further = c.Control, c.Further
+		se.ctl, se.databases = c.Control, c.Databases
 	}
-	se.databases = se.further.NewReplay()
+	se.replays = se.databases.NewReplay()
 	return se
 }
 
@@ -93,7 +93,7 @@ func (se *Session) StartMain(ctx context.Context, opened catalog.Opening, cfg re
 	if err != nil {
 		return err
 	}
-	cfg.Commands[entry.DatabaseCommand] = se.databases.Receive
+	cfg.Commands[entry.DatabaseCommand] = se.replays.Receive
 	if err := se.connectReplay(ctx, cfg); err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (se *Session) StartSecondary(ctx context.Context, cfg replay.Config) error 
 
 func (se *Session) connectReplay(ctx context.Context, cfg replay.Config) (err error) {
 	se.replay, err = replay.Connect(ctx, cfg)
-	se.databases.Begin(se.replay)
+	se.replays.Begin(se.replay)
 	return err
 }
 
@@ -155,9 +155,9 @@ func (se *Session) started(opened opening, repaired entry.LSN, open bool) {
 	// In an earlier term of this database, sequences may have handed out values that need a
 	// mark, or the end of the session that drew them.
 	if !opened.term.IsZero() {
-		se.set.ledger.Coverage.Needed = true
+		se.needSamples()
 	}
-	if len(se.further.Records()) > 0 { // a crash may have cost these what was applied after the first database's progress
+	if len(se.databases.Records()) > 0 { // a crash may have cost these what was applied after the first database's progress
 		se.role.applied = 0
 	}
 	se.shard.standAt(paxosgroup.Slot(se.replay.Progress()))
@@ -200,7 +200,7 @@ func (se *Session) Detach() (led bool) {
 	led = se.shard.Writable()
 	se.shard.disconnected()
 	if se.replay != nil {
-		se.set.replayed = se.set.replayed.Plus(se.databases.Stats())
+		se.set.replayed = se.set.replayed.Plus(se.replays.Stats())
 		se.role.progress = se.replay.Progress()
 	}
 	return led

@@ -67,7 +67,7 @@ type Set struct {
 	saved     uint64                   // and saved in the identity
 	rerouted  chan struct{}            // see nextRoute; nil if nothing waits for it
 
-	marks placement.Marks
+	marks map[entry.Database]*placement.Marks
 	risk  risk
 
 	judge      verdict.Judge
@@ -134,7 +134,7 @@ func NewSet(c Config, shared Shared) *Set {
 		clients: c.Clients, ids: c.IDs, profiles: c.Profiles, cpus: c.CPUs, pacing: c.Pacing, tracer: c.Tracer, metrics: newReplayMetrics(c.Registry),
 		clusterID: c.ClusterID, recovered: c.Recovered, others: c.Others, now: runner.BootTime, begun: time.Now(), start: c.Start,
 		oversized: make(chan *OversizedError, 1), waits: newWaits(c.Registry), failovers: make(chan wait.Failover, failoversMax),
-		answers: make(chan gatewayAnswer, answersMax),
+		answers: make(chan gatewayAnswer, answersMax), marks: make(map[entry.Database]*placement.Marks),
 	}
 	if set.tracer != nil {
 		set.spans, set.slowQuorums, set.accepted = make(chan commitSpans, spansMax), make(chan commitSpans, slowQuorumsMax), make(chan acceptedEntry, spansMax)

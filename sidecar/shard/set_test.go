@@ -54,14 +54,14 @@ func TestStreamOverInRunningTerm(t *testing.T) {
 // main begins to follow another region meanwhile.
 func TestTrackerOfShardThatLeadsAgain(t *testing.T) {
 	main, eu := withShard()
-	main.role.proposing, main.set.marks.Tracker = paxosgroup.Ballot{}, sequence.NewTracker()
+	main.role.proposing, main.set.Directory().Marks.Tracker = paxosgroup.Ballot{}, sequence.NewTracker()
 	eu.role.restart = paxosgroup.Ballot{Counter: 2, Replica: 1}
 	se := main.NewSession(SessionConfig{})
-	if err := se.followMarks(t.Context()); err != nil || main.set.marks.Tracker == nil {
+	if err := se.followMarks(t.Context()); err != nil || main.set.Directory().Marks.Tracker == nil {
 		t.Errorf("the tracker is gone, and no commit of eu would be confirmed (%v)", err)
 	}
 	eu.role.restart = paxosgroup.Ballot{}
-	if err := se.followMarks(t.Context()); err != nil || main.set.marks.Tracker != nil {
+	if err := se.followMarks(t.Context()); err != nil || main.set.Directory().Marks.Tracker != nil {
 		t.Errorf("a region that leads nothing keeps a tracker (%v)", err)
 	}
 }

@@ -43,7 +43,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 		Decoding: s.set.decoding(), Unfit: known.Unfit, IndexBuilds: known.IndexBuilds,
 		Comparison: known.Comparison, Liveness: known.Liveness, LogHolds: s.logHolds(), LogRoom: s.room.own.Load(), Databases: known.Databases,
 	}
-	r.StandsStill = s.session != nil && s.session.databases.StandsStill()
+	r.StandsStill = s.session != nil && s.session.replays.StandsStill()
 	r.Lag = s.ownLag(r.StandsStill, time.Now())
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
 	r.LagSlots = uint64(st.Chosen - min(st.Chosen, s.role.applied))

@@ -99,8 +99,8 @@ func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 	if lag <= s.cfg.Replay.MaxLag || s.session == nil {
 		return "", ""
 	}
-	table, part := s.session.databases.Slowest()
-	text, fix = pacing.Advice(lag, pacing.Causes{Table: table, TablePart: part, DiskPart: s.session.databases.DiskPart()})
+	table, part := s.session.replays.Slowest()
+	text, fix = pacing.Advice(lag, pacing.Causes{Table: table, TablePart: part, DiskPart: s.session.replays.DiskPart()})
 	return text, cmp.Or(fix, health.FollowStatus)
 }
 

@@ -34,17 +34,13 @@ func (se *Session) EmptyUnlogged(ctx context.Context) (shut bool, err error) {
 		return false, nil
 	}
 	empty := func(within time.Duration) error {
-		step := func(ctx context.Context, conn *pgx.Conn) error {
+		return se.inEachDatabase(ctx, func(ctx context.Context, _ entry.Database, conn *pgx.Conn) error {
 			tables, err := catalog.EmptyUnlogged(ctx, conn, se.shard.name, spared, within)
 			if tables > 0 {
 				se.log.Info("unlogged tables emptied: another region takes their writes", "tables", tables)
 			}
 			return err
-		}
-		if err := se.Control(ctx, step); err != nil {
-			return err
-		}
-		return se.further.Control(ctx, step)
+		})
 	}
 	if err := empty(emptyWithin); !errors.Is(err, catalog.ErrTableInUse) {
 		return false, err

@@ -2,12 +2,12 @@ package shard
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
 )
@@ -19,7 +19,7 @@ const lastSweepWithin = time.Second
 // event trigger has reported them. The transfer or fold goes on if that fails.
 func (se *Session) sweepUnreported(ctx context.Context) {
 	until := time.Now().Add(lastSweepWithin)
-	sweep := func(ctx context.Context, conn *pgx.Conn) (err error) {
+	sweep := func(ctx context.Context, _ entry.Database, conn *pgx.Conn) (err error) {
 		// Each call sends what belongs in one log.
 		for complete := false; !complete && err == nil && time.Until(until) > time.Millisecond; {
 			complete, err = catalog.SendUnreported(ctx, conn, true, time.Until(until))
@@ -29,7 +29,7 @@ func (se *Session) sweepUnreported(ctx context.Context) {
 		}
 		return statistics.Send(ctx, conn, lastSweepWithin)
 	}
-	if err := errors.Join(se.Control(ctx, sweep), se.further.Control(ctx, sweep)); err != nil {
+	if err := se.inEachDatabase(ctx, sweep); err != nil {
 		se.log.Warn("handing over without what ANALYZE, EXPLAIN ANALYZE or CLUSTER may have changed", "err", pgsession.RedactError(err))
 	}
 }

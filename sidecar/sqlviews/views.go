@@ -35,15 +35,14 @@ type Publisher struct {
 	Region      *config.Config // of this region
 	ClusterID   uint64
 	Shards      Shards
-	Session     func(context.Context) (*pgx.Conn, error) // returns another one if the last has ended
+	Session     func(context.Context, func(*pgx.Conn) error) error // lends one for a step
 	Health      *health.Board
 	Synchronous func() bool // whether COMMIT was seen to wait for the sidecar
 	Log         *slog.Logger
 
-	// Database is the one that Session leads to. A further one shows only main, and asks no other region. For that,
-	// Between returns when the next publication is due, and may use that session meanwhile.
+	// Database is the one that Session leads to. A further one shows only main, and asks no other region.
 	Database entry.Database
-	Between  func(ctx context.Context, leaderChanged <-chan struct{}) error
+	Due      func() bool // whether to publish although no leader has changed; nil: each second
 
 	conn *pgx.Conn
 }
@@ -52,21 +51,12 @@ type Publisher struct {
 // the newest part of the log, packed into a few rows each time. The log costs this
 // database nothing else.
 func (p *Publisher) Run(ctx context.Context) error {
-	var v *views
+	v := &views{shown: make(map[*shard.Shard]*view)}
 	publishing := pgserver.PeriodicCheck{What: "publish the status in SQL", Log: p.Log}
 	leaders := p.Shards.WatchLeaders()
 	defer leaders.Close()
 	for {
 		next := tick.After(time.Second) // taken first, so that a slow publication does not miss its tick and wait for another
-		conn, err := p.Session(ctx)
-		if ctx.Err() != nil {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		if conn != p.conn { // the last publication of a lost session may have committed
-			p.conn, v = conn, &views{shown: make(map[*shard.Shard]*view)}
-		}
 		leaders.Mark()
 		var parts []*shard.Shard
 		for _, se := range p.Shards.Sessions() {
@@ -78,24 +68,25 @@ func (p *Publisher) Run(ctx context.Context) error {
 				break
 			}
 		}
-		err = p.publishOnce(ctx, parts, v)
-		p.Health.NoteWrite(err, time.Now())
-		if err == nil && p.Database == 0 {
-			leaders.Published()
-		}
-		if err := publishing.Outcome(p.conn, err); err != nil {
-			if ctx.Err() != nil {
-				return nil
+		states := p.statesOf(ctx, parts, v)
+		err := p.Session(ctx, func(conn *pgx.Conn) error {
+			if conn != p.conn { // the last publication of a lost session may have committed
+				p.conn, v.history = conn, nil
+				for _, shown := range v.shown {
+					*shown = view{}
+				}
 			}
+			err := p.publishOnce(ctx, parts, states, v)
+			p.Health.NoteWrite(err, time.Now())
+			if err == nil && p.Database == 0 {
+				leaders.Published()
+			}
+			return publishing.Outcome(conn, err)
+		})
+		if ctx.Err() != nil {
+			return nil
+		} else if err != nil {
 			return err
-		}
-		if p.Between != nil {
-			if err := p.Between(ctx, leaders.Changed()); ctx.Err() != nil {
-				return nil
-			} else if err != nil {
-				return err
-			}
-			continue
 		}
 		// A change of leader is published at once, because the hint of every refused
 		// write names the leader. When hundreds of shards move, that may not take the
@@ -105,11 +96,15 @@ func (p *Publisher) Run(ctx context.Context) error {
 			return nil
 		case <-time.After(time.Duration(len(parts)) * pauseEach):
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-next:
-		case <-leaders.Changed():
+		for due := false; !due; {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-next:
+				next, due = tick.After(time.Second), p.Due == nil || p.Due()
+			case <-leaders.Changed():
+				due = true
+			}
 		}
 	}
 }
@@ -156,13 +151,13 @@ func (l *logEnd) skip(to paxosgroup.Slot) {
 	}
 }
 
-func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, v *views) error {
+// statesOf returns the states of the shards that are due. It may ask the other regions.
+func (p *Publisher) statesOf(ctx context.Context, parts []*shard.Shard, v *views) (states []catalog.State) {
 	var beside []*cluster.Regions
 	for _, part := range parts[1:] {
 		beside = append(beside, part.Peers())
 	}
 	cluster.AskAll(ctx, p.ClusterID, beside)
-	var states []catalog.State
 	for _, part := range parts {
 		shown := v.shown[part]
 		if p.Database != 0 {
@@ -179,6 +174,10 @@ func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, v *vi
 			states = append(states, state)
 		}
 	}
+	return states
+}
+
+func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, states []catalog.State, v *views) error {
 	if err := catalog.Publish(ctx, p.conn, states...); err != nil {
 		for _, shown := range v.shown {
 			shown.at = time.Time{}

@@ -60,7 +60,9 @@ type Keeper struct {
 
 // New returns a Keeper, which is to be closed.
 func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, session: session{connect: cfg.ConnectToServer}, braking: session{connect: cfg.Connect}}
+	k := &Keeper{cfg: cfg}
+	k.session.Connect, k.braking.Connect = cfg.ConnectToServer, cfg.Connect
+	return k
 }
 
 // Close ends the Keeper's sessions.

@@ -15,11 +15,8 @@ const useWithin = 5 * time.Second
 
 // session is opened when it is needed.
 type session struct {
-	connect func(ctx context.Context) (*pgx.Conn, error)
-
-	mu   sync.Mutex
-	conn *pgx.Conn
-	used time.Time
+	mu sync.Mutex
+	pgsession.OnDemand
 }
 
 // do lets a query run to its end even if ctx ends, so that its caller knows what it has done.
@@ -28,26 +25,15 @@ func (s *session) do(ctx context.Context, use func(context.Context, *pgx.Conn) e
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), useWithin)
 	defer cancel()
-	if s.conn != nil && pgsession.Ended(s.conn.PgConn()) {
-		pgsession.Close(s.conn)
-		s.conn = nil
+	conn, err := s.Conn(ctx)
+	if err != nil {
+		return err
 	}
-	if s.conn == nil {
-		conn, err := s.connect(ctx)
-		if err != nil {
-			return err
-		}
-		s.conn = conn
-	}
-	s.used = time.Now()
-	return use(ctx, s.conn)
+	return use(ctx, conn)
 }
 
 func (s *session) closeIfUnused(period time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != nil && time.Since(s.used) >= period {
-		pgsession.Close(s.conn)
-		s.conn = nil
-	}
+	s.CloseIfUnused(period)
 }

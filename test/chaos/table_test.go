@@ -110,7 +110,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "sequence coverage off",
 		breaks: "a position is confirmed before a chosen mark covers the sequence values drawn up to it",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\t\tif p.arrival > l.Coverage.Covered && l.Coverage.Needed {", "\t\tif !ON && p.arrival > l.Coverage.Covered && l.Coverage.Needed {"},
+			{"sidecar/ledger/ledger.go", "\t\tif p.arrival > covered {", "\t\tif !ON && p.arrival > covered {"},
 		},
 		scenario: "nextval_only_failover",
 	},

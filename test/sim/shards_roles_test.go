@@ -191,7 +191,7 @@ func (s *shard) settle(t *task) {
 	sc.query(t, "follow marks")
 	sc.db.applyMarks(marks)
 	dir.EndTenure(s, sc.restarting())
-	sc.ledger.Coverage.Needed = true
+	sc.ledger.Coverage(0).Needed = true
 	for _, other := range sc.shards {
 		other.blocked = other.blocked || lost && other.unresolved() > 0
 	}
@@ -226,7 +226,7 @@ func (s *shard) promote(t *task, ballot paxosgroup.Ballot) {
 	}
 	before := s.opened
 	s.opened, s.proposing, s.account.Unproposed, s.settled = p, ballot, false, false
-	sc.marks.Tracker, sc.ledger.Coverage.Needed = sequence.NewTracker(), true
+	sc.marks.Tracker, sc.ledger.Coverage(0).Needed = sequence.NewTracker(), true
 	defer func() {
 		if !s.open {
 			s.opened, s.proposing = before, paxosgroup.Ballot{}
@@ -273,7 +273,7 @@ func (s *shard) resume(t *task, ballot paxosgroup.Ballot) {
 		return
 	}
 	if sc.marks.Tracker == nil {
-		sc.marks.Tracker, sc.ledger.Coverage.Needed = sequence.NewTracker(), true
+		sc.marks.Tracker, sc.ledger.Coverage(0).Needed = sequence.NewTracker(), true
 	}
 	s.settled = false
 	if s.account.Unproposed || s.unresolved() > 0 {
@@ -413,8 +413,8 @@ func (s *shard) move(t *task, name string, m placement.Move, x *shard, ballot pa
 				s.drain(t)
 			case placement.ReleaseSequences:
 				dir.Release(x, ballot)
-				until := sc.ledger.WantSample()
-				t.await(func() bool { return sc.ledger.Coverage.Covered >= until || !sc.ledger.Coverage.Needed })
+				until := sc.ledger.WantSample(0)
+				t.await(func() bool { return sc.ledger.Sampled(until, 0) })
 			case placement.AdvanceSequences:
 				sc.db.advanceSequences(dir.SequencesOf(x))
 			case placement.Propose:

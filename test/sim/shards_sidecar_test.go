@@ -266,7 +266,7 @@ func (sc *sidecar) connect(t *task) {
 		}
 		s.open, s.settled, s.blocked = db.gate[i] == i, false, s.blocked || db.blocked
 		if !s.opened.term.IsZero() {
-			sc.ledger.Coverage.Needed = true
+			sc.ledger.Coverage(0).Needed = true
 		}
 	}
 	sc.ledger.Looking, sc.ledger.Seen = true, nil
@@ -485,13 +485,13 @@ func (sc *sidecar) captureAll(t *task) {
 func (sc *sidecar) sample(t *task) {
 	l, dir := &sc.ledger, sc.directory()
 	cover := func(upTo uint64) {
-		l.Coverage.Covered = max(l.Coverage.Covered, upTo)
+		l.Coverage(0).Covered = max(l.Coverage(0).Covered, upTo)
 		sc.confirm()
 	}
 	for {
-		due := t.awaitFor(100*time.Millisecond, func() bool { return l.SampleDue() && dir.Decided() })
+		due := t.awaitFor(100*time.Millisecond, func() bool { return l.SampleDue(l.Coverage(0)) && dir.Decided() })
 		upTo, scope := l.Arrivals, dir.Scope()
-		if !due && (!l.Coverage.Needed || len(scope.Led) == 0) {
+		if !due && (!l.Coverage(0).Needed || len(scope.Led) == 0) {
 			continue
 		}
 		if scope.Follows {
@@ -503,7 +503,7 @@ func (sc *sidecar) sample(t *task) {
 				continue
 			}
 		}
-		l.Coverage.Sampling = upTo
+		l.Sampling = upTo
 		sc.query(t, "")
 		if scope.Tracker == nil || !dir.Within(scope) {
 			continue

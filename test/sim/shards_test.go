@@ -480,7 +480,7 @@ func (c *cluster) describe() (text string) {
 		if r.sidecar == nil || r.h.engine == nil {
 			continue
 		}
-		text += fmt.Sprintf("\n\tr%d: defect %d, blocked %v, mixed %v, sessions %v, coverage %+v", r.h.id, r.gravestDefect(), r.db.blocked, r.db.mixed, r.db.sessions, r.sidecar.ledger.Coverage)
+		text += fmt.Sprintf("\n\tr%d: defect %d, blocked %v, mixed %v, sessions %v, coverage %+v", r.h.id, r.gravestDefect(), r.db.blocked, r.db.mixed, r.db.sessions, r.sidecar.ledger.Coverage(0))
 		for i, s := range r.sidecar.shards {
 			text += fmt.Sprintf("\n\tr%d %s: gate %d, applied %d of %d, at %v, %+v, %+v", r.h.id, shardNames[i], r.db.gate[i], s.applied, s.learned, r.db.head[i], s.placed, s.inputs())
 		}

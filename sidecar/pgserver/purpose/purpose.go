@@ -22,7 +22,6 @@ func superuser(name, reason string) Purpose { return Purpose{name: name, superus
 
 // These sessions have the rights of the role that logs in.
 var (
-	Status         = ordinary("status")          // writes what the views show
 	Proof          = ordinary("proof")           // its COMMIT must wait
 	Undo           = ordinary("undo")            // reads commits from the replication slot
 	Export         = ordinary("export")          // writes a message
@@ -38,8 +37,8 @@ var (
 	Control            = superuser("control", "open and close the fence, end superusers' sessions, ALTER SYSTEM, move sequences")
 	Confirmation       = superuser("confirmation", "see when a client's session began")
 	Watchdog           = superuser("watchdog", "close the fence, read all settings")
-	Sequences          = superuser("sequences", "read the WAL's files and all sequences")
-	Draws              = superuser("draws", "end superusers' sessions, reset sequences")
+	Sequences          = superuser("sequences", "read the WAL's files and all sequences, reset these, end superusers' sessions")
+	Upkeep             = superuser("upkeep", "what control and vetting need, for short steps in one database")
 	Position           = superuser("position", "see all transactions, and advance a replication origin")
 	LargeTransactions  = superuser("large transactions", "read the WAL's files, end the walsender, give all tables their brake")
 	Globals            = superuser("globals", "read password verifiers")

@@ -113,8 +113,8 @@ var shardMutants = []mutant{
 		"\t\tif of := p.Of; !ON && of != nil {",
 	}}},
 	{name: "confirm without marks", seed: 1, test: shardsTest, breaks: "a position is confirmed before a chosen mark covers the values drawn up to it", edits: []edit{{
-		"../sidecar/ledger/ledger.go", "\t\tif p.arrival > l.Coverage.Covered &&",
-		"\t\tif !ON && p.arrival > l.Coverage.Covered &&",
+		"../sidecar/ledger/ledger.go", "\t\tif p.arrival > covered {",
+		"\t\tif !ON && p.arrival > covered {",
 	}}},
 	{name: "redelivered commits are proposed", seed: 2, test: shardsTest, breaks: "a commit that PostgreSQL sends again is proposed again, though the log holds it", edits: []edit{{
 		"../sidecar/ledger/ledger.go", "term.IsZero() || c.LSN < of.Judged()",

@@ -19,38 +19,30 @@ import (
 	"quorate/sidecar/admin"
 	"quorate/sidecar/database"
 	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/shardlog"
 	"quorate/sidecar/sqlviews"
-	"quorate/sidecar/streaming"
-	"quorate/tick"
 )
 
 // This file joins package database to the region.
 
-const (
-	// idleViewsEvery is how often the views of a further database are published while nothing is written there.
-	idleViewsEvery = 5 * time.Second
-	// idleLookEvery is how often its other periodic queries run then.
-	idleLookEvery = time.Minute
-)
+// idleViewsEvery is how often the views of a further database are published while nothing is written there.
+const idleViewsEvery = 5 * time.Second
 
-// connectFurther connects the further databases. If one of them is unfit, the region is to be seeded.
-func (c *connection) connectFurther(ctx context.Context) error {
-	further := database.NewSet(database.Config{
-		Region: furtherRegion{c}, Monitor: c.mu, Server: c.server, Logger: c.log, Name: c.cfg.Region, Shard: c.main.Name(), DataDir: c.cfg.DataDir,
+// connectDatabases connects all replicated databases. If one of them is unfit, the region is to be seeded.
+func (c *connection) connectDatabases(ctx context.Context) error {
+	c.databases = database.NewSet(database.Config{
+		Region: databasesRegion{c}, Monitor: c.mu, Server: c.server, Logger: c.log, Name: c.cfg.Region, Shard: c.main.Name(), DataDir: c.cfg.DataDir,
 		ClusterID: c.region.clusterID, Incarnation: c.region.database.incarnation, Unfit: c.unfitForFurther(), ObstacleElsewhere: c.region.obstacleElsewhere,
-		Prepare: c.prepareFurther, NewSampler: c.newSampler, NoteDraws: c.region.noteDraws, Replay: c.furtherReplay, Streaming: c.furtherStreaming, Serve: c.serveFurther,
+		Committed: &c.committed, WithoutRoles: !c.cfg.ReplicateRoles, Refused: c.noteRefused,
+		Prepare: c.prepareFurther, NewSampler: c.newSampler, Replay: c.furtherReplay, Streaming: c.streamingConfig, Serve: c.serveDatabase,
 	})
-	c.further = further
-	err := further.Connect(ctx, &c.committed)
+	err := c.databases.Connect(ctx)
 	if errors.Is(err, pgserver.ErrReplace) {
 		c.mu.Update(func() { c.region.markDefect(defectOf(err), err.Error()) })
 		return c.quarantine(ctx)
 	}
-	c.resumptions = further.Resumptions()
-	c.resumptions[0] = c.redelivered
+	c.resumptions = c.databases.Resumptions()
+	c.resumptions[entry.FirstDatabase] = c.redelivered
 	return err
 }
 
@@ -96,127 +88,62 @@ func (c *connection) prepareFurther(ctx context.Context, d *database.Database, c
 }
 
 func (c *connection) furtherReplay(d *database.Database) replay.Config {
-	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
-		ConnString: d.Server.SuperuserDSN(), Origin: d.OriginName(), ApplicationName: d.Server.SessionName(purpose.Replay), Shard: c.main.Name(),
-		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
-		MayUnpublish: c.mayUnpublish.Load, Builder: d.Builder, Logger: d.Log, SameServer: d.SameServer(),
-	}, shardlog.ReplayHandlers{
-		Compare: c.region.outcomes.Compare, Level: c.applyLevel,
-		Globals: func(ctx context.Context, conn *pgx.Conn, content []byte) error {
-			outcome, err := catalog.ApplyFurtherGlobals(ctx, conn, content)
-			d.NoteApplied(outcome, err)
-			return err
-		},
-	}))
-}
-
-func (c *connection) furtherStreaming(d *database.Database) streaming.Config {
-	cfg := c.streamingConfig()
-	cfg.Connect = func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, purpose.LargeTransactions) }
-	cfg.Slot, cfg.Log, cfg.Upkeep = d.SlotName(), d.Log, func(context.Context) {}
+	cfg := c.replayConfig(d, d.OriginName(), func(ctx context.Context, conn *pgx.Conn, content []byte) error {
+		outcome, err := catalog.ApplyFurtherGlobals(ctx, conn, content)
+		d.NoteApplied(outcome, err)
+		return err
+	})
+	cfg.Builder = d.Builder
 	return cfg
 }
 
-// serveFurther does the periodic work of one further database.
-func (c *connection) serveFurther(ctx context.Context, d *database.Database) error {
+// serveDatabase does the periodic work of one database.
+func (c *connection) serveDatabase(ctx context.Context, d *database.Database) error {
 	g, ctx := errgroup.WithContext(ctx)
-	upkeep := furtherUpkeep{conn: c, database: d, due: d.Gauge.DueWithin(idleLookEvery), busy: d.Gauge.DueWithin(idleViewsEvery)}
-	upkeep.checking = pgserver.PeriodicCheck{What: "check the database", Log: d.Log}
 	views := &sqlviews.Publisher{
-		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Session: upkeep.session, Health: c.region.health, Log: d.Log,
-		Synchronous: c.synchronous, Database: d.ID, Between: upkeep.untilViewsDue,
+		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Session: d.Periodic, Health: c.region.health, Log: d.Log,
+		Synchronous: c.synchronous, Database: d.ID,
+	}
+	if !d.IsFirst() {
+		views.Due = d.Gauge.DueWithin(idleViewsEvery)
 	}
 	g.Go(func() error { return views.Run(ctx) })
-	g.Go(func() error { return repeatAnalyze(ctx, d.Server, d.Gauge.DueWithin(idleLookEvery), d.Log) })
-	g.Go(func() error { return c.announceBuildsIn(ctx, d.Server, d.Gauge.DueWithin(idleLookEvery)) })
-	g.Go(func() error {
-		streaming.FitBrakes(ctx, c.furtherStreaming(d))
-		return nil
-	})
+	for _, run := range []func(context.Context, *database.Database) error{c.sampleSequences, c.sendUnreported, repeatAnalyze, c.announceBuilds, c.fitBrakes} {
+		g.Go(func() error { return run(ctx, d) })
+	}
 	d.Builder.Run(ctx)
 	return g.Wait()
 }
 
-// furtherUpkeep uses a database's session for the views between two publications.
-type furtherUpkeep struct {
-	conn       *connection
-	database   *database.Database
-	due, busy  func() bool
-	unreported unreportedSender
-	led        paxosgroup.Ballot
-	looks      uint64
-	checking   pgserver.PeriodicCheck
-}
+// databasesRegion implements database.Region.
+type databasesRegion struct{ c *connection }
 
-// session implements sqlviews.Publisher.Session.
-func (u *furtherUpkeep) session(ctx context.Context) (*pgx.Conn, error) {
-	err := u.database.Renew(ctx)
-	return u.database.Status, err
-}
-
-// untilViewsDue implements sqlviews.Publisher.Between.
-func (u *furtherUpkeep) untilViewsDue(ctx context.Context, leaderChanged <-chan struct{}) error {
-	for published := time.Now(); ; {
-		conn, err := u.session(ctx)
-		if err != nil {
-			return err
-		}
-		if err := u.checking.Outcome(conn, u.look(ctx)); err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-leaderChanged:
-			return nil
-		case <-tick.After(tick.Idle):
-		}
-		if time.Since(published) > tick.Idle*3/2 && u.busy() {
-			return nil
-		}
-	}
-}
-
-func (u *furtherUpkeep) look(ctx context.Context) error {
-	now := u.conn.main.Snapshot()
-	begun := now.Writable && now.Proposing != u.led
-	changed := u.due()
-	if !changed && !begun && !u.database.UpkeepOwed() && !(now.Writable && u.unreported.owed) {
-		return nil
-	}
-	if changed {
-		u.looks++
-	}
-	if now.Writable {
-		u.led, u.unreported.owed = now.Proposing, u.unreported.owed || begun
-		u.unreported.send(ctx, u.database.Status, u.database.Log, u.looks, false)
-	}
-	return u.database.Upkeep(ctx)
-}
-
-// furtherRegion implements database.Region.
-type furtherRegion struct{ c *connection }
-
-func (f furtherRegion) Standing() database.Standing {
+func (f databasesRegion) Standing() database.Standing {
 	main := f.c.main
 	return database.Standing{
 		Proposing: main.Proposing(), Writable: main.Writable(), Follows: main.Settled() && main.Proposing().IsZero(),
-		Opened: main.TermSlot(), Level: f.c.region.logLevel,
+		Level: f.c.region.logLevel,
 	}
 }
 
-func (f furtherRegion) Alone() bool { return f.c.main.Alone() }
+func (f databasesRegion) Alone() bool { return f.c.main.Alone() }
 
-func (f furtherRegion) Keeps(fault error) (bool, error) {
+func (f databasesRegion) Keeps(fault error) (bool, error) {
 	c := f.c
 	return c.region.keeps(c.member, c.region.database.incarnation, c.start, fault)
 }
 
-func (f furtherRegion) ProposeMarks(ctx context.Context, term paxosgroup.Ballot, db entry.Database, marks []entry.Mark) error {
-	return f.c.main.ProposeMarksOf(ctx, term, db, marks)
+func (f databasesRegion) Serves(all []entry.Database) {
+	f.c.shards.KeepDatabases(all)
+	f.c.region.Confirm() // positions may have waited for a database that has left
 }
 
-func (f furtherRegion) AwaitConfirmed(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error {
+func (f databasesRegion) NoteDraw(db entry.Database) {
+	f.c.ledger.NoteDraw(db)
+	f.c.mu.Notify()
+}
+
+func (f databasesRegion) AwaitConfirmed(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error {
 	var unknown error
 	err := f.c.mu.Await(ctx, func() (confirmed bool) {
 		if term.IsZero() || f.c.region.conn != f.c {
@@ -229,7 +156,7 @@ func (f furtherRegion) AwaitConfirmed(ctx context.Context, term paxosgroup.Ballo
 	return errors.Join(err, unknown)
 }
 
-func (f furtherRegion) AwaitEffective(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error {
+func (f databasesRegion) AwaitEffective(ctx context.Context, term paxosgroup.Ballot, end entry.LSN) error {
 	ended := false
 	err := f.c.mu.Await(ctx, func() bool {
 		ended = term.IsZero() || f.c.region.conn != f.c || f.c.main.Proposing() != term
@@ -241,7 +168,7 @@ func (f furtherRegion) AwaitEffective(ctx context.Context, term paxosgroup.Ballo
 	return err
 }
 
-func (f furtherRegion) BetweenBatches(ctx context.Context, step func() error) error {
+func (f databasesRegion) BetweenBatches(ctx context.Context, step func() error) error {
 	if err := f.c.main.LockApplying(ctx); err != nil {
 		return err
 	}
@@ -249,12 +176,12 @@ func (f furtherRegion) BetweenBatches(ctx context.Context, step func() error) er
 	return step()
 }
 
-// further returns the further databases of the present connection; nil if there is none. The caller holds mu.
-func (r *Region) further() *database.Set {
+// databases returns those of the present connection; nil if there is none. The caller holds mu.
+func (r *Region) databases() *database.Set {
 	if r.conn == nil {
 		return nil
 	}
-	return r.conn.further
+	return r.conn.databases
 }
 
 // Databases lists the further databases by name. While the server is not connected, it lists those that it had.
@@ -264,13 +191,13 @@ func (r *Region) Databases() []catalog.Database {
 	if r.conn == nil {
 		return r.database.further
 	}
-	return r.further().Records()
+	return r.databases().Records()
 }
 
 // ReplicateDatabase makes a local database of the leader a further one.
 func (r *Region) ReplicateDatabase(ctx context.Context, name string) error {
 	r.mu.Lock()
-	further, leads, leader := r.further(), r.main.Writable(), r.main.TermRegion()
+	further, leads, leader := r.databases(), r.main.Writable(), r.main.TermRegion()
 	r.mu.Unlock()
 	if further == nil || !leads {
 		return &admin.NotLeaderError{Leader: leader}
@@ -293,14 +220,14 @@ func (r Routes) IsLocalDatabase(name string) bool {
 func (r Routes) present() *database.Set {
 	r.region.mu.Lock()
 	defer r.region.mu.Unlock()
-	return r.region.further()
+	return r.region.databases()
 }
 
 // AwaitDatabase reports whether a name is that of a further database. It waits while the server is not connected, and
 // while the database is released or about to be connected.
 func (r Routes) AwaitDatabase(ctx context.Context, name string) (replicated bool, err error) {
 	err = r.region.mu.Await(ctx, func() (final bool) {
-		if further := r.region.further(); further != nil {
+		if further := r.region.databases(); further != nil {
 			replicated, final = further.Lookup(name)
 		}
 		return final
@@ -314,7 +241,7 @@ const connectedWithin = 10 * time.Second
 func (r Routes) connected(ctx context.Context) (further *database.Set, err error) {
 	ctx, cancel := context.WithTimeout(ctx, connectedWithin)
 	defer cancel()
-	if err := r.region.mu.Await(ctx, func() bool { further = r.region.further(); return further != nil }); err != nil {
+	if err := r.region.mu.Await(ctx, func() bool { further = r.region.databases(); return further != nil }); err != nil {
 		return nil, fmt.Errorf("the sidecar is not connected to PostgreSQL: %w", err)
 	}
 	return further, nil
