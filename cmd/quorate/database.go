@@ -128,6 +128,8 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Config, out io.
 	}
 	if len(info.Further) > 0 {
 		fmt.Fprintf(out, "databases: %s\n", replicated(info))
+		sidecar, needed := preflight.Connections(1 + len(info.Further))
+		fmt.Fprintf(out, "connections: the sidecar keeps up to %d for these databases, so max_connections must be at least %d\n", sidecar, needed)
 	}
 	fatal := 0
 	for _, p := range problems {

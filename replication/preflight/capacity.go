@@ -16,8 +16,9 @@ const (
 	// databasesAdvised is how many databases the settings allow that Advice asks for.
 	databasesAdvised = 8
 
-	// The sessions that a sidecar keeps open, in the first database and in each further one.
-	standingFirst, standingFurther = 17, 8
+	// The sessions that count against max_connections, in the first database and in each further one while clients write
+	// there. A further one that rests has three.
+	standingFirst, standingFurther = 17, 6
 )
 
 // bound is a setting that limits the number of databases: n of them need fixed + n*each.
@@ -30,16 +31,24 @@ type bound struct {
 func (b bound) allows() int             { return (b.have - b.fixed) / b.each }
 func (b bound) needs(databases int) int { return b.fixed + databases*b.each }
 
+// connectionsBound leaves half of max_connections to clients.
+var connectionsBound = bound{setting: "max_connections", fixed: 2 * (standingFirst - standingFurther), each: 2 * standingFurther}
+
+// Connections returns how many connections the sidecar keeps while clients write in so many databases, the first
+// included, and the max_connections that this needs.
+func Connections(databases int) (sidecar, needed int) {
+	return connectionsBound.needs(databases) / 2, connectionsBound.needs(databases)
+}
+
 // readBounds returns the bounds of the server, after what others use there.
 //
 // A database needs a walsender, a replication slot and an origin. While a region is seeded, it has the
-// slots and origins of the old databases and of the new ones. One more walsender exports an image. Half
-// of max_connections is left to clients.
+// slots and origins of the old databases and of the new ones. One more walsender exports an image.
 func readBounds(ctx context.Context, conn *pgx.Conn) ([]bound, error) {
 	slots := bound{setting: "max_replication_slots", each: 2}
 	origins := bound{each: 2}
 	senders := bound{setting: "max_wal_senders", each: 1}
-	connections := bound{setting: "max_connections", fixed: 2 * (standingFirst - standingFurther), each: 2 * standingFurther}
+	connections := connectionsBound
 	var installed bool
 	err := conn.QueryRow(ctx, `SELECT
 			current_setting('max_replication_slots')::int, (SELECT count(*) FROM pg_replication_slots WHERE NOT temporary AND slot_name NOT LIKE $1),

@@ -6,24 +6,31 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/deploy/sandbox"
+	"quorate/replication/pgsession"
+	"quorate/replication/preflight"
 	"quorate/sidecar/pgserver"
+	"quorate/tick"
 )
 
 const (
-	manyDatabases = 8
-	// These are seconds: how much longer a failover may take with manyDatabases, and about how long a creation takes.
-	databasesFailoverExtra = 1
-	createDatabaseAbout    = 2
+	manyDatabases      = preflight.DatabasesLimit
+	restingSessionsMax = 4
+	// createDatabaseAbout is about how many seconds a creation takes.
+	createDatabaseAbout = 2
 )
 
-// databases measures a cluster with eight databases beside one that has only the first. Each has three regions with
+// databases measures a cluster with sixteen databases beside one that has only the first. Each has three regions with
 // the delays of real places. Every database has the same tables, and the clients write in the one that was created last.
 func (b *bench) databases(ctx context.Context) error {
 	var both []*quorateCluster
 	for _, name := range []string{"many", "one"} {
 		b.progress("databases: starting quorate for %s", name)
-		c, err := b.startQuorate(ctx, filepath.Join(b.dir, "databases-"+name), sandbox.WANGlobal, 3)
+		options := quorateOptions(filepath.Join(b.dir, "databases-"+name), sandbox.WANGlobal, 3)
+		options.PostgresSettings = map[string]string{"max_replication_slots": "40", "max_wal_senders": "20"}
+		c, err := b.startQuorateAs(ctx, options)
 		if err != nil {
 			return err
 		}
@@ -36,6 +43,9 @@ func (b *bench) databases(ctx context.Context) error {
 	many, one := both[0], both[1]
 	last, err := b.createDatabases(ctx, many)
 	if err != nil {
+		return err
+	}
+	if err := b.countSessions(ctx, many); err != nil {
 		return err
 	}
 	if err := b.commitInDatabases(ctx, many, one, last); err != nil {
@@ -87,6 +97,27 @@ func (b *bench) createDatabases(ctx context.Context, c *quorateCluster) (name st
 	return name, c.decoded(ctx)
 }
 
+// countSessions counts those of the leader's sidecar in the further databases, when these rest.
+func (b *bench) countSessions(ctx context.Context, c *quorateCluster) error {
+	if err := tick.Sleep(ctx, 2*pgsession.RestAfter); err != nil {
+		return err
+	}
+	conn, err := pgx.Connect(ctx, c.dsn())
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	var all, most float64
+	err = conn.QueryRow(ctx, `SELECT sum(n), max(n) FILTER (WHERE starts_with(datname, 'further'))
+		FROM (SELECT datname, count(*) FROM pg_stat_activity WHERE application_name LIKE 'quorate%' GROUP BY 1) s (datname, n)`).Scan(&all, &most)
+	if err != nil {
+		return fmt.Errorf("count the sidecar's sessions: %w", err)
+	}
+	b.report.note("databases: the leader's sidecar has %.0f sessions while %d databases rest", all, manyDatabases)
+	b.report.add(figure{name: "database_sessions", quorate: most, peer: restingSessionsMax, target: "<=1", unit: "sessions", peerIs: "the bound for a further database at rest"})
+	return nil
+}
+
 // commitInDatabases measures the commits of one client through the gateway, with a serial key.
 func (b *bench) commitInDatabases(ctx context.Context, many, one *quorateCluster, database string) error {
 	toMany, err := many.gatewayIn(many.leads, "gateway", plainText)
@@ -128,8 +159,7 @@ func (b *bench) failOverDatabases(ctx context.Context, many, one *quorateCluster
 		}
 	}
 	b.report.note("databases: leader killed, seconds to the first acknowledged write: with %d databases %.2f, with one %.2f", manyDatabases, took[0], took[1])
-	withOne := median(took[1])
-	b.report.add(figure{name: fmt.Sprintf("failover_%d_databases", manyDatabases), quorate: median(took[0]), peer: withOne + databasesFailoverExtra, target: "<=1", unit: "s",
-		peerIs: fmt.Sprintf("the bound: %d s more than the %.2f s of a cluster with one database; medians of %d kills", databasesFailoverExtra, withOne, b.kills)})
+	b.report.add(figure{name: fmt.Sprintf("failover_%d_databases", manyDatabases), quorate: median(took[0]), peer: median(took[1]), target: "<=2", unit: "s",
+		peerIs: fmt.Sprintf("a cluster with one database; medians of %d kills", b.kills)})
 	return nil
 }
