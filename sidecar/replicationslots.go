@@ -7,7 +7,7 @@ import "quorate/sidecar/replicationslots"
 func (p *process) keepReplicationSlots(parts *parts) (err error) {
 	parts.slots, err = replicationslots.New(replicationslots.Config{
 		Region: p.cfg, ClusterID: parts.clusterID, Member: p.member, Shards: parts.region.Shards(), Remote: parts.remote,
-		Database: p.db, Snapshots: parts.region, Health: parts.region.Health(), Registry: p.registry, Logger: p.log,
+		Database: p.db, Further: parts.region, Connect: p.gateway.Local().Connect, Snapshots: parts.region, Health: parts.region.Health(), Registry: p.registry, Logger: p.log,
 	})
 	if err != nil {
 		return err

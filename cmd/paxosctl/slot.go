@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -51,7 +52,8 @@ type grantView struct {
 }
 
 type slotView struct {
-	Name string `json:"name"`
+	Name     string `json:"name"`
+	Database string `json:"database"` // empty if the region that answers does not know its name
 	grantView
 	Temporary    bool   `json:"temporary"`
 	Active       bool   `json:"active"`
@@ -75,7 +77,7 @@ func slotsViewOf(reply *slotspb.ListReply) slotsView {
 	}
 	for _, s := range reply.GetSlots() {
 		view.Slots = append(view.Slots, slotView{
-			Name: s.GetName(), grantView: grantViewOf(s.GetGrant()), Temporary: s.GetTemporary(), Active: s.GetProcess() != 0,
+			Name: s.GetName(), Database: s.GetDatabase(), grantView: grantViewOf(s.GetGrant()), Temporary: s.GetTemporary(), Active: s.GetProcess() != 0,
 			ConfirmedLSN: pglogrepl.LSN(s.GetConfirmedLsn()).String(), BehindSlots: s.GetBehindSlots(), KeptBytes: s.GetKeptBytes(), State: s.GetState(),
 		})
 	}
@@ -131,7 +133,7 @@ func printSlots(w io.Writer, view slotsView) error {
 		_, err := fmt.Fprintln(w, "no role may create replication slots of the cluster: see paxosctl slot allow --help")
 		return err
 	}
-	rows := [][]string{{"NAME", "ROLE", "SHARD", "TABLES", "ACTIVE", "CONFIRMED", "BEHIND", "KEEPS", "STATE"}}
+	rows := [][]string{{"NAME", "ROLE", "SHARD", "TABLES", "ACTIVE", "CONFIRMED", "BEHIND", "KEEPS", "STATE", "DATABASE"}}
 	listed := map[string]bool{}
 	for _, s := range view.Slots {
 		active := "no"
@@ -143,11 +145,11 @@ func printSlots(w io.Writer, view slotsView) error {
 		if listed[s.Role] = true; s.Temporary {
 			s.State += ", temporary"
 		}
-		rows = append(rows, []string{s.Name, s.Role, s.Shard, s.Tables, active, s.ConfirmedLSN, strconv.FormatUint(s.BehindSlots, 10), fmt.Sprintf("%d MiB", s.KeptBytes>>20), s.State})
+		rows = append(rows, []string{s.Name, s.Role, s.Shard, s.Tables, active, s.ConfirmedLSN, strconv.FormatUint(s.BehindSlots, 10), fmt.Sprintf("%d MiB", s.KeptBytes>>20), s.State, cmp.Or(s.Database, "-")})
 	}
 	for _, g := range view.Roles {
 		if !listed[g.Role] {
-			rows = append(rows, []string{"-", g.Role, g.Shard, g.Tables, "-", "-", "-", "-", "no slot"})
+			rows = append(rows, []string{"-", g.Role, g.Shard, g.Tables, "-", "-", "-", "-", "no slot", "-"})
 		}
 	}
 	return printTable(w, rows)

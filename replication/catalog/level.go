@@ -50,8 +50,14 @@ const LevelPieces = 12
 // LevelDatabases is the log level from which on the log may have further databases.
 const LevelDatabases = 12
 
+// LevelDatabaseSlots is the log level from which on a replication slot of the cluster may belong to a further database.
+const LevelDatabaseSlots = 13
+
+// LevelClosedDatabases is the log level from which on all regions keep a further database closed that has pgsession.ClosedSetting.
+const LevelClosedDatabases = 13
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelPieces
+const LevelMax = LevelDatabaseSlots
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.

@@ -7,15 +7,16 @@ import (
 
 // levelNames has the log levels that SQL may name.
 var levelNames = map[string]int{
-	"LevelGlobals":      Level, // which also has the results of DDL
-	"LevelShardIndexes": LevelShardIndexes,
-	"LevelSameServer":   LevelSameServer,
-	"LevelRecords":      LevelRecords,
-	"LevelChangedRoles": LevelChangedRoles,
-	"LevelGateways":     LevelGateways,
-	"LevelTags":         LevelTags,
-	"LevelUnfinished":   LevelUnfinished,
-	"LevelPieces":       LevelPieces,
+	"LevelGlobals":       Level, // which also has the results of DDL
+	"LevelShardIndexes":  LevelShardIndexes,
+	"LevelSameServer":    LevelSameServer,
+	"LevelRecords":       LevelRecords,
+	"LevelChangedRoles":  LevelChangedRoles,
+	"LevelGateways":      LevelGateways,
+	"LevelTags":          LevelTags,
+	"LevelUnfinished":    LevelUnfinished,
+	"LevelPieces":        LevelPieces,
+	"LevelDatabaseSlots": LevelDatabaseSlots,
 
 	"LevelPrivateTables": LevelPrivateTables,
 }

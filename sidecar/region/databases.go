@@ -194,6 +194,13 @@ func (r *Region) Databases() []catalog.Database {
 	return r.databases().Records()
 }
 
+// LedDatabases is Databases while this region takes the writes of main. Only then is no database missing that the cluster has.
+func (r *Region) LedDatabases() (all []catalog.Database, leads bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.databases().Records(), r.conn != nil && r.main.Writable()
+}
+
 // ReplicateDatabase makes a local database of the leader a further one.
 func (r *Region) ReplicateDatabase(ctx context.Context, name string) error {
 	r.mu.Lock()

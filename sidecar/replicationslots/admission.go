@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
+	"quorate/sidecar/admin"
 	"quorate/sidecar/pgwire"
 )
 
@@ -23,21 +25,31 @@ type Admission struct {
 	Parameters map[string]string
 
 	service     *Service
+	database    entry.Database
 	role, shard string
 	replication bool
 }
 
-// FurtherError refuses a consumer that asks for a further database.
-type FurtherError struct{ First string }
+// DatabaseError refuses a consumer that asks for a further database in which it can have no slot.
+type DatabaseError struct{ Reason, Hint string }
 
-func (e *FurtherError) Error() string {
-	return fmt.Sprintf("the cluster's replication slots exist only in its first database, %q", e.First)
+func (e *DatabaseError) Error() string { return e.Reason }
+
+// obstacleInFurther returns nil if a role's slots can be in a further database.
+func (s *Service) obstacleInFurther(role string, g grant) error {
+	switch first := s.cfg.Database.DatabaseName(); {
+	case g.Shard != admin.MainShard:
+		return &DatabaseError{fmt.Sprintf("the replication slots of role %q carry shard %s, which exists only in database %q", role, g.Shard, first), "Use a role that is allowed without --shard."}
+	case s.main.RegionStatus().LogLevel < catalog.LevelDatabaseSlots:
+		return &DatabaseError{fmt.Sprintf("the cluster's replication slots exist only in its first database, %q, until every region runs this version", first), "Upgrade and start all regions."}
+	}
+	return nil
 }
 
 // Admit decides about a client of listen.postgres that asks for a replicated database. It returns nil if the
-// role's slots are those of a server, as for every role that was not allowed, and in every further database.
-func (s *Service) Admit(ctx context.Context, parameters map[string]string) (*Admission, error) {
-	a := &Admission{service: s, role: parameters["user"], replication: parameters["replication"] == "database"}
+// role's slots are those of a server, as for every role that was not allowed.
+func (s *Service) Admit(ctx context.Context, db entry.Database, parameters map[string]string) (*Admission, error) {
+	a := &Admission{service: s, database: db, role: parameters["user"], replication: parameters["replication"] == "database"}
 	r := s.journal.cached() // no application waits for the registry
 	if a.replication {
 		var err error
@@ -51,18 +63,21 @@ func (s *Service) Admit(ctx context.Context, parameters map[string]string) (*Adm
 	if !allowed || !a.replication && pgwire.IsReplication(parameters) {
 		return nil, nil
 	}
-	if first := s.cfg.Database.DatabaseName(); cmp.Or(parameters["database"], a.role) != first {
-		if a.replication { // its server would only say that the slot does not exist
-			return nil, &FurtherError{First: first}
+	server := s.cfg.Database
+	if db != entry.FirstDatabase {
+		if err := s.obstacleInFurther(a.role, g); err != nil && a.replication { // its server would only say that the slot does not exist
+			return nil, err
+		} else if err != nil {
+			return nil, nil
 		}
-		return nil, nil
+		server = server.In(cmp.Or(parameters["database"], a.role))
 	}
-	if err := s.show(ctx); err != nil { // the session must not find PostgreSQL's own view
+	if err := s.show(ctx, db); err != nil { // the session must not find PostgreSQL's own view
 		return nil, err
 	}
 	path, given := pgwire.Setting(parameters, "search_path")
 	if !given {
-		settings, err := s.cfg.Database.SettingsOf(ctx, a.role, "search_path")
+		settings, err := server.SettingsOf(ctx, a.role, "search_path")
 		if err != nil {
 			return nil, fmt.Errorf("read the search_path of role %s: %w", a.role, err)
 		}
@@ -103,7 +118,7 @@ func shadowCatalog(path string) string {
 // gateway continues. guard wraps the server's side as the gateway does for every session.
 func (a *Admission) Attach(server net.Conn, process uint32, guard func(net.Conn) net.Conn) net.Conn {
 	ctx, end := context.WithCancelCause(context.Background()) // the session lives until its connection is closed
-	c := &consumer{service: a.service, role: a.role, shard: a.shard, process: process, end: end}
+	c := &consumer{service: a.service, database: a.database, role: a.role, shard: a.shard, process: process, end: end}
 	server = guard(watchCalls(ctx, server, c))
 	if !a.replication {
 		return server

@@ -30,7 +30,7 @@ func (s *Service) answer(ctx context.Context, c *consumer, ticket string, lsn wa
 	s.answers.mu.Lock()
 	s.answers.unread[c] = a
 	s.answers.mu.Unlock()
-	return s.views.conn.Do(ctx, s.connect, func(ctx context.Context, conn *pgx.Conn) error {
+	return s.inFirst(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		s.answers.mu.Lock()
 		unread := slices.Collect(maps.Values(s.answers.unread))
 		s.answers.mu.Unlock()

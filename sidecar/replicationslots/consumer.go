@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/walsend"
 	"quorate/sidecar/admin"
@@ -18,6 +19,7 @@ import (
 // consumer is one session of an allowed role, or an operator's command. One goroutine at a time uses it.
 type consumer struct {
 	service  *Service
+	database entry.Database // of the session
 	role     string
 	shard    string                  // that the role's slots carried when the session began
 	operator bool                    // may drop the slots of every role
@@ -70,21 +72,29 @@ func (s *Service) Cancel(process uint32) {
 // name first; if it fails, there is no slot. patience is the session's lock_timeout.
 func (c *consumer) create(ctx context.Context, name string, temporary bool, patience time.Duration, adopt func(snapshot string) error) (*export, error) {
 	s := c.service
+	if err := s.dropOrphans(ctx); err != nil { // one may have the name
+		return nil, err
+	}
 	r, g, err := c.grant()
 	if err != nil {
 		return nil, err
 	}
-	slot := Slot{Name: name, Role: c.role, grant: g, ClusterID: s.cfg.ClusterID, Region: s.cfg.Region.Region, Incarnation: s.incarnation()}
+	if c.database != entry.FirstDatabase { // the grant may have changed since the session began
+		if err := s.obstacleInFurther(c.role, g); err != nil {
+			return nil, refuse(codeNotSupported, "", "%v", err)
+		}
+	}
+	slot := Slot{Name: name, Role: c.role, grant: g, Database: c.database, ClusterID: s.cfg.ClusterID, Region: s.cfg.Region.Region, Incarnation: s.incarnation()}
 	u, err := s.uses.reserve(r, c, slot, temporary)
 	if err != nil {
 		return nil, err
 	}
 	waiting, done := c.cancellable(ctx)
-	e, err := s.export(waiting, g.Shard, patience)
+	e, err := s.export(waiting, c.database, g.Shard, patience)
 	done()
 	if err != nil {
 		s.uses.forget(u)
-		s.showNow(context.WithoutCancel(ctx)) // it may have been shown as creating
+		s.showNow(context.WithoutCancel(ctx), c.database) // it may have been shown as creating
 		return nil, err
 	}
 	slot.Confirmed, slot.Facts = e.end, e.facts
@@ -107,7 +117,7 @@ func (c *consumer) create(ctx context.Context, name string, temporary bool, pati
 	s.uses.created(u, slot, slot.Created)
 	e.releaseImage()
 	s.cfg.Logger.Info("replication slot created", "replication_slot", name, "role", c.role, "temporary", temporary, "lsn", walsend.End(e.end.number()))
-	s.showNow(ctx)
+	s.showNow(ctx, c.database)
 	return e, nil
 }
 
@@ -140,7 +150,7 @@ func (c *consumer) drop(ctx context.Context, name string, busy func(holder *cons
 	s.uses.forget(u) // if it stays, the registry has it
 	if err == nil {
 		s.cfg.Logger.Info("replication slot dropped", "replication_slot", name)
-		s.showNow(ctx)
+		s.showNow(ctx, slot.Database)
 	}
 	return err
 }
@@ -171,6 +181,9 @@ func (c *consumer) open(ctx context.Context, name string) (_ *reading, err error
 			r.close()
 		}
 	}()
+	if slot.Database != c.database {
+		return nil, refuse(codeWrongState, "paxosctl slot list names its database.", "replication slot %q was not created in this database", name)
+	}
 	if err := s.readable(&slot); err != nil {
 		return nil, err
 	}
@@ -178,7 +191,7 @@ func (c *consumer) open(ctx context.Context, name string) (_ *reading, err error
 		return nil, fmt.Errorf("replication slot %q: %w", name, err)
 	}
 	r.from = walsend.Position{Slot: slot.Confirmed.number(), Facts: r.facts}
-	r.source, err = s.newSource(ctx, slot.Shard, slot.Confirmed, func(number uint64) {
+	r.source, err = s.newSource(ctx, slot.Database, slot.Shard, slot.Confirmed, func(number uint64) {
 		s.uses.update(func() { u.lastTransaction = max(u.lastTransaction, number) })
 	})
 	return r, err
@@ -246,18 +259,18 @@ func (c *consumer) stream(ctx context.Context, conn net.Conn, command walsend.St
 	if err != nil {
 		return err
 	}
-	defer s.showNow(context.WithoutCancel(ctx))
+	defer s.showNow(context.WithoutCancel(ctx), c.database)
 	defer r.close()
 	if err := r.awaitStart(ctx, walsend.Through(command.Start)); err != nil {
 		return err
 	}
-	server, err := s.connect(ctx)
+	server, err := s.connector(c.database)(ctx)
 	if err != nil {
 		return err
 	}
 	defer pgsession.Close(server)
 	s.uses.update(func() { r.use.slot.Publications = slices.Clone(command.Options.Publications) })
-	s.showNow(ctx)
+	s.showNow(ctx, c.database)
 	cfg := walsend.Config{From: r.from, Source: r.source, End: r.source.end, Server: server, Incarnation: uint64(s.incarnation()), Role: c.role, Confirm: r.confirm, Timeout: timeout, Settings: settings}
 	if r.slot.Shard != admin.MainShard {
 		cfg.Shard = r.slot.Shard
@@ -286,7 +299,7 @@ func (c *consumer) advance(ctx context.Context, name string, to walsend.LSN) (wa
 		return 0, err
 	}
 	r.close()
-	c.service.showNow(ctx)
+	c.service.showNow(ctx, c.database)
 	return walsend.End(p.Slot), nil
 }
 

@@ -14,6 +14,7 @@
 //     snapshots have all commits up to it. No position divides a large transaction.
 //   - A function in SQL returns when its call has been carried out, with the outcome.
 //   - A snapshot that a consumer keeps holds back neither log nor WAL.
+//   - A slot has the commits of the database in which it was created, under any name, and goes when that is dropped.
 //   - A slot has one consumer at a time, and only the role that created it may use it.
 //   - A consumer that confirms nothing but keepalives causes one record in advanceAfter entries.
 //   - Every region keeps its logs for the recorded positions, up to log.max_bytes. A slot is recorded as lost only

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/replication/walsend"
@@ -53,16 +55,16 @@ func (e *export) release() {
 var errMoving = errors.New("the shard is being folded or unfolded")
 
 // export waits for the transactions that are running, as PostgreSQL does: for each as long as patience.
-func (s *Service) export(ctx context.Context, shardName string, patience time.Duration) (*export, error) {
+func (s *Service) export(ctx context.Context, db entry.Database, shardName string, patience time.Duration) (*export, error) {
 	of, err := s.cfg.Shards.Find(shardName)
 	if err != nil {
 		return nil, err
 	}
-	keeper, err := s.connect(ctx)
+	keeper, err := s.connector(db)(ctx)
 	if err != nil {
 		return nil, err
 	}
-	e, err := s.awaitImage(ctx, of, keeper, patience)
+	e, err := s.awaitImage(ctx, db, of, keeper, patience)
 	if err != nil {
 		pgsession.Close(keeper)
 		return nil, cmp.Or(context.Cause(ctx), err)
@@ -74,7 +76,7 @@ func (s *Service) export(ctx context.Context, shardName string, patience time.Du
 	return e, nil
 }
 
-func (s *Service) awaitImage(ctx context.Context, of *shard.Shard, conn *pgx.Conn, patience time.Duration) (*export, error) {
+func (s *Service) awaitImage(ctx context.Context, db entry.Database, of *shard.Shard, conn *pgx.Conn, patience time.Duration) (*export, error) {
 	for failures := 0; ; {
 		if !s.main.Snapshot().Writable {
 			return nil, s.notLeading()
@@ -82,7 +84,7 @@ func (s *Service) awaitImage(ctx context.Context, of *shard.Shard, conn *pgx.Con
 		if err := awaitRunning(ctx, conn, patience); err != nil {
 			return nil, err
 		}
-		e, err := s.tryExport(ctx, of)
+		e, err := s.tryExport(ctx, db, of)
 		if err == nil {
 			return e, nil
 		}
@@ -123,7 +125,7 @@ func awaitRunning(ctx context.Context, conn *pgx.Conn, patience time.Duration) e
 }
 
 // tryExport returns an export with the name of an image's snapshot.
-func (s *Service) tryExport(ctx context.Context, of *shard.Shard) (_ *export, err error) {
+func (s *Service) tryExport(ctx context.Context, db entry.Database, of *shard.Shard) (_ *export, err error) {
 	select {
 	case s.exports <- struct{}{}:
 	case <-ctx.Done():
@@ -155,6 +157,13 @@ func (s *Service) tryExport(ctx context.Context, of *shard.Shard) (_ *export, er
 		return nil, err
 	}
 	e := &export{name: image.SnapshotName, end: beginningOf(placed).at(slots[s.main.Name()])}
+	if db != entry.FirstDatabase {
+		i := slices.IndexFunc(image.Further, func(f snapshot.Further) bool { return f.ID == db })
+		if i < 0 {
+			return nil, errors.New("the database is being dropped")
+		}
+		e.name = image.Further[i].SnapshotName
+	}
 	if placed.Apart {
 		e.end = beginningOf(placed).at(slots[of.Name()])
 	}

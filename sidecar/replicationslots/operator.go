@@ -99,7 +99,7 @@ func (s *Service) list() (*slotspb.ListReply, error) {
 	}
 	for _, one := range s.reports(r) {
 		slot := &slotspb.Slot{
-			Name: one.slot.Name, Grant: one.slot.encode(one.slot.Role), Temporary: one.temporary, State: one.state,
+			Name: one.slot.Name, Database: s.databaseName(one.slot.Database), Grant: one.slot.encode(one.slot.Role), Temporary: one.temporary, State: one.state,
 			ConfirmedLsn: uint64(walsend.End(one.slot.Confirmed.number())), BehindSlots: one.behind, KeptBytes: uint64(one.kept),
 		}
 		if one.holder != nil {

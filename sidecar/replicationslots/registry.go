@@ -27,6 +27,7 @@ type Slot struct {
 	Created   paxosgroup.Slot `json:"created"`    // of its first record; tells it from an earlier one of that name
 	ClusterID uint64          `json:"cluster_id"` // a recovery from a lost majority changes it, and reuses slots of the log
 	// The database in which it was created.
+	Database    entry.Database         `json:"database,omitzero"`
 	Region      string                 `json:"region"`
 	Incarnation paxosgroup.Incarnation `json:"incarnation"`
 

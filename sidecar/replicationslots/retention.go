@@ -127,6 +127,9 @@ func (s *Service) assess(ctx context.Context) error {
 	if len(reports) == 0 || !s.leads() {
 		return nil
 	}
+	if err := s.dropOrphans(ctx); err != nil {
+		return err
+	}
 	for _, one := range reports {
 		if one.creating || one.temporary || s.lost(&one.slot) || !s.stranded(&one.slot) && !s.truncatedEverywhere(ctx, r, &one.slot) {
 			continue

@@ -13,6 +13,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/walsend"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/config"
@@ -72,6 +73,9 @@ type Config struct {
 	Shards    Shards
 	Remote    *shardlog.Remote
 	Database  *pgserver.Server // nil in a witness
+	Further   Databases
+	// Connect opens a session with a replicated database.
+	Connect   func(context.Context, entry.Database, purpose.Purpose) (*pgx.Conn, error)
 	Snapshots snapshot.Source
 	Health    *health.Board
 	Registry  prometheus.Registerer
@@ -102,7 +106,7 @@ func New(cfg Config) (*Service, error) {
 	s.journal.log = s.main.Group()
 	s.uses.all = map[string]*use{}
 	s.answers.unread = map[*consumer]catalog.SlotAnswer{}
-	s.views.conn = pgserver.NewSharedConn()
+	s.views.all = map[entry.Database]*view{}
 	s.assessed.Store(&[]report{})
 	if err := s.load(); err != nil {
 		return nil, err
@@ -181,10 +185,6 @@ func (s *Service) change(ctx context.Context, decide func(*registry) (*record, e
 		return 0, refuse(codeShutdown, "paxosctl slot list shows whether it has.", "the change of the replication slots may not have reached a majority of the regions: %v", err)
 	}
 	return at, nil
-}
-
-func (s *Service) connect(ctx context.Context) (*pgx.Conn, error) {
-	return s.cfg.Database.Connect(ctx, purpose.ReplicationSlots)
 }
 
 // incarnation returns that of the database whose term it is.

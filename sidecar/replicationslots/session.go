@@ -232,7 +232,7 @@ func (s *session) execute(ctx context.Context, command walsend.Command, status b
 			return nil, err
 		}
 		end, err := c.service.current(ctx, g.Shard)
-		return command.Reply(c.service.cfg.ClusterID, end, c.service.cfg.Database.DatabaseName()), err
+		return command.Reply(c.service.cfg.ClusterID, end, c.service.databaseName(c.database)), err
 	case walsend.CreateSlot:
 		s.waiting.Store(true)
 		defer s.waiting.Store(false)

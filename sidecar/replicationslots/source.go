@@ -22,10 +22,11 @@ const (
 	learnWithin = 10 * time.Second
 )
 
-// source reads the effective transactions of a shard for one consumer, from whichever log has them. It numbers
+// source reads the effective transactions of a database and a shard for one consumer, from whichever log has them. It numbers
 // them as position does.
 type source struct {
 	journal   *journal
+	database  entry.Database
 	main, of  *shard.Shard
 	mainLog   shardlog.Group
 	ownLog    shardlog.Group
@@ -33,7 +34,7 @@ type source struct {
 	delivered func(number uint64) // is told the last transaction of each batch
 }
 
-func (s *Service) newSource(ctx context.Context, shardName string, start position, delivered func(uint64)) (*source, error) {
+func (s *Service) newSource(ctx context.Context, db entry.Database, shardName string, start position, delivered func(uint64)) (*source, error) {
 	of, err := s.cfg.Shards.Find(shardName)
 	if err != nil {
 		return nil, err
@@ -42,7 +43,7 @@ func (s *Service) newSource(ctx context.Context, shardName string, start positio
 		return nil, refuse(codeWrongState, "Create the slot again.", "shard %s was folded and unfolded too often since the replication slot was read", shardName)
 	}
 	return &source{
-		journal: &s.journal, main: s.main, of: of, start: start, delivered: delivered,
+		journal: &s.journal, database: db, main: s.main, of: of, start: start, delivered: delivered,
 		mainLog: s.cfg.Remote.Behind(ctx, s.main.Name(), s.main.Group()), ownLog: s.cfg.Remote.Behind(ctx, shardName, of.Group()),
 	}, nil
 }
@@ -129,7 +130,7 @@ func (s *source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 
 // read reads a batch of one log, between two slots. It has the items that walsend.Config asks for.
 func (s *source) read(ctx context.Context, log shardlog.Group, first, last, offset paxosgroup.Slot) (feed.Batch, error) {
-	reader := shardlog.NewDatabaseReader(log, first, entry.FirstDatabase)
+	reader := shardlog.NewDatabaseReader(log, first, s.database)
 	entries, err := reader.Next(ctx, batchBytes)
 	if err != nil {
 		return feed.Batch{}, explain(err, offset)

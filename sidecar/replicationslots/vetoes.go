@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"quorate/replication/entry"
 )
 
 // The changes of a cluster that would cost a consumer rows, or its slot. Only the region that leads main asks.
@@ -19,7 +21,7 @@ func (s *Service) CheckSchemas(ctx context.Context, schemas []string) error {
 		return err
 	}
 	for _, u := range s.uses.list(r) {
-		if s.lost(&u.slot) {
+		if s.lost(&u.slot) || u.slot.Database != entry.FirstDatabase { // shards exist only there
 			continue
 		}
 		read, err := s.exists(ctx, `SELECT FROM pg_publication_tables

@@ -28,7 +28,7 @@ const (
 
 // The formats of releasedNewest. This tree has the same or newer ones.
 const (
-	newestSchema = 16
+	newestSchema = 17
 	newestLevel  = 12
 )
 

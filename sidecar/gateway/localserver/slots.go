@@ -18,10 +18,10 @@ func (a *localAttempt) admitToSlots(ctx context.Context) (*replicationslots.Admi
 	if slots == nil || !o.Writes || !a.target.replicated {
 		return nil, nil
 	}
-	admission, err := slots.Admit(ctx, o.Parameters)
-	if errors.As(err, new(*replicationslots.FurtherError)) {
-		r := refusal.New(refusal.CodeNotSupported, "%v", err)
-		r.Hint = "For a slot in this database, connect to listen.postgres_read of a region: it sends all changes, whichever region leads."
+	admission, err := slots.Admit(ctx, a.target.id, o.Parameters)
+	if why, refused := errors.AsType[*replicationslots.DatabaseError](err); refused {
+		r := refusal.New(refusal.CodeNotSupported, "%v", why)
+		r.Hint = why.Hint
 		return nil, r
 	}
 	if err != nil {

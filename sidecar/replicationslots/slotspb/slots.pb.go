@@ -197,6 +197,7 @@ type Slot struct {
 	BehindSlots   uint64                 `protobuf:"varint,6,opt,name=behind_slots,json=behindSlots,proto3" json:"behind_slots,omitempty"`
 	KeptBytes     uint64                 `protobuf:"varint,7,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`
 	State         string                 `protobuf:"bytes,8,opt,name=state,proto3" json:"state,omitempty"`
+	Database      string                 `protobuf:"bytes,9,opt,name=database,proto3" json:"database,omitempty"` // as it is called now; empty if the region does not know that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -283,6 +284,13 @@ func (x *Slot) GetKeptBytes() uint64 {
 func (x *Slot) GetState() string {
 	if x != nil {
 		return x.State
+	}
+	return ""
+}
+
+func (x *Slot) GetDatabase() string {
+	if x != nil {
+		return x.Database
 	}
 	return ""
 }
@@ -541,7 +549,7 @@ const file_slots_proto_rawDesc = "" +
 	"\x05Grant\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\tR\x05shard\x12\x1b\n" +
-	"\tby_number\x18\x03 \x01(\bR\bbyNumber\"\xfe\x01\n" +
+	"\tby_number\x18\x03 \x01(\bR\bbyNumber\"\x9a\x02\n" +
 	"\x04Slot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x05grant\x18\x02 \x01(\v2\x17.quorate.slots.v1.GrantR\x05grant\x12\x1c\n" +
@@ -551,7 +559,8 @@ const file_slots_proto_rawDesc = "" +
 	"\fbehind_slots\x18\x06 \x01(\x04R\vbehindSlots\x12\x1d\n" +
 	"\n" +
 	"kept_bytes\x18\a \x01(\x04R\tkeptBytes\x12\x14\n" +
-	"\x05state\x18\b \x01(\tR\x05state\"\xb3\x01\n" +
+	"\x05state\x18\b \x01(\tR\x05state\x12\x1a\n" +
+	"\bdatabase\x18\t \x01(\tR\bdatabase\"\xb3\x01\n" +
 	"\rChangeRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12/\n" +

@@ -1,0 +1,1 @@
+-- Version 17 stores nothing. It is to log level 13 what version 10 is to level 6.
