@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sys/unix"
 
 	"quorate/replication/pgsession"
@@ -23,7 +24,8 @@ const niceZero = 20
 // program is one of PostgreSQL's programs, prepared to work on a database.
 type program struct {
 	*exec.Cmd
-	said *tailBuffer // the end of its standard error
+	said     *tailBuffer // the end of its standard error
+	database *pgconn.Config
 }
 
 // newProgram prepares a program for the database of a connection string, with all its
@@ -67,7 +69,7 @@ func newProgram(ctx context.Context, binDir, name, connString string, settings m
 	cmd.Env = append(cmd.Env, "LC_ALL=C", "PGSERVICEFILE=/dev/fd/3", "PGSERVICE="+serviceName,
 		"PGAPPNAME="+SessionName, "PGCLIENTENCODING=UTF8", "PGOPTIONS="+pgsession.ProgramOptions(ctx, &cfg.Config, settings))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // not in the sidecar's, which may have a larger share of the processors
-	p := &program{Cmd: cmd, said: &tailBuffer{}}
+	p := &program{Cmd: cmd, said: &tailBuffer{}, database: &cfg.Config}
 	cmd.Stderr = p.said
 	return p, nil
 }

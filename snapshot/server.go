@@ -326,7 +326,7 @@ func (s *Server) writeSchema(ctx context.Context, img *image, w io.Writer) error
 		return err
 	}
 	dump.Stdout = w
-	if err := dump.run(); err != nil {
+	if err := pgsession.RunAjar(ctx, dump.database, SessionName, dump.run); err != nil {
 		return fmt.Errorf("pg_dump: %w", err)
 	}
 	return img.checkIndexes(ctx)

@@ -144,7 +144,7 @@ step-generating:
 step-many-statements:
 	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=10m -differential.kills
 step-further-statements:
-	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=5m -differential.kills -differential.further
+	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=5m -differential.kills -differential.database=further
 step-differential-mutants:
 	@$(GO_TEST) -timeout 1h -run '^TestMutants$$' ./test/differential -differential.mutants
 step-parity:

@@ -9,6 +9,7 @@ const installationChanges = `the installation will:
   - set REPLICA IDENTITY FULL on tables without a primary key
   - rename the 13 built-in functions that write large objects or logical messages, such as lo_create to quorate_lo_create,
     and put wrappers under their names
+  - redefine pg_stat_activity, so that ordinary roles do not see the sidecar's sessions
   - write directly to system catalogs, such as pg_proc, pg_trigger, pg_depend, pg_class and pg_type
   - create event triggers that refuse tables in the server's other databases
   - make its objects parts of the extension plpgsql, which keeps them out of every dump

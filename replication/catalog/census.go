@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/globals"
+	"quorate/replication/pgsession"
 )
 
 // Census lists the databases that a server has, and the further ones that the first database has recorded.
@@ -24,6 +25,8 @@ type PresentDatabase struct {
 	Name      string `json:"name"`
 	Writer    uint32 `json:"writer"`    // the transaction that wrote the row
 	Closed    bool   `json:"closed"`    // to all connections
+	Marked    bool   `json:"marked"`    // with pgsession.ClosedSetting
+	Ajar      bool   `json:"ajar"`      // the sidecar decides who enters it
 	Cramped   bool   `json:"cramped"`   // see Cramps
 	Limit     int    `json:"limit"`     // of its connections
 	Elsewhere bool   `json:"elsewhere"` // in another tablespace than the default one
@@ -53,10 +56,12 @@ const lockersOfDatabases = ` FROM pg_locks l JOIN pg_stat_get_activity(NULL) a O
 func TakeCensus(ctx context.Context, conn *pgx.Conn) (c Census, err error) {
 	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_agg(jsonb_build_object('oid', d.oid::bigint, 'name', d.datname, 'writer', d.xmin::text::bigint,
 				'closed', NOT d.datallowconn, 'elsewhere', d.dattablespace <> 1663, 'not_utf8', d.encoding <> pg_char_to_encoding('UTF8'),
+				'marked', `+pgsession.HasSetting(pgsession.ClosedSetting)+`, 'ajar', `+pgsession.HasSetting(LimitSetting)+`,
 				'limit', d.datconnlimit, 'cramped', `+cramping("d.datconnlimit")+`,
 				'locked', d.oid = ANY (ARRAY(SELECT l.objid`+lockersOfDatabases+`)),
-				'stamp', concat(d.datdba, d.datacl, d.datconnlimit, d.datistemplate, shobj_description(d.oid, 'pg_database'),
-					ARRAY(SELECT s::text FROM pg_db_role_setting s WHERE s.setdatabase = d.oid ORDER BY s.setrole))) ORDER BY d.oid)
+				'stamp', concat(d.datdba, d.datacl, d.datistemplate, shobj_description(d.oid, 'pg_database'), (SELECT concat(
+					coalesce(max(split_part(v, '=', 2)) FILTER (WHERE saved AND d.datconnlimit = 0), d.datconnlimit::text), array_agg(s.setrole || v ORDER BY s.setrole, v) FILTER (WHERE NOT saved))
+					FROM pg_db_role_setting s, unnest(s.setconfig) v, starts_with(v, '`+LimitSetting+`=') saved WHERE s.setdatabase = d.oid))) ORDER BY d.oid)
 			FROM pg_database d WHERE d.datconnlimit <> -2),
 		(`+selectDatabases+`)`).Scan(&c.Present, &c.Recorded)
 	if err != nil {
@@ -119,8 +124,22 @@ func cramping(limit string) string {
 	return fmt.Sprintf("%s BETWEEN 0 AND %d AND NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = session_user)", limit, globals.SidecarSessionsMax-1)
 }
 
-// UndoLockOut opens a database that is closed or cramped, after it has terminated the session whose waiting commit
-// has made it so. It fails if the database was changed again since p was read, which the sidecar itself may have done.
+// MarkClosed records in a database's settings whether its owner has closed it. It does not wait for a client that has
+// changed these too.
+func MarkClosed(ctx context.Context, conn *pgx.Conn, p PresentDatabase) error {
+	change := " RESET " + pgsession.ClosedSetting
+	if p.Closed {
+		change = " SET " + pgsession.ClosedSetting + " = on"
+	}
+	return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN; SET LOCAL lock_timeout = '200ms'"}, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{p.Name}.Sanitize()+change)
+		return err
+	})
+}
+
+// UndoLockOut gives a cramped database its former limit, and opens or closes one as its settings say, after it has
+// terminated the session whose waiting commit has made it otherwise.
+// It fails if the database was changed again since p was read, which the sidecar itself may have done.
 func (c *Committed) UndoLockOut(ctx context.Context, waiting []uint64, p PresentDatabase) error {
 	visible, err := c.Census(ctx, nil)
 	if err != nil {
@@ -141,8 +160,8 @@ func (c *Committed) UndoLockOut(ctx context.Context, waiting []uint64, p Present
 	case p.Cramped:
 		p.Limit = before.Limit
 	}
-	tag, err := c.Exporter.Exec(ctx, `UPDATE pg_catalog.pg_database SET datallowconn = true, datconnlimit = $3
-		WHERE oid = (SELECT oid FROM pg_catalog.pg_database WHERE oid = $1 AND xmin = $2 FOR NO KEY UPDATE SKIP LOCKED)`, p.OID, p.Writer, p.Limit)
+	tag, err := c.Exporter.Exec(ctx, `UPDATE pg_catalog.pg_database SET datallowconn = $4, datconnlimit = $3
+		WHERE oid = (SELECT oid FROM pg_catalog.pg_database WHERE oid = $1 AND xmin = $2 FOR NO KEY UPDATE SKIP LOCKED)`, p.OID, p.Writer, p.Limit, !p.Marked)
 	if err == nil && tag.RowsAffected() == 0 {
 		return errors.New("another transaction has changed it meanwhile")
 	}

@@ -140,6 +140,11 @@ func guard(ctx context.Context, conn, other *pgx.Conn, name, replicated string, 
 	if scratch.Matches(name) {
 		return found, nil
 	}
+	if name == "postgres" { // scripts that drop a database run there
+		if err := HideSessions(ctx, other); err != nil && !IsLocked(err) { // the next look tries again
+			return found, err
+		}
+	}
 	for _, inTheWay := range []string{"a.backend_xid IS NOT NULL", everyClient, ""} {
 		if !found.open || template {
 			break
@@ -188,6 +193,8 @@ func releaseNeighbours(ctx context.Context, conn *pgx.Conn) error {
 	err := eachNeighbour(ctx, conn, conn.Config().Database, true, nil, func(ctx context.Context, name string, _ bool, other *pgx.Conn) error {
 		if err := beside(ctx, other, func(tx pgx.Tx) error { _, err := tx.Exec(ctx, dropGuard); return err }); err != nil {
 			failed = append(failed, fmt.Errorf("remove the guard from database %s: %w", name, err))
+		} else if err := showSessionsAgain(ctx, other); err != nil {
+			failed = append(failed, fmt.Errorf("restore pg_stat_activity in database %s: %w", name, err))
 		}
 		return nil
 	}, func(string, error) {})

@@ -89,7 +89,7 @@ END $$`
 
 // removeRemnants drops what disarm has left without effect.
 func removeRemnants(ctx context.Context, conn *pgx.Conn) error {
-	for _, step := range []func(context.Context, *pgx.Conn) error{unfenceAll, awaitFormerWriters, dropSchemas} {
+	for _, step := range []func(context.Context, *pgx.Conn) error{unfenceAll, awaitFormerWriters, dropSchemas, showSessionsAgain} {
 		if err := step(ctx, conn); err != nil {
 			return fmt.Errorf("%w: %w", ErrRemnants, err)
 		}

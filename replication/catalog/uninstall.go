@@ -80,6 +80,11 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 	if err := inEach(ctx, conn, further, func(other *pgx.Conn) error { return removeRemnants(ctx, other) }); err != nil {
 		return err
 	}
+	for _, name := range further { // one that its owner has closed stays so
+		if err := commitLocally(ctx, conn, "ALTER DATABASE "+pgx.Identifier{name}.Sanitize()+" RESET "+pgsession.ClosedSetting); err != nil {
+			return fmt.Errorf("database %s: %w", name, err)
+		}
+	}
 	return removeRemnants(ctx, conn)
 }
 

@@ -3,11 +3,13 @@ package globals
 import (
 	"fmt"
 	"slices"
+
+	"quorate/replication/pgsession"
 )
 
 // LimitSetting is the database setting that saves the operator's connection limit while the
 // sidecar keeps clients out with a limit of 0.
-const LimitSetting = "quorate.connection_limit"
+const LimitSetting = pgsession.LimitSetting
 
 // SidecarSessionsMax is the number of connections that a sidecar needs at most, beside one for each
 // region whose gateway has sessions that listen. It leaves out the sessions for large transactions, which

@@ -7,6 +7,7 @@
 //     from PostgreSQL 17 on. A trigger that writes, like the example in PostgreSQL's documentation,
 //     fails where the fence is closed. So every connection would fail, including those of the
 //     sidecar, which is the only one that can open the fence again.
+//   - closed.go enters a database that its owner has closed.
 //   - lost.go tells a session that the server has ended from other failures.
 //   - ondemand.go has a session only while there is work for it.
 //   - role.go has sessions begin as another role.

@@ -122,7 +122,7 @@ func closeWith(end func(context.Context) error) {
 
 // open opens every session of the sidecar and of its tools. connect connects with cfg, whose parameters open sets.
 func open(ctx context.Context, cfg *pgconn.Config, o Options, connect func() (*pgconn.PgConn, error)) error {
-	conn, err := logIn(ctx, cfg, o, connect)
+	conn, err := logInAjar(ctx, cfg, o, connect)
 	if err != nil {
 		return err
 	}

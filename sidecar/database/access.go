@@ -15,14 +15,17 @@ import (
 )
 
 // The sidecar must be able to enter each further database at any time, or the region stops for all of them. So the
-// gateway refuses a command that would keep it out, and the vetting takes back one that has come another way.
+// gateway refuses a connection limit that would keep it out, and the vetting takes back one that has come another way.
+//
+// ALLOW_CONNECTIONS false keeps its meaning: the leader adds a setting to the database before it confirms that command.
+// The setting makes the other regions close the database too, and lets package pgsession enter it.
 
 // CheckAccess returns why a further database cannot have some options, as a *pgconn.PgError.
 func (s *Set) CheckAccess(ctx context.Context, name string, a sqltext.AccessOptions) error {
 	s.mu.Lock()
 	_, further := s.named(name)
 	s.mu.Unlock()
-	if !further {
+	if a.Closed = a.Closed && !s.closes(); !further || !a.Closed && !a.Limited {
 		return nil
 	}
 	conn, err := s.cfg.Server.Connect(ctx, purpose.Databases)
@@ -32,6 +35,9 @@ func (s *Set) CheckAccess(ctx context.Context, name string, a sqltext.AccessOpti
 	defer pgsession.Close(conn)
 	return checkAccess(ctx, conn, name, a)
 }
+
+// closes reports whether all regions can keep a database closed.
+func (s *Set) closes() bool { return s.standing().Level >= catalog.LevelClosedDatabases }
 
 func checkAccess(ctx context.Context, conn *pgx.Conn, name string, a sqltext.AccessOptions) (err error) {
 	p := catalog.PresentDatabase{Name: name, Closed: a.Closed}
@@ -47,7 +53,7 @@ func checkAccess(ctx context.Context, conn *pgx.Conn, name string, a sqltext.Acc
 func lockOutRefusal(p catalog.PresentDatabase) error {
 	switch {
 	case p.Closed:
-		return refusal("0A000", "Revoke the privilege CONNECT from clients instead. To drop a database that is in use, run DROP DATABASE WITH (FORCE).",
+		return refusal("0A000", "Create it first, and close it with ALTER DATABASE. That needs this version of Quorate in all regions.",
 			"cannot replicate database %q if it allows no connections", p.Name)
 	case p.Cramped:
 		return refusal("0A000", "The limit holds for the sidecar too, whose role is no superuser. Limit the roles of clients instead.",
@@ -56,18 +62,39 @@ func lockOutRefusal(p catalog.PresentDatabase) error {
 	return nil
 }
 
-// undoLockOuts opens the further databases that a client has closed to the sidecar, and ends that client's session.
-func (s *Set) undoLockOuts(ctx context.Context, first *catalog.Committed, v *survey) error {
+// vetAccess deals with commands that have closed, opened or cramped a further database. The leader replicates the first two.
+// Otherwise the command is set back, and its session ends.
+func (s *Set) vetAccess(ctx context.Context, first *catalog.Committed, v *survey, leads bool) error {
 	if slices.ContainsFunc(v.Present, func(p catalog.PresentDatabase) bool { return p.Closed && p.Name == s.cfg.Server.DatabaseName() }) {
 		return nil // the sidecar closes all databases in one transaction, and will open them all
 	}
 	for _, p := range v.Present {
-		if why := lockOutRefusal(p); why != nil && v.IsFurther(p.OID) {
-			if err := first.UndoLockOut(ctx, v.waiting, p); err != nil {
-				return fmt.Errorf("open database %s again: %w", p.Name, err)
+		if !v.IsFurther(p.OID) || p.Ajar || p.Closed == p.Marked && !p.Cramped {
+			continue
+		}
+		if leads && s.closes() && !p.Cramped && !p.Locked {
+			if err := catalog.MarkClosed(ctx, first.Exporter, p); err == nil {
+				s.suspect(p.OID)
+				continue
+			} else if !catalog.IsLocked(err) {
+				return fmt.Errorf("record whether database %s is closed: %w", p.Name, err)
 			}
-			s.cfg.Logger.Warn("a command would keep the sidecar out of a database, and is set back", "database", p.Name, "reason", why)
+		}
+		if err := first.UndoLockOut(ctx, v.waiting, p); err != nil {
+			return fmt.Errorf("set the access to database %s: %w", p.Name, err)
+		}
+		if leads || len(v.waiting) > 0 { // otherwise replay has changed the setting
+			s.cfg.Logger.Warn("a command has changed who may connect to a database, and is set back: see docs/guides/databases.md", "database", p.Name)
 		}
 	}
 	return nil
+}
+
+// suspect has the state of a database sent before the next confirmation.
+func (s *Set) suspect(oid uint32) {
+	for _, d := range s.Further() {
+		if d.OID == oid {
+			d.suspect.Store(true)
+		}
+	}
 }

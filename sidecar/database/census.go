@@ -108,7 +108,7 @@ func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, e
 func (s *Set) announceDatabases(ctx context.Context, first *catalog.Committed) (sent bool, err error) {
 	v, err := s.survey(ctx, first)
 	if err == nil {
-		err = s.undoLockOuts(ctx, first, &v)
+		err = s.vetAccess(ctx, first, &v, true)
 	}
 	if err != nil {
 		return false, err
@@ -179,7 +179,7 @@ func (s *Set) record(ctx context.Context, conn *pgx.Conn, change catalog.Databas
 func (s *Set) refuseDatabases(ctx context.Context, first *catalog.Committed) error {
 	v, err := s.survey(ctx, first)
 	if err == nil {
-		err = s.undoLockOuts(ctx, first, &v)
+		err = s.vetAccess(ctx, first, &v, false)
 	}
 	if err != nil {
 		return err

@@ -65,7 +65,9 @@ func (s *Set) Note(found globals.Sightings, arrived bool) {
 			d.Gauge.Unchanged()
 		}
 	}
-	census := found.Databases || !s.local.known() && s.creates(s.cfg.Region.Standing())
+	now := s.cfg.Region.Standing()
+	census := found.Databases || !s.local.known() && s.creates(now) ||
+		found.Shared && len(s.records) > 0 && now.Proposing.IsZero() // replay may have changed whether a database is to be closed
 	for _, record := range s.records {
 		if s.isUnvetted(record) {
 			census = census || found.Shared

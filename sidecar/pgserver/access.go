@@ -11,6 +11,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/globals"
+	"quorate/replication/pgsession"
 )
 
 // The replicated database is open, closed, or ajar: then superusers can connect, and
@@ -20,13 +21,17 @@ import (
 // While it is ajar its connection limit is 0, which applies to all but superusers. The
 // same transaction saves the operator's own limit as a setting of the database, so that
 // it is not lost if the sidecar is killed before it restores the limit.
+//
+// A further database that its owner has closed stays closed when the others open. It has that setting
+// too while the sidecar keeps it closed, because pgsession would enter it otherwise.
 const limitSetting = catalog.LimitSetting
 
 // doorway is the state in which the database is found.
 type doorway struct {
-	open  bool
-	limit int32 // the operator's
-	ajar  bool  // the operator's limit is not in effect
+	open        bool
+	limit       int32 // the operator's
+	ajar        bool  // the operator's limit is not in effect
+	ownerClosed bool  // its owner has closed it
 }
 
 // doorway returns how the replicated database is found.
@@ -35,8 +40,9 @@ func (db *Server) doorway(ctx context.Context, by interface {
 }) (d doorway, err error) {
 	var kept string
 	err = by.QueryRow(ctx, `SELECT datallowconn, datconnlimit, coalesce((SELECT substr(c, length($2) + 2) FROM pg_db_role_setting, unnest(setconfig) c
-			WHERE setdatabase = d.oid AND setrole = 0 AND starts_with(c, $2 || '=')), '')
-		FROM pg_database d WHERE datname = $1`, db.base.Database, limitSetting).Scan(&d.open, &d.limit, &kept)
+			WHERE setdatabase = d.oid AND setrole = 0 AND starts_with(c, $2 || '=')), ''), `+pgsession.HasSetting(pgsession.ClosedSetting)+`
+		FROM pg_database d WHERE datname = $1`, db.base.Database, limitSetting).Scan(&d.open, &d.limit, &kept, &d.ownerClosed)
+	d.ownerClosed = d.ownerClosed && db.further
 	if err != nil || kept == "" {
 		return d, err
 	}
@@ -125,13 +131,24 @@ func (db *Server) eachDatabase(ctx context.Context, conn globals.Conn, f func(on
 func (db *Server) RefuseConnections(ctx context.Context) error {
 	return db.forceDoor(ctx, func(tx pgx.Tx) error {
 		err := db.eachDatabase(ctx, tx, func(one *Server) error {
-			return db.each(ctx, tx, "ALTER DATABASE "+quoted(one.base.Database)+" ALLOW_CONNECTIONS false")
+			if err := db.each(ctx, tx, "ALTER DATABASE "+quoted(one.base.Database)+" ALLOW_CONNECTIONS false"); err != nil || !one.further {
+				return err
+			}
+			d, err := one.doorway(ctx, tx)
+			if err != nil || d.ajar {
+				return err
+			}
+			return db.each(ctx, tx, one.saveLimit(d))
 		})
 		if err != nil {
 			return err
 		}
 		return db.takeBack(ctx, tx)
 	})
+}
+
+func (db *Server) saveLimit(d doorway) string {
+	return fmt.Sprintf("ALTER DATABASE %s SET %s = '%d'", quoted(db.base.Database), limitSetting, d.limit)
 }
 
 // ShutOut closes the replicated databases to new connections, and terminates their
@@ -174,7 +191,7 @@ func (db *Server) AllowConnections(ctx context.Context) error {
 
 // open is AllowConnections for one database.
 func (db *Server) open(ctx context.Context, tx pgx.Tx) error {
-	if d, err := db.doorway(ctx, tx); err != nil || d.open && !d.ajar {
+	if d, err := db.doorway(ctx, tx); err != nil || d.open != d.ownerClosed && !d.ajar {
 		return err
 	}
 	// Replay may be setting the leader's limit. This waits for that, or keeps it waiting.
@@ -190,7 +207,7 @@ func (db *Server) open(ctx context.Context, tx pgx.Tx) error {
 			return err
 		}
 	}
-	_, err = tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS true CONNECTION LIMIT %d", quoted(db.base.Database), d.limit))
+	_, err = tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS %t CONNECTION LIMIT %d", quoted(db.base.Database), !d.ownerClosed, d.limit))
 	return err
 }
 
@@ -201,11 +218,11 @@ func (db *Server) OpenForSession(ctx context.Context) (shut bool, err error) {
 		shut = false
 		err := db.eachDatabase(ctx, tx, func(one *Server) error {
 			d, err := one.doorway(ctx, tx)
-			if err != nil || d.open && !d.ajar {
+			if err != nil || d.open && !d.ajar || d.ownerClosed && !shut { // pgsession enters that one by itself
 				return err
 			}
 			shut = true
-			return db.each(ctx, tx, fmt.Sprintf("ALTER DATABASE %s SET %s = '%d'", quoted(one.base.Database), limitSetting, d.limit),
+			return db.each(ctx, tx, one.saveLimit(d),
 				"ALTER DATABASE "+quoted(one.base.Database)+" ALLOW_CONNECTIONS true CONNECTION LIMIT 0")
 		})
 		if err != nil || !shut {
@@ -250,4 +267,15 @@ func (db *Server) MakeRoom(ctx context.Context) (ended int, err error) {
 		return ended, fmt.Errorf("end idle sessions: %w", err)
 	}
 	return ended, nil
+}
+
+// AlignDoors closes the further databases that their owners have closed, and opens the others. It does nothing while the
+// sidecar keeps clients out of all of them.
+func (db *Server) AlignDoors(ctx context.Context) error {
+	return db.forceDoor(ctx, func(tx pgx.Tx) error {
+		if first, err := db.doorway(ctx, tx); err != nil || !first.open || first.ajar {
+			return err
+		}
+		return db.eachDatabase(ctx, tx, func(one *Server) error { return one.open(ctx, tx) })
+	})
 }

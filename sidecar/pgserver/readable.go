@@ -29,6 +29,8 @@ func (db *Server) Unreadable(ctx context.Context) (why string, err error) {
 		return "", nil
 	case err != nil:
 		return "", fmt.Errorf("look whether the database can be read: %w", err)
+	case d.ownerClosed && !d.open && !d.ajar: // the server says that itself
+		return "", nil
 	case !d.open || d.ajar:
 		return "its database is being repaired or seeded again", nil
 	case used:

@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/pgserver"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/sqlviews"
+	"quorate/tick"
 )
 
 // This file joins package database to the region.
@@ -108,11 +109,28 @@ func (c *connection) serveDatabase(ctx context.Context, d *database.Database) er
 		views.Due = d.Gauge.DueWithin(idleViewsEvery)
 	}
 	g.Go(func() error { return views.Run(ctx) })
-	for _, run := range []func(context.Context, *database.Database) error{c.sampleSequences, c.sendUnreported, repeatAnalyze, c.announceBuilds, c.fitBrakes} {
+	for _, run := range []func(context.Context, *database.Database) error{c.sampleSequences, c.sendUnreported, repeatAnalyze, c.announceBuilds, c.fitBrakes, hideSessions} {
 		g.Go(func() error { return run(ctx, d) })
 	}
 	d.Builder.Run(ctx)
 	return g.Wait()
+}
+
+// hideRetry is the pause after a reader of pg_stat_activity was in the way of hideSessions.
+const hideRetry = 10 * time.Second
+
+// hideSessions is catalog.HideSessions until that succeeds, or ctx ends.
+func hideSessions(ctx context.Context, d *database.Database) error {
+	hiding := pgserver.PeriodicCheck{What: "replace pg_stat_activity", Log: d.Log}
+	for {
+		err := d.Periodic(ctx, func(conn *pgx.Conn) error { return catalog.HideSessions(ctx, conn) })
+		if err == nil || tick.Sleep(ctx, hideRetry) != nil {
+			return nil
+		}
+		if !catalog.IsLocked(err) {
+			_ = hiding.Failed(err) // without a bound it only logs
+		}
+	}
 }
 
 // databasesRegion implements database.Region.

@@ -138,10 +138,14 @@ func (se *Session) prepareForWrites(ctx context.Context, ballot paxosgroup.Ballo
 }
 
 // concludeFurther ends the replay of the further databases. The first database's origin passes all their entries,
-// so that none is read again while this region leads, or after its database was dropped.
+// so that none is read again while this region leads, or after its database was dropped. A leader takes a database that
+// is open against its settings for one that a client has just opened.
 func (se *Session) concludeFurther(ctx context.Context) error {
 	if len(se.databases.Further()) == 0 {
 		return nil
+	}
+	if err := se.server.AlignDoors(ctx); err != nil {
+		return fmt.Errorf("close the databases that their owners have closed: %w", err)
 	}
 	if err := se.shard.LockApplying(ctx); err != nil {
 		return err

@@ -122,10 +122,18 @@ func hidesFurtherDatabases(t *testing.T, a archivedDatabases) {
 	if got, _ := receiveUntil(t, consumer, "the last of app"); strings.Contains(got, "in ") || strings.Contains(got, "young") {
 		t.Errorf("the slot has sent %.300q", got)
 	}
-	_, err := pgconn.Connect(t.Context(), pgserver.WithDatabase(a.ConsumerDSN("copier", a.Leader()), "store")+"&replication=database")
-	if wantCode(t, "a consumer in a further database", err, "0A000"); !strings.Contains(err.Error(), "only in its first database") {
-		t.Errorf("unexpected error: %v", err)
+	elsewhere, err := pgconn.Connect(t.Context(), pgserver.WithDatabase(a.ConsumerDSN("copier", a.Leader()), "store")+"&replication=database")
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer elsewhere.Close(context.Background())
+	consumer.Close(t.Context())
+	a.Eventually(time.Minute, "the refusal of the slot in another database", func(ctx context.Context) error {
+		if err := startStream(ctx, elsewhere, "orders", 0); !pgserver.IsCode(err, "55000") {
+			return fmt.Errorf("the answer is %v", err)
+		}
+		return nil
+	})
 	log := a.ctl("log", "read", "--changes")
 	for _, want := range []string{`create database "young"`, `rename database "store"`, `drop database "gone"`, "in database young, public.orders: 10"} {
 		if !strings.Contains(log, want) {

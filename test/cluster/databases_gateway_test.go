@@ -102,7 +102,7 @@ func TestDatabasesThroughGateways(t *testing.T) {
 	admin.gets("DROP DATABASE shop", "55006").gets("CREATE DATABASE far TABLESPACE elsewhere", "0A000")
 	admin.gets("CREATE DATABASE latin TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'", "0A000")
 	admin.gets("CREATE DATABASE nowhere TEMPLATE template0 LOCALE 'xx_XX.UTF-8'", "42809")
-	admin.gets("ALTER DATABASE shop ALLOW_CONNECTIONS false", "0A000").gets("CREATE DATABASE closed ALLOW_CONNECTIONS false", "0A000")
+	admin.gets("CREATE DATABASE closed ALLOW_CONNECTIONS false", "0A000")
 	admin.gets("ALTER DATABASE shop RENAME TO quorate_shop", "42939").gets("ALTER DATABASE shop CONNECTION LIMIT 5", "")
 	withoutRoom(c, follower, func() { admin.gets("CREATE DATABASE crowded", "53400") })
 	shop.run("INSERT INTO t VALUES (3)").leave()

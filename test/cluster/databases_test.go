@@ -92,12 +92,18 @@ const propertiesOfShop = "SELECT concat_ws(' ', datistemplate, datallowconn, dat
 
 func sidecarIsNotKeptOut(t *testing.T, c *Cluster) {
 	leader := c.Leader()
-	for _, sql := range []string{"ALTER DATABASE shop ALLOW_CONNECTIONS false", "BEGIN; SAVEPOINT s; ALTER DATABASE shop CONNECTION LIMIT 1; COMMIT"} {
-		if _, err := c.connectIn(leader, "postgres").Exec(t.Context(), sql); err == nil {
-			t.Errorf("%s succeeds", sql)
-		}
-		c.awaitIn("postgres", propertiesOfShop, "t t 50", c.Names...)
+	if _, err := c.connectIn(leader, "postgres").Exec(t.Context(), "BEGIN; SAVEPOINT s; ALTER DATABASE shop CONNECTION LIMIT 1; COMMIT"); err == nil {
+		t.Error("a limit that keeps the sidecar out is accepted")
 	}
+	c.awaitIn("postgres", propertiesOfShop, "t t 50", c.Names...)
+
+	// A sidecar whose role is no superuser enters a closed database too.
+	c.Exec(leader, "ALTER DATABASE shop ALLOW_CONNECTIONS false")
+	c.awaitIn("postgres", propertiesOfShop, "t f 50", c.Names...)
+	c.Exec(leader, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'shop'", "INSERT INTO item VALUES (0)", "DELETE FROM item WHERE n = 0")
+	c.Command("verify")
+	c.Exec(leader, "ALTER DATABASE shop ALLOW_CONNECTIONS true")
+	c.awaitIn("postgres", propertiesOfShop, "t t 50", c.Names...)
 }
 
 func followerRefusesDatabases(t *testing.T, c *Cluster) {

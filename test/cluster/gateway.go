@@ -1,9 +1,18 @@
 package cluster
 
-import "net/url"
+import (
+	"net/url"
+
+	"quorate/sidecar/pgserver"
+)
 
 // GatewayDSN returns a URL to the gateways of all regions.
-func (c *Cluster) GatewayDSN() string { return c.desc.GatewayDSN() }
+func (c *Cluster) GatewayDSN() string {
+	if c.further != "" {
+		return pgserver.WithDatabase(c.desc.GatewayDSN(), c.further)
+	}
+	return c.desc.GatewayDSN()
+}
 
 // GatewayAt returns a URL to a port of one region's gateway. level is that of reading, on
 // gateway_read.
@@ -13,7 +22,7 @@ func (c *Cluster) GatewayAt(region, port, level string) string {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	u, err := url.Parse(c.desc.GatewayDSN())
+	u, err := url.Parse(c.GatewayDSN())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -1,0 +1,150 @@
+package pgsession
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/replication/sqltext"
+)
+
+// PostgreSQL lets nobody into a database with ALLOW_CONNECTIONS false. But one that its owner has closed must still be
+// replayed, copied and compared. So a session that is refused there opens the database for the moment of its login.
+// Two settings of the database tell that case from the one in which the sidecar has closed it, and nobody may read it.
+
+const (
+	// ClosedSetting is on in a further database that its owner has closed. It is replicated like any other setting.
+	ClosedSetting = "quorate.closed"
+	// LimitSetting saves the operator's connection limit while the sidecar decides who enters a database.
+	LimitSetting = "quorate.connection_limit"
+
+	codeNotAccepting = "55000"
+	// ajarWithin bounds the time for which a database is opened.
+	ajarWithin = 10 * time.Second
+	// ajarTries bounds the attempts while other sessions change the same database.
+	ajarTries = 3
+	// ajarLock is the advisory lock, in database postgres, with which sessions take turns to open a database.
+	ajarLock = "8175557383553182066"
+)
+
+// HasSetting returns an SQL condition on the row d of pg_database: the database has a setting for all roles.
+func HasSetting(name string) string {
+	return `EXISTS (SELECT FROM pg_catalog.pg_db_role_setting s, pg_catalog.unnest(s.setconfig) v
+		WHERE s.setdatabase = d.oid AND s.setrole = 0 AND pg_catalog.starts_with(v, '` + name + `='))`
+}
+
+// logInAjar is logIn, also to a database that its owner has closed.
+func logInAjar(ctx context.Context, cfg *pgconn.Config, o Options, connect func() (*pgconn.PgConn, error)) (conn *pgconn.PgConn, err error) {
+	given := cfg.RuntimeParams
+	try := func() {
+		cfg.RuntimeParams = given
+		conn, err = logIn(ctx, cfg, o, connect)
+	}
+	try()
+	for tries := 1; refusal(err) == codeNotAccepting && tries <= ajarTries; tries++ {
+		beside := cfg.Copy()
+		beside.RuntimeParams = given
+		closed, failed := WhileAjar(ctx, beside, o.Name, func(*pgconn.PgConn) { try() })
+		if failed != nil && err != nil && (!closed || tries == ajarTries) {
+			return nil, fmt.Errorf("%w; it cannot be opened for a moment: %v", err, failed)
+		} else if !closed {
+			break
+		}
+	}
+	return conn, err
+}
+
+// WhileAjar calls enter while the database of cfg admits sessions, if its owner has closed it. It reports whether that is
+// so. If cfg logs in as a superuser, the database admits only superusers meanwhile. enter may ask the session that it gets,
+// which is with database postgres.
+func WhileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, enter func(*pgconn.PgConn)) (closed bool, err error) {
+	name, beside := cfg.Database, cfg.Copy()
+	if name == "postgres" {
+		return false, nil
+	}
+	beside.Database, beside.RuntimeParams = "postgres", maps.Clone(cfg.RuntimeParams)
+	beside.BuildFrontend = pgproto3.NewFrontend // that of cfg may serve only one connection
+	delete(beside.RuntimeParams, "replication")
+	delete(beside.RuntimeParams, eventTriggers)
+	conn, err := ConnectPlain(ctx, beside, Options{Name: sessionName, Settings: map[string]string{"lock_timeout": "5s"}})
+	if err != nil {
+		return false, err
+	}
+	defer closeWith(conn.Close)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*ajarWithin) // the database must be closed again
+	defer cancel()
+	door := ajarDoor{conn: conn, row: " FROM pg_catalog.pg_database d WHERE d.datname = " + sqltext.Literal(name), alter: "ALTER DATABASE " + pgx.Identifier{name}.Sanitize()}
+	if found, err := door.value(ctx, "SELECT 'closed'"+door.row+" AND "+HasSetting(ClosedSetting)); found == "" {
+		return false, err
+	}
+	if err := door.open(ctx); err != nil {
+		return true, err
+	}
+	enter(conn)
+	return true, conn.Exec(ctx, "COMMIT").Close()
+}
+
+// ajarDoor opens one database.
+type ajarDoor struct {
+	conn       *pgconn.PgConn
+	row, alter string // parts of statements
+}
+
+// value returns the first value of the last statement; empty if it has no row.
+func (d ajarDoor) value(ctx context.Context, statements string) (string, error) {
+	results, err := d.conn.Exec(ctx, statements).ReadAll()
+	if err != nil || len(results[len(results)-1].Rows) == 0 {
+		return "", err
+	}
+	return string(results[len(results)-1].Rows[0][0]), nil
+}
+
+// open leaves a transaction whose commit closes the database again. Its locks keep others from changing the database
+// meanwhile. open changes nothing if the database is open, or if the sidecar has closed it too.
+func (d ajarDoor) open(ctx context.Context) error {
+	const becomeSuperuser = `SELECT pg_catalog.set_config('role', r.rolname, false) FROM pg_catalog.pg_roles r
+		WHERE r.rolsuper AND pg_catalog.current_setting('is_superuser') = 'off' AND pg_catalog.pg_has_role(session_user, r.oid, 'MEMBER') LIMIT 1; `
+	// A command without options only locks the row. Unlike FOR UPDATE it takes its locks in the order of other such commands.
+	lock := "BEGIN; " + d.alter + "; "
+	limit, err := d.value(ctx, becomeSuperuser+"SELECT pg_catalog.pg_advisory_lock("+ajarLock+"); "+lock+
+		"SELECT d.datconnlimit"+d.row+" AND NOT d.datallowconn AND "+HasSetting(ClosedSetting)+" AND NOT "+HasSetting(LimitSetting))
+	if limit == "" {
+		return err
+	}
+	ajarLimit, err := d.value(ctx, "SELECT CASE WHEN r.rolsuper THEN 0 ELSE "+limit+" END FROM pg_catalog.pg_roles r WHERE r.rolname = session_user")
+	if err != nil {
+		return err
+	}
+	opened := fmt.Sprintf("%[1]s SET %[2]s = '%[3]s'; %[1]s ALLOW_CONNECTIONS true CONNECTION LIMIT %[4]s; COMMIT; ", d.alter, LimitSetting, limit, ajarLimit)
+	if ajar, err := d.value(ctx, opened+lock+"SELECT 'ajar'"+d.row+" AND d.datallowconn"); ajar == "" { // the sidecar has closed all databases since
+		return err
+	}
+	_, err = d.value(ctx, fmt.Sprintf("%[1]s RESET %[2]s; %[1]s ALLOW_CONNECTIONS false CONNECTION LIMIT %[3]s", d.alter, LimitSetting, limit))
+	return err
+}
+
+// RunAjar runs a program that logs in once, under an application_name, also if the owner of its database has closed that.
+func RunAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, run func() error) error {
+	ended := make(chan error, 1)
+	started := false
+	_, _ = WhileAjar(ctx, cfg, sessionName, func(conn *pgconn.PgConn) { // otherwise the program says that it is refused
+		started = true
+		go func() { ended <- run() }()
+		entered := `SELECT pg_catalog.pg_stat_clear_snapshot(); SELECT 'entered' FROM pg_catalog.pg_stat_activity WHERE backend_start > now()
+			AND datname = ` + sqltext.Literal(cfg.Database) + " AND application_name = " + sqltext.Literal(sessionName)
+		for begun := time.Now(); len(ended) == 0 && time.Since(begun) < ajarWithin; time.Sleep(5 * time.Millisecond) {
+			if found, err := (ajarDoor{conn: conn}).value(ctx, entered); found != "" || err != nil {
+				return
+			}
+		}
+	})
+	if !started {
+		return run()
+	}
+	return <-ended
+}
