@@ -70,6 +70,7 @@ func options() cluster.Options {
 type game struct {
 	seed     uint64
 	features features
+	further  bool          // the workloads play in a further database
 	duration time.Duration // for which it begins rounds
 
 	short  bool // it leaves out the kinds of faults that can take minutes: safeguardKinds, and those with wider targets
@@ -119,6 +120,7 @@ func chosenGames(t *testing.T) (games []game) {
 			if g.features, err = featuresOf(g.seed, *chosenFeatures); err != nil {
 				t.Fatal(err)
 			}
+			g.chooseDatabase()
 		}
 	}
 	return games
@@ -126,7 +128,7 @@ func chosenGames(t *testing.T) (games []game) {
 
 // play has a cluster under the game's faults.
 func (g game) play(t *testing.T) {
-	t.Logf("seed %d, features %v", g.seed, g.features)
+	t.Logf("seed %d, database %s, features %v", g.seed, g.database(), g.features)
 	defer t.Logf("seed %d: %s", g.seed, g.command())
 	var dir string
 	t.Cleanup(func() { // after the cluster is down
@@ -197,6 +199,9 @@ func (g game) start(t *testing.T) *run {
 		o.AllowStops = true // see checkStops
 	}
 	r := startUnderFaults(t, o)
+	if r.further = g.further; g.further {
+		r.Cluster = r.InFurther(homeDatabase)
+	}
 	r.features, r.brief, r.disks, r.logDirs = g.features, g.duration <= shortRoundLength, failing, logDirs
 	if g.features.has(withSmallDisks) {
 		r.moveToOwnDisks(t)
@@ -551,6 +556,9 @@ const (
 func (r *run) normal(ctx context.Context) error {
 	var errs []error
 	replicated := 1
+	if r.further {
+		replicated++
+	}
 	if r.features.has(withDatabases) {
 		replicated += len(furtherDatabases)
 	}

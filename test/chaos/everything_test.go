@@ -73,7 +73,7 @@ func (r *run) checkEverything(ctx context.Context) (want cluster.State) {
 func (r *run) restoreEverything(ctx context.Context, want cluster.State) {
 	r.Backup(false)
 	dsn := cluster.Spare(r.t).DSN("latest")
-	out, err := r.Restore(dsn, "--latest", "--roles", "--cluster-id", r.clusterID)
+	out, err := r.Restore(dsn, r.restoreFlags("--latest", "--roles")...)
 	r.note("%s", out)
 	if err == nil {
 		err = hasEverything(ctx, dsn, want)

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -243,7 +242,7 @@ func (r *run) beside(ctx context.Context, region, sql string, into ...any) error
 }
 
 func (r *run) besideDSN(region string) string {
-	return strings.TrimSuffix(r.DSN(region), "/app") + "/postgres?synchronous_commit=local&application_name=nemesis"
+	return r.In("postgres").DSN(region) + "?synchronous_commit=local&application_name=nemesis"
 }
 
 // execBeside runs a command in that other database.
@@ -289,7 +288,7 @@ func holdUpReplay(ctx context.Context, r *run, f fault) (func(context.Context) e
 func killBackend(ctx context.Context, r *run, f fault) (func(context.Context) error, error) {
 	region := r.regionOf(ctx, f)
 	var pid int
-	err := r.maintenance(ctx, region, `SELECT pid FROM pg_stat_activity WHERE datname = 'app' AND pid <> pg_backend_pid() ORDER BY random() LIMIT 1`, &pid)
+	err := r.maintenance(ctx, region, `SELECT pid FROM pg_stat_activity WHERE datname IN ('app', '`+homeDatabase+`') AND pid <> pg_backend_pid() ORDER BY random() LIMIT 1`, &pid)
 	if err != nil {
 		return nil, err
 	}

@@ -171,7 +171,7 @@ func (r *run) restoreMoments(rng *rand.Rand) {
 	spare := cluster.Spare(r.t)
 	for n, i := range rng.Perm(len(all))[:min(len(all), *restores)] {
 		m, dsn := all[i], spare.DSN(fmt.Sprint("moment", n))
-		out, err := r.Restore(dsn, "--slot", m.id, "--cluster-id", r.clusterID)
+		out, err := r.Restore(dsn, r.restoreFlags("--slot", m.id)...)
 		r.note("%s", out)
 		if err == nil {
 			err = m.compare(r.t.Context(), dsn)

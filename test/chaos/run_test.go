@@ -42,6 +42,7 @@ type journal struct {
 	begun time.Time
 
 	features features
+	further  bool          // the workloads play in homeDatabase
 	brief    bool          // brief is true if the run is one short round, as those of CI are.
 	rest     time.Duration // of each client between two transactions
 	checked  cluster.State // of all regions at the last check; nil: they differ

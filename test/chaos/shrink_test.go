@@ -86,7 +86,7 @@ func passedOn() (flags []string) {
 
 // command returns the command that plays the game again. By default, make chaos adds further kinds of faults.
 func (g game) command() string {
-	flags := []string{"-chaos.features=" + g.features.String(), fmt.Sprint("-chaos.points=", *withPoints), fmt.Sprint("-chaos.disks=", *withDisks)}
+	flags := []string{"-chaos.features=" + g.features.String(), "-chaos.database=" + g.database(), fmt.Sprint("-chaos.points=", *withPoints), fmt.Sprint("-chaos.disks=", *withDisks)}
 	for _, f := range passedOn() {
 		if strings.Contains(f, " ") {
 			f = `"` + f + `"`
@@ -108,7 +108,7 @@ func (g game) playApart(t *testing.T) (string, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), limit+time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self, append(passedOn(), "-test.run=^TestChaos$", fmt.Sprint("-test.timeout=", limit),
-		fmt.Sprint("-chaos.seed=", g.seed), fmt.Sprint("-chaos.duration=", g.duration), "-chaos.features="+g.features.String())...)
+		fmt.Sprint("-chaos.seed=", g.seed), fmt.Sprint("-chaos.duration=", g.duration), "-chaos.features="+g.features.String(), "-chaos.database="+g.database())...)
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		t.Fatalf("start a run with fewer features: %v", err)

@@ -20,7 +20,7 @@ var (
 	kept     = flag.String("differential.turns", "", "play only the turns with these numbers, separated by commas")
 	reducing = flag.Bool("differential.reduce", false, "after a failure, look for fewer turns that fail too")
 	kills    = flag.Bool("differential.kills", false, "kill the leader in every fifth try")
-	further  = flag.Bool("differential.further", false, "play in a further database")
+	playsIn  = flag.String("differential.database", "", "play every try in the first database, app, or in the one named further (default: the seed chooses)")
 	within   = flag.Duration("differential.within", time.Minute, "how long to wait for the followers to become equal")
 )
 
@@ -87,6 +87,7 @@ func TestDifferential(t *testing.T) {
 
 // passes plays a try, and reports its failure.
 func (w *world) passes(drawn try) (passed bool) {
+	w.enter(drawn.database)
 	p := &player{world: w, try: drawn}
 	err := errors.New("the test has ended during the try")
 	defer func() { // This also runs after t.Fatal.

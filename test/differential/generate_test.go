@@ -124,7 +124,9 @@ func global(r *rand.Rand) string {
 		func() string { return "REVOKE ALL ON " + qualified(r) + " FROM " + role },
 		func() string { return "ALTER DEFAULT PRIVILEGES IN SCHEMA other GRANT SELECT ON TABLES TO " + role },
 		func() string { return "REASSIGN OWNED BY dt_app TO dt_reader" },
-		func() string { return "GRANT CREATE ON DATABASE " + database() + " TO " + role },
+		func() string {
+			return "GRANT CREATE ON DATABASE " + firstDatabase + ", " + furtherDatabase + " TO " + role
+		},
 	})
 }
 

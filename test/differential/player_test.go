@@ -1,9 +1,11 @@
 package differential
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -30,18 +32,31 @@ type world struct {
 	*cluster.Cluster
 	t         *testing.T
 	tally     *tally
+	database  string               // see enter
 	observers map[string]*pgx.Conn // by region
 
 	tries   int // that have passed
 	sampled moment
 }
 
-// database returns the name of the one in which the tries play.
-func database() string {
-	if *further {
-		return "further"
+// The tries play in the cluster's first database, or in a further one.
+const firstDatabase, furtherDatabase = "app", "further"
+
+// databaseOf returns the one in which the try of a seed plays.
+func databaseOf(seed uint64) string {
+	return cmp.Or(*playsIn, []string{firstDatabase, furtherDatabase}[rand.New(rand.NewPCG(seed, 4)).IntN(2)])
+}
+
+// enter makes a database the one to which the cluster's URLs and the observers lead.
+func (w *world) enter(database string) {
+	if w.database == database {
+		return
 	}
-	return "app"
+	for _, conn := range w.observers {
+		conn.Close(w.t.Context())
+	}
+	w.Cluster, w.database = w.In(database), database
+	clear(w.observers)
 }
 
 func start(t *testing.T, totals *tally) *world {
@@ -49,10 +64,11 @@ func start(t *testing.T, totals *tally) *world {
 	// Even moderate transactions are sent while they run.
 	options.Settings = map[string]string{"capture.fragment_bytes_max": "16KiB"}
 	w := &world{Cluster: cluster.Start(t, options), t: t, tally: totals, observers: map[string]*pgx.Conn{}}
-	if *further {
-		w.Cluster = w.InFurther(database())
+	w.InFurther(furtherDatabase)
+	for _, database := range []string{furtherDatabase, firstDatabase} {
+		w.enter(database)
+		w.Exec(w.Leader(), "CREATE SCHEMA marker", "CREATE TABLE marker.marker (n bigint PRIMARY KEY)", "DROP SCHEMA public")
 	}
-	w.Exec(w.Leader(), "CREATE SCHEMA marker", "CREATE TABLE marker.marker (n bigint PRIMARY KEY)", "DROP SCHEMA public")
 	w.Backup(true)
 	servers = pgversion.Major(w.observer(w.Leader()).PgConn().ParameterStatus("server_version"))
 	return w
@@ -136,7 +152,7 @@ func (p *player) play() error {
 		p.tally.counts[d].seeds++
 	}
 	defer p.closeSessions()
-	p.Exec(p.leader, strings.Join(slices.Concat(shared, ownersObjects(p.owner)), "; "))
+	p.Exec(p.leader, strings.Join(slices.Concat(shared, ownersObjects(p.owner, p.try.database)), "; "))
 	p.turn = turn{number: -1, dimension: plain}
 	if err := p.migrator().run(strings.Join(p.objects, "; ")); err != nil {
 		return fmt.Errorf("set up: %w", err)

@@ -9,9 +9,10 @@ import (
 
 // moment is the last commit of a try, and the state that it has left on the leader.
 type moment struct {
-	seed  uint64
-	id    string
-	state cluster.State
+	seed     uint64
+	id       string
+	database string
+	state    cluster.State
 }
 
 // sample keeps the end of one try, each with the same chance.
@@ -23,7 +24,7 @@ func (w *world) sample(ctx context.Context, seed uint64) {
 }
 
 func (w *world) moment(ctx context.Context) moment {
-	m, leader := moment{}, w.Leader()
+	m, leader := moment{database: w.database}, w.Leader()
 	conn := w.connect(ctx, leader, superuser)
 	defer conn.Close(ctx)
 	err := conn.QueryRow(ctx, "INSERT INTO marker.marker SELECT min(n) - 1 FROM marker.marker RETURNING quorate.transaction_id()").Scan(&m.id)
@@ -47,9 +48,9 @@ func (w *world) restores() {
 		flags []string
 		roles bool
 	}{{w.sampled, []string{"--slot", w.sampled.id}, false}, {last, []string{"--latest", "--roles"}, true}} {
-		dsn := cluster.Spare(t).DSN(database())
-		if *further {
-			to.flags = append(to.flags, "--database", database())
+		dsn := cluster.Spare(t).DSN(to.database)
+		if to.database == furtherDatabase {
+			to.flags = append(to.flags, "--database", to.database)
 		}
 		_, err := w.RestoreLongLog(*duration, dsn, to.flags...)
 		if err == nil {

@@ -11,13 +11,13 @@ var owners = []string{"dt_owner", "dt Owner"}
 
 // ownersObjects returns the statements that make a role with a schema of its own name, which the default search_path
 // finds as "$user". The tables in public are what a lookup as any other role would find instead.
-func ownersObjects(owner string) []string {
+func ownersObjects(owner, database string) []string {
 	if owner == superuser {
 		return nil
 	}
 	name := pgx.Identifier{owner}.Sanitize()
 	return []string{
-		"CREATE ROLE " + name + " LOGIN IN ROLE dt_app, dt_reader", "CREATE SCHEMA AUTHORIZATION " + name, "GRANT CREATE ON DATABASE " + database() + " TO " + name + ", dt_app",
+		"CREATE ROLE " + name + " LOGIN IN ROLE dt_app, dt_reader", "CREATE SCHEMA AUTHORIZATION " + name, "GRANT CREATE ON DATABASE " + database + " TO " + name + ", dt_app",
 		"GRANT ALL ON SCHEMA " + name + " TO dt_app, dt_reader", "CREATE TABLE public.present0 (id int PRIMARY KEY)", "CREATE TABLE public.t2 (id int PRIMARY KEY, a int)",
 	}
 }

@@ -57,6 +57,7 @@ type turn struct {
 type try struct {
 	seed       uint64
 	dimensions dimensions
+	database   string
 	owner      string   // The sessions log in as this role.
 	objects    []string // These statements make the objects that the turns begin with.
 	turns      []turn
@@ -66,7 +67,7 @@ type try struct {
 // draw returns the same try whenever it gets the same arguments, for one major version of PostgreSQL.
 func draw(seed uint64, with dimensions) try {
 	r := rand.New(rand.NewPCG(seed, 2))
-	drawn := try{seed: seed, dimensions: with, owner: superuser, objects: append(slices.Clone(common), family(0).create(r))}
+	drawn := try{seed: seed, dimensions: with, database: databaseOf(seed), owner: superuser, objects: append(slices.Clone(common), family(0).create(r))}
 	// Each list keeps its order, and the lists are shuffled into each other.
 	lists := map[dimension][]func(*player){}
 	for range 30 + r.IntN(50) {
@@ -136,12 +137,10 @@ func (t try) without(from, count int) try {
 
 // command repeats the try.
 func (t try) command() string {
-	command := fmt.Sprintf("go test -count=1 -v ./test/differential -run '^TestDifferential$' -differential.seed=%d -differential.seeds=1 -differential.dimensions=%s", t.seed, t.dimensions)
+	command := fmt.Sprintf("go test -count=1 -v ./test/differential -run '^TestDifferential$' -differential.seed=%d -differential.seeds=1 -differential.dimensions=%s -differential.database=%s",
+		t.seed, t.dimensions, t.database)
 	if *kills {
 		command += " -differential.kills"
-	}
-	if *further {
-		command += " -differential.further"
 	}
 	if t.reduced {
 		numbers := make([]string, len(t.turns))

@@ -22,13 +22,14 @@ var (
 // shortSeeds is the number of seeds in the short form, which has each layout at each isolation level.
 const shortSeeds = 15
 
-// vacuumEvery is the number of tries after which both databases are vacuumed and analyzed.
+// vacuumEvery is the number of tries after which all databases are vacuumed and analyzed.
 const vacuumEvery = 20
 
 // world is a cluster of one region and a plain server. Further regions would change nothing that the leader's clients see.
 type world struct {
 	cluster        *cluster.Cluster
-	plain, quorate *server
+	plain, quorate *server               // in the database of the present try
+	sides          map[string][2]*server // these two, by database
 	tally          tally
 }
 
@@ -42,16 +43,32 @@ func start(t *testing.T, daemon string) *world {
 	// Timers must not act: autovacuum would give the servers different plans, and so different predicate locks. The player resolves deadlocks.
 	c := cluster.Start(t, cluster.Options{Regions: 1, Quorate: daemon, Postgres: map[string]string{"autovacuum": "off", "deadlock_timeout": "1h"}})
 	plain := postgrestest.Start(t, map[string]string{"autovacuum": "off", "deadlock_timeout": "1h", "fsync": "off"})
-	postgrestest.Exec(t, postgrestest.Connect(t, plain, "postgres"), "CREATE DATABASE app")
-	w := &world{
-		cluster: c,
-		plain:   &server{t: t, name: "PostgreSQL", dsn: plain.DSN("app"), observer: postgrestest.Connect(t, plain, "app")},
-		quorate: &server{t: t, name: "Quorate", dsn: c.GatewayDSN(), observer: c.Connect(c.Leader())},
-		tally:   tally{allowed: map[string]int{}},
+	w := &world{cluster: c, sides: map[string][2]*server{}, tally: tally{allowed: map[string]int{}}}
+	c.InFurther(furtherDatabase)
+	for i, database := range []string{firstDatabase, furtherDatabase} {
+		postgrestest.Exec(t, postgrestest.Connect(t, plain, "postgres"), "CREATE DATABASE "+database)
+		in := c.In(database)
+		w.sides[database] = [2]*server{
+			{t: t, name: "PostgreSQL", database: database, dsn: plain.DSN(database), observer: postgrestest.Connect(t, plain, database)},
+			{t: t, name: "Quorate", database: database, dsn: in.GatewayDSN(), observer: in.Connect(c.Leader())},
+		}
+		for _, s := range w.sides[database] {
+			if i == 0 {
+				s.exec(roles)
+			}
+			s.exec("GRANT CONNECT, CREATE, TEMPORARY ON DATABASE " + thisDatabase + " TO team")
+		}
 	}
-	w.plain.exec(roles)
-	w.quorate.exec(roles)
 	return w
+}
+
+// The tries play in the cluster's first database, or in a further one.
+const firstDatabase, furtherDatabase = "app", "further"
+
+// enter has the try of a seed play in the database that the seed chooses.
+func (w *world) enter(seed uint64) {
+	sides := w.sides[[]string{firstDatabase, furtherDatabase}[rand.New(rand.NewPCG(seed, 1)).IntN(2)]]
+	w.plain, w.quorate = sides[0], sides[1]
 }
 
 // open prepares a try. It returns when the sidecar has sent the roles and the database's privileges, because until then
@@ -66,6 +83,7 @@ func (w *world) open(t try) {
 
 // check plays the try of a seed, and returns its difference unless that is allowed.
 func (w *world) check(seed uint64) *difference {
+	w.enter(seed)
 	p := &player{world: w, try: draw(seed)}
 	returned := false
 	defer func() {
@@ -77,8 +95,12 @@ func (w *world) check(seed uint64) *difference {
 	d := p.play()
 	w.tally.tries++
 	for _, s := range []*server{w.plain, w.quorate} {
-		if s.close(p.try); w.tally.tries%vacuumEvery == 0 {
-			s.exec("VACUUM ANALYZE")
+		s.close(p.try)
+	}
+	if w.tally.tries%vacuumEvery == 0 {
+		for _, sides := range w.sides {
+			sides[0].exec("VACUUM ANALYZE")
+			sides[1].exec("VACUUM ANALYZE")
 		}
 	}
 	returned = true

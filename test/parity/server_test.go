@@ -16,10 +16,14 @@ import (
 // hangsAfter ends a wait that would go on for ever. It decides no outcome.
 const hangsAfter = 2 * time.Minute
 
+// thisDatabase stands for the name of a server's database in the statements of its observer.
+const thisDatabase = "this_database"
+
 // server is one side of the comparison.
 type server struct {
 	t        *testing.T
 	name     string
+	database string
 	dsn      string    // Clients connect here.
 	observer *pgx.Conn // This superuser's session takes no part in the tries.
 	clients  []*client
@@ -54,7 +58,7 @@ func (o outcome) String() string {
 
 func (s *server) exec(sql string, args ...any) {
 	s.t.Helper()
-	if _, err := s.observer.Exec(s.t.Context(), sql, args...); err != nil {
+	if _, err := s.observer.Exec(s.t.Context(), strings.ReplaceAll(sql, thisDatabase, s.database), args...); err != nil {
 		s.t.Fatalf("%s: %s: %v", s.name, sql, err)
 	}
 }

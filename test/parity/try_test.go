@@ -69,7 +69,7 @@ const (
 	login    = " LOGIN PASSWORD '" + password + "' "
 	member   = login + "CREATEROLE IN ROLE team; "
 	roles    = "CREATE ROLE team; CREATE ROLE reader; CREATE ROLE administrator" + login + "SUPERUSER; " +
-		"CREATE ROLE worker0" + member + "CREATE ROLE worker1" + member + "CREATE ROLE worker2" + member + "GRANT CONNECT, CREATE, TEMPORARY ON DATABASE app TO team"
+		"CREATE ROLE worker0" + member + "CREATE ROLE worker1" + member + "CREATE ROLE worker2" + member
 )
 
 // privileges are those of PUBLIC that guides to hardening revoke.
@@ -78,7 +78,7 @@ var privileges = []string{
 	"ALTER DEFAULT PRIVILEGES FOR ROLE administrator, worker0, worker1, worker2 %s EXECUTE ON FUNCTIONS %s PUBLIC",
 	"ALTER DEFAULT PRIVILEGES FOR ROLE administrator, worker0, worker1, worker2 %s USAGE ON TYPES %s PUBLIC",
 	"%s USAGE ON SCHEMA public %s PUBLIC",
-	"%s CONNECT, TEMPORARY ON DATABASE app %s PUBLIC",
+	"%s CONNECT, TEMPORARY ON DATABASE " + thisDatabase + " %s PUBLIC",
 	"%s SELECT ON pg_stat_activity, pg_locks, pg_roles, pg_user, pg_auth_members %s PUBLIC",
 	"%s EXECUTE ON FUNCTION pg_sleep, pg_terminate_backend, pg_cancel_backend %s PUBLIC",
 }
