@@ -26,12 +26,13 @@ type Streams struct {
 
 // OpenStreams opens the streams of all databases, which last until ctx ends. cfg has what does not depend on the
 // database, and what concerns the shards. The caller then calls Run.
-func (s *Set) OpenStreams(ctx context.Context, merger *capture.Merger, cfg capture.Config) (*Streams, error) {
-	st := &Streams{set: s, merger: merger, cfg: cfg, begun: make(chan struct{})}
+func (s *Set) OpenStreams(ctx context.Context, handler capture.Handler, pieces capture.Pieces, cfg capture.Config) (*Streams, error) {
+	st := &Streams{set: s, cfg: cfg, begun: make(chan struct{})}
 	st.ctx, st.end = context.WithCancelCause(ctx)
+	st.merger = capture.NewMerger(st.ctx, handler, pieces) // so that no stream waits for one that has ended
 	s.capturing.Lock()
 	defer s.capturing.Unlock()
-	open := func(d *Database) error { return st.open(ctx, d, merger.Join(d.ID, d.since)) }
+	open := func(d *Database) error { return st.open(ctx, d, st.merger.Join(d.ID, d.since)) }
 	err := open(s.First())
 	if err == nil {
 		err = each(s.Further(), open)

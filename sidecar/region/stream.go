@@ -115,7 +115,7 @@ func (c *connection) openStreams(ctx context.Context, cfg capture.Config) (strea
 			return nil, err
 		}
 	}
-	streams, err = c.databases.OpenStreams(ctx, capture.NewMerger(ctx, c.region, c.region), cfg)
+	streams, err = c.databases.OpenStreams(ctx, c.region, c.region, cfg)
 	if shut {
 		err = cmp.Or(err, c.server.RefuseConnections(ctx))
 	}

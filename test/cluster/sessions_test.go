@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 	"testing"
 	"time"
 
@@ -53,6 +54,7 @@ func TestSidecarsSessionsAreEnded(t *testing.T) {
 		r.end(t, "application_name = 'quorate stream'")
 		r.end(t, "true")
 	}
+	r.endAwaitedStream(t)
 	if now := c.replica(leader).BallotCounter; now != ballot || c.Leader() != leader {
 		t.Errorf("%s leads, and %s has ballot %d instead of %d", c.Leader(), leader, now, ballot)
 	}
@@ -95,6 +97,33 @@ func (r *reaper) end(t *testing.T, which string) {
 	t.Helper()
 	for _, conn := range r.servers {
 		must(t, conn, "WITH chosen AS MATERIALIZED (SELECT pid FROM pg_stat_activity WHERE "+sidecars+" AND "+which+") SELECT pg_terminate_backend(pid) FROM chosen")
+	}
+	r.write(t)
+}
+
+// endAwaitedStream terminates the walsender of the further database while a commit of the first one waits for it.
+func (r *reaper) endAwaitedStream(t *testing.T) {
+	t.Helper()
+	var pid int
+	if err := r.servers[r.leader].QueryRow(t.Context(), "SELECT pid FROM pg_stat_replication WHERE application_name = 'quorate stream'").Scan(&pid); err != nil {
+		t.Fatal(err)
+	}
+	signal := func(s syscall.Signal) {
+		if err := syscall.Kill(pid, s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	signal(syscall.SIGSTOP)
+	committed := make(chan error, 1)
+	go func() {
+		_, err := r.clients[0].Exec(t.Context(), "CREATE TABLE awaited ()")
+		committed <- err
+	}()
+	r.c.awaitIn("app", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%awaited ()'", "1", r.leader)
+	signal(syscall.SIGTERM)
+	signal(syscall.SIGCONT)
+	if err := <-committed; err != nil {
+		t.Fatalf("the commit that has waited for the stream: %v", err)
 	}
 	r.write(t)
 }
