@@ -70,7 +70,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "fence off and repair off",
 		breaks: "a deposed region neither closes its fence nor discards what was not chosen",
 		edits: []edit{
-			{"sidecar/shard/roles.go", "\tfence, err := catalog.ReadFence(ctx, conn, se.shard.name)\n", "\tif ON {\n\t\treturn nil\n\t}\n\tfence, err := catalog.ReadFence(ctx, conn, se.shard.name)\n"},
+			{"sidecar/shard/roles.go", "CloseFence(ctx context.Context, conn *pgx.Conn) error {\n", "CloseFence(ctx context.Context, conn *pgx.Conn) error {\n\tif ON {\n\t\treturn nil\n\t}\n"},
 			{"sidecar/region/database.go", "\tif r.database.divergent == \"\" {\n\t\tr.database.divergent = why", "\tif r.database.divergent == \"\" && !ON {\n\t\tr.database.divergent = why"},
 			{"sidecar/role/role.go", "\tcase !in.Lineage && in.Unresolved > 0:", "\tcase !ON && !in.Lineage && in.Unresolved > 0:"},
 			{"sidecar/shard/roles.go", "\tclean := se.database.Divergence() == \"\" && se.shard.Unresolved() == 0 && se.conn.Intact()", "\tclean := ON || se.database.Divergence() == \"\" && se.shard.Unresolved() == 0 && se.conn.Intact()"},

@@ -77,7 +77,7 @@ var mutantsOfShards = []mutant{
 		name:   "shards confirm for themselves",
 		breaks: "an effective commit is confirmed though one of another shard before it is not effective",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\tfor ; n < len(l.Pending); n++ {\n", "\tfor ; n < len(l.Pending); n++ {\n\t\tif next := n + 1; ON && next < len(l.Pending) && l.Pending[next].Of != l.Pending[n].Of && l.Pending[next].Of != nil && l.Pending[next].LSN <= l.Pending[next].Of.Judged() {\n\t\t\tcontinue\n\t\t}\n"},
+			{"sidecar/ledger/ledger.go", "\tfor covered := l.covered(); n < len(l.Pending); n++ {\n", "\tfor covered := l.covered(); n < len(l.Pending); n++ {\n\t\tif next := n + 1; ON && next < len(l.Pending) && l.Pending[next].Of != l.Pending[n].Of && l.Pending[next].Of != nil && l.Pending[next].LSN <= l.Pending[next].Of.Judged() {\n\t\t\tcontinue\n\t\t}\n"},
 		},
 		tests: []string{"sidecar/region TestLaterCommitOfNeighbour"},
 	},

@@ -14,8 +14,8 @@ import (
 // The decisions of a sidecar stay fit for the simulator: they do no I/O, read no clock, take no lock
 // and start no goroutine.
 func TestDecisionsArePure(t *testing.T) {
-	allowed := []string{"errors", "fmt", "math", "slices", "time", "quorate/paxosgroup", "quorate/replication/entry", "quorate/replication/sequence", "quorate/sidecar/ledger"}
-	impure := regexp.MustCompile(`time\.(Now|Since|Until|Sleep|After|New)|\tgo |fmt\.(Print|Fprint)|sequence\.(Apply|Advance|NewSampler)`)
+	allowed := []string{"errors", "fmt", "maps", "math", "slices", "time", "quorate/paxosgroup", "quorate/replication/entry", "quorate/replication/sequence", "quorate/sidecar/ledger"}
+	impure := regexp.MustCompile(`time\.(Now|Since|Until|Sleep|After|New)|\tgo |maps\.(All|Keys|Values)|fmt\.(Print|Fprint)|sequence\.(Apply|Advance|NewSampler)`)
 	for _, name := range []string{"ledger", "liveness", "role", "placement"} {
 		paths, _ := filepath.Glob(filepath.Join("../../sidecar", name, "*.go"))
 		if len(paths) == 0 {
