@@ -154,7 +154,7 @@ func (b *backend) Transfer(ctx context.Context, to string, force bool) (admin.Pa
 	if s == nil {
 		return admin.Pause{}, fmt.Errorf("%w: %s", admin.ErrNoLeader, note)
 	}
-	return s.main.AskTransfer(ctx, to, force)
+	return s.main.Transfers().AskTransfer(ctx, to, force)
 }
 
 // ApplyMembers implements admin.Backend.
@@ -189,7 +189,7 @@ func (b *backend) ReadLog(ctx context.Context, name string, from uint64, limit i
 		return err
 	}
 	further := p.region.Databases()
-	return s.ReadLog(ctx, from, limit, changes, func(e admin.LogEntry) error {
+	return s.Commits().ReadLog(ctx, from, limit, changes, func(e admin.LogEntry) error {
 		for _, d := range further {
 			if d.ID == entry.Database(e.Database) {
 				e.DatabaseName = d.Name

@@ -15,7 +15,7 @@ import (
 func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
 	c := &consolepb.CapacityReply{LogBytesMax: int64(b.cfg.Log.MaxBytes)}
 	if p, err := b.serving(); err == nil {
-		c.LogBytes = p.main.Disk().Bytes()
+		c.LogBytes = p.main.Space().Disk().Bytes()
 	}
 	if keeper := b.regions.Keeper(); keeper != nil {
 		c.CertificateExpires = keeper.Expires().Unix()

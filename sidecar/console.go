@@ -23,7 +23,7 @@ func newConsole(d *diagnoser, acts func(limit int) []history.Act) *console.Conso
 			commits := map[string]*recent.Commits{}
 			if p, err := back.serving(); err == nil {
 				for _, s := range p.region.Shards().All() {
-					commits[s.Name()] = s.Recent()
+					commits[s.Name()] = s.Commits().Recent()
 				}
 			}
 			return commits

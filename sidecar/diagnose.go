@@ -82,14 +82,14 @@ func (d *diagnoser) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*di
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	reply, err := findCommit(ctx, r, s.Trace, d.elsewhere)
+	reply, err := findCommit(ctx, r, s.Commits().Trace, d.elsewhere)
 	if err != nil {
 		return nil, status.Error(codes.Unknown, err.Error())
 	}
 	if !r.GetAll() || len(reply.GetPassages()) == 0 {
 		return reply, nil
 	}
-	reply.Passages = s.Passages(ctx, reply.GetPassages()[0], cmp.Or(reply.GetEntry().GetSlot(), r.GetSlot()))
+	reply.Passages = s.Commits().Passages(ctx, reply.GetPassages()[0], cmp.Or(reply.GetEntry().GetSlot(), r.GetSlot()))
 	for _, p := range reply.GetPassages() {
 		diagnosis.BlameRegion(p.GetWait(), p.GetRegion(), reply.GetPassages(), s.Group().Status().Membership)
 	}

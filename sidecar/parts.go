@@ -77,7 +77,7 @@ func (p *process) newParts(c shard.Config) *parts {
 // join gives main its consensus group.
 func (p *parts) join(group *runner.Group, directory *cluster.Directory, duties func() []string) {
 	p.main.Join(group)
-	p.members = cluster.NewReconfigurer(p.cfg, p.clusterID, p.region.Shards(), p.main)
+	p.members = cluster.NewReconfigurer(p.cfg, p.clusterID, p.region.Shards(), p.main.Transfers())
 	p.records = cluster.NewRecords(p.members, directory, cluster.Region{
 		Status: p.RegionStatus, InFeed: p.feed.Counts, FeedCarrying: p.feed.Carrying, Duties: duties,
 	})
@@ -114,7 +114,7 @@ func (p *parts) run(ctx context.Context, db *pgserver.Server, member *cluster.Me
 		if s.IsMain() {
 			return p.members.AdmitLearners(ctx)
 		}
-		return p.members.FollowMain(ctx, cluster.ShardGroup{Name: s.Name(), Group: s.Group(), Peers: s.Peers(), Log: s.Logger(), Leader: s})
+		return p.members.FollowMain(ctx, cluster.ShardGroup{Name: s.Name(), Group: s.Group(), Peers: s.Peers(), Log: s.Logger(), Leader: s.Transfers()})
 	})
 	if p.cfg.Backup.Enabled() {
 		g.Go(func() error { return p.archiver.Run(ctx) })
@@ -145,7 +145,7 @@ func (p *parts) RegionStatus() admin.RegionStatus { return p.main.RegionStatus()
 
 // Transfer implements cluster.Serving.
 func (p *parts) Transfer(ctx context.Context, to, why string, force bool) (admin.Pause, error) {
-	return p.main.Transfer(ctx, to, why, force)
+	return p.main.Transfers().Transfer(ctx, to, why, force)
 }
 
 // LowestBase implements cluster.Serving.

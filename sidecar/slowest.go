@@ -35,7 +35,7 @@ func (d *diagnoser) Slowest(ctx context.Context, r *diagnosispb.SlowestRequest) 
 	}
 	reply := &diagnosispb.SlowestReply{Unanswered: map[string]string{}}
 	for _, s := range shards {
-		reply.Commits = append(reply.Commits, s.Slowest(time.Now().Add(-time.Duration(r.GetWithinNs())), limit)...)
+		reply.Commits = append(reply.Commits, s.Commits().Slowest(time.Now().Add(-time.Duration(r.GetWithinNs())), limit)...)
 	}
 	if r.GetAll() {
 		d.addSlowestElsewhere(ctx, &diagnosispb.SlowestRequest{WithinNs: r.GetWithinNs(), Limit: r.GetLimit(), Shard: r.GetShard()}, reply)

@@ -38,7 +38,7 @@ func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 		switch e.Payload.Type {
 		case entry.TypePlacement:
 		case entry.TypeTransaction:
-			item.Trace = s.shard.TraceContext(&e)
+			item.Trace = s.shard.Commits().TraceContext(&e)
 		case entry.TypeCommit:
 			// Its pieces may lie before the beginning of the log. Then the gap reaches up to here.
 			switch lacks, err := s.shard.LacksPieces(ctx, e.Slot); {
@@ -50,7 +50,7 @@ func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 				b.Next = uint64(e.Slot)
 				return b, nil
 			}
-			item.Trace = s.shard.TraceContext(&e)
+			item.Trace = s.shard.Commits().TraceContext(&e)
 			item.Fragments = func(yield func([]byte) error) error { return reader.Fragments(e, yield) }
 		default:
 			continue

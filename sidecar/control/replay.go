@@ -40,7 +40,7 @@ func (m *ReplayService) Stops(context.Context, *adminpb.StopsRequest) (*adminpb.
 	}
 	halts := map[string]shard.Halt{}
 	for _, s := range region.Shards.All() {
-		halts[s.StopKey()] = s.Snapshot().Halt
+		halts[s.Stops().StopKey()] = s.Snapshot().Halt
 	}
 	r := &adminpb.StopsResponse{Region: m.Name}
 	for _, st := range region.Stoppages.All() {
@@ -77,11 +77,11 @@ func (m *ReplayService) Mend(ctx context.Context, r *adminpb.MendRequest) (*admi
 	var done string
 	switch r.How {
 	case "repair":
-		done, err = region.Shards.StoppedAt(0).AskRepair(ctx)
+		done, err = region.Shards.StoppedAt(0).Stops().AskRepair(ctx)
 	case "seed":
 		done, err = region.AskSeeding()
 	case "skip":
-		done, err = region.Shards.StoppedAt(paxosgroup.Slot(r.Slot)).Skip(paxosgroup.Slot(r.Slot))
+		done, err = region.Shards.StoppedAt(paxosgroup.Slot(r.Slot)).Stops().Skip(paxosgroup.Slot(r.Slot))
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "unknown method %q: use repair, seed or skip", r.How)
 	}

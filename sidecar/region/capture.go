@@ -175,7 +175,7 @@ func (r *Region) Confirm() {
 		p := &r.ledger.Pending[i]
 		if p.Of != nil {
 			r.metrics.commitSeconds.Observe(now.Sub(p.At).Seconds())
-			r.shards.OfGroup(p.Of.Group).Released(p, now)
+			r.shards.OfGroup(p.Of.Group).Commits().Released(p, now)
 		}
 	}
 	r.ledger.Drop(n)

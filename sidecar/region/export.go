@@ -278,7 +278,7 @@ func (c *connection) exported(ctx context.Context, name string, further *heldDat
 	earlier := seeding.Earlier{}
 	for _, s := range c.shards.All() {
 		needs := s.Needs(slots[s])
-		claim, err := s.Holds().Claim(shardlog.Image, needs, yielded) // from before the receiver reads the base
+		claim, err := s.Space().Holds().Claim(shardlog.Image, needs, yielded) // from before the receiver reads the base
 		if err != nil {
 			return fail(err)
 		}

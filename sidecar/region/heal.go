@@ -154,11 +154,11 @@ func (r *Region) healDue(now time.Time, urgent bool) (wanted *shard.WantedImage,
 	defer r.mu.Unlock()
 	stopped := r.main
 	for _, other := range r.shards.Running() {
-		if stopped.Halt().Stop == nil {
+		if stopped.Stops().Halt().Stop == nil {
 			stopped = other
 		}
 	}
-	h := stopped.Halt()
+	h := stopped.Stops().Halt()
 	leads := len(r.shards.Directory().Tenures()) > 0
 	if leads && r.database.seedAsked {
 		r.log.Warn("the copy that was asked for is not loaded, because this region has begun to lead: transfer its leadership, and repeat paxosctl replay seed")
@@ -214,7 +214,7 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cl
 		if s.IsMain() {
 			from = wanted.InMain()
 		}
-		claim, err := s.Holds().Claim(shardlog.Seeding, from, cancel)
+		claim, err := s.Space().Holds().Claim(shardlog.Seeding, from, cancel)
 		if err != nil {
 			return nil, err
 		}
@@ -286,7 +286,7 @@ func (r *Region) exchange(ctx context.Context, db *pgserver.Server, member *clus
 	}
 	r.metrics.healed.Inc()
 	for _, s := range r.shards.All() {
-		s.EndHalt(replaystop.EndedByImage, ready.image.From)
+		s.Stops().EndHalt(replaystop.EndedByImage, ready.image.From)
 	}
 	bases, err := ready.image.LogBases()
 	if err != nil {

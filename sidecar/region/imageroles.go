@@ -34,7 +34,7 @@ func (c *connection) rolesAreSetBack() {
 		carried := &c.region.carried
 		stays := len(carried.problems) > 0 && (unreadable != nil || carried.hasBeyondLeader(brought))
 		if !carried.loading && !carried.refused && !stays {
-			c.main.SetImageRoles(false)
+			c.main.Stops().SetImageRoles(false)
 		}
 	})
 }
@@ -52,7 +52,7 @@ func (c *carriedGlobals) hasBeyondLeader(roles []string) bool {
 // restarted since a load brought some.
 func (c *connection) awaitSetBack(ctx context.Context, applied paxosgroup.Slot) {
 	stopped := slices.ContainsFunc(c.region.stoppages.All(), func(s replaystop.Stop) bool {
-		return s.Incarnation == c.region.Incarnation() && s.Shard == c.main.StopKey() && s.Ended.IsZero() && s.Slot > applied
+		return s.Incarnation == c.region.Incarnation() && s.Shard == c.main.Stops().StopKey() && s.Ended.IsZero() && s.Slot > applied
 	})
 	if !stopped {
 		return
@@ -62,8 +62,8 @@ func (c *connection) awaitSetBack(ctx context.Context, applied paxosgroup.Slot) 
 	}
 	var restarted bool
 	c.mu.Update(func() {
-		if restarted = c.main.Halt().Stop == nil; restarted {
-			c.main.SetImageRoles(true)
+		if restarted = c.main.Stops().Halt().Stop == nil; restarted {
+			c.main.Stops().SetImageRoles(true)
 			c.region.carried.refused = true
 		}
 	})
@@ -72,7 +72,7 @@ func (c *connection) awaitSetBack(ctx context.Context, applied paxosgroup.Slot) 
 	}
 	limited, cancel := context.WithTimeout(ctx, setBackWithin)
 	defer cancel()
-	if c.mu.Await(limited, func() bool { return !c.main.Halt().ImageRoles }) != nil && ctx.Err() == nil {
-		c.mu.Update(c.main.StopForImageRoles)
+	if c.mu.Await(limited, func() bool { return !c.main.Stops().Halt().ImageRoles }) != nil && ctx.Err() == nil {
+		c.mu.Update(c.main.Stops().StopForImageRoles)
 	}
 }

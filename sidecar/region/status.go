@@ -24,8 +24,8 @@ type Examined struct {
 // are findings that HEALTH does not show.
 func (r *Region) Examine(warnings ...health.Problem) Examined {
 	status, found := r.main.Assess()
-	full, _ := r.main.Disk().Room()
-	e := Examined{LogLevel: status.LogLevel, LogBytes: r.main.Disk().Bytes(), Silent: full}
+	full, _ := r.main.Space().Disk().Room()
+	e := Examined{LogLevel: status.LogLevel, LogBytes: r.main.Space().Disk().Bytes(), Silent: full}
 	if status.Incarnation != 0 {
 		e.ReplicationSlot = pgserver.InstanceName(status.Incarnation)
 	}

@@ -123,7 +123,7 @@ func (c *connection) truncateLogs(ctx context.Context) error {
 			for _, part := range parts {
 				blocked, err := part.TruncateLog(ctx, redelivered)
 				warn(part.Shard(), err)
-				r := part.Shard().Retention()
+				r := part.Shard().Space().Retention()
 				kept, pressed = kept || blocked, pressed || blocked && r.Bytes > r.Budget.Bytes
 			}
 			warn(c.main, c.reportTruncationBlocker(ctx, kept, &blocker))

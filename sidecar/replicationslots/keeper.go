@@ -71,10 +71,10 @@ func (s *Service) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	disk, half := s.main.Disk(), int64(s.cfg.Region.Log.KeepBytes)/2
+	disk, half := s.main.Space().Disk(), int64(s.cfg.Region.Log.KeepBytes)/2
 	saved := paxosgroup.Slot(s.saved.Load())
 	// A log above its budget may have to drop its newest transaction.
-	truncates := disk.Bytes() > half && (saved < disk.CutTo(half) || disk.Bytes() > s.main.BudgetBytes())
+	truncates := disk.Bytes() > half && (saved < disk.CutTo(half) || disk.Bytes() > s.main.Space().BudgetBytes())
 	if saved < r.Through && (saved < s.main.Group().Status().Base || truncates) {
 		return s.save(r)
 	}

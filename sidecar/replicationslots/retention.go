@@ -108,8 +108,8 @@ func (s *Service) reports(r *registry) (reports []report) {
 				one.state = stateWaiting
 			}
 			for _, n := range s.needsOf(r, slot) {
-				kept := n.log.Disk().Kept(n.after)
-				if one.kept += kept; kept > n.log.BudgetBytes()/2 {
+				kept := n.log.Space().Disk().Kept(n.after)
+				if one.kept += kept; kept > n.log.Space().BudgetBytes()/2 {
 					one.state = stateAtRisk
 				}
 			}

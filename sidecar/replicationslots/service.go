@@ -111,7 +111,7 @@ func New(cfg Config) (*Service, error) {
 	if err := s.load(); err != nil {
 		return nil, err
 	}
-	s.main.Holds().Pin(shardlog.SlotRegistry, s.pinned)
+	s.main.Space().Holds().Pin(shardlog.SlotRegistry, s.pinned)
 	cfg.Shards.AddConsumer(s.consumed)
 	cfg.Health.AddSource(s.reportHealth)
 	s.exportMetrics(cfg.Registry)

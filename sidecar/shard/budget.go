@@ -40,13 +40,13 @@ type stall struct {
 // keepBudget measures the holds on all logs, and has them yield before the disk is full, until ctx ends.
 func (set *Set) keepBudget(ctx context.Context, member *cluster.Member) error {
 	var told string
-	set.main.checkRoom(time.Now())
+	set.main.space.checkRoom(time.Now())
 	for tick.Wait(ctx, TruncateEvery) == nil {
 		var doomed *pgserver.Writer
 		for _, s := range set.All() {
-			s.checkRoom(time.Now())
+			s.space.checkRoom(time.Now())
 			writer := set.writer.Load()
-			yield, err := s.checkBudget(ctx, member, time.Now())
+			yield, err := s.space.checkBudget(ctx, member, time.Now())
 			if yield.Transaction && writer == set.writer.Load() {
 				doomed = writer
 			}
@@ -72,101 +72,101 @@ func (set *Set) standing(member *cluster.Member) standing {
 }
 
 // checkBudget is one check of one log.
-func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now time.Time) (shardlog.Yield, error) {
-	is := s.set.standing(member)
-	r := s.measure(is, now)
-	if r.Bytes == 0 || !s.cfg.Own().HasDatabase() {
-		s.stall.since, s.connectedAt = now, now // one burst can fill the disk, and that is not yet to be stuck
+func (sp *Space) checkBudget(ctx context.Context, member *cluster.Member, now time.Time) (shardlog.Yield, error) {
+	is := sp.shard.set.standing(member)
+	r := sp.measure(is, now)
+	if r.Bytes == 0 || !sp.shard.cfg.Own().HasDatabase() {
+		sp.stall.since, sp.connectedAt = now, now // one burst can fill the disk, and that is not yet to be stuck
 		return shardlog.Yield{}, nil
 	}
 	if is == noDatabase {
-		if err := s.trimOutgrown(ctx, member); err != nil {
+		if err := sp.trimOutgrown(ctx, member); err != nil {
 			return shardlog.Yield{}, err
 		}
 	}
-	stuck := s.stuck(r.Holds, now)
+	stuck := sp.stuck(r.Holds, now)
 	if r.Bytes <= r.Budget.Brink {
 		return shardlog.Yield{}, nil
 	}
-	can := shardlog.Means{Reseed: is != noDatabase && stuck && s.replaceable(ctx, r.Budget)}
-	if w, last := s.set.writer.Load(), s.set.ended.Load(); w != nil && !s.cfg.Log.SpareTransactions {
+	can := shardlog.Means{Reseed: is != noDatabase && stuck && sp.replaceable(ctx, r.Budget)}
+	if w, last := sp.shard.set.writer.Load(), sp.shard.set.ended.Load(); w != nil && !sp.shard.cfg.Log.SpareTransactions {
 		// The end of a transaction frees the log only after a while. The next oldest must not be blamed meanwhile.
 		// Pieces name their transaction.
-		can.EndTransaction = w.Xid == s.oldestRun() || w.Open >= LongHold && (last == nil || now.Sub(last.at) >= LongHold)
+		can.EndTransaction = w.Xid == sp.oldestRun() || w.Open >= LongHold && (last == nil || now.Sub(last.at) >= LongHold)
 	}
 	yield := r.Budget.Yielding(r.Holds, can)
 	if yield.Database {
 		if err := member.MarkReplace(role.Shortfall, Outgrown); err != nil {
 			return shardlog.Yield{}, fmt.Errorf("give up the database, for which the log fills its disk: %w", err)
 		}
-		s.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes)
+		sp.shard.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes)
 	}
 	if yield.Images {
-		s.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk", "bytes", r.Bytes)
-		s.holds.Yield(s.disk.CutTo(r.Budget.Brink))
+		sp.shard.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk", "bytes", r.Bytes)
+		sp.holds.Yield(sp.disk.CutTo(r.Budget.Brink))
 	}
 	return yield, nil
 }
 
 // stuck reports whether the database will not free the disk by itself soon: it is not connected, its
 // replay has stopped, or it has got nowhere for some time although the disk is full.
-func (s *Shard) stuck(holds shardlog.List, now time.Time) bool {
-	_, low := s.disk.Room()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at := reach{s.role.durable, holds.Of(shardlog.RecentCommits).Limit(), s.role.portion.done}
-	if !low || at != s.stall.at || now.Sub(s.set.begun) < stuckFor {
-		s.stall = stall{at, now}
+func (sp *Space) stuck(holds shardlog.List, now time.Time) bool {
+	_, low := sp.disk.Room()
+	sp.shard.mu.Lock()
+	defer sp.shard.mu.Unlock()
+	at := reach{sp.shard.role.durable, holds.Of(shardlog.RecentCommits).Limit(), sp.shard.role.portion.done}
+	if !low || at != sp.stall.at || now.Sub(sp.shard.set.begun) < stuckFor {
+		sp.stall = stall{at, now}
 	}
 	switch {
-	case s.set.AnyStopped():
-		return s.cfg.Replay.Heal
-	case s.session == nil: // a start, a restart or a repair may be under way
-		return now.Sub(s.set.begun) >= stuckFor && now.Sub(s.connectedAt) >= stuckFor
+	case sp.shard.set.AnyStopped():
+		return sp.shard.cfg.Replay.Heal
+	case sp.shard.session == nil: // a start, a restart or a repair may be under way
+		return now.Sub(sp.shard.set.begun) >= stuckFor && now.Sub(sp.connectedAt) >= stuckFor
 	}
-	s.connectedAt = now
-	return now.Sub(s.stall.since) >= stuckFor
+	sp.connectedAt = now
+	return now.Sub(sp.stall.since) >= stuckFor
 }
 
 // replaceable reports whether the database may be given up, and whether that would free the disk.
-func (s *Shard) replaceable(ctx context.Context, b shardlog.Budget) bool {
-	for _, x := range s.set.All() {
+func (sp *Space) replaceable(ctx context.Context, b shardlog.Budget) bool {
+	for _, x := range sp.shard.set.All() {
 		st := x.group.Status()
 		if st.Role == paxosgroup.Leader {
 			return false
 		}
 		x.Status(ctx, true) // updates what is known of the other regions
-		if x.durableElsewhere(st) < st.Base {
+		if x.space.durableElsewhere(st) < st.Base {
 			return false // it may be the only copy of what this log has lost
 		}
 	}
-	st := s.group.Status()
-	s.mu.Lock()
-	durable := s.role.durable
-	s.mu.Unlock()
+	st := sp.shard.group.Status()
+	sp.shard.mu.Lock()
+	durable := sp.shard.role.durable
+	sp.shard.mu.Unlock()
 	// The database must not be one of the copies that anything rests on.
-	elsewhere := s.durableElsewhere(st)
-	return elsewhere >= max(durable, st.Base+1) && s.disk.Kept(min(elsewhere, st.Chosen)) <= b.Bytes
+	elsewhere := sp.durableElsewhere(st)
+	return elsewhere >= max(durable, st.Base+1) && sp.disk.Kept(min(elsewhere, st.Chosen)) <= b.Bytes
 }
 
 // trimOutgrown truncates the log of a region that has given its database up.
-func (s *Shard) trimOutgrown(ctx context.Context, member *cluster.Member) error {
-	if s.set.incarnated.Load() { // it is about to end
+func (sp *Space) trimOutgrown(ctx context.Context, member *cluster.Member) error {
+	if sp.shard.set.incarnated.Load() { // it is about to end
 		return nil
 	}
-	s.mu.Update(s.ForgetDurable)
-	return s.trimWithoutDatabase(ctx, func(to paxosgroup.Slot) (bool, error) {
+	sp.shard.mu.Update(sp.shard.ForgetDurable)
+	return sp.trimWithoutDatabase(ctx, func(to paxosgroup.Slot) (bool, error) {
 		// A seeding that has ended since keeps its claim until the mark is gone.
-		if s.set.standing(member) != noDatabase || !s.holds.BeginTruncation(to, time.Now()) {
+		if sp.shard.set.standing(member) != noDatabase || !sp.holds.BeginTruncation(to, time.Now()) {
 			return false, nil
 		}
 		// From now on only a database that came with an image at or after the base can use this log.
 		return true, member.Mark(func(id *cluster.Identity) {
-			if s.IsMain() {
+			if sp.shard.IsMain() {
 				id.Cut = true
 				return
 			}
-			id.ChangeShard(s.name, func(r *cluster.ShardRecord) { r.Cut = true })
+			id.ChangeShard(sp.shard.name, func(r *cluster.ShardRecord) { r.Cut = true })
 		})
 	})
 }
@@ -181,12 +181,12 @@ func (set *Set) WatchBudget(ctx context.Context, member *cluster.Member) (outgro
 			return true
 		}
 		for _, s := range set.All() {
-			if r := s.Retention(); r.Bytes <= r.Budget.Bytes || s.Snapshot().Session != nil {
+			if r := s.space.Retention(); r.Bytes <= r.Budget.Bytes || s.Snapshot().Session != nil {
 				continue
 			}
 			// Nobody knows whether the server still has its disk, so other databases must have the entries too.
 			s.Status(ctx, true)
-			if _, err := s.truncate(ctx, member, s.dispensable(s.group.Status())); err != nil && ctx.Err() == nil {
+			if _, err := s.space.truncate(ctx, member, s.space.dispensable(s.group.Status())); err != nil && ctx.Err() == nil {
 				s.log.Warn("cannot truncate the log, retrying", "err", err)
 			}
 		}
@@ -202,9 +202,9 @@ func (set *Set) ClaimForSeeding(member *cluster.Member, yielded func()) (above p
 		st := s.group.Status()
 		from := st.Base
 		if set.standing(member) == noDatabase { // the disk is nearly full, so keep no more than is needed
-			from = max(from, s.dispensable(st))
+			from = max(from, s.space.dispensable(st))
 		}
-		claims = append(claims, s.holds.ClaimRest(shardlog.Seeding, from, yielded))
+		claims = append(claims, s.space.holds.ClaimRest(shardlog.Seeding, from, yielded))
 	}
 	return claims[0].After, func() {
 		for _, c := range claims {

@@ -99,7 +99,7 @@ func (se *Session) catchUp() catchUp {
 	se.mu.Lock()
 	defer se.mu.Unlock()
 	return catchUp{
-		applied: se.role.applied, chosen: chosen, conflict: se.role.conflict != "", stopped: se.role.halt.Stop != nil,
+		applied: se.role.applied, chosen: chosen, conflict: se.role.conflict != "", stopped: se.shard.stops.halt.Stop != nil,
 		waits: !se.role.readsBack.IsZero() || !se.shard.IsMain() && se.set.main.role.applied < se.shard.placed.Decided,
 	}
 }

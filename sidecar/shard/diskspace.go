@@ -26,34 +26,34 @@ const (
 // commits in flight: when that is full too, this replica gives up leadership at once and
 // learns no more chosen entries, so that a client still waiting in COMMIT here would wait
 // until there is room. If no other region takes over, this one leads as long as it can.
-func (s *Shard) handOverWhileDiskFull(ctx context.Context) error {
+func (tr *Transfers) handOverWhileDiskFull(ctx context.Context) error {
 	interval := roomInterval
-	if !s.IsMain() {
+	if !tr.shard.IsMain() {
 		interval = roomBeside
 	}
 	var next time.Time
 	for {
-		_, written := s.group.Chosen()
+		_, written := tr.shard.group.Chosen()
 		if err := tick.WaitIdle(ctx, interval, written); err != nil {
 			return err
 		}
 		if time.Now().Before(next) {
 			continue
 		}
-		why := s.fullDisk()
+		why := tr.shard.space.fullDisk()
 		if why == "" {
 			continue
 		}
-		st := s.group.Status()
+		st := tr.shard.group.Status()
 		if st.Role != paxosgroup.Leader {
 			continue
 		}
 		attempt, cancel := context.WithTimeout(ctx, roomHandOver)
-		given := s.TransferToAny(attempt, st.Membership, why)
-		if !given && why == serverFull && s.anyReady(attempt, st) {
+		given := tr.TransferToAny(attempt, st.Membership, why)
+		if !given && why == serverFull && tr.anyReady(attempt, st) {
 			// A hand-over writes too: it closes the fence. Clients get nothing but errors
 			// here, and another region can serve them.
-			s.group.Resign(why)
+			tr.shard.group.Resign(why)
 		}
 		cancel()
 		if !given {
@@ -64,31 +64,31 @@ func (s *Shard) handOverWhileDiskFull(ctx context.Context) error {
 
 // reportedRoom is Disk.Room for HEALTH. A truncation gives the log a few of its own files back. That ends no shortage
 // while another program has the rest of the disk, and leaves the log less than its budget.
-func (s *Shard) reportedRoom() (full, low bool) {
-	if full, low = s.disk.Room(); !low && s.room.low.Load() && s.disk.Exhausted() {
-		size := s.disk.Bytes()
-		free, disk := s.disk.Free()
-		low = size+free <= shardlog.BudgetOf(int64(s.cfg.Log.MaxBytes), size, free, disk).Bytes
+func (sp *Space) reportedRoom() (full, low bool) {
+	if full, low = sp.disk.Room(); !low && sp.room.low.Load() && sp.disk.Exhausted() {
+		size := sp.disk.Bytes()
+		free, disk := sp.disk.Free()
+		low = size+free <= shardlog.BudgetOf(int64(sp.shard.cfg.Log.MaxBytes), size, free, disk).Bytes
 	}
-	s.room.low.Store(low)
+	sp.room.low.Store(low)
 	return full, low
 }
 
 const serverFull paxosgroup.Reason = "the disk of its PostgreSQL is full"
 
 // anyReady reports whether another region could take over.
-func (s *Shard) anyReady(ctx context.Context, st paxosgroup.Status) bool {
+func (tr *Transfers) anyReady(ctx context.Context, st paxosgroup.Status) bool {
 	return slices.ContainsFunc(successors(st.Peers, st.Membership, ""), func(region string) bool {
-		return unready(s.others.Ask(ctx, region, s.set.clusterID)) == ""
+		return unready(tr.shard.others.Ask(ctx, region, tr.shard.set.clusterID)) == ""
 	})
 }
 
 // fullDisk says which disk keeps this region from leading well; "" if none does.
-func (s *Shard) fullDisk() paxosgroup.Reason {
-	if _, low := s.disk.Room(); low {
+func (sp *Space) fullDisk() paxosgroup.Reason {
+	if _, low := sp.disk.Room(); low {
 		return "the disk of its log is nearly full"
 	}
-	if len(s.set.health.Current(health.ServerDiskFull, time.Now())) > 0 {
+	if len(sp.shard.set.health.Current(health.ServerDiskFull, time.Now())) > 0 {
 		return serverFull
 	}
 	return ""

@@ -22,22 +22,22 @@ const (
 
 // handOverWhileDrained gives the shard to another region whenever this one leads it and is drained. It
 // ends no transaction. If no other region takes the shard, this one goes on leading.
-func (s *Shard) handOverWhileDrained(ctx context.Context) error {
+func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
 	for wait := drainWaitMin; ; {
-		_, log, moved := s.set.route(s.name)
-		recorded := s.cfg.Changed()
+		_, log, moved := tr.shard.set.route(tr.shard.name)
+		recorded := tr.shard.cfg.Changed()
 		var elected <-chan struct{}
 		var again <-chan time.Time
 		// The group of a folded shard orders no commits, so its leader may go at any time.
-		if s.cfg.Record().Drained(s.cfg.Region) && log == s {
-			elected = s.group.StatusChanged()
+		if tr.shard.cfg.Record().Drained(tr.shard.cfg.Region) && log == tr.shard {
+			elected = tr.shard.group.StatusChanged()
 		}
-		if elected == nil || s.group.Status().Role != paxosgroup.Leader {
+		if elected == nil || tr.shard.group.Status().Role != paxosgroup.Leader {
 			wait = drainWaitMin
-			s.drainFailure.Store(nil)
-		} else if err := s.handOverGently(ctx); err != nil && ctx.Err() == nil {
-			s.log.Warn("drained region cannot hand over, retrying", "retry_in", wait, "err", err)
-			s.drainFailure.Store(&err)
+			tr.drainFailure.Store(nil)
+		} else if err := tr.handOverGently(ctx); err != nil && ctx.Err() == nil {
+			tr.shard.log.Warn("drained region cannot hand over, retrying", "retry_in", wait, "err", err)
+			tr.drainFailure.Store(&err)
 			elected, again, wait = nil, time.After(wait), min(2*wait, drainWaitMax)
 		}
 		select {
@@ -52,16 +52,16 @@ func (s *Shard) handOverWhileDrained(ctx context.Context) error {
 }
 
 // handOverGently makes a planned transfer to the first region in service that takes it.
-func (s *Shard) handOverGently(ctx context.Context) error {
+func (tr *Transfers) handOverGently(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainAttempt)
 	defer cancel()
-	st, record := s.group.Status(), s.cfg.Record()
+	st, record := tr.shard.group.Status(), tr.shard.cfg.Record()
 	var errs []error
-	for _, region := range slices.DeleteFunc(s.set.olderFirst(successors(st.Peers, st.Membership, s.Preferred())), record.Drained) {
-		if s.group.Status().Role != paxosgroup.Leader || !s.cfg.Record().Drained(s.cfg.Region) {
+	for _, region := range slices.DeleteFunc(tr.shard.set.olderFirst(successors(st.Peers, st.Membership, tr.shard.Preferred())), record.Drained) {
+		if tr.shard.group.Status().Role != paxosgroup.Leader || !tr.shard.cfg.Record().Drained(tr.shard.cfg.Region) {
 			return nil
 		}
-		_, err := s.Transfer(ctx, region, drainedReason, false)
+		_, err := tr.Transfer(ctx, region, drainedReason, false)
 		if errs = append(errs, err); err == nil || ctx.Err() != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (set *Set) StillLed() (led []string) {
 			continue
 		}
 		text := "it leads shard " + s.name
-		if err := s.drainFailure.Load(); err != nil {
+		if err := s.transfers.drainFailure.Load(); err != nil {
 			text += fmt.Sprintf(" (%v)", *err)
 		}
 		led = append(led, text)

@@ -42,7 +42,7 @@ func (set *Set) measureFailovers(ctx context.Context) error {
 func (s *Shard) measureFailover(ctx context.Context, f wait.Failover) error {
 	ctx, cancel := context.WithTimeout(ctx, diagnosis.TraceWithin)
 	defer cancel()
-	slot, _, err := s.findCommit(ctx, &shardlog.Finder{Xid: f.Xid})
+	slot, _, err := s.commits.findCommit(ctx, &shardlog.Finder{Xid: f.Xid})
 	if err != nil || slot == 0 {
 		return err
 	}
@@ -58,9 +58,9 @@ func (s *Shard) measureFailover(ctx context.Context, f wait.Failover) error {
 	committed := parts[0].From
 	waited := f.Answered.Sub(committed)
 	s.set.waits.seconds.Observe(waited.Seconds())
-	commit := s.traced(e.Incarnation, slot, e.Term, p.Header)
+	commit := s.commits.traced(e.Incarnation, slot, e.Term, p.Header)
 	traced := s.set.tracer.Sampled(commit) || s.set.tracer.AdmitSlow(commit, waited, time.Now())
-	s.recent.Answered(slot, committed, f.Answered, recent.ExplanationOf(parts, traced))
+	s.commits.recent.Answered(slot, committed, f.Answered, recent.ExplanationOf(parts, traced))
 	if traced {
 		s.set.tracer.Waited(commit, tracing.Wait{Parts: parts})
 	}

@@ -17,20 +17,30 @@ import (
 	"quorate/tracing/recent"
 )
 
+// Commits describes one shard's commits to operators and to the tracer, from the log and from what it remembers.
+type Commits struct {
+	shard     *Shard
+	relations *entry.RelationCache // for descriptions of entries
+	recent    *recent.Commits      // when the newest commits passed their stages here
+}
+
+// Relations returns the cache for decoding the shard's entries.
+func (cm *Commits) Relations() *entry.RelationCache { return cm.relations }
+
 // findCommit searches for a commit: for a transaction id in what is remembered, which may be more
 // than the log holds, and then in the log, from its end backwards until ctx ends. It returns the
 // slot, or 0, and from which slot on it has searched.
-func (s *Shard) findCommit(ctx context.Context, f *shardlog.Finder) (found, first paxosgroup.Slot, err error) {
+func (cm *Commits) findCommit(ctx context.Context, f *shardlog.Finder) (found, first paxosgroup.Slot, err error) {
 	if f.Xid != 0 {
-		if slot := s.recent.Newest(f.Means).Slot; slot != 0 {
+		if slot := cm.recent.Newest(f.Means).Slot; slot != 0 {
 			return slot, slot, nil
 		}
 	}
-	chosen, _ := s.group.Chosen()
-	s.mu.Lock()
-	large := slices.Clone(s.view.large)
-	s.mu.Unlock()
-	found, first, err = f.Search(ctx, s.group, s.group.Status().Base, chosen, large)
+	chosen, _ := cm.shard.group.Chosen()
+	cm.shard.mu.Lock()
+	large := slices.Clone(cm.shard.view.large)
+	cm.shard.mu.Unlock()
+	found, first, err = f.Search(ctx, cm.shard.group, cm.shard.group.Status().Base, chosen, large)
 	if errors.Is(err, runner.ErrCompacted) || ctx.Err() != nil {
 		err = nil // truncated meanwhile, or out of time
 	}
@@ -39,12 +49,12 @@ func (s *Shard) findCommit(ctx context.Context, f *shardlog.Finder) (found, firs
 
 // Trace returns what the log tells of a commit, and when it passed its stages in this
 // region.
-func (s *Shard) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*diagnosispb.TraceReply, error) {
+func (cm *Commits) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*diagnosispb.TraceReply, error) {
 	slot := paxosgroup.Slot(r.GetSlot())
-	chosen, _ := s.group.Chosen()
-	reply := &diagnosispb.TraceReply{First: uint64(s.group.Status().Base + 1), Last: uint64(chosen)}
+	chosen, _ := cm.shard.group.Chosen()
+	reply := &diagnosispb.TraceReply{First: uint64(cm.shard.group.Status().Base + 1), Last: uint64(chosen)}
 	if slot == 0 {
-		found, first, err := s.findCommit(ctx, &shardlog.Finder{Xid: r.GetXid(), LSN: entry.LSN(r.GetLsn())})
+		found, first, err := cm.findCommit(ctx, &shardlog.Finder{Xid: r.GetXid(), LSN: entry.LSN(r.GetLsn())})
 		if err != nil {
 			return nil, err
 		}
@@ -54,26 +64,26 @@ func (s *Shard) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*diagno
 		return reply, nil
 	}
 	if slot <= chosen {
-		batch, err := s.group.Read(slot, 1)
+		batch, err := cm.shard.group.Read(slot, 1)
 		if err != nil && !errors.Is(err, runner.ErrCompacted) {
 			return nil, err
 		}
 		if err == nil {
-			if reply.Entry, err = s.titleOf(batch[0]); err != nil {
+			if reply.Entry, err = cm.titleOf(batch[0]); err != nil {
 				return nil, err
 			}
 		}
 	}
-	if c, ok := s.recent.Slot(slot); reply.Entry == nil && ok && c.Xid != 0 {
+	if c, ok := cm.recent.Slot(slot); reply.Entry == nil && ok && c.Xid != 0 {
 		reply.Entry = &diagnosispb.Entry{Slot: uint64(slot), Xid: c.Xid, EndLsn: uint64(c.EndLSN)}
 	}
-	reply.Passages = []*diagnosispb.Passage{s.passage(slot)}
+	reply.Passages = []*diagnosispb.Passage{cm.passage(slot)}
 	return reply, nil
 }
 
 // titleOf returns what an entry of the log is, for which the fragments of a large transaction need
 // not be read.
-func (s *Shard) titleOf(d paxosgroup.Delivered) (*diagnosispb.Entry, error) {
+func (cm *Commits) titleOf(d paxosgroup.Delivered) (*diagnosispb.Entry, error) {
 	e, p, err := shardlog.Title(d)
 	if err != nil {
 		return nil, err
@@ -85,30 +95,30 @@ func (s *Shard) titleOf(d paxosgroup.Delivered) (*diagnosispb.Entry, error) {
 	if e.Xid == 0 {
 		return title, nil
 	}
-	title.Database, title.Rows, title.Bytes = s.database.DatabaseName(p.Header.Database), p.Header.Changes, p.Header.BodyBytes
-	remembered, ok := s.recent.Slot(e.Slot)
-	if c := s.traced(e.Incarnation, e.Slot, e.Term, p.Header); ok && remembered.Traced || s.set.tracer.Sampled(c) {
-		title.TraceId = fmt.Sprintf("%x", s.set.tracer.Context(c).TraceID)
+	title.Database, title.Rows, title.Bytes = cm.shard.database.DatabaseName(p.Header.Database), p.Header.Changes, p.Header.BodyBytes
+	remembered, ok := cm.recent.Slot(e.Slot)
+	if c := cm.traced(e.Incarnation, e.Slot, e.Term, p.Header); ok && remembered.Traced || cm.shard.set.tracer.Sampled(c) {
+		title.TraceId = fmt.Sprintf("%x", cm.shard.set.tracer.Context(c).TraceID)
 	}
 	return title, nil
 }
 
 // Recent returns the memory of when the newest commits passed their stages in this region.
-func (s *Shard) Recent() *recent.Commits { return s.recent }
+func (cm *Commits) Recent() *recent.Commits { return cm.recent }
 
 // passage returns when a slot passed its stages in this region.
-func (s *Shard) passage(slot paxosgroup.Slot) *diagnosispb.Passage {
-	p := &diagnosispb.Passage{Region: s.cfg.Region, Witness: !s.cfg.Own().HasDatabase()}
+func (cm *Commits) passage(slot paxosgroup.Slot) *diagnosispb.Passage {
+	p := &diagnosispb.Passage{Region: cm.shard.cfg.Region, Witness: !cm.shard.cfg.Own().HasDatabase()}
 	if !p.Witness {
-		s.mu.Lock()
-		p.Applied = s.role.applied >= slot
-		s.mu.Unlock()
+		cm.shard.mu.Lock()
+		p.Applied = cm.shard.role.applied >= slot
+		cm.shard.mu.Unlock()
 	}
-	c, ok := s.recent.Slot(slot)
+	c, ok := cm.recent.Slot(slot)
 	if !ok {
 		return p
 	}
-	p.Wait = s.waitOf(&c)
+	p.Wait = cm.waitOf(&c)
 	for _, m := range recent.Moments() {
 		if at, seen := c.At(m); seen {
 			p.Moments = append(p.Moments, &diagnosispb.Moment{Name: m.String(), AtNs: at.UnixNano()})
@@ -118,33 +128,33 @@ func (s *Shard) passage(slot paxosgroup.Slot) *diagnosispb.Passage {
 }
 
 // Passages returns this region's passage of a slot together with those of the others, which it asks.
-func (s *Shard) Passages(ctx context.Context, own *diagnosispb.Passage, slot uint64) []*diagnosispb.Passage {
+func (cm *Commits) Passages(ctx context.Context, own *diagnosispb.Passage, slot uint64) []*diagnosispb.Passage {
 	own.Clock = &diagnosispb.Offset{} // all others are measured from this one
-	return fanout.Ask(ctx, s.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Passage, error) {
-		if region == s.cfg.Region {
+	return fanout.Ask(ctx, cm.shard.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Passage, error) {
+		if region == cm.shard.cfg.Region {
 			return own, nil
 		}
-		conn, err := s.others.Conn(region)
+		conn, err := cm.shard.others.Conn(region)
 		if err != nil {
 			return &diagnosispb.Passage{Region: region, Unanswered: err.Error()}, err
 		}
-		return diagnosis.Passage(ctx, region, conn, s.name, slot), nil
+		return diagnosis.Passage(ctx, region, conn, cm.shard.name, slot), nil
 	}).Values()
 }
 
 // ReadLog yields descriptions of the log's entries from a slot on, with their changes
 // if asked for: up to limit of them, or all that are chosen.
-func (s *Shard) ReadLog(ctx context.Context, from uint64, limit int, changes bool, yield func(admin.LogEntry) error) error {
-	slot := max(paxosgroup.Slot(from), s.group.Status().Base+1)
+func (cm *Commits) ReadLog(ctx context.Context, from uint64, limit int, changes bool, yield func(admin.LogEntry) error) error {
+	slot := max(paxosgroup.Slot(from), cm.shard.group.Status().Base+1)
 	if from != 0 && slot != paxosgroup.Slot(from) {
 		return admin.ErrCompacted
 	}
 	for n := 0; limit == 0 || n < limit; {
-		chosen, _ := s.group.Chosen()
+		chosen, _ := cm.shard.group.Chosen()
 		if slot > chosen {
 			return nil
 		}
-		batch, err := s.group.Read(slot, 1<<20)
+		batch, err := cm.shard.group.Read(slot, 1<<20)
 		if errors.Is(err, runner.ErrCompacted) {
 			return admin.ErrCompacted
 		}
@@ -155,7 +165,7 @@ func (s *Shard) ReadLog(ctx context.Context, from uint64, limit int, changes boo
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			e, err := shardlog.Describe(d, s.group, s.relations, changes)
+			e, err := shardlog.Describe(d, cm.shard.group, cm.relations, changes)
 			if err != nil {
 				return err
 			}

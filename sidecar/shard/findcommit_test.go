@@ -13,21 +13,22 @@ import (
 
 // What is remembered of a commit can be found after the log was truncated.
 func TestFindCommitWithoutLog(t *testing.T) {
-	s := &Shard{recent: recent.New(recent.SizeBeside)} // it has no log to look into
-	s.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, entry.Header{Xid: 1<<32 + 7}, time.Now())
-	if found, _, err := s.findCommit(t.Context(), &shardlog.Finder{Xid: 7}); found != 12 || err != nil {
+	s := &Shard{commits: Commits{recent: recent.New(recent.SizeBeside)}} // it has no log to look into
+	s.commits.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, entry.Header{Xid: 1<<32 + 7}, time.Now())
+	if found, _, err := s.commits.findCommit(t.Context(), &shardlog.Finder{Xid: 7}); found != 12 || err != nil {
 		t.Errorf("found slot %d, %v", found, err)
 	}
 }
 
 func TestCommitConfirmedBeforeItsProposalReturns(t *testing.T) {
-	s := &Shard{recent: recent.New(recent.SizeBeside), set: &Set{waits: newWaits(nil)}}
+	s := &Shard{set: &Set{waits: newWaits(nil)}}
+	s.commits = Commits{shard: s, recent: recent.New(recent.SizeBeside)}
 	header, captured := entry.Header{Xid: 7, EndLSN: 70}, time.Unix(100, 0)
 	s.account.Own.Add(12, header)
-	s.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, header, captured.Add(time.Millisecond))
+	s.commits.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, header, captured.Add(time.Millisecond))
 	stamps := &Stamps{Commit: wait.Commit{Transaction: wait.Transaction{Header: header}, Committed: captured, Captured: captured}}
-	s.Released(&Position{LSN: header.EndLSN, Note: stamps}, captured.Add(2*time.Millisecond))
-	commit, _ := s.recent.Slot(12)
+	s.commits.Released(&Position{LSN: header.EndLSN, Note: stamps}, captured.Add(2*time.Millisecond))
+	commit, _ := s.commits.recent.Slot(12)
 	if at, seen := commit.At(recent.Proposed); !seen || !at.Equal(captured) {
 		t.Errorf("the commit was proposed at %v (seen: %t), want %v", at, seen, captured)
 	}

@@ -19,22 +19,22 @@ const (
 
 // leadsBetterThan reports whether this region keeps the leadership although the preferred one could take it. The
 // stall for which that gave way may return with the load, and a server at risk may fail.
-func (s *Shard) leadsBetterThan(preferred admin.RegionStatus) bool {
-	return preferred.Liveness.GaveWay() || preferred.Problems.Has(health.ServerAtRisk) && !s.set.risk.is()
+func (tr *Transfers) leadsBetterThan(preferred admin.RegionStatus) bool {
+	return preferred.Liveness.GaveWay() || preferred.Problems.Has(health.ServerAtRisk) && !tr.shard.set.risk.is()
 }
 
 // handBack hands leadership to the preferred region when the consensus group says that
 // it is due. It is a planned transfer like one that an operator starts, because the
 // fence must close and commits in flight must become effective first; a hand-over by
 // the consensus group alone would leave unchosen commits behind.
-func (s *Shard) handBack(ctx context.Context) error {
+func (tr *Transfers) handBack(ctx context.Context) error {
 	wait := handBackWaitMin
 	for {
-		changed := s.group.StatusChanged()
-		s.mu.Lock()
-		rests := !s.Apart()
-		s.mu.Unlock()
-		if s.group.Status().HandBackDue == 0 || rests || s.leadsBetterThan(s.others.Heard(s.Preferred())) {
+		changed := tr.shard.group.StatusChanged()
+		tr.shard.mu.Lock()
+		rests := !tr.shard.Apart()
+		tr.shard.mu.Unlock()
+		if tr.shard.group.Status().HandBackDue == 0 || rests || tr.leadsBetterThan(tr.shard.others.Heard(tr.shard.Preferred())) {
 			select {
 			case <-ctx.Done():
 				return ctx.Err()
@@ -43,16 +43,16 @@ func (s *Shard) handBack(ctx context.Context) error {
 			}
 			continue
 		}
-		pause, err := s.Transfer(ctx, s.Preferred(), "the preferred region, "+s.Preferred()+", is fit to lead again", false)
+		pause, err := tr.Transfer(ctx, tr.shard.Preferred(), "the preferred region, "+tr.shard.Preferred()+", is fit to lead again", false)
 		if err == nil {
-			s.log.Info("leadership handed back to the preferred region", "peer_region", s.Preferred(), "drain", pause.Drain, "took", pause.Total)
+			tr.shard.log.Info("leadership handed back to the preferred region", "peer_region", tr.shard.Preferred(), "drain", pause.Drain, "took", pause.Total)
 			wait = handBackWaitMin
 			continue
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		s.log.Warn("cannot hand leadership back to the preferred region, retrying", "peer_region", s.Preferred(), "retry_in", wait, "err", err)
+		tr.shard.log.Warn("cannot hand leadership back to the preferred region, retrying", "peer_region", tr.shard.Preferred(), "retry_in", wait, "err", err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

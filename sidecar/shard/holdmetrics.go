@@ -25,7 +25,7 @@ func (holdMetrics) Describe(out chan<- *prometheus.Desc) {
 func (m holdMetrics) Collect(out chan<- prometheus.Metric) {
 	largest := make(map[shardlog.Kind]shardlog.Hold)
 	for _, s := range *m.set.forEngine.Load() {
-		for _, h := range s.Retention().Holds {
+		for _, h := range s.space.Retention().Holds {
 			largest[h.Kind] = shardlog.Hold{Bytes: max(h.Bytes, largest[h.Kind].Bytes), Age: max(h.Age, largest[h.Kind].Age)}
 		}
 	}

@@ -30,41 +30,41 @@ const (
 )
 
 // heldBy lists the holds on the log.
-func (s *Shard) heldBy(st paxosgroup.Status, is standing) shardlog.List {
-	holds := s.heldByOthers(st.Membership, st.ID)
-	if s.cfg.Own().HasDatabase() {
-		holds = append(holds, s.holds.List(time.Now())...)
+func (sp *Space) heldBy(st paxosgroup.Status, is standing) shardlog.List {
+	holds := sp.heldByOthers(st.Membership, st.ID)
+	if sp.shard.cfg.Own().HasDatabase() {
+		holds = append(holds, sp.holds.List(time.Now())...)
 	}
 	switch is {
 	case noDatabase:
-		return append(holds, shardlog.Hold{Kind: shardlog.Copies, After: s.dispensable(st)})
+		return append(holds, shardlog.Hold{Kind: shardlog.Copies, After: sp.dispensable(st)})
 	case unknownDatabase:
 		return append(holds, shardlog.Hold{Kind: shardlog.Database, After: st.Base})
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	durable, whole := min(s.role.durable, s.view.learned), s.view.keptAfter(s.view.learned)
-	if whole < s.view.learned {
+	sp.shard.mu.Lock()
+	defer sp.shard.mu.Unlock()
+	durable, whole := min(sp.shard.role.durable, sp.shard.view.learned), sp.shard.view.keptAfter(sp.shard.view.learned)
+	if whole < sp.shard.view.learned {
 		holds = append(holds, shardlog.Hold{Kind: shardlog.Pieces, After: whole})
 	}
-	if durable < whole || whole == s.view.learned { // otherwise the database has all that it can have
+	if durable < whole || whole == sp.shard.view.learned { // otherwise the database has all that it can have
 		holds = append(holds, shardlog.Hold{Kind: shardlog.Database, After: durable})
 	}
 	// Own commits that the server may send again are recognised by their entries in the log.
-	return append(holds, shardlog.Hold{Kind: shardlog.RecentCommits, After: s.account.Own.Through(s.role.redelivered)})
+	return append(holds, shardlog.Hold{Kind: shardlog.RecentCommits, After: sp.shard.account.Own.Through(sp.shard.role.redelivered)})
 }
 
 // heldByOthers lists what other regions and consumers need of this region's log,
 // as far as is known. A region that was never heard of needs all of it. A region with a
 // database may have to continue from what it has on disk, a witness from what it knows
 // to be chosen. A gateway needs nothing: it begins again wherever a log begins.
-func (s *Shard) heldByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID) (holds shardlog.List) {
+func (sp *Space) heldByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID) (holds shardlog.List) {
 	for _, member := range m.Members {
-		if member.ID == self || member.Region == s.cfg.Region || cluster.IsGateway(s.cfg, member) {
+		if member.ID == self || member.Region == sp.shard.cfg.Region || cluster.IsGateway(sp.shard.cfg, member) {
 			continue
 		}
 		hold := shardlog.Hold{Kind: shardlog.Region, Name: member.Region}
-		switch r := s.others.Heard(member.Region); {
+		switch r := sp.shard.others.Heard(member.Region); {
 		case r.ReplicaID != member.ID: // only its successor was heard of, or nothing
 		case member.Kind == paxosgroup.Witness:
 			hold.After = r.Chosen
@@ -73,8 +73,8 @@ func (s *Shard) heldByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID)
 		}
 		holds = append(holds, hold)
 	}
-	for _, consumer := range s.set.consumers {
-		holds = append(holds, consumer(s.name)...)
+	for _, consumer := range sp.shard.set.consumers {
+		holds = append(holds, consumer(sp.shard.name)...)
 	}
 	return holds
 }
@@ -95,18 +95,18 @@ type retention struct {
 }
 
 // Retention returns what the last check has found.
-func (s *Shard) Retention() Retention {
-	s.retention.mu.Lock()
-	defer s.retention.mu.Unlock()
-	return s.retention.latest
+func (sp *Space) Retention() Retention {
+	sp.retention.mu.Lock()
+	defer sp.retention.mu.Unlock()
+	return sp.retention.latest
 }
 
 // holdsListed is how many holds a status lists: there may be many replication slots.
 const holdsListed = 16
 
 // logHolds returns the largest holds, for a status.
-func (s *Shard) logHolds() (list []admin.LogHold) {
-	holds := s.Retention().Holds
+func (sp *Space) logHolds() (list []admin.LogHold) {
+	holds := sp.Retention().Holds
 	for _, h := range holds[:min(len(holds), holdsListed)] {
 		list = append(list, admin.LogHold{Kind: string(h.Kind), Name: h.Name, After: h.After, Bytes: uint64(h.Bytes), AgeSeconds: uint64(h.Age.Seconds())})
 	}
@@ -114,33 +114,33 @@ func (s *Shard) logHolds() (list []admin.LogHold) {
 }
 
 // budget returns that of the log, if it has some size.
-func (s *Shard) budget(size int64) shardlog.Budget {
-	free, disk := s.disk.Free()
-	return shardlog.BudgetOf(int64(s.cfg.Log.MaxBytes), size, free, disk)
+func (sp *Space) budget(size int64) shardlog.Budget {
+	free, disk := sp.disk.Free()
+	return shardlog.BudgetOf(int64(sp.shard.cfg.Log.MaxBytes), size, free, disk)
 }
 
 // BudgetBytes returns the size above which the holds of other regions and of consumers yield.
-func (s *Shard) BudgetBytes() int64 { return s.budget(s.disk.Bytes()).Bytes }
+func (sp *Space) BudgetBytes() int64 { return sp.budget(sp.disk.Bytes()).Bytes }
 
 // measure renews and returns the Retention.
-func (s *Shard) measure(is standing, now time.Time) (r Retention) {
-	chosen, _ := s.group.Chosen()
-	times := &s.retention.chosenAt
+func (sp *Space) measure(is standing, now time.Time) (r Retention) {
+	chosen, _ := sp.shard.group.Chosen()
+	times := &sp.retention.chosenAt
 	if n := len(times.slots); n == 0 || times.slots[n-1] < chosen {
 		times.add(chosen, now)
 	}
-	if size := s.disk.Bytes(); size > int64(s.cfg.Log.KeepBytes) {
-		st := s.group.Status()
-		r = Retention{Bytes: size, Budget: s.budget(size)}
-		wanted := s.disk.CutTo(int64(float64(s.cfg.Log.KeepBytes) * cutTo))
-		for _, h := range s.heldBy(st, is) {
+	if size := sp.disk.Bytes(); size > int64(sp.shard.cfg.Log.KeepBytes) {
+		st := sp.shard.group.Status()
+		r = Retention{Bytes: size, Budget: sp.budget(size)}
+		wanted := sp.disk.CutTo(int64(float64(sp.shard.cfg.Log.KeepBytes) * cutTo))
+		for _, h := range sp.heldBy(st, is) {
 			if h.After = max(h.After, st.Base); h.After >= wanted {
 				continue
 			}
-			h.Bytes, h.Age = s.disk.Kept(h.After), times.lag(h.After, chosen, now)
-			switch w := s.set.writer.Load(); {
+			h.Bytes, h.Age = sp.disk.Kept(h.After), times.lag(h.After, chosen, now)
+			switch w := sp.shard.set.writer.Load(); {
 			case w == nil:
-			case h.Kind == shardlog.Pieces && w.Xid == s.oldestRun(),
+			case h.Kind == shardlog.Pieces && w.Xid == sp.oldestRun(),
 				h.Kind == shardlog.RecentCommits && w.Open >= h.Age/2: // a much younger one is not their cause
 				h.Kind, h.Name = shardlog.Transaction, fmt.Sprintf("session %d of user %s", w.PID, w.User)
 			}
@@ -148,17 +148,17 @@ func (s *Shard) measure(is standing, now time.Time) (r Retention) {
 		}
 		slices.SortStableFunc(r.Holds, func(a, b shardlog.Hold) int { return cmp.Compare(a.After, b.After) })
 	}
-	s.retention.mu.Lock()
-	defer s.retention.mu.Unlock()
-	s.retention.latest = r
+	sp.retention.mu.Lock()
+	defer sp.retention.mu.Unlock()
+	sp.retention.latest = r
 	return r
 }
 
 // oldestRun returns the id of the oldest transaction of this database that is running and has pieces in the log; 0 if there is none.
-func (s *Shard) oldestRun() uint32 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if open := s.view.runs.Open(); len(open) > 0 && s.Writable() {
+func (sp *Space) oldestRun() uint32 {
+	sp.shard.mu.Lock()
+	defer sp.shard.mu.Unlock()
+	if open := sp.shard.view.runs.Open(); len(open) > 0 && sp.shard.Writable() {
 		return uint32(open[0].Xid)
 	}
 	return 0
@@ -167,11 +167,11 @@ func (s *Shard) oldestRun() uint32 {
 // Overgrown returns the id of a running transaction of this database whose pieces keep a log beyond its budget; 0 if there is none.
 func (set *Set) Overgrown() uint32 {
 	for _, s := range set.All() {
-		if r := s.Retention(); r.Bytes > r.Budget.Bytes {
+		if r := s.space.Retention(); r.Bytes > r.Budget.Bytes {
 			s.mu.Lock()
 			after := s.view.runs.Needs(s.view.learned)
 			s.mu.Unlock()
-			if xid := s.oldestRun(); xid != 0 && s.disk.Kept(after) > r.Budget.Bytes {
+			if xid := s.space.oldestRun(); xid != 0 && s.space.disk.Kept(after) > r.Budget.Bytes {
 				return xid
 			}
 		}
@@ -199,7 +199,7 @@ func (set *Set) reportHolds(shard string, now time.Time, report *health.Report) 
 	if s == nil {
 		return
 	}
-	r := s.Retention()
+	r := s.space.Retention()
 	var named []string
 	for _, h := range r.Holds {
 		if !h.Kind.YieldsAtBudget() && h.Bytes > r.Budget.Bytes && h.Age >= LongHold && len(named) < holdsShown {

@@ -75,7 +75,7 @@ type WantedImage struct {
 
 // Needed reports whether the image is still needed. The caller holds mu.
 func (w *WantedImage) Needed() bool {
-	return w.Asked || w.Shard.role.halt.Stop != nil && w.Shard.role.halt.Stop.Slot == w.Above
+	return w.Asked || w.Shard.stops.halt.Stop != nil && w.Shard.stops.halt.Stop.Slot == w.Above
 }
 
 // InMain returns the slot of main's log that the image must include.
@@ -102,7 +102,7 @@ func (w *WantedImage) Claim(ctx context.Context) (claimed bool, err error) {
 	defer s.UnlockApplying()
 	s.mu.Update(func() {
 		claimed = w.Needed()
-		s.role.halt.replaced = claimed
+		s.stops.halt.replaced = claimed
 	})
 	return claimed, nil
 }

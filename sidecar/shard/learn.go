@@ -86,7 +86,7 @@ func (s *Shard) learnOne(d *shardlog.Entry) {
 		}
 		if p.Type != entry.TypeFragment {
 			s.set.transactionIDs().Committed(p.Header.Xid)
-			s.recent.Chosen(&d.Delivered, p.Header, time.Now())
+			s.commits.recent.Chosen(&d.Delivered, p.Header, time.Now())
 		}
 		if d.Entry.Incarnation != s.database.Incarnation() || p.Type == entry.TypeFragment {
 			return

@@ -136,11 +136,11 @@ func (w *confirmedWait) measure() {
 		begun, ended := w.parts[0].From, w.parts[len(w.parts)-1].To
 		waited = ended.Sub(begun)
 		c.Traced = c.Traced || s.set.tracer.AdmitSlow(w.commit, waited, time.Now())
-		s.recent.Surrounded(w.slot, begun, ended, recent.ExplanationOf(w.parts, c.Traced))
+		s.commits.recent.Surrounded(w.slot, begun, ended, recent.ExplanationOf(w.parts, c.Traced))
 	}
 	waits.seconds.Observe(waited.Seconds())
 	if c.Traced {
-		s.queueSpans(w.commit, tracing.Wait{Parts: w.parts, Pieces: c.Pieces, Deposed: w.mayBeAnsweredElsewhere()})
+		s.commits.queueSpans(w.commit, tracing.Wait{Parts: w.parts, Pieces: c.Pieces, Deposed: w.mayBeAnsweredElsewhere()})
 	}
 }
 

@@ -18,10 +18,10 @@ func (s *Shard) Preferred() string {
 
 // preference returns who should lead the shard's group now. A drained region should not, nor one with a newer
 // major version of PostgreSQL than another voter, nor one whose server is at risk.
-func (s *Shard) preference() paxosgroup.Preference {
-	now := s.cfg.Current()
-	last := func(region string) bool { return now.Record().Drained(region) || s.set.Profiles().Newer(region) }
-	p := paxosgroup.Preference{Region: s.Preferred(), HandBack: now.LeaderHandBack || !s.IsMain(), Last: last(s.cfg.Region) || s.set.risk.is()}
+func (tr *Transfers) preference() paxosgroup.Preference {
+	now := tr.shard.cfg.Current()
+	last := func(region string) bool { return now.Record().Drained(region) || tr.shard.set.Profiles().Newer(region) }
+	p := paxosgroup.Preference{Region: tr.shard.Preferred(), HandBack: now.LeaderHandBack || !tr.shard.IsMain(), Last: last(tr.shard.cfg.Region) || tr.shard.set.risk.is()}
 	if last(p.Region) {
 		p.Region = ""
 	}
@@ -29,13 +29,13 @@ func (s *Shard) preference() paxosgroup.Preference {
 }
 
 // followPreference keeps the group's preference at what the cluster record, main's log, the profiles and the checks of the server say, until ctx ends.
-func (s *Shard) followPreference(ctx context.Context) error {
+func (tr *Transfers) followPreference(ctx context.Context) error {
 	var told *paxosgroup.Preference
 	for {
-		_, _, placed := s.set.route(s.name)
-		changed, profiled, checked := s.cfg.Changed(), s.set.Profiles().Changed(), s.set.risk.changed()
-		if p := s.preference(); told == nil || p != *told {
-			s.group.SetPreference(p)
+		_, _, placed := tr.shard.set.route(tr.shard.name)
+		changed, profiled, checked := tr.shard.cfg.Changed(), tr.shard.set.Profiles().Changed(), tr.shard.set.risk.changed()
+		if p := tr.preference(); told == nil || p != *told {
+			tr.shard.group.SetPreference(p)
 			told = &p
 		}
 		select {

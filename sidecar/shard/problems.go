@@ -33,11 +33,11 @@ func (s *Shard) neverLed() bool {
 // problems returns everything that is wrong now. The caller holds mu.
 func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Report {
 	p := s.set.health.Report(s.name, time.Now())
-	p.Add(health.ReplayStopped, health.Of(s.tellHalt(r), "paxosctl replay list"))
+	p.Add(health.ReplayStopped, health.Of(s.stops.tellHalt(r), "paxosctl replay list"))
 	if s.IsMain() {
 		var leaderless []string
 		for _, other := range s.set.known[1:] {
-			if h := &other.role.halt; h.Stop != nil {
+			if h := &other.stops.halt; h.Stop != nil {
 				p.Add(health.ShardStopped, health.Of(fmt.Sprintf("shard %s: %s", other.name, strings.TrimSuffix(h.Stop.Problem+"; "+h.Aid, "; ")), "paxosctl replay list"))
 			}
 			if other.neverLed() {
@@ -53,7 +53,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 		}
 	}
 	room := seeding.Mebibytes(float64(s.cfg.Log.SegmentBytes))
-	switch full, low := s.reportedRoom(); {
+	switch full, low := s.space.reportedRoom(); {
 	case full:
 		p.Add(health.LogDiskFull, health.Of("the disk of "+s.cfg.Log.Where()+" is full: this region neither votes nor leads until "+room+" are free there; it then continues by itself", s.showDisk()))
 	case low:

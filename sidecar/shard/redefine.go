@@ -33,9 +33,9 @@ func (s *Shard) Dropped() bool {
 func (s *Shard) dropped() bool { return !s.IsMain() && len(s.placed.Schemas) == 0 }
 
 // logLimits returns the bounds of the shard's log. That of a dropped shard is kept only while it is needed.
-func (s *Shard) logLimits() config.Log {
-	limits := s.cfg.Log
-	if s.Dropped() {
+func (sp *Space) logLimits() config.Log {
+	limits := sp.shard.cfg.Log
+	if sp.shard.Dropped() {
 		limits.KeepBytes = 0
 	}
 	return limits

@@ -33,7 +33,7 @@ func (r *replayer) repair(ctx context.Context) error {
 	}
 	defer r.shard.UnlockApplying()
 	r.mu.Lock()
-	stop := r.shard.role.halt.Stop
+	stop := r.shard.stops.halt.Stop
 	r.mu.Unlock()
 	i := slices.IndexFunc(r.work, func(tx replay.Transaction) bool { return stop != nil && tx.Slot == uint64(stop.Slot) })
 	if i < 0 {
@@ -45,7 +45,7 @@ func (r *replayer) repair(ctx context.Context) error {
 	for _, region := range sources.Sources(ctx, need.InMain()) {
 		err := r.repairFrom(ctx, region, r.work[i])
 		if err == nil {
-			r.shard.EndHalt(replaystop.EndedByRows, region)
+			r.shard.stops.EndHalt(replaystop.EndedByRows, region)
 			return nil
 		}
 		if err := r.session.replays.Reopen(ctx); err != nil {

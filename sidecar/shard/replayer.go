@@ -270,7 +270,7 @@ func (r *replayer) awaitOther(ctx context.Context, d paxosgroup.Delivered) error
 // ends, because someone may fix the cause. A batch that needs too many locks is applied in parts.
 func (r *replayer) flush(ctx context.Context) error {
 	for most := len(r.work); len(r.work) > 0; {
-		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.role.halt.replaced }); err != nil {
+		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.stops.halt.replaced }); err != nil {
 			return err
 		}
 		n := min(most, len(r.work))
@@ -299,7 +299,7 @@ func (r *replayer) flush(ctx context.Context) error {
 			return err
 		}
 		select {
-		case <-time.After(r.shard.retryIn()):
+		case <-time.After(r.shard.stops.retryIn()):
 		case asked := <-r.session.repairs:
 			err := r.repair(ctx)
 			asked.done <- err
@@ -317,7 +317,7 @@ func (r *replayer) flush(ctx context.Context) error {
 // leaveOut removes the entries that an operator had skipped.
 func (r *replayer) leaveOut() {
 	for i := len(r.work) - 1; i >= 0; i-- {
-		if r.shard.set.stoppages.Skips(r.shard.database.Incarnation(), r.shard.StopKey(), paxosgroup.Slot(r.work[i].Slot)) {
+		if r.shard.set.stoppages.Skips(r.shard.database.Incarnation(), r.shard.stops.StopKey(), paxosgroup.Slot(r.work[i].Slot)) {
 			r.work = slices.Delete(r.work, i, i+1)
 			r.incarnations = slices.Delete(r.incarnations, i, i+1)
 		}
@@ -335,8 +335,8 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 	}
 	defer se.shard.UnlockApplying()
 	se.mu.Lock()
-	settled, holds := se.role.settled && !se.role.halt.replaced, se.shard.holdsSchemaChanges()
-	halt := se.role.halt
+	settled, holds := se.role.settled && !se.shard.stops.halt.replaced, se.shard.holdsSchemaChanges()
+	halt := se.shard.stops.halt
 	se.mu.Unlock()
 	if !settled {
 		// This region was promoted in the meantime: in its own term there is nothing to
@@ -344,7 +344,7 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 		return fmt.Errorf("replay slot %d: %w", work[0].Slot, ErrNotSettled)
 	}
 	if halt.ImageRoles && halt.missingRole != nil {
-		se.shard.stopAt(halt.missingRole, paxosgroup.Slot(work[0].Slot)) // seeding waits for a second attempt
+		se.shard.stops.stopAt(halt.missingRole, paxosgroup.Slot(work[0].Slot)) // seeding waits for a second attempt
 		return halt.missingRole
 	}
 	if holds && slices.ContainsFunc(work, changesSchema) {
@@ -358,7 +358,7 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 			se.log.Info("a batch of replay has filled the lock table, applying it in parts", "slot", work[0].Slot, "transactions", len(work))
 			return cmp.Or(se.replays.Reopen(ctx), errTooManyLocks)
 		}
-		se.shard.stopAt(err, paxosgroup.Slot(work[0].Slot))
+		se.shard.stops.stopAt(err, paxosgroup.Slot(work[0].Slot))
 		if replaystop.Refused(err) {
 			if err := se.replays.Reopen(ctx); err != nil {
 				return err
@@ -366,8 +366,8 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 		}
 		return fmt.Errorf("replay: %w", err)
 	}
-	se.shard.goesOn(paxosgroup.Slot(work[0].Slot))
-	se.shard.traceApply(work, incarnations, begun, time.Now())
+	se.shard.stops.goesOn(paxosgroup.Slot(work[0].Slot))
+	se.shard.commits.traceApply(work, incarnations, begun, time.Now())
 	se.set.metrics.applied.Add(float64(len(work)))
 	return nil
 }

@@ -18,6 +18,12 @@ import (
 	"quorate/sidecar/replaystop"
 )
 
+// Stops records where one shard's replay has stopped, and ends such a stop.
+type Stops struct {
+	shard *Shard
+	halt  Halt // the shard's mu guards it
+}
+
 // Halt describes where and why replay has stopped. It outlives sessions with the
 // server.
 type Halt struct {
@@ -58,10 +64,10 @@ const (
 	retryOften      = 30 * time.Second
 )
 
-func (s *Shard) retryIn() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.role.halt.Stop != nil && time.Since(s.role.halt.Stop.Since) > retryOften {
+func (sts *Stops) retryIn() time.Duration {
+	sts.shard.mu.Lock()
+	defer sts.shard.mu.Unlock()
+	if sts.halt.Stop != nil && time.Since(sts.halt.Stop.Since) > retryOften {
 		return retryEveryLater
 	}
 	return retryEvery
@@ -79,99 +85,99 @@ func sessionEnded(err error) bool {
 // interrupted reports whether replay has only lost its session at slot. That happens
 // whenever PostgreSQL is restarted, and says nothing of the entry, unless the next session
 // ends there too.
-func (s *Shard) interrupted(err error, slot paxosgroup.Slot) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.role.halt.Stop != nil || !sessionEnded(err) || s.role.halt.broken == slot {
+func (sts *Stops) interrupted(err error, slot paxosgroup.Slot) bool {
+	sts.shard.mu.Lock()
+	defer sts.shard.mu.Unlock()
+	if sts.halt.Stop != nil || !sessionEnded(err) || sts.halt.broken == slot {
 		return false
 	}
-	s.role.halt.broken = slot
+	sts.halt.broken = slot
 	return true
 }
 
 // stopAt records that an entry could not be applied: the one named in err or, if it
 // names none, the one at slot.
-func (s *Shard) stopAt(err error, slot paxosgroup.Slot) {
-	if s.interrupted(err, slot) {
+func (sts *Stops) stopAt(err error, slot paxosgroup.Slot) {
+	if sts.interrupted(err, slot) {
 		return
 	}
 	now := replaystop.Of(err, slot, time.Now())
-	if s.set.stoppages.Skips(s.database.Incarnation(), s.StopKey(), now.Slot) {
+	if sts.shard.set.stoppages.Skips(sts.shard.database.Incarnation(), sts.StopKey(), now.Slot) {
 		return // an operator had it skipped during the last attempt
 	}
-	s.mu.Lock()
-	was := s.role.halt.Stop
+	sts.shard.mu.Lock()
+	was := sts.halt.Stop
 	same := was != nil && was.Slot == now.Slot
 	if same {
-		s.role.halt.Tries++
-		s.role.halt.Refused = replaystop.Refused(err)
+		sts.halt.Tries++
+		sts.halt.Refused = replaystop.Refused(err)
 	}
 	if same && was.Problem == now.Problem {
-		s.mu.Unlock()
+		sts.shard.mu.Unlock()
 		return
 	}
 	if same {
 		now.Since = was.Since
 	}
-	now.Incarnation, now.Shard = s.database.Incarnation(), s.StopKey()
-	s.mu.Unlock()
+	now.Incarnation, now.Shard = sts.shard.database.Incarnation(), sts.StopKey()
+	sts.shard.mu.Unlock()
 
 	// The log says which transaction it was.
-	if read, err := s.group.Read(now.Slot, 1); err == nil && len(read) > 0 {
+	if read, err := sts.shard.group.Read(now.Slot, 1); err == nil && len(read) > 0 {
 		now.Region = read[0].Entry.Region
 		if p, err := entry.Decode(read[0].Entry.Payload); err == nil {
 			now.Transaction, now.Committed = p.Header.Xid, p.Header.CommitTime
 		}
 	}
-	s.mu.Update(func() {
+	sts.shard.mu.Update(func() {
 		if !same {
-			s.role.halt = Halt{Tries: 1, Refused: replaystop.Refused(err), ImageRoles: s.role.halt.ImageRoles}
+			sts.halt = Halt{Tries: 1, Refused: replaystop.Refused(err), ImageRoles: sts.halt.ImageRoles}
 		}
-		s.role.halt.Stop, s.role.halt.missingRole = &now, missingRole(err)
-		if s.role.halt.Refused {
-			s.role.conflict = now.Problem
+		sts.halt.Stop, sts.halt.missingRole = &now, missingRole(err)
+		if sts.halt.Refused {
+			sts.shard.role.conflict = now.Problem
 		}
 	})
-	s.log.Error("replay stopped: cannot apply an entry to this database", "slot", now.Slot, "transaction", now.Transaction, "peer_region", now.Region,
+	sts.shard.log.Error("replay stopped: cannot apply an entry to this database", "slot", now.Slot, "transaction", now.Transaction, "peer_region", now.Region,
 		"statement", now.Statement, "table", now.Table, "err", now.Problem)
-	s.set.metrics.stopped.Inc()
-	s.set.stoppages.Save(now)
+	sts.shard.set.metrics.stopped.Inc()
+	sts.shard.set.stoppages.Save(now)
 }
 
 // goesOn records that a batch was applied. slot is the batch's first.
-func (s *Shard) goesOn(slot paxosgroup.Slot) {
-	s.mu.Lock()
-	stop := s.role.halt.Stop
-	s.mu.Unlock()
+func (sts *Stops) goesOn(slot paxosgroup.Slot) {
+	sts.shard.mu.Lock()
+	stop := sts.halt.Stop
+	sts.shard.mu.Unlock()
 	if stop == nil {
 		return
 	}
-	s.EndHalt(replaystop.EndedByItself, "")
-	s.log.Info("replay resumed", "slot", slot)
+	sts.EndHalt(replaystop.EndedByItself, "")
+	sts.shard.log.Info("replay resumed", "slot", slot)
 }
 
 // EndHalt records how a stop of replay was resolved.
-func (s *Shard) EndHalt(how, from string) {
+func (sts *Stops) EndHalt(how, from string) {
 	var ended *replaystop.Stop
-	s.mu.Update(func() {
-		ended = s.role.halt.Stop
-		s.role.halt, s.role.conflict = Halt{}, ""
-		s.database.ReplayResumed()
+	sts.shard.mu.Update(func() {
+		ended = sts.halt.Stop
+		sts.halt, sts.shard.role.conflict = Halt{}, ""
+		sts.shard.database.ReplayResumed()
 	})
 	if ended == nil {
 		return
 	}
 	now := *ended
 	now.Ended, now.How, now.From = time.Now(), how, from
-	s.set.stoppages.Save(now)
+	sts.shard.set.stoppages.Save(now)
 }
 
 // StopKey is the shard's name in the list of stops; empty: main.
-func (s *Shard) StopKey() string {
-	if s.IsMain() {
+func (sts *Stops) StopKey() string {
+	if sts.shard.IsMain() {
 		return ""
 	}
-	return s.name
+	return sts.shard.name
 }
 
 // stoppageShown is how long a region's status mentions a stop that was resolved.
@@ -179,15 +185,15 @@ const stoppageShown = 7 * 24 * time.Hour
 
 // tellHalt adds the current or latest stop of replay to a region's status, and returns
 // what is wrong now. The caller holds mu.
-func (s *Shard) tellHalt(r *admin.RegionStatus) (problem string) {
-	list := s.set.stoppages.All()
+func (sts *Stops) tellHalt(r *admin.RegionStatus) (problem string) {
+	list := sts.shard.set.stoppages.All()
 	for i := len(list) - 1; i >= 0; i-- {
 		st := &list[i]
-		if st.Shard != s.StopKey() {
+		if st.Shard != sts.StopKey() {
 			continue
 		}
 		leftOut := st.How == replaystop.EndedByLeaving
-		if leftOut && st.Incarnation != s.database.Incarnation() || st.Ended.IsZero() && (s.role.halt.Stop == nil || s.role.halt.Stop.Slot != st.Slot) {
+		if leftOut && st.Incarnation != sts.shard.database.Incarnation() || st.Ended.IsZero() && (sts.halt.Stop == nil || sts.halt.Stop.Slot != st.Slot) {
 			continue // of an earlier database, or of an earlier run
 		}
 		if leftOut || time.Since(st.Ended) < stoppageShown || st.Ended.IsZero() {
@@ -195,18 +201,18 @@ func (s *Shard) tellHalt(r *admin.RegionStatus) (problem string) {
 			break
 		}
 	}
-	if s.role.halt.Stop == nil || s.role.state != admin.StateFollowing && s.role.state != admin.StateSeeding {
+	if sts.halt.Stop == nil || sts.shard.role.state != admin.StateFollowing && sts.shard.role.state != admin.StateSeeding {
 		return ""
 	}
-	r.State, problem = admin.StateStopped, s.role.halt.Stop.Problem
-	if what := s.role.halt.Stop.Statement; what != "" {
+	r.State, problem = admin.StateStopped, sts.halt.Stop.Problem
+	if what := sts.halt.Stop.Statement; what != "" {
 		problem += fmt.Sprintf(" (%s)", what)
 	}
-	if s.role.halt.loading {
+	if sts.halt.loading {
 		r.State = admin.StateSeeding
 	}
-	if s.role.halt.Aid != "" {
-		problem += "; " + s.role.halt.Aid
+	if sts.halt.Aid != "" {
+		problem += "; " + sts.halt.Aid
 	}
 	return problem
 }
@@ -216,20 +222,20 @@ func (set *Set) SetAid(aid string, loading bool) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	for _, s := range set.running {
-		if s.role.halt.Stop != nil && aid != "" {
-			s.role.halt.Aid, s.role.halt.loading = aid, loading
+		if s.stops.halt.Stop != nil && aid != "" {
+			s.stops.halt.Aid, s.stops.halt.loading = aid, loading
 			if loading && s.IsMain() && s.cfg.ReplicateRoles {
-				s.SetImageRoles(true)
+				s.stops.SetImageRoles(true)
 			}
 		}
 	}
 }
 
 // SetImageRoles records whether the server may have roles that an image has brought. The caller holds mu.
-func (s *Shard) SetImageRoles(present bool) { s.role.halt.ImageRoles = present }
+func (sts *Stops) SetImageRoles(present bool) { sts.halt.ImageRoles = present }
 
 // StopForImageRoles has replay refuse its next entry for as long as the server may have such roles. The caller holds mu.
-func (s *Shard) StopForImageRoles() { s.role.halt.missingRole = errImageRoles }
+func (sts *Stops) StopForImageRoles() { sts.halt.missingRole = errImageRoles }
 
 var errGoesOn = errors.New("replay is not stopped in this region: see paxosctl status")
 
@@ -240,7 +246,7 @@ func (set *Set) StoppedAt(slot paxosgroup.Slot) *Shard {
 	defer set.mu.Unlock()
 	found := set.main
 	for _, other := range set.running {
-		if stop := other.role.halt.Stop; stop != nil && (slot == 0 || stop.Slot == slot) {
+		if stop := other.stops.halt.Stop; stop != nil && (slot == 0 || stop.Slot == slot) {
 			return other
 		} else if stop != nil {
 			found = other
@@ -250,10 +256,10 @@ func (set *Set) StoppedAt(slot paxosgroup.Slot) *Shard {
 }
 
 // Skip continues replay without the entry at which it has stopped.
-func (s *Shard) Skip(slot paxosgroup.Slot) (string, error) {
-	s.mu.Lock()
-	stop := s.role.halt.Stop
-	s.mu.Unlock()
+func (sts *Stops) Skip(slot paxosgroup.Slot) (string, error) {
+	sts.shard.mu.Lock()
+	stop := sts.halt.Stop
+	sts.shard.mu.Unlock()
 	switch {
 	case stop == nil:
 		return "", errGoesOn
@@ -261,16 +267,16 @@ func (s *Shard) Skip(slot paxosgroup.Slot) (string, error) {
 		return "", fmt.Errorf("replay is stopped at slot %d, not at %d", stop.Slot, slot)
 	}
 	what := stop.Describe()
-	s.EndHalt(replaystop.EndedByLeaving, "")
+	sts.EndHalt(replaystop.EndedByLeaving, "")
 	return "skipped " + what + "; this region may differ from the others until it is re-seeded", nil
 }
 
 // AskRepair restores the rows of the entry at which replay has stopped from another
 // region.
-func (s *Shard) AskRepair(ctx context.Context) (string, error) {
-	s.mu.Lock()
-	se, stop := s.session, s.role.halt.Stop
-	s.mu.Unlock()
+func (sts *Stops) AskRepair(ctx context.Context) (string, error) {
+	sts.shard.mu.Lock()
+	se, stop := sts.shard.session, sts.halt.Stop
+	sts.shard.mu.Unlock()
 	if stop == nil || se == nil {
 		return "", errGoesOn
 	}
@@ -294,9 +300,9 @@ func (s *Shard) AskRepair(ctx context.Context) (string, error) {
 }
 
 // Halt returns where replay has stopped. The caller holds mu.
-func (s *Shard) Halt() Halt { return s.role.halt }
+func (sts *Stops) Halt() Halt { return sts.halt }
 
 // AnyStopped reports whether replay has stopped in some shard. The caller holds mu.
 func (set *Set) AnyStopped() bool {
-	return slices.ContainsFunc(set.known, func(s *Shard) bool { return s.role.halt.Stop != nil })
+	return slices.ContainsFunc(set.known, func(s *Shard) bool { return s.stops.halt.Stop != nil })
 }

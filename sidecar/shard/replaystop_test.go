@@ -25,13 +25,13 @@ func TestARestartIsNoStopOfReplay(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s, _ := withShard()
-			if got := s.interrupted(tc.err, 4); got != tc.want {
+			if got := s.stops.interrupted(tc.err, 4); got != tc.want {
 				t.Errorf("only the session ended: %v, want %v", got, tc.want)
 			}
-			if s.interrupted(tc.err, 4) {
+			if s.stops.interrupted(tc.err, 4) {
 				t.Error("the second time in a row is no stop either")
 			}
-			if got := s.interrupted(tc.err, 9); got != tc.want {
+			if got := s.stops.interrupted(tc.err, 9); got != tc.want {
 				t.Errorf("at a later entry: %v, want %v", got, tc.want)
 			}
 		})

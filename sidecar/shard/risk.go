@@ -42,13 +42,13 @@ func (r *risk) changed() <-chan struct{} {
 }
 
 // atRiskLast moves the regions to the end that last said that their servers are at risk.
-func (s *Shard) atRiskLast(regions []string) []string {
-	if s.others == nil {
+func (tr *Transfers) atRiskLast(regions []string) []string {
+	if tr.shard.others == nil {
 		return regions
 	}
 	var atRisk []string
 	sound := slices.DeleteFunc(regions, func(region string) bool {
-		is := s.others.Heard(region).Problems.Has(health.ServerAtRisk)
+		is := tr.shard.others.Heard(region).Problems.Has(health.ServerAtRisk)
 		if is {
 			atRisk = append(atRisk, region)
 		}

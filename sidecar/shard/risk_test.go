@@ -18,7 +18,7 @@ func TestARegionAtRiskCampaignsLast(t *testing.T) {
 			t.Errorf("the groups are not told that the risk is %v", on)
 		}
 		for _, s := range []*Shard{main, eu} {
-			if last := s.preference().Last; last != on {
+			if last := s.transfers.preference().Last; last != on {
 				t.Errorf("with risk %v, shard %s campaigns last: %v", on, s.name, last)
 			}
 		}
@@ -28,10 +28,10 @@ func TestARegionAtRiskCampaignsLast(t *testing.T) {
 func TestLeadershipIsNotHandedBackToARegionAtRisk(t *testing.T) {
 	main, _ := withShard()
 	atRisk := admin.RegionStatus{Problems: health.Kinds{health.ServerAtRisk}}
-	if main.leadsBetterThan(admin.RegionStatus{}) || !main.leadsBetterThan(atRisk) {
+	if main.transfers.leadsBetterThan(admin.RegionStatus{}) || !main.transfers.leadsBetterThan(atRisk) {
 		t.Error("the risk of the preferred region does not decide")
 	}
-	if main.set.SetAtRisk(true); main.leadsBetterThan(atRisk) {
+	if main.set.SetAtRisk(true); main.transfers.leadsBetterThan(atRisk) {
 		t.Error("a region that is at risk itself keeps the leadership")
 	}
 }

@@ -66,34 +66,34 @@ func (e *OversizedError) Predicate() string {
 // Oversized has the last running transaction that is to be ended.
 func (set *Set) Oversized() <-chan *OversizedError { return set.oversized }
 
-func (s *Shard) ownRoom() int64 {
-	free, disk := s.disk.Free()
-	return shardlog.RoomOf(int64(s.cfg.Log.SegmentBytes), int64(s.cfg.Consensus.WindowBytesMax), int64(s.cfg.Log.MaxBytes), s.disk.Bytes(), free, disk)
+func (sp *Space) ownRoom() int64 {
+	free, disk := sp.disk.Free()
+	return shardlog.RoomOf(int64(sp.shard.cfg.Log.SegmentBytes), int64(sp.shard.cfg.Consensus.WindowBytesMax), int64(sp.shard.cfg.Log.MaxBytes), sp.disk.Bytes(), free, disk)
 }
 
 // checkRoom renews what the other regions are told. Other commits make the log of an idle transaction grow, so it
 // also looks at the pieces.
-func (s *Shard) checkRoom(now time.Time) {
-	if chosen, _ := s.group.Chosen(); chosen != s.room.measuredIn || now.Sub(s.room.measuredAt) >= roomKnownFor {
-		s.room.measuredAt, s.room.measuredIn = now, chosen
-		s.room.own.Store(s.ownRoom())
-		s.shedPieces()
+func (sp *Space) checkRoom(now time.Time) {
+	if chosen, _ := sp.shard.group.Chosen(); chosen != sp.room.measuredIn || now.Sub(sp.room.measuredAt) >= roomKnownFor {
+		sp.room.measuredAt, sp.room.measuredIn = now, chosen
+		sp.room.own.Store(sp.ownRoom())
+		sp.shedPieces()
 	}
 }
 
 // quorumRoom returns the room that enough of the voters have which answer, both to choose an entry and to elect a leader.
 // If they are too few, the last answers of the others count too: a region may store entries although it answers late.
-func (s *Shard) quorumRoom() int64 {
-	members := s.group.Status().Membership
-	rooms := []int64{s.ownRoom()}
+func (sp *Space) quorumRoom() int64 {
+	members := sp.shard.group.Status().Membership
+	rooms := []int64{sp.ownRoom()}
 	var silent []int64
-	for _, r := range s.others.Latest(admin.RegionStatus{}, members).Regions {
+	for _, r := range sp.shard.others.Latest(admin.RegionStatus{}, members).Regions {
 		switch {
 		case r.Kind != config.KindVoter && r.Kind != config.KindWitness:
 		case r.Reachable || time.Since(r.SilentSince) < countsWhileSilent:
 			rooms = append(rooms, r.LogRoom)
 		default:
-			silent = append(silent, s.others.Heard(r.Name).LogRoom)
+			silent = append(silent, sp.shard.others.Heard(r.Name).LogRoom)
 		}
 	}
 	quorum := max(members.Quorums())
@@ -104,41 +104,41 @@ func (s *Shard) quorumRoom() int64 {
 }
 
 // lacksRoom reports whether the entries after a slot, and some further bytes, exceed the room of a quorum.
-func (s *Shard) lacksRoom(after paxosgroup.Slot, further int) (room int64, lacks bool) {
+func (sp *Space) lacksRoom(after paxosgroup.Slot, further int) (room int64, lacks bool) {
 	// The first file and the last one may hold next to nothing of them.
-	needed := s.disk.Kept(after) - 2*int64(s.cfg.Log.SegmentBytes) + int64(further)
+	needed := sp.disk.Kept(after) - 2*int64(sp.shard.cfg.Log.SegmentBytes) + int64(further)
 	if needed <= 0 {
 		return 0, false
 	}
-	room = s.quorumRoom()
+	room = sp.quorumRoom()
 	return room, needed > room
 }
 
 // shedPieces disowns the pieces of all running transactions if the log that they keep lacks room. GiveUpOrphans
 // then frees the logs, and such a transaction is sent at its commit. The largest is ended if it is to blame.
-func (s *Shard) shedPieces() {
-	s.mu.Lock()
+func (sp *Space) shedPieces() {
+	sp.shard.mu.Lock()
 	// A truncation does not divide a transaction that has committed after the first of these pieces either.
-	sends, after := len(s.view.sending.attempts) > 0, s.view.keptAfter(s.view.keptAfter(s.view.learned))
-	s.mu.Unlock()
+	sends, after := len(sp.shard.view.sending.attempts) > 0, sp.shard.view.keptAfter(sp.shard.view.keptAfter(sp.shard.view.learned))
+	sp.shard.mu.Unlock()
 	if !sends {
 		return
 	}
-	room, lacks := s.lacksRoom(after, 0)
+	room, lacks := sp.lacksRoom(after, 0)
 	if !lacks {
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	largest := s.view.sending.disown()
+	sp.shard.mu.Lock()
+	defer sp.shard.mu.Unlock()
+	largest := sp.shard.view.sending.disown()
 	if largest == nil {
 		return
 	}
-	s.log.Warn("running transactions keep more of the log than a quorum has room for: their pieces are given up", "room", room, "largest", largest.xid, "bytes", largest.bytes)
-	if largest.bytes > room/blamedParts && !s.cfg.Log.SpareTransactions {
-		s.room.oversized = &OversizedError{Xid: largest.xid, Room: room}
+	sp.shard.log.Warn("running transactions keep more of the log than a quorum has room for: their pieces are given up", "room", room, "largest", largest.xid, "bytes", largest.bytes)
+	if largest.bytes > room/blamedParts && !sp.shard.cfg.Log.SpareTransactions {
+		sp.room.oversized = &OversizedError{Xid: largest.xid, Room: room}
 		select {
-		case s.set.oversized <- s.room.oversized:
+		case sp.shard.set.oversized <- sp.room.oversized:
 		default: // its commit is refused all the same
 		}
 	}
@@ -146,18 +146,18 @@ func (s *Shard) shedPieces() {
 
 // admitFragment counts a payload that was gathered, and returns an *OversizedError if it is a fragment that no
 // further one may follow. The transaction has committed, so that error takes this database out of service.
-func (s *Shard) admitFragment(p entry.Payload) error {
+func (sp *Space) admitFragment(p entry.Payload) error {
 	if p.Type != entry.TypeFragment || len(p.Body) == 0 {
 		return nil
 	}
-	f := &s.room.fragmented
+	f := &sp.room.fragmented
 	if p.Fragment == 1 {
-		chosen, _ := s.group.Chosen()
+		chosen, _ := sp.shard.group.Chosen()
 		*f = fragmented{attempt: p.Attempt, after: chosen}
-		s.mu.Lock()
-		blamed := s.room.oversized
-		s.mu.Unlock()
-		if blamed != nil && blamed.Xid == p.Header.Xid && !s.Alone() {
+		sp.shard.mu.Lock()
+		blamed := sp.room.oversized
+		sp.shard.mu.Unlock()
+		if blamed != nil && blamed.Xid == p.Header.Xid && !sp.shard.Alone() {
 			return blamed
 		}
 	}
@@ -165,8 +165,8 @@ func (s *Shard) admitFragment(p entry.Payload) error {
 		return nil // the little that follows its pieces
 	}
 	f.bytes += int64(len(p.Body))
-	room, lacks := s.lacksRoom(f.after, s.gathered.bytes)
-	if !lacks || f.bytes <= room/blamedParts || s.Alone() { // the only database may as well use the rest of the disks
+	room, lacks := sp.lacksRoom(f.after, sp.shard.gathered.bytes)
+	if !lacks || f.bytes <= room/blamedParts || sp.shard.Alone() { // the only database may as well use the rest of the disks
 		return nil
 	}
 	return &OversizedError{Xid: p.Header.Xid, Room: room}

@@ -104,7 +104,7 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		return err
 	}
 	if begin {
-		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.role.halt.replaced }); err != nil {
+		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.stops.halt.replaced }); err != nil {
 			return err
 		}
 		// An image pauses replay and may wait for all transactions to end, so none begins meanwhile.

@@ -141,7 +141,7 @@ func NewSet(c Config, shared Shared) *Set {
 		set.tracer.NameDatabases(set.database.DatabaseName)
 	}
 	set.main = newShard(set, c.Name, c.Group)
-	set.main.disk = c.Disk
+	set.main.space.disk = c.Disk
 	first := []*Shard{set.main}
 	set.known, set.running = first[:1:1], first[:1:1]
 	set.forEngine.Store(&first)
@@ -170,13 +170,13 @@ func (set *Set) Run(ctx context.Context, member *cluster.Member) error {
 	g.Go(func() error { return set.keepBudget(ctx, member) })
 	set.ForEach(ctx, g, func(ctx context.Context, s *Shard) error {
 		g.Go(func() error { return s.logLeaders(ctx) })
-		g.Go(func() error { return s.followPreference(ctx) })
-		g.Go(func() error { return s.handBack(ctx) })
-		g.Go(func() error { return s.handOverWhileDrained(ctx) })
+		g.Go(func() error { return s.transfers.followPreference(ctx) })
+		g.Go(func() error { return s.transfers.handBack(ctx) })
+		g.Go(func() error { return s.transfers.handOverWhileDrained(ctx) })
 		if witness {
 			return s.witness(ctx)
 		}
-		return s.handOverWhileDiskFull(ctx)
+		return s.transfers.handOverWhileDiskFull(ctx)
 	})
 	if witness {
 		g.Go(func() error { return set.learnPlacements(ctx) })
@@ -372,7 +372,7 @@ func (set *Set) assemble(ctx context.Context, member *cluster.Member) error {
 			if err != nil {
 				return fmt.Errorf("take part in shard %s: %w", absent.name, err)
 			}
-			absent.disk = disk
+			absent.space.disk = disk
 			absent.Join(group)
 		}
 		set.mu.Update(func() {

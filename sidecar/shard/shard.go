@@ -2,9 +2,6 @@ package shard
 
 import (
 	"log/slog"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
@@ -14,7 +11,6 @@ import (
 	"quorate/sidecar/config"
 	"quorate/sidecar/ledger"
 	"quorate/sidecar/shard/monitor"
-	"quorate/sidecar/shardlog"
 	"quorate/tracing/recent"
 )
 
@@ -27,20 +23,15 @@ type Shard struct {
 	mu       *monitor.Monitor
 	log      *slog.Logger
 
-	name      string
-	groupID   paxosgroup.GroupID
-	group     *runner.Group
-	others    *cluster.Regions     // as they are in this shard
-	relations *entry.RelationCache // for descriptions of entries
-	recent    *recent.Commits      // when the newest commits passed their stages here
-	disk      Disk
+	name    string
+	groupID paxosgroup.GroupID
+	group   *runner.Group
+	others  *cluster.Regions // as they are in this shard
 
-	holds       shardlog.Holds
-	retention   retention
-	room        room
-	truncating  sync.Mutex // held during a truncation; take it before mu
-	stall       stall      // see stuck
-	connectedAt time.Time  // the same
+	space     Space
+	transfers Transfers
+	commits   Commits
+	stops     Stops
 
 	placed   cluster.ShardRecord // of a secondary shard: where its commits are ordered
 	recorded paxosgroup.Slot     // the decision about that which the database has recorded
@@ -54,8 +45,6 @@ type Shard struct {
 	session  *Session          // with PostgreSQL, if connected
 	ledIn    paxosgroup.Ballot // in which this region last took writes; only RunRoles uses it
 	applying chan struct{}     // holds a token while a batch is applied, or while replay must pause between two
-
-	drainFailure atomic.Pointer[error] // of the last attempt to hand over because the region is drained
 }
 
 func newShard(set *Set, name string, group paxosgroup.GroupID) *Shard {
@@ -65,9 +54,11 @@ func newShard(set *Set, name string, group paxosgroup.GroupID) *Shard {
 	}
 	s := &Shard{
 		set: set, database: set.database, cfg: set.cfg, mu: set.mu, log: set.log.With("shard", name),
-		name: name, groupID: group, others: others, relations: entry.NewRelationCache(), recent: recent.New(remembered),
+		name: name, groupID: group, others: others,
 		role: roleState{state: admin.StateStarting}, applying: make(chan struct{}, 1),
 	}
+	s.space.shard, s.transfers.shard, s.stops.shard = s, s, s
+	s.commits = Commits{shard: s, relations: entry.NewRelationCache(), recent: recent.New(remembered)}
 	s.account = ledger.NewAccount(group, 0)
 	return s
 }
@@ -87,31 +78,23 @@ func (s *Shard) Peers() *cluster.Regions { return s.others }
 // Logger returns a logger whose messages name the shard.
 func (s *Shard) Logger() *slog.Logger { return s.log }
 
-// Disk returns the disk space of the shard's log.
-func (s *Shard) Disk() Disk { return s.disk }
+// Space returns what bounds the size of the shard's log.
+func (s *Shard) Space() *Space { return &s.space }
 
-// Relations returns the cache for decoding the shard's entries.
-func (s *Shard) Relations() *entry.RelationCache { return s.relations }
+// Transfers returns what moves the shard's leadership to another region.
+func (s *Shard) Transfers() *Transfers { return &s.transfers }
 
-// Holds returns what keeps the shard's log from being truncated.
-func (s *Shard) Holds() *shardlog.Holds { return &s.holds }
+// Commits returns what describes and traces the shard's commits.
+func (s *Shard) Commits() *Commits { return &s.commits }
 
-// Disk is the disk space of the shard's log.
-type Disk struct {
-	Bytes func() int64                      // size of the log
-	CutTo func(left int64) paxosgroup.Slot  // see slotlog.Log.CutTo
-	Kept  func(after paxosgroup.Slot) int64 // see slotlog.Log.Kept
-	Free  func() (free, disk int64)         // see slotlog.Room
-	Room  func() (full, low bool)
-
-	Exhausted func() bool // see slotlog.Room
-}
+// Stops returns what deals with entries that the database refuses.
+func (s *Shard) Stops() *Stops { return &s.stops }
 
 // Join gives the shard its consensus group. The replica cannot be elected before its
 // database is known to be able to lead.
 func (s *Shard) Join(group *runner.Group) {
 	s.group = group
-	s.recent.Begin(group.Status().Chosen)
+	s.commits.recent.Begin(group.Status().Chosen)
 	group.SetElectable(false)
 	group.SetUnsettled(true)
 }

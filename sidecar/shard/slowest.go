@@ -12,9 +12,9 @@ import (
 
 // Slowest describes the commits whose clients have waited longest, of those that this region has confirmed since a
 // time and still remembers. The slowest comes first.
-func (s *Shard) Slowest(since time.Time, limit int) (commits []*diagnosispb.SlowCommit) {
+func (cm *Commits) Slowest(since time.Time, limit int) (commits []*diagnosispb.SlowCommit) {
 	var slowest []recent.Confirmation
-	s.recent.ConfirmedSince(since, func(c recent.Confirmation) {
+	cm.recent.ConfirmedSince(since, func(c recent.Confirmation) {
 		if len(slowest) == limit && c.Latency <= slowest[limit-1].Latency {
 			return
 		}
@@ -23,9 +23,9 @@ func (s *Shard) Slowest(since time.Time, limit int) (commits []*diagnosispb.Slow
 		slowest = slowest[:min(len(slowest), limit)]
 	})
 	for _, found := range slowest {
-		if c, ok := s.recent.Slot(found.Slot); ok {
+		if c, ok := cm.recent.Slot(found.Slot); ok {
 			commits = append(commits, &diagnosispb.SlowCommit{
-				Region: s.cfg.Region, Shard: s.name, AgeNs: int64(time.Since(found.At)), Entry: s.entryOf(&c), Wait: s.waitOf(&c),
+				Region: cm.shard.cfg.Region, Shard: cm.shard.name, AgeNs: int64(time.Since(found.At)), Entry: cm.entryOf(&c), Wait: cm.waitOf(&c),
 			})
 		}
 	}
@@ -33,9 +33,9 @@ func (s *Shard) Slowest(since time.Time, limit int) (commits []*diagnosispb.Slow
 }
 
 // entryOf returns what the log tells of a remembered commit, or else what is remembered.
-func (s *Shard) entryOf(c *recent.Commit) *diagnosispb.Entry {
-	if batch, err := s.group.Read(c.Slot, 1); err == nil {
-		if title, err := s.titleOf(batch[0]); err == nil {
+func (cm *Commits) entryOf(c *recent.Commit) *diagnosispb.Entry {
+	if batch, err := cm.shard.group.Read(c.Slot, 1); err == nil {
+		if title, err := cm.titleOf(batch[0]); err == nil {
 			return title
 		}
 	}
@@ -43,21 +43,21 @@ func (s *Shard) entryOf(c *recent.Commit) *diagnosispb.Entry {
 }
 
 // waitOf describes the wait of a commit's client; nil if this region has not seen its end.
-func (s *Shard) waitOf(c *recent.Commit) *diagnosispb.Wait {
+func (cm *Commits) waitOf(c *recent.Commit) *diagnosispb.Wait {
 	took, ended := c.Wait()
 	if !ended {
 		return nil
 	}
 	w := &diagnosispb.Wait{TotalNs: int64(took)}
 	if c.Traced {
-		w.TraceId = s.entryOf(c).GetTraceId()
+		w.TraceId = cm.entryOf(c).GetTraceId()
 	}
 	if c.Cause == wait.Unexplained {
 		return w
 	}
 	w.Cause, w.Description, w.CauseNs, w.Region = c.Cause.String(), c.Cause.Description(), int64(c.CauseTook), c.Region
 	if c.BehindXid != 0 {
-		w.Behind = s.set.entryOfTransaction(c.BehindXid)
+		w.Behind = cm.shard.set.entryOfTransaction(c.BehindXid)
 	}
 	return w
 }
@@ -65,8 +65,8 @@ func (s *Shard) waitOf(c *recent.Commit) *diagnosispb.Wait {
 // entryOfTransaction describes a transaction of any shard; only its id is known unless its commit is remembered.
 func (set *Set) entryOfTransaction(xid uint64) *diagnosispb.Entry {
 	for _, s := range set.All() {
-		if c := s.recent.Newest(func(other uint64) bool { return other == xid }); c.Slot != 0 {
-			return s.entryOf(&c)
+		if c := s.commits.recent.Newest(func(other uint64) bool { return other == xid }); c.Slot != 0 {
+			return s.commits.entryOf(&c)
 		}
 	}
 	return &diagnosispb.Entry{Xid: xid}

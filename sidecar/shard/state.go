@@ -56,7 +56,6 @@ type roleState struct {
 	settled     bool              // no local transaction is left that could still commit or be divergent
 	conflict    string            // the entry that does not fit the database and has stopped replay; empty: none
 	held        bool              // replay waits for an image
-	halt        Halt              // where replay has stopped
 	portion     portion           // of the large transaction that replay applied last
 	readsBack   time.Time         // since when a promotion has waited for the server to send what replay wrote; zero: it does not
 }
@@ -139,14 +138,14 @@ func (s *Shard) Snapshot() Snapshot {
 	defer s.mu.Unlock()
 	return Snapshot{
 		Placement: s.placed, Apart: s.Apart(), Writable: s.Writable(), Proposing: s.role.proposing, OpenSince: s.role.openSince,
-		Learned: s.view.learned, Session: s.session, Halt: s.role.halt,
+		Learned: s.view.learned, Session: s.session, Halt: s.stops.halt,
 	}
 }
 
 // BeginIncarnation forgets the former database. The log is learned again from its base, where ground
 // was known.
 func (s *Shard) BeginIncarnation(inc paxosgroup.Incarnation, base paxosgroup.Base, ground cluster.Checkpoint) {
-	s.role = roleState{state: s.role.state}
+	s.role, s.stops.halt = roleState{state: s.role.state}, Halt{}
 	s.setSettled(false)
 	s.account = ledger.NewAccount(s.groupID, ground.EffectiveLSN)
 	s.view = logView{learned: base.Slot, ground: ground, lastForeign: ground.LastForeign, chosenAt: s.view.chosenAt}

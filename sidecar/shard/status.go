@@ -38,10 +38,10 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	r := admin.RegionStatus{
 		Name: s.cfg.Region, Reachable: true, ReplicaID: st.ID, State: string(s.role.state),
 		Ballot: st.Ballot, Base: st.Base, Chosen: st.Chosen, Applied: s.role.applied, Incarnation: s.database.Incarnation(), Void: st.Void,
-		Durable: s.role.durable, FeedNext: known.FeedNext, LogBytes: uint64(s.disk.Bytes()), Discarded: known.Discarded,
+		Durable: s.role.durable, FeedNext: known.FeedNext, LogBytes: uint64(s.space.disk.Bytes()), Discarded: known.Discarded,
 		LogLevel: known.LogLevel, LogLevelMax: catalog.LevelMax,
 		Decoding: s.set.decoding(), Unfit: known.Unfit, IndexBuilds: known.IndexBuilds,
-		Comparison: known.Comparison, Liveness: known.Liveness, LogHolds: s.logHolds(), LogRoom: s.room.own.Load(), Databases: known.Databases,
+		Comparison: known.Comparison, Liveness: known.Liveness, LogHolds: s.space.logHolds(), LogRoom: s.space.room.own.Load(), Databases: known.Databases,
 	}
 	r.StandsStill = s.session != nil && s.session.replays.StandsStill()
 	r.Lag = s.ownLag(r.StandsStill, time.Now())

@@ -31,26 +31,26 @@ const (
 // quorumToldWithin bounds how long the spans of a commit wait for the times of the other regions.
 const quorumToldWithin = 2 * time.Second
 
-func (s *Shard) traced(inc paxosgroup.Incarnation, slot paxosgroup.Slot, term paxosgroup.Ballot, h entry.Header) tracing.Commit {
+func (cm *Commits) traced(inc paxosgroup.Incarnation, slot paxosgroup.Slot, term paxosgroup.Ballot, h entry.Header) tracing.Commit {
 	return tracing.Commit{
 		Incarnation: uint64(inc), EndLSN: h.EndLSN, Client: h.Trace,
 		Xid: h.Xid, Database: h.Database, Rows: h.Changes, Bytes: h.BodyBytes,
-		Shard: s.name, Group: uint32(s.groupID), Slot: uint64(slot), BallotCounter: term.Counter, BallotReplica: uint32(term.Replica),
+		Shard: cm.shard.name, Group: uint32(cm.shard.groupID), Slot: uint64(slot), BallotCounter: term.Counter, BallotReplica: uint32(term.Replica),
 	}
 }
 
 // queueSpans has the spans of a confirmed commit made. It never blocks.
-func (s *Shard) queueSpans(commit tracing.Commit, w tracing.Wait) {
-	spans := commitSpans{s, commit, w}
+func (cm *Commits) queueSpans(commit tracing.Commit, w tracing.Wait) {
+	spans := commitSpans{cm.shard, commit, w}
 	if took := w.Parts.Took(wait.Quorum); took >= tracing.Slow || took >= tracing.Slow/2 && w.Parts.Main().Cause == wait.Quorum {
 		select {
-		case s.set.slowQuorums <- spans:
+		case cm.shard.set.slowQuorums <- spans:
 			return
 		default:
 		}
 	}
 	select {
-	case s.set.spans <- spans:
+	case cm.shard.set.spans <- spans:
 	default:
 	}
 }
@@ -64,7 +64,7 @@ func (set *Set) explainQuorums(ctx context.Context) error {
 			return nil
 		case c := <-set.slowQuorums:
 			asking, cancel := context.WithTimeout(ctx, quorumToldWithin)
-			passages := c.shard.Passages(asking, c.shard.passage(paxosgroup.Slot(c.commit.Slot)), c.commit.Slot)
+			passages := c.shard.commits.Passages(asking, c.shard.commits.passage(paxosgroup.Slot(c.commit.Slot)), c.commit.Slot)
 			cancel()
 			if last, found := diagnosis.LastOfQuorum(set.cfg.Region, passages, c.shard.group.Status().Membership); found {
 				c.wait.Parts = c.wait.Parts.Blame(last)
@@ -93,7 +93,7 @@ func (set *Set) NoteAccepted(group paxosgroup.GroupID, e paxosgroup.SlotEntry, s
 		return
 	}
 	s := running[i]
-	s.recent.Accepted(e, stepped, flushed)
+	s.commits.recent.Accepted(e, stepped, flushed)
 	if s.set.tracer == nil {
 		return
 	}
@@ -114,7 +114,7 @@ func (set *Set) makeSpans(ctx context.Context) error {
 			if err != nil || p.Type != entry.TypeTransaction && p.Type != entry.TypeCommit {
 				continue
 			}
-			c := a.shard.traced(a.entry.Entry.Incarnation, a.entry.Slot, a.entry.Entry.Term, p.Header)
+			c := a.shard.commits.traced(a.entry.Entry.Incarnation, a.entry.Slot, a.entry.Entry.Term, p.Header)
 			set.tracer.Accepted(c, a.stepped, tracing.Interval{Start: a.appended, End: a.flushed})
 		case c := <-set.spans:
 			set.tracer.Waited(c.commit, c.wait)
@@ -123,17 +123,17 @@ func (set *Set) makeSpans(ctx context.Context) error {
 }
 
 // traceApply notes when a batch was committed by replay, and makes its spans.
-func (s *Shard) traceApply(work []replay.Transaction, incarnations []paxosgroup.Incarnation, begun, done time.Time) {
+func (cm *Commits) traceApply(work []replay.Transaction, incarnations []paxosgroup.Incarnation, begun, done time.Time) {
 	for i, tx := range work {
 		if tx.Payload.Type == entry.TypeMarks || tx.Payload.Type == entry.TypePlacement {
 			continue
 		}
-		s.recent.Applied(paxosgroup.Slot(tx.Slot), incarnations[i], tx.Payload.Header, done)
-		s.set.tracer.Applied(s.traced(incarnations[i], paxosgroup.Slot(tx.Slot), paxosgroup.Ballot{}, tx.Payload.Header), tracing.Interval{Start: begun, End: done})
+		cm.recent.Applied(paxosgroup.Slot(tx.Slot), incarnations[i], tx.Payload.Header, done)
+		cm.shard.set.tracer.Applied(cm.traced(incarnations[i], paxosgroup.Slot(tx.Slot), paxosgroup.Ballot{}, tx.Payload.Header), tracing.Interval{Start: begun, End: done})
 	}
 }
 
 // TraceContext returns the trace context of an entry that is a commit, for consumers of the log.
-func (s *Shard) TraceContext(e *shardlog.Entry) entry.Trace {
-	return s.set.tracer.Context(s.traced(e.Entry.Incarnation, e.Slot, e.Entry.Term, e.Payload.Header))
+func (cm *Commits) TraceContext(e *shardlog.Entry) entry.Trace {
+	return cm.shard.set.tracer.Context(cm.traced(e.Entry.Incarnation, e.Slot, e.Entry.Term, e.Payload.Header))
 }

@@ -14,7 +14,7 @@ func (se *Session) transaction(d paxosgroup.Delivered) (*replay.Transaction, err
 	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData || d.Entry.Incarnation == se.database.Incarnation() {
 		return nil, nil
 	}
-	if se.set.stoppages.Skips(se.database.Incarnation(), se.shard.StopKey(), d.Slot) {
+	if se.set.stoppages.Skips(se.database.Incarnation(), se.shard.stops.StopKey(), d.Slot) {
 		return nil, nil
 	}
 	tx, err := shardlog.ReplayTransaction(se.group, d, entry.DatabaseOf(d.Entry.Payload))

@@ -41,19 +41,29 @@ const (
 // starting or is demoting: an operator may have restarted it a moment ago, or taken leadership from it.
 const comingWithin = 2 * time.Second
 
+// Transfers moves one shard's leadership away from this region: on request, to the preferred region, and when this
+// region is drained, shuts down or has a full disk.
+type Transfers struct {
+	shard        *Shard
+	drainFailure atomic.Pointer[error] // of the last attempt to hand over because the region is drained
+}
+
+// Leader is Shard.Leader, for those who decide whether to step aside.
+func (tr *Transfers) Leader() string { return tr.shard.Leader() }
+
 // Transfer implements Serving: it transfers leadership to a region, waits until that
 // takes writes, and returns how long no region did. The new leader reports since when
 // it takes writes; the answer is assumed to take half of the round trip. All regions log
 // why. It waits for open transactions until shortly before ctx ends, unless force has it end them.
-func (s *Shard) Transfer(ctx context.Context, to, why string, force bool) (admin.Pause, error) {
-	if s.cfg.Record().Drained(to) {
+func (tr *Transfers) Transfer(ctx context.Context, to, why string, force bool) (admin.Pause, error) {
+	if tr.shard.cfg.Record().Drained(to) {
 		return admin.Pause{}, &admin.CannotLeadError{Region: to, Reason: "it is drained: run paxosctl member undrain " + to + " first"}
 	}
-	open := newOpenTransactions(ctx, s, force)
+	open := newOpenTransactions(ctx, tr.shard, force)
 	defer open.close()
-	h, err := s.handLeadership(ctx, to, paxosgroup.Reason(why), nearWithin, open)
+	h, err := tr.handLeadership(ctx, to, paxosgroup.Reason(why), nearWithin, open)
 	for open.worthRetrying(err) {
-		h, err = s.handLeadership(ctx, to, paxosgroup.Reason(why), nearWithin, open)
+		h, err = tr.handLeadership(ctx, to, paxosgroup.Reason(why), nearWithin, open)
 	}
 	if err != nil {
 		return admin.Pause{}, err
@@ -62,15 +72,15 @@ func (s *Shard) Transfer(ctx context.Context, to, why string, force bool) (admin
 	defer cancel()
 	for {
 		asked := time.Now()
-		r := s.others.Ask(ctx, to, s.set.clusterID)
+		r := tr.shard.others.Ask(ctx, to, tr.shard.set.clusterID)
 		if r.Reachable && r.Writable {
 			opened := asked.Add(time.Since(asked) / 2).Add(-r.WritableFor)
 			return admin.Pause{Total: opened.Sub(h.begun), Drain: h.drained.Sub(h.begun), Ended: open.ended(ctx)}, nil
 		}
-		s.mu.Lock()
-		leads := s.view.term.region
-		s.mu.Unlock()
-		if leads == s.cfg.Region {
+		tr.shard.mu.Lock()
+		leads := tr.shard.view.term.region
+		tr.shard.mu.Unlock()
+		if leads == tr.shard.cfg.Region {
 			return admin.Pause{}, fmt.Errorf("%w, because region %s did not take writes: its log says why. Region %s leads again", admin.ErrNotTransferred, to, leads)
 		}
 		if leads != to {
@@ -86,21 +96,24 @@ func (s *Shard) Transfer(ctx context.Context, to, why string, force bool) (admin
 
 // handLeadership transfers leadership to a region, which may still have to open its
 // database for writes. near is how long that may take to get near before writes stop.
-func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
-	st := s.group.Status()
+func (tr *Transfers) handLeadership(ctx context.Context, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
+	st := tr.shard.group.Status()
 	if st.Role != paxosgroup.Leader {
-		return handedOver{}, &admin.NotLeaderError{Leader: s.Leader()}
+		return handedOver{}, &admin.NotLeaderError{Leader: tr.shard.Leader()}
 	}
 	if !slices.ContainsFunc(st.Membership.Members, func(m paxosgroup.Member) bool { return m.Region == to && m.Kind == paxosgroup.Voter }) {
 		return handedOver{}, &admin.CannotLeadError{Region: to, Reason: "it has no voter with a database"}
 	}
 	var answer admin.RegionStatus
-	reason := awaitNear(ctx, func() admin.RegionStatus { answer = s.others.Ask(ctx, to, s.set.clusterID); return answer }, near)
-	if reason = cmp.Or(reason, voteless(answer, s.group.Status().Membership)); reason != "" {
-		return handedOver{}, s.cannotLead(answer, reason)
+	reason := awaitNear(ctx, func() admin.RegionStatus {
+		answer = tr.shard.others.Ask(ctx, to, tr.shard.set.clusterID)
+		return answer
+	}, near)
+	if reason = cmp.Or(reason, voteless(answer, tr.shard.group.Status().Membership)); reason != "" {
+		return handedOver{}, tr.cannotLead(answer, reason)
 	}
 	latest := keepAsking(ctx, func(ctx context.Context) fanout.Answers[admin.RegionStatus] {
-		return s.others.AskEach(ctx, []string{to}, s.set.clusterID)
+		return tr.shard.others.AskEach(ctx, []string{to}, tr.shard.set.clusterID)
 	})
 	since, release, err := open.holdClients(ctx, to)
 	if err != nil {
@@ -109,13 +122,13 @@ func (s *Shard) handLeadership(ctx context.Context, to string, why paxosgroup.Re
 	}
 	if last := latest(); last != nil {
 		answer = last.Again(ctx).All[0].Value
-		if reason := cmp.Or(unfit(answer, near), voteless(answer, s.group.Status().Membership)); reason != "" {
+		if reason := cmp.Or(unfit(answer, near), voteless(answer, tr.shard.group.Status().Membership)); reason != "" {
 			release(true)
-			return handedOver{}, s.cannotLead(answer, reason)
+			return handedOver{}, tr.cannotLead(answer, reason)
 		}
 	}
-	h, err := s.askHandOver(ctx, answer.ReplicaID, why, open.force)
-	release(s.leadsOn(ctx))
+	h, err := tr.askHandOver(ctx, answer.ReplicaID, why, open.force)
+	release(tr.leadsOn(ctx))
 	h.begun = Paused(h.begun, since)
 	return h, err
 }
@@ -131,8 +144,8 @@ func voteless(r admin.RegionStatus, among paxosgroup.Membership) string {
 
 // cannotLead returns the refusal of a region, with the state of its database if that is the cause. A region that
 // has taken over meanwhile, as after a hand-back, has no fault.
-func (s *Shard) cannotLead(r admin.RegionStatus, reason string) error {
-	if r.Reachable && r.Role == admin.RoleLeader && s.group.Status().Role != paxosgroup.Leader {
+func (tr *Transfers) cannotLead(r admin.RegionStatus, reason string) error {
+	if r.Reachable && r.Role == admin.RoleLeader && tr.shard.group.Status().Role != paxosgroup.Leader {
 		return &admin.NotLeaderError{Leader: r.Name}
 	}
 	e := &admin.CannotLeadError{Region: r.Name, Reason: reason}
@@ -144,14 +157,14 @@ func (s *Shard) cannotLead(r admin.RegionStatus, reason string) error {
 
 // leadsOn reports whether this region goes on leading after an attempt to hand over. It returns
 // when the region takes writes again: the successor may have failed, and the fence be closed.
-func (s *Shard) leadsOn(ctx context.Context) bool {
-	leads := func() bool { return s.group.Status().Role == paxosgroup.Leader }
+func (tr *Transfers) leadsOn(ctx context.Context) bool {
+	leads := func() bool { return tr.shard.group.Status().Role == paxosgroup.Leader }
 	if !leads() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, promoteWithin)
 	defer cancel()
-	_ = s.mu.Await(ctx, func() bool { return s.Writable() || s.view.term.region != s.cfg.Region })
+	_ = tr.shard.mu.Await(ctx, func() bool { return tr.shard.Writable() || tr.shard.view.term.region != tr.shard.cfg.Region })
 	return leads()
 }
 
@@ -230,9 +243,9 @@ func unready(r admin.RegionStatus) string {
 }
 
 // askHandOver has the session with PostgreSQL hand leadership over.
-func (s *Shard) askHandOver(ctx context.Context, target paxosgroup.ReplicaID, why paxosgroup.Reason, force bool) (handedOver, error) {
+func (tr *Transfers) askHandOver(ctx context.Context, target paxosgroup.ReplicaID, why paxosgroup.Reason, force bool) (handedOver, error) {
 	var h handedOver
-	err := s.askLeader(ctx, func(ctx context.Context, se *Session) (err error) {
+	err := tr.shard.askLeader(ctx, func(ctx context.Context, se *Session) (err error) {
 		h, err = se.handOver(ctx, target, why, force)
 		return err
 	})
@@ -250,13 +263,13 @@ const leaveWithin = 3 * time.Second
 func (set *Set) Leave(ctx context.Context) {
 	var leaving sync.WaitGroup
 	for _, s := range set.All() {
-		leaving.Go(func() { s.leave(ctx) })
+		leaving.Go(func() { s.transfers.leave(ctx) })
 	}
 	leaving.Wait()
 }
 
-func (s *Shard) leave(ctx context.Context) {
-	st := s.group.Status()
+func (tr *Transfers) leave(ctx context.Context) {
+	st := tr.shard.group.Status()
 	if st.Role != paxosgroup.Leader {
 		return
 	}
@@ -264,27 +277,29 @@ func (s *Shard) leave(ctx context.Context) {
 	defer cancel()
 	// A successor that does not campaign leaves the others waiting, and this region may be elected
 	// again. Then they would wait for its lease, too.
-	if !s.TransferToAny(ctx, st.Membership, ShuttingDown) || s.group.Status().Role == paxosgroup.Leader {
-		s.group.Resign(ShuttingDown)
+	if !tr.TransferToAny(ctx, st.Membership, ShuttingDown) || tr.shard.group.Status().Role == paxosgroup.Leader {
+		tr.shard.group.Resign(ShuttingDown)
 		return
 	}
-	if s.mu.Await(ctx, func() bool { return s.role.state == admin.StateFollowing && s.set.published == s.set.leaders() }) != nil {
-		s.log.Warn("the server may still call itself writable, although another region leads: writes are refused there")
+	if tr.shard.mu.Await(ctx, func() bool {
+		return tr.shard.role.state == admin.StateFollowing && tr.shard.set.published == tr.shard.set.leaders()
+	}) != nil {
+		tr.shard.log.Warn("the server may still call itself writable, although another region leads: writes are refused there")
 	}
 }
 
 // TransferToAny hands leadership to the first successor that takes it, and reports
 // whether one did.
-func (s *Shard) TransferToAny(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
-	for _, region := range s.heardSuccessors(among) {
+func (tr *Transfers) TransferToAny(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
+	for _, region := range tr.heardSuccessors(among) {
 		if ctx.Err() != nil {
 			return false
 		}
-		_, err := s.handLeadership(ctx, region, why, 0, &openTransactions{shard: s, force: true})
+		_, err := tr.handLeadership(ctx, region, why, 0, &openTransactions{shard: tr.shard, force: true})
 		if err == nil {
 			return true
 		}
-		s.log.Warn("region did not take over leadership, trying the next", "peer_region", region, "err", err)
+		tr.shard.log.Warn("region did not take over leadership, trying the next", "peer_region", region, "err", err)
 	}
 	return false
 }
@@ -294,30 +309,30 @@ const asideWithin = 15 * time.Second
 
 // StepAside is TransferToAny for a region that is in no hurry. It first tries a planned transfer, for
 // which writes do not wait and no transaction ends.
-func (s *Shard) StepAside(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
+func (tr *Transfers) StepAside(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
 	within := asideWithin
 	if end, ok := ctx.Deadline(); ok {
 		within = min(within, time.Until(end)/2)
 	}
 	gently, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	for _, region := range s.heardSuccessors(among) {
-		if !s.Snapshot().Writable || gently.Err() != nil {
+	for _, region := range tr.heardSuccessors(among) {
+		if !tr.shard.Snapshot().Writable || gently.Err() != nil {
 			break
 		}
-		_, err := s.Transfer(gently, region, string(why), false)
-		if err == nil || s.group.Status().Role != paxosgroup.Leader {
+		_, err := tr.Transfer(gently, region, string(why), false)
+		if err == nil || tr.shard.group.Status().Role != paxosgroup.Leader {
 			return true
 		}
-		s.log.Warn("no planned transfer to this region", "peer_region", region, "err", err)
+		tr.shard.log.Warn("no planned transfer to this region", "peer_region", region, "err", err)
 	}
-	return s.TransferToAny(ctx, among, why)
+	return tr.TransferToAny(ctx, among, why)
 }
 
 // heardSuccessors lists the successors that answer, those in service first.
-func (s *Shard) heardSuccessors(among paxosgroup.Membership) []string {
-	heard := answering(s.group.Status().Peers, s.set.now(), s.group.LeaseDuration())
-	return s.cfg.Record().DrainedLast(s.set.olderFirst(s.atRiskLast(successors(heard, among, s.Preferred()))))
+func (tr *Transfers) heardSuccessors(among paxosgroup.Membership) []string {
+	heard := answering(tr.shard.group.Status().Peers, tr.shard.set.now(), tr.shard.group.LeaseDuration())
+	return tr.shard.cfg.Record().DrainedLast(tr.shard.set.olderFirst(tr.atRiskLast(successors(heard, among, tr.shard.Preferred()))))
 }
 
 // answering returns the peers that were heard within a second of the last one. The status of a group
@@ -362,9 +377,9 @@ const (
 
 // AskTransfer asks the leader's sidecar, which may be this one, to transfer leadership
 // to a region.
-func (s *Shard) AskTransfer(ctx context.Context, to string, force bool) (admin.Pause, error) {
+func (tr *Transfers) AskTransfer(ctx context.Context, to string, force bool) (admin.Pause, error) {
 	for try := 1; ; try++ {
-		pause, err := s.askTransferOnce(ctx, to, force)
+		pause, err := tr.askTransferOnce(ctx, to, force)
 		if _, moved := errors.AsType[*admin.NotLeaderError](err); !moved && !errors.Is(err, admin.ErrNoLeader) || try == movedTries {
 			return pause, err
 		}
@@ -381,19 +396,19 @@ func (s *Shard) ToLeader() (region string, conn *grpc.ClientConn, err error) {
 	return s.others.ToLeader(s.group.Status())
 }
 
-func (s *Shard) askTransferOnce(ctx context.Context, to string, force bool) (admin.Pause, error) {
-	leader, conn, err := s.ToLeader()
+func (tr *Transfers) askTransferOnce(ctx context.Context, to string, force bool) (admin.Pause, error) {
+	leader, conn, err := tr.shard.ToLeader()
 	switch {
 	case err != nil || leader == to:
 		return admin.Pause{}, err
 	case conn == nil:
-		return s.Transfer(ctx, to, requested(ctx, s.cfg.Region), force)
+		return tr.Transfer(ctx, to, requested(ctx, tr.shard.cfg.Region), force)
 	}
 	var r *sidecarpb.TransferReply
-	if s.IsMain() {
-		r, err = sidecarpb.NewClusterClient(conn).Transfer(ctx, &sidecarpb.TransferRequest{ClusterId: s.set.clusterID, To: to, Reason: requested(ctx, s.cfg.Region), Force: force})
+	if tr.shard.IsMain() {
+		r, err = sidecarpb.NewClusterClient(conn).Transfer(ctx, &sidecarpb.TransferRequest{ClusterId: tr.shard.set.clusterID, To: to, Reason: requested(ctx, tr.shard.cfg.Region), Force: force})
 	} else {
-		r, err = sidecarpb.NewShardsClient(conn).Transfer(ctx, &sidecarpb.ShardTransferRequest{ClusterId: s.set.clusterID, Shard: s.name, To: to, Reason: requested(ctx, s.cfg.Region), Force: force})
+		r, err = sidecarpb.NewShardsClient(conn).Transfer(ctx, &sidecarpb.ShardTransferRequest{ClusterId: tr.shard.set.clusterID, Shard: tr.shard.name, To: to, Reason: requested(ctx, tr.shard.cfg.Region), Force: force})
 	}
 	if err != nil {
 		return admin.Pause{}, refusedTransfer(to, err)
@@ -422,7 +437,7 @@ func (set *Set) Relieve(ctx context.Context) error {
 	var g errgroup.Group
 	for _, t := range led {
 		g.Go(func() error {
-			if !t.Log.TransferToAny(ctx, t.Log.group.Status().Membership, "its database is about to be replaced by a copy of another region's") {
+			if !t.Log.transfers.TransferToAny(ctx, t.Log.group.Status().Membership, "its database is about to be replaced by a copy of another region's") {
 				return fmt.Errorf("no other region takes over shard %s", t.Log.name)
 			}
 			return nil

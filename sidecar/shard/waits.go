@@ -52,9 +52,9 @@ func (set *Set) Waits() *wait.Recorder { return &set.waits.recorder }
 func (set *Set) Traces() bool { return set.tracer != nil }
 
 // Released notes the times of a confirmed commit, and measures its wait unless that may go on. The caller holds mu.
-func (s *Shard) Released(p *Position, now time.Time) {
+func (cm *Commits) Released(p *Position, now time.Time) {
 	c := p.Note
-	slot, effective := s.account.Own.SlotAt(p.LSN)
+	slot, effective := cm.shard.account.Own.SlotAt(p.LSN)
 	if c == nil || !effective {
 		return
 	}
@@ -62,24 +62,24 @@ func (s *Shard) Released(p *Position, now time.Time) {
 		c.Proposed = c.Captured // It was learned before its proposer was told.
 	}
 	c.Confirmed = now
-	chosen, first := s.recent.Confirmed(slot, &c.Commit)
+	chosen, first := cm.recent.Confirmed(slot, &c.Commit)
 	if !first && c.term.IsZero() {
 		return // The server has sent it again, and probably no client waits any more.
 	}
 	c.Chosen = cmp.Or(chosen, now)
-	w := confirmedWait{shard: s, stamps: c, slot: slot}
-	if s.set.tracer != nil {
-		s.set.waits.recorder.Running(now)
-		w.commit, w.outside.Begun = s.traced(s.database.Incarnation(), slot, c.term, p.Header), s.set.waits.sessions.Begun(&c.Commit)
+	w := confirmedWait{shard: cm.shard, stamps: c, slot: slot}
+	if cm.shard.set.tracer != nil {
+		cm.shard.set.waits.recorder.Running(now)
+		w.commit, w.outside.Begun = cm.traced(cm.shard.database.Incarnation(), slot, c.term, p.Header), cm.shard.set.waits.sessions.Begun(&c.Commit)
 		if c.term.IsZero() {
-			c.Traced = s.set.tracer.Sampled(w.commit)
+			c.Traced = cm.shard.set.tracer.Sampled(w.commit)
 		}
-		c.Traced = c.Traced || s.set.tracer.AdmitSlow(w.commit, c.Wait(), now)
+		c.Traced = c.Traced || cm.shard.set.tracer.AdmitSlow(w.commit, c.Wait(), now)
 	}
 	if c.Traced || c.Wait() >= explainedFrom {
 		w.explain()
 	}
-	if !w.mayGoOn() || !s.set.keepOpen(w) {
+	if !w.mayGoOn() || !cm.shard.set.keepOpen(w) {
 		w.measure()
 	}
 }
@@ -92,7 +92,7 @@ func (w *confirmedWait) explain() {
 	}
 	waits := &s.set.waits
 	waits.parts = waits.recorder.Explain(waits.parts[:0], &c.Commit)
-	s.recent.Explained(w.slot, recent.ExplanationOf(waits.parts, c.Traced))
+	s.commits.recent.Explained(w.slot, recent.ExplanationOf(waits.parts, c.Traced))
 	if c.Traced { // Few of the others need their parts again, and are explained anew.
 		w.parts = slices.Clone(waits.parts)
 	}

@@ -21,7 +21,7 @@ const logRowsMax = 20_000
 func logRows(s *shard.Shard, db entry.Database, next *logEnd) ([]catalog.LogRow, error) {
 	learned := s.Snapshot().Learned
 	var rows []catalog.LogRow
-	describe := describer{log: s.Group(), database: db, reader: entry.NewReader(s.Relations())}
+	describe := describer{log: s.Group(), database: db, reader: entry.NewReader(s.Commits().Relations())}
 	for next.next <= learned && len(rows) < logRowsMax {
 		batch, err := s.Group().Read(next.next, 4<<20)
 		if errors.Is(err, runner.ErrCompacted) { // truncated before it could be shown
