@@ -11,6 +11,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/pgserver/purpose"
 	"quorate/snapshot"
 )
@@ -239,11 +240,7 @@ func (db *Server) renameAll(ctx context.Context, conn *pgx.Conn, all []renaming)
 		}
 		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 			for _, r := range all {
-				_, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(r.from)+" RENAME TO "+quoted(r.to))
-				if err == nil && r.stray {
-					_, err = tx.Exec(ctx, "ALTER DATABASE "+quoted(r.to)+" ALLOW_CONNECTIONS true")
-				}
-				if err != nil {
+				if err := rename(ctx, tx, r); err != nil {
 					return err
 				}
 			}
@@ -254,6 +251,19 @@ func (db *Server) renameAll(ctx context.Context, conn *pgx.Conn, all []renaming)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
+}
+
+// rename also opens a stray database again, and closes one that its owner has closed.
+func rename(ctx context.Context, tx pgx.Tx, r renaming) error {
+	if _, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(r.from)+" RENAME TO "+quoted(r.to)); err != nil {
+		return err
+	}
+	var closed bool
+	err := tx.QueryRow(ctx, "SELECT "+pgsession.HasSetting(pgsession.ClosedSetting)+" FROM pg_database d WHERE datname = $1", r.to).Scan(&closed)
+	if err == nil && (r.stray || closed) {
+		_, err = tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS %t", quoted(r.to), r.stray))
+	}
+	return err
 }
 
 // warnOfSlots names the replication slots of others, such as subscribers, which go with the old
