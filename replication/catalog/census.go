@@ -141,18 +141,9 @@ func MarkClosed(ctx context.Context, conn *pgx.Conn, p PresentDatabase) error {
 // terminated the session whose waiting commit has made it otherwise.
 // It fails if the database was changed again since p was read, which the sidecar itself may have done.
 func (c *Committed) UndoLockOut(ctx context.Context, waiting []uint64, p PresentDatabase) error {
-	visible, err := c.Census(ctx, nil)
-	if err != nil {
+	before, err := c.EndWaitingWriter(ctx, waiting, p)
+	if before == nil || err != nil {
 		return err
-	}
-	before := visible.WithOID(p.OID)
-	if before == nil {
-		return nil
-	}
-	if before.Writer != p.Writer {
-		if err := c.endWriter(ctx, waiting, p); err != nil {
-			return err
-		}
 	}
 	switch {
 	case p.Cramped && before.Cramped: // its commit has not waited, so the former limit is not known
@@ -166,6 +157,20 @@ func (c *Committed) UndoLockOut(ctx context.Context, waiting []uint64, p Present
 		return errors.New("another transaction has changed it meanwhile")
 	}
 	return err
+}
+
+// EndWaitingWriter terminates the session whose waiting commit has made a database's row what p says, if there is one.
+// It returns the row that other sessions saw before that; nil if they saw none.
+func (c *Committed) EndWaitingWriter(ctx context.Context, waiting []uint64, p PresentDatabase) (*PresentDatabase, error) {
+	visible, err := c.Census(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	before := visible.WithOID(p.OID)
+	if before == nil || before.Writer == p.Writer {
+		return before, nil
+	}
+	return before, c.endWriter(ctx, waiting, p)
 }
 
 // endWriter terminates the session whose waiting commit has written a database's row, perhaps in a subtransaction.

@@ -26,8 +26,11 @@ const (
 	codeNotAccepting = "55000"
 	// ajarWithin bounds the time for which a database is opened.
 	ajarWithin = 10 * time.Second
+	ajarPoll   = 5 * time.Millisecond
 	// ajarTries bounds the attempts while other sessions change the same database.
 	ajarTries = 3
+	// writerWithin is how long a commit that has changed the database may keep a login waiting. That commit may need the new session.
+	writerWithin = time.Second
 	// ajarLock is the advisory lock, in database postgres, with which sessions take turns to open a database.
 	ajarLock = "8175557383553182066"
 )
@@ -49,20 +52,20 @@ func logInAjar(ctx context.Context, cfg *pgconn.Config, o Options, connect func(
 	for tries := 1; refusal(err) == codeNotAccepting && tries <= ajarTries; tries++ {
 		beside := cfg.Copy()
 		beside.RuntimeParams = given
-		closed, failed := WhileAjar(ctx, beside, o.Name, func(*pgconn.PgConn) { try() })
-		if failed != nil && err != nil && (!closed || tries == ajarTries) {
+		again, failed := WhileAjar(ctx, beside, o.Name, func(*pgconn.PgConn) { try() })
+		if failed != nil && err != nil && (!again || tries == ajarTries) {
 			return nil, fmt.Errorf("%w; it cannot be opened for a moment: %v", err, failed)
-		} else if !closed {
+		} else if !again {
 			break
 		}
 	}
 	return conn, err
 }
 
-// WhileAjar calls enter while the database of cfg admits sessions, if its owner has closed it. It reports whether that is
-// so. If cfg logs in as a superuser, the database admits only superusers meanwhile. enter may ask the session that it gets,
-// which is with database postgres.
-func WhileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, enter func(*pgconn.PgConn)) (closed bool, err error) {
+// WhileAjar calls enter while the database of cfg admits sessions, if its owner has closed it or has just opened it. It
+// reports whether that is so. If cfg logs in as a superuser, a closed database admits only superusers meanwhile. enter may
+// ask the session that it gets, which is with database postgres.
+func WhileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, enter func(*pgconn.PgConn)) (owners bool, err error) {
 	name, beside := cfg.Database, cfg.Copy()
 	if name == "postgres" {
 		return false, nil
@@ -79,7 +82,13 @@ func WhileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, ente
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*ajarWithin) // the database must be closed again
 	defer cancel()
 	door := ajarDoor{conn: conn, row: " FROM pg_catalog.pg_database d WHERE d.datname = " + sqltext.Literal(name), alter: "ALTER DATABASE " + pgx.Identifier{name}.Sanitize()}
-	if found, err := door.value(ctx, "SELECT 'closed'"+door.row+" AND "+HasSetting(ClosedSetting)); found == "" {
+	if _, err := door.value(ctx, becomeSuperuser); err != nil {
+		return false, err
+	}
+	if err := door.awaitWriter(ctx); err != nil {
+		return false, err
+	}
+	if found, err := door.value(ctx, "SELECT 'found'"+door.row+" AND (d.datallowconn OR "+HasSetting(ClosedSetting)+")"); found == "" {
 		return false, err
 	}
 	if err := door.open(ctx); err != nil {
@@ -104,14 +113,28 @@ func (d ajarDoor) value(ctx context.Context, statements string) (string, error) 
 	return string(results[len(results)-1].Rows[0][0]), nil
 }
 
+const becomeSuperuser = `SELECT pg_catalog.set_config('role', r.rolname, false) FROM pg_catalog.pg_roles r
+	WHERE r.rolsuper AND pg_catalog.current_setting('is_superuser') = 'off' AND pg_catalog.pg_has_role(session_user, r.oid, 'MEMBER') LIMIT 1`
+
+// awaitWriter returns when no commit that has changed the database's row waits for its confirmation. It terminates that
+// session after writerWithin.
+func (d ajarDoor) awaitWriter(ctx context.Context) error {
+	writer := " FROM pg_catalog.pg_stat_get_activity(NULL) a WHERE a.wait_event = 'SyncRep' AND a.backend_xid = (SELECT d.xmax" + d.row + ")"
+	for begun := time.Now(); time.Since(begun) < writerWithin; time.Sleep(ajarPoll) {
+		if pid, err := d.value(ctx, "SELECT a.pid"+writer); pid == "" {
+			return err
+		}
+	}
+	_, err := d.value(ctx, "SELECT pg_catalog.pg_terminate_backend(a.pid, 1000)"+writer)
+	return err
+}
+
 // open leaves a transaction whose commit closes the database again. Its locks keep others from changing the database
 // meanwhile. open changes nothing if the database is open, or if the sidecar has closed it too.
 func (d ajarDoor) open(ctx context.Context) error {
-	const becomeSuperuser = `SELECT pg_catalog.set_config('role', r.rolname, false) FROM pg_catalog.pg_roles r
-		WHERE r.rolsuper AND pg_catalog.current_setting('is_superuser') = 'off' AND pg_catalog.pg_has_role(session_user, r.oid, 'MEMBER') LIMIT 1; `
 	// A command without options only locks the row. Unlike FOR UPDATE it takes its locks in the order of other such commands.
 	lock := "BEGIN; " + d.alter + "; "
-	limit, err := d.value(ctx, becomeSuperuser+"SELECT pg_catalog.pg_advisory_lock("+ajarLock+"); "+lock+
+	limit, err := d.value(ctx, "SELECT pg_catalog.pg_advisory_lock("+ajarLock+"); SET lock_timeout = '1s'; "+lock+
 		"SELECT d.datconnlimit"+d.row+" AND NOT d.datallowconn AND "+HasSetting(ClosedSetting)+" AND NOT "+HasSetting(LimitSetting))
 	if limit == "" {
 		return err
@@ -121,7 +144,17 @@ func (d ajarDoor) open(ctx context.Context) error {
 		return err
 	}
 	opened := fmt.Sprintf("%[1]s SET %[2]s = '%[3]s'; %[1]s ALLOW_CONNECTIONS true CONNECTION LIMIT %[4]s; COMMIT; ", d.alter, LimitSetting, limit, ajarLimit)
-	if ajar, err := d.value(ctx, opened+lock+"SELECT 'ajar'"+d.row+" AND d.datallowconn"); ajar == "" { // the sidecar has closed all databases since
+	isAjar := "SELECT 'ajar'" + d.row + " AND d.datallowconn AND " + HasSetting(LimitSetting)
+	ajar, err := d.value(ctx, opened+lock+isAjar)
+	for tries := 1; err != nil && tries < ajarTries; tries++ { // a client has changed the database between the two transactions
+		if _, err = d.value(ctx, "ROLLBACK"); err == nil {
+			err = d.awaitWriter(ctx)
+		}
+		if err == nil {
+			ajar, err = d.value(ctx, lock+isAjar)
+		}
+	}
+	if ajar == "" { // the sidecar has closed all databases since
 		return err
 	}
 	_, err = d.value(ctx, fmt.Sprintf("%[1]s RESET %[2]s; %[1]s ALLOW_CONNECTIONS false CONNECTION LIMIT %[3]s", d.alter, LimitSetting, limit))
@@ -137,7 +170,7 @@ func RunAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, run fu
 		go func() { ended <- run() }()
 		entered := `SELECT pg_catalog.pg_stat_clear_snapshot(); SELECT 'entered' FROM pg_catalog.pg_stat_activity WHERE backend_start > now()
 			AND datname = ` + sqltext.Literal(cfg.Database) + " AND application_name = " + sqltext.Literal(sessionName)
-		for begun := time.Now(); len(ended) == 0 && time.Since(begun) < ajarWithin; time.Sleep(5 * time.Millisecond) {
+		for begun := time.Now(); len(ended) == 0 && time.Since(begun) < ajarWithin; time.Sleep(ajarPoll) {
 			if found, err := (ajarDoor{conn: conn}).value(ctx, entered); found != "" || err != nil {
 				return
 			}

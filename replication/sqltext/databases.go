@@ -34,11 +34,12 @@ type DatabaseCommand struct {
 	Access                         AccessOptions // of CreateDatabase and RestrictDatabase
 }
 
-// AccessOptions are those that keep sessions out of a database. The zero value keeps none out.
+// AccessOptions are those that keep sessions out of a database, or let them in again. The zero value changes neither.
 type AccessOptions struct {
 	Closed  bool // ALLOW_CONNECTIONS false
 	Limited bool // CONNECTION LIMIT is Limit
 	Limit   int
+	Opened  bool // ALLOW_CONNECTIONS true
 }
 
 // LocaleOptions are those of CREATE DATABASE that not every server may know. An empty one was not given.
@@ -113,7 +114,8 @@ func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
 }
 
 func (s tokens) access() (a AccessOptions) {
-	a.Closed = slices.Contains([]string{"false", "off", "0"}, strings.ToLower(s.option("allow_connections")))
+	allow := strings.ToLower(s.option("allow_connections"))
+	a.Closed, a.Opened = slices.Contains([]string{"false", "off", "0"}, allow), slices.Contains([]string{"true", "on", "1"}, allow)
 	if limit, err := strconv.Atoi(s.option("connection_limit")); err == nil && limit >= 0 {
 		a.Limited, a.Limit = true, limit
 	}

@@ -24,8 +24,9 @@ func TestDatabaseCommands(t *testing.T) {
 		"BEGIN; ALTER DATABASE a RENAME TO b; ALTER DATABASE c RENAME TO a; COMMIT": {{Verb: RenameDatabase, Name: "a", NewName: "b"}, {Verb: RenameDatabase, Name: "c", NewName: "a"}},
 
 		"SELECT; ALTER DATABASE a WITH IS_TEMPLATE 1 ALLOW_CONNECTIONS = 'Off'": {{Verb: RestrictDatabase, Name: "a", Access: AccessOptions{Closed: true}}},
-		"CREATE DATABASE a CONNECTION LIMIT 12 ALLOW_CONNECTIONS 0":             {{Verb: CreateDatabase, Name: "a", Access: AccessOptions{true, true, 12}}},
-		"ALTER DATABASE a ALLOW_CONNECTIONS true CONNECTION LIMIT=-1":           nil,
+		"CREATE DATABASE a CONNECTION LIMIT 12 ALLOW_CONNECTIONS 0":             {{Verb: CreateDatabase, Name: "a", Access: AccessOptions{Closed: true, Limited: true, Limit: 12}}},
+		"ALTER DATABASE a ALLOW_CONNECTIONS true CONNECTION LIMIT=-1":           {{Verb: RestrictDatabase, Name: "a", Access: AccessOptions{Opened: true}}},
+		"ALTER DATABASE a CONNECTION LIMIT -1":                                  nil,
 
 		// The server refuses these, or they do something else.
 		"DROP DATABASE a (FORCE); SELECT 1": nil,

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
@@ -20,11 +22,14 @@ import (
 // ALLOW_CONNECTIONS false keeps its meaning: the leader adds a setting to the database before it confirms that command.
 // The setting makes the other regions close the database too, and lets package pgsession enter it.
 
-// CheckAccess returns why a further database cannot have some options, as a *pgconn.PgError.
+// CheckAccess returns why a further database cannot have some options, as a *pgconn.PgError. It is called before the command.
 func (s *Set) CheckAccess(ctx context.Context, name string, a sqltext.AccessOptions) error {
 	s.mu.Lock()
-	_, further := s.named(name)
+	record, further := s.named(name)
 	s.mu.Unlock()
+	if further && a.Opened {
+		s.awaitSessions(ctx, record.ID)
+	}
 	if a.Closed = a.Closed && !s.closes(); !further || !a.Closed && !a.Limited {
 		return nil
 	}
@@ -34,6 +39,29 @@ func (s *Set) CheckAccess(ctx context.Context, name string, a sqltext.AccessOpti
 	}
 	defer pgsession.Close(conn)
 	return checkAccess(ctx, conn, name, a)
+}
+
+// sessionsWithin bounds awaitSessions.
+const sessionsWithin = 5 * time.Second
+
+// awaitSessions returns when the sessions of a database that were ended have been replaced. The commit that opens a
+// closed database waits for them, and its lock would keep them out. If this fails, that commit's session may be ended.
+func (s *Set) awaitSessions(ctx context.Context, id entry.Database) {
+	d, now := s.WithID(id), s.standing()
+	if d == nil || !now.Writable {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, sessionsWithin)
+	defer cancel()
+	defer context.AfterFunc(s.ended, cancel)()
+	first, err := s.cfg.Server.Connect(ctx, purpose.Databases)
+	if err != nil {
+		return
+	}
+	defer pgsession.Close(first)
+	if s.drain(ctx, first, now.Proposing) == nil { // that needs every stream
+		_ = d.vet(ctx, func(*catalog.Committed) error { return nil }) // it replaces the other sessions
+	}
 }
 
 // closes reports whether all regions can keep a database closed.
@@ -69,11 +97,19 @@ func (s *Set) vetAccess(ctx context.Context, first *catalog.Committed, v *survey
 		return nil // the sidecar closes all databases in one transaction, and will open them all
 	}
 	for _, p := range v.Present {
-		if !v.IsFurther(p.OID) || p.Ajar || p.Closed == p.Marked && !p.Cramped {
+		if !v.IsFurther(p.OID) {
 			continue
 		}
-		if leads && s.closes() && !p.Cramped && !p.Locked {
-			if err := catalog.MarkClosed(ctx, first.Exporter, p); err == nil {
+		if p.Ajar && p.Marked && len(v.waiting) > 0 { // the sidecar's login is about to close it again, whatever a client has set
+			if _, err := first.EndWaitingWriter(ctx, v.waiting, p); err != nil {
+				return fmt.Errorf("end a command on database %s, which the sidecar is entering: %w", p.Name, err)
+			}
+		}
+		if p.Ajar || p.Closed == p.Marked && !p.Cramped {
+			continue
+		}
+		if leads && s.closes() && !p.Cramped {
+			if err := markClosed(ctx, first, v, p); err == nil {
 				s.suspect(p.OID)
 				continue
 			} else if !catalog.IsLocked(err) {
@@ -88,6 +124,20 @@ func (s *Set) vetAccess(ctx context.Context, first *catalog.Committed, v *survey
 		}
 	}
 	return nil
+}
+
+// markClosed is catalog.MarkClosed also for a waiting commit that has locked the database or its settings. That commit's
+// session ends, and all of its transaction stays.
+func markClosed(ctx context.Context, first *catalog.Committed, v *survey, p catalog.PresentDatabase) error {
+	if !p.Locked {
+		if err := catalog.MarkClosed(ctx, first.Exporter, p); !catalog.IsLocked(err) {
+			return err
+		}
+	}
+	if _, err := first.EndWaitingWriter(ctx, v.waiting, p); err != nil {
+		return err
+	}
+	return catalog.MarkClosed(ctx, first.Exporter, p)
 }
 
 // suspect has the state of a database sent before the next confirmation.

@@ -273,6 +273,7 @@ func (d *Database) SameServer() pgsession.Check { return d.reopener.Check }
 
 // close ends the sessions. Nothing uses them any more.
 func (d *Database) close() {
+	d.endVetting()
 	for _, conn := range []*pgx.Conn{d.shared.conn, d.samples} {
 		if conn != nil {
 			pgsession.Close(conn)

@@ -100,6 +100,17 @@ func (d *Database) Sample(ctx context.Context, step func(*sequence.Sampler, *pgx
 	return step(d.sampler, d.samples)
 }
 
+// renewSessions replaces the sessions that were ended together with the last stream, before a commit waits for them.
+// A commit that opens the database again would keep them out.
+func (d *Database) renewSessions(ctx context.Context) {
+	err := d.Periodic(ctx, func(*pgx.Conn) error {
+		return d.Sample(ctx, func(*sequence.Sampler, *pgx.Conn) error { return nil })
+	})
+	if err != nil && ctx.Err() == nil {
+		d.Log.Debug("cannot replace the sessions yet", "err", err)
+	}
+}
+
 // RestoreSequences moves some sequences past their marks and stored values, for a promotion. Replay rests meanwhile.
 func (d *Database) RestoreSequences(ctx context.Context, conn *pgx.Conn, in sequence.Schemas) error {
 	err := d.Sample(ctx, func(sampler *sequence.Sampler, _ *pgx.Conn) error { return sampler.ForgetUnmoved(ctx, conn, in) })

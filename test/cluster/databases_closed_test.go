@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,6 +22,8 @@ func TestClosedDatabases(t *testing.T) {
 	c := Start(t, Options{Regions: 3})
 	c.Exec(c.Leader(), "CREATE ROLE keeper LOGIN CREATEDB PASSWORD 'keeper'", "CREATE TABLE orders (n int)")
 	c.scenario(t, "the usual scripts drop a database", usualScriptsDrop)
+	c.scenario(t, "a database is opened just after its sessions were ended", openedAfterSessionsEnded)
+	c.scenario(t, "a transaction that closes a database stays whole", closingTransactionStaysWhole)
 	c.scenario(t, "a closed database stays closed and whole", closedDatabaseStaysWhole)
 }
 
@@ -63,6 +66,49 @@ func usualScriptsDrop(t *testing.T, c *Cluster) {
 	}
 }
 
+// The sidecar needs new sessions in the closed database, while the commit that opens it waits for those.
+func openedAfterSessionsEnded(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	production, ballot := c.Connect(leader), c.replica(leader).BallotCounter
+	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "CREATE DATABASE staging")
+	postgrestest.Exec(t, production, "BEGIN", "INSERT INTO orders VALUES (1)")
+	const (
+		closeIt, openIt = "ALTER DATABASE staging ALLOW_CONNECTIONS false", "ALTER DATABASE staging ALLOW_CONNECTIONS true"
+		door            = "SELECT concat_ws(' ', datallowconn, datconnlimit) FROM pg_database WHERE datname = 'staging'"
+	)
+	admin := c.gatewayClient(leader, "gateway", "postgres", "").Conn
+	for _, pause := range []string{"0", "0.02", "0.1"} {
+		postgrestest.Exec(t, admin, closeIt, endSessionsOfStaging, "SELECT pg_sleep("+pause+")", openIt)
+		c.awaitIn("postgres", door, "t -1", c.Names...)
+	}
+	// No gateway holds the command on the server's own port, so it may meet the sidecar's logins and fail.
+	postgrestest.Exec(t, admin, closeIt, endSessionsOfStaging)
+	c.Eventually(time.Minute, "the command on a direct connection", func(ctx context.Context) error {
+		direct, err := pgx.Connect(ctx, c.DSN(leader))
+		if err != nil {
+			return err
+		}
+		defer direct.Close(ctx)
+		_, err = direct.Exec(ctx, openIt)
+		return err
+	})
+	c.awaitIn("postgres", door, "t -1", c.Names...)
+	postgrestest.Exec(t, production, "COMMIT")
+	if now := c.replica(leader).BallotCounter; now != ballot {
+		t.Errorf("%s has ballot %d instead of %d", leader, now, ballot)
+	}
+	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "DROP DATABASE staging")
+}
+
+// The leader ends the session of such a transaction, because its locks are in the way.
+func closingTransactionStaysWhole(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "CREATE DATABASE staging")
+	_, _ = keeperIn(t, c, leader, "postgres").Exec(t.Context(), "ALTER DATABASE staging ALLOW_CONNECTIONS false; ALTER DATABASE staging RENAME TO aside")
+	c.awaitIn("postgres", "SELECT string_agg(datname || ' ' || datallowconn, ', ') FROM pg_database WHERE datname IN ('staging', 'aside')", "aside false", c.Names...)
+	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "DROP DATABASE aside")
+}
+
 func closedDatabaseStaysWhole(t *testing.T, c *Cluster) {
 	leader := c.Leader()
 	follower := c.Others(leader)[0]
@@ -99,6 +145,7 @@ func closedDatabaseStaysWhole(t *testing.T, c *Cluster) {
 		t.Fatal(err)
 	}
 	c.AllowCopy(leader)
+	admitted := watchDoor(t, c, leader, "retired")
 	c.Command("replay", "seed", "--region", leader)
 	c.Eventually(3*time.Minute, "the new copy", func(ctx context.Context) error {
 		now, err := incarnation(ctx)
@@ -108,6 +155,9 @@ func closedDatabaseStaysWhole(t *testing.T, c *Cluster) {
 		return err
 	})
 	c.Do("all regions", c.AwaitReady)
+	if admitted() {
+		t.Errorf("%s has let clients into the closed database while it was seeded", leader)
+	}
 	requireClosed()
 	c.Command("verify")
 
@@ -117,4 +167,30 @@ func closedDatabaseStaysWhole(t *testing.T, c *Cluster) {
 	postgrestest.Exec(t, keeperIn(t, c, leader, "retired"), "INSERT INTO t DEFAULT VALUES")
 	c.awaitIn("retired", "SELECT count(DISTINCT n) FROM t", "3", c.Names...)
 	c.awaitIn("postgres", door, "t 40", c.Names...)
+}
+
+// watchDoor looks whether a region's server would admit ordinary roles to a database, until its result is called.
+func watchDoor(t *testing.T, c *Cluster, region, database string) (admitted func() bool) {
+	conn, err := pgx.Connect(t.Context(), c.maintenanceDSN(region))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var done atomic.Bool
+	result := make(chan error, 1)
+	var open bool
+	go func() {
+		defer conn.Close(context.Background())
+		var err error
+		for ; err == nil && !open && !done.Load(); time.Sleep(10 * time.Millisecond) {
+			err = conn.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1 AND datallowconn AND datconnlimit <> 0)", database).Scan(&open)
+		}
+		result <- err
+	}()
+	return func() bool {
+		done.Store(true)
+		if err := <-result; err != nil {
+			t.Fatal(err)
+		}
+		return open
+	}
 }
