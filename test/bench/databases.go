@@ -10,19 +10,19 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/replication/pgsession"
-	"quorate/replication/preflight"
 	"quorate/sidecar/pgserver"
 	"quorate/tick"
 )
 
 const (
-	manyDatabases      = preflight.DatabasesLimit
 	restingSessionsMax = 4
+	// restWithin is how long the databases may take to come to rest. Autovacuum wakes a new one once more.
+	restWithin = time.Minute
 	// createDatabaseAbout is about how many seconds a creation takes.
 	createDatabaseAbout = 2
 )
 
-// databases measures a cluster with sixteen databases beside one that has only the first. Each has three regions with
+// databases measures a cluster with many databases beside one that has only the first. Each has three regions with
 // the delays of real places. Every database has the same tables, and the clients write in the one that was created last.
 func (b *bench) databases(ctx context.Context) error {
 	var both []*quorateCluster
@@ -79,7 +79,7 @@ func (b *bench) createDatabases(ctx context.Context, c *quorateCluster) (name st
 		return "", err
 	}
 	var took []float64
-	for i := 1; i < manyDatabases; i++ {
+	for i := 1; i < b.manyDatabases; i++ {
 		name = fmt.Sprint("further", i)
 		begun := time.Now()
 		if err := exec1(ctx, gateway, "CREATE DATABASE "+name); err != nil {
@@ -99,21 +99,23 @@ func (b *bench) createDatabases(ctx context.Context, c *quorateCluster) (name st
 
 // countSessions counts those of the leader's sidecar in the further databases, when these rest.
 func (b *bench) countSessions(ctx context.Context, c *quorateCluster) error {
-	if err := tick.Sleep(ctx, 2*pgsession.RestAfter); err != nil {
-		return err
-	}
 	conn, err := pgx.Connect(ctx, c.dsn())
 	if err != nil {
 		return err
 	}
 	defer pgsession.Close(conn)
 	var all, most float64
-	err = conn.QueryRow(ctx, `SELECT sum(n), max(n) FILTER (WHERE starts_with(datname, 'further'))
-		FROM (SELECT datname, count(*) FROM pg_stat_activity WHERE application_name LIKE 'quorate%' GROUP BY 1) s (datname, n)`).Scan(&all, &most)
-	if err != nil {
-		return fmt.Errorf("count the sidecar's sessions: %w", err)
+	for begun := time.Now(); most == 0 || most > restingSessionsMax && time.Since(begun) < restWithin; {
+		if err := tick.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+		err = conn.QueryRow(ctx, `SELECT sum(n), max(n) FILTER (WHERE starts_with(datname, 'further'))
+			FROM (SELECT datname, count(*) FROM pg_stat_activity WHERE application_name LIKE 'quorate%' GROUP BY 1) s (datname, n)`).Scan(&all, &most)
+		if err != nil {
+			return fmt.Errorf("count the sidecar's sessions: %w", err)
+		}
 	}
-	b.report.note("databases: the leader's sidecar has %.0f sessions while %d databases rest", all, manyDatabases)
+	b.report.note("databases: the leader's sidecar has %.0f sessions while %d databases rest", all, b.manyDatabases)
 	b.report.add(figure{name: "database_sessions", quorate: most, peer: restingSessionsMax, target: "<=1", unit: "sessions", peerIs: "the bound for a further database at rest"})
 	return nil
 }
@@ -134,7 +136,7 @@ func (b *bench) commitInDatabases(ctx context.Context, many, one *quorateCluster
 		return err
 	}
 	const peerIs = "a cluster with one database"
-	name := fmt.Sprintf("commit_wan_%d_databases", manyDatabases)
+	name := fmt.Sprintf("commit_wan_%d_databases", b.manyDatabases)
 	b.report.add(figure{name: name, quorate: results[0].p(0.5), peer: results[1].p(0.5), target: "<=1.05", unit: "ms", peerIs: peerIs})
 	b.report.add(figure{name: name + "_p99", quorate: results[0].p(0.99), peer: results[1].p(0.99), unit: "ms", peerIs: peerIs})
 	return nil
@@ -158,8 +160,8 @@ func (b *bench) failOverDatabases(ctx context.Context, many, one *quorateCluster
 			took[i] = append(took[i], pause.Seconds())
 		}
 	}
-	b.report.note("databases: leader killed, seconds to the first acknowledged write: with %d databases %.2f, with one %.2f", manyDatabases, took[0], took[1])
-	b.report.add(figure{name: fmt.Sprintf("failover_%d_databases", manyDatabases), quorate: median(took[0]), peer: median(took[1]), target: "<=2", unit: "s",
+	b.report.note("databases: leader killed, seconds to the first acknowledged write: with %d databases %.2f, with one %.2f", b.manyDatabases, took[0], took[1])
+	b.report.add(figure{name: fmt.Sprintf("failover_%d_databases", b.manyDatabases), quorate: median(took[0]), peer: median(took[1]), target: "<=2", unit: "s",
 		peerIs: fmt.Sprintf("a cluster with one database; medians of %d kills", b.kills)})
 	return nil
 }

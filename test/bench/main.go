@@ -31,6 +31,7 @@ type plan struct {
 	scaleTPCB         int
 	clientsTPCB       []int // with several clients; none: not measured
 	kills             int
+	manyDatabases     int
 	transfers         int
 	availabilityLasts time.Duration
 	repairMegabytes   []int
@@ -53,14 +54,14 @@ type plan struct {
 func planOf(short bool) plan {
 	if short {
 		return plan{short: true, latencyRounds: 2, latencySeconds: 2, loadRounds: 1, loadSeconds: 5, scaleTPCB: 1,
-			kills: 3, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, memoryScale: 20,
+			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, memoryScale: 20,
 			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000, jobRows: 150_000,
 			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
 			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1},
 			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
 	}
 	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
-		kills: 10, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, memoryScale: 100,
+		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, memoryScale: 100,
 		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3, migrationRows: 5_000_000, jobRows: 6_000_000,
 		latencyTurns: schedule{time.Second, 3 * time.Second, 16}, loadTurns: schedule{3 * time.Second, 2 * time.Second, 14},
 		hotTurns: schedule{hotWarmUp, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6},
@@ -105,6 +106,7 @@ func run(ctx context.Context) (err error) {
 	}
 	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, transfer, availability, repair, backup, against")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
+	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
 	verbose := flag.Bool("v", false, "tell what the sandbox does")
@@ -114,6 +116,9 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&v.env, "against-env", "", "part against: NAME=VALUE for the sidecars to compare with")
 	flag.Parse()
 	b := &bench{plan: planOf(short), verbose: *verbose, plot: *plot, variant: v}
+	if *databases > 1 {
+		b.manyDatabases = *databases
+	}
 	if *kills > 0 {
 		b.kills = *kills
 	}
