@@ -16,6 +16,7 @@ import (
 // followers have caught up.
 type Announcer struct {
 	Connect func(context.Context) (*pgx.Conn, error) // to the replicated database, as a superuser
+	Lender  pgsession.Lender                         // for the looks that find no build; may be nil
 	Every   time.Duration                            // interval between looks
 	Older   time.Duration                            // a build is announced when it has run for so long
 
@@ -36,10 +37,17 @@ func (a Announcer) Run(ctx context.Context) error {
 		case len(held) > 0: // by this very session
 			err = a.look(ctx, conn, held)
 		case a.Due == nil || a.Due():
-			if conn, err = session.Conn(ctx); err == nil {
-				err = a.look(ctx, conn, held)
+			var running bool
+			err = session.Borrow(ctx, a.Lender, func(lent *pgx.Conn) error {
+				return lent.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.running_build)").Scan(&running)
+			})
+			if running {
+				if conn, err = session.Conn(ctx); err == nil {
+					err = a.look(ctx, conn, held)
+				}
 			}
-		default:
+		}
+		if len(held) == 0 {
 			session.CloseIfUnused(pgsession.RestAfter)
 		}
 		if err != nil {

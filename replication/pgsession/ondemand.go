@@ -41,6 +41,21 @@ func (s *OnDemand) Conn(ctx context.Context) (*pgx.Conn, error) {
 	return s.conn, nil
 }
 
+// Lender lends an existing session for a short step.
+type Lender func(context.Context, func(*pgx.Conn) error) error
+
+// Borrow runs a short step in a session of the lender, or in this one if the lender is nil.
+func (s *OnDemand) Borrow(ctx context.Context, lender Lender, step func(*pgx.Conn) error) error {
+	if lender != nil {
+		return lender(ctx, step)
+	}
+	conn, err := s.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	return step(conn)
+}
+
 // CloseIfUnused closes the session unless Conn was called within a period.
 func (s *OnDemand) CloseIfUnused(period time.Duration) {
 	if time.Since(s.used) >= period {

@@ -16,8 +16,8 @@ const (
 	// databasesAdvised is how many databases the settings allow that Advice asks for.
 	databasesAdvised = 8
 
-	// The sessions that count against max_connections, in the first database and in each further one while clients write
-	// there. A further one that rests has three.
+	// The sessions that count against max_connections, in the first database and in each further one while it is migrated.
+	// A further one that rests has three.
 	standingFirst, standingFurther = 17, 6
 )
 
@@ -34,7 +34,7 @@ func (b bound) needs(databases int) int { return b.fixed + databases*b.each }
 // connectionsBound leaves half of max_connections to clients.
 var connectionsBound = bound{setting: "max_connections", fixed: 2 * (standingFirst - standingFurther), each: 2 * standingFurther}
 
-// Connections returns how many connections the sidecar keeps while clients write in so many databases, the first
+// Connections returns how many connections the sidecar keeps at most for so many databases, the first
 // included, and the max_connections that this needs.
 func Connections(databases int) (sidecar, needed int) {
 	return connectionsBound.needs(databases) / 2, connectionsBound.needs(databases)

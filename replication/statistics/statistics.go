@@ -38,11 +38,12 @@ const (
 // replay has queued.
 type Worker struct {
 	Connect func(context.Context) (*pgx.Conn, error) // to the replicated database, as a superuser
+	Lender  pgsession.Lender                         // for all but ANALYZE itself; may be nil
 	Logger  *slog.Logger
 	Due     func() bool // whether the database can have changed since the last check; nil: always
 }
 
-// Run works until ctx ends or its connection fails. It has no session while the database does not change.
+// Run works until ctx ends or its connection fails. With a Lender it has a session only while it analyzes.
 func (w Worker) Run(ctx context.Context) error {
 	// The lock timeout exceeds the usual deadlock_timeout, after which autovacuum gives way.
 	session := pgsession.OnDemand{Connect: w.Connect, SetUp: "SET default_transaction_read_only = off; SET synchronous_commit = local; SET lock_timeout = '5s'"}
@@ -50,26 +51,37 @@ func (w Worker) Run(ctx context.Context) error {
 	for {
 		var rest time.Duration // beyond lookEvery
 		if w.Due == nil || w.Due() {
-			conn, err := session.Conn(ctx)
-			if err != nil {
+			var err error
+			if rest, err = w.round(ctx, &session); err != nil && !gaveWay(err) {
 				return err
 			}
-			began := time.Now()
-			err = Send(ctx, conn, 0)
-			rest = min(100*time.Since(began), 10*lookEvery).Truncate(lookEvery)
-			if err == nil {
-				err = w.drain(ctx, conn)
-			}
-			if err != nil && !gaveWay(err) {
-				return err
-			}
-		} else {
-			session.CloseIfUnused(pgsession.RestAfter)
 		}
+		session.CloseIfUnused(pgsession.RestAfter)
 		if tick.Sleep(ctx, rest+tick.Until(lookEvery)) != nil {
 			return nil
 		}
 	}
+}
+
+// round sends and analyzes what is due. It returns how much longer than lookEvery to pause, because sending was costly.
+func (w Worker) round(ctx context.Context, session *pgsession.OnDemand) (rest time.Duration, _ error) {
+	var queued bool
+	err := session.Borrow(ctx, w.Lender, func(conn *pgx.Conn) error {
+		began := time.Now()
+		err := Send(ctx, conn, 0)
+		if rest = min(100*time.Since(began), 10*lookEvery).Truncate(lookEvery); err != nil {
+			return err
+		}
+		return conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.analyze_queue)").Scan(&queued)
+	})
+	if !queued {
+		return rest, err
+	}
+	conn, err := session.Conn(ctx)
+	if err != nil {
+		return rest, err
+	}
+	return rest, w.drain(ctx, conn)
 }
 
 // Send puts the tables that were analyzed here into the logs that this region leads. A positive

@@ -19,7 +19,7 @@ const analyzeRetry = 5 * time.Second
 // repeatAnalyze has all regions analyze the tables that a client analyzes on their leader. A failure
 // costs only statistics, so it never ends the connection.
 func repeatAnalyze(ctx context.Context, d *database.Database) error {
-	worker := statistics.Worker{Logger: d.Log, Due: d.Gauge.DueWithin(activity.RestMax),
+	worker := statistics.Worker{Logger: d.Log, Lender: d.Periodic, Due: d.Gauge.DueWithin(activity.RestMax),
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, purpose.Analyze) }}
 	for logged := ""; ; {
 		err := worker.Run(ctx)

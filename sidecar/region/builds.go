@@ -28,6 +28,7 @@ const (
 func (c *connection) announceBuilds(ctx context.Context, d *database.Database) error {
 	announcer := ahead.Announcer{
 		Connect: func(ctx context.Context) (*pgx.Conn, error) { return d.Server.Connect(ctx, purpose.IndexAnnouncements) },
+		Lender:  d.Periodic,
 		Every:   announceEvery, Older: announceAfter, Awaited: c.main.AwaitsBuild,
 		Due:   d.Gauge.DueWithin(activity.RestMax),
 		Leads: func() bool { return c.shards.TakesWrites(c.main.Name()) },
