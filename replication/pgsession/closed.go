@@ -52,23 +52,30 @@ func logInAjar(ctx context.Context, cfg *pgconn.Config, o Options, connect func(
 	for tries := 1; refusal(err) == codeNotAccepting && tries <= ajarTries; tries++ {
 		beside := cfg.Copy()
 		beside.RuntimeParams = given
-		again, failed := WhileAjar(ctx, beside, o.Name, func(*pgconn.PgConn) { try() })
-		if failed != nil && err != nil && (!again || tries == ajarTries) {
+		found, failed := whileAjar(ctx, beside, o.Name, func(*pgconn.PgConn) { try() })
+		switch {
+		case failed != nil && err != nil && (found != closedByOwner || tries == ajarTries):
 			return nil, fmt.Errorf("%w; it cannot be opened for a moment: %v", err, failed)
-		} else if !again {
-			break
+		case found == openToAll: // since the refusal
+			try()
+		case found != closedByOwner:
+			return conn, err
 		}
 	}
 	return conn, err
 }
 
-// WhileAjar calls enter while the database of cfg admits sessions, if its owner has closed it or has just opened it. It
-// reports whether that is so. If cfg logs in as a superuser, a closed database admits only superusers meanwhile. enter may
-// ask the session that it gets, which is with database postgres.
-func WhileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, enter func(*pgconn.PgConn)) (owners bool, err error) {
+// doorState says why a database admits no session. It is empty if the sidecar has closed it, or if that is not known.
+type doorState string
+
+const openToAll, closedByOwner doorState = "open", "closed by its owner"
+
+// whileAjar calls enter while the database of cfg admits sessions, if its owner has closed it. If cfg logs in as a
+// superuser, the database admits only superusers meanwhile. enter may ask the session that it gets, which is with database postgres.
+func whileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, enter func(*pgconn.PgConn)) (doorState, error) {
 	name, beside := cfg.Database, cfg.Copy()
 	if name == "postgres" {
-		return false, nil
+		return "", nil
 	}
 	beside.Database, beside.RuntimeParams = "postgres", maps.Clone(cfg.RuntimeParams)
 	beside.BuildFrontend = pgproto3.NewFrontend // that of cfg may serve only one connection
@@ -76,26 +83,27 @@ func WhileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, ente
 	delete(beside.RuntimeParams, eventTriggers)
 	conn, err := ConnectPlain(ctx, beside, Options{Name: sessionName, Settings: map[string]string{"lock_timeout": "5s"}})
 	if err != nil {
-		return false, err
+		return "", err
 	}
 	defer closeWith(conn.Close)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*ajarWithin) // the database must be closed again
 	defer cancel()
 	door := ajarDoor{conn: conn, row: " FROM pg_catalog.pg_database d WHERE d.datname = " + sqltext.Literal(name), alter: "ALTER DATABASE " + pgx.Identifier{name}.Sanitize()}
 	if _, err := door.value(ctx, becomeSuperuser); err != nil {
-		return false, err
+		return "", err
 	}
 	if err := door.awaitWriter(ctx); err != nil {
-		return false, err
+		return "", err
 	}
-	if found, err := door.value(ctx, "SELECT 'found'"+door.row+" AND (d.datallowconn OR "+HasSetting(ClosedSetting)+")"); found == "" {
-		return false, err
+	found, err := door.value(ctx, fmt.Sprintf("SELECT CASE WHEN %s THEN '%s' WHEN d.datallowconn THEN '%s' END%s", HasSetting(ClosedSetting), closedByOwner, openToAll, door.row))
+	if doorState(found) != closedByOwner {
+		return doorState(found), err
 	}
 	if err := door.open(ctx); err != nil {
-		return true, err
+		return closedByOwner, err
 	}
 	enter(conn)
-	return true, conn.Exec(ctx, "COMMIT").Close()
+	return closedByOwner, conn.Exec(ctx, "COMMIT").Close()
 }
 
 // ajarDoor opens one database.
@@ -165,7 +173,7 @@ func (d ajarDoor) open(ctx context.Context) error {
 func RunAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, run func() error) error {
 	ended := make(chan error, 1)
 	started := false
-	_, _ = WhileAjar(ctx, cfg, sessionName, func(conn *pgconn.PgConn) { // otherwise the program says that it is refused
+	_, _ = whileAjar(ctx, cfg, sessionName, func(conn *pgconn.PgConn) { // otherwise the program says that it is refused
 		started = true
 		go func() { ended <- run() }()
 		entered := `SELECT pg_catalog.pg_stat_clear_snapshot(); SELECT 'entered' FROM pg_catalog.pg_stat_activity WHERE backend_start > now()

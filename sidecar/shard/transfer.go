@@ -51,7 +51,7 @@ type Transfers struct {
 // Leader is Shard.Leader, for those who decide whether to step aside.
 func (tr *Transfers) Leader() string { return tr.shard.Leader() }
 
-// Transfer implements Serving: it transfers leadership to a region, waits until that
+// Transfer transfers leadership to a region, waits until that
 // takes writes, and returns how long no region did. The new leader reports since when
 // it takes writes; the answer is assumed to take half of the round trip. All regions log
 // why. It waits for open transactions until shortly before ctx ends, unless force has it end them.
