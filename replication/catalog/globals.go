@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -97,14 +98,59 @@ func GlobalsMarks(ctx context.Context, conn *pgx.Conn) (recorded, current int64,
 // spared names the roles of an image that is being loaded on this server. Those that were created since before
 // stay for now, and still count as created here at the next call.
 func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, before *AppliedGlobals, created bool, spared ...string) (AppliedGlobals, globals.Outcome, error) {
+	changed, err := onlyChanged(ctx, conn, want, before)
+	if err != nil {
+		return AppliedGlobals{}, globals.Outcome{}, err
+	}
+	known := globals.Known{PutAside: created, Changed: changed}
+	if !created {
+		return applyGlobals(ctx, conn, want, before, known, spared)
+	}
+	for tries, begin := 1, "SAVEPOINT apply_globals"; ; tries, begin = tries+1, "ROLLBACK TO apply_globals" {
+		if _, err := conn.Exec(ctx, begin); err != nil {
+			return AppliedGlobals{}, globals.Outcome{}, fmt.Errorf("apply roles and settings: %w", err)
+		}
+		now, outcome, err := applyGlobals(ctx, conn, want, before, known, spared)
+		if err == nil {
+			_, err = conn.Exec(ctx, "RELEASE apply_globals")
+		}
+		if !errors.Is(err, errRenamedMeanwhile) || tries == applyTries {
+			return now, outcome, err
+		}
+		known.Changed = nil
+	}
+}
+
+// applyTries bounds the attempts of ApplyGlobals beside sessions that rename roles.
+const applyTries = 5
+
+// errRenamedMeanwhile says that a role was missed under its name. It would be created again, and the renamed one would pass
+// for one of the server's own.
+var errRenamedMeanwhile = errors.New("another session has renamed a role while the leader's roles were applied")
+
+// requireNames returns errRenamedMeanwhile unless each recorded role has its recorded name, the one that it had at first,
+// or one that applying the State has given it.
+func requireNames(ctx context.Context, conn globals.Conn, recorded, atFirst map[uint32]string, want globals.State) error {
+	var now map[uint32]string
+	err := conn.QueryRow(ctx, `SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM unnest($1::oid[]) r (oid) JOIN pg_catalog.pg_authid a ON a.oid = r.oid
+		WHERE NOT starts_with(a.rolname, 'quorate_')`, slices.Collect(maps.Keys(recorded))).Scan(&now)
+	if err != nil {
+		return fmt.Errorf("read the names of the replicated roles: %w", err)
+	}
+	for oid, name := range now {
+		if name != recorded[oid] && name != atFirst[oid] && !slices.ContainsFunc(want.Renamed, func(c globals.Change) bool { return c.To == name }) {
+			return fmt.Errorf("%w: %s is called %s", errRenamedMeanwhile, recorded[oid], name)
+		}
+	}
+	return nil
+}
+
+// applyGlobals is one attempt of ApplyGlobals.
+func applyGlobals(ctx context.Context, conn globals.Conn, want globals.State, before *AppliedGlobals, known globals.Known, spared []string) (AppliedGlobals, globals.Outcome, error) {
 	var now AppliedGlobals
 	var recorded map[uint32]string
-	known := globals.Known{PutAside: created}
-	var err error
-	if known.Changed, err = onlyChanged(ctx, conn, want, before); err != nil {
-		return now, globals.Outcome{}, err
-	}
-	err = conn.QueryRow(ctx, `SELECT coalesce(g.mark, 0), (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(quorate.recorded_roles()) WHERE $1::text[] IS NULL OR value = ANY ($1)),
+	created := known.PutAside
+	err := conn.QueryRow(ctx, `SELECT coalesce(g.mark, 0), (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(quorate.recorded_roles()) WHERE $1::text[] IS NULL OR value = ANY ($1)),
 		g.event_triggers, `+present+" FROM quorate.globals g", known.Changed).
 		Scan(&now.Mark, &recorded, &known.EventTriggers, &now.Roles, &now.EventTriggers)
 	if err != nil {
@@ -164,11 +210,15 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	if _, err := conn.Exec(ctx, "SELECT quorate.remember_roles($1)", known.Changed); err != nil {
 		return now, outcome, fmt.Errorf("record the former names of roles: %w", err)
 	}
+	applied := want
 	want.Renamed, want.Dropped, want.Reassigned, want.Indexes = nil, nil, nil, nil // must not be repeated
 	want.Provisional = false                                                       // the last State of a transaction is complete
 	// What could not be dropped stays recorded, so that it is retried.
 	atFirst := now
 	now, err = keepGlobals(ctx, conn, want, known)
+	if err == nil && created && !want.WithoutRoles {
+		err = requireNames(ctx, conn, recorded, atFirst.Roles, applied)
+	}
 	// What a session has created meanwhile must not pass for something that the server always had.
 	roles, triggers := want.Names()
 	maps.DeleteFunc(now.Roles, func(oid uint32, name string) bool { return atFirst.Roles[oid] == "" && !slices.Contains(roles, name) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -129,6 +130,28 @@ func TestGlobalsOfTheServer(t *testing.T) {
 		if !slices.Equal(outcome.Stray, []string{"role unacknowledged"}) {
 			t.Errorf("reported as changed here alone: %v", outcome.Stray)
 		}
+	})
+	t.Run("a role that is renamed while a state is applied gets its name back", func(t *testing.T) {
+		want, err := globals.Read(ctx(t), own)
+		if err != nil {
+			t.Fatal(err)
+		}
+		const oid = "SELECT 'clerk'::regrole::oid::text"
+		before, stranger := query[string](t, follower, oid), postgrestest.Connect(t, two, "postgres")
+		rename := sync.OnceFunc(func() { postgrestest.Exec(t, stranger, "ALTER ROLE clerk RENAME TO astray") })
+		var applied *catalog.AppliedGlobals
+		for range 2 {
+			err := pgx.BeginFunc(ctx(t), follower, func(tx pgx.Tx) error {
+				now, _, err := catalog.ApplyGlobals(ctx(t), beforeRecording{tx, rename}, want, applied, true)
+				applied = &now
+				return err
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		expect(t, "to_regrole('astray') IS NULL", "true")
+		expect(t, oid, before)
 	})
 }
 
