@@ -28,7 +28,7 @@ const (
 
 // The formats of releasedNewest. This tree has the same or newer ones.
 const (
-	newestSchema = 17
+	newestSchema = 16
 	newestLevel  = 12
 )
 
