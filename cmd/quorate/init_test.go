@@ -63,7 +63,7 @@ func TestInit(t *testing.T) {
 	if !strings.Contains(out, `-- the cluster replicates "other" as its first database, and also "Shop & more"`) || strings.Contains(out, "holds tables") {
 		t.Errorf("with the first of two named: %s", out)
 	}
-	if !strings.Contains(out, "-- advice: with max_connections = 100 the cluster's limit of databases is 5; for 8") {
+	if !strings.Contains(out, "-- advice: with max_connections = 100 the cluster's limit of databases is 6; for 8") {
 		t.Errorf("no advice: %s", out)
 	}
 }
