@@ -234,7 +234,7 @@ func (d *Database) changed(ctx context.Context, term paxosgroup.Ballot) (differs
 		return d.locateFiles(ctx, conn)
 	})
 	if catalog.IsLocked(err) {
-		d.Gauge.Changed() // so that it is looked at again
+		d.Gauge.Changed() // the next round reads the state again
 		err = nil
 	}
 	if differs {
