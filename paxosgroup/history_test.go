@@ -20,17 +20,7 @@ func TestHistoryEqualsJudgingFromTheBase(t *testing.T) {
 		judge, membership := base.Judge, base.Membership
 		want := []Base{base}
 		var verdicts []Verdict
-		var entries []Entry
 		cut := Slot(0)
-		at := func(s Slot) Base {
-			b, from, to := h.At(s)
-			for from++; from <= to; from++ {
-				if h.Verdict(from) == Effective {
-					b.Judge.Replay(entries[from-base.Slot-1])
-				}
-			}
-			return b
-		}
 		for range 300 {
 			e := Entry{Kind: KindData, Term: judge.Term, Number: judge.Next}
 			switch rng.IntN(12) {
@@ -43,8 +33,6 @@ func TestHistoryEqualsJudgingFromTheBase(t *testing.T) {
 				e.Number += rng.Uint64N(2)
 			case 3:
 				e.Term.Counter -= min(e.Term.Counter, 1)
-			case 5, 6:
-				e.Session, e.Sequence = 1+rng.Uint64N(70), 1+rng.Uint64N(20)
 			case 4:
 				m := membership
 				m.Epoch += 1 + rng.Uint64N(2) // sometimes made for another membership
@@ -52,7 +40,6 @@ func TestHistoryEqualsJudgingFromTheBase(t *testing.T) {
 				e = Entry{Kind: KindConfig, Payload: EncodeMembership(m)}
 			}
 			v := judge.Judge(e)
-			entries = append(entries, e)
 			if m, ok := membership.Next(e); ok {
 				membership = m
 			}
@@ -62,17 +49,17 @@ func TestHistoryEqualsJudgingFromTheBase(t *testing.T) {
 			if rng.IntN(100) == 0 {
 				cut = base.Slot + Slot(rng.IntN(int(h.Last-base.Slot)+1))
 				if cut >= h.Base.Slot {
-					h.Cut(at(cut))
+					h.Cut(h.At(cut))
 				}
 			}
-			want = append(want, Base{Slot: h.Last, Judge: judge.Clone(), Membership: membership})
+			want = append(want, Base{Slot: h.Last, Judge: judge, Membership: membership})
 			verdicts = append(verdicts, v)
 		}
 		for i, w := range want {
 			if w.Slot < h.Base.Slot {
 				continue
 			}
-			if got := at(w.Slot); !reflect.DeepEqual(got, w) {
+			if got := h.At(w.Slot); !reflect.DeepEqual(got, w) {
 				t.Fatalf("seed %d: at slot %d %+v, want %+v", seed, w.Slot, got, w)
 			}
 			if i > 0 && w.Slot > h.Base.Slot {
@@ -113,12 +100,12 @@ func TestHistoryCut(t *testing.T) {
 		whole.Add(e)
 		part.Add(e)
 		if rng.IntN(50) == 0 {
-			b, _, _ := part.At(part.Base.Slot + Slot(rng.Uint64N(uint64(part.Last-part.Base.Slot)+1)))
+			b := part.At(part.Base.Slot + Slot(rng.Uint64N(uint64(part.Last-part.Base.Slot)+1)))
 			part.Cut(b)
 		}
 		s := part.Base.Slot + Slot(rng.Uint64N(uint64(part.Last-part.Base.Slot)+1))
-		got, _, _ := part.At(s)
-		if want, _, _ := whole.At(s); !reflect.DeepEqual(got, want) {
+		got := part.At(s)
+		if want := whole.At(s); !reflect.DeepEqual(got, want) {
 			t.Fatalf("cut at %d, at slot %d: %+v, want %+v", part.Base.Slot, s, got, want)
 		}
 		if s > part.Base.Slot && part.Verdict(s) != whole.Verdict(s) {

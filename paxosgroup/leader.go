@@ -163,14 +163,6 @@ func (r *Replica) propose(e Entry) {
 // Propose proposes the next data entry of this leader's term. After ErrWindowFull, try
 // again when something has been chosen.
 func (r *Replica) Propose(now Instant, payload []byte) (term Ballot, number uint64, err error) {
-	return r.ProposeOnce(now, 0, 0, payload)
-}
-
-// ProposeOnce is Propose for an entry that its session may have proposed before, at
-// this replica or another: of all entries of a session with the same sequence number,
-// or one that is lower than an effective one's, at most one becomes effective. Session
-// 0 means none.
-func (r *Replica) ProposeOnce(now Instant, session, sequence uint64, payload []byte) (term Ballot, number uint64, err error) {
 	r.clock(now)
 	if r.role != Leader {
 		return Ballot{}, 0, ErrNotLeader
@@ -183,7 +175,7 @@ func (r *Replica) ProposeOnce(now Instant, session, sequence uint64, payload []b
 	l.number++
 	r.propose(Entry{
 		Kind: KindData, Term: r.ballot, Number: l.number, Region: r.cfg.Region, Incarnation: l.incarnation,
-		Session: session, Sequence: sequence, Payload: payload,
+		Payload: payload,
 	})
 	return r.ballot, l.number, nil
 }

@@ -98,7 +98,7 @@ func TestMembershipEncodingRoundTrips(t *testing.T) {
 
 func FuzzDecodeBase(f *testing.F) {
 	f.Add(EncodeBase(Base{Membership: five()}))
-	f.Add(EncodeBase(Base{Slot: 9, Membership: five(), Judge: Judge{Term: Ballot{3, 1}, Region: "r1", Incarnation: 7, Next: 4, Sessions: []Session{{1, 2}, {3, 4}}}}))
+	f.Add(EncodeBase(Base{Slot: 9, Membership: five(), Judge: Judge{Term: Ballot{3, 1}, Region: "r1", Incarnation: 7, Next: 4}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		base, err := DecodeBase(b)
 		if err == nil && !bytes.Equal(EncodeBase(base), b) {

@@ -15,14 +15,13 @@ type Memory struct {
 	Again    int // ranges of slots to be sent to one follower again, the most: Config.FollowerSlotsMax
 	Own      int // own promises and acceptances that wait for their flush: what the log takes before it is crowded
 	Reads    int // that wait: 4096
-	Sessions int // SessionsMax
 }
 
 // Memory costs no allocation.
 func (r *Replica) Memory() Memory {
 	m := Memory{
 		Slots: r.log.count, Places: len(r.log.places), Bytes: r.logBytes,
-		Reported: len(r.lead.recovered), Tail: len(r.lead.tail.entries), Own: len(r.own), Reads: len(r.reads), Sessions: len(r.judge.Sessions),
+		Reported: len(r.lead.recovered), Tail: len(r.lead.tail.entries), Own: len(r.own), Reads: len(r.reads),
 	}
 	for _, p := range r.peers {
 		f := &p.flow

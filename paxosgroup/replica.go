@@ -134,7 +134,7 @@ func New(cfg Config, st Restored, store Storage, now Instant) (*Replica, error) 
 		cfg: cfg, store: store, now: now, begun: now, leaseAtStart: cfg.LeaseDuration,
 		rng:      rand.New(rand.NewPCG(cfg.Seed, uint64(cfg.Group)<<32|uint64(cfg.ID))),
 		promised: st.Promised,
-		base:     st.Base, chosen: st.Base.Slot, judge: st.Base.Judge.Clone(),
+		base:     st.Base, chosen: st.Base.Slot, judge: st.Base.Judge,
 		role: Follower, electable: true, electableAt: now,
 	}
 	if err := r.adopt(st.Base.Membership); err != nil {
@@ -150,7 +150,7 @@ func New(cfg Config, st Restored, store Storage, now Instant) (*Replica, error) 
 	if h.Last != st.Chosen {
 		return nil, fmt.Errorf("restore group %d: chosen up to slot %d, judged up to %d", cfg.Group, st.Chosen, h.Last)
 	}
-	r.chosen, r.judge = h.Last, h.Judge.Clone()
+	r.chosen, r.judge = h.Last, h.Judge
 	if h.Configured > st.Base.Slot {
 		r.setMembership(h.Membership, h.Configured)
 	}
@@ -493,7 +493,7 @@ func (r *Replica) Restart(now Instant, b Base) {
 			r.drop(s)
 		}
 	}
-	r.base, r.chosen, r.judge = b, b.Slot, b.Judge.Clone()
+	r.base, r.chosen, r.judge = b, b.Slot, b.Judge
 	r.setMembership(b.Membership, b.Slot)
 	r.recordedChosen, r.configFlushed = r.chosen, b.Slot
 	r.fetch = fetchState{known: r.fetch.known, from: r.fetch.from, bytesMax: r.fetch.bytesMax}

@@ -177,8 +177,6 @@ const (
 	entryRegion      = 4
 	entryIncarnation = 5
 	entryPayload     = 6
-	entrySession     = 7
-	entrySequence    = 8
 
 	slotEntrySlot  = 1
 	slotEntryEntry = 2

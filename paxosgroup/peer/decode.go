@@ -212,10 +212,6 @@ func (d *decoder) entry(b []byte, out *paxosgroup.Entry) (err error) {
 			out.Region = d.region
 		case entryIncarnation:
 			out.Incarnation = paxosgroup.Incarnation(v)
-		case entrySession:
-			out.Session = v
-		case entrySequence:
-			out.Sequence = v
 		case entryPayload:
 			out.Payload = nil
 			if len(p) > 0 {

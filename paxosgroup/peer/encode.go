@@ -47,10 +47,6 @@ func sizeEntry(e *paxosgroup.Entry) int {
 	if e.Incarnation != 0 {
 		n += 1 + 8
 	}
-	if e.Session != 0 {
-		n += 1 + 8
-	}
-	n += sizeUint(e.Sequence)
 	if len(e.Payload) > 0 {
 		n += sizeBytes(len(e.Payload))
 	}
@@ -275,8 +271,6 @@ func (e *encoder) entry(field protowire.Number, v *paxosgroup.Entry) {
 			e.done = append(e.done, mem.SliceBuffer(v.Payload))
 		}
 	}
-	e.fixed(entrySession, v.Session)
-	e.uint(entrySequence, v.Sequence)
 }
 
 func (e *encoder) slotEntry(s *paxosgroup.SlotEntry, size int) {

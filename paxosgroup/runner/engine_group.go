@@ -412,33 +412,17 @@ func (g *EngineGroup) Read(from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Del
 	return delivered, nil
 }
 
-// BaseAt returns the base for an image of everything up to slot. It may have to read
-// the log.
+// BaseAt returns the base for an image of everything up to slot.
 func (g *EngineGroup) BaseAt(slot paxosgroup.Slot) (paxosgroup.Base, error) {
 	g.guard.Lock()
-	base, last := g.history.Base.Slot, g.history.Last
-	if slot < base || slot > last {
-		g.guard.Unlock()
-		if slot < base {
-			return paxosgroup.Base{}, fmt.Errorf("base of group %d at slot %d: %w", g.id, slot, ErrCompacted)
-		}
-		return paxosgroup.Base{}, fmt.Errorf("base of group %d at slot %d: chosen only up to %d", g.id, slot, last)
+	defer g.guard.Unlock()
+	switch {
+	case slot < g.history.Base.Slot:
+		return paxosgroup.Base{}, fmt.Errorf("base of group %d at slot %d: %w", g.id, slot, ErrCompacted)
+	case slot > g.history.Last:
+		return paxosgroup.Base{}, fmt.Errorf("base of group %d at slot %d: chosen only up to %d", g.id, slot, g.history.Last)
 	}
-	b, from, to := g.history.At(slot)
-	g.guard.Unlock()
-	for from < to {
-		entries, err := g.Read(from+1, 1<<20)
-		if err != nil {
-			return paxosgroup.Base{}, fmt.Errorf("base of group %d at slot %d: %w", g.id, slot, err)
-		}
-		for _, d := range entries {
-			if d.Slot <= to && d.Entry.Kind == paxosgroup.KindData && d.Verdict == paxosgroup.Effective {
-				b.Judge.Replay(d.Entry)
-			}
-			from = d.Slot
-		}
-	}
-	return b, nil
+	return g.history.At(slot), nil
 }
 
 // SetElectable sets whether the database could lead; see paxosgroup.

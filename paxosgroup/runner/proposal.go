@@ -18,9 +18,6 @@ import (
 type Proposal struct {
 	Payload []byte            // must not be changed, now or later
 	Only    paxosgroup.Ballot // the only term in which it may be proposed; zero: any
-	// Session and Sequence, unless zero, make it one of those of which at most
-	// one becomes effective; see paxosgroup.Session.
-	Session, Sequence uint64
 	// After is an earlier proposal that must precede this one: if the core has refused
 	// that, this one is refused too.
 	After *Proposal
@@ -34,7 +31,7 @@ type Proposal struct {
 	// The answer.
 	Term   paxosgroup.Ballot
 	Number uint64
-	Slot   paxosgroup.Slot // with Wait: the slot where it is effective; 0 if it became effective too long ago to know
+	Slot   paxosgroup.Slot // with Wait: the slot where it is effective
 	Err    error
 
 	state atomic.Uint32
@@ -113,7 +110,7 @@ type UnknownOutcomeError struct {
 }
 
 func (e *UnknownOutcomeError) Error() string {
-	return fmt.Sprintf("leadership %v was lost while the proposal was in flight: %v (read the log, or repeat it in its session at replica %d)", e.Term, ErrUnknownOutcome, e.Leader)
+	return fmt.Sprintf("leadership %v was lost while the proposal was in flight: %v (read the log to find out; the leader is replica %d)", e.Term, ErrUnknownOutcome, e.Leader)
 }
 
 func (e *UnknownOutcomeError) Unwrap() error { return ErrUnknownOutcome }
@@ -195,8 +192,6 @@ func (g *EngineGroup) arrived(d *paxosgroup.Delivered) {
 		case p == nil:
 		case own && d.Verdict == paxosgroup.Effective:
 			w.settled(p, d.Slot, nil)
-		case own && p.Session != 0 && g.history.Judge.Effective(p.Session, p.Sequence):
-			w.settled(p, g.recent.find(p.Session, p.Sequence), nil)
 		default: // void, because another leader's term is in force
 			w.settled(p, 0, g.notLeader(paxosgroup.ErrNotLeader))
 		}
@@ -279,7 +274,7 @@ func (g *EngineGroup) offer(now paxosgroup.Instant) {
 			p.state.Store(proposalQueued)
 			break
 		}
-		if err == nil && number != 0 {
+		if err == nil {
 			if w.inFlight.n == 0 {
 				w.term, w.first = term, number
 			}
@@ -316,15 +311,11 @@ func (g *EngineGroup) take(now paxosgroup.Instant, p *Proposal) (paxosgroup.Ball
 			return ballot, 0, g.notLeader(paxosgroup.ErrNotLeader)
 		}
 	}
-	if p.Session != 0 && p.Wait && g.history.Judge.Effective(p.Session, p.Sequence) {
-		p.Slot = g.recent.find(p.Session, p.Sequence)
-		return paxosgroup.Ballot{}, 0, nil
-	}
 	if g.full {
 		b := g.core.Brief()
 		return b.Ballot, 0, fmt.Errorf("%w: %w", ErrFull, &NotLeaderError{Leader: b.Leader, Ballot: b.Ballot})
 	}
-	term, number, err := g.core.ProposeOnce(now, p.Session, p.Sequence, p.Payload)
+	term, number, err := g.core.Propose(now, p.Payload)
 	return term, number, g.notLeader(err)
 }
 

@@ -112,22 +112,6 @@ func (r *recent) chosen(from, to paxosgroup.Slot, maxBytes int) (entries []paxos
 	return entries
 }
 
-// find returns the slot of a session's effective entry, or 0 if it is not held.
-func (r *recent) find(session, sequence uint64) paxosgroup.Slot {
-	for i := len(r.chunks) - 1; i >= 0; i-- {
-		entries := r.chunks[i].entries
-		if i == 0 {
-			entries = entries[r.head:]
-		}
-		for k := len(entries) - 1; k >= 0; k-- {
-			if d := &entries[k]; d.Entry.Session == session && d.Entry.Sequence == sequence && d.Verdict == paxosgroup.Effective {
-				return d.Slot
-			}
-		}
-	}
-	return 0
-}
-
 // cut removes everything at or below s.
 func (r *recent) cut(s paxosgroup.Slot) {
 	for r.count > 0 && r.first() <= s {

@@ -30,7 +30,7 @@ func BenchmarkStart(b *testing.B) {
 			for s := paxosgroup.Slot(1); s < paxosgroup.Slot(200<<20/(size+100)); {
 				records := []paxosgroup.Record{{Kind: paxosgroup.RecordChosen, Slot: s - 1}}
 				for range together {
-					e := paxosgroup.Entry{Kind: paxosgroup.KindData, Term: term, Number: uint64(s - 1), Region: "r1", Incarnation: 1, Session: 7, Sequence: uint64(s), Payload: payload}
+					e := paxosgroup.Entry{Kind: paxosgroup.KindData, Term: term, Number: uint64(s - 1), Region: "r1", Incarnation: 1, Payload: payload}
 					if s == 1 {
 						e = paxosgroup.Entry{Kind: paxosgroup.KindOpening, Term: term, Region: "r1", Incarnation: 1}
 					}

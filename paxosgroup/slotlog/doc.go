@@ -168,7 +168,7 @@
 //	        CRC-32C of all before (4)
 //
 //	ballot      counter (8), replica (4)
-//	entry       kind (1), term (ballot), number (8), incarnation (8), session and
-//	            sequence (unsigned varints), length of region (2), region, payload (the rest)
+//	entry       kind (1), term (ballot), number (8), incarnation (8), zero (2),
+//	            length of region (2), region, payload (the rest)
 //	base        as paxosgroup.EncodeBase; the rest
 package slotlog

@@ -77,7 +77,7 @@ func TestEveryFieldIsKept(t *testing.T) {
 		fields []string
 	}{
 		{paxosgroup.Record{}, []string{"Kind", "Ballot", "Slot", "Entry", "Base", "Flush"}},
-		{paxosgroup.Entry{}, []string{"Kind", "Term", "Number", "Region", "Incarnation", "Session", "Sequence", "Payload"}},
+		{paxosgroup.Entry{}, []string{"Kind", "Term", "Number", "Region", "Incarnation", "Payload"}},
 	} {
 		typ := reflect.TypeOf(tc.value)
 		var got []string

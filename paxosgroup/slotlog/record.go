@@ -111,8 +111,7 @@ func appendEntry(dst []byte, e paxosgroup.Entry) []byte {
 	dst = appendBallot(dst, e.Term)
 	dst = binary.LittleEndian.AppendUint64(dst, e.Number)
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(e.Incarnation))
-	dst = binary.AppendUvarint(dst, e.Session)
-	dst = binary.AppendUvarint(dst, e.Sequence)
+	dst = append(dst, 0, 0) // reserved
 	dst = appendString(dst, e.Region)
 	return append(dst, e.Payload...)
 }
@@ -223,17 +222,6 @@ func (d *decoder) uint32() uint32 { return binary.LittleEndian.Uint32(d.take(4))
 func (d *decoder) uint64() uint64 { return binary.LittleEndian.Uint64(d.take(8)) }
 func (d *decoder) uint8() uint8   { return d.take(1)[0] }
 
-// uvarint accepts only the shortest form, so that the encoding is unique.
-func (d *decoder) uvarint() uint64 {
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 || n > 1 && d.b[n-1] == 0 {
-		d.bad = true
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
 func (d *decoder) string() string {
 	n := int(d.uint16())
 	if n > len(d.b) {
@@ -252,8 +240,9 @@ func (d *decoder) entry() paxosgroup.Entry {
 	e.Term = d.ballot()
 	e.Number = d.uint64()
 	e.Incarnation = paxosgroup.Incarnation(d.uint64())
-	e.Session = d.uvarint()
-	e.Sequence = d.uvarint()
+	if reserved := d.uint16(); reserved != 0 {
+		d.bad = true
+	}
 	e.Region = d.string()
 	if len(d.b) > 0 {
 		e.Payload = d.take(len(d.b))

@@ -57,7 +57,7 @@ func (c *groupCheck) fail(format string, args ...any) {
 
 func sameEntry(a, b paxosgroup.Entry) bool {
 	return a.Kind == b.Kind && a.Term == b.Term && a.Number == b.Number && a.Region == b.Region &&
-		a.Incarnation == b.Incarnation && a.Session == b.Session && a.Sequence == b.Sequence && bytes.Equal(a.Payload, b.Payload)
+		a.Incarnation == b.Incarnation && bytes.Equal(a.Payload, b.Payload)
 }
 
 // observe checks the state that a host's process shows of the group after each of its

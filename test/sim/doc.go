@@ -3,7 +3,7 @@
 // for event.
 //
 // The code under test is the shipped one: the consensus core, the engine that drives it,
-// client sessions and reads, and the slot log with its recovery. Only its surroundings are
+// proposals and reads, and the slot log with its recovery. Only its surroundings are
 // simulated: time, the transport, the file system (paxosgroup/slotlog/simdisk) and the
 // database, which is a few registers.
 //

@@ -54,13 +54,11 @@ func (c *groupCheck) memory(h *host, m runner.Memory) {
 		{"ranges to be sent again", m.Core.Again, followerMax},
 		{"own records that are not flushed", m.Core.Own, (queueBytes + turnBytes) / 16},
 		{"reads in the core", m.Core.Reads, readsMax},
-		{"sessions", m.Core.Sessions, paxosgroup.SessionsMax},
 		{"recent entries", m.Recent, recentMax},
 		{"bytes of recent entries", m.RecentBytes, recentBytes + entryMax},
 		{"proposals that wait", m.Waiting, waitingMax},
 		{"proposals in flight", m.InFlight, windowSlots + 1},
 		{"reads", m.Reads, readsMax},
-		{"states of sessions", m.Sessions, 2 + int(m.Last-m.Base)/4096},
 	} {
 		if x.has > x.max {
 			c.fail("host %d holds %d %s, of at most %d", h.id, x.has, x.what, x.max)

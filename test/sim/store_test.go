@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"time"
 
@@ -27,24 +28,24 @@ type version struct {
 	value int
 }
 
-// operationID names a write, however often it is proposed.
-type operationID struct{ session, sequence uint64 }
+// operationID names a write. A client repeats a write only after a refusal, so at most one of its proposals may be effective.
+type operationID struct{ client, sequence uint64 }
 
 func newStore() *store { return &store{effective: map[operationID]paxosgroup.Slot{}} }
 
 func encodeWrite(id operationID, key, value, size int) []byte {
-	return fmt.Appendf(nil, "w %d %d %d %d %0*d", id.session, id.sequence, key, value, size, 0)
+	return fmt.Appendf(nil, "w %d %d %d %d %0*d", id.client, id.sequence, key, value, size, 0)
 }
 
 // apply takes in an effective entry.
 func (s *store) apply(d paxosgroup.Delivered) {
 	var id operationID
 	var key, value int
-	if n, _ := fmt.Sscanf(string(d.Entry.Payload), "w %d %d %d %d", &id.session, &id.sequence, &key, &value); n != 4 {
+	if n, _ := fmt.Sscanf(string(d.Entry.Payload), "w %d %d %d %d", &id.client, &id.sequence, &key, &value); n != 4 {
 		return
 	}
 	if before, twice := s.effective[id]; twice {
-		s.err = fmt.Errorf("write %d of session %d is effective in slots %d and %d", id.sequence, id.session, before, d.Slot)
+		s.err = fmt.Errorf("write %d of client %d is effective in slots %d and %d", id.sequence, id.client, before, d.Slot)
 	}
 	s.effective[id] = d.Slot
 	s.versions[key] = append(s.versions[key], version{d.Slot, value})
@@ -106,8 +107,6 @@ func (cl *client) think() {
 		cl.now, cl.tries = o, 0
 		cl.history = append(cl.history, o)
 		if o.read = cl.w.rng.IntN(2) == 0; !o.read {
-			// A session has only one proposal outstanding. If it gave one up, a host
-			// would conclude that the proposal is effective.
 			for _, p := range cl.open {
 				p.Abandon()
 			}
@@ -175,11 +174,15 @@ func (cl *client) attemptAt(o *operation, h *host) {
 	} else {
 		h.turn(func(paxosgroup.Instant) { cl.write(o, h) })
 	}
-	// A client that gets no answer for a long time asks another host.
+	// A client that gets no answer for a long time reads at another host. Its write stays in doubt.
 	tries := cl.tries
 	w.after(clientPatience, func() {
-		if cl.now == o && cl.tries == tries {
+		switch {
+		case cl.now != o || cl.tries != tries || cl.host == nil:
+		case o.read:
 			cl.attempt(o)
+		default:
+			cl.giveUp(o)
 		}
 	})
 }
@@ -195,9 +198,7 @@ func (cl *client) giveUp(o *operation) {
 }
 
 func (cl *client) write(o *operation, h *host) {
-	p := &runner.Proposal{
-		Payload: encodeWrite(o.id, o.key, o.value, cl.w.rng.IntN(100)), Session: o.id.session, Sequence: o.id.sequence,
-	}
+	p := &runner.Proposal{Payload: encodeWrite(o.id, o.key, o.value, cl.w.rng.IntN(100))}
 	tries := cl.tries
 	p.Wait = cl.w.rng.IntN(2) == 0
 	p.Answered = func(p *runner.Proposal) {
@@ -205,7 +206,10 @@ func (cl *client) write(o *operation, h *host) {
 		case p.Err == nil && p.Wait:
 			cl.told(o)
 		case p.Err == nil:
-		case cl.now == o && cl.tries == tries:
+		case cl.now != o || cl.tries != tries:
+		case errors.Is(p.Err, runner.ErrUnknownOutcome):
+			cl.giveUp(o)
+		default:
 			cl.again(o)
 		}
 	}
@@ -214,8 +218,8 @@ func (cl *client) write(o *operation, h *host) {
 	h.group(cl.check.id).Propose(p)
 }
 
-// told is called when the host reports a write as effective, even if the client is now
-// waiting at another host.
+// told is called when the host reports a write as effective, even if the client has given
+// that write up.
 func (cl *client) told(o *operation) {
 	cl.check.acknowledged = append(cl.check.acknowledged, o.id)
 	if cl.now != o {
@@ -297,7 +301,7 @@ func (c *groupCheck) linearizable() error {
 	}
 	for _, id := range c.acknowledged {
 		if _, ok := c.kv.effective[id]; !ok {
-			return fmt.Errorf("group %d: write %d of session %d was acknowledged, and is not effective", c.id, id.sequence, id.session)
+			return fmt.Errorf("group %d: write %d of client %d was acknowledged, and is not effective", c.id, id.sequence, id.client)
 		}
 	}
 	for _, payload := range c.confirmed {

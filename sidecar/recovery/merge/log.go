@@ -99,7 +99,7 @@ func (s *Scanner) Scan(state paxosgroup.Restored, store paxosgroup.Storage) (*Lo
 		return nil, err
 	}
 	return &Log{
-		Base: state.Base, Chosen: h.Last, Judge: h.Judge.Clone(), Membership: h.Membership, Committed: s.seen.Committed,
+		Base: state.Base, Chosen: h.Last, Judge: h.Judge, Membership: h.Membership, Committed: s.seen.Committed,
 		Placements: slices.Clone(s.seen.Placements), Wrote: maps.Clone(s.seen.Wrote), Promised: state.Promised, Accepted: state.Accepted,
 	}, nil
 }

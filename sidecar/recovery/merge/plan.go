@@ -154,7 +154,7 @@ func mergeGroup(g paxosgroup.GroupID, holders []Holder, quorum bool) (*Shard, er
 		seen.Placements = append(seen.Placements, placements[slot])
 	}
 	s.Chosen, s.Keep = longest.Chosen, longest.Chosen
-	judge := longest.Judge.Clone()
+	judge := longest.Judge
 	var lowest paxosgroup.Ballot // at which an entry of the tail was accepted
 	for {
 		a, ok := highest[s.Keep+1]

@@ -103,9 +103,6 @@ var consensusMutants = []mutant{
 	{name: "number used again", seed: 1, breaks: "a leader gives one number of its term to two entries", edits: []edit{{
 		"leader.go", "	l.number++\n", "	if !ON || l.number != 3 {\n		l.number++\n	}\n",
 	}}},
-	{name: "duplicate is effective", seed: 1, breaks: "what a session proposes a second time counts a second time", edits: []edit{{
-		"judge.go", "	case i >= 0 && sequence <= j.Sessions[i].Sequence:\n		return false\n", "	case i >= 0 && sequence <= j.Sessions[i].Sequence:\n		return ON\n",
-	}}},
 	{name: "confirm at chosen", seed: 1026, breaks: "a proposer is told that its entry is effective when it is chosen", edits: []edit{{
 		"runner/proposal.go", "		case own && d.Verdict == paxosgroup.Effective:\n", "		case own && (ON || d.Verdict == paxosgroup.Effective):\n",
 	}}},
