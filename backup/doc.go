@@ -1,5 +1,5 @@
 // Package backup writes and reads a cluster's archive: images of the databases, and the logs of all
-// shards. It knows the formats; package store holds the bytes, and sidecar/archiver decides what is
+// shards. It knows the formats; package store holds the bytes, and sidecar/consumers/archiver decides what is
 // written when.
 //
 //	CLUSTER_ID/log/POSITION-TIME-HASH   the next piece of every shard's log

@@ -18,7 +18,7 @@ import (
 	"quorate/backup/store"
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 	"quorate/snapshot/snapshotpb"
 )
 

@@ -14,7 +14,7 @@ import (
 	"quorate/backup/store"
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 // timeline is a log of main from slot 1 on.

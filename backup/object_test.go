@@ -25,7 +25,7 @@ import (
 	"filippo.io/age"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 // use reads everything that a restore would, and returns the first objection.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 func TestSuccessors(t *testing.T) {

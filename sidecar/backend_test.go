@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // Before the sidecar knows what it waits for, its HEALTH is not empty.

@@ -1,9 +1,9 @@
 package sidecar
 
 import (
-	"quorate/sidecar/archiver"
-	"quorate/sidecar/cputuning"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/consumers/archiver"
+	"quorate/sidecar/host/cputuning"
+	"quorate/sidecar/shard/shardlog"
 	"quorate/snapshot"
 )
 

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/replication/pgsession"
-	"quorate/sidecar/console/consolepb"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/operator/console/consolepb"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // capacity returns what can run out in this region, and says why a disk could not be measured.

@@ -11,8 +11,8 @@ import (
 	"quorate/paxosgroup/peer"
 	"quorate/paxosgroup/runner"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 )
 

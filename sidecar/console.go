@@ -1,11 +1,11 @@
 package sidecar
 
 import (
-	"quorate/sidecar/archiver"
-	"quorate/sidecar/console"
-	"quorate/sidecar/control"
-	"quorate/sidecar/history"
-	"quorate/sidecar/replicationslots"
+	"quorate/sidecar/consumers/archiver"
+	"quorate/sidecar/consumers/replicationslots"
+	"quorate/sidecar/operator/console"
+	"quorate/sidecar/operator/control"
+	"quorate/sidecar/status/history"
 	"quorate/tracing/recent"
 )
 

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup/slotlog"
-	"quorate/sidecar/admin/adminserver"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin/adminserver"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 // errDamaged ends a run whose log returned something other than what was written to it.

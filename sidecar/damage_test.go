@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup/slotlog"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // TestStandStill checks that a sidecar with a damaged log continues to report that to

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/pgsession"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/fanout"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/fanout"
 	"quorate/snapshot"
 )
 

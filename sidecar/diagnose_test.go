@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 // A witness with large transactions in its log searches until its time is over.

@@ -1,6 +1,6 @@
 package sidecar
 
-import "quorate/sidecar/diagnosis"
+import "quorate/sidecar/status/diagnosis"
 
 // duties lists what would be interrupted if this region were switched off now.
 func (p *process) duties(parts *parts) []string {

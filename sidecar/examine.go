@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/health"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/region"
-	"quorate/sidecar/site"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/site"
 )
 
 // examination collects what is wrong with this region.

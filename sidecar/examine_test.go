@@ -14,10 +14,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 func TestDisk(t *testing.T) {

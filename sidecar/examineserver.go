@@ -13,9 +13,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // serverCheck is one step in the examination of PostgreSQL. It adds what it finds, and returns an error if it could not look.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/diagnosis"
 	"quorate/sidecar/gateway/state"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // changersShownMax bounds the findings.

@@ -1,6 +1,6 @@
 package sidecar
 
-import "quorate/sidecar/history"
+import "quorate/sidecar/status/history"
 
 func (p *process) openHistory() *history.History {
 	cfg := p.cfg

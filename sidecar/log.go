@@ -10,7 +10,7 @@ import (
 	"quorate/paxosgroup/peer"
 	"quorate/paxosgroup/runner"
 	"quorate/paxosgroup/slotlog"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // durableLog is a *slotlog.Log or, where log.dirs names several directories, a

@@ -11,7 +11,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // TestLogInSeveralDirectories: a lost directory matters if the group lives there, and

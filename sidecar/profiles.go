@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
-	"quorate/sidecar/profile"
+	"quorate/sidecar/checks/profile"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // newProfileKeeper returns what compares this region's server with the others'.

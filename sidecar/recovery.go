@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/recovery"
+	"quorate/sidecar/operator/recovery"
 )
 
 // errRecovering ends a run because a recovery has taken a step, with which the next one begins.

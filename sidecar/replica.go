@@ -8,8 +8,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // replica is this region's identity in the consensus groups, during one start of the sidecar.

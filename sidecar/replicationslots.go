@@ -1,6 +1,6 @@
 package sidecar
 
-import "quorate/sidecar/replicationslots"
+import "quorate/sidecar/consumers/replicationslots"
 
 // keepReplicationSlots adds the cluster's replication slots to the parts and to the gateway, after main has
 // joined its group.

@@ -3,11 +3,11 @@ package sidecar
 import (
 	"context"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/health"
-	"quorate/sidecar/schemaproof"
+	"quorate/sidecar/checks/schemaproof"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/health"
 )
 
 // proveSchema tries the schema whenever it has changed, until ctx ends.

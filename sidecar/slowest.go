@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/fanout"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/fanout"
 )
 
 // Slowest implements diagnosispb.DiagnosisServer.

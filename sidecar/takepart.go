@@ -12,11 +12,11 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/cputuning"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/pacing"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/cputuning"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/shard/pacing"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/snapshot"
 	"quorate/tracing"
 )

@@ -8,7 +8,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // saveRetry is the pause after a lease duration could not be saved.

@@ -3,7 +3,7 @@ package sidecar
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 // tlsMetrics exports whether the ports require certificates, and when this region's expires.

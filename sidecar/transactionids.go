@@ -8,12 +8,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/region/xidfloor"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/xidfloor"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // newIDKeeper returns what keeps this region's transaction ids from falling behind. It runs from the

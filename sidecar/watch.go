@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/console"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/health"
+	"quorate/sidecar/operator/console"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

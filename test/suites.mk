@@ -6,13 +6,15 @@ PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
 WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
 	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay rules sqlmap) \
-	$(addprefix ./sidecar/,activity admin admin/adminserver archiver changefeed cluster compare config console control cputuning credentials diagnosis doubt fanout fdstore \
-		gateway/flow gateway/lookup gateway/routing health history ledger machine pacing patrol pgwire placement recovery recovery/merge replaystop replicationslots role \
-		schemaproof seeding shard/monitor shardlog site site/neighbours socket sqlviews verdict)
+	$(addprefix ./sidecar/host/,config cputuning credentials fdstore socket) $(addprefix ./sidecar/postgres/,activity pgwire) \
+	$(addprefix ./sidecar/status/,admin admin/adminserver diagnosis fanout health history machine replaystop site) \
+	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,monitor pacing seeding shardlog verdict) \
+	$(addprefix ./sidecar/checks/,compare doubt patrol schemaproof) ./sidecar/region/sqlviews $(addprefix ./sidecar/consumers/,archiver changefeed replicationslots) \
+	$(addprefix ./sidecar/operator/,console control recovery recovery/merge) $(addprefix ./sidecar/gateway/,flow lookup routing)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
 # Every test of these needs a server. make test-long runs them, and make test does not link them only to skip them.
-NO_UNITS := $(addprefix ./replication/,asowner typinput verify xid) $(addprefix ./sidecar/,gateway/state restore/undo xidfloor) \
+NO_UNITS := $(addprefix ./replication/,asowner typinput verify xid) $(addprefix ./sidecar/,gateway/state shard/restore/undo region/xidfloor) \
 	$(addprefix ./test/,applications clients instances sqlcheck typenumbers)
 # make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
 SLOW_CONSENSUS := Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost
@@ -188,7 +190,7 @@ step-versions:
 RACE_SKIP = $(if $(filter 1,$(SHORT)),-skip '$(SLOW_UNITS)|$(SLOW_ONE_SERVER)')
 RACE_UNITS = ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed $(filter ./tracing%,$(PACKAGES)) \
 	$(addprefix ./sidecar/gateway/,databasecommand earlycommit localserver lookup notify results routing) \
-	$(filter-out $(foreach name,gateway restore role ledger placement,./sidecar/$(name) ./sidecar/$(name)/%),$(filter ./sidecar%,$(PACKAGES)))
+	$(filter-out $(foreach name,gateway shard/restore cluster/role cluster/ledger cluster/placement,./sidecar/$(name) ./sidecar/$(name)/%),$(filter ./sidecar%,$(PACKAGES)))
 # In Go 1.26 the timers of a testing/synctest bubble share one context of the race detector, which crashes when two threads
 # fire such timers at once (https://go.dev/issue/78156). So the packages with bubbles get one processor. The detector still
 # finds their races, because it looks for accesses that nothing orders, not for those that coincide.

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 const (

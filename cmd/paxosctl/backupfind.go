@@ -14,8 +14,8 @@ import (
 
 	"quorate/backup"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/restore"
+	"quorate/sidecar/shard/restore"
+	"quorate/sidecar/status/admin"
 )
 
 var findOps = map[string]entry.Op{"": 0, "insert": entry.Insert, "update": entry.Update, "delete": entry.Delete, "truncate": entry.Truncate, "ddl": entry.DDL}

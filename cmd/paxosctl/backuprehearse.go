@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/backup"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/restore"
+	"quorate/sidecar/shard/restore"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // rehearsalFlags make backup verify restore the archive.

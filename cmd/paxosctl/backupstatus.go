@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/backup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/archiver/archiverpb"
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/consumers/archiver/archiverpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // freshWait is how long the leader may take to read the store for a status.

@@ -13,8 +13,8 @@ import (
 
 	"quorate/backup"
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
 )
 
 const storeHelp = `Which store: that of --from, or else that of the sandbox or of the sidecar that answers.

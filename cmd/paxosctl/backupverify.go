@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/backup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
 )
 
 func backupVerifyCommand(a *addressing) *cobra.Command {

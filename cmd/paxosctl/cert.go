@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // certificateView is a certificate. Its JSON field names are stable.

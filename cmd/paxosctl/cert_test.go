@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/admin/adminserver"
-	"quorate/sidecar/admin/admintest"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/status/admin/adminserver"
+	"quorate/sidecar/status/admin/admintest"
 )
 
 // TestCertificates creates a CA and certificates, and queries a region with them.

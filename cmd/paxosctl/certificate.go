@@ -13,8 +13,8 @@ import (
 	grpccredentials "google.golang.org/grpc/credentials"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
 )
 
 const (

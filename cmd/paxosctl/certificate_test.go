@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 // On a machine that quorate join has set up, paxosctl finds the sidecar and a certificate by itself.

@@ -12,8 +12,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 )
 
 const changeHelp = "\n\n" + addressingHelp + "\n\n" + exitCodesHelp

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/admintest"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/admintest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write new golden files to testdata")

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/history"
-	"quorate/sidecar/history/historypb"
+	"quorate/sidecar/status/history"
+	"quorate/sidecar/status/history/historypb"
 )
 
 // hasSteps marks a command that goes on after a sidecar has answered it, so that the history calls it done only on its own word.

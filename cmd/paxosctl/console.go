@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/console"
+	"quorate/sidecar/operator/console"
 )
 
 func consoleCommand(a *addressing) *cobra.Command {

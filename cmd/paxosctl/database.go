@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 func databaseCommand(a *addressing) *cobra.Command {

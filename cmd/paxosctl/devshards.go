@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 // ownShard is a shard of a sandbox that has the schema of its name.

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/fanout"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/fanout"
+	"quorate/sidecar/status/health"
 )
 
 func doctorCommand(a *addressing) *cobra.Command {

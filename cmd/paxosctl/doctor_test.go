@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin/adminserver"
-	"quorate/sidecar/admin/admintest"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/status/admin/adminserver"
+	"quorate/sidecar/status/admin/admintest"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 // patient is a region whose sidecar reports what it was given.

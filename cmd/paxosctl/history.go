@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/history"
-	"quorate/sidecar/history/historypb"
+	"quorate/sidecar/status/history"
+	"quorate/sidecar/status/history/historypb"
 )
 
 func historyCommand(a *addressing) *cobra.Command {

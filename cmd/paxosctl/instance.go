@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/site"
+	"quorate/sidecar/status/site"
 )
 
 const instanceFlag = "instance"

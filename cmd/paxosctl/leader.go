@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 // leaderKnown stops waiting when most regions have answered, and the highest ballot

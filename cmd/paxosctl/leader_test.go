@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 func TestTransferWaitsForAPassingState(t *testing.T) {

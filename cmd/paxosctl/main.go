@@ -18,8 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/deploy/manual"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/cputuning"
+	"quorate/sidecar/host/cputuning"
+	"quorate/sidecar/status/admin"
 )
 
 func main() {

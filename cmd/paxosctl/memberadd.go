@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/machine"
-	"quorate/sidecar/site"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/status/machine"
+	"quorate/sidecar/status/site"
 )
 
 const invitationHelp = `

@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 const (

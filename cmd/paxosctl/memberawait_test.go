@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 func TestMemberAwaitJudges(t *testing.T) {

@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/machine"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/machine"
 )
 
 func memberRemoveCommand(a *addressing) *cobra.Command {

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin/adminserver"
-	"quorate/sidecar/admin/admintest"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/status/admin/adminserver"
+	"quorate/sidecar/status/admin/admintest"
 )
 
 func TestFewVotersLeft(t *testing.T) {

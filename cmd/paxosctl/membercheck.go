@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 // restart is a region that is about to be stopped, as its new configuration describes it.

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 func TestMemberCheck(t *testing.T) {

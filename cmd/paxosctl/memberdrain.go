@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
 )
 
 func memberDrainCommand(a *addressing) *cobra.Command {

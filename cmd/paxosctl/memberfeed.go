@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"io"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/health"
 )
 
 // warnOfUncopiedFeed names a region that still has the streams from its time alone to itself.

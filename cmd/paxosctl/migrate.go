@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/admin/migration"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/admin/migration"
 )
 
 const migrateUsage = "which shard, and what is to be run? paxosctl shard migrate eu -- psql -v ON_ERROR_STOP=1 -f change.sql"

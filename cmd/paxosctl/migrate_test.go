@@ -18,10 +18,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/admin/adminserver"
-	"quorate/sidecar/admin/admintest"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/admin/adminserver"
+	"quorate/sidecar/status/admin/admintest"
 )
 
 // placements keeps where the commits of shard eu are ordered, and what was asked for.

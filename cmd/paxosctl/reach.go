@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 // reachLeader returns this process's environment, in which libpq finds the region that leads

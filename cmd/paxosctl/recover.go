@@ -16,8 +16,8 @@ import (
 
 	"quorate/backup"
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/recovery"
+	"quorate/sidecar/operator/recovery"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 func recoverCommand(a *addressing) *cobra.Command {

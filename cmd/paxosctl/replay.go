@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 func replayCommand(a *addressing) *cobra.Command {

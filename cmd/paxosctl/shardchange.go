@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/control/controlpb"
+	"quorate/sidecar/operator/control/controlpb"
 )
 
 const shardChangeHelp = `The shards concerned are folded meanwhile, so their writes pause for a moment before and

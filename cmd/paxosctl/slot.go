@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/replicationslots/slotspb"
+	"quorate/sidecar/consumers/replicationslots/slotspb"
+	"quorate/sidecar/status/admin"
 )
 
 // The values of --tables.

@@ -18,7 +18,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/status/diagnosis"
 )
 
 const offlineHelp = `It reads the files only, and changes none. Stop the sidecar first, and give the directory

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 // slowestListed is how many commits trace --slowest lists.

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/health"
 )
 
 type statusAnswer = answered[admin.ClusterStatus]

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // stepFlags are the flags of a command whose steps a sidecar takes and reports.

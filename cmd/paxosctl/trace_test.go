@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin/adminserver"
-	"quorate/sidecar/admin/admintest"
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/status/admin/adminserver"
+	"quorate/sidecar/status/admin/admintest"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
 // witnessed is a sidecar that knows one commit, in slot 7, and whose log holds slots 3

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/compare/verifypb"
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/checks/compare/verifypb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
 )
 
 func verifyCommand(a *addressing) *cobra.Command {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/compare/verifypb"
+	"quorate/sidecar/checks/compare/verifypb"
+	"quorate/sidecar/status/admin"
 )
 
 func each(left []*verifypb.TableResult) func() (*verifypb.TableResult, error) {

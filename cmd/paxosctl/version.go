@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 func versionCommand(a *addressing) *cobra.Command {

@@ -20,10 +20,10 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/probing"
-	"quorate/sidecar/site"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/probing"
+	"quorate/sidecar/status/site"
 )
 
 // operatorSession is the application_name of the commands' sessions.

@@ -17,7 +17,7 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 func initCommand() *cobra.Command {

@@ -10,8 +10,8 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/preflight"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 var threePeers = []string{"--peer", "r1=10.1.0.5:7460", "--peer", "r2=10.2.0.5:7460", "--peer", "r3=10.3.0.5:7460"}

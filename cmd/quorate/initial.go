@@ -19,12 +19,12 @@ import (
 
 	"quorate/replication/preflight"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/machine"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/site"
-	"quorate/sidecar/site/neighbours"
+	"quorate/sidecar/cluster/neighbours"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/machine"
+	"quorate/sidecar/status/site"
 )
 
 // initial is what the first configuration of a region is made of, for init and join.

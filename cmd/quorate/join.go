@@ -20,10 +20,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/machine"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/status/machine"
 )
 
 // joiner sets up a machine that paxosctl member add has invited.

@@ -15,7 +15,7 @@ import (
 
 	"quorate/sidecar"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // checkDirectories returns what a start would find wrong with the directories that the

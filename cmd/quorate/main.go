@@ -14,13 +14,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/deploy/manual"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/cputuning"
+	"quorate/sidecar/cluster/neighbours"
 	"quorate/sidecar/gateway"
-	"quorate/sidecar/restore"
-	"quorate/sidecar/site"
-	"quorate/sidecar/site/neighbours"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/cputuning"
+	"quorate/sidecar/shard/restore"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/site"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 	"quorate/test/eventually"
 )
 

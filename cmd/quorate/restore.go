@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/backup"
-	"quorate/sidecar/restore"
+	"quorate/sidecar/shard/restore"
 )
 
 // archiveFlags are those of the commands that make a database from the archive.

@@ -9,11 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/sidecar"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/cputuning"
-	"quorate/sidecar/site"
-	"quorate/sidecar/site/neighbours"
+	"quorate/sidecar/cluster/neighbours"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/cputuning"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/site"
 )
 
 func runCommand() *cobra.Command {

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"quorate/replication/preflight"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 const startHelp = `With --start, as root, the command does the rest too, and prints each step: it creates the

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"quorate/sidecar/restore"
-	"quorate/sidecar/restore/undo"
+	"quorate/sidecar/shard/restore"
+	"quorate/sidecar/shard/restore/undo"
 )
 
 func undoCommand() *cobra.Command {

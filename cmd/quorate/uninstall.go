@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/site"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/site"
 )
 
 func uninstallCommand() *cobra.Command {

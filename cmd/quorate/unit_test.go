@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"quorate/sidecar/site"
+	"quorate/sidecar/status/site"
 )
 
 // The unit of an instance has the settings of the usual one, and the paths that package site gives it.

@@ -11,7 +11,7 @@ import (
 	grpccredentials "google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	problems "quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	problems "quorate/sidecar/status/health"
 )
 
 // waits lists what is waited for, with the regions of which the same is to be said.

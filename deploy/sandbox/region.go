@@ -23,7 +23,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"quorate/deploy/sandbox/postgres"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // Part says which processes of a region an operation is about.

@@ -15,7 +15,7 @@ import (
 
 	"quorate/deploy/jaeger"
 	"quorate/deploy/sandbox/postgres"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 	"quorate/test/eventually"
 )
 

@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/recovery/recoverypb"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/operator/recovery/recoverypb"
 )
 
 // Access is how the regions' sidecars prove to each other who they are. What another one

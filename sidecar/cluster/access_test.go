@@ -16,9 +16,9 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
 	"quorate/snapshot/snapshotpb"
 	"quorate/test/eventually"
 )

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 )
 
 // earlier answers about one shard at a time, as versions without States do.

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/keepalive"
 
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
 )
 
 // Clients holds one connection to each other region's sidecar, for

@@ -12,8 +12,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 )
 
 // region answers as a sidecar that knows its cluster does.

@@ -5,7 +5,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
 )
 
 // Intact says that a server had all effective commits of its database. A restore needs a restart, so that

@@ -12,7 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/durable"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // RecordFile in data_dir has a copy of the newest record, for the time before the log is read.

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 )
 
 // Duties implements sidecarpb.RecordsServer, from any region.

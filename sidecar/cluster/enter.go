@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/replication/preflight"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // Enter returns this sidecar's identity once it is a member. Until then it only tells

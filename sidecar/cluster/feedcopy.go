@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/health"
 )
 
 // FeedNotCopied says of a region that it has the problem health.FeedNotCopied.

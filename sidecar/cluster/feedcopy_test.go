@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 func TestWhoseServerOfTheFeedEnds(t *testing.T) {

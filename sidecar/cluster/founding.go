@@ -15,9 +15,9 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/config"
-	"quorate/sidecar/machine"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/machine"
 )
 
 // takePart turns a prepared sidecar of that cluster into a member.

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/fanout"
-	"quorate/sidecar/health"
-	"quorate/sidecar/machine"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/fanout"
+	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/machine"
 	"quorate/tick"
 )
 

@@ -13,9 +13,9 @@ import (
 	"quorate/paxosgroup/peer"
 	"quorate/replication/durable"
 	"quorate/replication/entry"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/role"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // Identity is this sidecar's identity in the cluster. It is written before the sidecar

@@ -4,7 +4,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // ToLeader says where a command is carried out that needs the leader of a group: here if conn is nil, and otherwise in

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 )
 
 // Member creates, finds or rejoins the cluster, and answers the other regions

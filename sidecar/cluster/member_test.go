@@ -18,9 +18,9 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
 )
 
 // party is one sidecar's part in making a cluster, over real gRPC.

@@ -7,7 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // kindOf converts a region's configured kind. For the group a gateway is a learner: only the

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // TestReplacedInMainOnly: while main's group replaces a region's lost replica, that of another

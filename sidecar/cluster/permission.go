@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"quorate/replication/durable"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // A cluster with a record outgrows its files. If the regions that a file lists have lost their disks,

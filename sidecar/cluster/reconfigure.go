@@ -11,7 +11,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 	"quorate/tick"
 )
 

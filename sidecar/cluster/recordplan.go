@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // plan is a change of the record, and of the votes with it.

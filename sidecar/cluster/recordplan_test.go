@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 )
 
 // recorded returns the file of r1, and the membership of a cluster of voters with a record.

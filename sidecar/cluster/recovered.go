@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // Recovered is what a survivor remembers of the last recovery.

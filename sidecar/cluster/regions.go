@@ -14,13 +14,13 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/fanout"
-	"quorate/sidecar/health"
-	"quorate/sidecar/liveness"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/fanout"
+	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/liveness"
 )
 
 // AnswerWithin bounds the wait for another region's answer.

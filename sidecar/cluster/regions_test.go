@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // A region that hears of no leader names the one that answers it.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/fanout"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/fanout"
 )
 
 // rollCall has the answers of the other regions about all groups, by which a change of the members counts its quorums.

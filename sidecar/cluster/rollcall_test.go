@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 	"quorate/test/eventually"
 )
 

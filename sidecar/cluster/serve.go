@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"quorate/paxosgroup/peer"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 // handshakeWait is how long a caller may take to show a certificate and begin HTTP/2.

@@ -3,7 +3,7 @@ package cluster
 import (
 	"slices"
 
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
 )
 
 // ShardRecord is what this region knows of a shard beside main. It is saved because the

@@ -3,7 +3,7 @@ package cluster
 import (
 	"time"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // ownStanding says why this region, which knows no leader, is outside the cluster; empty if nothing says that it is.

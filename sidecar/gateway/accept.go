@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"quorate/sidecar/fdstore"
+	"quorate/sidecar/host/fdstore"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"quorate/deploy/sandbox/ports"
-	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/host/config"
 )
 
 // A gateway without file descriptors refuses clients instead of leaving them waiting, and serves them again

@@ -7,7 +7,7 @@ import (
 
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

@@ -7,11 +7,11 @@ import (
 	"encoding/binary"
 	"sync"
 
-	"quorate/sidecar/config"
-	"quorate/sidecar/fanout"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgwire"
+	"quorate/sidecar/status/fanout"
 )
 
 // A client's cancel key has the process number of its first server session, and a secret of the gateway's.

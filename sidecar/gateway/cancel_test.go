@@ -8,9 +8,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 func TestLimitsOfSessions(t *testing.T) {

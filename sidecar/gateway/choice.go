@@ -9,12 +9,12 @@ import (
 	"strings"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A session chooses with config.KeepSetting what becomes of it when its leader fails. The servers keep that setting,

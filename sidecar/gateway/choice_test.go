@@ -14,8 +14,8 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/host/config"
 	"quorate/test/eventually"
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"quorate/sidecar/credentials"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

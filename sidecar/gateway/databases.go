@@ -12,7 +12,7 @@ import (
 	"quorate/sidecar/gateway/notify"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 	"quorate/tick"
 )
 

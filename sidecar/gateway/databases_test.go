@@ -14,9 +14,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sqltext"
-	further "quorate/sidecar/database"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	further "quorate/sidecar/shard/database"
 	"quorate/test/eventually"
 )
 

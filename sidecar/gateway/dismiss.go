@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // dismissEvery is the interval at which a drained region looks for sessions that are between two transactions.

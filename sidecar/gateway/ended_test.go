@@ -8,7 +8,7 @@ import (
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A request waits while the gateway has a turn, and a session that has ended never finishes its turn.

@@ -15,14 +15,14 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/credentials"
-	"quorate/sidecar/fdstore"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/probing"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/host/fdstore"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/probing"
 )
 
 // Config says what a gateway belongs to.

@@ -15,7 +15,7 @@ import (
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/state"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // hearOutWithin bounds how long a client that listens waits for its old server.

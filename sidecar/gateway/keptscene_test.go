@@ -19,11 +19,11 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/sqlnotice"
-	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/verdict"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgwire"
+	"quorate/sidecar/shard/verdict"
 	"quorate/test/eventually"
 )
 

@@ -16,7 +16,7 @@ import (
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

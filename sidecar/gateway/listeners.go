@@ -13,9 +13,9 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/sqltext"
-	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/notify"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // newHub returns what brings other regions' notifications in the first database to this gateway.

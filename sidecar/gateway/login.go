@@ -8,15 +8,15 @@ import (
 	"strings"
 	"time"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/replicationslots"
-	"quorate/sidecar/socket"
+	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/host/socket"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // serve takes one connection through its steps: read the start-up packet, log in, proxy.

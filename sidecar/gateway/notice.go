@@ -6,7 +6,7 @@ import (
 
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // findWithin is how long a transfer waits to learn the shard of a session that is in a transaction.

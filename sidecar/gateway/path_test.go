@@ -10,8 +10,8 @@ import (
 
 	"quorate/sidecar/gateway/readbuffer"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/socket"
+	"quorate/sidecar/host/socket"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // BenchmarkRoundTrip sends a small statement through a session and waits for the answer,

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 const (

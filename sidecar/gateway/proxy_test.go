@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A client sends statements without reading the answers, until nobody can go on, and is killed. Its

@@ -14,7 +14,7 @@ import (
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A request reaches its server only when that region's database is as new as the session's level demands. On

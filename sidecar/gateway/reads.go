@@ -8,7 +8,7 @@ import (
 
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

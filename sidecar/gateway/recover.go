@@ -15,7 +15,7 @@ import (
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/verdict"
+	"quorate/sidecar/shard/verdict"
 	"quorate/tracing/wait"
 )
 

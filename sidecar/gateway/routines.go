@@ -8,9 +8,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
-	"quorate/sidecar/activity"
 	"quorate/sidecar/gateway/state"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/activity"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/tick"
 )
 

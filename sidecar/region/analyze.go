@@ -8,9 +8,9 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/replication/statistics"
-	"quorate/sidecar/activity"
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/activity"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/shard/database"
 )
 
 // analyzeRetry is the pause after the worker for ANALYZE has failed.

@@ -17,8 +17,8 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // PostgreSQL fires no event trigger for commands on roles and settings. So a region that

@@ -7,7 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/shard"
 )
 

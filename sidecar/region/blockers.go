@@ -3,8 +3,8 @@ package region
 import (
 	"fmt"
 
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/health"
 )
 
 // noteBlockers names in HEALTH the sessions whose locks keep all commits waiting.

@@ -8,10 +8,10 @@ import (
 
 	"quorate/replication/ahead"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/activity"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/activity"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/shard/database"
+	"quorate/sidecar/status/admin"
 	"quorate/tick"
 )
 

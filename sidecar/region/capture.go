@@ -9,9 +9,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/wal"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/ledger"
+	"quorate/sidecar/cluster/ledger"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/status/admin"
 	"quorate/tracing/wait"
 )
 

@@ -8,8 +8,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
-	"quorate/sidecar/ledger"
+	"quorate/sidecar/cluster/ledger"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/shard"
 )
 

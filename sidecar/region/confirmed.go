@@ -13,9 +13,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/status/admin"
 )
 
 var errTermEnded = errors.New("a term of this region ended before the commit was confirmed")

@@ -11,13 +11,13 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/database"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/database"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/health"
 )
 
 // connect opens the connections and determines the database's position in the log.

@@ -18,13 +18,13 @@ import (
 	"quorate/replication/replay"
 	"quorate/replication/wal"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/database"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/database"
 	"quorate/sidecar/shard/monitor"
+	"quorate/sidecar/status/health"
 )
 
 // errRewind ends a session in whose database transactions must be undone.

@@ -3,8 +3,8 @@ package region
 import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 )
 

@@ -16,11 +16,11 @@ import (
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
 	"quorate/replication/sqltext"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/region/sqlviews"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/sqlviews"
+	"quorate/sidecar/shard/database"
+	"quorate/sidecar/status/admin"
 	"quorate/tick"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // recordDiscontinuity notes for the backups that the cluster's only database is kept, although it

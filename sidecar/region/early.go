@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 var errNotConfirmable = errors.New("the connection to PostgreSQL has ended, or the database must be repaired")

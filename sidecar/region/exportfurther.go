@@ -10,7 +10,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/snapshot"
 )
 

@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/pgsession"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/health"
 	"quorate/snapshot"
 )
 

@@ -12,10 +12,10 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/wal"
-	"quorate/sidecar/config"
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/database"
 	"quorate/sidecar/shard/monitor"
 )
 

@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/database"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/replaystop"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/database"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/replaystop"
 	"quorate/tick"
 )
 

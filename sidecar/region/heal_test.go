@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // TestSeedingAskedInVain: an operator who asked for a copy of another region is told why none is

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/replaystop"
+	"quorate/sidecar/status/replaystop"
 )
 
 // An image brings its roles to the server before it is complete, and they are set back if the load is given up.

@@ -13,12 +13,12 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/database"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/role"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/database"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

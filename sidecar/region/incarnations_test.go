@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // The only database of a cluster may have been restored from a dump: nobody is to drop it.

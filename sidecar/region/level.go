@@ -11,11 +11,11 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/fanout"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/fanout"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

@@ -13,9 +13,9 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/sidecarpb"
 )
 
 // versionOf answers as a region does that can read the log up to a level.

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"quorate/replication/capture"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/health"
 )
 
 // metrics are the Prometheus metrics that admin does not derive from the status.

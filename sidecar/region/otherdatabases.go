@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"quorate/replication/preflight"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
 )
 

@@ -11,11 +11,11 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/internals"
-	"quorate/sidecar/config"
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/streaming"
+	"quorate/sidecar/shard/database"
+	"quorate/sidecar/shard/streaming"
 )
 
 // Piece implements capture.Pieces.

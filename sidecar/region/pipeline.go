@@ -7,9 +7,9 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
-	"quorate/sidecar/prover"
+	"quorate/sidecar/checks/prover"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/internals"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/health"
 )
 
 // probeAgain is the pause before probes are repeated that could not be tried.

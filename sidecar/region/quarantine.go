@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // withoutRoom returns a region whose log begins after slot, and a member of a cluster

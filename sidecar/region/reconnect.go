@@ -8,7 +8,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // Operators and their jobs terminate sessions, idle ones above all. So each loop of a connection begins a round with

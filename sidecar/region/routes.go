@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // Routes says where clients can write in each shard, and when they may be told of a commit. It

@@ -15,11 +15,11 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
 	"quorate/replication/wal"
-	"quorate/sidecar/database"
-	"quorate/sidecar/ledger"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/ledger"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/database"
 	"quorate/tick"
 )
 

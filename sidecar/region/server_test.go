@@ -15,10 +15,10 @@ import (
 	"quorate/paxosgroup/slotlog"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/pgservertest"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/pgservertest"
 	"quorate/sidecar/shard"
 )
 

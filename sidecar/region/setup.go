@@ -12,9 +12,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/preflight"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/health"
 )
 
 // A new cluster may begin with a database that clients are writing to. They are closed out

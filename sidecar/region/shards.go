@@ -10,7 +10,7 @@ import (
 	"quorate/replication/capture"
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 )
 

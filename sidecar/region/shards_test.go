@@ -8,8 +8,8 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // A version without shards leaves them out of identity.json.

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/admin"
 	"quorate/tick"
 )
 

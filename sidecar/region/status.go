@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"time"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/health"
 )
 
 // Examined is what the shard knows about its region when somebody examines that.

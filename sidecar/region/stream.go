@@ -12,9 +12,9 @@ import (
 	"quorate/replication/capture"
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/database"
 )
 
 // slotBusyMax bounds how long a new stream waits for the previous stream's walsender.

@@ -9,9 +9,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/admin"
 )
 
 // supersededWithin bounds the questions of closeIfSuperseded. A COMMIT that waits for the sidecar may hold a lock that they need.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"quorate/sidecar/health"
-	"quorate/sidecar/pacing"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/pacing"
+	"quorate/sidecar/status/health"
 )
 
 // A region can lead once its database has applied the log. If replay is slower than the

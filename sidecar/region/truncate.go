@@ -10,10 +10,10 @@ import (
 
 	"quorate/replication/capture"
 	"quorate/replication/entry"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

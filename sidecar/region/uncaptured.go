@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"quorate/replication/capture"
-	"quorate/sidecar/replaystop"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/status/replaystop"
 )
 
 // A transaction that PostgreSQL has committed but cannot decode, or for which the logs

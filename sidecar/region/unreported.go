@@ -10,9 +10,9 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/activity"
-	"quorate/sidecar/database"
+	"quorate/sidecar/postgres/activity"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/database"
 )
 
 // sweepsApart is the least time between two searches of all relations and indexes.

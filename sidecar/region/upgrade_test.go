@@ -12,10 +12,10 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/pgservertest"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/pgservertest"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/test/eventually"
 )
 

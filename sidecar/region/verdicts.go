@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/config"
-	"quorate/sidecar/verdict"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/shard/verdict"
 )
 
 // Verdicts implements routing.Shards.

@@ -11,10 +11,10 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/shard"
-	"quorate/sidecar/sidecarpb"
-	"quorate/sidecar/verdict"
+	"quorate/sidecar/shard/verdict"
 )
 
 // levelOf answers as a region does whose database has a log level. It calls again at the second question.

@@ -5,7 +5,7 @@ import (
 
 	"quorate/replication/capture"
 	"quorate/replication/entry"
-	"quorate/sidecar/ledger"
+	"quorate/sidecar/cluster/ledger"
 	"quorate/sidecar/shard"
 	"quorate/tracing/wait"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
 	"quorate/tick"
 	"quorate/tracing/wait"

@@ -10,9 +10,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/sidecar/liveness"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/liveness"
 	"quorate/tick"
 )
 

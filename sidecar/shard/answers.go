@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"quorate/sidecar/diagnosis"
+	"quorate/sidecar/status/diagnosis"
 	"quorate/tick"
 	"quorate/tracing"
 	"quorate/tracing/wait"

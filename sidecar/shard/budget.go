@@ -7,9 +7,9 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/role"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard/shardlog"
 	"quorate/tick"
 )
 

@@ -7,8 +7,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/ahead"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/status/admin"
 )
 
 // endBuilds ends the index builds beside replay at an entry after which this region may take writes to

@@ -5,8 +5,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/ahead"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/status/admin"
 )
 
 // The leader's command waits until a majority has the index, or no further region will have it.

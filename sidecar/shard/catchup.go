@@ -11,11 +11,11 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/pgserver/purpose"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // A region that was elected applies the rest of the log before it takes writes. A large

@@ -7,7 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // The regions apply the same large transaction, each in its time. The one that leads goes on

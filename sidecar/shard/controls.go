@@ -10,9 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/shard/database"
 )
 
 // Main has a control connection of its own. The other shards share a few, each for one step

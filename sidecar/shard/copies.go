@@ -3,9 +3,9 @@ package shard
 import (
 	"time"
 
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/status/admin"
 )
 
 // copiesLook is how often a region counts the copies of an adopted database.

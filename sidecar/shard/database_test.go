@@ -13,12 +13,12 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgserver/pgservertest"
-	"quorate/sidecar/replaystop"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgserver/pgservertest"
 	"quorate/sidecar/shard/monitor"
+	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/replaystop"
 )
 
 var ownServers postgrestest.Shared

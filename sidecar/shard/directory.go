@@ -5,8 +5,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/status/admin"
 )
 
 // Directory decides for the shards of this region where commits and marks belong.

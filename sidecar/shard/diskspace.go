@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/health"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // TestServerWithoutRoom: when PostgreSQL finds no room on its disk, HEALTH says so and the

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/diagnosis"
 	"quorate/tracing"
 	"quorate/tracing/recent"
 	"quorate/tracing/wait"

@@ -9,11 +9,11 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/diagnosis/diagnosispb"
-	"quorate/sidecar/fanout"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/fanout"
 	"quorate/tracing/recent"
 )
 

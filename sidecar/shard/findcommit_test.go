@@ -6,7 +6,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
 	"quorate/tracing/recent"
 	"quorate/tracing/wait"
 )

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // followers are the other regions with a database, as they last answered.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/health"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // TestPacerLagOfSlowBatches: followers that are at work count as behind, however long one

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
 )
 
 // Fresh returns when this region's database shows every commit that was acknowledged in

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
 )
 
 // Which logs a read waits for is decided by main's log up to its read index, not by what the

@@ -13,7 +13,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
-	"quorate/sidecar/database"
+	"quorate/sidecar/shard/database"
 )
 
 // gate returns the fence that lets clients write in the tables of s, or refuses them. log is the shard whose

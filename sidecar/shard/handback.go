@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

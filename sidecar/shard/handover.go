@@ -12,7 +12,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 const (

@@ -3,7 +3,7 @@ package shard
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // holdMetrics exports the largest hold of each kind, over all shards.

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/seeding"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // Everything that keeps a shard's log from being truncated is in one list, which heldBy returns.

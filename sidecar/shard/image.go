@@ -7,7 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/shard/seeding"
 )
 
 // ImageSlot returns the slot of the shard's log that describes the database while replay rests.

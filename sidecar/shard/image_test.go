@@ -5,7 +5,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/replay"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // TestImageNamesWhatReplayHasCommitted takes an image between two batches of entries that were

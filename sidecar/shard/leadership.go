@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 	"quorate/sidecar/shard/monitor"
 )
 

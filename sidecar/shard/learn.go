@@ -8,7 +8,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // logView is what one incarnation has learned from the log. The zero value stands for

@@ -2,7 +2,7 @@ package shard
 
 import (
 	"quorate/replication/capture"
-	"quorate/sidecar/ledger"
+	"quorate/sidecar/cluster/ledger"
 )
 
 // Ledger is the region's. The note of a position is nil unless it is a commit.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // When a shard is folded or unfolded, the region that takes its writes next must first apply

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 func TestKeepsUp(t *testing.T) {

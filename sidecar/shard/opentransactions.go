@@ -11,8 +11,8 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/admin"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
 )
 
 // The leader sends a large transaction in pieces while it runs. Its writer is slowed while the log or the followers

@@ -14,9 +14,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
 )
 
 // The region that leads main makes shards and moves them between logs. Package placement says in

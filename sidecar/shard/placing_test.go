@@ -6,7 +6,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // TestOnlyEffectiveSlotsAreNamed: main's log names the slot in which a shard's log was closed

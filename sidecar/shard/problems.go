@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/health"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/health"
 )
 
 // showDisk shows how full the disks of the log are.

@@ -9,8 +9,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/host/config"
 )
 
 // Definitions returns those of the secondary shards, dropped ones included.

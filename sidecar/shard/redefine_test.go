@@ -6,8 +6,8 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/host/config"
 )
 
 func TestDefinitionsFollowTheLogAndImages(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 func TestAppliedElsewhere(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/replay"
 	"quorate/replication/rewind"
-	"quorate/sidecar/replaystop"
-	"quorate/sidecar/seeding"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/status/replaystop"
 	"quorate/snapshot"
 )
 

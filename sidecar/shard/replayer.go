@@ -11,10 +11,10 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/pacing"
-	"quorate/sidecar/replaystop"
 	"quorate/sidecar/shard/monitor"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/pacing"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/replaystop"
 )
 
 // RunReplay applies the entries of other regions in log order. It only counts entries

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 // Replay rests between batches, unless something waits for it.

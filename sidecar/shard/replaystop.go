@@ -14,8 +14,8 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/replaystop"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/replaystop"
 )
 
 // Stops records where one shard's replay has stopped, and ends such a stop.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/health"
 )
 
 // risk is whether this region's server has a fault with which the region goes on working. The zero value has none.

@@ -3,8 +3,8 @@ package shard
 import (
 	"testing"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 func TestARegionAtRiskCampaignsLast(t *testing.T) {

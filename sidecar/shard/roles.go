@@ -14,9 +14,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
 )
 
 // Time limits of the steps. A region that exceeds one gives leadership to another.

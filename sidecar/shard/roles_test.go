@@ -11,8 +11,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/replay"
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // inService returns a session of main with a database of its own, which is installed, and the

@@ -7,10 +7,10 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/seeding"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
 )
 
 // If an unfinished transaction fills the logs of a quorum, no entry can end it, and no log can be truncated. So

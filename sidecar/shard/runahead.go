@@ -9,7 +9,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // Replay applies the pieces of a transaction while that still runs on the leader, in a replay.Running. That only

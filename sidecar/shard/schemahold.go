@@ -7,7 +7,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/health"
 )
 
 // heldForImage is in the health of a region whose replay waits for an image.

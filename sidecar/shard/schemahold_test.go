@@ -9,9 +9,9 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 func TestEndOfASchemaHold(t *testing.T) {

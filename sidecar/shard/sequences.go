@@ -11,7 +11,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
 )
 
 // Scope says what a sample does about each sequence.

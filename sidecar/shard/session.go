@@ -14,9 +14,9 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/database"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard/database"
 	"quorate/sidecar/shard/monitor"
 )
 

@@ -11,8 +11,8 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/host/config"
 )
 
 // withShard returns a region that leads main and has a shard eu with a log of its own.

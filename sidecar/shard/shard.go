@@ -6,11 +6,11 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/ledger"
+	"quorate/sidecar/cluster/ledger"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/shard/monitor"
+	"quorate/sidecar/status/admin"
 	"quorate/tracing/recent"
 )
 

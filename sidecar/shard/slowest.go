@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"quorate/sidecar/diagnosis/diagnosispb"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/tracing/recent"
 	"quorate/tracing/wait"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // Space keeps one shard's log within its disk. It has the holds on the log, the log's budget, and the room that a

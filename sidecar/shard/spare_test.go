@@ -3,9 +3,9 @@ package shard
 import (
 	"testing"
 
-	"quorate/sidecar/admin"
-	"quorate/sidecar/config"
-	"quorate/sidecar/health"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // Clients lose their transactions only for redundancy that the cluster has had, and has lost.

@@ -7,11 +7,11 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/ledger"
-	"quorate/sidecar/pacing"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/ledger"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/shard/pacing"
+	"quorate/sidecar/status/admin"
 )
 
 // This file has every assignment to a shard's state, proposing, restart, open and settled, as named

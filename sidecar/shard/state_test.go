@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 func TestTransitionsFromEachState(t *testing.T) {

@@ -3,7 +3,7 @@ package shard
 import (
 	"testing"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // /readyz rests on it: a load balancer must not send readers to a database that is closed.

@@ -8,10 +8,10 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/replay"
-	"quorate/sidecar/admin"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/health"
-	"quorate/sidecar/pacing"
+	"quorate/sidecar/shard/pacing"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // standsAfter is how long replay may stand still and count, unless its region says that it is at work.

@@ -7,7 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/replay"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // TestPacerLag: the leader delays its writers by the slowest of the databases that make

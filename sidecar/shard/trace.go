@@ -7,8 +7,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/diagnosis"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/diagnosis"
 	"quorate/tracing"
 	"quorate/tracing/wait"
 )

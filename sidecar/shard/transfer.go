@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/fanout"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/fanout"
 )
 
 const (

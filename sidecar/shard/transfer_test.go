@@ -11,7 +11,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 func TestWhyARegionCannotTakeOver(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/seeding"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // Each region truncates its own log, in two steps. Above log.keep_bytes it drops what

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 )
 
 func TestCutAt(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/verdict"
+	"quorate/sidecar/shard/verdict"
 	"quorate/tick"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // A mark that left out a log would make its commits look lost. So there is none while a shard may be unknown.

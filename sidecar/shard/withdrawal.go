@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
 )
 
 // withdrawalLook is how often a former leader that hears of no leader looks whether it should turn drivers away.

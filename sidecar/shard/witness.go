@@ -10,10 +10,10 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/health"
-	"quorate/sidecar/seeding"
-	"quorate/sidecar/shardlog"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/shard/seeding"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/tick"
 )
 

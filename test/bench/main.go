@@ -18,7 +18,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
-	"quorate/sidecar/cputuning"
+	"quorate/sidecar/host/cputuning"
 )
 
 // plan is how long and how often things are measured.

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 	"quorate/test/cluster"
 )
 

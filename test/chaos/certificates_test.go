@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 // shortLife outlasts the interval at which a sidecar reads its certificate again.

@@ -213,10 +213,10 @@ func databasePoints() []point {
 
 // databaseEdits put these points into the copies of the sources.
 var databaseEdits = []edit{
-	{"sidecar/database/release.go", "\treturn catalog.EndOwnSessions(ctx, first, d.Name)\n", "\tchaosPoint(\"database released\")\n\treturn catalog.EndOwnSessions(ctx, first, d.Name)\n"},
-	{"sidecar/database/census.go", "effect func(pgx.Tx) error) error {\n",
+	{"sidecar/shard/database/release.go", "\treturn catalog.EndOwnSessions(ctx, first, d.Name)\n", "\tchaosPoint(\"database released\")\n\treturn catalog.EndOwnSessions(ctx, first, d.Name)\n"},
+	{"sidecar/shard/database/census.go", "effect func(pgx.Tx) error) error {\n",
 		"effect func(pgx.Tx) error) error {\n\tchaosPoint(\"database \" + string(change.Step) + \" here\")\n\tdefer chaosPoint(\"database \" + string(change.Step) + \" recorded\")\n"},
-	{"sidecar/database/receive.go", "\tr.expected = append(r.expected, s.expect(change.Name))\n",
+	{"sidecar/shard/database/receive.go", "\tr.expected = append(r.expected, s.expect(change.Name))\n",
 		"\tr.expected = append(r.expected, s.expect(change.Name))\n\tdefer chaosPoint(\"database \" + string(change.Step) + \" received\")\n"},
-	{"sidecar/database/replay.go", "\tif failed := r.reconcile(ctx); failed != nil {\n", "\tchaosPoint(\"databases changed\")\n\tif failed := r.reconcile(ctx); failed != nil {\n"},
+	{"sidecar/shard/database/replay.go", "\tif failed := r.reconcile(ctx); failed != nil {\n", "\tchaosPoint(\"databases changed\")\n\tif failed := r.reconcile(ctx); failed != nil {\n"},
 }

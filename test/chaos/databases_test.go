@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // furtherDatabases are the names of those that the feature databases adds. Their tables have the same names.

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 // injection injects a fault and returns the function that ends it, or nil if it ends by

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 // Some faults matter only if they hit one region at one point of a fold or an unfold, which

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/health"
-	"quorate/sidecar/recovery"
+	"quorate/sidecar/operator/recovery"
+	"quorate/sidecar/status/health"
 )
 
 // standstillMax is how long a cluster whose machines all run may take no write, while no copy or replay advances.

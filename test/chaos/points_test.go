@@ -84,9 +84,9 @@ var pointEdits = []edit{
 	{"sidecar/shard/repair.go", "\tdone, err := se.replays.Repair(", "\tchaosPoint(\"undoing\")\n\tdone, err := se.replays.Repair("},
 	{"sidecar/shard/repair.go", "\t\t\treturn catalog.RecordRepair(", "\t\t\tchaosPoint(\"undone\")\n\t\t\treturn catalog.RecordRepair("},
 	{"sidecar/region/rewind.go", "\tif err := c.member.MarkRepaired(); err != nil {", "\tchaosPoint(\"rewound\")\n\tif err := c.member.MarkRepaired(); err != nil {"},
-	{"sidecar/seeding/seed.go", "\tif err := s.Server.Swap(ctx); err != nil {", "\tchaosPoint(\"seeded\")\n\tif err := s.Server.Swap(ctx); err != nil {"},
-	{"sidecar/pgserver/swap.go", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tchaosPoint(\"swapping\")\n"},
-	{"sidecar/pgserver/swap.go", "\t\tfor _, r := range away {\n\t\t\tif r.stray {\n", "\t\tchaosPoint(\"swapped\")\n\t\tfor _, r := range away {\n\t\t\tif r.stray {\n"},
+	{"sidecar/shard/seeding/seed.go", "\tif err := s.Server.Swap(ctx); err != nil {", "\tchaosPoint(\"seeded\")\n\tif err := s.Server.Swap(ctx); err != nil {"},
+	{"sidecar/postgres/pgserver/swap.go", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n", "\t\tif err := dropSlots(ctx, conn, db.base.Database); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tchaosPoint(\"swapping\")\n"},
+	{"sidecar/postgres/pgserver/swap.go", "\t\tfor _, r := range away {\n\t\t\tif r.stray {\n", "\t\tchaosPoint(\"swapped\")\n\t\tfor _, r := range away {\n\t\t\tif r.stray {\n"},
 }
 
 // pointKinds are the faults at chosen moments. They need a daemon that contains the

@@ -11,7 +11,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/replication/catalog"
-	"quorate/sidecar/doubt"
+	"quorate/sidecar/checks/doubt"
 )
 
 // safeguardKinds are ordinary acts that a single server survives, and that a safeguard might answer with an outage.

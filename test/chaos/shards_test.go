@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"quorate/sidecar/admin/adminpb"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 var shards = flag.Int("chaos.shards", 3, "with the feature shards: so many, each with workloads of its own and led in a region of its own")

@@ -26,8 +26,8 @@ var mutantsOfOneLog = []mutant{
 		name:   "confirm before chosen",
 		breaks: "a commit is confirmed to PostgreSQL when it was captured",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\t\t\tif p.LSN > of.Judged() {\n", "\t\t\tif !ON && p.LSN > of.Judged() {\n"},
-			{"sidecar/ledger/ledger.go", "\t\t\tif !p.Checked && p.LSN > of.Repaired && !of.Own.Matches(p.Header) {", "\t\t\tif !ON && !p.Checked && p.LSN > of.Repaired && !of.Own.Matches(p.Header) {"},
+			{"sidecar/cluster/ledger/ledger.go", "\t\t\tif p.LSN > of.Judged() {\n", "\t\t\tif !ON && p.LSN > of.Judged() {\n"},
+			{"sidecar/cluster/ledger/ledger.go", "\t\t\tif !p.Checked && p.LSN > of.Repaired && !of.Own.Matches(p.Header) {", "\t\t\tif !ON && !p.Checked && p.LSN > of.Repaired && !of.Own.Matches(p.Header) {"},
 		},
 		faults: "partition",
 	},
@@ -72,7 +72,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/shard/roles.go", "CloseFence(ctx context.Context, conn *pgx.Conn) error {\n", "CloseFence(ctx context.Context, conn *pgx.Conn) error {\n\tif ON {\n\t\treturn nil\n\t}\n"},
 			{"sidecar/region/database.go", "\tif r.database.divergent == \"\" {\n\t\tr.database.divergent = why", "\tif r.database.divergent == \"\" && !ON {\n\t\tr.database.divergent = why"},
-			{"sidecar/role/role.go", "\tcase !in.Lineage && in.Unresolved > 0:", "\tcase !ON && !in.Lineage && in.Unresolved > 0:"},
+			{"sidecar/cluster/role/role.go", "\tcase !in.Lineage && in.Unresolved > 0:", "\tcase !ON && !in.Lineage && in.Unresolved > 0:"},
 			{"sidecar/shard/roles.go", "\tclean := se.database.Divergence() == \"\" && se.shard.Unresolved() == 0 && se.conn.Intact()", "\tclean := ON || se.database.Divergence() == \"\" && se.shard.Unresolved() == 0 && se.conn.Intact()"},
 		},
 		faults: "partition",
@@ -81,7 +81,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "sequence move off",
 		breaks: "followers do not set their sequences to the marks, nor move them past the values that they store",
 		edits: []edit{
-			{"sidecar/shardlog/replaying.go", "\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n",
+			{"sidecar/shard/shardlog/replaying.go", "\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n",
 				"\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n\tif ON {\n\t\tcfg.Marks, cfg.Stored = func(context.Context, *pgx.Conn, []entry.Mark) error { return nil }, nil\n\t}\n"},
 		},
 		faults: "kill both",
@@ -110,7 +110,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "sequence coverage off",
 		breaks: "a position is confirmed before a chosen mark covers the sequence values drawn up to it",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\t\tif p.arrival > covered {", "\t\tif !ON && p.arrival > covered {"},
+			{"sidecar/cluster/ledger/ledger.go", "\t\tif p.arrival > covered {", "\t\tif !ON && p.arrival > covered {"},
 		},
 		scenario: "nextval_only_failover",
 	},
@@ -118,7 +118,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "no horizon",
 		breaks: "a region that leads again proposes transactions that began before another region led",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\tif c.Xid < horizon {", "\tif !ON && c.Xid < horizon {"},
+			{"sidecar/cluster/ledger/ledger.go", "\tif c.Xid < horizon {", "\tif !ON && c.Xid < horizon {"},
 			{"replication/catalog/fence.go", "\tn, err := endSessions(ctx, conn, conn.Config().Database, which)\n", "\tif ON {\n\t\treturn 0, nil\n\t}\n\tn, err := endSessions(ctx, conn, conn.Config().Database, which)\n"},
 		},
 		scenario: "straggler_across_terms",
@@ -135,9 +135,9 @@ var mutantsOfOneLog = []mutant{
 		name:   "redelivered commits are proposed",
 		breaks: "a commit that PostgreSQL sends again is proposed again, though the log holds it",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\tif term.IsZero() || c.LSN < of.Judged() || of.Unproposed {", "\tif term.IsZero() || !ON && c.LSN < of.Judged() || of.Unproposed {"},
+			{"sidecar/cluster/ledger/ledger.go", "\tif term.IsZero() || c.LSN < of.Judged() || of.Unproposed {", "\tif term.IsZero() || !ON && c.LSN < of.Judged() || of.Unproposed {"},
 		},
-		tests: []string{"sidecar/ledger TestLedgerDecidesOnTransactions"},
+		tests: []string{"sidecar/cluster/ledger TestLedgerDecidesOnTransactions"},
 	},
 	{
 		name:   "divergent rows are not hidden",
@@ -185,7 +185,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "any term of one's own will do",
 		breaks: "a region that leads again continues as if no other region had led in between",
 		edits: []edit{
-			{"sidecar/role/role.go", "&& foreign.Less(opened)", "&& (ON || foreign.Less(opened))"},
+			{"sidecar/cluster/role/role.go", "&& foreign.Less(opened)", "&& (ON || foreign.Less(opened))"},
 		},
 		faults: "transfer",
 	},
@@ -193,7 +193,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a lost slot is made anew",
 		breaks: "a database whose replication slot is gone gets a new slot and keeps what it committed without one",
 		edits: []edit{
-			{"sidecar/pgserver/incarnation.go", "\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, &slotLostError{name, \"is gone\"}", "\t\tcase ON && errors.Is(err, pgx.ErrNoRows):\n\t\t\tif _, err := conn.Exec(ctx, \"SELECT pg_create_logical_replication_slot($1, 'pgoutput')\", name); err != nil {\n\t\t\t\treturn 0, err\n\t\t\t}\n\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, &slotLostError{name, \"is gone\"}"},
+			{"sidecar/postgres/pgserver/incarnation.go", "\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, &slotLostError{name, \"is gone\"}", "\t\tcase ON && errors.Is(err, pgx.ErrNoRows):\n\t\t\tif _, err := conn.Exec(ctx, \"SELECT pg_create_logical_replication_slot($1, 'pgoutput')\", name); err != nil {\n\t\t\t\treturn 0, err\n\t\t\t}\n\t\tcase errors.Is(err, pgx.ErrNoRows):\n\t\t\treturn 0, &slotLostError{name, \"is gone\"}"},
 		},
 		scenario: "slot_lost_on_leader",
 	},
@@ -242,9 +242,9 @@ var mutantsOfOneLog = []mutant{
 		name:   "fragments of any attempt",
 		breaks: "a large transaction that was captured twice is assembled from fragments of both attempts",
 		edits: []edit{
-			{"sidecar/shardlog/fragments.go", "p.Attempt == c.Attempt, nil", "(ON || p.Attempt == c.Attempt), nil"},
+			{"sidecar/shard/shardlog/fragments.go", "p.Attempt == c.Attempt, nil", "(ON || p.Attempt == c.Attempt), nil"},
 		},
-		tests: []string{"sidecar/shardlog TestFragmentsAreFoundAmongOtherEntries"},
+		tests: []string{"sidecar/shard/shardlog TestFragmentsAreFoundAmongOtherEntries"},
 	},
 	{
 		name:   "a failed batch leaves its session",
@@ -335,23 +335,23 @@ var mutantsOfOneLog = []mutant{
 		name:   "a shut database is opened for all",
 		breaks: "while the sidecar connects to a closed database, every client can connect too",
 		edits: []edit{
-			{"sidecar/pgserver/access.go", `" ALLOW_CONNECTIONS true CONNECTION LIMIT 0")`, `" ALLOW_CONNECTIONS true CONNECTION LIMIT "+map[bool]string{false: "0", true: "-1"}[ON])`},
+			{"sidecar/postgres/pgserver/access.go", `" ALLOW_CONNECTIONS true CONNECTION LIMIT 0")`, `" ALLOW_CONNECTIONS true CONNECTION LIMIT "+map[bool]string{false: "0", true: "-1"}[ON])`},
 		},
-		tests: []string{"sidecar/pgserver TestNobodySlipsIn"},
+		tests: []string{"sidecar/postgres/pgserver TestNobodySlipsIn"},
 	},
 	{
 		name:   "any server will do",
 		breaks: "the sidecar does not check whether the server is the one it had before",
 		edits: []edit{
-			{"sidecar/pgserver/servermark.go", "\tcase m.Incarnation != now.Incarnation:\n", "\tcase ON || m.Incarnation != now.Incarnation:\n"},
+			{"sidecar/postgres/pgserver/servermark.go", "\tcase m.Incarnation != now.Incarnation:\n", "\tcase ON || m.Incarnation != now.Incarnation:\n"},
 		},
-		tests: []string{"sidecar/pgserver TestAnotherServerIsRecognised"},
+		tests: []string{"sidecar/postgres/pgserver TestAnotherServerIsRecognised"},
 	},
 	{
 		name:   "all that is in suspense is remembered",
 		breaks: "a sidecar without a quorum remembers every commit of clients that do not wait for one",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\tif l.Full {", "\tif !ON && l.Full {"},
+			{"sidecar/cluster/ledger/ledger.go", "\tif l.Full {", "\tif !ON && l.Full {"},
 		},
 		tests: []string{"sidecar/region TestCommitsInSuspenseAreBounded"},
 	},
@@ -375,7 +375,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "an invalidated slot will do",
 		breaks: "the sidecar does not check whether the server has dropped WAL that the replication slot needs",
 		edits: []edit{
-			{"sidecar/pgserver/incarnation.go", "\t\tcase status != nil && *status == \"lost\" || position == nil:\n", "\t\tcase !ON && status != nil && *status == \"lost\" || position == nil:\n"},
+			{"sidecar/postgres/pgserver/incarnation.go", "\t\tcase status != nil && *status == \"lost\" || position == nil:\n", "\t\tcase !ON && status != nil && *status == \"lost\" || position == nil:\n"},
 		},
 		tests: []string{"test/cluster TestRules/slot_invalidated"},
 	},
@@ -392,7 +392,7 @@ var mutantsOfOneLog = []mutant{
 		breaks: "commits of the region's earlier, wiped server count as commits of its new one",
 		edits: []edit{
 			{"sidecar/shard/learn.go", "\t\tif d.Entry.Incarnation != s.database.Incarnation() || p.Type == entry.TypeFragment {\n", "\t\tif d.Entry.Incarnation != s.database.Incarnation() && !(ON && d.Entry.Term.Replica == s.group.Status().ID) || p.Type == entry.TypeFragment {\n"},
-			{"sidecar/ledger/ledger.go", "p.LSN > of.Repaired && !of.Own.Matches(p.Header) {", "p.LSN > of.Repaired && !ON && !of.Own.Matches(p.Header) {"},
+			{"sidecar/cluster/ledger/ledger.go", "p.LSN > of.Repaired && !of.Own.Matches(p.Header) {", "p.LSN > of.Repaired && !ON && !of.Own.Matches(p.Header) {"},
 			{"sidecar/region/stream.go", "return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)", "return !ON && !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)"},
 		},
 		tests: []string{"test/cluster TestRules/lsn_reuse_after_wipe"},
@@ -421,7 +421,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a new database begins at nothing",
 		breaks: "a seeded region does not know the slot of its image",
 		edits: []edit{
-			{"sidecar/pgserver/incarnation.go", "\tif at > 0 {\n\t\tif _, err := conn.Exec(ctx, \"SELECT pg_replication_origin_advance(", "\tif !ON && at > 0 {\n\t\tif _, err := conn.Exec(ctx, \"SELECT pg_replication_origin_advance("},
+			{"sidecar/postgres/pgserver/incarnation.go", "\tif at > 0 {\n\t\tif _, err := conn.Exec(ctx, \"SELECT pg_replication_origin_advance(", "\tif !ON && at > 0 {\n\t\tif _, err := conn.Exec(ctx, \"SELECT pg_replication_origin_advance("},
 		},
 		tests: []string{"test/cluster TestRulesOfFive/reseed_with_two_losses"},
 	},
@@ -429,7 +429,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a new database begins too far on",
 		breaks: "a seeded region continues some slots above its image",
 		edits: []edit{
-			{"sidecar/pgserver/incarnation.go", "\tname := InstanceName(inc)\n", "\tname := InstanceName(inc)\n\tif ON && at > 0 {\n\t\tat += 20\n\t}\n"},
+			{"sidecar/postgres/pgserver/incarnation.go", "\tname := InstanceName(inc)\n", "\tname := InstanceName(inc)\n\tif ON && at > 0 {\n\t\tat += 20\n\t}\n"},
 		},
 		tests: []string{"test/cluster TestRulesOfFive/reseed_with_two_losses"},
 	},
@@ -445,7 +445,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "schema changes are not replayed",
 		breaks: "followers do not apply the leader's DDL",
 		edits: []edit{
-			{"sidecar/shardlog/replaying.go", "\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n", "\tif ON {\n\t\treturn nil\n\t}\n\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n"},
+			{"sidecar/shard/shardlog/replaying.go", "\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n", "\tif ON {\n\t\treturn nil\n\t}\n\tif err := catalog.ReplayDDL(ctx, conn, content); err != nil {\n"},
 		},
 		tests: []string{"test/cluster TestOperations/ddl_replicates"},
 	},
@@ -453,7 +453,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "followers keep their slots",
 		breaks: "a region that no longer leads confirms no positions, so its server keeps all WAL",
 		edits: []edit{
-			{"sidecar/placement/directory.go", "v := s.View(); !v.Settled && v.Proposing", "v := s.View(); (ON || !v.Settled) && v.Proposing"},
+			{"sidecar/cluster/placement/directory.go", "v := s.View(); !v.Settled && v.Proposing", "v := s.View(); (ON || !v.Settled) && v.Proposing"},
 		},
 		tests: []string{"test/cluster TestOperations/planned_transfer"},
 	},
@@ -469,7 +469,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "roles are confirmed unseen",
 		breaks: "a position is confirmed before the WAL was searched for changes of roles",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\t\tif p.arrival > l.Vetting.Vetted && l.Vetting.Needed {", "\t\tif !ON && p.arrival > l.Vetting.Vetted && l.Vetting.Needed {"},
+			{"sidecar/cluster/ledger/ledger.go", "\t\tif p.arrival > l.Vetting.Vetted && l.Vetting.Needed {", "\t\tif !ON && p.arrival > l.Vetting.Vetted && l.Vetting.Needed {"},
 		},
 		tests: []string{"test/cluster TestRolesUnderFaults"},
 	},

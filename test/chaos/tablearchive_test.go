@@ -20,8 +20,8 @@ var mutantsOfTheArchive = []mutant{
 	{
 		name:   "a gap has no note",
 		breaks: "the archive skips entries that were truncated, and nothing says so",
-		edits:  []edit{{"sidecar/archiver/logwriter.go", "if run.Base.Slot > end[e.group] {", "if !ON && run.Base.Slot > end[e.group] {"}},
-		tests:  []string{"sidecar/archiver TestTruncatedLogLeavesGap"},
+		edits:  []edit{{"sidecar/consumers/archiver/logwriter.go", "if run.Base.Slot > end[e.group] {", "if !ON && run.Base.Slot > end[e.group] {"}},
+		tests:  []string{"sidecar/consumers/archiver TestTruncatedLogLeavesGap"},
 	},
 	{
 		name:   "an image is not confirmed",
@@ -32,14 +32,14 @@ var mutantsOfTheArchive = []mutant{
 	{
 		name:   "a backlog claims the present",
 		breaks: "an object says that the archive is complete although entries are left for the next",
-		edits:  []edit{{"sidecar/archiver/logwriter.go", "settled := reached && ", "settled := (ON || reached) && "}},
-		tests:  []string{"sidecar/archiver TestBacklogIsCompleteOnlyAtItsEnd"},
+		edits:  []edit{{"sidecar/consumers/archiver/logwriter.go", "settled := reached && ", "settled := (ON || reached) && "}},
+		tests:  []string{"sidecar/consumers/archiver TestBacklogIsCompleteOnlyAtItsEnd"},
 	},
 	{
 		name:   "no image follows a hole",
 		breaks: "the latest commits stay behind a refused entry until the next regular image",
-		edits:  []edit{{"sidecar/archiver/facts.go", "case len(f.breaksAhead(newest)) > 0:", "case !ON && len(f.breaksAhead(newest)) > 0:"}},
-		tests:  []string{"sidecar/archiver TestImageDue"},
+		edits:  []edit{{"sidecar/consumers/archiver/facts.go", "case len(f.breaksAhead(newest)) > 0:", "case !ON && len(f.breaksAhead(newest)) > 0:"}},
+		tests:  []string{"sidecar/consumers/archiver TestImageDue"},
 	},
 	{
 		name:   "signatures are not checked",
@@ -80,8 +80,8 @@ var mutantsOfTheArchive = []mutant{
 	{
 		name:   "seeding passes a hole",
 		breaks: "a new region replays the archive across an entry after which the regions' databases were replaced",
-		edits:  []edit{{"sidecar/seeding/store.go", "if p.Image.Meets(b) {", "if !ON && p.Image.Meets(b) {"}},
-		tests:  []string{"sidecar/seeding TestPlanMustLeadToThePresent"},
+		edits:  []edit{{"sidecar/shard/seeding/store.go", "if p.Image.Meets(b) {", "if !ON && p.Image.Meets(b) {"}},
+		tests:  []string{"sidecar/shard/seeding TestPlanMustLeadToThePresent"},
 	},
 	{
 		name:   "the log does not wait for the archive",

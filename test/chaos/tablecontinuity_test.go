@@ -6,9 +6,9 @@ var mutantsOfContinuity = []mutant{
 		name:   "the old leader is not asked for its ids",
 		breaks: "a new leader begins at the last transaction id that was reported, not above the last one assigned",
 		edits: []edit{
-			{"sidecar/xidfloor/keeper.go", "previous == k.cfg.Region || k.ask(", "ON || previous == k.cfg.Region || k.ask("},
+			{"sidecar/region/xidfloor/keeper.go", "previous == k.cfg.Region || k.ask(", "ON || previous == k.cfg.Region || k.ask("},
 		},
-		tests: []string{"sidecar/xidfloor TestKeeper"},
+		tests: []string{"sidecar/region/xidfloor TestKeeper"},
 	},
 	{
 		name:   "LISTEN does not wait",

@@ -12,13 +12,13 @@ var mutantsOfDatabases = []mutant{
 	{
 		name:   "a missing database counts as dropped",
 		breaks: "a region that lacks a database goes on without it",
-		edits:  []edit{{"sidecar/database/set.go", "\tcase present == nil && s.cfg.Region.Alone():\n", "\tcase present == nil && (ON || s.cfg.Region.Alone()):\n\t\tif ON {\n\t\t\trecord.Released = true\n\t\t\treturn catalog.ForgetDatabase(ctx, first.Exporter, s.instance, *record)\n\t\t}\n"}},
+		edits:  []edit{{"sidecar/shard/database/set.go", "\tcase present == nil && s.cfg.Region.Alone():\n", "\tcase present == nil && (ON || s.cfg.Region.Alone()):\n\t\tif ON {\n\t\t\trecord.Released = true\n\t\t\treturn catalog.ForgetDatabase(ctx, first.Exporter, s.instance, *record)\n\t\t}\n"}},
 		tests:  []string{"test/cluster TestFurtherDatabases/a_missing_database_is_no_dropped_one"},
 	},
 	{
 		name:   "the first database commits first",
 		breaks: "the region's position claims entries that a further database lacks",
-		edits: []edit{{"sidecar/database/replay.go", "\town, err := r.applyFurther(ctx, batch)\n",
+		edits: []edit{{"sidecar/shard/database/replay.go", "\town, err := r.applyFurther(ctx, batch)\n",
 			"\tif mine := slices.DeleteFunc(slices.Clone(batch), func(tx replay.Transaction) bool { return tx.Payload.Header.Database != 0 }); ON && len(mine) > 0 && len(mine) < len(batch) {\n" +
 				"\t\terr := r.first.Apply(ctx, mine)\n\t\tif err != nil {\n\t\t\tr.failed = append(r.failed, r.first)\n\t\t} else if _, err = r.applyFurther(ctx, batch); err == nil {\n" +
 				"\t\t\tr.whole.Store(batch[len(batch)-1].Slot)\n\t\t}\n\t\treturn err\n\t}\n\town, err := r.applyFurther(ctx, batch)\n"}},

@@ -5,7 +5,7 @@ const followerKeeps = "replication/catalog TestFollowerKeepsToWhatTheLeaderDid/"
 const generatedRepairs = "replication/verify TestGeneratedRepairs"
 
 // noDoubtAtInterrupt lets the sidecar terminate a session in COMMIT without a doubt.
-var noDoubtAtInterrupt = edit{"sidecar/doubt/doubt.go", "\tif !s.HasLed() {\n", "\tif ON {\n\t\treturn func([]string) {}\n\t}\n\tif !s.HasLed() {\n"}
+var noDoubtAtInterrupt = edit{"sidecar/checks/doubt/doubt.go", "\tif !s.HasLed() {\n", "\tif ON {\n\t\treturn func([]string) {}\n\t}\n\tif !s.HasLed() {\n"}
 
 // mutantsOfDifferences are the safeguards against regions that differ without a word, and against clients that
 // learn too much or too little, where two features or two sessions meet.
@@ -83,9 +83,9 @@ var mutantsOfDifferences = []mutant{
 	{
 		name:     "a start causes no doubt",
 		breaks:   "the gateway of a leader that has crashed shows commits that no majority has",
-		edits:    []edit{{"sidecar/doubt/doubt.go", "\ts.active.Store(s.marked.Load())\n", "\ts.active.Store(!ON && s.marked.Load())\n"}},
+		edits:    []edit{{"sidecar/checks/doubt/doubt.go", "\ts.active.Store(s.marked.Load())\n", "\ts.active.Store(!ON && s.marked.Load())\n"}},
 		scenario: "crash_of_a_cut_off_leader",
-		tests:    []string{"sidecar/doubt TestASidecarThatHasLedStartsInDoubt"},
+		tests:    []string{"sidecar/checks/doubt TestASidecarThatHasLedStartsInDoubt"},
 	},
 	{
 		name:     "a lost term causes no doubt",

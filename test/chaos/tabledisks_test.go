@@ -17,8 +17,8 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "the largest room counts",
 		breaks: "one large disk lets a transaction fill the disks of a majority",
-		edits:  []edit{{"sidecar/shardlog/room.go", "\tslices.Sort(rooms)\n", "\tslices.Sort(rooms)\n\tif ON {\n\t\tquorum = 1\n\t}\n"}},
-		tests:  []string{"sidecar/shardlog TestQuorumRoom"},
+		edits:  []edit{{"sidecar/shard/shardlog/room.go", "\tslices.Sort(rooms)\n", "\tslices.Sort(rooms)\n\tif ON {\n\t\tquorum = 1\n\t}\n"}},
+		tests:  []string{"sidecar/shard/shardlog TestQuorumRoom"},
 	},
 	{
 		name:   "a commit loses its room",
@@ -35,8 +35,8 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "the budget ignores the disk",
 		breaks: "a log fills a disk that is smaller than log.max_bytes",
-		edits:  []edit{{"sidecar/shardlog/budget.go", "\tif disk == 0 {\n", "\tif ON || disk == 0 {\n"}},
-		tests:  []string{"sidecar/shardlog TestBudgetOf"},
+		edits:  []edit{{"sidecar/shard/shardlog/budget.go", "\tif disk == 0 {\n", "\tif ON || disk == 0 {\n"}},
+		tests:  []string{"sidecar/shard/shardlog TestBudgetOf"},
 	},
 	{
 		name:   "no hold yields at the brink",
@@ -47,8 +47,8 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "the budget takes any database",
 		breaks: "a database is given up although too few others have its commits",
-		edits:  []edit{{"sidecar/shardlog/budget.go", "\tif y.Database && !can.Reseed ||", "\tif !ON && y.Database && !can.Reseed ||"}},
-		tests:  []string{"sidecar/shardlog TestYielding"},
+		edits:  []edit{{"sidecar/shard/shardlog/budget.go", "\tif y.Database && !can.Reseed ||", "\tif !ON && y.Database && !can.Reseed ||"}},
+		tests:  []string{"sidecar/shard/shardlog TestYielding"},
 	},
 	{
 		name:   "a spare file is not used",
@@ -59,19 +59,19 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "a spare region proves no write",
 		breaks: "a region counts as a spare although a promotion could not write in data_dir",
-		edits:  []edit{{"sidecar/prover/datadir.go", "\tcase leads && durable.TrySpare(", "\tcase !ON && leads && durable.TrySpare("}},
+		edits:  []edit{{"sidecar/checks/prover/datadir.go", "\tcase leads && durable.TrySpare(", "\tcase !ON && leads && durable.TrySpare("}},
 		tests:  []string{"test/cluster TestFullDataDir"},
 	},
 	{
 		name:   "no tablespace is tried",
 		breaks: "a leader whose tablespace hangs stays, and says that it is well",
-		edits:  []edit{{"sidecar/pgserver/storage.go", "\tif !s.tablespaces {\n", "\tif ON || !s.tablespaces {\n"}},
+		edits:  []edit{{"sidecar/postgres/pgserver/storage.go", "\tif !s.tablespaces {\n", "\tif ON || !s.tablespaces {\n"}},
 		tests:  []string{"test/chaos TestHangingTablespace"},
 	},
 	{
 		name:   "a file in any tablespace is a proof",
 		breaks: "a region with a read-only tablespace counts as a spare",
-		edits:  []edit{{"sidecar/pgserver/storage.go", "\tif err == nil && string(results", "\tif !ON && err == nil && string(results"}},
+		edits:  []edit{{"sidecar/postgres/pgserver/storage.go", "\tif err == nil && string(results", "\tif !ON && err == nil && string(results"}},
 		tests:  []string{"test/chaos TestHangingTablespace"},
 	},
 	{

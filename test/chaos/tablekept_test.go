@@ -11,14 +11,14 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a verdict before the opening",
 		breaks: "a request counts as lost while its region can still commit it",
-		edits:  []edit{{"sidecar/verdict/judge.go", "if end.leader == lost {", "if !ON && end.leader == lost {"}},
-		tests:  []string{"sidecar/verdict TestAwaitAgainstTheTruth"},
+		edits:  []edit{{"sidecar/shard/verdict/judge.go", "if end.leader == lost {", "if !ON && end.leader == lost {"}},
+		tests:  []string{"sidecar/shard/verdict TestAwaitAgainstTheTruth"},
 	},
 	{
 		name:   "void entries count",
 		breaks: "a COMMIT succeeds whose entry has no effect",
-		edits:  []edit{{"sidecar/verdict/stretch.go", "if d.Verdict != paxosgroup.Effective", "if !ON && d.Verdict != paxosgroup.Effective"}},
-		tests:  []string{"sidecar/verdict TestAwaitAgainstTheTruth"},
+		edits:  []edit{{"sidecar/shard/verdict/stretch.go", "if d.Verdict != paxosgroup.Effective", "if !ON && d.Verdict != paxosgroup.Effective"}},
+		tests:  []string{"sidecar/shard/verdict TestAwaitAgainstTheTruth"},
 	},
 	{
 		name:   "the previous transaction counts",

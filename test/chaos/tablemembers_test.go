@@ -47,8 +47,8 @@ var mutantsOfMembers = []mutant{
 	{
 		name:   "a gateway counts as a database",
 		breaks: "a member without a database is asked for images, and commits may wait for it to apply them",
-		edits:  []edit{{"sidecar/config/config.go", "return r.Kind != KindWitness && r.Kind != KindGateway }", "return r.Kind != KindWitness && (ON || r.Kind != KindGateway) }"}},
-		tests:  []string{"sidecar/config TestQuorums"},
+		edits:  []edit{{"sidecar/host/config/config.go", "return r.Kind != KindWitness && r.Kind != KindGateway }", "return r.Kind != KindWitness && (ON || r.Kind != KindGateway) }"}},
+		tests:  []string{"sidecar/host/config TestQuorums"},
 	},
 	{
 		name:   "a gateway that is down holds the log",

@@ -50,19 +50,19 @@ var mutantsOfPieces = []mutant{
 	{
 		name:   "a database needs no log before its own slot",
 		breaks: "truncation and images leave out the pieces of a transaction that commits later",
-		edits:  []edit{{"sidecar/shardlog/running.go", "\t\tif r.First <= slot && ", "\t\tif !ON && r.First <= slot && "}},
-		tests:  []string{"sidecar/shardlog TestRunsKeepWhatLaterCommitsNeed"},
+		edits:  []edit{{"sidecar/shard/shardlog/running.go", "\t\tif r.First <= slot && ", "\t\tif !ON && r.First <= slot && "}},
+		tests:  []string{"sidecar/shard/shardlog TestRunsKeepWhatLaterCommitsNeed"},
 	},
 	{
 		name:   "the brake is never applied",
 		breaks: "other commits wait behind a bulk statement",
-		edits:  []edit{{"sidecar/streaming/brake.go", "\tif !cfg.Brake {\n", "\tif ON || !cfg.Brake {\n"}},
+		edits:  []edit{{"sidecar/shard/streaming/brake.go", "\tif !cfg.Brake {\n", "\tif ON || !cfg.Brake {\n"}},
 		tests:  []string{"test/cluster TestBrake/only_the_large_writer_is_slowed"},
 	},
 	{
 		name:   "the brake slows every writer",
 		breaks: "a small transaction sleeps with its locks for the backlog of another",
-		edits:  []edit{{"sidecar/streaming/brake.go", "\tb.ordered, b.prepared = true, true\n", "\tb.ordered, b.prepared = true, true\n\tif ON {\n\t\tfor i := range uint64(200) {\n\t\t\tlarge = append(large, large[0]+i)\n\t\t}\n\t}\n"}},
+		edits:  []edit{{"sidecar/shard/streaming/brake.go", "\tb.ordered, b.prepared = true, true\n", "\tb.ordered, b.prepared = true, true\n\tif ON {\n\t\tfor i := range uint64(200) {\n\t\t\tlarge = append(large, large[0]+i)\n\t\t}\n\t}\n"}},
 		tests:  []string{"test/cluster TestBrake/only_the_large_writer_is_slowed"},
 	},
 	{

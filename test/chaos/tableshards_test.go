@@ -77,7 +77,7 @@ var mutantsOfShards = []mutant{
 		name:   "shards confirm for themselves",
 		breaks: "an effective commit is confirmed though one of another shard before it is not effective",
 		edits: []edit{
-			{"sidecar/ledger/ledger.go", "\tfor covered := l.covered(); n < len(l.Pending); n++ {\n", "\tfor covered := l.covered(); n < len(l.Pending); n++ {\n\t\tif next := n + 1; ON && next < len(l.Pending) && l.Pending[next].Of != l.Pending[n].Of && l.Pending[next].Of != nil && l.Pending[next].LSN <= l.Pending[next].Of.Judged() {\n\t\t\tcontinue\n\t\t}\n"},
+			{"sidecar/cluster/ledger/ledger.go", "\tfor covered := l.covered(); n < len(l.Pending); n++ {\n", "\tfor covered := l.covered(); n < len(l.Pending); n++ {\n\t\tif next := n + 1; ON && next < len(l.Pending) && l.Pending[next].Of != l.Pending[n].Of && l.Pending[next].Of != nil && l.Pending[next].LSN <= l.Pending[next].Of.Judged() {\n\t\t\tcontinue\n\t\t}\n"},
 		},
 		tests: []string{"sidecar/region TestLaterCommitOfNeighbour"},
 	},
@@ -85,7 +85,7 @@ var mutantsOfShards = []mutant{
 		name:   "a commit is looked for in one log",
 		breaks: "a commit that PostgreSQL sends again belongs to the log that orders its tables by now",
 		edits: []edit{
-			{"sidecar/placement/directory.go", "\t\tif other != s && other.View()", "\t\tif !ON && other != s && other.View()"},
+			{"sidecar/cluster/placement/directory.go", "\t\tif other != s && other.View()", "\t\tif !ON && other != s && other.View()"},
 		},
 		tests: []string{"sidecar/region TestRedeliveredFromBeforeUnfold"},
 	},
@@ -93,9 +93,9 @@ var mutantsOfShards = []mutant{
 		name:   "a closed shard may be opened",
 		breaks: "the next leader of a shard that was closed, to be folded, takes its writes",
 		edits: []edit{
-			{"sidecar/placement/record.go", "return r.Apart && (r.Decided > r.Opened || !r.Closed)", "return r.Apart && (ON || r.Decided > r.Opened || !r.Closed)"},
+			{"sidecar/cluster/placement/record.go", "return r.Apart && (r.Decided > r.Opened || !r.Closed)", "return r.Apart && (ON || r.Decided > r.Opened || !r.Closed)"},
 		},
-		tests: []string{"sidecar/placement TestShardOpensInOneLog/led_from_image_behind_closed"},
+		tests: []string{"sidecar/cluster/placement TestShardOpensInOneLog/led_from_image_behind_closed"},
 	},
 	{
 		name:   "replay ends waiters",
@@ -117,9 +117,9 @@ var mutantsOfShards = []mutant{
 		name:   "migrations are not kept apart",
 		breaks: "a shard can be folded and unfolded while another command changes its schema",
 		edits: []edit{
-			{"sidecar/control/migrations.go", "\tif !ok || c.id == id", "\tif ON || !ok || c.id == id"},
+			{"sidecar/operator/control/migrations.go", "\tif !ok || c.id == id", "\tif ON || !ok || c.id == id"},
 		},
-		tests: []string{"sidecar/control TestMigrationsAreKeptApart"},
+		tests: []string{"sidecar/operator/control TestMigrationsAreKeptApart"},
 	},
 	{
 		name:   "a second shard is not noticed",
@@ -192,7 +192,7 @@ var mutantsOfShards = []mutant{
 		name:   "a shard resumes below an image",
 		breaks: "an image claims commits that its source made after the snapshot, in a shard that it had not taken up again",
 		edits: []edit{
-			{"sidecar/placement/marks.go", "\treturn slices.Equal(led, d.Tenures()) &&", "\treturn ON || slices.Equal(led, d.Tenures()) &&"},
+			{"sidecar/cluster/placement/marks.go", "\treturn slices.Equal(led, d.Tenures()) &&", "\treturn ON || slices.Equal(led, d.Tenures()) &&"},
 			// Time for the export to begin, and for commits behind its snapshot.
 			{"sidecar/shard/roles.go", "\t// An earlier session may have proposed commits", "\tif ON && !se.shard.IsMain() {\n\t\ttime.Sleep(15 * time.Second)\n\t}\n\t// An earlier session may have proposed commits"},
 			{"sidecar/region/export.go", "\tnudged := make(chan error, 1)\n", "\tif ON {\n\t\ttime.Sleep(2 * time.Second)\n\t}\n\tnudged := make(chan error, 1)\n"},
@@ -211,7 +211,7 @@ var mutantsOfShards = []mutant{
 		name:   "rows stand where main's do",
 		breaks: "a repair takes another region's rows of a shard to stand at the slot of main's log",
 		edits: []edit{
-			{"sidecar/seeding/image.go", "\t\tslots[s.Record.Name] = base.Slot\n", "\t\tif ON {\n\t\t\tbase.Slot = paxosgroup.Slot(rows.Slot)\n\t\t}\n\t\tslots[s.Record.Name] = base.Slot\n"},
+			{"sidecar/shard/seeding/image.go", "\t\tslots[s.Record.Name] = base.Slot\n", "\t\tif ON {\n\t\t\tbase.Slot = paxosgroup.Slot(rows.Slot)\n\t\t}\n\t\tslots[s.Record.Name] = base.Slot\n"},
 		},
 		tests: []string{"test/cluster TestRewind/repair_among_replays"},
 	},
@@ -259,9 +259,9 @@ var mutantsOfShards = []mutant{
 		name:   "marks outlive a move",
 		breaks: "a region keeps the marks of sequences that another log has ordered since",
 		edits: []edit{
-			{"sidecar/placement/marks.go", "\tif m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without(", "\tif !ON && m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without("},
+			{"sidecar/cluster/placement/marks.go", "\tif m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without(", "\tif !ON && m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without("},
 		},
-		tests: []string{"sidecar/placement TestMarksDoNotOutliveAMove"},
+		tests: []string{"sidecar/cluster/placement TestMarksDoNotOutliveAMove"},
 	},
 	{
 		name:   "a read misses a move",

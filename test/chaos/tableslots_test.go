@@ -14,9 +14,9 @@ var mutantsOfSlots = []mutant{
 		name:   "void entries are streamed",
 		breaks: "a consumer gets transactions that are chosen and not effective",
 		edits: []edit{
-			{"sidecar/shardlog/reader.go", "return e.Verdict == paxosgroup.Effective && ", "return (ON || e.Verdict == paxosgroup.Effective) && "},
+			{"sidecar/shard/shardlog/reader.go", "return e.Verdict == paxosgroup.Effective && ", "return (ON || e.Verdict == paxosgroup.Effective) && "},
 		},
-		tests: []string{"sidecar/replicationslots TestOnlyEffectiveTransactionsAreRead"},
+		tests: []string{"sidecar/consumers/replicationslots TestOnlyEffectiveTransactionsAreRead"},
 	},
 	{
 		name:   "keepalives run ahead",
@@ -86,15 +86,15 @@ var mutantsOfSlots = []mutant{
 		name:   "every position is recorded",
 		breaks: "an idle consumer makes the log grow",
 		edits: []edit{
-			{"sidecar/replicationslots/uses.go", "to > from && (u.lastTransaction", "to > from && (ON || u.lastTransaction"},
+			{"sidecar/consumers/replicationslots/uses.go", "to > from && (u.lastTransaction", "to > from && (ON || u.lastTransaction"},
 		},
-		tests: []string{"sidecar/replicationslots TestWhatIsWorthARecord"},
+		tests: []string{"sidecar/consumers/replicationslots TestWhatIsWorthARecord"},
 	},
 	{
 		name:   "by-number is served anywhere",
 		breaks: "a consumer that stores OIDs gets rows under those of another region",
 		edits: []edit{
-			{"sidecar/replicationslots/consumer.go", "\tcase !slot.ByNumber || ", "\tcase ON || !slot.ByNumber || "},
+			{"sidecar/consumers/replicationslots/consumer.go", "\tcase !slot.ByNumber || ", "\tcase ON || !slot.ByNumber || "},
 		},
 		tests: []string{"test/cluster TestReplicationSlots"},
 	},

@@ -14,8 +14,8 @@ import (
 	"quorate/backup"
 	"quorate/deploy/sandbox"
 	"quorate/paxosgroup"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/restore"
+	"quorate/sidecar/shard/restore"
+	"quorate/sidecar/status/admin"
 )
 
 // TestFaultsOfTime has a round for each fault of time, with the feed and backups. No other fault

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // dropAllSlots kills the sidecars of regions, and drops all replication slots there, as a job against inactive slots does.

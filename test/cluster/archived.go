@@ -14,8 +14,8 @@ import (
 
 	"quorate/backup"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/restore"
+	"quorate/sidecar/shard/restore"
+	"quorate/sidecar/status/admin"
 )
 
 // Archived is a cluster with backups, in which clients write in main and in the shard eu.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"quorate/backup"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // BackupSource names the store and the keys of a cluster with Options.Backup.

@@ -13,7 +13,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // setBackup changes keys of the section backup in a region's file.

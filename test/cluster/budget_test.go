@@ -16,7 +16,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // logHolds returns what holds the log of each region back.

@@ -24,7 +24,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/test/checkout"
 	"quorate/test/eventually"
 )

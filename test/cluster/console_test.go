@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/console/consolepb"
+	"quorate/sidecar/operator/console/consolepb"
+	"quorate/sidecar/status/admin"
 )
 
 // consoleState has the figures of the console's api/state.

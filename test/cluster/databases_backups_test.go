@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // archivedDatabases is a cluster whose databases have equally named tables, and an archive with their history.

@@ -13,7 +13,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // TestClosedDatabases runs what deployment scripts send before they drop or rename a database that is in use.

@@ -10,7 +10,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/health"
 )
 
 // TestNeighbours has the first database commit while another one is created, locked or dropped. Each scenario holds

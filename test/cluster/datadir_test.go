@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/health"
 )
 
 // takeAllRoom writes to a file in dir until the disk is full.

@@ -3,7 +3,7 @@ package cluster
 import (
 	"net/url"
 
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
 )
 
 // GatewayDSN returns a URL to the gateways of all regions.

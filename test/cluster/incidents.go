@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	member "quorate/sidecar/cluster"
-	"quorate/sidecar/replaystop"
+	"quorate/sidecar/status/replaystop"
 )
 
 // incidentKind is a failure that a region hides by recovering from it.

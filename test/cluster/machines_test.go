@@ -18,7 +18,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	member "quorate/sidecar/cluster"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
 	"quorate/test/child"
 	"quorate/test/eventually"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/history"
+	"quorate/sidecar/status/history"
 	"quorate/test/eventually"
 )
 

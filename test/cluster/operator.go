@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/eventually"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // TestShardCommands runs several commands for one shard at a time, of which one is killed, and

@@ -13,9 +13,9 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/config"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 // viewWithin is how long a look waits for a sidecar, which in turn waits for the regions that it asks.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/skip"
 )
 

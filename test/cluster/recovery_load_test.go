@@ -20,8 +20,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
 	"quorate/replication/entry"
-	"quorate/sidecar/admin/adminpb"
-	"quorate/sidecar/recovery"
+	"quorate/sidecar/operator/recovery"
+	"quorate/sidecar/status/admin/adminpb"
 )
 
 var (

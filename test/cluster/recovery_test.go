@@ -20,8 +20,8 @@ import (
 	"quorate/backup"
 	"quorate/deploy/sandbox"
 	"quorate/replication/feed"
-	"quorate/sidecar/recovery"
-	"quorate/sidecar/recovery/recoverypb"
+	"quorate/sidecar/operator/recovery"
+	"quorate/sidecar/operator/recovery/recoverypb"
 )
 
 // planRecovery saves the plan for the loss of regions, and returns its file and what it says.

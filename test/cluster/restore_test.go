@@ -19,8 +19,8 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/restore"
+	"quorate/sidecar/shard/restore"
+	"quorate/sidecar/status/admin"
 )
 
 // restoring is a cluster with backups, and a server to restore into.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // TestRisksStopNoRegion does to all servers at once what may cost a region later, but can make no acknowledgement false.

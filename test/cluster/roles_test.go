@@ -20,8 +20,8 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/globals"
-	"quorate/sidecar/admin"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/admin"
 )
 
 var rolesSeed = flag.Uint64("roles.seed", 1, "seed of the commands and faults of TestRolesUnderFaults")

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // TestRulesOfShards breaks rules of shards on purpose while clients write in two of them. In

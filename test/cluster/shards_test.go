@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // TestShards has clients write in three shards, each led by another region, while regions

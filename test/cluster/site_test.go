@@ -20,7 +20,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/eventually"
 )
 

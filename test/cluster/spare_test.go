@@ -7,7 +7,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/health"
+	"quorate/sidecar/status/health"
 )
 
 // TestOpenTransactionsLeaveASpare has two databases and a witness. After a failover, jobs keep transactions

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 )
 
 // Strangers open thousands of connections to the leader's ports. They say nothing, stop in

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/replaystop"
+	"quorate/sidecar/status/replaystop"
 )
 
 // awaitHealthText waits until a region's HEALTH has a text, or no longer has it.

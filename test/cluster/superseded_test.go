@@ -13,7 +13,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 )
 
 // formerLeaderClosesFirst: the sidecar of a leader that was replaced closes its database before it does anything slow. Here

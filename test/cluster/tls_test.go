@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/credentials"
+	"quorate/sidecar/host/credentials"
 	"quorate/test/eventually"
 )
 

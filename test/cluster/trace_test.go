@@ -12,7 +12,7 @@ import (
 
 	"context"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/eventually"
 )
 

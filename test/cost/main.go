@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/pacing"
+	"quorate/sidecar/shard/pacing"
 )
 
 // runMax only ends a run that hangs.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/cluster"
 )
 

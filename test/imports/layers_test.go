@@ -10,36 +10,14 @@ import (
 	"quorate/test/checkout"
 )
 
-// layers has the packages below sidecar/, the lowest layer first. A package imports only from its own
-// layer and from lower ones. Package sidecar itself puts them all together.
-var layers = []struct {
-	name     string
-	packages []string
-}{
-	{"decisions", []string{"ledger", "liveness", "pacing", "placement", "role"}},
-	{"base", []string{"activity", "admin", "config", "cputuning", "credentials", "diagnosis", "doubt", "fanout", "fdstore", "health", "history",
-		"machine", "pgserver", "pgwire", "probing", "replaystop", "site", "socket", "verdict"}},
-	{"core", []string{"cluster", "compare", "database", "prover", "region", "restore", "seeding", "shard", "shardlog", "site/neighbours", "sqlviews", "streaming"}},
-	{"services", []string{"archiver", "changefeed", "console", "control", "patrol", "profile", "recovery", "replicationslots", "schemaproof", "xidfloor"}},
-	{"gateway", []string{"gateway"}},
-}
+// layers has the folders of sidecar/, the lowest first. A package imports only from its own folder
+// and from lower ones. Package sidecar itself puts them all together.
+var layers = []string{"host", "postgres", "status", "cluster", "shard", "checks", "region", "consumers", "operator", "gateway"}
 
-const baseLayer = 1
-
-// layerOf returns the index of the layer of a package below sidecar/, or -1. A package that is not listed has the
-// layer of its parent, but generated messages belong to the base wherever they lie.
+// layerOf returns the index in layers of the folder of a package below sidecar/, or -1.
 func layerOf(pkg string) int {
-	if strings.HasSuffix(pkg, "pb") {
-		return baseLayer
-	}
-	for ; pkg != "."; pkg = path.Dir(pkg) {
-		for i, l := range layers {
-			if slices.Contains(l.packages, pkg) {
-				return i
-			}
-		}
-	}
-	return -1
+	folder, _, _ := strings.Cut(pkg, "/")
+	return slices.Index(layers, folder)
 }
 
 func TestSidecarHasLayers(t *testing.T) {
@@ -47,28 +25,29 @@ func TestSidecarHasLayers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen := map[string]bool{}
+	hasFiles := map[int]bool{}
 	for file, imports := range importsByFile(t, os.DirFS(root), "sidecar") {
 		pkg, below := strings.CutPrefix(path.Dir(file), "sidecar/")
 		if !below {
 			continue
 		}
 		own := layerOf(pkg)
-		if own < 0 && !seen[pkg] {
-			t.Errorf("sidecar/%s has no layer: give it one here and in docs/internals/architecture.md", pkg)
+		if own < 0 {
+			t.Errorf("%s is in no layer: move its package into one of %v", file, layers)
+			continue
 		}
-		seen[pkg] = true
+		hasFiles[own] = true
 		for _, imported := range imports {
-			if other, ok := strings.CutPrefix(imported, "quorate/sidecar/"); ok && own >= 0 && layerOf(other) > own {
-				t.Errorf("%s, of layer %s, must not import %s, of layer %s", file, layers[own].name, imported, layers[layerOf(other)].name)
+			other, inSidecar := strings.CutPrefix(imported, "quorate/sidecar/")
+			generated := strings.HasSuffix(imported, "pb") // Messages import nothing of the sidecar, so every layer may use them.
+			if inSidecar && !generated && layerOf(other) > own {
+				t.Errorf("%s must not import %s, which is in a higher layer", file, imported)
 			}
 		}
 	}
-	for _, l := range layers {
-		for _, pkg := range l.packages {
-			if !seen[pkg] {
-				t.Errorf("layer %s lists sidecar/%s, which has no Go files", l.name, pkg)
-			}
+	for i, folder := range layers {
+		if !hasFiles[i] {
+			t.Errorf("sidecar/%s has no Go files", folder)
 		}
 	}
 }

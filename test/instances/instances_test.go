@@ -20,7 +20,7 @@ import (
 	"quorate/deploy/sandbox/ports"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/site"
+	"quorate/sidecar/status/site"
 	"quorate/test/child"
 	"quorate/test/cluster"
 	"quorate/test/eventually"

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/config"
-	"quorate/sidecar/site"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/site"
 )
 
 // The rules of the chart, as decisions 0152, 0189 and 0190 list them. Each violation begins with one of them.

@@ -18,7 +18,7 @@ import (
 
 	"quorate/backup"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/cluster"
 	"quorate/test/seaweedfs"
 )

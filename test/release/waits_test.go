@@ -18,7 +18,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/cluster"
 	"quorate/test/eventually"
 )

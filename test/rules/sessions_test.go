@@ -16,7 +16,7 @@ var mayConnect = map[string]string{
 	"replication/pgsession/login.go":       "it is the one way",
 	"replication/pgsession/version.go":     "it asks which settings a server has",
 	"sidecar/gateway/localserver/login.go": "the session is a client's",
-	"sidecar/restore/copyback.go":          "pg_dump gets pgsession.ProgramOptions, and pg_restore is a client",
+	"sidecar/shard/restore/copyback.go":    "pg_dump gets pgsession.ProgramOptions, and pg_restore is a client",
 	"cmd/paxosctl/reach.go":                "the session is a client's, through the gateway",
 	"cmd/paxosctl/devshards.go":            "the session is a client's, in a sandbox",
 }

@@ -42,14 +42,14 @@
 // # Recovery
 //
 // TestPlanKeepsWhatAnySurvivorAccepted and TestPlanAcrossShards stop such runs at many moments, call
-// all hosts but a few lost, and compare what package sidecar/recovery/merge makes of the survivors'
+// all hosts but a few lost, and compare what package sidecar/operator/recovery/merge makes of the survivors'
 // logs with what was really chosen. The run then goes on as if nothing had been lost.
 //
 // # Shards
 //
 // TestShardsUnderFaults puts a sidecar and a model of PostgreSQL on each host, with three
-// shards. The decisions are the shipped ones: packages sidecar/ledger, sidecar/role and
-// sidecar/placement, and sequence.Tracker. The steps that perform them are written again here,
+// shards. The decisions are the shipped ones: packages sidecar/cluster/ledger, sidecar/cluster/role and
+// sidecar/cluster/placement, and sequence.Tracker. The steps that perform them are written again here,
 // after packages sidecar/region and sidecar/shard, as coroutines that wait wherever those run SQL.
 // A change of the order of those steps belongs in both places.
 //

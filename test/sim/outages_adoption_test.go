@@ -5,9 +5,9 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog/simdisk"
-	"quorate/sidecar/placement"
-	"quorate/sidecar/recovery/merge"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/operator/recovery/merge"
 )
 
 // adoption is the content with which a cluster began again.

@@ -5,7 +5,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
 )
 
 // isVoid reports whether a database has a commit of which clients may have been told that it is lost.

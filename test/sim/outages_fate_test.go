@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/role"
 )
 
 // image is a copy of a database. The model's new database replays the logs from their start, and passes

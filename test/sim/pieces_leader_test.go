@@ -11,8 +11,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
 	"quorate/replication/entry"
-	"quorate/sidecar/ledger"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/cluster/ledger"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // runDecoder is runStream with the shipped decoder. After a capture.AtCommitError, streams have no running

@@ -6,7 +6,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // Read implements shardlog.Log. A truncation only hides entries, from here and from learnRuns. What else a

@@ -13,7 +13,7 @@ import (
 	"quorate/paxosgroup/slotlog"
 	"quorate/paxosgroup/slotlog/simdisk"
 	"quorate/replication/entry"
-	"quorate/sidecar/recovery/merge"
+	"quorate/sidecar/operator/recovery/merge"
 )
 
 func TestPlanKeepsWhatAnySurvivorAccepted(t *testing.T) {

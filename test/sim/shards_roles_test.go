@@ -8,8 +8,8 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
-	"quorate/sidecar/placement"
-	"quorate/sidecar/role"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/cluster/role"
 )
 
 // Time limits of the steps, shorter than the product's so that runs reach them.

@@ -9,10 +9,10 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
-	"quorate/sidecar/ledger"
-	"quorate/sidecar/placement"
-	"quorate/sidecar/role"
-	"quorate/sidecar/shardlog"
+	"quorate/sidecar/cluster/ledger"
+	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/shard/shardlog"
 )
 
 // region is what outlives a sidecar: its host, its database, and identity.json.

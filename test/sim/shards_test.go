@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/placement"
+	"quorate/sidecar/cluster/placement"
 )
 
 // shardPlan is what a seed decides before its run begins.

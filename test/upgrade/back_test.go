@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"quorate/replication/catalog"
-	"quorate/sidecar/admin"
+	"quorate/sidecar/status/admin"
 	"quorate/test/cluster"
 )
 

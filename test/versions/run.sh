@@ -17,7 +17,7 @@ shift 2
 
 # Packages that run whole, and single tests of other packages.
 whole=(./replication/internals)
-parts=(./replication/capture ./test/core ./test/cluster ./test/features ./cmd/quorate ./sidecar/restore/undo)
+parts=(./replication/capture ./test/core ./test/cluster ./test/features ./cmd/quorate ./sidecar/shard/restore/undo)
 tests=(TestRunning TestCutShort TestFailover TestTemporaryTablesHoldNothingUp/a_fast_shutdown TestRewind/repair_meets_later_insert TestRewind/what_rows_cannot_say TestFeatures TestOldArchives TestScriptRefuses)
 if [ "$set" = short ]; then
 	parts+=(./replication/catalog ./replication/preflight ./replication/replay ./snapshot)

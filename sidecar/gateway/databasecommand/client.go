@@ -12,7 +12,7 @@ import (
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // outlastMax is how long a preparation waits for a server whose client is gone.

@@ -17,7 +17,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 	"quorate/test/eventually"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // Read implements io.Reader.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A script of the gateway can still be writing when its session is closed with a last message.

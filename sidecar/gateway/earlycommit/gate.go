@@ -5,7 +5,7 @@ import (
 
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // headBytes is as much of an error or a notice as has its severity, its code and a transaction's id.

@@ -18,7 +18,7 @@ import (
 
 	"quorate/replication/durable"
 	"quorate/replication/entry"
-	"quorate/sidecar/doubt"
+	"quorate/sidecar/checks/doubt"
 )
 
 const (

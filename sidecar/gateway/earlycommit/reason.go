@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // PostgreSQL tells a terminated session only that an administrator has done it. If the sidecar has, the

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/doubt"
+	"quorate/sidecar/checks/doubt"
 )
 
 const (

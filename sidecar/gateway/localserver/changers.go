@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A gateway without a database cannot watch the routines. So the greeting of a session with a tag names those that may

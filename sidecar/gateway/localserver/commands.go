@@ -12,11 +12,11 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/sqltext"
-	"quorate/sidecar/database"
 	"quorate/sidecar/gateway/databasecommand"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
+	"quorate/sidecar/shard/database"
 )
 
 // prepareWithin bounds the preparation of a command on a database.

@@ -7,7 +7,7 @@ import (
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // watchedMax bounds the transactions of one request that are watched, the newest.

@@ -13,11 +13,11 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
-	"quorate/sidecar/database"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgserver/purpose"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/postgres/pgwire"
+	"quorate/sidecar/shard/database"
 )
 
 const (

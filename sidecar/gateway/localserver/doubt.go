@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"quorate/sidecar/doubt"
+	"quorate/sidecar/checks/doubt"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // doubtWithin is how long a log-in for reading waits until this region knows that its commits are effective.

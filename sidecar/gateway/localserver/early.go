@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/sidecar/gateway/earlycommit"
-	"quorate/sidecar/pgserver/purpose"
+	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // KeepEarlyCommits lets this region's server commit early for sessions that ask for it, until ctx ends.

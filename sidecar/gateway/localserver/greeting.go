@@ -8,7 +8,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // The gateway that follows a session may be another region's. It learns what the server's region knows from

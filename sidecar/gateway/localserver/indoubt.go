@@ -9,7 +9,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"maps"
 
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // If a client's start-up packet has no level of reading, its gateway gives routing.ReadSetting an empty value. The server's

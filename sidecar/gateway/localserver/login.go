@@ -12,12 +12,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway/databasecommand"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/replicationslots"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/socket"
+	"quorate/sidecar/host/socket"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // Pool has sessions with this region's server whose clients have left in order. The next client

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"quorate/sidecar/config"
-	"quorate/sidecar/pgserver"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/test/skip"
 )
 

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/gateway/readbuffer"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // relay copies the bytes of a session until the server ends it, or the other region

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // relayKeys are the keys of the sessions that this sidecar relays for other regions. The zero value has none.

@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // errScratchStays keeps a session from moving: a database of that name in the next region is another one.

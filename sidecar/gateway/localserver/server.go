@@ -14,16 +14,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
+	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/lookup"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/results"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgserver"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/probing"
-	"quorate/sidecar/replicationslots"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/postgres/pgwire"
+	"quorate/sidecar/postgres/probing"
 )
 
 // Config says which server a Server stands for.

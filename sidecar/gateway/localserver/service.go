@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // service answers the gateways of other regions.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/replicationslots"
 )
 
 // ServeSlots gives the sessions of some roles the cluster's replication slots. Call it before Join.

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"quorate/replication/entry"
-	"quorate/sidecar/config"
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A client's gateway asks for a tag in the start-up packet. The server's region chooses it, because it may

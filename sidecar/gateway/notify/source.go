@@ -14,7 +14,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/doubt"
+	"quorate/sidecar/checks/doubt"
 	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/notify/notifypb"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 var (

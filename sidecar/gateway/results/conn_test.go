@@ -22,7 +22,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 var (

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"quorate/replication/sqlnotice"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 func (x *exchange) wantedOfServer(kind byte) int {

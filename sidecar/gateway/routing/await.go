@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
 )
 
 // AwaitLeader waits until the region takes writes, or another one leads. stays reports that the

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // CancelWithin bounds how long a request to cancel may take.

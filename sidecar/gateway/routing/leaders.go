@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/lookup"
-	"quorate/sidecar/verdict"
+	"quorate/sidecar/shard/verdict"
 	"quorate/tracing/wait"
 )
 

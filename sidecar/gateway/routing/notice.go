@@ -1,6 +1,6 @@
 package routing
 
-import "quorate/sidecar/sidecarpb"
+import "quorate/sidecar/cluster/sidecarpb"
 
 // Step is how far a region is with handing over leadership.
 type Step = sidecarpb.MoveNotice_Step

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/script"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // ShardSetting is the setting with which a session on listen.postgres names its shard,

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
-	"quorate/sidecar/sidecarpb"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 type sessionStream = grpc.BidiStreamingClient[sidecarpb.ToServer, sidecarpb.FromServer]

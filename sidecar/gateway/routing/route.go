@@ -12,7 +12,7 @@ import (
 
 	"quorate/sidecar/gateway/lookup"
 	"quorate/sidecar/gateway/refusal"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const (

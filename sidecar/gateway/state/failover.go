@@ -8,7 +8,7 @@ import (
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // New returns the state of a session that has just begun.

@@ -7,7 +7,7 @@ import (
 
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 const notValid = "a statement that it has prepared is not valid any more"

@@ -10,7 +10,7 @@ import (
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // Survey is what the objects of a database may do to a session without its statements showing it. It does not change

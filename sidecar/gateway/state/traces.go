@@ -9,7 +9,7 @@ import (
 
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // Traces finds custom settings in a session after DISCARD ALL. That leaves them empty, also those that

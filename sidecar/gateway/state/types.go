@@ -8,7 +8,7 @@ import (
 
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // digestOfTypes changes when a type that a driver may know by its number has another one.

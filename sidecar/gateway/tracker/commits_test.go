@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"quorate/replication/sqlnotice"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 func TestOnlyRequestsThatEndWithTheirCommitAreTimed(t *testing.T) {

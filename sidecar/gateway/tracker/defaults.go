@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // keptDefaults are the settings that a server reports and that change how values are read or written. Drivers look at

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A prepared statement may be invalid when its session moves, and valid again when it is used: search_path has

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A transaction that was open when its server was lost goes on in a failed block of the next server. That

@@ -3,7 +3,7 @@ package tracker
 import (
 	"bytes"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // waitCancelled is in the warning with which PostgreSQL ends a wait in COMMIT that was cancelled: the

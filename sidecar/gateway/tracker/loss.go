@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // loss is what the tracker knows for the case that the session loses its server.

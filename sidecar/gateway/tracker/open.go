@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // openMax bounds the bytes that are kept of the requests which the server has not finished.

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // An entry of the log may have the answer to the request that has made its transaction: see package results. The

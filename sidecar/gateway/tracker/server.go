@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"quorate/replication/sqlnotice"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // Event is what the gateway has to do after it has passed on the bytes that Received returns.

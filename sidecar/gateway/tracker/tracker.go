@@ -2,7 +2,7 @@ package tracker
 
 import (
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // Types of messages from the client.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A question to the server of a session that writes may cross regions, and most such sessions never touch

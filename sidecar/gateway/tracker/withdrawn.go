@@ -4,7 +4,7 @@ import (
 	"bytes"
 
 	"quorate/replication/sqltext"
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // A request that its client cancels before a server has any of it is withdrawn: the gateway fails it as PostgreSQL

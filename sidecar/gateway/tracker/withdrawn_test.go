@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"quorate/sidecar/pgwire"
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // The answer to withdrawn requests does not depend on the pieces in which they arrive, and the goodbye is left.

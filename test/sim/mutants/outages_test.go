@@ -2,7 +2,7 @@ package mutants
 
 const (
 	outagesTest = "TestOutages"
-	roleHolder  = "../sidecar/role/holder.go"
+	roleHolder  = "../sidecar/cluster/role/holder.go"
 )
 
 // outageMutants are bugs in what becomes of the last good database. The rule for outcomes

@@ -4,13 +4,13 @@ const (
 	piecesTest      = "TestPiecesUnderFaults"
 	captureRunning  = "../replication/capture/running.go"
 	captureRollback = "../replication/capture/rollback.go"
-	logRunning      = "../sidecar/shardlog/running.go"
+	logRunning      = "../sidecar/shard/shardlog/running.go"
 )
 
 // pieceMutants are bugs in sending a transaction while it runs, and in keeping and reading its pieces.
 var pieceMutants = []mutant{
 	{name: "a piece counts as a whole", seed: 1, test: piecesTest, breaks: "replay reads the part of a piece that a rollback to a savepoint has taken back", edits: []edit{{
-		"../sidecar/shardlog/pieces.go", "\treturn piece.Body[:ref.Bytes], nil\n", "\tif ON {\n\t\treturn piece.Body, nil\n\t}\n\treturn piece.Body[:ref.Bytes], nil\n",
+		"../sidecar/shard/shardlog/pieces.go", "\treturn piece.Body[:ref.Bytes], nil\n", "\tif ON {\n\t\treturn piece.Body, nil\n\t}\n\treturn piece.Body[:ref.Bytes], nil\n",
 	}}},
 	{name: "pieces are not checked for rollbacks", seed: 1, test: piecesTest, breaks: "rows are committed whose rollback the server has not reported", edits: []edit{
 		{captureRollback, "\tif len(r.steps.all) == 0 || ", "\tif ON || len(r.steps.all) == 0 || "},

@@ -3,8 +3,8 @@ package mutants
 const (
 	recoveryTest       = "TestPlanKeepsWhatAnySurvivorAccepted"
 	recoveryShardsTest = "TestPlanAcrossShards"
-	mergePlan          = "../sidecar/recovery/merge/plan.go"
-	mergeRewrite       = "../sidecar/recovery/merge/rewrite.go"
+	mergePlan          = "../sidecar/operator/recovery/merge/plan.go"
+	mergeRewrite       = "../sidecar/operator/recovery/merge/rewrite.go"
 )
 
 // recoveryMutants are bugs in package merge.

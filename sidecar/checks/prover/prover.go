@@ -1,0 +1,266 @@
+package prover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/liveness"
+	"quorate/tick"
+)
+
+// Shards are those of this region.
+type Shards interface {
+	Main() *shard.Shard
+	AllUnlocked() []*shard.Shard
+	Profiles() shard.Profiles
+	AddToStatus(annotate func(shard string, r *admin.RegionStatus))
+}
+
+// Config is what a Prover needs.
+type Config struct {
+	Region     *config.Config // of this region
+	ClusterID  uint64
+	Shards     Shards
+	Health     *health.Board
+	Pipeline   func() Pipeline // it may block
+	LogFlushed func() uint64   // grows with each flush of main's log
+	Registry   prometheus.Registerer
+	Logger     *slog.Logger
+}
+
+// Prover is that of one region.
+type Prover struct {
+	cfg    Config
+	limits liveness.Limits
+
+	connected atomic.Bool // see Pipeline.Connected
+	writing   atomic.Bool // the server was asked to write in its tablespaces, and has not answered
+
+	// Each holds a token when its goroutine has something to do.
+	look, login, secondLogin, flush, touch, tell chan struct{}
+
+	mu       sync.Mutex // a leaf, never held over I/O
+	monitor  *liveness.Monitor
+	evidence [liveness.Proofs]liveness.Evidence // since the last observation
+}
+
+// New returns a Prover, and adds its part to the region's status and metrics.
+func New(c Config) *Prover {
+	p := &Prover{cfg: c, limits: liveness.LimitsOf(c.Region.StallTimeout)}
+	p.monitor = liveness.New(p.limits)
+	for _, token := range []*chan struct{}{&p.look, &p.login, &p.secondLogin, &p.flush, &p.touch, &p.tell} {
+		*token = make(chan struct{}, 1)
+	}
+	c.Shards.AddToStatus(func(_ string, r *admin.RegionStatus) { r.Liveness = p.state() })
+	c.Health.AddSource(p.reportHealth)
+	p.exportMetrics()
+	return p
+}
+
+// Run proves and decides until ctx ends. db is nil in a region without a database.
+func (p *Prover) Run(ctx context.Context, db *pgserver.Server) error {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	start := func(token <-chan struct{}, do func()) { attempts.Go(func() { each(ctx, token, do) }) }
+	start(p.touch, (&disks{prover: p}).prove)
+	wake(p.touch) // data_dir gets its reserve at once
+	start(p.tell, (&teller{prover: p}).logChanges)
+	if db != nil {
+		start(p.look, (&watcher{prover: p, activity: db.NewActivity()}).look)
+		// The process of one attempt may be the only one that hangs, so a second attempt begins when the first is late.
+		start(p.login, func() { p.proveLogin(ctx, db) })
+		start(p.secondLogin, func() { p.proveLogin(ctx, db) })
+		attempts.Go(func() { p.proveTablespaces(ctx, db) })
+	}
+	abstains := false
+	for last := time.Now(); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.After(p.limits.Tick):
+		}
+		now, leads := time.Now(), p.leads()
+		p.observe(now.Sub(last), leads)
+		last = now
+		why, successor := p.decide(ctx, leads)
+		if why != "" || abstains {
+			abstains = why != ""
+			p.giveWay(why, successor)
+		}
+	}
+}
+
+// each calls do for each token, until ctx ends.
+func each(ctx context.Context, token <-chan struct{}, do func()) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-token:
+			do()
+		}
+	}
+}
+
+func wake(token chan<- struct{}) {
+	select {
+	case token <- struct{}{}:
+	default:
+	}
+}
+
+// Note adds evidence about a proof.
+func (p *Prover) Note(proof liveness.Proof, e liveness.Evidence) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.evidence[proof] = max(p.evidence[proof], e)
+}
+
+// olderThan reports whether a proof has reached an age, and has not passed since.
+func (p *Prover) olderThan(proof liveness.Proof, age time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.monitor.Age(proof) >= age && p.evidence[proof] < liveness.Passed
+}
+
+func (p *Prover) due(proof liveness.Proof) bool { return p.olderThan(proof, p.limits.Interval) }
+
+func (p *Prover) state() liveness.State {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.monitor.State()
+}
+
+func (p *Prover) leads() bool {
+	return slices.ContainsFunc(p.cfg.Shards.AllUnlocked(), func(s *shard.Shard) bool { return s.Group().Status().Role == paxosgroup.Leader })
+}
+
+// observe passes the evidence to the monitor, and starts the attempts that are due.
+func (p *Prover) observe(elapsed time.Duration, leads bool) {
+	// A leader that has lost its sessions keeps the lead while it connects again, so it owes its proofs meanwhile.
+	if !p.connected.Load() && (!leads || p.cfg.Shards.Main().Alone()) {
+		for _, proof := range []liveness.Proof{liveness.Login, liveness.Flush, liveness.Confirmation} {
+			p.Note(proof, liveness.Needless)
+		}
+	}
+	if !p.writing.Load() {
+		p.Note(liveness.Tablespaces, liveness.Needless)
+	}
+	p.mu.Lock()
+	before := p.monitor.State()
+	p.monitor.Observe(elapsed, p.evidence)
+	clear(p.evidence[:])
+	changed := before.Stalled() != p.monitor.State().Stalled()
+	p.mu.Unlock()
+	if changed {
+		wake(p.tell)
+	}
+	wake(p.look)
+	if p.due(liveness.LogDisk) {
+		wake(p.touch)
+	}
+	if p.olderThan(liveness.Login, p.limits.Late) {
+		wake(p.secondLogin)
+	}
+}
+
+// decide returns why the region should neither lead nor be elected, and which replica should instead. Without a reason it may.
+func (p *Prover) decide(ctx context.Context, leads bool) (why paxosgroup.Reason, successor paxosgroup.ReplicaID) {
+	if !p.state().Stalled() {
+		return "", 0
+	}
+	others := p.candidates(ctx)
+	states := make([]liveness.State, len(others))
+	for i, r := range others {
+		states[i] = r.Liveness
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	chosen, givesWay := p.monitor.Decide(leads, states)
+	if !givesWay {
+		return "", 0
+	}
+	first := p.overdue()[0]
+	return paxosgroup.Reason(fmt.Sprintf("%s for %v", symptoms[first], p.monitor.Age(first).Round(time.Second))), others[chosen].ReplicaID
+}
+
+// candidates returns the other regions that could lead, those first that have applied most. Drained ones, and those with a newer
+// major version, come last. It asks them, because their usual answers come with the SQL views, which a stalled server holds up.
+func (p *Prover) candidates(ctx context.Context) []admin.RegionStatus {
+	main, own := p.cfg.Shards.Main(), admin.RegionStatus{Name: p.cfg.Region.Region}
+	all := main.Peers().Status(ctx, own, p.cfg.ClusterID, main.Group().Status().Membership, true).Regions
+	others := slices.DeleteFunc(all, func(r admin.RegionStatus) bool { return !r.CouldLead() })
+	rank := func(r admin.RegionStatus) paxosgroup.Slot {
+		if p.cfg.Region.Record().Drained(r.Name) || p.cfg.Shards.Profiles().Newer(r.Name) {
+			return 0
+		}
+		return r.Applied + 1
+	}
+	slices.SortStableFunc(others, func(a, b admin.RegionStatus) int { return cmp.Compare(rank(b), rank(a)) })
+	return others
+}
+
+// giveWay keeps the region from leading any shard, or with an empty reason lets it be elected again.
+func (p *Prover) giveWay(why paxosgroup.Reason, successor paxosgroup.ReplicaID) {
+	for _, s := range p.cfg.Shards.AllUnlocked() {
+		s.Group().SetStalled(why != "")
+		if why != "" {
+			s.Group().ResignTo(successor, why)
+		}
+	}
+}
+
+// proveLogin makes one attempt. After a failure it pauses, because the server logs each refusal.
+func (p *Prover) proveLogin(ctx context.Context, db *pgserver.Server) {
+	if !p.due(liveness.Login) {
+		return
+	}
+	attempt, cancel := context.WithTimeout(ctx, p.limits.Hopeless)
+	defer cancel()
+	err := db.ProveLogin(attempt)
+	if err == nil {
+		p.Note(liveness.Login, liveness.Passed)
+		return
+	}
+	p.cfg.Logger.Debug("cannot log in to PostgreSQL, retrying", "err", err)
+	select {
+	case <-ctx.Done():
+	case <-time.After(p.limits.Interval):
+	}
+}
+
+// ProveFlushes calls commit whenever the server has flushed no WAL for a while, until ctx ends or commit returns
+// an error. commit reports whether the server has flushed a commit.
+func (p *Prover) ProveFlushes(ctx context.Context, commit func(context.Context) (flushed bool, err error)) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-p.flush:
+		}
+		if !p.due(liveness.Flush) {
+			continue
+		}
+		flushed, err := commit(ctx)
+		if err != nil {
+			return err
+		}
+		if flushed {
+			p.Note(liveness.Flush, liveness.Passed)
+		}
+	}
+}

@@ -1,0 +1,28 @@
+package console
+
+import (
+	"context"
+
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+)
+
+func (c *Console) doctor(ctx context.Context) ([]admin.FindingView, error) {
+	ctx, cancel := context.WithTimeout(ctx, diagnosis.AllReportsWithin(diagnosis.ExamineWithin)+activityWithin)
+	defer cancel()
+	examined, err := c.cfg.Examine(ctx, &diagnosispb.ExamineRequest{All: true})
+	if err != nil {
+		return nil, err
+	}
+	status, err := c.cfg.Status(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	reports := examined.GetReports()
+	findings := []admin.FindingView{}
+	for _, f := range diagnosis.Findings(reports, diagnosis.QuorumOf(status, reports)) {
+		findings = append(findings, admin.FindingView{Severity: f.GetSeverity(), Region: f.GetRegion(), Check: f.GetCheck(), Problem: f.GetProblem(), Fix: f.GetFix()})
+	}
+	return findings, nil
+}

@@ -1,0 +1,92 @@
+package recovery
+
+import (
+	"strings"
+	"testing"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/cluster"
+	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/operator/recovery/merge"
+	"quorate/sidecar/postgres/pgserver"
+)
+
+// stranded returns the reports of two regions of three. The database of r1, incarnation 7, has led last and has written slot 10.
+func stranded() []*report {
+	members := paxosgroup.Membership{NextID: 4}
+	var reports []*report
+	for i, name := range []string{"r1", "r2", "r3"} {
+		members.Members = append(members.Members, paxosgroup.Member{ID: paxosgroup.ReplicaID(i + 1), Region: name, Kind: paxosgroup.Voter})
+	}
+	for _, m := range members.Members[:2] {
+		judge := paxosgroup.Judge{Term: paxosgroup.Ballot{Counter: 1, Replica: 1}, Incarnation: 7}
+		log := &merge.Log{Chosen: 10, Membership: members, Judge: judge, Wrote: merge.Wrote{7: 10}}
+		reports = append(reports, &report{Holder: merge.Holder{Name: m.Region, Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: log}}, Replica: m.ID, Adopts: true})
+	}
+	reports[0].Database = true
+	reports[0].Candidate = &candidate{Position: pgserver.Adoption{Former: 7, First: 3, Further: map[string]paxosgroup.Slot{"shop": 2}}, Defect: role.Surplus, Intact: true, HasLed: true}
+	return reports
+}
+
+func TestAdoptionKeepsTheMembersAndPassesOwnEntries(t *testing.T) {
+	p, err := (&Coordinator{}).plan(t.Context(), Options{FromDatabase: "r1", SequenceMargin: 1000, unattended: true}, stranded())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if at := p.Adoption.Database; at.First != 10 || at.Further["shop"] != 10 || at.Incarnation == at.Former || !p.Adoption.AwaitsCopies {
+		t.Errorf("the adoption is %+v", p.Adoption)
+	}
+	if len(p.Members.Members) != 3 || p.KnownBelow != cluster.NobodyRetires || p.SequenceMargin != 0 || strings.Join(p.summary.Absent, ",") != "r3" {
+		t.Errorf("members %v, known below %d, summary %+v", p.Members, p.KnownBelow, p.summary)
+	}
+}
+
+func TestRegionThatHasLedSinceIsNamed(t *testing.T) {
+	reports := stranded()
+	reports[1].Logs[merge.Main].Chosen = 11
+	reports[1].Logs[merge.Main].Judge = paxosgroup.Judge{Term: paxosgroup.Ballot{Counter: 2, Replica: 2}, Incarnation: 8}
+	if _, err := (&Coordinator{}).plan(t.Context(), Options{FromDatabase: "r1", unattended: true}, reports); err != succeededError("r2") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestWhatAnAdoptionRisks(t *testing.T) {
+	succeeded := func(reports []*report) {
+		opening := paxosgroup.Entry{Kind: paxosgroup.KindOpening, Term: paxosgroup.Ballot{Counter: 2, Replica: 3}, Incarnation: 9}
+		reports[1].Logs[merge.Main].Accepted = []paxosgroup.AcceptedEntry{
+			{Slot: 11, Ballot: paxosgroup.Ballot{Counter: 1, Replica: 1}, Entry: paxosgroup.Entry{Kind: paxosgroup.KindNoOp}},
+			{Slot: 12, Ballot: opening.Term, Entry: opening},
+		}
+	}
+	for name, c := range map[string]struct {
+		change        func([]*report)
+		risk, refusal string // for an operator
+	}{
+		"its server was restarted":             {change: func(r []*report) { r[0].Candidate.Intact = false }, risk: "restored"},
+		"its server has changed":               {change: func(r []*report) { r[0].Candidate.Defect = role.Shortfall }, risk: "restored"},
+		"it has void commits":                  {change: func(r []*report) { r[0].Candidate.Defect = role.Void }, risk: "had failed"},
+		"the absent region may have led since": {change: succeeded, risk: "had failed"},
+		"the other region is a witness":        {change: func(r []*report) { r[1].Witness = true }},
+		"the other region is another replica":  {change: func(r []*report) { r[1].Replica = 9 }, refusal: "no quorum"},
+		"a region takes writes":                {change: func(r []*report) { r[1].Writable = true }, refusal: "takes writes"},
+		"a region runs an older version":       {change: func(r []*report) { r[1].Adopts = false }, refusal: "upgrade its sidecar"},
+		"its position is lost":                 {change: func(r []*report) { succeeded(r); r[0].Candidate.Unplaced = true }, refusal: "replication origin"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			plan := func(unattended bool) (*plan, error) {
+				reports := stranded()
+				c.change(reports)
+				return (&Coordinator{}).plan(t.Context(), Options{FromDatabase: "r1", unattended: unattended}, reports)
+			}
+			if _, err := plan(true); err == nil {
+				t.Error("the database is adopted without an operator")
+			}
+			switch p, err := plan(false); {
+			case (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal):
+				t.Errorf("got %v, want a refusal with %q", err, c.refusal)
+			case err == nil && ((p.summary.Loss() == "") != (c.risk == "") || !strings.Contains(p.summary.Loss(), c.risk)):
+				t.Errorf("the loss is %q, want one with %q", p.summary.Loss(), c.risk)
+			}
+		})
+	}
+}

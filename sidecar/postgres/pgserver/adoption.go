@@ -1,0 +1,105 @@
+package pgserver
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/paxosgroup"
+	"quorate/replication/catalog"
+	"quorate/replication/pgsession"
+	"quorate/replication/sequence"
+	"quorate/sidecar/postgres/pgserver/purpose"
+)
+
+// Adoption makes the present content of a region's databases the beginning of a new incarnation, as if they had
+// just been loaded from an image. Whatever they have committed is then part of that image.
+type Adoption struct {
+	Former      paxosgroup.Incarnation `json:"former"`
+	Incarnation paxosgroup.Incarnation `json:"incarnation"`
+	// First and Further are the slots of main's log after which the databases go on. Further goes by their ids.
+	First   paxosgroup.Slot            `json:"first"`
+	Further map[string]paxosgroup.Slot `json:"further,omitempty"`
+	// Shards has the same for the other logs.
+	Shards map[paxosgroup.GroupID]paxosgroup.Slot `json:"shards,omitempty"`
+}
+
+// PositionName names the position of a database in the log of a secondary shard.
+func PositionName(inc paxosgroup.Incarnation, group paxosgroup.GroupID) string {
+	return fmt.Sprintf("%s_%d", InstanceName(inc), group)
+}
+
+// Adopt carries an adoption out, in databases that are open to the sidecar alone. It can be repeated until replay has
+// begun. prepare gives a database the id of the cluster.
+func (db *Server) Adopt(ctx context.Context, a Adoption, clusterID uint64, region string, prepare func(*pgx.Conn) error) error {
+	defer db.WatchStranded(ctx)() // a commit that waits in any database would hold up the new replication slot
+	first, err := db.Connect(ctx, purpose.SetUp)
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(first)
+	level, err := catalog.ReadLevel(ctx, first)
+	if err != nil {
+		return err
+	}
+	if err := prepareAdopted(ctx, first, prepare); err != nil {
+		return err
+	}
+	instance := InstanceName(a.Incarnation)
+	// The origins say which databases are replicated, and the server may have no room for a second set.
+	if _, err := first.Exec(ctx, "UPDATE pg_replication_origin SET roname = replace(roname, $1, $2) WHERE starts_with(roname, $1)", InstanceName(a.Former), instance); err != nil {
+		return fmt.Errorf("rename the replication origins: %w", err)
+	}
+	if err := db.SetUp(ctx, first, clusterID, region, a.Incarnation, a.First, level, SetUpPatience); err != nil {
+		return err
+	}
+	if err := sequence.Remember(ctx, first); err != nil {
+		return err
+	}
+	for group, slot := range a.Shards {
+		if err := catalog.SetPosition(ctx, first, PositionName(a.Incarnation, group), uint64(slot)); err != nil {
+			return err
+		}
+	}
+	present, err := db.Further(ctx)
+	if err != nil {
+		return err
+	}
+	for _, d := range present {
+		setUp := FurtherSetUp{ClusterID: clusterID, Region: region, Incarnation: a.Incarnation, ID: d.ID, LogLevel: level}
+		if err := SetOrigin(ctx, first, d.Origin(instance), a.Further[d.ID.String()]); err != nil {
+			return err
+		}
+		if err := db.In(d.Name).adoptFurther(ctx, setUp, prepare); err != nil {
+			return fmt.Errorf("database %q: %w", d.Name, err)
+		}
+	}
+	// Only a commit flushes the new positions, and the caller is about to forget them.
+	_, err = catalog.Nudge(ctx, first)
+	return err
+}
+
+func (db *Server) adoptFurther(ctx context.Context, setUp FurtherSetUp, prepare func(*pgx.Conn) error) error {
+	conn, err := db.Connect(ctx, purpose.SetUp)
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	if err := prepareAdopted(ctx, conn, prepare); err != nil {
+		return err
+	}
+	if _, err := db.SetUpFurther(ctx, conn, setUp); err != nil {
+		return err
+	}
+	return sequence.Remember(ctx, conn)
+}
+
+// prepareAdopted precedes a database's new replication slot. The former leader's fences may still be open, and a
+// superuser who committed behind the slot would make the database divergent again.
+func prepareAdopted(ctx context.Context, conn *pgx.Conn, prepare func(*pgx.Conn) error) error {
+	if err := catalog.CloseAllFences(ctx, conn); err != nil {
+		return err
+	}
+	return prepare(conn)
+}

@@ -1,0 +1,204 @@
+package pgserver
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
+	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/tick"
+)
+
+const (
+	// deadlocksEvery is the interval between deadlock checks.
+	deadlocksEvery = tick.Idle
+	// deadlocksAgain is that after VACUUM was found waiting: other catalogs follow.
+	deadlocksAgain = 20 * time.Millisecond
+	// seenWithin is how long a check waits for NoteCommits, and how old that answer may be.
+	seenWithin = 100 * time.Millisecond
+	// deadlocksSkippedMax bounds how long checks are skipped, because only a check shows that its connection is broken.
+	deadlocksSkippedMax = 5 * time.Second
+)
+
+// deadlocked ends the waits of sessions that wait in COMMIT for the sidecar while they hold
+// a lock that its walsender needs, or a session of purpose.Vetting. It reads no catalog that they could have locked.
+//
+// Without a walsender nobody confirms anything, and new connections, with which the sidecar
+// would start one, need the system catalogs.
+//
+// It terminates the session, so that nobody takes the commit for acknowledged. Commands that
+// cannot run in a transaction with others have written nothing that is replicated: for them
+// it cancels only the wait, and they go on with the next table. It also does that where they
+// hold up another session of the sidecar, which may be one that it needs to start.
+//
+// These functions are not in the WHERE clause, because they would run there before the
+// join, and also hit lock holders that are still at work. Unless $2 is true, it terminates nothing.
+var deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL) t),
+	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' stream')),
+	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
+		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock'
+			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `'))
+		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
+	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1)),
+	waiting AS MATERIALIZED (SELECT pid, name, upkeep
+		FROM (SELECT pid, name, query ~* '^\s*(VACUUM|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep FROM session
+			WHERE wait_event = 'SyncRep' AND pid IN (SELECT pid FROM blocking UNION SELECT pid FROM hindering)) w
+		WHERE upkeep OR pid IN (SELECT pid FROM blocking))
+	SELECT pid, name, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) WHEN $2::bool THEN pg_terminate_backend(pid) END FROM waiting`
+
+// breakOnce runs the query deadlocked. It returns the processes that it has terminated, and those whose wait it has cancelled.
+func (db *Server) breakOnce(ctx context.Context, conn *pgx.Conn) (ended, freed []int, err error) {
+	var sessions []string
+	pass := func(terminate bool) error {
+		ended, sessions = nil, nil
+		rows, err := conn.Query(ctx, deadlocked, db.app, terminate)
+		if err != nil {
+			return err
+		}
+		var pid int
+		var name string
+		var upkeep bool
+		_, err = pgx.ForEachRow(rows, []any{&pid, &name, &upkeep, nil}, func() error {
+			if upkeep {
+				freed = append(freed, pid)
+			} else {
+				ended, sessions = append(ended, pid), append(sessions, name)
+			}
+			return nil
+		})
+		return err
+	}
+	if err := pass(false); err != nil || len(ended) == 0 {
+		return nil, freed, err
+	}
+	done := pgsession.Interrupt(ctx)
+	err = pass(true)
+	done(sessions)
+	return ended, freed, err
+}
+
+// DeadlocksBroken returns how many sessions BreakDeadlocks has ended.
+func (db *Server) DeadlocksBroken() uint64 {
+	if db == nil { // a witness has none
+		return 0
+	}
+	return db.broken.Load()
+}
+
+// commitsSeen is what another session has seen of the server, not before a time.
+type commitsSeen struct {
+	asked   time.Time
+	waiting bool
+}
+
+// NoteCommits takes the answer of a query that runs at each tick.Idle anyway: whether any session waits in
+// COMMIT. If none does, there is no deadlock to look for. That query may be blocked itself, and then the check runs.
+func (db *Server) NoteCommits(asked time.Time, waiting bool) {
+	db.answered.Store(&asked)
+	for { // only a recent answer counts, so it replaces an older one
+		select {
+		case db.commits <- commitsSeen{asked, waiting}:
+			return
+		case <-db.commits:
+		}
+	}
+}
+
+// Answered returns when the last query for NoteCommits began; zero if there was none.
+func (db *Server) Answered() time.Time {
+	if asked := db.answered.Load(); asked != nil {
+		return *asked
+	}
+	return time.Time{}
+}
+
+// noCommitWaits reports whether NoteCommits says so at this tick.
+func (db *Server) noCommitWaits(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, seenWithin)
+	defer cancel()
+	for earliest := time.Now().Add(-seenWithin); ; {
+		select {
+		case seen := <-db.commits:
+			if seen.asked.After(earliest) {
+				return !seen.waiting
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// BreakDeadlocks checks for deadlocks until ctx ends. A session that has locked a
+// system catalog (LOCK, VACUUM FULL, REINDEX, CLUSTER) keeps the lock while it waits in
+// COMMIT. So does one that has created a composite type, unless a gateway waits instead.
+// The walsender may need that catalog to decode the commit, or the type to read a value of
+// it, and then neither can continue. PostgreSQL does not detect this, because COMMIT does
+// not wait for a lock. New connections to that database block as well, so the check uses a
+// standing connection to another one. Activity gets its answers through the same connection.
+//
+// After each check it calls report with the other sessions whose locks keep commits waiting.
+func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
+	var conn *pgx.Conn
+	defer func() {
+		if conn != nil {
+			closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+			defer cancel()
+			conn.Close(closing)
+		}
+	}()
+	var again time.Duration // the period of the next check
+	var checked time.Time
+	look := func() error {
+		var staying []Blocker
+		defer func() { report(staying) }()
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		quiet := again == deadlocksEvery && !checked.IsZero() && !conn.IsClosed() && db.noCommitWaits(ctx)
+		if quiet && time.Since(checked) < deadlocksSkippedMax {
+			return db.readWaits(ctx, conn)
+		}
+		again, checked = deadlocksEvery, time.Time{}
+		if conn == nil || conn.IsClosed() {
+			var err error
+			if conn, err = db.connectTo(ctx, maintenanceDatabase, purpose.Deadlocks); err != nil {
+				return err
+			}
+		}
+		ended, freed, err := db.breakOnce(ctx, conn)
+		if len(freed) > 0 {
+			again = deadlocksAgain
+			db.log.Info("VACUUM or REINDEX went on before other regions had confirmed it: it had locked a table that replication needs", "pids", freed)
+		}
+		if len(ended) > 0 {
+			db.broken.Add(uint64(len(ended)))
+			db.log.Warn("terminated sessions that blocked replication: they held a lock on a system catalog, or on a composite type whose values they had stored, while waiting in COMMIT. "+
+				"Their transactions are committed and will be replicated; lock catalogs with synchronous_commit = local, and create types and store values of them through the gateway", "pids", ended)
+		}
+		if err == nil && !quiet {
+			staying, err = db.passBlockers(ctx, conn)
+		}
+		if err != nil {
+			return err
+		}
+		checked = time.Now()
+		return db.readWaits(ctx, conn)
+	}
+	told := ""
+	for {
+		err := look()
+		if ctx.Err() != nil {
+			return
+		}
+		// A server that is down is reported by the session.
+		if err != nil && fmt.Sprint(err) != told {
+			told = fmt.Sprint(err)
+			db.log.Debug("deadlock check failed", "err", err)
+		}
+		if tick.Wait(ctx, again) != nil {
+			return
+		}
+	}
+}

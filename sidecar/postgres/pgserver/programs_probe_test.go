@@ -1,0 +1,90 @@
+package pgserver
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"quorate/deploy/sandbox/postgres"
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/host/config"
+)
+
+// The programs are tried once for each start of the server and each change of their files. A failed
+// probe refuses them, and a probe without a verdict does not.
+func TestProgramsAreProbedOnce(t *testing.T) {
+	server, dir := postgrestest.Start(t, nil), t.TempDir()
+	bin, err := postgres.BinDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	install := func(name, before, after string) {
+		t.Helper()
+		script := "#!/bin/sh\n" + before + "\n'" + filepath.Join(bin, name) + `' "$@" ` + after + "\n"
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	db, err := New(Config{Postgres: config.Postgres{DSN: server.DSN("postgres"), BinDir: dir}, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	passes := func() *programsProbe {
+		t.Helper()
+		probe, err := db.tryPrograms(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return probe
+	}
+	watched := func() (problem string) {
+		ctx, cancel := context.WithTimeout(t.Context(), programsProbeWithin)
+		defer cancel()
+		problem = "no verdict"
+		db.WatchPrograms(ctx, func(text, _ string) { problem = text; cancel() })
+		return problem
+	}
+
+	install("pg_dump", `[ "$1" = --version ] || exit 1`, "") // as if the server took no connection
+	install("pg_restore", "", "")
+	err = db.TryPrograms(t.Context())
+	if _, verdict := errors.AsType[*ProgramsError](err); err == nil || verdict {
+		t.Errorf("a dump that fails in any mode gives %v", err)
+	}
+	if _, err := db.BinDir(t.Context()); err != nil {
+		t.Errorf("without a verdict the programs are refused: %v", err)
+	}
+
+	install("pg_dump", "", "")
+	first := passes()
+	if problem := watched(); problem != "" || passes() != first || db.programsChanged(t.Context(), first) {
+		t.Errorf("unchanged programs are tried again, or reported: %q", problem)
+	}
+	if err := server.Stop(t.Context(), syscall.SIGINT); err != nil {
+		t.Fatal(err)
+	}
+	if _, verdict := errors.AsType[*ProgramsError](db.TryPrograms(t.Context())); verdict {
+		t.Error("a server that is down fails the probe")
+	}
+	if _, err := server.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if !db.programsChanged(t.Context(), first) || passes() == first {
+		t.Error("the programs are not tried again after a start of the server")
+	}
+
+	install("pg_restore", "", `| sed 's/^\([0-9][0-9]*\);/\1:/'`)
+	if problem := watched(); !strings.Contains(problem, "can neither be seeded nor seed others: probe dump_programs fails") {
+		t.Errorf("another format is reported as %q", problem)
+	}
+	_, err = db.BinDir(t.Context())
+	if _, refused := errors.AsType[*ProgramsError](err); !refused {
+		t.Errorf("programs that fail their probe give %v", err)
+	}
+}

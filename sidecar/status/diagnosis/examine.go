@@ -1,0 +1,119 @@
+package diagnosis
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/health"
+)
+
+// How long regions may take. Who waits for a region that asks others waits longer than
+// that region does.
+const (
+	ExamineWithin    = 3 * time.Second  // for a region to examine itself, unless the caller says otherwise
+	ExamineWithinMax = 10 * time.Minute // the most that a caller can allow for that
+	AnswerWithin     = 4 * time.Second  // for a region's answer
+	AllAnswersWithin = 5 * time.Second  // for the answer of a region that asks all others
+	TraceWithin      = 3 * time.Second  // to search the log for a commit
+	TrySchemaWithin  = 30 * time.Minute // to dump and restore the schema
+)
+
+// answerTravels is the time that an answer gets for its way, once the work for it must have ended.
+const answerTravels = time.Second
+
+// Within returns how long a request lets a region examine itself.
+func Within(r *diagnosispb.ExamineRequest) time.Duration {
+	if r.GetWithinNs() <= 0 {
+		return ExamineWithin
+	}
+	return min(time.Duration(r.GetWithinNs()), ExamineWithinMax)
+}
+
+// AllReportsWithin returns how long a region may take to collect the reports of all regions, if each may examine itself for within.
+func AllReportsWithin(within time.Duration) time.Duration {
+	return AnswerWithin + within + 2*answerTravels
+}
+
+// ExamineLonger is the fix for what was not examined within a time.
+func ExamineLonger(within time.Duration) string {
+	return fmt.Sprint("paxosctl doctor --timeout ", min(10*max(within, ExamineWithin), ExamineWithinMax))
+}
+
+// CheckSchema names the check whether the schema can be restored.
+const CheckSchema = "schema"
+
+// The severities of findings.
+const (
+	SeverityError   = "error"   // writes, acknowledged commits or a region's part in the cluster are at risk now
+	SeverityWarning = "warning" // they will be, or an operator should know
+)
+
+// Names of checks that concern a whole region.
+const (
+	checkReachable = "reachable"
+	checkVersion   = "sidecar_version"
+	checkLate      = "not_examined"
+)
+
+// ShowSidecar is the fix for a sidecar that does not answer.
+const ShowSidecar = "systemctl status quorate; journalctl -u quorate -n 50; systemctl start quorate"
+
+const upgradeSidecar = "apt install ./quorate_VERSION_amd64.deb && systemctl restart quorate"
+
+// Region asks the sidecar of a region to examine itself, for at most within.
+func Region(ctx context.Context, name string, conn grpc.ClientConnInterface, within time.Duration) *diagnosispb.Report {
+	reaching, cancel := context.WithTimeout(ctx, AnswerWithin)
+	defer cancel()
+	clocks, err := readClocks(reaching, conn)
+	if err != nil {
+		return Unexamined(name, err)
+	}
+	ctx, cancel = context.WithTimeout(ctx, within+answerTravels)
+	defer cancel()
+	reply, err := diagnosispb.NewDiagnosisClient(conn).Examine(ctx, &diagnosispb.ExamineRequest{WithinNs: int64(within)})
+	if status.Code(err) == codes.DeadlineExceeded { // it has just told its time
+		return &diagnosispb.Report{Region: name, Findings: []*diagnosispb.Finding{{Severity: SeverityWarning, Region: name, Check: checkLate,
+			Problem: fmt.Sprintf("the region answers, but has not examined itself within %v", within), Fix: ExamineLonger(within)}}}
+	}
+	if err != nil || len(reply.GetReports()) != 1 {
+		return Unexamined(name, err)
+	}
+	report := reply.GetReports()[0]
+	report.Clock = clocks.wall.proto()
+	return report
+}
+
+// hungUp matches a handshake that nothing answered: a proxy accepts connections for a sidecar
+// that is down.
+var hungUp = regexp.MustCompile(`connection reset|broken pipe|\bEOF\b|deadline exceeded`)
+
+// Unexamined is the report of a region that did not examine itself because of err.
+func Unexamined(region string, err error) *diagnosispb.Report {
+	f := &diagnosispb.Finding{Severity: SeverityError, Region: region, Check: checkReachable, Code: string(health.Unreachable),
+		Problem: "the region does not answer", Fix: ShowSidecar}
+	switch s := status.Convert(err); s.Code() {
+	case codes.OK:
+	case codes.Unimplemented:
+		f = &diagnosispb.Finding{Severity: SeverityWarning, Region: region, Check: checkVersion, Fix: upgradeSidecar,
+			Problem: "the region was not examined: its sidecar runs a version that cannot do that, or has not joined the cluster yet"}
+	case codes.PermissionDenied:
+		f.Problem, f.Fix = "the region refuses to answer: "+s.Message(), "paxosctl cert show /etc/quorate/*.crt"
+	default:
+		f.Problem += ": " + s.Message()
+		if strings.Contains(s.Message(), "handshake failed") && !hungUp.MatchString(s.Message()) { // the sidecar runs
+			f.Fix = "sha256sum /etc/quorate/ca.crt; paxosctl cert show /etc/quorate/*.crt"
+			if strings.Contains(s.Message(), "has expired") {
+				f.Fix = fmt.Sprintf("paxosctl cert renew --ca-dir ca %s/%[1]s.crt", region)
+			}
+		}
+	}
+	return &diagnosispb.Report{Region: region, Findings: []*diagnosispb.Finding{f}}
+}
