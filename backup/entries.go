@@ -11,7 +11,6 @@ import (
 const (
 	flagEffective = 1 << iota
 	flagContinues // term, region and incarnation are the previous entry's, and the number is the next
-	flagSession
 	flagsEnd
 )
 
@@ -20,7 +19,6 @@ const (
 //
 //	kind, flags
 //	unless flagContinues: term counter, term replica, number, incarnation, region
-//	if flagSession: session, sequence
 //	payload
 func AppendEntries(dst []byte, entries []paxosgroup.Delivered) []byte {
 	number := func(values ...uint64) {
@@ -37,16 +35,10 @@ func AppendEntries(dst []byte, entries []paxosgroup.Delivered) []byte {
 		if e.Term == previous.Term && e.Region == previous.Region && e.Incarnation == previous.Incarnation && e.Number == previous.Number+1 {
 			flags |= flagContinues
 		}
-		if e.Session != 0 || e.Sequence != 0 {
-			flags |= flagSession
-		}
 		number(uint64(e.Kind), flags)
 		if flags&flagContinues == 0 {
 			number(e.Term.Counter, uint64(e.Term.Replica), e.Number, uint64(e.Incarnation), uint64(len(e.Region)))
 			dst = append(dst, e.Region...)
-		}
-		if flags&flagSession != 0 {
-			number(e.Session, e.Sequence)
 		}
 		number(uint64(len(e.Payload)))
 		dst = append(dst, e.Payload...)
@@ -85,9 +77,6 @@ func DecodeEntries(in []byte, after, last paxosgroup.Slot) (entries []paxosgroup
 		if e.Number++; flags&flagContinues == 0 {
 			e.Term = paxosgroup.Ballot{Counter: number(math.MaxUint64), Replica: paxosgroup.ReplicaID(number(math.MaxUint32))}
 			e.Number, e.Incarnation, e.Region = number(math.MaxUint64), paxosgroup.Incarnation(number(math.MaxUint64)), string(text())
-		}
-		if e.Session, e.Sequence = 0, 0; flags&flagSession != 0 {
-			e.Session, e.Sequence = number(math.MaxUint64), number(math.MaxUint64)
 		}
 		if e.Payload = text(); bad {
 			return nil, nil, damaged("the entry of slot %d cannot be decoded", slot+1)

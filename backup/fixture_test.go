@@ -73,7 +73,7 @@ func entryAt(group paxosgroup.GroupID, slot paxosgroup.Slot) paxosgroup.Delivere
 	e.Payload = p.Append(nil)
 	d := paxosgroup.Delivered{Slot: slot, Entry: e, Verdict: paxosgroup.Effective}
 	if slot%7 == 0 {
-		d.Verdict, d.Entry.Term.Counter, d.Entry.Session, d.Entry.Sequence = paxosgroup.Void, 2, 5, 9
+		d.Verdict, d.Entry.Term.Counter = paxosgroup.Void, 2
 	}
 	return d
 }

@@ -293,8 +293,7 @@ func (l *Log) BaseAt(ctx context.Context, group paxosgroup.GroupID, slot paxosgr
 	for _, d := range entries[:slot-s.After] {
 		h.Add(d.Entry)
 	}
-	base, _, _ = h.At(slot)
-	return base, nil
+	return h.At(slot), nil
 }
 
 // GroupLog reads one log in the way of a consensus group.

@@ -76,7 +76,7 @@ func TestStoreOfAnotherHistoryIsNotMerged(t *testing.T) {
 			for _, d := range entries[:5] {
 				judge.Add(d.Entry)
 			}
-			base, _, _ := judge.At(5)
+			base := judge.At(5)
 			head, err := archive.WriteLog(t.Context(), backup.Writer{}, time.Now(), []backup.Run{{Group: merge.Main, Shard: mainShard, Base: base, Follows: first.Pieces[0].Link, Entries: entries[5:]}})
 			must(err)
 			if tc.noted {
