@@ -4,10 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"golang.org/x/sys/unix"
-
 	"quorate/replication/pgsession"
 	"quorate/sidecar/operator/console/consolepb"
+	"quorate/sidecar/operator/examination"
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
@@ -21,7 +20,7 @@ func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
 		c.CertificateExpires = keeper.Expires().Unix()
 	}
 	for _, dir := range b.cfg.Log.Directories() {
-		if disk, err := diskOf(dir); err != nil {
+		if disk, err := examination.DiskOf(dir); err != nil {
 			c.Unknown = append(c.Unknown, fmt.Sprintf("the free space in %s is unknown: %v", dir, err))
 		} else if c.LogDisk == nil || disk.Free < c.LogDisk.Free {
 			c.LogDisk = disk
@@ -43,17 +42,9 @@ func (b *backend) diskOfServer(ctx context.Context) (*consolepb.Disk, error) {
 		return nil, err
 	}
 	defer pgsession.Close(conn)
-	dir, err := dataDirectory(ctx, conn)
+	dir, err := examination.DataDirectory(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
-	return diskOf(dir)
-}
-
-func diskOf(dir string) (*consolepb.Disk, error) {
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return nil, err
-	}
-	return &consolepb.Disk{Free: int64(st.Bavail) * int64(st.Bsize), Size: int64(st.Blocks) * int64(st.Bsize)}, nil
+	return examination.DiskOf(dir)
 }

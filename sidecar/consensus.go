@@ -14,12 +14,13 @@ import (
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/durablelog"
 )
 
 // consensus is the engine that runs this replica's groups, and its transport.
 type consensus struct {
 	cfg     *config.Config
-	slots   durableLog
+	slots   durablelog.Log
 	replica *replica
 
 	runner     *runner.Runner
@@ -39,7 +40,7 @@ func (c *consensus) diskOf(group paxosgroup.GroupID) shard.Disk {
 			room := slots.Room(group)
 			return room.Free, room.Disk
 		},
-		Room:      func() (full, low bool) { return roomOf(slots, group) },
+		Room:      func() (full, low bool) { return durablelog.Room(slots, group) },
 		Exhausted: func() bool { return slots.Room(group).Exhausted },
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"quorate/paxosgroup/slotlog"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/shard/durablelog"
 	"quorate/sidecar/status/admin/adminserver"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
@@ -29,18 +30,13 @@ func damagedLog(err error) error {
 	return err
 }
 
-const (
-	damagedMetric = "quorate_log_damaged"
-	damagedHelp   = "1: the log does not return what was written to it, and this region neither votes nor replicates."
-)
-
 // standStill answers status requests until ctx ends. A sidecar that exited instead
 // would be restarted, find the same damage and exit again, and no operator would see
 // why.
 func standStill(ctx context.Context, cfg config.Config, why error, log *slog.Logger) error {
 	log.Error("log damaged: serving status only; stop the sidecar to repair", "err", why)
 	registry := prometheus.NewRegistry()
-	promauto.With(registry).NewGauge(prometheus.GaugeOpts{Name: damagedMetric, Help: damagedHelp}).Set(1)
+	promauto.With(registry).NewGauge(prometheus.GaugeOpts{Name: durablelog.DamagedMetric, Help: durablelog.DamagedHelp}).Set(1)
 	access, err := cluster.NewAccess(&cfg, log)
 	if err != nil {
 		return errors.Join(why, err)

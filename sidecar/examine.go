@@ -3,119 +3,34 @@ package sidecar
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"os"
-	"slices"
-	"strings"
 	"time"
 
-	"quorate/replication/catalog"
-	"quorate/sidecar/cluster"
-	"quorate/sidecar/host/config"
-	"quorate/sidecar/region"
-	"quorate/sidecar/status/admin"
+	"github.com/jackc/pgx/v5"
+
+	"quorate/sidecar/gateway/state"
+	"quorate/sidecar/operator/examination"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/health"
-	"quorate/sidecar/status/site"
 )
 
-// examination collects what is wrong with this region.
-type examination struct {
-	*diagnosispb.Report
-}
-
-func (e *examination) add(severity, check, problem, fix string) {
-	e.Findings = append(e.Findings, &diagnosispb.Finding{Severity: severity, Region: e.Region, Check: check, Problem: problem, Fix: fix})
-}
-
-// examine looks for problems in this region: its configuration, its disks, what the
-// shard reports in HEALTH, and its PostgreSQL server. within is the time after which ctx ends.
+// examine examines this region, also before it has joined the cluster. within is the time after which ctx ends.
 func (b *backend) examine(ctx context.Context, within time.Duration) *diagnosispb.Report {
-	build := admin.Build()
-	e := &examination{&diagnosispb.Report{Region: b.cfg.Region, Examined: true, Version: build.Version, Commit: build.Commit, LogLevelMax: catalog.LevelMax}}
-	e.Site = diagnosis.DescribeSite(site.Here().WithServer(b.cfg.Postgres.DSN))
-	e.Revision, e.Settings = os.Getenv(site.RevisionVariable), b.cfg.Common()
-	var known region.Examined
+	subject := examination.Subject{Config: b.cfg, Server: b.db, SessionChangers: listSessionChangers}
 	if s, note := b.running(); s != nil {
-		known = s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))
+		subject.Known = s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))
 	} else {
-		e.Silent, e.AwaitsOthers = true, b.member != nil && b.member.AwaitsOthers()
-		known.Findings = []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: e.Region, Check: "health", Code: string(b.outside().Problems[0]),
+		subject.Known.Silent, subject.AwaitsOthers = true, b.member != nil && b.member.AwaitsOthers()
+		subject.Known.Findings = []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: b.cfg.Region, Check: "health", Code: string(b.outside().Problems[0]),
 			Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: "journalctl -u quorate -n 50"}}
 	}
-	e.LogLevel, e.Silent = uint32(known.LogLevel), e.Silent || known.Silent
-	if open := b.cfg.OpenPorts(); open != "" {
-		fix := fmt.Sprintf("paxosctl cert issue --ca-dir ca --region %s --out %[1]s # once before, for all regions: paxosctl cert init %[2]s --ca-dir ca", b.cfg.Region, b.cfg.Cluster)
-		if b.cfg.TLS.Enabled() {
-			fix = "sed -i '/allow_plain/d' /etc/quorate/region.yaml && systemctl restart quorate"
-		}
-		e.add(diagnosis.SeverityWarning, "open_ports", open, fix)
-	}
-	if problem := cluster.MayCreateAgain(b.cfg); problem != "" {
-		e.add(diagnosis.SeverityWarning, "second_cluster", problem, "echo 'cluster_record: true' >>/etc/quorate/region.yaml")
-	}
-	for _, d := range b.cfg.Overridden() {
-		e.add(diagnosis.SeverityWarning, "overridden", fmt.Sprintf("region.yaml sets %s to %s, but the cluster record's %s is in force", d.Key, d.From, d.To),
-			"sudoedit /etc/quorate/region.yaml # remove the setting, or change it with paxosctl cluster set")
-	}
-	for _, dir := range b.cfg.Log.Directories() {
-		e.disk("the sidecar's log", dir, int64(b.cfg.Log.MaxBytes)-known.LogBytes, "the log may still grow by %s (log.max_bytes)")
-	}
-	connected := true
-	if b.db != nil {
-		well := !slices.ContainsFunc(known.Findings, func(f *diagnosispb.Finding) bool { return f.GetSeverity() == diagnosis.SeverityError })
-		checks := e.serverChecks(b.db, known.ReplicationSlot)
-		if b.cfg.KeepsSessions() != config.KeepOff {
-			checks = append(checks, serverCheck{"routines that change sessions", e.sessionChangers})
-		}
-		connected = e.server(ctx, b.db, checks, within, well)
-		e.Postgres, e.Database = b.db.ServerVersion(), b.db.DatabaseName()
-	}
-	for _, f := range known.Findings {
-		e.addHealth(f, connected)
-	}
-	return e.Report
+	return examination.Examine(ctx, subject, within)
 }
 
-// addHealth adds a problem of HEALTH. If that repeats a finding, it only gives that one its code. connected says
-// whether the examination has reached PostgreSQL.
-func (e *examination) addHealth(problem *diagnosispb.Finding, connected bool) {
-	unconnected := !connected && strings.Contains(problem.Problem, "connect to PostgreSQL")
-	for _, f := range e.Findings {
-		repeats := strings.Contains(problem.Problem, f.Problem) || unconnected && f.Check == "postgres"
-		if repeats && (f.Code == "" || f.Code == problem.Code) {
-			f.Code = problem.Code
-			return
-		}
-	}
-	e.Findings = append(e.Findings, problem)
-}
-
-// fullAt is the share of a disk that is free when it counts as full.
-const fullAt = 0.05
-
-// disk examines the disk that a directory is on. More bytes will be needed there; why
-// says what for.
-func (e *examination) disk(whose, dir string, more int64, why string) {
-	disk, err := diskOf(dir)
+func listSessionChangers(ctx context.Context, conn *pgx.Conn) ([]string, error) {
+	survey, err := state.TakeSurvey(state.AskerOf(ctx, conn))
 	if err != nil {
-		e.add(diagnosis.SeverityWarning, "disk", fmt.Sprintf("the free space of %s, in %s, is unknown: %v", whose, dir, err), showDisk+dir)
-		return
+		return nil, err
 	}
-	e.space(whose, dir, disk.Free, disk.Size, more, why)
+	return survey.ChangersOfAll(), nil
 }
-
-const showDisk = "df -h "
-
-// space judges the free space of a disk.
-func (e *examination) space(whose, dir string, free, size, more int64, why string) {
-	switch {
-	case float64(free) < fullAt*float64(size):
-		e.add(diagnosis.SeverityError, "disk", fmt.Sprintf("the disk of %s, in %s, is nearly full: %s of %s are free", whose, dir, gibibytes(free), gibibytes(size)), showDisk+dir)
-	case free < more:
-		e.add(diagnosis.SeverityWarning, "disk", fmt.Sprintf("the disk of %s, in %s, has %s free, and "+why, whose, dir, gibibytes(free), gibibytes(more)), showDisk+dir)
-	}
-}
-
-func gibibytes(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }

@@ -10,6 +10,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard/durablelog"
 )
 
 // replica is this region's identity in the consensus groups, during one start of the sidecar.
@@ -30,7 +31,7 @@ func (p *process) startReplica(id cluster.Identity) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	flushed := func(disks []peer.Disk) (uint64, []peer.Disk) { return flushedOf(slots, disks) }
+	flushed := func(disks []peer.Disk) (uint64, []peer.Disk) { return durablelog.Flushed(slots, disks) }
 	var past peer.Life // including this start
 	var earlierLease time.Duration
 	timings := timingsOf(cfg)

@@ -24,11 +24,13 @@ import (
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/cputuning"
 	"quorate/sidecar/host/fdstore"
+	"quorate/sidecar/host/sparememory"
 	"quorate/sidecar/operator/console"
 	"quorate/sidecar/operator/recovery"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/probing"
 	"quorate/sidecar/region/xidfloor"
+	"quorate/sidecar/shard/durablelog"
 	"quorate/sidecar/shard/seeding"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/admin/adminserver"
@@ -38,8 +40,8 @@ import (
 
 // Every cluster has the shard main and its group. Further shards and their groups are created while it runs.
 const (
-	mainShard                    = "main"
-	mainGroup paxosgroup.GroupID = 1
+	mainShard = "main"
+	mainGroup = durablelog.MainGroup
 )
 
 // errSuperseded ends a run whose replica must never vote again.
@@ -93,7 +95,7 @@ type process struct {
 	directory *cluster.Directory
 	recovery  *recovery.Region
 
-	slots    durableLog
+	slots    durablelog.Log
 	restored map[paxosgroup.GroupID]paxosgroup.Restored // content of the log when it was opened
 }
 
@@ -118,7 +120,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger, adoptionFaile
 	if p.directory, err = cluster.OpenDirectory(&cfg, id); err != nil {
 		return err
 	}
-	if p.slots, p.restored, err = openLog(&cfg, log); err != nil {
+	if p.slots, p.restored, err = durablelog.Open(&cfg, log); err != nil {
 		return err
 	}
 	defer func() { p.slots.Close() }()
@@ -191,7 +193,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger, adoptionFaile
 		p.ids = p.newIDKeeper()
 		g.Go(func() error { return p.ids.Run(ctx) })
 	}
-	g.Go(func() error { return giveBackMemory(ctx) })
+	g.Go(func() error { return sparememory.GiveBack(ctx) })
 	g.Go(func() error {
 		if p.recovery.Apart() != "" {
 			return p.standApart(ctx)
@@ -244,7 +246,7 @@ func (p *process) join(ctx context.Context, id cluster.Identity) (cluster.Identi
 	if _, begun := p.restored[mainGroup]; begun {
 		// An earlier attempt ended after it had created the log and before it had
 		// recorded that. No promise was ever made in that log.
-		if err := p.reopenLog(func() error { return removeLog(p.cfg.Log) }); err != nil {
+		if err := p.reopenLog(func() error { return durablelog.Remove(p.cfg.Log) }); err != nil {
 			return id, err
 		}
 	}
@@ -253,7 +255,7 @@ func (p *process) join(ctx context.Context, id cluster.Identity) (cluster.Identi
 		return id, err
 	}
 	for group, base := range bases {
-		if err := startLog(p.slots, group, base); err != nil {
+		if err := durablelog.Start(p.slots, group, base); err != nil {
 			return id, err
 		}
 	}
@@ -281,7 +283,7 @@ func (p *process) reopenLog(closed func() error) error {
 			return fmt.Errorf("log: %w", err)
 		}
 	}
-	again, restored, err := openLog(p.cfg, p.log)
+	again, restored, err := durablelog.Open(p.cfg, p.log)
 	if err != nil {
 		return err
 	}
@@ -313,14 +315,4 @@ func (p *process) joinAt(ctx context.Context, id cluster.Identity) (seeding.Base
 		case <-time.After(500 * time.Millisecond):
 		}
 	}
-}
-
-// startLog makes a group's log begin at base, durably.
-func startLog(slots durableLog, group paxosgroup.GroupID, base paxosgroup.Base) error {
-	flushed := make(chan error, 1)
-	slots.Append(group, []paxosgroup.Record{{Kind: paxosgroup.RecordBase, Base: &base}}, func(err error) { flushed <- err })
-	if err := <-flushed; err != nil {
-		return fmt.Errorf("log: %w", err)
-	}
-	return nil
 }

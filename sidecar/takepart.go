@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/cputuning"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/durablelog"
 	"quorate/sidecar/shard/pacing"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/snapshot"
@@ -33,7 +34,7 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 		return err
 	}
 	if _, has := p.restored[mainGroup]; !has {
-		if err := startLog(slots, mainGroup, paxosgroup.Base{Membership: first}); err != nil {
+		if err := durablelog.Start(slots, mainGroup, paxosgroup.Base{Membership: first}); err != nil {
 			return err
 		}
 	}
@@ -79,7 +80,7 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 		return err
 	}
 	p.registry.MustRegister(shards.Metrics())
-	watchLog(p.registry, slots, engine.runner, group)
+	durablelog.RegisterMetrics(p.registry, slots, engine.runner, group)
 	return p.serve(ctx, id, engine, parts)
 }
 

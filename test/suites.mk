@@ -6,9 +6,9 @@ PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
 WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
 	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay rules sqlmap) \
-	$(addprefix ./sidecar/host/,config cputuning credentials fdstore socket) $(addprefix ./sidecar/postgres/,activity pgwire) \
+	$(addprefix ./sidecar/host/,config cputuning credentials fdstore socket sparememory) $(addprefix ./sidecar/postgres/,activity pgwire) \
 	$(addprefix ./sidecar/status/,admin admin/adminserver diagnosis fanout health history machine replaystop site) \
-	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,monitor pacing seeding shardlog verdict) \
+	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,durablelog monitor pacing seeding shardlog verdict) \
 	$(addprefix ./sidecar/checks/,compare doubt patrol schemaproof) ./sidecar/region/sqlviews $(addprefix ./sidecar/consumers/,archiver changefeed replicationslots) \
 	$(addprefix ./sidecar/operator/,console control recovery recovery/merge) $(addprefix ./sidecar/gateway/,flow lookup routing)
 ONE_SERVER := ./replication/capture ./sidecar/gateway

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"quorate/sidecar"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/shard/durablelog"
 )
 
 // checkDirectories returns what a start would find wrong with the directories that the
@@ -74,7 +74,7 @@ func checkLog(l config.Log, began bool) (warnings []error, err error) {
 			return nil, fmt.Errorf("%s: %w", setting, err)
 		}
 	}
-	lost, err := sidecar.CheckLog(l)
+	lost, err := durablelog.Check(l)
 	for _, one := range lost {
 		warnings = append(warnings, fmt.Errorf("%s: %w", setting, one))
 	}

@@ -1,4 +1,4 @@
-package sidecar
+package durablelog
 
 import (
 	"errors"
@@ -20,8 +20,8 @@ func TestLogInSeveralDirectories(t *testing.T) {
 	dir := t.TempDir()
 	a, b := filepath.Join(dir, "a"), filepath.Join(dir, "b")
 	cfg := &config.Config{Log: config.Log{Dirs: []string{a, b}, SegmentBytes: 1 << 20}}
-	open := func() (durableLog, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
-		return openLog(cfg, slog.New(slog.DiscardHandler))
+	open := func() (Log, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
+		return Open(cfg, slog.New(slog.DiscardHandler))
 	}
 	slots, _, err := open()
 	if err != nil {
@@ -29,7 +29,7 @@ func TestLogInSeveralDirectories(t *testing.T) {
 	}
 	member := paxosgroup.Member{ID: 1, Region: "r", Kind: paxosgroup.Voter}
 	base := paxosgroup.Base{Membership: paxosgroup.Membership{NextID: 2, Members: []paxosgroup.Member{member}}}
-	if err := startLog(slots, mainGroup, base); err != nil {
+	if err := Start(slots, MainGroup, base); err != nil {
 		t.Fatal(err)
 	}
 	if err := slots.Close(); err != nil {
@@ -39,7 +39,7 @@ func TestLogInSeveralDirectories(t *testing.T) {
 		if err := os.Rename(lost, lost+".away"); err != nil {
 			t.Fatal(err)
 		}
-		without, checked := CheckLog(cfg.Log)
+		without, checked := Check(cfg.Log)
 		if l, ok := errors.AsType[*slotlog.LostError](errors.Join(without...)); ok != (lost == b) || ok && l.Dir != b {
 			t.Errorf("without %s the check warns of %v", lost, without)
 		}
@@ -52,7 +52,7 @@ func TestLogInSeveralDirectories(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		_, has := restored[mainGroup]
+		_, has := restored[MainGroup]
 		if l, ok := errors.AsType[*slotlog.LostError](err); lost == a && (!ok || l.Dir != a || !strings.Contains(err.Error(), "move data_dir and all of log.dirs away")) {
 			t.Errorf("without the group's directory: %v", err)
 		} else if lost == b && (err != nil || !has) {
@@ -65,7 +65,7 @@ func TestLogInSeveralDirectories(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(a, "lost+found"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := removeLog(cfg.Log); err != nil {
+	if err := Remove(cfg.Log); err != nil {
 		t.Fatal(err)
 	}
 	slots, restored, err := open()
@@ -81,12 +81,12 @@ func TestLogInSeveralDirectories(t *testing.T) {
 func TestCheckLogBesideASidecar(t *testing.T) {
 	dir := t.TempDir()
 	a, b, alone := filepath.Join(dir, "a"), filepath.Join(dir, "b"), filepath.Join(dir, "alone")
-	slots, _, err := openLog(&config.Config{Log: config.Log{Dirs: []string{a, b}, SegmentBytes: 1 << 20}}, slog.New(slog.DiscardHandler))
+	slots, _, err := Open(&config.Config{Log: config.Log{Dirs: []string{a, b}, SegmentBytes: 1 << 20}}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer slots.Close()
-	if err := startLog(slots, mainGroup, paxosgroup.Base{Membership: paxosgroup.Membership{NextID: 2, Members: []paxosgroup.Member{{ID: 1, Region: "r", Kind: paxosgroup.Voter}}}}); err != nil {
+	if err := Start(slots, MainGroup, paxosgroup.Base{Membership: paxosgroup.Membership{NextID: 2, Members: []paxosgroup.Member{{ID: 1, Region: "r", Kind: paxosgroup.Voter}}}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -100,7 +100,7 @@ func TestCheckLogBesideASidecar(t *testing.T) {
 		{config.Log{Dir: a}, "is one of several"},
 		{config.Log{Dir: alone}, ""},
 	} {
-		if lost, err := CheckLog(tc.log); len(lost) > 0 || (err == nil) != (tc.says == "") || err != nil && !strings.Contains(err.Error(), tc.says) {
+		if lost, err := Check(tc.log); len(lost) > 0 || (err == nil) != (tc.says == "") || err != nil && !strings.Contains(err.Error(), tc.says) {
 			t.Errorf("%+v: %v, lost %v, want %q", tc.log, err, lost, tc.says)
 		}
 	}

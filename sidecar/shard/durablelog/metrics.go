@@ -1,4 +1,4 @@
-package sidecar
+package durablelog
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
@@ -7,8 +7,14 @@ import (
 	"quorate/paxosgroup/runner"
 )
 
-// watchLog exports metrics of the log and its consensus group.
-func watchLog(reg *prometheus.Registry, log durableLog, run *runner.Runner, group *runner.Group) {
+// The name and the help text of the metric that a sidecar also serves when its log cannot be opened.
+const (
+	DamagedMetric = "quorate_log_damaged"
+	DamagedHelp   = "1: the log does not return what was written to it, and this region neither votes nor replicates."
+)
+
+// RegisterMetrics exports metrics of the log and its consensus group.
+func RegisterMetrics(reg *prometheus.Registry, log Log, run *runner.Runner, group *runner.Group) {
 	f := promauto.With(reg)
 	counter := func(name, help string, v func() float64) {
 		f.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, v)
@@ -22,7 +28,7 @@ func watchLog(reg *prometheus.Registry, log durableLog, run *runner.Runner, grou
 	gauge("quorate_log_base_slot", "The log begins after this slot.", func() float64 { return float64(group.Status().Base) })
 	gauge("quorate_log_segments", "Files of the durable log, each of log.segment_bytes.", func() float64 { return float64(log.Stats().Segments) })
 	gauge("quorate_log_full", "1: the log disk is full, and this region accepts nothing; 0.5: it has no room for the log's next file; 0: it has.", func() float64 {
-		switch full, low := roomOf(log, mainGroup); {
+		switch full, low := Room(log, MainGroup); {
 		case full:
 			return 1
 		case low:
@@ -30,7 +36,7 @@ func watchLog(reg *prometheus.Registry, log durableLog, run *runner.Runner, grou
 		}
 		return 0
 	})
-	gauge(damagedMetric, damagedHelp, func() float64 { return float64(min(log.Stats().Damaged, 1)) })
+	gauge(DamagedMetric, DamagedHelp, func() float64 { return float64(min(log.Stats().Damaged, 1)) })
 	counter("quorate_entries_total", "Log entries delivered since the start.", func() float64 { return float64(run.Stats().Delivered) })
 	counter("quorate_void_entries_total", "Void log entries delivered since the start.", func() float64 { return float64(group.Status().Void) })
 	counter("quorate_openings_total", "Terms that this region opened since start.", func() float64 { return float64(group.Status().Openings) })

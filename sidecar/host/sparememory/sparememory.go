@@ -1,4 +1,5 @@
-package sidecar
+// Package sparememory returns memory to the system when a load has ended.
+package sparememory
 
 import (
 	"context"
@@ -51,8 +52,8 @@ func (m *spareMemory) due(now memoryUse) bool {
 
 func (m *spareMemory) givenBack(now memoryUse) { m.kept, m.loaded = now.held, false }
 
-// giveBackMemory does so until ctx ends.
-func giveBackMemory(ctx context.Context) error {
+// GiveBack returns spare memory after each load, until ctx ends.
+func GiveBack(ctx context.Context) error {
 	var spare spareMemory
 	for tick.Wait(ctx, memoryEvery) == nil {
 		if spare.due(readMemoryUse()) {

@@ -1,4 +1,5 @@
-package sidecar
+// Package durablelog opens the slot log that the configuration names, in one directory or in several, and exports its metrics.
+package durablelog
 
 import (
 	"fmt"
@@ -13,9 +14,12 @@ import (
 	"quorate/sidecar/host/config"
 )
 
-// durableLog is a *slotlog.Log or, where log.dirs names several directories, a
+// MainGroup is the group of the shard main, without which a sidecar cannot run.
+const MainGroup paxosgroup.GroupID = 1
+
+// Log is a *slotlog.Log or, where log.dirs names several directories, a
 // *slotlog.Set.
-type durableLog interface {
+type Log interface {
 	runner.Log
 	BeforeFlush(func())
 	Stats() slotlog.Stats
@@ -28,9 +32,9 @@ type durableLog interface {
 	Close() error
 }
 
-// openLog opens the log. If the log has several directories and one is lost, that is an
+// Open opens the log. If the log has several directories and one is lost, that is an
 // error only if it holds this sidecar's group.
-func openLog(cfg *config.Config, log *slog.Logger) (durableLog, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
+func Open(cfg *config.Config, log *slog.Logger) (Log, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
 	c := slotlog.Config{Dir: cfg.Log.Dir, SegmentBytes: int64(cfg.Log.SegmentBytes), Logger: log}
 	if len(cfg.Log.Dirs) == 0 {
 		one, restored, err := slotlog.Open(c)
@@ -43,38 +47,38 @@ func openLog(cfg *config.Config, log *slog.Logger) (durableLog, map[paxosgroup.G
 	if err != nil {
 		return nil, nil, fmt.Errorf("log: %w", err)
 	}
-	if err := set.Lost(mainGroup); err != nil {
+	if err := set.Lost(MainGroup); err != nil {
 		set.Close()
 		return nil, nil, fmt.Errorf("log: %w", err)
 	}
 	return set, restored, nil
 }
 
-// CheckLog returns why a start would refuse the directories that the configuration names for
+// Check returns why a start would refuse the directories that the configuration names for
 // the log, or which of them it would do without because they are lost. It changes nothing,
 // and a sidecar may run with them.
-func CheckLog(l config.Log) (lost []error, err error) {
+func Check(l config.Log) (lost []error, err error) {
 	if len(l.Dirs) == 0 {
 		return nil, slotlog.Check(l.Dir)
 	}
-	return slotlog.CheckSet(slotlog.SetConfig{Dirs: l.Dirs}, mainGroup)
+	return slotlog.CheckSet(slotlog.SetConfig{Dirs: l.Dirs}, MainGroup)
 }
 
-// flushedOf returns how much is on disk in the directory with main, and appends to disks how
+// Flushed returns how much is on disk in the directory with main, and appends to disks how
 // much each other one has.
-func flushedOf(l durableLog, disks []peer.Disk) (uint64, []peer.Disk) {
-	flushed := l.Flushed(mainGroup)
+func Flushed(l Log, disks []peer.Disk) (uint64, []peer.Disk) {
+	flushed := l.Flushed(MainGroup)
 	if set, ok := l.(*slotlog.Set); ok {
-		for number, flushed := range set.Beside(mainGroup) {
+		for number, flushed := range set.Beside(MainGroup) {
 			disks = append(disks, peer.Disk{Number: number, Flushed: flushed})
 		}
 	}
 	return flushed, disks
 }
 
-// roomOf reports whether the disk with a group is full, and whether it
+// Room reports whether the disk with a group is full, and whether it
 // lacks room for the log's next file.
-func roomOf(l durableLog, group paxosgroup.GroupID) (full, low bool) {
+func Room(l Log, group paxosgroup.GroupID) (full, low bool) {
 	switch l := l.(type) {
 	case *slotlog.Log:
 		return l.Full(), l.Low()
@@ -84,9 +88,9 @@ func roomOf(l durableLog, group paxosgroup.GroupID) (full, low bool) {
 	return false, false
 }
 
-// removeLog removes the files of a closed log. Configured directories stay, because
+// Remove removes the files of a closed log. Configured directories stay, because
 // they may be mount points.
-func removeLog(l config.Log) error {
+func Remove(l config.Log) error {
 	if len(l.Dirs) == 0 {
 		return os.RemoveAll(l.Dir)
 	}
@@ -103,6 +107,16 @@ func removeLog(l config.Log) error {
 				return err
 			}
 		}
+	}
+	return nil
+}
+
+// Start makes a group's log begin at base, durably.
+func Start(slots Log, group paxosgroup.GroupID, base paxosgroup.Base) error {
+	flushed := make(chan error, 1)
+	slots.Append(group, []paxosgroup.Record{{Kind: paxosgroup.RecordBase, Base: &base}}, func(err error) { flushed <- err })
+	if err := <-flushed; err != nil {
+		return fmt.Errorf("log: %w", err)
 	}
 	return nil
 }
