@@ -160,12 +160,6 @@ func (r *Region) adoptDatabase(ctx context.Context, db *pgserver.Server, member 
 	}
 	ctx, cancel := context.WithTimeout(ctx, adoptWithin)
 	defer cancel()
-	if err := db.ShutOut(ctx); err != nil {
-		return err
-	}
-	if _, err := db.OpenForSession(ctx); err != nil {
-		return err
-	}
 	if err := db.Adopt(ctx, *id.Adoption, id.ClusterID, r.cfg.Region, func(conn *pgx.Conn) error { return followRecovery(ctx, conn, id) }); err != nil {
 		return fmt.Errorf("make this database the cluster's: %w", err)
 	}

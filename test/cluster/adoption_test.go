@@ -62,6 +62,11 @@ func (c *Cluster) knockAsSuperuser(region string) (stop func()) {
 			_, _ = queryIn[int](ctx, dsn, "INSERT INTO orders (note) VALUES ('knocked') RETURNING id") // most attempts are refused
 		}
 	})
+	knocking.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+			_, _ = queryIn[int](ctx, dsn, "CREATE TEMPORARY TABLE knocked ()") // no fence refuses it, and its commit waits
+		}
+	})
 	return func() { cancel(); knocking.Wait() }
 }
 
@@ -153,7 +158,9 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	if plan.Loss() != "" {
 		t.Errorf("the plan for a follower loses something: %s", plan.Loss())
 	}
+	stopKnocking = c.knockAsSuperuser(c.other(holder))
 	c.ctl("recover", "apply", file)
+	stopKnocking()
 	for _, region := range c.without(c.Leader()) {
 		follows(c, region)
 	}

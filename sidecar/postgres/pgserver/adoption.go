@@ -2,6 +2,7 @@ package pgserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
@@ -30,15 +31,24 @@ func PositionName(inc paxosgroup.Incarnation, group paxosgroup.GroupID) string {
 	return fmt.Sprintf("%s_%d", InstanceName(inc), group)
 }
 
-// Adopt carries an adoption out, in databases that are open to the sidecar alone. It can be repeated until replay has
+// Adopt carries an adoption out, and leaves the databases closed. It can be repeated until replay has
 // begun. prepare gives a database the id of the cluster.
 func (db *Server) Adopt(ctx context.Context, a Adoption, clusterID uint64, region string, prepare func(*pgx.Conn) error) error {
-	defer db.WatchStranded(ctx)() // a commit that waits in any database would hold up the new replication slot
-	first, err := db.Connect(ctx, purpose.SetUp)
+	present, err := db.Further(ctx)
 	if err != nil {
 		return err
 	}
-	defer pgsession.Close(first)
+	sessions, err := db.enterAll(ctx, present)
+	defer func() {
+		for _, conn := range sessions {
+			pgsession.Close(conn)
+		}
+	}()
+	if err != nil {
+		return err
+	}
+	defer db.WatchStranded(ctx)() // a commit that waits in any database would hold up the new replication slot
+	first := sessions[0]
 	level, err := catalog.ReadLevel(ctx, first)
 	if err != nil {
 		return err
@@ -62,16 +72,12 @@ func (db *Server) Adopt(ctx context.Context, a Adoption, clusterID uint64, regio
 			return err
 		}
 	}
-	present, err := db.Further(ctx)
-	if err != nil {
-		return err
-	}
-	for _, d := range present {
+	for i, d := range present {
 		setUp := FurtherSetUp{ClusterID: clusterID, Region: region, Incarnation: a.Incarnation, ID: d.ID, LogLevel: level}
 		if err := SetOrigin(ctx, first, d.Origin(instance), a.Further[d.ID.String()]); err != nil {
 			return err
 		}
-		if err := db.In(d.Name).adoptFurther(ctx, setUp, prepare); err != nil {
+		if err := db.In(d.Name).adoptFurther(ctx, sessions[1+i], setUp, prepare); err != nil {
 			return fmt.Errorf("database %q: %w", d.Name, err)
 		}
 	}
@@ -80,12 +86,32 @@ func (db *Server) Adopt(ctx context.Context, a Adoption, clusterID uint64, regio
 	return err
 }
 
-func (db *Server) adoptFurther(ctx context.Context, setUp FurtherSetUp, prepare func(*pgx.Conn) error) error {
-	conn, err := db.Connect(ctx, purpose.SetUp)
-	if err != nil {
-		return err
+// enterAll opens a session in the first database and in each further one, in this order, and then closes the databases.
+// While they admit the sidecar they admit every superuser, so all sessions are opened before any work begins.
+// After an error it returns the sessions that it has opened.
+func (db *Server) enterAll(ctx context.Context, present []catalog.Database) (sessions []*pgx.Conn, err error) {
+	if err := db.ShutOut(ctx); err != nil {
+		return nil, err
 	}
-	defer pgsession.Close(conn)
+	if _, err := db.OpenForSession(ctx); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, db.ShutOut(ctx)) }()
+	databases := []*Server{db}
+	for _, d := range present {
+		databases = append(databases, db.In(d.Name))
+	}
+	for _, one := range databases {
+		conn, err := one.Connect(ctx, purpose.SetUp)
+		if err != nil {
+			return sessions, err
+		}
+		sessions = append(sessions, conn)
+	}
+	return sessions, nil
+}
+
+func (db *Server) adoptFurther(ctx context.Context, conn *pgx.Conn, setUp FurtherSetUp, prepare func(*pgx.Conn) error) error {
 	if err := prepareAdopted(ctx, conn, prepare); err != nil {
 		return err
 	}
@@ -96,7 +122,7 @@ func (db *Server) adoptFurther(ctx context.Context, setUp FurtherSetUp, prepare 
 }
 
 // prepareAdopted precedes a database's new replication slot. The former leader's fences may still be open, and a
-// superuser who committed behind the slot would make the database divergent again.
+// superuser who got in later and committed behind the slot would make the database divergent again.
 func prepareAdopted(ctx context.Context, conn *pgx.Conn, prepare func(*pgx.Conn) error) error {
 	if err := catalog.CloseAllFences(ctx, conn); err != nil {
 		return err
