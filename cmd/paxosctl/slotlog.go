@@ -229,8 +229,6 @@ type recordView struct {
 	Number       uint64  `json:"number,omitempty"`
 	Region       string  `json:"region,omitempty"`
 	Incarnation  string  `json:"incarnation,omitempty"`
-	Session      uint64  `json:"session,omitempty"`
-	Sequence     uint64  `json:"sequence,omitempty"`
 	PayloadBytes *int    `json:"payload_bytes,omitempty"`
 	Payload      *string `json:"payload,omitempty"`
 	Base         *uint64 `json:"base,omitempty"` // base and state records only: the slot of the base
@@ -248,7 +246,7 @@ func recordViewOf(r slotlog.Inspected, payload payloadEncoding) recordView {
 	}
 	if r.Kind == "accept" || r.Kind == "learn" {
 		v.Kind, v.Term, v.Number, v.Region = r.Entry.Kind.String(), r.Entry.Term.String(), r.Entry.Number, r.Entry.Region
-		v.Incarnation, v.Session, v.Sequence = r.Entry.Incarnation.String(), r.Entry.Session, r.Entry.Sequence
+		v.Incarnation = r.Entry.Incarnation.String()
 		size := len(r.Entry.Payload)
 		v.PayloadBytes = &size
 		if payload != "" {
@@ -337,14 +335,14 @@ marked. With -o json every record is one line of JSON.
 	return cmd
 }
 
-const dumpColumns = "%-20s  %9s  %-7s  %5s  %8s  %-8s  %-8s  %-8s  %8s  %-8s  %-16s  %-8s  %9s  %s"
+const dumpColumns = "%-20s  %9s  %-7s  %5s  %8s  %-8s  %-8s  %-8s  %8s  %-8s  %-16s  %9s  %s"
 
 func dumpLog(cmd *cobra.Command, dir string, filter dumpFilter, payload payloadEncoding, output format) error {
 	w := bufio.NewWriter(cmd.OutOrStdout())
 	encoder := json.NewEncoder(w)
 	if output == formatTable {
 		if err := printDumpLine(w, "FILE", "OFFSET", "RECORD", "GROUP", "SLOT", "BALLOT",
-			"KIND", "TERM", "NUMBER", "REGION", "INCARNATION", "SESSION", "PAYLOAD", ""); err != nil {
+			"KIND", "TERM", "NUMBER", "REGION", "INCARNATION", "PAYLOAD", ""); err != nil {
 			return err
 		}
 	}
@@ -380,15 +378,12 @@ func dumpLog(cmd *cobra.Command, dir string, filter dumpFilter, payload payloadE
 }
 
 func printRecord(w io.Writer, v recordView) error {
-	slot, number, session, size, more := "-", "-", "-", "-", ""
+	slot, number, size, more := "-", "-", "-", ""
 	if v.Slot != 0 {
 		slot = fmt.Sprint(v.Slot)
 	}
 	if v.Number != 0 {
 		number = fmt.Sprint(v.Number)
-	}
-	if v.Session != 0 {
-		session = fmt.Sprintf("%d/%d", v.Session, v.Sequence)
 	}
 	if v.PayloadBytes != nil {
 		size = fmt.Sprint(*v.PayloadBytes)
@@ -403,7 +398,7 @@ func printRecord(w io.Writer, v recordView) error {
 		more += *v.Payload
 	}
 	return printDumpLine(w, v.File, fmt.Sprint(v.Offset), v.Record, fmt.Sprint(v.Group), slot, v.Ballot,
-		dash(v.Kind), dash(v.Term), number, dash(v.Region), dash(v.Incarnation), session, size, more)
+		dash(v.Kind), dash(v.Term), number, dash(v.Region), dash(v.Incarnation), size, more)
 }
 
 // printDumpLine prints the values of dumpColumns.

@@ -44,7 +44,7 @@ func logFiles(t *testing.T) string {
 			paxosgroup.Record{Kind: paxosgroup.RecordChosen, Slot: slot - 1},
 			paxosgroup.Record{Kind: paxosgroup.RecordAccept, Slot: slot, Ballot: term, Entry: paxosgroup.Entry{
 				Kind: paxosgroup.KindData, Term: term, Number: uint64(slot - 1), Region: "r2", Incarnation: 0xabc,
-				Session: 77, Sequence: uint64(slot), Payload: bytes.Repeat([]byte{byte(slot)}, 1500),
+				Payload: bytes.Repeat([]byte{byte(slot)}, 1500),
 			}})
 	}
 	put(2, paxosgroup.Record{Kind: paxosgroup.RecordLearn, Slot: 41, Entry: paxosgroup.Entry{Kind: paxosgroup.KindNoOp}})

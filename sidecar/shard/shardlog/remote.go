@@ -157,7 +157,7 @@ func (r *Remote) entriesOf(ctx context.Context, region, shard string, from paxos
 	for i, e := range reply.Entries {
 		entries[i] = paxosgroup.Delivered{Slot: from + paxosgroup.Slot(i), Verdict: paxosgroup.Verdict(e.Verdict), Entry: paxosgroup.Entry{
 			Kind: paxosgroup.EntryKind(e.Kind), Term: paxosgroup.Ballot{Counter: e.TermCounter, Replica: paxosgroup.ReplicaID(e.TermReplica)}, Number: e.Number,
-			Region: e.Region, Incarnation: paxosgroup.Incarnation(e.Incarnation), Session: e.Session, Sequence: e.Sequence, Payload: e.Payload,
+			Region: e.Region, Incarnation: paxosgroup.Incarnation(e.Incarnation), Payload: e.Payload,
 		}}
 	}
 	return entries
@@ -210,7 +210,7 @@ func (s *logsService) Read(_ context.Context, r *shardlogpb.ReadRequest) (*shard
 		e := &d.Entry
 		reply.Entries = append(reply.Entries, &shardlogpb.Entry{
 			Kind: uint32(e.Kind), TermCounter: e.Term.Counter, TermReplica: uint64(e.Term.Replica), Number: e.Number, Region: e.Region,
-			Incarnation: uint64(e.Incarnation), Session: e.Session, Sequence: e.Sequence, Payload: e.Payload, Verdict: uint32(d.Verdict),
+			Incarnation: uint64(e.Incarnation), Payload: e.Payload, Verdict: uint32(d.Verdict),
 		})
 	}
 	return reply, nil

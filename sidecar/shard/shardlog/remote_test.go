@@ -18,7 +18,7 @@ type truncatedGroup struct{ base paxosgroup.Slot }
 
 func openingAt(slot paxosgroup.Slot) paxosgroup.Delivered {
 	return paxosgroup.Delivered{Slot: slot, Verdict: paxosgroup.Verdict(1 + slot%2), Entry: paxosgroup.Entry{
-		Kind: paxosgroup.KindOpening, Term: paxosgroup.Ballot{Counter: 2, Replica: 3}, Number: 4, Region: "r2", Incarnation: 5, Session: 6, Sequence: 7, Payload: []byte{byte(slot)},
+		Kind: paxosgroup.KindOpening, Term: paxosgroup.Ballot{Counter: 2, Replica: 3}, Number: 4, Region: "r2", Incarnation: 5, Payload: []byte{byte(slot)},
 	}}
 }
 

@@ -213,8 +213,8 @@ var consensusMutants = []mutant{
 		"leader.go", "		l.windowBytes > 0 && l.windowBytes+len(payload) > r.cfg.WindowBytesMax {\n", "		!ON && l.windowBytes > 0 && l.windowBytes+len(payload) > r.cfg.WindowBytesMax {\n",
 	}}},
 	{name: "history is never cut", seed: 5, breaks: "what the judgement of the log came to is kept when the log is cut", edits: []edit{{
-		"history.go", "	h.exceptions = slices.Clone(h.exceptions[sort.Search(len(h.exceptions), func(i int) bool { return h.exceptions[i].slot > b.Slot }):])\n",
-		"	if !ON {\n		h.exceptions = slices.Clone(h.exceptions[sort.Search(len(h.exceptions), func(i int) bool { return h.exceptions[i].slot > b.Slot }):])\n	}\n",
+		"history.go", "	h.exceptions = slices.Clone(h.exceptions[h.exceptionsThrough(b.Slot):])\n",
+		"	if !ON {\n		h.exceptions = slices.Clone(h.exceptions[h.exceptionsThrough(b.Slot):])\n	}\n",
 	}}},
 	{name: "inbox without end", seed: 2, breaks: "what arrives is kept however much waits already", edits: []edit{{
 		"runner/inbox.go", "	if b.bytes > 0 && b.bytes+weight > bytesMax {\n", "	if !ON && b.bytes > 0 && b.bytes+weight > bytesMax {\n",

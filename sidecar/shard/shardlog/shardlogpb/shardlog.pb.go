@@ -152,8 +152,6 @@ type Entry struct {
 	Number        uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
 	Region        string                 `protobuf:"bytes,5,opt,name=region,proto3" json:"region,omitempty"`
 	Incarnation   uint64                 `protobuf:"fixed64,6,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Session       uint64                 `protobuf:"fixed64,7,opt,name=session,proto3" json:"session,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,8,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,9,opt,name=payload,proto3" json:"payload,omitempty"`
 	Verdict       uint32                 `protobuf:"varint,10,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -232,20 +230,6 @@ func (x *Entry) GetIncarnation() uint64 {
 	return 0
 }
 
-func (x *Entry) GetSession() uint64 {
-	if x != nil {
-		return x.Session
-	}
-	return 0
-}
-
-func (x *Entry) GetSequence() uint64 {
-	if x != nil {
-		return x.Sequence
-	}
-	return 0
-}
-
 func (x *Entry) GetPayload() []byte {
 	if x != nil {
 		return x.Payload
@@ -273,7 +257,7 @@ const file_shardlog_proto_rawDesc = "" +
 	"\tmax_bytes\x18\x04 \x01(\x04R\bmaxBytes\"U\n" +
 	"\tReadReply\x12\x12\n" +
 	"\x04base\x18\x01 \x01(\x04R\x04base\x124\n" +
-	"\aentries\x18\x02 \x03(\v2\x1a.quorate.shardlog.v1.EntryR\aentries\"\x9d\x02\n" +
+	"\aentries\x18\x02 \x03(\v2\x1a.quorate.shardlog.v1.EntryR\aentries\"\xf3\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12!\n" +
 	"\fterm_counter\x18\x02 \x01(\x04R\vtermCounter\x12!\n" +
@@ -281,11 +265,9 @@ const file_shardlog_proto_rawDesc = "" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06region\x18\x05 \x01(\tR\x06region\x12 \n" +
 	"\vincarnation\x18\x06 \x01(\x06R\vincarnation\x12\x18\n" +
-	"\asession\x18\a \x01(\x06R\asession\x12\x1a\n" +
-	"\bsequence\x18\b \x01(\x04R\bsequence\x12\x18\n" +
 	"\apayload\x18\t \x01(\fR\apayload\x12\x18\n" +
 	"\averdict\x18\n" +
-	" \x01(\rR\averdict2P\n" +
+	" \x01(\rR\averdictJ\x04\b\a\x10\bJ\x04\b\b\x10\t2P\n" +
 	"\x04Logs\x12H\n" +
 	"\x04Read\x12 .quorate.shardlog.v1.ReadRequest\x1a\x1e.quorate.shardlog.v1.ReadReplyB+Z)quorate/sidecar/shard/shardlog/shardlogpbb\x06proto3"
 
