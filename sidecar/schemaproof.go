@@ -27,6 +27,11 @@ func (p *process) proveSchema(ctx context.Context, parts *parts) error {
 			defer cancel()
 			return p.db.TrySchema(ctx)
 		},
+		Discard: func(ctx context.Context) error {
+			p.diagnose.trying.Lock()
+			defer p.diagnose.trying.Unlock()
+			return p.db.DiscardTriedSchema(ctx)
+		},
 		Report: func(problem health.Problem) { parts.region.Health().Set(health.Schema, problem) },
 	}
 	return prover.Run(ctx)

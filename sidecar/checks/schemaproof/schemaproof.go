@@ -24,6 +24,8 @@ const (
 	restMax = 360
 	// failuresMax is how often a proof may end without a verdict before HEALTH says so.
 	failuresMax = 3
+	// discardEvery is the pause between the attempts to remove what an interrupted proof has left.
+	discardEvery = 5 * time.Second
 )
 
 // Prover decides when the schema is tried, and what HEALTH says of the result.
@@ -32,21 +34,29 @@ type Prover struct {
 	Changes  func() uint64 // counts the schema changes since the start
 	// Due reports whether this region should try now. The leader leaves it to the others,
 	// because pg_dump's locks would hold up a migration.
-	Due    func() bool
-	Try    func(context.Context) error // a *snapshot.ObjectError is a verdict
-	Report func(health.Problem)
-	Logger *slog.Logger
+	Due func() bool
+	Try func(context.Context) error // a *snapshot.ObjectError is a verdict
+	// Discard removes the database of a proof that has ended without a verdict, for example because the server has crashed.
+	Discard func(context.Context) error
+	Report  func(health.Problem)
+	Logger  *slog.Logger
 }
 
 // Run tries the schema after the start, which may be that of another version, and after each change, until ctx ends.
 func (p *Prover) Run(ctx context.Context) error {
 	var seen uint64
 	var rested time.Time
+	var discard <-chan time.Time // nil while no proof may have left its database
 	untried, waited, failures := true, 0, 0
 	for tick := time.Tick(p.Interval); ; {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-discard:
+			if p.Discard(ctx) == nil { // HEALTH reports a server that is down
+				discard = nil
+			}
+			continue
 		case <-tick:
 		}
 		changes := p.Changes()
@@ -76,6 +86,7 @@ func (p *Prover) Run(ctx context.Context) error {
 			p.Report(health.Of("no new region can be seeded, and new backups cannot be restored: "+object.Error(),
 				"paxosctl doctor --schema # after you have dropped or corrected that object on the leader"))
 		default:
+			discard = time.Tick(discardEvery)
 			p.Logger.Warn("cannot try whether the schema loads, retrying", "err", pgsession.RedactError(err))
 			if failures++; failures >= failuresMax {
 				p.Report(health.Of("it is not known whether a new region can be seeded, because the schema cannot be tried: "+pgsession.RedactError(err).Error(), "paxosctl doctor --schema"))

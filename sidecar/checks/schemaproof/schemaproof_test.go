@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,7 +42,8 @@ func TestProver(t *testing.T) {
 				time.Sleep(locked(r, func() time.Duration { r.tries++; return r.takes }))
 				return locked(r, func() error { return r.result })
 			},
-			Report: func(p health.Problem) { locked(r, func() bool { r.health = p.Text; return true }) },
+			Discard: func(context.Context) error { return nil },
+			Report:  func(p health.Problem) { locked(r, func() bool { r.health = p.Text; return true }) },
 		}
 		go p.Run(t.Context())
 		time.Sleep(time.Second) // between the ticks from here on
@@ -70,5 +72,29 @@ func TestProver(t *testing.T) {
 		step("twice", 3, rest, 2, "")
 		step("three times", 2, rest, 1, "too many clients")
 		step("proofs that take long", 100, func() { r.changes++; r.result, r.takes = nil, 36*time.Second }, 2, "")
+	})
+}
+
+// A region that leads after its server has crashed makes no further proof, which would drop the last one's database.
+func TestInterruptedProofIsDiscarded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tries, discards atomic.Int32
+		down := errors.New("connection refused")
+		p := &Prover{Interval: Interval, Logger: slog.New(slog.DiscardHandler), Report: func(health.Problem) {},
+			Changes: func() uint64 { return 0 },
+			Due:     func() bool { return tries.Load() == 0 },
+			Try:     func(context.Context) error { tries.Add(1); return down },
+			Discard: func(context.Context) error {
+				if discards.Add(1) < 3 {
+					return down
+				}
+				return nil
+			},
+		}
+		go p.Run(t.Context())
+		time.Sleep(time.Hour)
+		if tries.Load() != 1 || discards.Load() != 3 {
+			t.Errorf("%d proofs and %d attempts to discard, want 1 and 3", tries.Load(), discards.Load())
+		}
 	})
 }

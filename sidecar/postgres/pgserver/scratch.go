@@ -48,11 +48,7 @@ func (db *Server) trySchemaOf(ctx context.Context, name string) (err error) {
 	if err := db.dropScratch(ctx); err != nil {
 		return err
 	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropScratchWithin)
-		defer cancel()
-		err = errors.Join(err, db.dropScratch(ctx))
-	}()
+	defer func() { err = errors.Join(err, db.DiscardTriedSchema(context.WithoutCancel(ctx))) }()
 	return snapshot.TrySchema(ctx, WithDatabase(db.superuserDSN, name), snapshot.LoadConfig{
 		ConnString: WithDatabase(db.superuserDSN, db.scratchName()), Name: name, BinDir: bin, Dir: db.scratchDir(),
 		Create: func(ctx context.Context, m snapshot.Manifest) error { return db.createScratch(ctx, m, name) }, Prepare: catalog.Prepare,
@@ -77,6 +73,13 @@ func (db *Server) createScratch(ctx context.Context, m snapshot.Manifest, of str
 		return fmt.Errorf("close database %s to other roles: %w", db.scratchName(), err)
 	}
 	return nil
+}
+
+// DiscardTriedSchema drops the scratch database, which TrySchema leaves if the server fails. It must not run beside TrySchema.
+func (db *Server) DiscardTriedSchema(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, dropScratchWithin)
+	defer cancel()
+	return db.dropScratch(ctx)
 }
 
 func (db *Server) dropScratch(ctx context.Context) error {
