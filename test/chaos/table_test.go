@@ -309,6 +309,12 @@ var mutantsOfOneLog = []mutant{
 		tests:   []string{"replication/catalog TestFence/rr_older_than_lease"},
 	},
 	{
+		name:    "the short cut takes any snapshot",
+		breaks:  "a transaction whose snapshot is older than the opening of the fence can write",
+		objects: []edit{{"fence", "setval('quorate.opened_below', pg_snapshot_xmax(pg_current_snapshot())::text::bigint)", "setval('quorate.opened_below', 1)"}},
+		tests:   []string{"replication/catalog TestShortCutOfFence"},
+	},
+	{
 		name:   "the fence survives a crash",
 		breaks: "a server takes writes after a crash if it did before",
 		edits: []edit{
