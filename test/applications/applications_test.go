@@ -44,7 +44,7 @@ func TestApplications(t *testing.T) {
 		skip.Because(t, skip.NotAsked, "make test-applications")
 	}
 	programs := fetch(t)
-	c := cluster.Start(t, cluster.Options{Regions: 3})
+	c := cluster.Start(t, cluster.Options{Regions: 3, Postgres: countedStatements})
 	first, second := c.Names[0], c.Names[1]
 	c.HandOver(first)
 	all := choose(t, programs, c.GatewayAt(c.Names[2], "gateway", ""))
@@ -52,6 +52,7 @@ func TestApplications(t *testing.T) {
 	all.each(t, "install", func(t *testing.T, u *users) { u.install(t) })
 	awaitReplay(c, first) // The regions are compared at the end, because Zabbix writes for as long as it runs.
 
+	all.countReplay(t, c, first, second)
 	all.during(t, "transfer", func() { c.HandOver(second) }, wantNoErrors)
 	all.during(t, "failover", func() { kill(c, second) }, logErrors)
 	rejoin(c, second)
