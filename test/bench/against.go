@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"quorate/deploy/sandbox"
@@ -37,7 +38,7 @@ func (b *bench) against(ctx context.Context) error {
 func (b *bench) besideVariant(ctx context.Context, name, wan string, regions int, measure func(context.Context, string, [2]*quorateCluster) error) error {
 	var both [2]*quorateCluster
 	for i, v := range []variant{{}, b.variant} {
-		c, err := b.startVariant(ctx, v, filepath.Join(b.dir, fmt.Sprintf("against-%s-%d", name, i)), wan, regions)
+		c, err := b.startVariant(ctx, v, quorateOptions(filepath.Join(b.dir, fmt.Sprintf("against-%s-%d", name, i)), wan, regions))
 		if err != nil {
 			return fmt.Errorf("start quorate: %w", err)
 		}
@@ -70,7 +71,55 @@ func (b *bench) visibleAgainst(ctx context.Context, name string, both [2]*quorat
 	return b.visibleBeside(ctx, ways, name, "")
 }
 
-func (b *bench) startVariant(ctx context.Context, v variant, dir, wan string, regions int) (_ *quorateCluster, err error) {
+// againstRounds is how often each build applies a backlog. One round's rate varies by up to half.
+const againstRounds = 5
+
+// againstReplay measures how long a follower takes for a backlog, beside a follower of the variant.
+func (b *bench) againstReplay(ctx context.Context) error {
+	if b.variant == (variant{}) {
+		return errors.New("give -against-bin or -against-env")
+	}
+	loads := []backlog{checkouts, singleInserts, tpcbRows}
+	var both [2]*quorateCluster
+	for i, v := range []variant{{}, b.variant} {
+		c, err := b.startVariant(ctx, v, backlogOptions(filepath.Join(b.dir, fmt.Sprint("against-replay-", i))))
+		if err != nil {
+			return fmt.Errorf("start quorate: %w", err)
+		}
+		defer c.stop()
+		statements := []string{markerTable}
+		for _, l := range loads {
+			statements = slices.Concat(statements, l.schema, l.before)
+		}
+		if err := errors.Join(execAll(ctx, c.dsn(), statements...), c.vacuum(ctx)); err != nil {
+			return err
+		}
+		both[i] = c
+	}
+	marker := 0
+	for _, l := range loads {
+		many := b.backlogTransactions / max(l.weight, 1) / 2
+		var micros [2][]float64
+		for round := range againstRounds {
+			marker++
+			for i, c := range both {
+				if err := errors.Join(both[0].decoded(ctx), both[1].decoded(ctx)); err != nil {
+					return err
+				}
+				took, err := c.drain(ctx, l.load(1+round*many, many), marker)
+				if err != nil {
+					return fmt.Errorf("%s: %w", l.name, err)
+				}
+				micros[i] = append(micros[i], float64(took.Microseconds())/float64(many))
+			}
+		}
+		b.progress("  %s: %.1f µs, and the variant %.1f µs", l.name, micros[0], micros[1])
+		b.report.add(figure{name: "against_replay_" + l.name, quorate: median(micros[0]), peer: median(micros[1]), unit: "µs", peerIs: b.variant.is()})
+	}
+	return nil
+}
+
+func (b *bench) startVariant(ctx context.Context, v variant, o sandbox.Options) (_ *quorateCluster, err error) {
 	other := *b
 	if v.bin != "" {
 		if other.bin, err = filepath.Abs(v.bin); err != nil {
@@ -84,5 +133,5 @@ func (b *bench) startVariant(ctx context.Context, v variant, dir, wan string, re
 		}
 		defer os.Unsetenv(name)
 	}
-	return other.startQuorate(ctx, dir, wan, regions)
+	return other.startQuorateAs(ctx, o)
 }

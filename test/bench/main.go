@@ -104,7 +104,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|flexible|seed|fence|ddl)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, transfer, availability, repair, backup, against")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
@@ -185,6 +185,8 @@ func run(ctx context.Context) (err error) {
 		{"replay", b.replay},
 		{"orm", b.orm},
 		{"slowdisk", b.slowDisk},
+		{"burst", b.burst},
+		{"sizing", b.sizing},
 		{"migration", b.migration},
 		{"jobs", func(ctx context.Context) error { return b.jobs(ctx, sandbox.WANNone) }},
 		{"imports", b.imports},
@@ -204,6 +206,7 @@ func run(ctx context.Context) (err error) {
 		{"repair", b.repair},
 		{"backup", b.backups},
 		{"against", b.against},
+		{"againstreplay", b.againstReplay},
 	} {
 		if !b.only.MatchString(part.name) || ctx.Err() != nil {
 			continue

@@ -40,10 +40,14 @@ const (
 	selects  = "select"  // one row by its key, of the tables of tpcb
 	connects = "connect" // the same, each in a session of its own
 
+	coldRows = "cold"     // four updates in a table that is larger than memory
+	checkout = "checkout" // the statements of an ORM
+
 	neverReconnects = "kept" // a numbered row in a transaction block, and then a rest
 )
 
-var scripts = map[string]string{serial: serialScript, insert: insertScript, hotTPCB: hotTPCBScript, hotCounter: hotCounterScript, neverReconnects: keptScript}
+var scripts = map[string]string{serial: serialScript, insert: insertScript, hotTPCB: hotTPCBScript, hotCounter: hotCounterScript, neverReconnects: keptScript,
+	coldRows: coldScript, checkout: checkoutScript}
 
 // pgbenchRun is the result of one pgbench.
 type pgbenchRun struct {
@@ -95,7 +99,7 @@ func (b *bench) startLoad(ctx context.Context, dsn, workload string, clients int
 		"-T", strconv.Itoa(int(lasts.Seconds())), "-l", "--log-prefix", filepath.Join(dir, "log")}
 	args = append(args, options...)
 	switch workload {
-	case serial, insert, hotTPCB, hotCounter, neverReconnects:
+	case serial, insert, hotTPCB, hotCounter, neverReconnects, coldRows, checkout:
 		script := filepath.Join(dir, workload+".sql")
 		if err := os.WriteFile(script, []byte(scripts[workload]), 0o644); err != nil {
 			return nil, err

@@ -26,31 +26,35 @@ type backlog struct {
 	weight int                         // each transaction counts as so many; 0: one
 }
 
+var singleInserts = backlog{name: "inserts", target: ">=2.5",
+	schema: []string{"CREATE TABLE inserts (id int PRIMARY KEY, v text)"},
+	load: func(from, many int) string {
+		return each(from, many, "INSERT INTO inserts VALUES (i, 'value ' || i);")
+	}}
+
+var tpcbRows = backlog{name: "tpcb", target: ">=2.5",
+	schema: []string{"CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84))",
+		"CREATE TABLE branches (bid int PRIMARY KEY, bbalance int, filler char(88))",
+		"CREATE TABLE tellers (tid int PRIMARY KEY, bid int, tbalance int, filler char(84))",
+		"CREATE TABLE history (tid int, bid int, aid int, delta int, mtime timestamp, filler char(22))"},
+	before: []string{"INSERT INTO branches SELECT g, 0, '' FROM generate_series(0, 9) g", "INSERT INTO tellers SELECT g, g / 10, 0, '' FROM generate_series(0, 99) g",
+		"INSERT INTO accounts SELECT g, g / 100000, 0, '' FROM generate_series(0, 299999) g"},
+	load: func(from, many int) string {
+		return each(from, many, `UPDATE accounts SET abalance = abalance + i % 1000 WHERE aid = (i::bigint * 7919) % 300000;
+				UPDATE tellers SET tbalance = tbalance + i % 1000 WHERE tid = i % 100; UPDATE branches SET bbalance = bbalance + i % 1000 WHERE bid = i % 10;
+				INSERT INTO history VALUES (i % 100, i % 10, i, i % 1000, now(), '');`)
+	}}
+
 // backlogs are written by one session, which does not wait for each commit.
 var backlogs = []backlog{
-	{name: "inserts", target: ">=2.5",
-		schema: []string{"CREATE TABLE inserts (id int PRIMARY KEY, v text)"},
-		load: func(from, many int) string {
-			return each(from, many, "INSERT INTO inserts VALUES (i, 'value ' || i);")
-		}},
+	singleInserts,
 	{name: "updates", target: ">=2.5",
 		schema: []string{"CREATE TABLE updates (id int PRIMARY KEY, v text)"},
 		before: []string{"INSERT INTO updates SELECT g, 'value' FROM generate_series(0, 99999) g"},
 		load: func(from, many int) string {
 			return each(from, many, "UPDATE updates SET v = 'changed ' || i WHERE id = (i::bigint * 7919) % 100000;")
 		}},
-	{name: "tpcb", target: ">=2.5",
-		schema: []string{"CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84))",
-			"CREATE TABLE branches (bid int PRIMARY KEY, bbalance int, filler char(88))",
-			"CREATE TABLE tellers (tid int PRIMARY KEY, bid int, tbalance int, filler char(84))",
-			"CREATE TABLE history (tid int, bid int, aid int, delta int, mtime timestamp, filler char(22))"},
-		before: []string{"INSERT INTO branches SELECT g, 0, '' FROM generate_series(0, 9) g", "INSERT INTO tellers SELECT g, g / 10, 0, '' FROM generate_series(0, 99) g",
-			"INSERT INTO accounts SELECT g, g / 100000, 0, '' FROM generate_series(0, 299999) g"},
-		load: func(from, many int) string {
-			return each(from, many, `UPDATE accounts SET abalance = abalance + i % 1000 WHERE aid = (i::bigint * 7919) % 300000;
-				UPDATE tellers SET tbalance = tbalance + i % 1000 WHERE tid = i % 100; UPDATE branches SET bbalance = bbalance + i % 1000 WHERE bid = i % 10;
-				INSERT INTO history VALUES (i % 100, i % 10, i, i % 1000, now(), '');`)
-		}},
+	tpcbRows,
 	{name: "wide", target: ">=1.6",
 		schema: []string{"CREATE TABLE wide (id int PRIMARY KEY, a int, b int, c bigint, d bigint, e numeric, f numeric, g float8, h bool, i date, j timestamptz, k uuid, l text, m text, n text, o text, p varchar(50), q jsonb, r jsonb, s int[])"},
 		load: func(from, many int) string {
@@ -76,12 +80,20 @@ func (b *bench) replay(ctx context.Context) error {
 	return b.replayBacklogs(ctx, "replay", backlogs, b.visible)
 }
 
+// markerTable has a row before each backlog, and one after it.
+const markerTable = "CREATE TABLE marker (n int PRIMARY KEY)"
+
+// backlogOptions describes a cluster in which a lock can hold up replay for as long as a backlog is written.
+func backlogOptions(dir string) sandbox.Options {
+	o := quorateOptions(dir, sandbox.WANNone, 3)
+	o.Settings["replay.max_reader_delay"] = "1h"
+	o.PostgresSettings = map[string]string{"autovacuum": "off"}
+	return o
+}
+
 // replayBacklogs measures that for some backlogs, after it has given the idle cluster to visible.
 func (b *bench) replayBacklogs(ctx context.Context, part string, backlogs []backlog, visible func(context.Context, *quorateCluster) error) error {
-	regions, wan := 3, sandbox.WANNone
-	ours, err := b.startQuorateAs(ctx, sandbox.Options{Dir: filepath.Join(b.dir, part, "quorate"), Regions: &regions, WAN: &wan,
-		Settings:         map[string]string{"replay.max_reader_delay": "1h"}, // this benchmark holds replay up
-		PostgresSettings: map[string]string{"autovacuum": "off"}})
+	ours, err := b.startQuorateAs(ctx, backlogOptions(filepath.Join(b.dir, part, "quorate")))
 	if err != nil {
 		return err
 	}
@@ -92,7 +104,7 @@ func (b *bench) replayBacklogs(ctx context.Context, part string, backlogs []back
 	}
 	defer native.stop()
 	for _, dsn := range []string{ours.dsn(), native.publisher.DSN(benchDatabase), native.subscriber.DSN(benchDatabase)} {
-		if err := exec1(ctx, dsn, "CREATE TABLE marker (n int PRIMARY KEY)"); err != nil {
+		if err := exec1(ctx, dsn, markerTable); err != nil {
 			return err
 		}
 	}

@@ -39,16 +39,11 @@ func coldUpdates(from, many int) string {
 // slowDisk measures how fast a follower applies a backlog whose pages it has to read from a slow disk, beside a physical
 // standby. No checkpoint precedes the load, so the standby finds no images of those pages in its WAL. It needs cc.
 func (b *bench) slowDisk(ctx context.Context) error {
-	library := filepath.Join(b.dir, "slowdisk.so")
-	cc := exec.CommandContext(ctx, "cc", "-shared", "-fPIC", "-O2", fmt.Sprint("-DREAD_NS=", slowRead.Nanoseconds()), fmt.Sprint("-DCACHE_BYTES=", slowCacheBytes), "-o", library, "-x", "c", "-")
-	cc.Stdin = strings.NewReader(slowDiskSource)
-	if out, err := cc.CombinedOutput(); err != nil {
-		return fmt.Errorf("compile the slow disk with cc: %w\n%s", err, out)
-	}
-	defer os.Setenv("LD_PRELOAD", os.Getenv("LD_PRELOAD"))
-	if err := os.Setenv("LD_PRELOAD", library); err != nil {
+	unload, err := b.preloadSlowDisk(ctx)
+	if err != nil {
 		return err
 	}
+	defer unload()
 	o := quorateOptions(filepath.Join(b.dir, "slowdisk", "quorate"), sandbox.WANNone, 3)
 	o.Settings["replay.max_reader_delay"] = "1h" // this benchmark holds replay up
 	o.PostgresSettings = map[string]string{"autovacuum": "off", "shared_buffers": slowBuffers}
@@ -93,6 +88,18 @@ func (b *bench) slowDisk(ctx context.Context) error {
 	}
 	b.report.add(figure{name: "replay_slow_disk", quorate: median(rates[0]), peer: median(rates[1]), target: ">=0.45", unit: "transactions/s", peerIs: "a physical standby"})
 	return nil
+}
+
+// preloadSlowDisk has all programs that start before unload is called load the library that slowDown switches on.
+func (b *bench) preloadSlowDisk(ctx context.Context) (unload func(), err error) {
+	library := filepath.Join(b.dir, "slowdisk.so")
+	cc := exec.CommandContext(ctx, "cc", "-shared", "-fPIC", "-O2", fmt.Sprint("-DREAD_NS=", slowRead.Nanoseconds()), fmt.Sprint("-DCACHE_BYTES=", slowCacheBytes), "-o", library, "-x", "c", "-")
+	cc.Stdin = strings.NewReader(slowDiskSource)
+	if out, err := cc.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("compile the slow disk with cc: %w\n%s", err, out)
+	}
+	before := os.Getenv("LD_PRELOAD")
+	return func() { os.Setenv("LD_PRELOAD", before) }, os.Setenv("LD_PRELOAD", library)
 }
 
 // slowDown makes the disk of the server with a data directory slow. The server may run as another user.
