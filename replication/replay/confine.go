@@ -57,27 +57,34 @@ func (t *target) loadOwner(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// confining returns the call of a function that runs a statement with the rights of a
-// table's owner.
-func confining(function string) *statement {
-	return &statement{sql: "SELECT quorate." + function + "(" + parameter(1, "oid") + ", " + parameter(2, "text") + ", " + parameter(3, "text") + ", " + parameter(4, "int8") + ")"}
+// confining returns the call of a function that runs a statement with the rights of the table's owner. The
+// call names the table, because noteRunning sees only its text, and not the statement in its parameters.
+func (t *target) confining() *statement {
+	function := "confine"
+	if t.lends {
+		function = "run_with_loans"
+	}
+	if t.calls[function] == nil {
+		if t.calls == nil {
+			t.calls = map[string]*statement{}
+		}
+		t.calls[function] = &statement{sql: "SELECT quorate." + function + "(" + parameter(1, "oid") + ", " + parameter(2, "text") + ", " + parameter(3, "text") + ", " + parameter(4, "int8") +
+			") WHERE " + sqltext.Literal(t.name) + " IS NOT NULL"}
+	}
+	return t.calls[function]
 }
 
 // confine sends a statement that runs with the rights of the table's owner. The
 // statement contains its values, because there it cannot have parameters.
 func (pl *pipeline) confine(st *statement, params [][]byte, want expectation) error {
 	t := want.plan.target
-	call := pl.plans.confine
-	if t.lends {
-		call = pl.plans.confineLending
-	}
 	pl.confined = true
 	want.confined = true
 	var rows []byte // NULL stands for any number
 	if !want.anyRows {
 		rows = strconv.AppendInt(nil, want.rows, 10)
 	}
-	return pl.send(call, [][]byte{
+	return pl.send(t.confining(), [][]byte{
 		strconv.AppendUint(nil, uint64(t.owner), 10), []byte(pl.plans.searchPath()), withValues(st.sql, params), rows,
 	}, want)
 }

@@ -68,13 +68,10 @@ type planCache struct {
 	last       *plan
 	path       []string // schemas after pg_catalog while rows are written
 	wide       bool     // they are on the session's search_path
-
-	confine, confineLending *statement
 }
 
 func newPlanCache(statements *int) *planCache {
-	return &planCache{statements: statements, plans: make(map[*entry.Relation]*plan), targets: make(map[[2]string]*target),
-		confine: confining("confine"), confineLending: confining("run_with_loans")}
+	return &planCache{statements: statements, plans: make(map[*entry.Relation]*plan), targets: make(map[[2]string]*target)}
 }
 
 // full reports whether the cache must be emptied before it grows further.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
 func TestSpent(t *testing.T) {
@@ -44,10 +46,21 @@ func TestDiskPart(t *testing.T) {
 }
 
 func TestSlowest(t *testing.T) {
+	t.Run("a superuser's table", func(t *testing.T) { wantSlowest(t) })
+	t.Run("a table that is written with its owner's rights", func(t *testing.T) {
+		wantSlowest(t, `CREATE ROLE slow_owner`, `ALTER TABLE slow OWNER TO slow_owner`,
+			`CREATE SCHEMA quorate; CREATE FUNCTION quorate.end_confinement() RETURNS void LANGUAGE sql AS ''`,
+			`CREATE FUNCTION quorate.confine(oid, text, text, int8) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE $3; END'`)
+	})
+}
+
+// wantSlowest replays a slow table and a quick one, after further statements in the replica.
+func wantSlowest(t *testing.T, inReplica ...string) {
 	p := newPair(t)
 	p.both(`CREATE FUNCTION idle(id int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS 'BEGIN PERFORM pg_sleep(0.3); RETURN id; END'`,
 		`CREATE TABLE slow (id int, note text)`, `ALTER TABLE slow REPLICA IDENTITY FULL`, `CREATE INDEX ON slow (idle(id))`, `CREATE TABLE quick (id int PRIMARY KEY)`)
 	p.do(`INSERT INTO quick VALUES (1)`, `INSERT INTO slow VALUES (1), (2)`, `UPDATE slow SET id = 3 WHERE id = 2`)
+	postgrestest.Exec(t, p.target, inReplica...)
 	s := p.connect()
 	p.apply(s, p.transactions())
 	if table, part := s.Slowest(); table != "public.slow" || part <= 0 {

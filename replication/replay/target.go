@@ -26,6 +26,8 @@ type target struct {
 
 	owner uint32 // the role with whose rights rows are written; 0: those of the session
 	lends bool   // that role lacks some of them
+	// calls has the statements that confining has made, by the names of their functions.
+	calls map[string]*statement
 
 	siblings int      // number of leaf partitions of the table through which its rows go; 0: they go there directly
 	path     []string // schemas in which its functions look for names, quoted
