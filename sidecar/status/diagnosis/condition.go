@@ -72,6 +72,11 @@ func leaderOf(v admin.ClusterStatus) (admin.RegionStatus, bool) {
 	return v.Regions[i], true
 }
 
+// catchesUp reports whether a region was elected, and has not applied the log yet.
+func catchesUp(r admin.RegionStatus) bool {
+	return r.Reachable && r.State == admin.StatePromoting && r.Applied < r.Chosen
+}
+
 func withoutLeader(v admin.ClusterStatus) admin.Condition {
 	failure := func(code, next, format string, args ...any) admin.Condition {
 		return admin.Condition{Code: code, Severity: SeverityError, Summary: fmt.Sprintf(format, args...), Next: next}
@@ -85,6 +90,9 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 				return failure(ConditionNoneCanLead, showFindings, "no region that answers has a sound database, so that writes wait: %s", obstacles(where(v, hasVotingDatabase)))
 			}
 			return failure(ConditionNoneCanLead, showFindings, "no region can lead, so that writes wait: %s", obstacles(where(v, hasVotingDatabase)))
+		}
+		if elected := where(v, catchesUp); len(elected) > 0 {
+			return failure(ConditionElecting, health.FollowStatus, "%s was elected, and writes wait until its database has applied the log", elected[0].Name)
 		}
 		return failure(ConditionElecting, health.FollowStatus, "no region leads, so that writes wait: a majority answers, and an election takes about two seconds")
 	}

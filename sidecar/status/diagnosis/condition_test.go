@@ -58,6 +58,9 @@ func TestCondition(t *testing.T) {
 		{func(r regions) {
 			r[0].Reachable, r[1].Healthy, r[1].Leader, r[2].Healthy, r[2].Role = false, false, "", false, admin.RoleCandidate
 		}, ConditionElecting, "an election", "paxosctl status --watch", -2},
+		{func(r regions) {
+			r[0].Reachable, r[1].State, r[1].Role, r[1].Chosen = false, admin.StatePromoting, admin.RoleLeader, r[1].Applied+100
+		}, ConditionElecting, "r2 was elected", "paxosctl status --watch", -2},
 		{func(r regions) { r[0].Reachable = false }, ConditionElecting, "an election", "paxosctl status --watch", -2},
 		{func(r regions) { r[0].Reachable, r[1].Unfit, r[2].Unfit = false, "behind", "behind" }, ConditionNoneCanLead, "r1 does not answer, r2 is far behind", "paxosctl doctor", -2},
 		{alone(""), ConditionMajorityLost, "2 of 3 voting regions are down (r1, r2)", "paxosctl recover plan --lost r1,r2 ", -2},
