@@ -72,7 +72,7 @@ func (c *Cluster) slowsOnlyTheJob(t *testing.T, statement string) {
 func TestBrake(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel()
-	c := Start(t, Options{Regions: 3})
+	c := Start(t, Options{Regions: 3, SteadyLeader: true})
 	tables := []string{"CREATE TABLE events (id int, v text)", "CREATE TABLE inbox (id int, v text)"}
 	c.Exec(c.Leader(), tables...)
 	const endless = "INSERT INTO events SELECT generate_series(1, 2000000000), repeat('x', 200)"

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -53,6 +54,10 @@ type Options struct {
 	Durability                    *int              // durability_regions
 	Settings                      map[string]string // of every sidecar, by dotted key; see sandbox.Options
 
+	// SteadyLeader gives the cluster a lease that outlasts a stall of the machine. It is for tests that keep sessions with the
+	// leader, and are not about elections.
+	SteadyLeader bool
+
 	OrdinaryRole bool // the sidecars' role is no superuser
 
 	// AllowStops and AllowCopies let every region stop replay, or take a new copy, any number of
@@ -61,6 +66,15 @@ type Options struct {
 
 	Quorate     string // the daemon; empty: the one that is shipped
 	PostgresBin string // of PostgreSQL's programs; empty: see sandbox.Options
+}
+
+func (o Options) sidecarSettings() map[string]string {
+	if !o.SteadyLeader {
+		return o.Settings
+	}
+	settings := map[string]string{"consensus.lease_duration": "5s"}
+	maps.Copy(settings, o.Settings)
+	return settings
 }
 
 // Cluster is a running sandbox.
@@ -180,7 +194,7 @@ func (c *Cluster) up(o Options) {
 	s, err := sandbox.New(ctx, sandbox.Options{
 		Dir: c.Dir, Regions: &o.Regions, WAN: &o.WAN, Feed: &o.Feed, Backup: &o.Backup, OTLP: &o.OTLP, Jaeger: &o.Jaeger,
 		OrdinaryRole: &o.OrdinaryRole, QuorateBin: o.Quorate, PostgresBin: o.PostgresBin, PostgresSettings: o.Postgres,
-		Witnesses: o.Witnesses, Learners: o.Learners, Gateways: o.Gateways, Phase1: &o.Phase1, Phase2: &o.Phase2, DurabilityRegions: o.Durability, Settings: o.Settings,
+		Witnesses: o.Witnesses, Learners: o.Learners, Gateways: o.Gateways, Phase1: &o.Phase1, Phase2: &o.Phase2, DurabilityRegions: o.Durability, Settings: o.sidecarSettings(),
 	})
 	if err != nil {
 		c.t.Fatal(err)

@@ -120,7 +120,7 @@ func (c seededDatabases) awaitSeeded(region, from string) {
 // A region gets three databases at one slot while all of them take writes, from a follower and from the leader.
 func TestSeedSeveralDatabases(t *testing.T) {
 	t.Parallel()
-	c := seededDatabases{Cluster: Start(t, Options{Regions: 3})}
+	c := seededDatabases{Cluster: Start(t, Options{Regions: 3, SteadyLeader: true})}
 	leader := c.Leader()
 	seeded, follower := c.Others(leader)[0], c.Others(leader)[1]
 	c.names = []string{c.Connect(leader).Config().Database, "shop", `it's "odd"/é`}

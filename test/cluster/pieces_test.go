@@ -48,7 +48,7 @@ func bulkRows(table string, first, last int) string {
 func TestPieces(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel()
-	c := Start(t, Options{Regions: 3, Backup: true, Feed: true, Settings: map[string]string{"capture.fragment_bytes_max": "16KiB"}})
+	c := Start(t, Options{Regions: 3, SteadyLeader: true, Backup: true, Feed: true, Settings: map[string]string{"capture.fragment_bytes_max": "16KiB"}})
 	c.Exec(c.Leader(), "CREATE TABLE big (id int PRIMARY KEY, v text)", "CREATE TABLE small (id serial PRIMARY KEY)", "CREATE TABLE keyless (id int, v text)")
 	c.awaitValue(c.Names, "the brakes", "SELECT count(*)::int FROM pg_trigger WHERE tgname = 'quorate_brake'", 3)
 	c.Backup(true) // the cluster's first image would end the session of the region that gives it
