@@ -142,7 +142,7 @@ func BenchmarkUpdates(b *testing.B) {
 	}
 }
 
-// BenchmarkUpdatesTwoUniques cannot use runs: any update may move the other
+// BenchmarkUpdatesTwoUniques needs merged runs: any update may move the other
 // unique value.
 func BenchmarkUpdatesTwoUniques(b *testing.B) {
 	benchmarkBacklog(b, 2000, []string{"CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE, v text)"}, []string{"INSERT INTO t SELECT g, g, 'value' FROM generate_series(1, 100000) g"}, func(p *pair) {
@@ -177,6 +177,35 @@ func BenchmarkTPCB(b *testing.B) {
 			benchmarkBacklog(b, n, schema, before, func(p *pair) { p.do("SET synchronous_commit = off", tpcb(min(10_000, 1000*n))) })
 		})
 	}
+}
+
+// BenchmarkCheckouts applies what an ORM writes for a shop: it updates what it has just inserted, and tables with a second unique index.
+func BenchmarkCheckouts(b *testing.B) {
+	schema := []string{
+		"CREATE TABLE customers (id bigint PRIMARY KEY, email text UNIQUE, purchases int, updated_at timestamptz)",
+		"CREATE TABLE articles (id bigint PRIMARY KEY, code text UNIQUE, stock int, updated_at timestamptz)",
+		"CREATE TABLE purchases (id bigint PRIMARY KEY, customer_id bigint, status text, total numeric(10, 2), updated_at timestamptz)",
+		"CREATE TABLE lines (id bigint PRIMARY KEY, purchase_id bigint, article_id bigint, price numeric(10, 2))",
+		"CREATE TABLE charges (id bigint PRIMARY KEY, purchase_id bigint, status text, response jsonb)",
+		"CREATE INDEX ON purchases (customer_id)", "CREATE INDEX ON lines (purchase_id)", "CREATE INDEX ON charges (purchase_id)",
+	}
+	before := []string{
+		"INSERT INTO customers SELECT g, g || '@example.com', 0 FROM generate_series(0, 9999) g",
+		"INSERT INTO articles SELECT g, 'article ' || g, 1000000 FROM generate_series(0, 14999) g",
+	}
+	benchmarkBacklog(b, 2000, schema, before, func(p *pair) {
+		p.do("SET synchronous_commit = off", `DO $$ BEGIN FOR i IN 1..4000 LOOP
+			INSERT INTO purchases VALUES (i, i * 7919 % 10000, 'open', NULL, now());
+			FOR line IN 3 * i..3 * i + 2 LOOP
+				INSERT INTO lines VALUES (line, i, line * 7919 % 15000, 12.5);
+				UPDATE articles SET stock = stock - 1, updated_at = now() WHERE id = line * 7919 % 15000;
+			END LOOP;
+			INSERT INTO charges VALUES (i, i, 'pending', NULL);
+			UPDATE charges SET status = 'settled', response = '{"approved": true}' WHERE id = i;
+			UPDATE purchases SET status = 'paid', total = 37.5, updated_at = now() WHERE id = i;
+			UPDATE customers SET purchases = purchases + 1, updated_at = now() WHERE id = i * 7919 % 10000;
+			COMMIT; END LOOP; END $$`)
+	})
 }
 
 // BenchmarkLargeTransaction applies one transaction of a million rows from

@@ -80,6 +80,7 @@ func (b *bench) againstReplay(ctx context.Context) error {
 		return errors.New("give -against-bin or -against-env")
 	}
 	loads := []backlog{checkouts, singleInserts, tpcbRows}
+	loads[2].weight = 4 // the writer becomes slow while a backlog keeps the old versions of ten branches
 	var both [2]*quorateCluster
 	for i, v := range []variant{{}, b.variant} {
 		c, err := b.startVariant(ctx, v, backlogOptions(filepath.Join(b.dir, fmt.Sprint("against-replay-", i))))
