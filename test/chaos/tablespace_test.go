@@ -65,6 +65,14 @@ func TestHangingTablespace(t *testing.T) {
 	if err != nil || len(temporary) != 1 {
 		t.Fatalf("the tablespace's directories of temporary files are %q: %v", temporary, err)
 	}
+	// A file system that becomes read-only during an attempt keeps that attempt's file, which proves nothing about the next.
+	var pid int
+	if err := c.Connect(old).QueryRow(t.Context(), "SELECT pid FROM pg_stat_activity WHERE application_name = 'quorate storage'").Scan(&pid); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(temporary[0], fmt.Sprintf("pgsql_tmp%d.0", pid)), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	for _, mode := range []os.FileMode{0o500, 0o700} {
 		if err := os.Chmod(temporary[0], mode); err != nil {
 			t.Fatal(err)

@@ -1,6 +1,7 @@
 package pgserver
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -124,12 +125,13 @@ func (s *Storage) writeInTablespaces(ctx context.Context) error {
 }
 
 // writeIn has the server store a result that is a little larger than work_mem. A server that cannot create the file
-// in the tablespace takes another one without a word, so the statement looks for its own file.
+// in the tablespace takes another one without a word, so the statement counts the files of its session there. They are
+// counted before too, because a file system that becomes read-only during an attempt keeps that attempt's file.
 func (s *Storage) writeIn(ctx context.Context, tablespace string, oid uint32) error {
-	results, err := s.conn.PgConn().Exec(ctx, fmt.Sprintf(`SET temp_tablespaces = %s;
-		SELECT EXISTS (SELECT FROM pg_ls_tmpdir(%d) WHERE starts_with(name, 'pgsql_tmp' || pg_backend_pid() || '.')) FROM generate_series(1, 4000) LIMIT 1`,
-		quoted(tablespace), oid)).ReadAll()
-	if err == nil && string(results[len(results)-1].Rows[0][0]) != "t" {
+	count := fmt.Sprintf("SELECT count(*) FROM pg_ls_tmpdir(%d) WHERE starts_with(name, 'pgsql_tmp' || pg_backend_pid() || '.')", oid)
+	results, err := s.conn.PgConn().Exec(ctx, fmt.Sprintf("SET temp_tablespaces = %s; %s; SELECT (%[2]s) FROM generate_series(1, 4000) LIMIT 1",
+		quoted(tablespace), count)).ReadAll()
+	if err == nil && bytes.Equal(results[1].Rows[0][0], results[2].Rows[0][0]) {
 		err = ErrUnwritable
 	}
 	if err != nil {
