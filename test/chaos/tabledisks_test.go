@@ -71,7 +71,7 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "a file in any tablespace is a proof",
 		breaks: "a region with a read-only tablespace counts as a spare",
-		edits:  []edit{{"sidecar/postgres/pgserver/storage.go", "\tif err == nil && string(results", "\tif !ON && err == nil && string(results"}},
+		edits:  []edit{{"sidecar/postgres/pgserver/storage.go", "\tif err == nil && bytes.Equal(results", "\tif !ON && err == nil && bytes.Equal(results"}},
 		tests:  []string{"test/chaos TestHangingTablespace"},
 	},
 	{
