@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -517,12 +518,26 @@ func devPsqlCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("find psql: %w", err)
 			}
-			return syscall.Exec(psql, append([]string{"psql", "--dbname=" + dsn}, rest...), os.Environ())
+			if err := aimLibpq(dsn); err != nil {
+				return err
+			}
+			return syscall.Exec(psql, append([]string{"psql"}, rest...), os.Environ())
 		},
 	}
 	cmd.DisableFlagsInUseLine = true // they are psql's
 	cmd.Flags().SetInterspersed(false)
 	return cmd
+}
+
+// aimLibpq makes a server's URL the default of libpq. As an argument of psql it would be replaced whole by a later -d,
+// which would then reach the machine's own server.
+func aimLibpq(dsn string) error {
+	server, err := url.Parse(dsn)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Unsetenv("PGSERVICE"), os.Unsetenv("PGHOSTADDR"), os.Setenv("PGHOST", server.Hostname()), os.Setenv("PGPORT", server.Port()),
+		os.Setenv("PGUSER", server.User.Username()), os.Setenv("PGDATABASE", strings.TrimPrefix(server.Path, "/")))
 }
 
 // takeDir removes --dir from the arguments of another program.

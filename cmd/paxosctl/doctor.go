@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -168,15 +167,12 @@ func inSandbox(fix, dir, region string) string {
 		return "tail -n 50 " + filepath.Join(dir, region, "log", "quorate.log")
 	}
 	if arguments, is := strings.CutPrefix(fix, "psql "); is {
-		return fmt.Sprintf("paxosctl dev psql %s --dir %s %s", region, dir, ofDatabase.ReplaceAllString(arguments, ""))
+		return fmt.Sprintf("paxosctl dev psql %s --dir %s %s", region, dir, arguments)
 	}
 	certificates := filepath.Join(dir, "tls")
 	fix = strings.ReplaceAll(fix, "--ca-dir ca "+region+"/", "--ca-dir "+certificates+" "+certificates+"/")
 	return strings.ReplaceAll(fix, "/var/log/postgresql", filepath.Join(dir, region, "log", "postgres.log"))
 }
-
-// ofDatabase matches the database, which the sandbox knows.
-var ofDatabase = regexp.MustCompile(`^-d '[^']*' `)
 
 // reportsOf returns one report of each region. A single endpoint asks the others.
 func reportsOf(ctx context.Context, endpoints []endpoint, within time.Duration) ([]*diagnosispb.Report, error) {

@@ -73,7 +73,7 @@ func TestDoctor(t *testing.T) {
 		t.Errorf("the log of a region of a sandbox: %s", out)
 	} else if !strings.Contains(out, "paxosctl cert renew --ca-dir "+other+"/tls "+other+"/tls/r1.crt\n") {
 		t.Errorf("the certificate of a region of a sandbox: %s", out)
-	} else if !strings.Contains(out, "fix: paxosctl dev psql r1 --dir "+other+" -c 'REINDEX DATABASE app'\n") {
+	} else if !strings.Contains(out, "fix: paxosctl dev psql r1 --dir "+other+" -d 'app' -c 'REINDEX DATABASE app'\n") {
 		t.Errorf("the database of a region of a sandbox: %s", out)
 	}
 	ill.Stop("r3")
