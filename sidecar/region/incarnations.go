@@ -72,7 +72,7 @@ func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, membe
 func (r *Region) fail(err error) {
 	news := false // every attempt finds the same error again
 	r.mu.Update(func() {
-		problem := health.Of(err.Error(), health.CheckServer)
+		problem := health.Of(err.Error(), cmp.Or(pgserver.LockoutFix(err), health.CheckServer))
 		news = !slices.Contains(r.health.Set(health.OutOfService, problem), problem)
 		r.main.Stop()
 		r.health.NoteWrite(err, time.Now())

@@ -1,6 +1,7 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -83,7 +84,8 @@ func (c *connection) tryLogins(ctx context.Context) error {
 		cancel()
 		c.mu.Lock()
 		if c.risks.login = nil; refusal != nil {
-			c.risks.login = []health.Problem{health.Of("the region will stop at its next connection to PostgreSQL, which refuses the sidecar: "+refusal.Message, health.CheckServer)}
+			c.risks.login = []health.Problem{health.Of("the region will stop at its next connection to PostgreSQL, which refuses the sidecar: "+refusal.Message,
+				cmp.Or(pgserver.LockoutFix(refusal), health.CheckServer))}
 		}
 		c.showRisks()
 		c.mu.Unlock()

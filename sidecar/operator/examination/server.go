@@ -99,11 +99,8 @@ func subjects(checks []serverCheck) string {
 
 // reconnection is how an operator lets the sidecar connect to PostgreSQL again.
 func reconnection(err error) string {
-	if pgserver.IsCode(err, "28000") && strings.Contains(err.Error(), "does not exist") {
-		return "CREATE ROLE NAME SUPERUSER LOGIN PASSWORD 'PASSWORD'; -- as in postgres.dsn in /etc/quorate/region.yaml"
-	}
-	if pgserver.IsCode(err, "28P01") || pgserver.IsCode(err, "28000") { // the server runs, and refuses the role
-		return "correct postgres.dsn in /etc/quorate/region.yaml, then run systemctl restart quorate"
+	if fix := pgserver.LockoutFix(err); fix != "" {
+		return fix
 	}
 	if pgserver.IsCode(err, "3D000") {
 		return "psql -d postgres -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c 'CREATE DATABASE NAME' " +

@@ -2,7 +2,6 @@ package pgserver
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -11,33 +10,17 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
 // ProveLogin returns nil if the server starts a session, or refuses it for a reason that shows no fault:
-// clients have used up max_connections, or the sidecar's own password or rights were changed.
+// clients have used up max_connections, or an operator has locked the sidecar out.
 func (db *Server) ProveLogin(ctx context.Context) error {
-	if err := db.login(ctx); !refusesRole(err) && !Crowded(err) {
+	if err := db.login(ctx); !locksOut(err) && !Crowded(err) {
 		return err
 	}
 	return nil
-}
-
-// LoginRefusal returns the error with which the server refuses the sidecar's password, address or rights. It returns nil
-// if the server lets the sidecar in, or does not get as far as that question.
-func (db *Server) LoginRefusal(ctx context.Context) *pgconn.PgError {
-	if err := db.login(ctx); refusesRole(err) {
-		pg, _ := errors.AsType[*pgconn.PgError](err)
-		return pg
-	}
-	return nil
-}
-
-func refusesRole(err error) bool {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (strings.HasPrefix(pg.Code, "28") || pg.Code == "42501")
 }
 
 // Worker names the processes of the server on which a proof depends.

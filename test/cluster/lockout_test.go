@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/deploy/sandbox"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
+)
+
+// TestSidecarsAreLockedOut has all servers refuse their sidecars at once. HEALTH warns while the sessions last, and says
+// why the regions have stopped after a restart. The fix that doctor prints brings the cluster back without a copy.
+func TestSidecarsAreLockedOut(t *testing.T) {
+	t.Parallel() // it mostly waits
+	c := Start(t, Options{Regions: 3, OrdinaryRole: true})
+	c.Exec(c.Leader(), "CREATE TABLE written (id serial PRIMARY KEY)")
+	c.AwaitEqual()
+
+	const rejection = "local all quorate reject\nhost all quorate all reject\n"
+	editRules := func(region string, edit func(rules string) string) {
+		path := filepath.Join(c.Dir, region, "postgres", "data", "pg_hba.conf")
+		rules, err := os.ReadFile(path)
+		if err = errors.Join(err, os.WriteFile(path, []byte(edit(string(rules))), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		runOn(t, c.maintenanceDSN(region), "SELECT pg_reload_conf()")
+	}
+	runFix := func(_, fix string) { c.runFix(fix) }
+	for _, lockout := range []struct {
+		symptom string
+		cause   func(region string)
+		mend    func(region, fix string)
+	}{
+		{"not permitted to log in", func(region string) { runOn(t, c.maintenanceDSN(region), "ALTER ROLE quorate NOLOGIN") }, runFix},
+		{`"postgres" is not currently accepting connections`, func(region string) {
+			runOn(t, strings.Replace(c.maintenanceDSN(region), "/postgres?", "/template1?", 1), "ALTER DATABASE postgres ALLOW_CONNECTIONS false")
+		}, runFix},
+		{"pg_hba.conf rejects", func(region string) { editRules(region, func(rules string) string { return rejection + rules }) }, func(region, fix string) {
+			if !strings.Contains(fix, "pg_hba.conf") {
+				t.Errorf("the fix does not name pg_hba.conf: %s", fix)
+			}
+			editRules(region, func(rules string) string { return strings.TrimPrefix(rules, rejection) })
+		}},
+	} {
+		for _, region := range c.Names {
+			lockout.cause(region)
+		}
+		for _, region := range c.Names {
+			c.awaitNote(region, health.ServerAtRisk, "will stop at its next connection", lockout.symptom)
+		}
+		for _, region := range c.Names {
+			c.KillNow(region, sandbox.Sidecar)
+		}
+		for _, region := range c.Names {
+			c.StartAgain(region)
+		}
+		for _, region := range c.Names {
+			c.Eventually(time.Minute, region+" names the refusal", func(ctx context.Context) error {
+				if r := stateIn(c.views(ctx, admin.MainShard).of(region), region); r.Healthy || !strings.Contains(r.Health, lockout.symptom) {
+					return fmt.Errorf("it is %s: %s", r.State, r.Health)
+				}
+				return nil
+			})
+			lockout.mend(region, c.fixOf(region, lockout.symptom))
+		}
+		c.Exec(c.Leader(), "INSERT INTO written DEFAULT VALUES")
+		c.AwaitEqual()
+	}
+}
+
+// runFix runs a command that doctor has printed, with the sidecar's role for NAME.
+func (c *Cluster) runFix(fix string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	defer cancel()
+	command := exec.CommandContext(ctx, "sh", "-c", "exec "+strings.Replace(fix, "ROLE NAME", "ROLE quorate", 1))
+	command.Env = append(os.Environ(), "PATH="+Binaries(c.t)+":"+os.Getenv("PATH"))
+	if out, err := command.CombinedOutput(); err != nil {
+		c.t.Fatalf("%s: %v\n%s", fix, err, out)
+	}
+}
