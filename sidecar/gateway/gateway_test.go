@@ -45,6 +45,7 @@ type election struct {
 	leader  string // of main
 	beside  []besideMain
 	changed chan struct{}
+	terms   map[string]uint64 // counts the elections and placements of each shard
 
 	unconfirmed uint64                      // the transaction that no majority has
 	mixed       bool                        // some regions have older sidecars
@@ -62,7 +63,12 @@ type besideMain struct {
 	leader       string // empty: it is folded
 }
 
-func (e *election) elect(region string) { e.set(func() { e.leader = region }) }
+func (e *election) elect(region string) {
+	e.set(func() {
+		e.leader = region
+		e.terms[routing.MainShard]++
+	})
+}
 
 func (e *election) set(f func()) {
 	e.mu.Lock()
@@ -77,6 +83,7 @@ func (e *election) place(name, schema, leader string) {
 	e.set(func() {
 		e.beside = slices.DeleteFunc(slices.Clone(e.beside), func(s besideMain) bool { return s.name == name })
 		e.beside = append(e.beside, besideMain{name, schema, leader})
+		e.terms[name]++
 	})
 }
 
@@ -116,6 +123,16 @@ func (s standing) Leader(shard string) (string, <-chan struct{}, <-chan struct{}
 		leader = s.leader
 	}
 	return leader, s.changed, nil
+}
+
+func (s standing) OwnTerm(shard string) (order [3]uint64, leads bool) {
+	leader := s.find(shard).leader
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if order[0] = s.terms[shard]; leader == "" {
+		leader, order[1] = s.leader, s.terms[routing.MainShard]
+	}
+	return order, leader == s.region
 }
 
 func (s standing) TakesWrites(shard string) bool {
@@ -183,7 +200,7 @@ type regions struct {
 // trusted. Change edits what a gateway is made of.
 func start(t *testing.T, change ...func(*Config)) *regions {
 	t.Helper()
-	all := &regions{election: &election{leader: "r1", changed: make(chan struct{})}, names: []string{"r1", "r2"},
+	all := &regions{election: &election{leader: "r1", terms: map[string]uint64{}, changed: make(chan struct{})}, names: []string{"r1", "r2"},
 		servers: map[string]*postgres.Server{}, gateways: map[string]*Gateway{}}
 	free := func() string {
 		port, err := ports.Free()

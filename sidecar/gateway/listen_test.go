@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -234,6 +235,53 @@ func TestListen(t *testing.T) {
 		notify(t, r2, "c", "second")
 		time.Sleep(50 * time.Millisecond)
 		all.behind.Store(false)
+		h.hears(t, "first", "second")
+	})
+
+	t.Run("a new leader does not overtake a commit that the former one still hides", func(t *testing.T) {
+		h := reader(t)
+		h.must(t, "LISTEN c")
+		standbys := func(names string) {
+			postgrestest.Exec(t, r1, "ALTER SYSTEM SET synchronous_standby_names = '"+names+"'", "SELECT pg_reload_conf()")
+		}
+		standbys("absent")
+		defer all.elect("r1")
+		committed := make(chan error, 1)
+		sender := postgrestest.Connect(t, all.servers["r1"], "app")
+		commit := func() {
+			_, err := sender.Exec(t.Context(), "SET synchronous_commit = on; INSERT INTO content DEFAULT VALUES; NOTIFY c, 'first'")
+			committed <- err
+		}
+		// The setting is in force when the checkpointer has read it, which only a commit that waits shows.
+		probe := postgrestest.Connect(t, all.servers["r1"], "app")
+		waiting := func() (n int) {
+			if err := r1.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'").Scan(&n); err != nil {
+				t.Error(err)
+			}
+			return n
+		}
+		var probing errgroup.Group
+		var inForce atomic.Bool
+		probing.Go(func() (err error) {
+			for err == nil && !inForce.Load() {
+				_, err = probe.Exec(t.Context(), "SET synchronous_commit = on; INSERT INTO content DEFAULT VALUES")
+			}
+			return err
+		})
+		eventually.True(t, time.Minute, "commits wait", func() bool { return waiting() == 1 })
+		inForce.Store(true)
+		go commit()
+		eventually.True(t, time.Minute, "the sender waits", func() bool { return waiting() == 2 })
+
+		all.elect("r2")
+		notify(t, r2, "c", "second")
+		early, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, _ = h.until(early, "second") // which would be too early
+		standbys("")
+		if err := errors.Join(<-committed, probing.Wait()); err != nil {
+			t.Fatal(err)
+		}
 		h.hears(t, "first", "second")
 	})
 

@@ -31,7 +31,7 @@ func (g *Gateway) newHub() *notify.Hub {
 // notifyingLeaders returns the leaders of all shards.
 func (g *Gateway) notifyingLeaders() notify.Leaders {
 	regions, shards, changed := g.leaders.Regions()
-	return notify.Leaders{Regions: regions, Sharded: shards > 1, Changed: changed}
+	return notify.Leaders{Regions: regions, Sharded: shards > 1, Terms: g.leaders.Terms(), Changed: changed}
 }
 
 // listenRoutines are the routines whose call may change a session's channels. The server does not

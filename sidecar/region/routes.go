@@ -31,6 +31,11 @@ func (r Routes) Leader(shard string) (region string, changed, moved <-chan struc
 	return r.region.shards.Leader(shard)
 }
 
+// OwnTerm implements routing.Shards.
+func (r Routes) OwnTerm(shard string) (order [3]uint64, leads bool) {
+	return r.region.shards.OwnTerm(shard)
+}
+
 // TakesWrites implements routing.Shards.
 func (r Routes) TakesWrites(shard string) bool { return r.region.shards.TakesWrites(shard) }
 

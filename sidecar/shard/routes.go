@@ -61,6 +61,19 @@ func (set *Set) Leader(shard string) (region string, changed, moved <-chan struc
 	return m.Region, changed, moved
 }
 
+// OwnTerm reports whether this region leads the log with a shard's commits. The ballots of two logs cannot be compared, so
+// the order of the shard's terms begins with the slot of main's log that has last placed the shard.
+func (set *Set) OwnTerm(shard string) (order [3]uint64, leads bool) {
+	s, log, _ := set.route(shard)
+	if log == nil {
+		return order, false
+	}
+	st := log.group.Status()
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return [3]uint64{uint64(s.placed.Decided), st.Ballot.Counter, uint64(st.Ballot.Replica)}, st.Role == paxosgroup.Leader && s.Apart() == (s == log)
+}
+
 // TakesWrites reports whether clients can write in a shard in this region now.
 func (set *Set) TakesWrites(shard string) bool {
 	s, log, _ := set.route(shard)

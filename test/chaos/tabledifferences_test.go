@@ -113,6 +113,18 @@ var mutantsOfDifferences = []mutant{
 		tests: []string{"sidecar/gateway TestListen"},
 	},
 	{
+		name:   "a new leader's notifications are not held",
+		breaks: "a notification overtakes one that its sender had sent to the former leader",
+		edits:  []edit{{"sidecar/gateway/notify/stream.go", "\tcase len(s.held) > 0:\n", "\tcase !ON && len(s.held) > 0:\n"}},
+		tests:  []string{"sidecar/gateway/notify TestSenderKeepsItsOrderAcrossLeaders"},
+	},
+	{
+		name:   "a term's notifications end before its commits",
+		breaks: "a notification overtakes one whose commit the former leader still hides",
+		edits:  []edit{{"sidecar/gateway/notify/source.go", "\t\tif len(ended) > 0 {\n", "\t\tif !ON && len(ended) > 0 {\n"}},
+		tests:  []string{"sidecar/gateway TestListen"},
+	},
+	{
 		name:     "notifications take two ways",
 		breaks:   "a notification of a session's own server overtakes an earlier one of another region",
 		edits:    []edit{{"sidecar/gateway/notify/listener.go", "\trelayed := home != nil && ", "\trelayed := !ON && home != nil && "}},

@@ -14,6 +14,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/notify/notifypb"
+	"quorate/sidecar/gateway/routing"
 	"quorate/tick"
 )
 
@@ -38,6 +39,7 @@ type Config struct {
 type Leaders struct {
 	Regions []string        // that lead a shard, or were the last to
 	Sharded bool            // there is a shard beside main
+	Terms   []routing.Term  // this region's own, until it knows of their successors
 	Changed <-chan struct{} // closed when any of this may have changed
 }
 
@@ -123,6 +125,7 @@ func (h *Hub) Run(ctx context.Context) {
 		leaders := h.leaders()
 		h.followSources(ctx, &streaming)
 		h.failUnheard(leaders.Regions)
+		h.expireHeld()
 		h.mu.Unlock()
 		select {
 		case <-leaders.Changed:

@@ -3,6 +3,7 @@ package notify
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"quorate/sidecar/checks/doubt"
 	"quorate/sidecar/gateway/earlycommit"
 	"quorate/sidecar/gateway/notify/notifypb"
+	"quorate/sidecar/gateway/routing"
 )
 
 // stateEvery is the interval of heartbeats on a stream.
@@ -94,13 +96,22 @@ type source struct {
 	emit    func(*notifypb.Event) error
 	version uint64
 	readers bool
+	terms   []routing.Term // as last sent
 }
 
 const setUp = `SELECT set_config('client_encoding', current_setting('server_encoding'), false); LISTEN "` + CutChannel + `"`
 
+// awaitNotifiers returns when no transaction that has notified is in COMMIT, because the server lets only one be there at a time.
+// A client may have the success of such a commit from the next leader's log, while this server still hides it.
+const awaitNotifiers = `;SET LOCAL synchronous_commit = off; NOTIFY "` + CutChannel + `"`
+
 func (s *source) run(ctx context.Context, changes <-chan *notifypb.Change) error {
 	for commands, listens := setUp, false; ; {
 		state, changed := s.hub.state()
+		ended := without(s.terms, s.hub.cfg.Leaders().Terms)
+		if len(ended) > 0 {
+			commands += awaitNotifiers
+		}
 		// The server delivers all that was committed before it answers.
 		if _, err := s.conn.PgConn().Exec(ctx, commands).ReadAll(); err != nil {
 			return fmt.Errorf("listen: %w", err)
@@ -121,7 +132,8 @@ func (s *source) run(ctx context.Context, changes <-chan *notifypb.Change) error
 			return doubt.ErrDiscarded // the next stream has a new session
 		}
 		state.Version = s.version
-		if err := s.emit(&notifypb.Event{Part: &notifypb.Event_State{State: state}, Sharded: s.hub.cfg.Leaders().Sharded}); err != nil {
+		now := s.hub.cfg.Leaders()
+		if err := s.emit(&notifypb.Event{Part: &notifypb.Event_State{State: state}, Sharded: now.Sharded, Terms: s.changeTerms(ended, now.Terms)}); err != nil {
 			return err
 		}
 		change, err := s.forwardUntil(ctx, changes, changed)
@@ -197,12 +209,23 @@ func (s *source) sendWhenEffective(ctx context.Context, n *pgconn.Notification) 
 }
 
 func (s *source) send(n *pgconn.Notification) error {
-	sharded := s.hub.cfg.Leaders().Sharded
-	if !sharded && !s.readers && n.Channel != CutChannel {
+	now := s.hub.cfg.Leaders()
+	if !now.Sharded && !s.readers && n.Channel != CutChannel {
 		return nil
 	}
-	return s.emit(&notifypb.Event{Sharded: sharded, Part: &notifypb.Event_Notification{
+	return s.emit(&notifypb.Event{Sharded: now.Sharded, Terms: s.changeTerms(nil, now.Terms), Part: &notifypb.Event_Notification{
 		Notification: &notifypb.Notification{Process: n.PID, Channel: []byte(n.Channel), Payload: []byte(n.Payload)}}})
+}
+
+// changeTerms removes the terms whose notifications have all been sent, and adds the current ones. It returns
+// what the next event says of them; nil: they are the same.
+func (s *source) changeTerms(ended, current []routing.Term) *notifypb.Terms {
+	begun := without(current, s.terms)
+	if len(ended)+len(begun) == 0 {
+		return nil
+	}
+	s.terms = slices.SortedFunc(slices.Values(append(without(s.terms, ended), begun...)), routing.Term.Compare)
+	return termsToProto(s.terms)
 }
 
 // take returns the commands for a change, which may be nil.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/gateway/notify/notifypb"
+	"quorate/sidecar/gateway/routing"
 )
 
 const (
@@ -30,6 +31,9 @@ type stream struct {
 	heard   time.Time // when that arrived
 	old     bool      // the region's version has no streams
 	sharded bool      // the region knows of a shard beside main, and so sends to sessions that write
+
+	terms []routing.Term // of the region, in which notifications that are yet to come may have been committed
+	held  []*heldTerm    // oldest first
 
 	stop context.CancelFunc // nil until it is kept
 }
@@ -179,10 +183,22 @@ func (h *Hub) take(s *stream, event *notifypb.Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.sharded, s.sharded = h.sharded || event.Sharded, event.Sharded
-	if state := event.GetState(); state != nil {
-		h.takeState(s, state)
-		return
+	if event.Terms != nil {
+		h.takeTerms(s, termsFromProto(event.Terms))
 	}
+	switch state := event.GetState(); {
+	case state != nil:
+		h.takeState(s, state)
+		h.releaseHeld()
+	case len(s.held) > 0:
+		h.hold(s, event)
+	default:
+		h.deliver(s, event, s.version)
+	}
+}
+
+// deliver offers a notification to the listeners. Its stream had a version when it arrived. The caller holds mu.
+func (h *Hub) deliver(s *stream, event *notifypb.Event, version uint64) {
 	m := event.GetNotification()
 	n := Notification{Region: s.region, Process: m.GetProcess(), Channel: string(m.GetChannel()), Payload: string(m.GetPayload()), arrived: time.Now()}
 	if n.Channel == CutChannel {
@@ -193,7 +209,7 @@ func (h *Hub) take(s *stream, event *notifypb.Event) {
 	}
 	for l := range h.channels[n.Channel] {
 		if l.reads || event.Sharded {
-			l.offer(n, s.version)
+			l.offer(n, version)
 		}
 	}
 }
@@ -221,6 +237,7 @@ func (h *Hub) takeState(s *stream, state *notifypb.State) {
 func (h *Hub) broke(s *stream, why error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.dropHeld(s, fmt.Errorf("the stream of notifications from region %s broke just after a change of leader: %s", s.region, status.Convert(why).Message()))
 	for l := range h.listeners {
 		l.pass(func(c cut) bool { return c.region == s.region })
 		if s.version == 0 || !l.hears {
@@ -233,6 +250,7 @@ func (h *Hub) broke(s *stream, why error) {
 			l.missed(s.region, fmt.Errorf("the stream of notifications from region %s broke while that region led: %s", s.region, status.Convert(why).Message()))
 		}
 	}
-	s.version, s.leads, s.old = 0, false, status.Code(why) == codes.Unimplemented
+	s.version, s.leads, s.terms, s.old = 0, false, nil, status.Code(why) == codes.Unimplemented
+	h.releaseHeld()
 	h.announce()
 }

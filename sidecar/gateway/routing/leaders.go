@@ -33,6 +33,8 @@ type Shards interface {
 	// Leader returns the region that leads a shard, as far as known. One of the channels is
 	// closed when that may have changed.
 	Leader(shard string) (region string, changed, moved <-chan struct{})
+	// OwnTerm reports whether this region leads a shard. The order of a later term of the shard is greater, in any region.
+	OwnTerm(shard string) (order [3]uint64, leads bool)
 	// TakesWrites reports whether clients can write in a shard in this region now.
 	TakesWrites(shard string) bool
 	// Fresh returns when this region's database shows every commit that was acknowledged
@@ -68,6 +70,7 @@ type Leaders struct {
 	mu     sync.Mutex
 	shards Shards                // nil: the sidecar has not joined the cluster yet
 	last   map[string]Leadership // the newest of each shard
+	terms  []Term                // see Terms
 	moved  chan struct{}         // closed at the next change of what is above
 }
 
@@ -139,6 +142,7 @@ func (l *Leaders) followOne(ctx context.Context, shards Shards, shard string, be
 	for schemas := shards.Schemas(shard); ; {
 		leader, known, _ := l.Get(shard)
 		region, changed, moved := shards.Leader(shard)
+		l.noteTerm(shards, shard, region) // first, so that a region which says that it does not lead has no term
 		switch {
 		case region == "" && known:
 			leader.unknown = true

@@ -106,6 +106,7 @@ type Event struct {
 	//	*Event_State
 	Part          isEvent_Part `protobuf_oneof:"part"`
 	Sharded       bool         `protobuf:"varint,3,opt,name=sharded,proto3" json:"sharded,omitempty"` // there is a shard beside main
+	Terms         *Terms       `protobuf:"bytes,4,opt,name=terms,proto3" json:"terms,omitempty"`      // absent: those of the event before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -172,6 +173,13 @@ func (x *Event) GetSharded() bool {
 	return false
 }
 
+func (x *Event) GetTerms() *Terms {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
 type isEvent_Part interface {
 	isEvent_Part()
 }
@@ -188,6 +196,103 @@ func (*Event_Notification) isEvent_Part() {}
 
 func (*Event_State) isEvent_Part() {}
 
+// Terms are the region's own, in which this notification or a later one may have been committed.
+type Terms struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Terms         []*Term                `protobuf:"bytes,1,rep,name=terms,proto3" json:"terms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Terms) Reset() {
+	*x = Terms{}
+	mi := &file_notify_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Terms) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Terms) ProtoMessage() {}
+
+func (x *Terms) ProtoReflect() protoreflect.Message {
+	mi := &file_notify_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Terms.ProtoReflect.Descriptor instead.
+func (*Terms) Descriptor() ([]byte, []int) {
+	return file_notify_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Terms) GetTerms() []*Term {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
+type Term struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         string                 `protobuf:"bytes,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Order         []uint64               `protobuf:"varint,2,rep,packed,name=order,proto3" json:"order,omitempty"` // a later term of the shard is greater at the first number that differs
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Term) Reset() {
+	*x = Term{}
+	mi := &file_notify_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Term) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Term) ProtoMessage() {}
+
+func (x *Term) ProtoReflect() protoreflect.Message {
+	mi := &file_notify_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Term.ProtoReflect.Descriptor instead.
+func (*Term) Descriptor() ([]byte, []int) {
+	return file_notify_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Term) GetShard() string {
+	if x != nil {
+		return x.Shard
+	}
+	return ""
+}
+
+func (x *Term) GetOrder() []uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return nil
+}
+
 type Notification struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Process       uint32                 `protobuf:"varint,1,opt,name=process,proto3" json:"process,omitempty"`
@@ -199,7 +304,7 @@ type Notification struct {
 
 func (x *Notification) Reset() {
 	*x = Notification{}
-	mi := &file_notify_proto_msgTypes[2]
+	mi := &file_notify_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +316,7 @@ func (x *Notification) String() string {
 func (*Notification) ProtoMessage() {}
 
 func (x *Notification) ProtoReflect() protoreflect.Message {
-	mi := &file_notify_proto_msgTypes[2]
+	mi := &file_notify_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +329,7 @@ func (x *Notification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notification.ProtoReflect.Descriptor instead.
 func (*Notification) Descriptor() ([]byte, []int) {
-	return file_notify_proto_rawDescGZIP(), []int{2}
+	return file_notify_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Notification) GetProcess() uint32 {
@@ -261,7 +366,7 @@ type State struct {
 
 func (x *State) Reset() {
 	*x = State{}
-	mi := &file_notify_proto_msgTypes[3]
+	mi := &file_notify_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -273,7 +378,7 @@ func (x *State) String() string {
 func (*State) ProtoMessage() {}
 
 func (x *State) ProtoReflect() protoreflect.Message {
-	mi := &file_notify_proto_msgTypes[3]
+	mi := &file_notify_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -286,7 +391,7 @@ func (x *State) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use State.ProtoReflect.Descriptor instead.
 func (*State) Descriptor() ([]byte, []int) {
-	return file_notify_proto_rawDescGZIP(), []int{3}
+	return file_notify_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *State) GetVersion() uint64 {
@@ -318,7 +423,7 @@ type FreshRequest struct {
 
 func (x *FreshRequest) Reset() {
 	*x = FreshRequest{}
-	mi := &file_notify_proto_msgTypes[4]
+	mi := &file_notify_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +435,7 @@ func (x *FreshRequest) String() string {
 func (*FreshRequest) ProtoMessage() {}
 
 func (x *FreshRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_notify_proto_msgTypes[4]
+	mi := &file_notify_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +448,7 @@ func (x *FreshRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreshRequest.ProtoReflect.Descriptor instead.
 func (*FreshRequest) Descriptor() ([]byte, []int) {
-	return file_notify_proto_rawDescGZIP(), []int{4}
+	return file_notify_proto_rawDescGZIP(), []int{6}
 }
 
 type FreshReply struct {
@@ -354,7 +459,7 @@ type FreshReply struct {
 
 func (x *FreshReply) Reset() {
 	*x = FreshReply{}
-	mi := &file_notify_proto_msgTypes[5]
+	mi := &file_notify_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -366,7 +471,7 @@ func (x *FreshReply) String() string {
 func (*FreshReply) ProtoMessage() {}
 
 func (x *FreshReply) ProtoReflect() protoreflect.Message {
-	mi := &file_notify_proto_msgTypes[5]
+	mi := &file_notify_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -379,7 +484,7 @@ func (x *FreshReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreshReply.ProtoReflect.Descriptor instead.
 func (*FreshReply) Descriptor() ([]byte, []int) {
-	return file_notify_proto_rawDescGZIP(), []int{5}
+	return file_notify_proto_rawDescGZIP(), []int{7}
 }
 
 var File_notify_proto protoreflect.FileDescriptor
@@ -392,12 +497,18 @@ const file_notify_proto_rawDesc = "" +
 	"\x06listen\x18\x02 \x03(\fR\x06listen\x12\x1a\n" +
 	"\bunlisten\x18\x03 \x03(\fR\bunlisten\x12\x18\n" +
 	"\areaders\x18\x04 \x01(\bR\areaders\x12\x1a\n" +
-	"\bdatabase\x18\x05 \x01(\x06R\bdatabase\"\x9c\x01\n" +
+	"\bdatabase\x18\x05 \x01(\x06R\bdatabase\"\xc9\x01\n" +
 	"\x05Event\x12B\n" +
 	"\fnotification\x18\x01 \x01(\v2\x1c.quorate.notify.NotificationH\x00R\fnotification\x12-\n" +
 	"\x05state\x18\x02 \x01(\v2\x15.quorate.notify.StateH\x00R\x05state\x12\x18\n" +
-	"\asharded\x18\x03 \x01(\bR\ashardedB\x06\n" +
-	"\x04part\"\\\n" +
+	"\asharded\x18\x03 \x01(\bR\asharded\x12+\n" +
+	"\x05terms\x18\x04 \x01(\v2\x15.quorate.notify.TermsR\x05termsB\x06\n" +
+	"\x04part\"3\n" +
+	"\x05Terms\x12*\n" +
+	"\x05terms\x18\x01 \x03(\v2\x14.quorate.notify.TermR\x05terms\"2\n" +
+	"\x04Term\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\tR\x05shard\x12\x14\n" +
+	"\x05order\x18\x02 \x03(\x04R\x05order\"\\\n" +
 	"\fNotification\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\rR\aprocess\x12\x18\n" +
 	"\achannel\x18\x02 \x01(\fR\achannel\x12\x18\n" +
@@ -426,29 +537,33 @@ func file_notify_proto_rawDescGZIP() []byte {
 	return file_notify_proto_rawDescData
 }
 
-var file_notify_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_notify_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_notify_proto_goTypes = []any{
 	(*Change)(nil),       // 0: quorate.notify.Change
 	(*Event)(nil),        // 1: quorate.notify.Event
-	(*Notification)(nil), // 2: quorate.notify.Notification
-	(*State)(nil),        // 3: quorate.notify.State
-	(*FreshRequest)(nil), // 4: quorate.notify.FreshRequest
-	(*FreshReply)(nil),   // 5: quorate.notify.FreshReply
+	(*Terms)(nil),        // 2: quorate.notify.Terms
+	(*Term)(nil),         // 3: quorate.notify.Term
+	(*Notification)(nil), // 4: quorate.notify.Notification
+	(*State)(nil),        // 5: quorate.notify.State
+	(*FreshRequest)(nil), // 6: quorate.notify.FreshRequest
+	(*FreshReply)(nil),   // 7: quorate.notify.FreshReply
 }
 var file_notify_proto_depIdxs = []int32{
-	2, // 0: quorate.notify.Event.notification:type_name -> quorate.notify.Notification
-	3, // 1: quorate.notify.Event.state:type_name -> quorate.notify.State
-	0, // 2: quorate.notify.Notifications.Listen:input_type -> quorate.notify.Change
-	0, // 3: quorate.notify.Notifications.ListenIn:input_type -> quorate.notify.Change
-	4, // 4: quorate.notify.Notifications.Fresh:input_type -> quorate.notify.FreshRequest
-	1, // 5: quorate.notify.Notifications.Listen:output_type -> quorate.notify.Event
-	1, // 6: quorate.notify.Notifications.ListenIn:output_type -> quorate.notify.Event
-	5, // 7: quorate.notify.Notifications.Fresh:output_type -> quorate.notify.FreshReply
-	5, // [5:8] is the sub-list for method output_type
-	2, // [2:5] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 0: quorate.notify.Event.notification:type_name -> quorate.notify.Notification
+	5, // 1: quorate.notify.Event.state:type_name -> quorate.notify.State
+	2, // 2: quorate.notify.Event.terms:type_name -> quorate.notify.Terms
+	3, // 3: quorate.notify.Terms.terms:type_name -> quorate.notify.Term
+	0, // 4: quorate.notify.Notifications.Listen:input_type -> quorate.notify.Change
+	0, // 5: quorate.notify.Notifications.ListenIn:input_type -> quorate.notify.Change
+	6, // 6: quorate.notify.Notifications.Fresh:input_type -> quorate.notify.FreshRequest
+	1, // 7: quorate.notify.Notifications.Listen:output_type -> quorate.notify.Event
+	1, // 8: quorate.notify.Notifications.ListenIn:output_type -> quorate.notify.Event
+	7, // 9: quorate.notify.Notifications.Fresh:output_type -> quorate.notify.FreshReply
+	7, // [7:10] is the sub-list for method output_type
+	4, // [4:7] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_notify_proto_init() }
@@ -466,7 +581,7 @@ func file_notify_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_notify_proto_rawDesc), len(file_notify_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
