@@ -33,10 +33,11 @@ func (d Database) Origin(instance string) string {
 
 // The names of databases that Quorate makes or puts aside begin with these.
 const (
-	SeedPrefix  = "quorate_seed_"  // is being seeded
-	NewPrefix   = "quorate_new_"   // is being created by replay
-	OldPrefix   = "quorate_old_"   // is about to be dropped
-	StrayPrefix = "quorate_stray_" // is unknown to the cluster, and may hold data
+	SeedPrefix     = "quorate_seed_"     // is being seeded
+	NewPrefix      = "quorate_new_"      // is being created by replay
+	OldPrefix      = "quorate_old_"      // is about to be dropped
+	RejectedPrefix = "quorate_rejected_" // is unknown to the cluster, and about to be examined for data
+	StrayPrefix    = "quorate_stray_"    // is unknown to the cluster, and may hold data
 )
 
 // AlwaysLocal reports whether a database of this name is never replicated as a further one.

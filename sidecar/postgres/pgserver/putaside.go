@@ -2,11 +2,14 @@ package pgserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
@@ -71,9 +74,9 @@ func (db *Server) DropUnrecorded(ctx context.Context, conn *pgx.Conn, instance s
 	}
 	var loading map[string]string
 	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_object_agg(datname, $4::text || oid) FROM pg_database WHERE starts_with(datname, $3)),
-			EXISTS (SELECT FROM pg_database WHERE starts_with(datname, $4)), (SELECT count(pg_drop_replication_slot(slot_name))
+			EXISTS (SELECT FROM pg_database WHERE starts_with(datname, $4) OR starts_with(datname, $5)), (SELECT count(pg_drop_replication_slot(slot_name))
 				FROM pg_get_replication_slots() WHERE starts_with(slot_name, $1::text || '_d') AND slot_name <> ALL ($2::text[]) AND NOT active)`,
-		instance, slots, catalog.NewPrefix, catalog.OldPrefix).Scan(&loading, &untidy, nil)
+		instance, slots, catalog.NewPrefix, catalog.OldPrefix, catalog.RejectedPrefix).Scan(&loading, &untidy, nil)
 	if err != nil {
 		return false, fmt.Errorf("look for databases whose creation was interrupted: %w", err)
 	}
@@ -86,13 +89,16 @@ func (db *Server) DropUnrecorded(ctx context.Context, conn *pgx.Conn, instance s
 }
 
 // DropPutAside drops the databases and origins with catalog.OldPrefix, and the sidecar's replication slots in those
-// with catalog.StrayPrefix. It waits for a checkpoint.
+// with catalog.StrayPrefix. First it gives one of these to each database with catalog.RejectedPrefix. It waits for a checkpoint.
 func (db *Server) DropPutAside(ctx context.Context) error {
 	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Tidying)
 	if err != nil {
 		return err
 	}
 	defer pgsession.Close(conn)
+	if err := db.examineRejected(ctx, conn); err != nil {
+		return err
+	}
 	var old, strays []string
 	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datname ~ ('^' || $1::text || '[0-9]+$')),
 			ARRAY(SELECT datname::text FROM pg_database WHERE starts_with(datname, $2)),
@@ -112,4 +118,45 @@ func (db *Server) DropPutAside(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// examineRejected keeps as strays the rejected databases that may hold data, and has the others dropped. Their names record
+// that this is due, so an examination that is interrupted is repeated.
+func (db *Server) examineRejected(ctx context.Context, conn *pgx.Conn) error {
+	rows, _ := conn.Query(ctx, "SELECT oid::text FROM pg_database WHERE datname = $1::text || oid", catalog.RejectedPrefix)
+	oids, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return fmt.Errorf("list the rejected databases: %w", err)
+	}
+	for _, oid := range oids {
+		empty, err := db.In(catalog.RejectedPrefix + oid).knownEmpty(ctx)
+		if err != nil {
+			return err
+		}
+		name := catalog.StrayPrefix + oid
+		if empty {
+			name = catalog.OldPrefix + oid
+		}
+		if err := db.Rename(ctx, conn, catalog.RejectedPrefix+oid, name); err != nil {
+			return err
+		}
+		if !empty {
+			db.log.Warn("the database may hold data, and is kept under another name: save what you need, and drop it", "oid", oid, "kept_as", name)
+		}
+	}
+	return nil
+}
+
+// knownEmpty reports whether the database can be entered, and has no object of a user.
+func (db *Server) knownEmpty(ctx context.Context) (bool, error) {
+	conn, err := db.Connect(ctx, purpose.Databases)
+	// A refusal lasts, unless the server is crowded, starts or shuts down.
+	if pg, refused := errors.AsType[*pgconn.PgError](err); refused && !Crowded(err) && !strings.HasPrefix(pg.Code, "57") {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer pgsession.Close(conn)
+	return db.Empty(ctx, conn)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 	"quorate/sidecar/host/config"
 )
 
@@ -25,6 +26,41 @@ func TestDropPutAside(t *testing.T) {
 	var left string
 	if err := admin.QueryRow(t.Context(), "SELECT string_agg(datname, ' ') FROM pg_database WHERE datname LIKE 'quorate%'").Scan(&left); err != nil || left != "quorate_stray_3" {
 		t.Errorf("the databases %q are left, want only the stray: %v", left, err)
+	}
+}
+
+// A sidecar has ended between the rejection of three databases and their examination.
+func TestRejectedDatabasesAreExaminedLater(t *testing.T) {
+	server := postgrestest.Start(t, nil)
+	admin := postgrestest.Connect(t, server, "postgres")
+	postgrestest.Exec(t, admin, "CREATE DATABASE empty", "CREATE DATABASE closed ALLOW_CONNECTIONS false", "CREATE DATABASE used")
+	postgrestest.Exec(t, postgrestest.Connect(t, server, "used"), "CREATE TABLE t ()")
+	db, err := New(Config{Postgres: config.Postgres{DSN: server.DSN("postgres"), ApplicationName: "quorate"}, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	oids := map[string]string{}
+	for _, name := range []string{"empty", "closed", "used"} {
+		var oid string
+		if err := admin.QueryRow(t.Context(), "SELECT oid::text FROM pg_database WHERE datname = $1", name).Scan(&oid); err != nil {
+			t.Fatal(err)
+		}
+		if err := db.Rename(t.Context(), admin, name, catalog.RejectedPrefix+oid); err != nil {
+			t.Fatal(err)
+		}
+		oids[name] = oid
+	}
+	if untidy, err := db.DropUnrecorded(t.Context(), admin, "quorate_c", nil); err != nil || !untidy {
+		t.Fatalf("the next sidecar finds nothing to tidy: %v", err)
+	}
+	if err := db.DropPutAside(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	var left string
+	want := catalog.StrayPrefix + oids["closed"] + " " + catalog.StrayPrefix + oids["used"]
+	if err := admin.QueryRow(t.Context(), "SELECT string_agg(datname, ' ' ORDER BY oid) FROM pg_database WHERE oid >= 16384").Scan(&left); err != nil || left != want {
+		t.Errorf("the databases %q are left, want %q: %v", left, want, err)
 	}
 }
 

@@ -11,9 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
-	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/tick"
 )
 
@@ -209,20 +207,12 @@ func (s *Set) refuseDatabases(ctx context.Context, first *catalog.Committed) err
 // reject ends the session that waits for the creation of a database, and removes that. If no session waits, as after a
 // crash, the database may have been used. It is then kept under another name, unless it is empty.
 func (s *Set) reject(ctx context.Context, first *catalog.Committed, v *survey, p catalog.PresentDatabase, why error) error {
-	s.cfg.Logger.Warn("a new database cannot be replicated, and is put aside", "database", p.Name, "reason", why)
+	s.cfg.Logger.Warn("a new database cannot be replicated, and is put aside", "database", p.Name, "oid", p.OID, "reason", why)
 	if len(v.creator(p)) > 0 {
 		return s.discard(ctx, first, v, p)
 	}
 	// The renaming ends its sessions, so that all their commits are visible.
-	if err := s.putAside(ctx, first.Exporter, p.Name, p.OID, catalog.StrayPrefix); err != nil {
-		return err
-	}
-	kept := fmt.Sprint(catalog.StrayPrefix, p.OID)
-	if s.knownEmpty(ctx, kept) {
-		return s.putAside(ctx, first.Exporter, kept, p.OID, catalog.OldPrefix)
-	}
-	s.cfg.Logger.Warn("the database may hold data, and is kept under another name: save what you need, and drop it", "database", p.Name, "kept_as", kept)
-	return nil
+	return s.putAside(ctx, first.Exporter, p.Name, p.OID, catalog.RejectedPrefix)
 }
 
 // discard has a database dropped whose creation was never acknowledged, and ends its creator's session if that waits.
@@ -233,17 +223,6 @@ func (s *Set) discard(ctx context.Context, first *catalog.Committed, v *survey, 
 		}
 	}
 	return s.putAside(ctx, first.Exporter, p.Name, p.OID, catalog.OldPrefix)
-}
-
-// knownEmpty reports whether a database could be entered, and has no object of a user.
-func (s *Set) knownEmpty(ctx context.Context, name string) bool {
-	conn, err := s.cfg.Server.In(name).Connect(ctx, purpose.Databases)
-	if err != nil {
-		return false
-	}
-	defer pgsession.Close(conn)
-	empty, err := s.cfg.Server.Empty(ctx, conn)
-	return err == nil && empty
 }
 
 // putAside frees the name of a database. With catalog.OldPrefix the database is dropped once that has committed.
