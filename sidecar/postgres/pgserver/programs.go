@@ -30,8 +30,12 @@ func (db *Server) BinDir(ctx context.Context) (string, error) {
 		if failed, ok := errors.AsType[*ProgramsError](probe.err); ok {
 			return "", failed
 		}
+		return probe.dir, nil
 	case <-time.After(verdictWithin):
 	case <-ctx.Done():
+	}
+	if probe.earlier != nil {
+		return "", probe.earlier
 	}
 	return probe.dir, nil
 }

@@ -23,10 +23,13 @@ const (
 
 // programsProbe is one run of snapshot.ProbePrograms.
 type programsProbe struct {
-	dir   string
-	tried string // see describePrograms
-	done  chan struct{}
-	err   error // set before done is closed; a *ProgramsError if it is a verdict
+	dir     string
+	tried   string         // see describePrograms
+	earlier *ProgramsError // of the same programs; it stands until this probe has a verdict
+
+	done  chan struct{} // closed when the rest is set
+	err   error         // a *ProgramsError if it is a verdict
+	ended time.Time
 }
 
 // programsProbes has the last probe for each server, by connection string.
@@ -41,6 +44,17 @@ func (p *programsProbe) inconclusive() bool {
 	case <-p.done:
 		_, failed := errors.AsType[*ProgramsError](p.err)
 		return p.err != nil && !failed
+	default:
+		return false
+	}
+}
+
+// due reports whether the same programs need another probe. A failure is repeated too, because pg_dump has the same exit
+// status when somebody has ended its session, and the region can get no copy while that verdict stands.
+func (p *programsProbe) due() bool {
+	select {
+	case <-p.done:
+		return p.inconclusive() || p.err != nil && time.Since(p.ended) >= programsEvery
 	default:
 		return false
 	}
@@ -63,7 +77,7 @@ func describePrograms(ctx context.Context, conn *pgx.Conn, dir string) (text str
 }
 
 // probePrograms finds the programs and returns their probe, which may still run. It begins one unless
-// these programs have had a verdict since the server started. The probe outlasts ctx, because the next
+// these programs have passed since the server started, or have just failed. The probe outlasts ctx, because the next
 // caller needs it too.
 func (db *Server) probePrograms(ctx context.Context) (*programsProbe, error) {
 	probe, version := &programsProbe{done: make(chan struct{})}, 0
@@ -78,8 +92,11 @@ func (db *Server) probePrograms(ctx context.Context) (*programsProbe, error) {
 	}
 	programsProbes.Lock()
 	defer programsProbes.Unlock()
-	if last := programsProbes.last[db.superuserDSN]; last != nil && last.tried == probe.tried && !last.inconclusive() {
-		return last, nil
+	if last := programsProbes.last[db.superuserDSN]; last != nil && last.tried == probe.tried {
+		if !last.due() {
+			return last, nil
+		}
+		probe.earlier, _ = errors.AsType[*ProgramsError](last.err)
 	}
 	programsProbes.last[db.superuserDSN] = probe
 	go func() {
@@ -89,7 +106,10 @@ func (db *Server) probePrograms(ctx context.Context) (*programsProbe, error) {
 		probe.err = snapshot.ProbePrograms(ctx, probe.dir, WithDatabase(db.superuserDSN, maintenanceDatabase), version)
 		if errors.Is(probe.err, snapshot.ErrPrograms) {
 			probe.err = &ProgramsError{fmt.Sprintf("probe dump_programs fails in %s (%v; see docs/internals/postgresql.md)", probe.dir, probe.err), version / 10000}
+		} else if probe.err != nil && probe.earlier != nil {
+			probe.err = probe.earlier
 		}
+		probe.ended = time.Now()
 	}()
 	return probe, nil
 }
@@ -115,12 +135,12 @@ func (db *Server) tryPrograms(ctx context.Context) (*programsProbe, error) {
 	}
 }
 
-// WatchPrograms tries the programs at once, and again after the server has started or they were
-// replaced, until ctx ends. report gets each verdict, with empty texts if the programs serve.
+// WatchPrograms tries the programs at once, and again after the server has started, they were
+// replaced or they have failed, until ctx ends. report gets each verdict, with empty texts if the programs serve.
 func (db *Server) WatchPrograms(ctx context.Context, report func(problem, fix string)) {
 	var last *programsProbe
 	for {
-		if last == nil || last.inconclusive() || db.programsChanged(ctx, last) {
+		if last == nil || last.due() || db.programsChanged(ctx, last) {
 			probe, err := db.tryPrograms(ctx)
 			if failed, ok := errors.AsType[*ProgramsError](err); ok {
 				report("this region can neither be seeded nor seed others: "+failed.Problem, failed.Fix())

@@ -79,6 +79,28 @@ func TestProgramsAreProbedOnce(t *testing.T) {
 		t.Error("the programs are not tried again after a start of the server")
 	}
 
+	// Somebody ends the sessions of just those dumps that the verdict rests on.
+	ended, down := filepath.Join(dir, "ended"), filepath.Join(dir, "down")
+	install("pg_dump", `case "$*" in --version) ;; *binary-upgrade*) [ ! -e '`+ended+`' -a ! -e '`+down+`' ] || exit 1;; *) [ ! -e '`+down+`' ] || exit 1;; esac`, "")
+	for _, step := range []struct {
+		what    string
+		change  func() error
+		refused bool
+	}{
+		{"after two sessions were ended", func() error { return os.WriteFile(ended, nil, 0o600) }, true},
+		{"when the next probe has no verdict", func() error { return os.Rename(ended, down) }, true},
+		{"when the next probe passes", func() error { return os.Remove(down) }, false},
+	} {
+		if err := step.change(); err != nil {
+			t.Fatal(err)
+		}
+		probe, _ := db.tryPrograms(t.Context())
+		if _, err := db.BinDir(t.Context()); (err != nil) != step.refused {
+			t.Fatalf("%s the programs give %v", step.what, err)
+		}
+		probe.ended = probe.ended.Add(-programsEvery)
+	}
+
 	install("pg_restore", "", `| sed 's/^\([0-9][0-9]*\);/\1:/'`)
 	if problem := watched(); !strings.Contains(problem, "can neither be seeded nor seed others: probe dump_programs fails") {
 		t.Errorf("another format is reported as %q", problem)
