@@ -55,6 +55,7 @@ var podCommands = []podCommand{
 	inPod(`systemctl status postgresql; systemctl start postgresql.*`, describePod+"; "+serverLog+" --tail 50"),
 	inPod(`systemctl status quorate; journalctl -u quorate -n 50; systemctl start quorate`, describePod+"; "+sidecarLog+" --tail 50"),
 	inPod(`systemctl start (?:quorate|postgresql)\b`, describePod),
+	inPod(`systemctl reload postgresql`, inServer+`psql -d postgres -c "SELECT pg_reload_conf()"`),
 	inPod(`systemctl restart (?:quorate|postgresql)\b`, "kubectl delete pod {pod}"),
 	inPod(`journalctl -u quorate --grep ('[^']*') -n ([0-9]+)`, sidecarLog+" | grep -E ${1} | tail -n ${2}"),
 	inPod(`journalctl -u quorate --since -([0-9]+)min`, sidecarLog+" --since ${1}m"),
