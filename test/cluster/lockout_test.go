@@ -33,7 +33,7 @@ func TestSidecarsAreLockedOut(t *testing.T) {
 		}
 		runOn(t, c.maintenanceDSN(region), "SELECT pg_reload_conf()")
 	}
-	runFix := func(_, fix string) { c.runFix(fix) }
+	runFix := func(_, fix string) { c.runFix(strings.Replace(fix, "ROLE NAME", "ROLE quorate", 1)) }
 	for _, lockout := range []struct {
 		symptom string
 		cause   func(region string)
@@ -76,12 +76,12 @@ func TestSidecarsAreLockedOut(t *testing.T) {
 	}
 }
 
-// runFix runs a command that doctor has printed, with the sidecar's role for NAME.
+// runFix runs a command that doctor has printed.
 func (c *Cluster) runFix(fix string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
-	command := exec.CommandContext(ctx, "sh", "-c", "exec "+strings.Replace(fix, "ROLE NAME", "ROLE quorate", 1))
+	command := exec.CommandContext(ctx, "sh", "-c", "exec "+fix)
 	command.Env = append(os.Environ(), "PATH="+Binaries(c.t)+":"+os.Getenv("PATH"))
 	if out, err := command.CombinedOutput(); err != nil {
 		c.t.Fatalf("%s: %v\n%s", fix, err, out)

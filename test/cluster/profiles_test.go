@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -90,15 +88,9 @@ func staleIndexesDoNotLead(t *testing.T, c *Cluster) {
 		}
 	}
 	rebuild := func(region string) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
 		// The sandbox's default collation has no version. The added command writes pg_database as a refresh of it would.
-		fix := exec.CommandContext(ctx, "sh", "-c", "exec "+strings.Replace(c.fixOf(region, "words_pkey"), " -c 'REINDEX",
+		c.runFix(strings.Replace(c.fixOf(region, "words_pkey"), " -c 'REINDEX",
 			" -c 'BEGIN READ WRITE; ALTER DATABASE app IS_TEMPLATE false; COMMIT' -c 'REINDEX", 1))
-		fix.Env = append(os.Environ(), "PATH="+Binaries(t)+":"+os.Getenv("PATH"))
-		if out, err := fix.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", fix, err, out)
-		}
 	}
 
 	// The preferred region neither takes a transfer nor wins the election.

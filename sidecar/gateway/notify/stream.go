@@ -197,10 +197,15 @@ func (h *Hub) take(s *stream, event *notifypb.Event) {
 	}
 }
 
+// notification returns the notification in an event of the stream, as one that arrives now.
+func (s *stream) notification(event *notifypb.Event) Notification {
+	m := event.GetNotification()
+	return Notification{Region: s.region, Process: m.GetProcess(), Channel: string(m.GetChannel()), Payload: string(m.GetPayload()), arrived: time.Now()}
+}
+
 // deliver offers a notification to the listeners. Its stream had a version when it arrived. The caller holds mu.
 func (h *Hub) deliver(s *stream, event *notifypb.Event, version uint64) {
-	m := event.GetNotification()
-	n := Notification{Region: s.region, Process: m.GetProcess(), Channel: string(m.GetChannel()), Payload: string(m.GetPayload()), arrived: time.Now()}
+	n := s.notification(event)
 	if n.Channel == CutChannel {
 		for l := range h.listeners {
 			l.pass(func(c cut) bool { return c == cut{s.region, n.Payload} })

@@ -70,12 +70,12 @@ func (h *Hub) takeTerms(s *stream, terms []routing.Term) {
 
 // hold adds a notification to those of a stream that wait. The caller holds mu.
 func (h *Hub) hold(s *stream, event *notifypb.Event) {
-	last, n := s.held[len(s.held)-1], event.GetNotification()
+	last := s.held[len(s.held)-1]
 	if len(last.events) == 0 {
 		last.since = time.Now()
 	}
 	last.events = append(last.events, heldEvent{event, s.version})
-	if last.bytes += len(n.GetChannel()) + len(n.GetPayload()) + overheadBytes; last.bytes > queueBytesMax {
+	if last.bytes += s.notification(event).bytes(); last.bytes > queueBytesMax {
 		h.dropHeld(s, fmt.Errorf("more than %d MiB of notifications of region %s wait for those of the former leader", queueBytesMax>>20, s.region))
 	}
 }

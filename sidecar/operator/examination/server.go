@@ -103,8 +103,7 @@ func reconnection(err error) string {
 		return fix
 	}
 	if pgserver.IsCode(err, "3D000") {
-		return "psql -d postgres -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c 'CREATE DATABASE NAME' " +
-			"# unless postgres.dsn has the wrong name"
+		return pgserver.LocalCommand("postgres", "CREATE DATABASE NAME") + " # unless postgres.dsn has the wrong name"
 	}
 	if pgserver.IsCode(err, "58P01") || pgserver.IsCode(err, "XX000") && strings.Contains(err.Error(), "could not load library") {
 		return "systemctl restart postgresql # if its package was upgraded while it ran"

@@ -31,17 +31,21 @@ func locksOut(err error) bool {
 	return IsCode(err, codeNotAuthorized) || IsCode(err, codeWrongPassword) || IsCode(err, codeNoPrivilege) || IsCode(err, codeNotAccepting)
 }
 
+// LocalCommand returns a psql command that runs a statement without quotes in one server, while its sidecar is not
+// connected. Without the two settings the statement would be refused, or would wait for the sidecar.
+func LocalCommand(database, statement string) string {
+	return "psql -d " + database + " -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c '" + statement + "'"
+}
+
 // LockoutFix returns what an operator does about a server that refuses the sidecar's login, and "" for any other error.
 func LockoutFix(err error) string {
-	// Without these settings the command is refused, or waits for the sidecar that cannot log in.
-	const locally = " -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c "
 	const correctDSN = "correct postgres.dsn in /etc/quorate/region.yaml, then run systemctl restart quorate"
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case !ok:
 		return ""
 	case pg.Code == codeNotAccepting && strings.Contains(pg.Message, `"`+maintenanceDatabase+`"`):
-		return "psql -d template1" + locally + "'ALTER DATABASE " + maintenanceDatabase + " ALLOW_CONNECTIONS true'"
+		return LocalCommand("template1", "ALTER DATABASE "+maintenanceDatabase+" ALLOW_CONNECTIONS true")
 	case pg.Code == codeWrongPassword:
 		return correctDSN + " # unless PostgreSQL's log says that the password has expired: then extend the role's VALID UNTIL"
 	case pg.Code != codeNotAuthorized:
@@ -51,7 +55,7 @@ func LockoutFix(err error) string {
 	case strings.Contains(pg.Message, "does not exist"):
 		return "CREATE ROLE NAME SUPERUSER LOGIN PASSWORD 'PASSWORD'; -- as in postgres.dsn in /etc/quorate/region.yaml"
 	case strings.Contains(pg.Message, "not permitted to log in"):
-		return "psql -d postgres" + locally + "'ALTER ROLE NAME LOGIN' # with the role of postgres.dsn"
+		return LocalCommand(maintenanceDatabase, "ALTER ROLE NAME LOGIN") + " # with the role of postgres.dsn"
 	}
 	return correctDSN
 }

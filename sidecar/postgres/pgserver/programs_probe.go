@@ -38,26 +38,25 @@ var programsProbes = struct {
 	last map[string]*programsProbe
 }{last: map[string]*programsProbe{}}
 
-// inconclusive reports whether the probe has ended without a verdict.
-func (p *programsProbe) inconclusive() bool {
+// endedInError reports whether the probe has ended, and has not passed.
+func (p *programsProbe) endedInError() bool {
 	select {
 	case <-p.done:
-		_, failed := errors.AsType[*ProgramsError](p.err)
-		return p.err != nil && !failed
+		return p.err != nil
 	default:
 		return false
 	}
 }
 
+// inconclusive reports whether the probe has ended without a verdict.
+func (p *programsProbe) inconclusive() bool {
+	return p.endedInError() && !errors.As(p.err, new(*ProgramsError))
+}
+
 // due reports whether the same programs need another probe. A failure is repeated too, because pg_dump has the same exit
 // status when somebody has ended its session, and the region can get no copy while that verdict stands.
 func (p *programsProbe) due() bool {
-	select {
-	case <-p.done:
-		return p.inconclusive() || p.err != nil && time.Since(p.ended) >= programsEvery
-	default:
-		return false
-	}
+	return p.endedInError() && (p.inconclusive() || time.Since(p.ended) >= programsEvery)
 }
 
 // describePrograms returns a text that changes when the server starts or the programs in dir are
