@@ -5,13 +5,13 @@ import (
 	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/operator/console"
 	"quorate/sidecar/operator/control"
+	"quorate/sidecar/operator/diagnoser"
 	"quorate/sidecar/status/history"
 	"quorate/tracing/recent"
 )
 
-// newConsole returns a console that shows what d and its backend know, and the newest acts unless acts is nil.
-func newConsole(d *diagnoser, acts func(limit int) []history.Act) *console.Console {
-	back := d.back
+// newConsole returns a console that shows what back and d know, and the newest acts unless acts is nil.
+func newConsole(back *backend, d *diagnoser.Diagnoser, acts func(limit int) []history.Act) *console.Console {
 	shards := &control.ShardsService{Serving: partOf(back, func(p *parts) *control.Placer { return p.placer })}
 	backups := &archiver.Service{Serving: partOf(back, func(p *parts) *archiver.Archiver { return p.archiver })}
 	slots := &replicationslots.OperatorService{Serving: partOf(back, func(p *parts) *replicationslots.Service { return p.slots })}

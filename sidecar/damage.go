@@ -46,7 +46,7 @@ func standStill(ctx context.Context, cfg config.Config, why error, log *slog.Log
 	back := &backend{cfg: &cfg, regions: cluster.NewRegions(&cfg, peers), log: log, note: why.Error(), stopped: true}
 	diagnose := newDiagnoser(back)
 	server, err := adminserver.New(adminserver.Config{Address: cfg.Listen.Admin, Probes: cfg.Listen.Probes, Keeper: access.Keeper(), AllowPlain: cfg.TLS.AllowPlain, Backend: back, Gatherer: registry, Logger: log,
-		Console: newConsole(diagnose, nil).Handler(), Register: func(server *grpc.Server) { diagnosispb.RegisterDiagnosisServer(server, diagnose) }})
+		Console: newConsole(back, diagnose, nil).Handler(), Register: func(server *grpc.Server) { diagnosispb.RegisterDiagnosisServer(server, diagnose) }})
 	if err != nil {
 		return errors.Join(why, err)
 	}

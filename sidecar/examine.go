@@ -8,11 +8,31 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/sidecar/gateway/state"
+	"quorate/sidecar/operator/console/consolepb"
+	"quorate/sidecar/operator/diagnoser"
 	"quorate/sidecar/operator/examination"
+	"quorate/sidecar/shard"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/health"
 )
+
+func newDiagnoser(back *backend) *diagnoser.Diagnoser {
+	return diagnoser.New(diagnoser.Config{Settings: back.cfg, Server: back.db, Conn: back.regions.Conn, Examine: back.examine,
+		Shards: partOf(back, func(p *parts) *shard.Set { return p.region.Shards() })})
+}
+
+// capacity returns what can run out in this region.
+func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
+	capacity := examination.Capacity(ctx, b.cfg.Log, b.db)
+	if p, err := b.serving(); err == nil {
+		capacity.LogBytes = p.main.Space().Disk().Bytes()
+	}
+	if keeper := b.regions.Keeper(); keeper != nil {
+		capacity.CertificateExpires = keeper.Expires().Unix()
+	}
+	return capacity
+}
 
 // examine examines this region, also before it has joined the cluster. within is the time after which ctx ends.
 func (b *backend) examine(ctx context.Context, within time.Duration) *diagnosispb.Report {

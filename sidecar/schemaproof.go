@@ -21,15 +21,15 @@ func (p *process) proveSchema(ctx context.Context, parts *parts) error {
 			return state == admin.StateFollowing || state == admin.StateLeading && alone
 		},
 		Try: func(ctx context.Context) error {
-			p.diagnose.trying.Lock()
-			defer p.diagnose.trying.Unlock()
+			p.diagnose.Scratch.Lock()
+			defer p.diagnose.Scratch.Unlock()
 			ctx, cancel := context.WithTimeout(ctx, diagnosis.TrySchemaWithin)
 			defer cancel()
 			return p.db.TrySchema(ctx)
 		},
 		Discard: func(ctx context.Context) error {
-			p.diagnose.trying.Lock()
-			defer p.diagnose.trying.Unlock()
+			p.diagnose.Scratch.Lock()
+			defer p.diagnose.Scratch.Unlock()
 			return p.db.DiscardTriedSchema(ctx)
 		},
 		Report: func(problem health.Problem) { parts.region.Health().Set(health.Schema, problem) },

@@ -26,6 +26,7 @@ import (
 	"quorate/sidecar/host/fdstore"
 	"quorate/sidecar/host/sparememory"
 	"quorate/sidecar/operator/console"
+	"quorate/sidecar/operator/diagnoser"
 	"quorate/sidecar/operator/recovery"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/probing"
@@ -86,7 +87,7 @@ type process struct {
 	peers     *cluster.Clients
 	member    *cluster.Member
 	back      *backend
-	diagnose  *diagnoser
+	diagnose  *diagnoser.Diagnoser
 	history   *history.History
 	registry  *prometheus.Registry
 	gateway   *gateway.Gateway
@@ -160,9 +161,9 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger, adoptionFaile
 		return err
 	}
 
-	p.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), statusMetrics{p.back}, p.back.seeding, tlsMetrics{p.access.Keeper()})
+	p.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), adminserver.StatusMetrics{Backend: p.back}, p.back.seeding, tlsMetrics{p.access.Keeper()})
 	adminServer, err := adminserver.New(adminserver.Config{Address: cfg.Listen.Admin, Probes: cfg.Listen.Probes, Keeper: p.access.Keeper(), AllowPlain: cfg.TLS.AllowPlain,
-		Backend: p.back, Console: newConsole(p.diagnose, p.history.Newest).Handler(), Gatherer: p.registry, Logger: log, Record: p.history.Record,
+		Backend: p.back, Console: newConsole(p.back, p.diagnose, p.history.Newest).Handler(), Gatherer: p.registry, Logger: log, Record: p.history.Record,
 		Register: func(server *grpc.Server) {
 			p.back.register(server)
 			p.history.RegisterAdmin(server)

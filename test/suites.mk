@@ -10,7 +10,7 @@ WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer .
 	$(addprefix ./sidecar/status/,admin admin/adminserver diagnosis fanout health history machine replaystop site) \
 	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,durablelog monitor pacing seeding shardlog verdict) \
 	$(addprefix ./sidecar/checks/,compare doubt patrol schemaproof) ./sidecar/region/sqlviews $(addprefix ./sidecar/consumers/,archiver changefeed replicationslots) \
-	$(addprefix ./sidecar/operator/,console control recovery recovery/merge) $(addprefix ./sidecar/gateway/,flow lookup routing)
+	$(addprefix ./sidecar/operator/,console control diagnoser recovery recovery/merge) $(addprefix ./sidecar/gateway/,flow lookup routing)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
 # Every test of these needs a server. make test-long runs them, and make test does not link them only to skip them.

@@ -106,7 +106,7 @@ const fullAt = 0.05
 // disk examines the disk that a directory is on. More bytes will be needed there; why
 // says what for.
 func (e *examination) disk(whose, dir string, more int64, why string) {
-	disk, err := DiskOf(dir)
+	disk, err := diskOf(dir)
 	if err != nil {
 		e.add(diagnosis.SeverityWarning, "disk", fmt.Sprintf("the free space of %s, in %s, is unknown: %v", whose, dir, err), showDisk+dir)
 		return
@@ -128,8 +128,8 @@ func (e *examination) space(whose, dir string, free, size, more int64, why strin
 
 func gibibytes(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }
 
-// DiskOf measures the disk that a directory is on.
-func DiskOf(dir string) (*consolepb.Disk, error) {
+// diskOf measures the disk that a directory is on.
+func diskOf(dir string) (*consolepb.Disk, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return nil, err

@@ -138,7 +138,7 @@ type serverDisk struct {
 const secondCopy = "a second copy of the data takes %s while the region is seeded"
 
 func (d *serverDisk) free(ctx context.Context, conn *pgx.Conn) error {
-	dir, err := DataDirectory(ctx, conn)
+	dir, err := dataDirectory(ctx, conn)
 	if err != nil {
 		return err
 	}
@@ -162,8 +162,8 @@ func (d *serverDisk) roomForCopy(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// DataDirectory asks a server for its data directory.
-func DataDirectory(ctx context.Context, conn *pgx.Conn) (dir string, err error) {
+// dataDirectory asks a server for its data directory.
+func dataDirectory(ctx context.Context, conn *pgx.Conn) (dir string, err error) {
 	if err := conn.QueryRow(ctx, "SELECT current_setting('data_directory')").Scan(&dir); err != nil {
 		return "", fmt.Errorf("find the data directory: %w", err)
 	}

@@ -1,4 +1,4 @@
-package sidecar
+package adminserver
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"quorate/sidecar/status/health"
 )
 
-// statusMetrics exports the state of this region, for alerts.
-type statusMetrics struct{ back *backend }
+// StatusMetrics exports the state of this region, for alerts.
+type StatusMetrics struct{ Backend admin.Backend }
 
 var (
 	writableDesc  = prometheus.NewDesc("quorate_writable", "1: this region leads and takes writes.", nil, nil)
@@ -25,13 +25,13 @@ var (
 )
 
 var (
-	roles  = []string{admin.RoleLeader, admin.RoleCandidate, admin.RoleFollower, admin.RoleLearner, admin.RoleWitness, admin.RoleGateway}
-	states = []string{admin.StateStarting, admin.StateSeeding, admin.StateFollowing, admin.StatePromoting, admin.StateLeading,
+	allRoles  = []string{admin.RoleLeader, admin.RoleCandidate, admin.RoleFollower, admin.RoleLearner, admin.RoleWitness, admin.RoleGateway}
+	allStates = []string{admin.StateStarting, admin.StateSeeding, admin.StateFollowing, admin.StatePromoting, admin.StateLeading,
 		admin.StateDemoting, admin.StateRepairing, admin.StateStopped, admin.StateWitness, admin.StateGateway}
 )
 
 // Describe implements prometheus.Collector.
-func (statusMetrics) Describe(out chan<- *prometheus.Desc) {
+func (StatusMetrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{writableDesc, healthyDesc, problemDesc, chosenDesc, appliedDesc, lagDesc, roleDesc, stateDesc, reachableDesc} {
 		out <- d
 	}
@@ -39,8 +39,8 @@ func (statusMetrics) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector. It asks the other regions how they are, and
 // waits no longer for them than cluster.AnswerWithin.
-func (m statusMetrics) Collect(out chan<- prometheus.Metric) {
-	status, err := m.back.Status(context.Background(), true)
+func (m StatusMetrics) Collect(out chan<- prometheus.Metric) {
+	status, err := m.Backend.Status(context.Background(), true)
 	if err != nil {
 		return
 	}
@@ -63,10 +63,10 @@ func (m statusMetrics) Collect(out chan<- prometheus.Metric) {
 	gauge(chosenDesc, float64(own.Chosen))
 	gauge(appliedDesc, float64(own.Applied))
 	gauge(lagDesc, own.Lag.Seconds())
-	for _, role := range roles {
+	for _, role := range allRoles {
 		flag(roleDesc, own.Role == role, role)
 	}
-	for _, state := range states {
+	for _, state := range allStates {
 		flag(stateDesc, own.State == state, state)
 	}
 	for _, r := range status.Regions {

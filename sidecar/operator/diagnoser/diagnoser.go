@@ -1,4 +1,5 @@
-package sidecar
+// Package diagnoser answers paxosctl doctor and paxosctl trace: for this region, and by asking the others.
+package diagnoser
 
 import (
 	"cmp"
@@ -12,6 +13,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/pgsession"
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
@@ -19,49 +23,72 @@ import (
 	"quorate/snapshot"
 )
 
-// diagnoser implements diagnosispb.DiagnosisServer, for operators and for other regions.
-type diagnoser struct {
-	diagnosispb.UnimplementedDiagnosisServer
-	back      *backend
-	rates     *diagnosis.Rates
-	examining chan struct{} // holds a token while the region is being examined
-	trying    sync.Mutex    // held while the scratch database is in use
+// Config is what a Diagnoser needs of its sidecar.
+type Config struct {
+	Settings *config.Config
+	Server   *pgserver.Server // nil in a region without a database
+	Conn     func(region string) (*grpc.ClientConn, error)
+	// Shards fails until the sidecar has joined the cluster.
+	Shards func() (*shard.Set, error)
+	// Examine examines this region. within is the time after which ctx ends.
+	Examine func(ctx context.Context, within time.Duration) *diagnosispb.Report
 }
 
-func newDiagnoser(back *backend) *diagnoser {
-	return &diagnoser{back: back, rates: diagnosis.NewRates(back.cfg.Current().Consensus.ClockDriftPPMMax), examining: make(chan struct{}, 1)}
+// Diagnoser implements diagnosispb.DiagnosisServer, for operators and for other regions.
+type Diagnoser struct {
+	diagnosispb.UnimplementedDiagnosisServer
+	// Scratch is held while the database in which the schema is tried is in use.
+	Scratch sync.Mutex
+
+	cfg       Config
+	rates     *diagnosis.Rates
+	examining chan struct{} // holds a token while the region is being examined
+}
+
+// New returns a Diagnoser, which has started nothing.
+func New(cfg Config) *Diagnoser {
+	return &Diagnoser{cfg: cfg, rates: diagnosis.NewRates(cfg.Settings.Current().Consensus.ClockDriftPPMMax), examining: make(chan struct{}, 1)}
+}
+
+// shards returns the region's shards, or an error for the caller of the service.
+func (d *Diagnoser) shards() (*shard.Set, error) {
+	set, err := d.cfg.Shards()
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, "this sidecar has not joined the cluster yet: "+err.Error())
+	}
+	return set, nil
 }
 
 // Clock implements diagnosispb.DiagnosisServer.
-func (*diagnoser) Clock(context.Context, *diagnosispb.ClockRequest) (*diagnosispb.ClockReply, error) {
+func (*Diagnoser) Clock(context.Context, *diagnosispb.ClockRequest) (*diagnosispb.ClockReply, error) {
 	return diagnosis.Now(), nil
 }
 
 // Examine implements diagnosispb.DiagnosisServer.
-func (d *diagnoser) Examine(ctx context.Context, r *diagnosispb.ExamineRequest) (*diagnosispb.ExamineReply, error) {
+func (d *Diagnoser) Examine(ctx context.Context, r *diagnosispb.ExamineRequest) (*diagnosispb.ExamineReply, error) {
 	within := diagnosis.Within(r)
 	if !r.GetAll() {
 		return &diagnosispb.ExamineReply{Reports: []*diagnosispb.Report{d.own(ctx, within)}}, nil
 	}
-	reports := fanout.Ask(ctx, d.back.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Report, error) {
+	reports := fanout.Ask(ctx, d.cfg.Settings.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Report, error) {
 		return d.ask(ctx, region, within), nil
 	})
 	return &diagnosispb.ExamineReply{Reports: reports.Values()}, nil
 }
 
 // TrySchema implements diagnosispb.DiagnosisServer.
-func (d *diagnoser) TrySchema(ctx context.Context, _ *diagnosispb.TrySchemaRequest) (*diagnosispb.TrySchemaReply, error) {
-	region := d.back.cfg.Region
-	if d.back.db == nil {
+func (d *Diagnoser) TrySchema(ctx context.Context, _ *diagnosispb.TrySchemaRequest) (*diagnosispb.TrySchemaReply, error) {
+	region := d.cfg.Settings.Region
+	if d.cfg.Server == nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "region %s has no database: ask another one with --addr", region)
 	}
-	if !d.trying.TryLock() {
+	if !d.Scratch.TryLock() {
 		return nil, status.Errorf(codes.ResourceExhausted, "region %s is trying its schema already", region)
 	}
-	defer d.trying.Unlock()
+	defer d.Scratch.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, diagnosis.TrySchemaWithin)
 	defer cancel()
-	err := d.back.db.TrySchema(ctx)
+	err := d.cfg.Server.TrySchema(ctx)
 	if object, ok := errors.AsType[*snapshot.ObjectError](err); ok {
 		return &diagnosispb.TrySchemaReply{Findings: []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: region, Check: diagnosis.CheckSchema,
 			Problem: "no region can be seeded: " + object.Error(), Fix: "paxosctl doctor --schema # after you have dropped or corrected that object on the leader"}}}, nil
@@ -73,12 +100,12 @@ func (d *diagnoser) TrySchema(ctx context.Context, _ *diagnosispb.TrySchemaReque
 }
 
 // Trace implements diagnosispb.DiagnosisServer.
-func (d *diagnoser) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*diagnosispb.TraceReply, error) {
-	p, err := d.back.serving()
+func (d *Diagnoser) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*diagnosispb.TraceReply, error) {
+	set, err := d.shards()
 	if err != nil {
-		return nil, status.Error(codes.Unavailable, "this sidecar has not joined the cluster yet: "+err.Error())
+		return nil, err
 	}
-	s, err := p.region.Shards().FindForOperator(cmp.Or(r.GetShard(), admin.MainShard))
+	s, err := set.FindForOperator(cmp.Or(r.GetShard(), admin.MainShard))
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
@@ -131,9 +158,9 @@ func findCommit(ctx context.Context, r *diagnosispb.TraceRequest,
 
 // elsewhere asks the other regions for a commit that the log does not hold here: yet, or
 // any more. It returns nil if they do not know it either.
-func (d *diagnoser) elsewhere(ctx context.Context, r *diagnosispb.TraceRequest) *diagnosispb.Entry {
-	entries := fanout.Ask(ctx, d.back.cfg.Others(), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Entry, error) {
-		conn, err := d.back.regions.Conn(region)
+func (d *Diagnoser) elsewhere(ctx context.Context, r *diagnosispb.TraceRequest) *diagnosispb.Entry {
+	entries := fanout.Ask(ctx, d.cfg.Settings.Others(), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Entry, error) {
+		conn, err := d.cfg.Conn(region)
 		if err != nil {
 			return nil, err
 		}
@@ -151,7 +178,7 @@ func (d *diagnoser) elsewhere(ctx context.Context, r *diagnosispb.TraceRequest) 
 
 // own examines this region. Only one examination at a time asks PostgreSQL, because each opens several sessions.
 // One that gets no turn within its time reports what the sidecar knows by itself.
-func (d *diagnoser) own(ctx context.Context, within time.Duration) *diagnosispb.Report {
+func (d *Diagnoser) own(ctx context.Context, within time.Duration) *diagnosispb.Report {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	select {
@@ -159,18 +186,18 @@ func (d *diagnoser) own(ctx context.Context, within time.Duration) *diagnosispb.
 		defer func() { <-d.examining }()
 	case <-ctx.Done():
 	}
-	own := d.back.examine(ctx, within)
+	own := d.cfg.Examine(ctx, within)
 	own.Findings = append(own.Findings, d.rates.Findings(own.Region)...)
 	return own
 }
 
-// watchRates compares the rates of the other regions' clocks with this one's until ctx
+// WatchRates compares the rates of the other regions' clocks with this one's until ctx
 // ends.
-func (d *diagnoser) watchRates(ctx context.Context) error {
+func (d *Diagnoser) WatchRates(ctx context.Context) error {
 	return d.rates.Watch(ctx, func() map[string]grpc.ClientConnInterface {
 		others := map[string]grpc.ClientConnInterface{}
-		for _, name := range d.back.cfg.Others() {
-			if conn, err := d.back.regions.Conn(name); err == nil { // the status reports a bad address
+		for _, name := range d.cfg.Settings.Others() {
+			if conn, err := d.cfg.Conn(name); err == nil { // the status reports a bad address
 				others[name] = conn
 			}
 		}
@@ -178,13 +205,13 @@ func (d *diagnoser) watchRates(ctx context.Context) error {
 	})
 }
 
-func (d *diagnoser) ask(ctx context.Context, region string, within time.Duration) *diagnosispb.Report {
-	if region == d.back.cfg.Region {
+func (d *Diagnoser) ask(ctx context.Context, region string, within time.Duration) *diagnosispb.Report {
+	if region == d.cfg.Settings.Region {
 		own := d.own(ctx, within)
 		own.Clock = &diagnosispb.Offset{} // all others are measured from this one
 		return own
 	}
-	conn, err := d.back.regions.Conn(region)
+	conn, err := d.cfg.Conn(region)
 	if err != nil {
 		return diagnosis.Unexamined(region, err)
 	}

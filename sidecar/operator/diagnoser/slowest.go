@@ -1,4 +1,4 @@
-package sidecar
+package diagnoser
 
 import (
 	"cmp"
@@ -16,18 +16,18 @@ import (
 )
 
 // Slowest implements diagnosispb.DiagnosisServer.
-func (d *diagnoser) Slowest(ctx context.Context, r *diagnosispb.SlowestRequest) (*diagnosispb.SlowestReply, error) {
+func (d *Diagnoser) Slowest(ctx context.Context, r *diagnosispb.SlowestRequest) (*diagnosispb.SlowestReply, error) {
 	limit := int(r.GetLimit())
 	if limit < 1 || limit > diagnosis.SlowestMax {
 		return nil, status.Errorf(codes.InvalidArgument, "ask for 1 to %d commits", diagnosis.SlowestMax)
 	}
-	p, err := d.back.serving()
+	set, err := d.shards()
 	if err != nil {
-		return nil, status.Error(codes.Unavailable, "this sidecar has not joined the cluster yet: "+err.Error())
+		return nil, err
 	}
-	shards := p.region.Shards().All()
+	shards := set.All()
 	if r.GetShard() != "" {
-		s, err := p.region.Shards().FindForOperator(r.GetShard())
+		s, err := set.FindForOperator(r.GetShard())
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}
@@ -48,19 +48,19 @@ func (d *diagnoser) Slowest(ctx context.Context, r *diagnosispb.SlowestRequest) 
 }
 
 // Answers implements diagnosispb.DiagnosisServer.
-func (d *diagnoser) Answers(_ context.Context, r *diagnosispb.AnswersRequest) (*diagnosispb.AnswersReply, error) {
-	p, err := d.back.serving()
+func (d *Diagnoser) Answers(_ context.Context, r *diagnosispb.AnswersRequest) (*diagnosispb.AnswersReply, error) {
+	set, err := d.shards()
 	if err != nil {
-		return nil, status.Error(codes.Unavailable, "this sidecar has not joined the cluster yet: "+err.Error())
+		return nil, err
 	}
-	p.region.Shards().Answered(diagnosis.AnswersOf(r))
+	set.Answered(diagnosis.AnswersOf(r))
 	return &diagnosispb.AnswersReply{}, nil
 }
 
 // addSlowestElsewhere adds the commits of the other regions to a reply.
-func (d *diagnoser) addSlowestElsewhere(ctx context.Context, r *diagnosispb.SlowestRequest, reply *diagnosispb.SlowestReply) {
-	answers := fanout.Ask(ctx, d.back.cfg.Others(), diagnosis.AnswerWithin, func(ctx context.Context, region string) (*diagnosispb.SlowestReply, error) {
-		conn, err := d.back.regions.Conn(region)
+func (d *Diagnoser) addSlowestElsewhere(ctx context.Context, r *diagnosispb.SlowestRequest, reply *diagnosispb.SlowestReply) {
+	answers := fanout.Ask(ctx, d.cfg.Settings.Others(), diagnosis.AnswerWithin, func(ctx context.Context, region string) (*diagnosispb.SlowestReply, error) {
+		conn, err := d.cfg.Conn(region)
 		if err != nil {
 			return nil, err
 		}
