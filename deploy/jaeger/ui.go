@@ -17,7 +17,8 @@ import (
 	"quorate/deploy/sandbox/ports"
 )
 
-// uiVersion is the release that conda-forge has. It does not receive OTLP, but its UI works with the API of the one that is built.
+// uiVersion is the release of Jaeger that conda-forge has. That release does not receive OTLP, but its UI works with the
+// Jaeger that this package builds.
 const uiVersion = "1.31.0"
 
 // uiWithin bounds the download and the copy of the UI.

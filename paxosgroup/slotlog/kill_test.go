@@ -12,7 +12,7 @@ import (
 	"quorate/paxosgroup"
 )
 
-// TestMain turns the test binary into the process that TestKilledProcess kills.
+// TestMain turns the test binary into the process that TestKilledProcessLosesNothingThatWasFlushed kills.
 func TestMain(m *testing.M) {
 	if dir := os.Getenv("SLOTLOG_WRITE_UNTIL_KILLED"); dir != "" {
 		writeUntilKilled(dir)

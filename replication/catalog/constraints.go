@@ -14,7 +14,7 @@ import (
 // The leader has checked its rows against a new constraint. To repeat that would stop replay in all databases, so
 // replay adds the constraint as NOT VALID and then marks it valid.
 
-// trustedConstraints is what replay knows of a table before such a command.
+// trustedConstraints is what replay knows of a table before a command whose new constraints it does not validate.
 type trustedConstraints struct {
 	table   uint32
 	invalid []uint32 // the constraints that stay invalid

@@ -12,8 +12,8 @@ import (
 const LimitSetting = pgsession.LimitSetting
 
 // SidecarSessionsMax is the number of connections that a sidecar needs at most, beside one for each
-// region whose gateway has sessions that listen. It leaves out the sessions for large transactions, which
-// only save time: without them such a transaction is sent and applied at its commit. It must not rise,
+// region whose gateway has sessions that listen. It leaves out the sessions for large transactions and for
+// reading ahead, which only save time: without them a transaction is sent and applied at its commit. It must not rise,
 // because followers refuse a lower limit of the database, and clusters have limits that earlier releases accepted.
 const SidecarSessionsMax = 33
 

@@ -140,7 +140,8 @@ func (d ajarDoor) awaitWriter(ctx context.Context) error {
 // open leaves a transaction whose commit closes the database again. Its locks keep others from changing the database
 // meanwhile. open changes nothing if the database is open, or if the sidecar has closed it too.
 func (d ajarDoor) open(ctx context.Context) error {
-	// A command without options only locks the row. Unlike FOR UPDATE it takes its locks in the order of other such commands.
+	// ALTER DATABASE without options only locks the row in pg_database. Unlike FOR UPDATE, it takes its locks in the same
+	// order as any other ALTER DATABASE.
 	lock := "BEGIN; " + d.alter + "; "
 	limit, err := d.value(ctx, "SELECT pg_catalog.pg_advisory_lock("+ajarLock+"); SET lock_timeout = '1s'; "+lock+
 		"SELECT d.datconnlimit"+d.row+" AND NOT d.datallowconn AND "+HasSetting(ClosedSetting)+" AND NOT "+HasSetting(LimitSetting))

@@ -154,7 +154,7 @@ func logIn(ctx context.Context, cfg *pgconn.Config, o Options, connect func() (*
 		conn, err = try(nil)
 	}
 	if err != nil {
-		v.doubt(cfg)
+		v.forgetIfOld(cfg)
 		return nil, err
 	}
 	servers.Store(address(cfg), versionOf(conn))

@@ -30,8 +30,8 @@ const askAgain = 10 * time.Minute
 // assumed returns the version for which a connection is tried first.
 func (v version) assumed() int { return cmp.Or(v.num, pgversion.Newest*10000) }
 
-// doubt is called when a connection has failed.
-func (v version) doubt(cfg *pgconn.Config) {
+// forgetIfOld forgets the server's version after a failed connection, unless that version was found just now.
+func (v version) forgetIfOld(cfg *pgconn.Config) {
 	if time.Since(v.found) > askAgain {
 		servers.Delete(address(cfg))
 	}

@@ -29,7 +29,7 @@ func (c *connection) staysClosed() bool {
 	return c.region.Blocked() && !c.repaired
 }
 
-// closeIfAjar closes a database that the set-up has left open for a connection which has not come about.
+// closeIfAjar closes the database again if the set-up has opened it for the sidecar's sessions, and these were not established.
 func (r *Region) closeIfAjar(db *pgserver.Server) error {
 	if !r.ajar {
 		return nil

@@ -65,7 +65,7 @@ func (r Routes) NoteAnswer(region string, a wait.Answer, took time.Duration) {
 	r.region.shards.NoteAnswer(region, a, took)
 }
 
-// noteBraked is streaming.Config.Braked.
+// noteBraked records that the brake has slowed some transactions in an interval, and whose pace they had to keep.
 func (r *Region) noteBraked(xids []uint64, from, to time.Time, paceOf string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -45,7 +45,7 @@ func newWaits(reg prometheus.Registerer) waits {
 	})}
 }
 
-// Waits returns what must be told of everything that keeps commits waiting. The caller holds mu while it uses that.
+// Waits returns the recorder of the causes for which commits wait. The caller holds mu while it uses the recorder.
 func (set *Set) Waits() *wait.Recorder { return &set.waits.recorder }
 
 // Traces reports whether this region exports spans.

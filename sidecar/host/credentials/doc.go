@@ -22,7 +22,7 @@
 //
 // Another kind of encryption must be known to Of (tls.go) and to Guard (guard.go), or its
 // callers are taken for ones without a certificate. NATS gets its TLS settings in
-// shard/changefeed.go.
+// consumers/changefeed/changefeed.go.
 //
 // Out of scope: revocation lists. A region is shut out by taking it off the list of
 // regions; to shut out an operator's certificate, replace the CA.

@@ -22,7 +22,7 @@ type Adoption struct {
 	// First and Further are the slots of main's log after which the databases go on. Further goes by their ids.
 	First   paxosgroup.Slot            `json:"first"`
 	Further map[string]paxosgroup.Slot `json:"further,omitempty"`
-	// Shards has the same for the other logs.
+	// Shards has, for each other log, the slot after which the first database goes on.
 	Shards map[paxosgroup.GroupID]paxosgroup.Slot `json:"shards,omitempty"`
 }
 
@@ -81,7 +81,7 @@ func (db *Server) Adopt(ctx context.Context, a Adoption, clusterID uint64, regio
 			return fmt.Errorf("database %q: %w", d.Name, err)
 		}
 	}
-	// Only a commit flushes the new positions, and the caller is about to forget them.
+	// Only a commit flushes the origins' new positions, and the caller is about to discard the Adoption that has them.
 	_, err = catalog.Nudge(ctx, first)
 	return err
 }

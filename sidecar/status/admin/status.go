@@ -86,7 +86,7 @@ type Member struct {
 //   - shard/status.go, which fills it
 //   - adminpb/admin.proto and the two functions below, to reach paxosctl
 //   - sidecarpb/cluster.proto and cluster/regions.go, to reach other regions
-//   - shard/views.go, to be seen in SQL
+//   - region/sqlviews/views.go, to be seen in SQL
 type RegionStatus struct {
 	Name        string                 `json:"name"`
 	Reachable   bool                   `json:"reachable"` // false: the rest is the last known state
