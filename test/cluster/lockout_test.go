@@ -25,13 +25,23 @@ func TestSidecarsAreLockedOut(t *testing.T) {
 	c.AwaitEqual()
 
 	const rejection = "local all quorate reject\nhost all quorate all reject\n"
-	editRules := func(region string, edit func(rules string) string) {
-		path := filepath.Join(c.Dir, region, "postgres", "data", "pg_hba.conf")
-		rules, err := os.ReadFile(path)
-		if err = errors.Join(err, os.WriteFile(path, []byte(edit(string(rules))), 0o600)); err != nil {
+	const passwordRequired = "local all quorate scram-sha-256\nhost all quorate all scram-sha-256\n"
+	// The sandbox's superuser has the password postgres. With its verifier all regions get the same salt, and stay equal.
+	verifier := query[string](c, c.Leader(), "SELECT rolpassword FROM pg_authid WHERE rolname = 'postgres'")
+	editFile := func(path string, edit func(text string) string) {
+		text, err := os.ReadFile(path)
+		if err = errors.Join(err, os.WriteFile(path, []byte(edit(string(text))), 0o600)); err != nil {
 			t.Fatal(err)
 		}
+	}
+	editRules := func(region string, edit func(rules string) string) {
+		editFile(filepath.Join(c.Dir, region, "postgres", "data", "pg_hba.conf"), edit)
 		runOn(t, c.maintenanceDSN(region), "SELECT pg_reload_conf()")
+	}
+	advises := func(fix, text string) {
+		if !strings.Contains(fix, text) {
+			t.Errorf("the fix does not name %s: %s", text, fix)
+		}
 	}
 	runFix := func(_, fix string) { c.runFix(strings.Replace(fix, "ROLE NAME", "ROLE quorate", 1)) }
 	for _, lockout := range []struct {
@@ -44,10 +54,23 @@ func TestSidecarsAreLockedOut(t *testing.T) {
 			runOn(t, strings.Replace(c.maintenanceDSN(region), "/postgres?", "/template1?", 1), "ALTER DATABASE postgres ALLOW_CONNECTIONS false")
 		}, runFix},
 		{"pg_hba.conf rejects", func(region string) { editRules(region, func(rules string) string { return rejection + rules }) }, func(region, fix string) {
-			if !strings.Contains(fix, "pg_hba.conf") {
-				t.Errorf("the fix does not name pg_hba.conf: %s", fix)
-			}
+			advises(fix, "pg_hba.conf")
 			editRules(region, func(rules string) string { return strings.TrimPrefix(rules, rejection) })
+		}},
+		{"password authentication failed", func(region string) {
+			runOn(t, c.maintenanceDSN(region), "ALTER ROLE quorate PASSWORD '"+verifier+"'")
+			editRules(region, func(rules string) string { return passwordRequired + rules })
+		}, func(region, fix string) {
+			advises(fix, "postgres.dsn")
+			editFile(c.Region(region).ConfigFile, func(settings string) string { return strings.Replace(settings, "//quorate@", "//quorate:postgres@", 1) })
+			c.KillNow(region, sandbox.Sidecar)
+			c.StartAgain(region)
+		}},
+		{"password authentication failed", func(region string) {
+			runOn(t, c.maintenanceDSN(region), "ALTER ROLE quorate VALID UNTIL '2000-01-01'")
+		}, func(region, fix string) {
+			advises(fix, "VALID UNTIL")
+			runOn(t, c.maintenanceDSN(region), "ALTER ROLE quorate VALID UNTIL 'infinity'")
 		}},
 	} {
 		for _, region := range c.Names {

@@ -16,6 +16,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/status/admin"
 	"quorate/test/eventually"
 )
 
@@ -438,8 +439,19 @@ func redeliveredFromBeforeUnfold(t *testing.T, c *Cluster) {
 func TestCommitOfShardWithoutLeader(t *testing.T) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
-	// After two seconds others reconnect to a region that is silent, and it then hears
-	// nothing either. Main's next leader has to be elected before.
+	// After two seconds the others reconnect to a silent region, which then hears nothing either. If the machine has
+	// stalled the election for that long, the run has tested an ordinary partition, and another run follows.
+	for range 5 {
+		heard := false
+		if !t.Run("run", func(t *testing.T) { heard = loseMainBeforeShard(t) }) || heard {
+			return
+		}
+	}
+	t.Error("in no run has the former leader heard of main's next leader")
+}
+
+// loseMainBeforeShard reports whether the silenced leader has heard of its successor in main.
+func loseMainBeforeShard(t *testing.T) (heard bool) {
 	c := Start(t, Options{Regions: 3, OrdinaryRole: true, Settings: map[string]string{"replay.heal": "false", "consensus.lease_duration": "500ms"}})
 	leader := c.Leader()
 	c.Exec(leader, "CREATE ROLE watcher LOGIN", "GRANT pg_read_all_data TO watcher", "CREATE SCHEMA eu", "CREATE TABLE eu.orders (id int PRIMARY KEY, v text)")
@@ -473,8 +485,12 @@ func TestCommitOfShardWithoutLeader(t *testing.T) {
 		}
 	})
 	c.Leader(others...)
-	// It is healthy only for the two seconds in which it hears the others, which a slow promotion can use up.
-	c.awaitHealth(leader, "following", "", true)
+	heard = eventually.Poll(ctx, 30*time.Second, eventually.Pause{Min: 20 * time.Millisecond, Max: time.Second}, func(context.Context) error {
+		if state := c.Region(leader).State; state != admin.StateFollowing {
+			return errors.New(state)
+		}
+		return nil
+	}) == nil
 	watched := o.watched.Load()
 	eventually.True(t, time.Minute, "the watcher has tried since", func() bool { return o.watched.Load() > watched+50 })
 	for _, region := range others {
@@ -487,4 +503,5 @@ func TestCommitOfShardWithoutLeader(t *testing.T) {
 		t.Errorf("clients of %s saw %d times what was not chosen", leader, n)
 	}
 	o.repaired()
+	return heard
 }
