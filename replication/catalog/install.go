@@ -43,6 +43,7 @@ var objectFiles = []string{
 	"statement",
 	"overlap",
 	"footprint",
+	"old_snapshot",
 	"undone",
 	"renaming",
 	"dropped",

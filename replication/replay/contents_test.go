@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/test/skip"
@@ -232,7 +233,15 @@ func TestExtensionsWhoseScriptsWriteRows(t *testing.T) {
 			CREATE TABLE use (id int REFERENCES word); INSERT INTO word (id, w) SELECT g, 'one' FROM generate_series(1, 100) g; INSERT INTO use VALUES (1);`,
 		"--1.0--1.1": `INSERT INTO word (id, w) VALUES (1000, 'new'); UPDATE word SET r = random() WHERE id < 10; CREATE TABLE more AS SELECT random() AS r;`,
 	})
-	p.carried(s, `CREATE EXTENSION lists VERSION '1.0'`, `INSERT INTO word VALUES (500, 'mine')`, `ALTER EXTENSION lists UPDATE`, `INSERT INTO word VALUES (501, 'mine')`)
+	p.carried(s, `CREATE EXTENSION lists VERSION '1.0'`, `INSERT INTO word VALUES (500, 'mine')`)
+
+	// Followers replace all rows of the table, so the command must see those of other sessions.
+	other := postgrestest.Connect(t, p.server, p.sourceDB)
+	failsWith(t, other, "0A000", `BEGIN ISOLATION LEVEL REPEATABLE READ; ALTER EXTENSION lists UPDATE`)
+	postgrestest.Exec(t, other, `ROLLBACK`, `BEGIN`, `INSERT INTO word VALUES (502, 'open')`)
+	failsWith(t, p.source, "55P03", `SET LOCAL lock_timeout = '100ms'; ALTER EXTENSION lists UPDATE`)
+	postgrestest.Exec(t, other, `COMMIT`)
+	p.carried(s, `ALTER EXTENSION lists UPDATE`, `INSERT INTO word VALUES (501, 'mine')`)
 }
 
 func TestForeignSchemasTravel(t *testing.T) {

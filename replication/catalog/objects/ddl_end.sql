@@ -144,7 +144,7 @@ BEGIN
         -- here, or may have in a table that inherits from this one.
         SELECT coalesce(bool_or(a.attgenerated <> ''), false) OR EXISTS (SELECT FROM pg_index i WHERE i.indrelid = relation AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)),
                missing OR coalesce(bool_or(a.atthasmissing AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)), false)
-                       OR EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relhassubclass),
+                       OR EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND (c.relhassubclass OR c.relkind = 'p')), -- an old snapshot may show no partition
                NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND i.indimmediate),
                virtual OR coalesce(bool_or(a.attgenerated = 'v'), false)
           INTO computed, missing, keyless, virtual FROM pg_attribute a WHERE a.attrelid = relation;
@@ -298,6 +298,8 @@ BEGIN
         SELECT coalesce(max(pg_get_functiondef(p.oid)), text_of) INTO text_of
           FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND (p.pronargdefaults > 0 OR p.prosqlbody IS NOT NULL);
     ELSIF tag IN ('CREATE POLICY', 'ALTER POLICY') THEN
+        PERFORM quorate.refuse_old_snapshot('a policy', p.polrelid)
+           FROM pg_event_trigger_ddl_commands() c JOIN pg_policy p ON p.oid = c.objid AND c.classid = 'pg_policy'::regclass WHERE quorate.is_replaced(p.xmax);
         SELECT text_of || coalesce(max(format(E'\n; ALTER POLICY %I ON %s', p.polname, p.polrelid::regclass)
                    || coalesce(' USING (' || pg_get_expr(p.polqual, p.polrelid) || ')', '')
                    || coalesce(' WITH CHECK (' || pg_get_expr(p.polwithcheck, p.polrelid) || ')', '')), '') INTO text_of
@@ -359,6 +361,22 @@ BEGIN
     RETURN text_of;
 END $$;
 
+-- hold_rows makes sure that this transaction sees all rows that some tables have at its commit. Other regions replace all their rows by these.
+CREATE OR REPLACE FUNCTION quorate.hold_rows(tag text, tables oid[]) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    relation regclass;
+BEGIN
+    FOREACH relation IN ARRAY coalesce(tables, '{}') LOOP
+        CONTINUE WHEN EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND quorate.is_own(a.xmin)); -- the table is new
+        IF quorate.keeps_snapshot() THEN
+            RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s: its script writes to %s, of which the snapshot may lack rows', tag, relation),
+                HINT = 'Run the command in a transaction that is READ COMMITTED.';
+        END IF;
+        EXECUTE format('LOCK TABLE ONLY %s IN SHARE MODE', relation);
+    END LOOP;
+END $$;
+
 -- collect_effects returns what a command did that running it again may not do: effects go into
 -- its message, and the rows of refills follow it. text_of is null if nothing is left to do.
 CREATE OR REPLACE FUNCTION quorate.collect_effects(tag text, caller jsonb, tables oid[], rewritten text, missing boolean,
@@ -401,6 +419,7 @@ BEGIN
         SELECT format('ALTER EXTENSION %I UPDATE TO %L', e.extname, e.extversion) INTO text_of
           FROM pg_event_trigger_ddl_commands() c JOIN pg_extension e ON e.oid = c.objid WHERE c.object_type = 'extension';
         refills := quorate.scripted();
+        PERFORM quorate.hold_rows(tag, refills);
         effects := jsonb_strip_nulls(jsonb_build_object('fills', refills::bigint[], 'empties', quorate.emptied_first(refills, true)));
     END IF;
 END $$;
@@ -460,6 +479,7 @@ DECLARE
     made      record;
     traits    record;
     collected record;
+    described text[]; -- see check_old_snapshot
 BEGIN
     IF coalesce(current_setting('quorate.bookkeeping', true), '') = 'on' AND quorate.is_bookkeeping() THEN
         RETURN;
@@ -519,7 +539,7 @@ BEGIN
         IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelGlobals */ THEN
             IF made.lasting THEN
                 PERFORM quorate.capture_query_result(tag, caller, own_log, context, made.objects), quorate.send_facts(tag),
-                        quorate.record_footprint(tag, caller, NULL);
+                        quorate.record_footprint(tag, caller, NULL, NULL);
             END IF;
             RETURN;
         END IF;
@@ -562,6 +582,9 @@ BEGIN
         PERFORM quorate.await_namesakes(tag, text_of);
     END IF;
     PERFORM quorate.lock_role_names(text_of, caller->>'role');
+    IF quorate.keeps_snapshot() THEN
+        described := quorate.check_old_snapshot(tag, text_of, made.tables, rewritten);
+    END IF;
     text_of := quorate.portable_statement(tag, caller, text_of, made.tables);
     collected := quorate.collect_effects(tag, caller, made.tables, rewritten, traits.missing, text_of);
     IF collected.text_of IS NULL THEN
@@ -572,5 +595,5 @@ BEGIN
             HINT = 'Run the command by itself, in a transaction that is READ COMMITTED.';
     END IF;
     PERFORM quorate.emit_ddl(tag, caller, collected.text_of, made.objects, made.tables, traits.virtual, collected.effects, collected.refills);
-    PERFORM quorate.send_facts(tag), quorate.record_footprint(tag, caller, collected.text_of);
+    PERFORM quorate.send_facts(tag), quorate.record_footprint(tag, caller, collected.text_of, described);
 END $ddl_end$;

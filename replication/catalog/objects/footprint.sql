@@ -16,6 +16,7 @@
 --   the access to S (GRANT)        GRANT USAGE to PUBLIC; likewise REVOKE      commands with S in search_path
 --   the access to S (GRANT) of R   the same for role R, or a group of R        those of role R
 --   the names in values of type T  a renaming, for T such as regclass          what sends rows with such values
+--   the rows of relation OID       REFRESH … CONCURRENTLY                      the same, if it keeps its snapshot
 --   the free names like X          what frees a name that the server chooses   what has got such a name with a number
 --   any cast                       a new cast                                  CREATE EXTENSION, whose words are in its script
 --   all lookups                    what needs no name: see cast_keys           every command
@@ -533,11 +534,12 @@ BEGIN
 END $$;
 
 -- record_footprint records the keys of a command that goes into the log. statement is the text that followers run, or null if that
--- comes from the catalogs.
+-- comes from the catalogs. Unless described is null, those keys and the command's lookups must not have changed since the snapshot.
 --
 -- The server looks a relation up again when it has waited for its lock. So the locked keys are compared only from the end of the
 -- command on, and a command that has waited for another one succeeds.
-CREATE OR REPLACE FUNCTION quorate.record_footprint(tag text, caller jsonb, statement text) RETURNS void
+DROP FUNCTION IF EXISTS quorate.record_footprint(text, jsonb, text);
+CREATE OR REPLACE FUNCTION quorate.record_footprint(tag text, caller jsonb, statement text, described text[]) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
     ended   CONSTANT pg_snapshot := quorate.catalog_snapshot();
@@ -583,6 +585,9 @@ BEGIN
         reads := reads || quorate.keys_of('the columns of', named);
     END IF;
 
+    IF described IS NOT NULL AND tag <> 'CREATE INDEX' THEN -- the definition of an index does not come from the snapshot
+        PERFORM quorate.keep_footprint(tag, pg_current_snapshot(), array_remove(reads || described, NULL), '{}');
+    END IF;
     IF tag = 'CREATE INDEX' AND coalesce(current_setting('quorate.began', true), '') = '' THEN
         -- A finished concurrent build is not refused: see was_overtaken.
         PERFORM quorate.keep_footprint(tag, ended, '{}', array_remove(writes, NULL));
