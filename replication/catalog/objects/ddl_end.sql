@@ -539,7 +539,7 @@ BEGIN
         IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelGlobals */ THEN
             IF made.lasting THEN
                 PERFORM quorate.capture_query_result(tag, caller, own_log, context, made.objects), quorate.send_facts(tag),
-                        quorate.record_footprint(tag, caller, NULL, NULL);
+                        quorate.note_footprint(tag, caller, NULL, NULL);
             END IF;
             RETURN;
         END IF;
@@ -595,5 +595,5 @@ BEGIN
             HINT = 'Run the command by itself, in a transaction that is READ COMMITTED.';
     END IF;
     PERFORM quorate.emit_ddl(tag, caller, collected.text_of, made.objects, made.tables, traits.virtual, collected.effects, collected.refills);
-    PERFORM quorate.send_facts(tag), quorate.record_footprint(tag, caller, collected.text_of, described);
+    PERFORM quorate.send_facts(tag), quorate.note_footprint(tag, caller, collected.text_of, described);
 END $ddl_end$;

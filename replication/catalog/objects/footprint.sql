@@ -128,7 +128,7 @@ BEGIN
     PERFORM set_config('quorate.began', quorate.catalog_snapshot()::text, true), pg_get_object_address('schema', '{pg_catalog}', '{}');
 END $$;
 
--- note_dropped_keys notes the keys of dropped objects for record_footprint.
+-- note_dropped_keys notes the keys of dropped objects for note_footprint.
 CREATE OR REPLACE FUNCTION quorate.note_dropped_keys() RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -533,13 +533,13 @@ BEGIN
     END LOOP;
 END $$;
 
--- record_footprint records the keys of a command that goes into the log. statement is the text that followers run, or null if that
+-- note_footprint records the keys of a command that goes into the log. statement is the text that followers run, or null if that
 -- comes from the catalogs. Unless described is null, those keys and the command's lookups must not have changed since the snapshot.
 --
 -- The server looks a relation up again when it has waited for its lock. So the locked keys are compared only from the end of the
 -- command on, and a command that has waited for another one succeeds.
 DROP FUNCTION IF EXISTS quorate.record_footprint(text, jsonb, text);
-CREATE OR REPLACE FUNCTION quorate.record_footprint(tag text, caller jsonb, statement text, described text[]) RETURNS void
+CREATE OR REPLACE FUNCTION quorate.note_footprint(tag text, caller jsonb, statement text, described text[]) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
     ended   CONSTANT pg_snapshot := quorate.catalog_snapshot();

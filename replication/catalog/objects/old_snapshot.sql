@@ -63,7 +63,7 @@ BEGIN
 END $$;
 
 -- check_old_snapshot is for a transaction that keeps its snapshot. It returns null if the text alone describes the command. Otherwise it
--- checks the command's tables, and returns further keys for record_footprint, which compares the types and functions.
+-- checks the command's tables, and returns further keys for note_footprint, which compares the types and functions.
 CREATE OR REPLACE FUNCTION quorate.check_old_snapshot(tag text, statement text, tables oid[], rewritten text) RETURNS text[]
 LANGUAGE plpgsql AS $$
 DECLARE
