@@ -24,7 +24,9 @@ const oldSnapshotSchema = `DROP SCHEMA public CASCADE; CREATE SCHEMA public;
 	INSERT INTO t VALUES (1, 1), (2, 2); INSERT INTO parts VALUES (1); INSERT INTO loose VALUES (2); INSERT INTO parent VALUES (1); INSERT INTO source VALUES (1);
 	CREATE MATERIALIZED VIEW m AS SELECT id FROM source; CREATE UNIQUE INDEX ON m (id);
 	CREATE POLICY recent ON t USING (true); CREATE MATERIALIZED VIEW unfilled AS SELECT id FROM source WITH NO DATA;
-	CREATE FUNCTION drawn() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'`
+	CREATE FUNCTION drawn() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+	CREATE FUNCTION behind(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+	CREATE DOMAIN derived AS int DEFAULT behind(1); CREATE OPERATOR !!! (RIGHTARG = int, FUNCTION = behind)`
 
 // snapshotPair is a command, and what another session commits between its transaction's snapshot and the command.
 type snapshotPair struct {
@@ -56,9 +58,13 @@ var snapshotPairs = []snapshotPair{
 	{"ALTER TABLE parts ATTACH PARTITION loose FOR VALUES IN (2)", "ALTER TABLE parts ADD at timestamptz DEFAULT now()", true},
 	{"ALTER TABLE part RENAME TO renamed", "ALTER TABLE parts ADD r float8 DEFAULT random()", true},
 	{"ALTER TABLE loose INHERIT parent", "ALTER TABLE parent ADD at timestamptz DEFAULT now()", true},
+	{"CREATE UNLOGGED TABLE young (id int PRIMARY KEY); INSERT INTO young VALUES (1); DROP TABLE loose; ALTER TABLE young RENAME TO loose", "ALTER TABLE loose SET LOGGED", true},
 	{"INSERT INTO source VALUES (2); " + refreshNow, refreshNow, true},
 	{"CREATE MATERIALIZED VIEW late AS SELECT random() AS id; CREATE UNIQUE INDEX ON late (id)", "REFRESH MATERIALIZED VIEW CONCURRENTLY late", true},
 
+	{"CREATE OR REPLACE FUNCTION behind(int)" + randomBody, "ALTER TABLE t ADD c derived", false},
+	{"CREATE OR REPLACE FUNCTION behind(int)" + randomBody, "ALTER TABLE t ADD o int DEFAULT !!! 1", false},
+	{"CREATE OR REPLACE FUNCTION behind(int)" + randomBody, "ALTER TABLE t ALTER n TYPE bigint USING !!! n", false},
 	{"REFRESH MATERIALIZED VIEW unfilled", "REFRESH MATERIALIZED VIEW unfilled", false},
 	{"CREATE TYPE mood AS ENUM ('up')", "CREATE TABLE made AS SELECT 1 AS id, 'up'::mood AS m", false},
 	{"ALTER TABLE t ADD newer int", "ALTER TABLE t ADD plain int", false},

@@ -3,7 +3,7 @@
 -- themselves.
 
 -- varying reports whether an expression of the catalog can have another value when
--- another region evaluates it again.
+-- another region evaluates it again. A function that an old snapshot does not show as it is now may do anything.
 CREATE OR REPLACE FUNCTION quorate.varying(expression pg_node_tree) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -13,7 +13,7 @@ BEGIN
         RETURN false;
     END IF;
     RETURN EXISTS (SELECT FROM regexp_matches(expression::text, ':(?:funcid|opfuncid) (\d+)', 'g') f
-                     JOIN pg_proc p ON p.oid = f[1]::oid WHERE p.provolatile <> 'i');
+                     LEFT JOIN pg_proc p ON p.oid = f[1]::oid WHERE p.provolatile IS DISTINCT FROM 'i' OR quorate.is_replaced(p.xmax));
 END $$;
 
 -- send_contents writes all rows of a table or materialized view, as this point of the
@@ -222,7 +222,8 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.varying_conversions() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM (SELECT c.castfunc FROM pg_cast c WHERE c.oid >= 16384 UNION ALL SELECT o.oprcode FROM pg_operator o WHERE o.oid >= 16384) f (id)
-                     JOIN pg_proc p ON p.oid = f.id JOIN pg_language l ON l.oid = p.prolang WHERE p.provolatile <> 'i' AND l.lanname NOT IN ('internal', 'c'))
+                     JOIN pg_proc p ON p.oid = f.id JOIN pg_language l ON l.oid = p.prolang
+                    WHERE p.provolatile <> 'i' AND l.lanname NOT IN ('internal', 'c') OR quorate.is_replaced(p.xmax))
 $$;
 
 -- varying_using reports whether a change of type may compute other values in another

@@ -254,11 +254,11 @@ END $$;
 
 -- note_rewrite records for ddl_end which tables the command rewrites, and why. A transaction
 -- that keeps its snapshot can see two versions of a row of the catalogs: the one that
--- another transaction has replaced since, and its own.
+-- another transaction has replaced since, and its own. It sees no row of a newer table yet.
 CREATE OR REPLACE FUNCTION quorate.note_rewrite(relation oid, reason integer) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relpersistence <> 't') THEN
+    IF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relpersistence = 't') THEN
         PERFORM set_config('quorate.rewritten', format('%s%s %s,', current_setting('quorate.rewritten', true), relation, reason), true);
     END IF;
 END $$;
