@@ -109,7 +109,8 @@ func (w *world) step(shardsMax int) {
 		w.commits = append(w.commits, commit{log, s, shard, at})
 		if w.IntN(10) == 0 { // a void copy of a much later commit must not end the log
 			p.Header.CommitTime = at.Add(time.Hour)
-			w.logs[log][w.add(log, p)-1].Verdict = paxosgroup.Void
+			void := w.add(log, p)
+			w.logs[log][void-1].Verdict = paxosgroup.Void
 		}
 	}
 }
