@@ -590,11 +590,12 @@ func (l *loader) part(ctx context.Context, conn *pgx.Conn, index int) (rows uint
 		tag, err = conn.PgConn().CopyFrom(ctx, r, sql+" FROM STDIN"+copyFormat(t))
 	}
 	if err != nil {
-		if r.err != nil {
-			err = r.err // the server's error is only a consequence of it
+		told, interrupted := r.abandon()
+		if interrupted != nil {
+			err = interrupted // the server's error is only a consequence of it
 		}
 		l.report(func(p *Progress) { // it may be fetched again
-			p.BytesRaw -= r.told
+			p.BytesRaw -= told
 			p.BytesDone -= l.m.Parts[index].BytesEstimate - left
 		})
 		return 0, fmt.Errorf("table %s: %w", quoted(t.Name), err)
@@ -614,6 +615,8 @@ func (l *loader) part(ctx context.Context, conn *pgx.Conn, index int) (rows uint
 // fetched is the content of a part, and the error that interrupted it.
 type fetched struct {
 	chunkReader
+
+	mu      sync.Mutex // a COPY that fails may return while it still calls Read
 	err     error
 	told    uint64             // of total
 	arrived func(bytes uint64) // is told of each chunk, if set
@@ -621,6 +624,8 @@ type fetched struct {
 
 func (f *fetched) Read(p []byte) (int, error) {
 	n, err := f.chunkReader.Read(p)
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if f.total > f.told && f.arrived != nil {
 		f.arrived(f.total - f.told)
 		f.told = f.total
@@ -629,6 +634,14 @@ func (f *fetched) Read(p []byte) (int, error) {
 		f.err = err
 	}
 	return n, err
+}
+
+// abandon ends the calls of arrived. It returns how many bytes these have reported, and the error that interrupted the part.
+func (f *fetched) abandon() (told uint64, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.arrived = nil
+	return f.told, f.err
 }
 
 func (l *loader) fetch(ctx context.Context, part uint32) (*fetched, error) {
