@@ -43,6 +43,7 @@ var scriptProbes = []probe{
 	script("marked_constraints", TableChanges),
 	script("varying_defaults", TableChanges),
 	script("changed_tables", TableChanges),
+	script("old_snapshots", TableChanges),
 	script("type_numbers", Types),
 	script("wrapped_large_objects", LargeObjects),
 	script("large_object_catalogs", LargeObjects),
