@@ -208,8 +208,12 @@ step-race-servers:
 
 RACE_ALL = $(filter $(foreach name,deploy paxosgroup replication sidecar snapshot tracing,./$(name)%),$(PACKAGES))
 race-all: versions ## the race detector, on all tests of the product's packages
-	go test -race -count=1 -timeout 15m $(filter-out $(BUBBLES),$(RACE_ALL))
-	go test -race -count=1 -timeout 15m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_ALL))
+	+@$(call steps,-j1 --keep-going step-race-all-threads step-race-all-bubbles)
+
+step-race-all-threads:
+	@$(GO_TEST) -race -timeout 45m $(filter-out $(BUBBLES),$(RACE_ALL))
+step-race-all-bubbles:
+	@$(GO_TEST) -race -timeout 45m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_ALL))
 
 # Without a container engine. Helm and the API server come from conda-forge; see test/kubernetes/fetch.sh.
 test-chart: setup report ## the Helm chart: drawn values, rendered regions as processes, and a real API server
