@@ -51,6 +51,7 @@ var objectFiles = []string{
 	"reach",
 	"old_snapshot",
 	"contents",
+	"times",
 	"sequences",
 	"custom_settings",
 	"column_types",

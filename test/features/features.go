@@ -149,6 +149,9 @@ var All = []Feature{
 	}, 18: {
 		"ALTER TABLE priced ADD shown text GENERATED ALWAYS AS ('from ' || net) VIRTUAL, ADD tax int GENERATED ALWAYS AS (net / 5)", "ALTER TABLE priced ALTER tax SET EXPRESSION AS (net / 4)", "UPDATE priced SET net = 9 WHERE shown = 'from 7'", "DELETE FROM priced WHERE tax = 1",
 	}}},
+	{Name: "Definitions with a constant such as `'now'` or `'today 12:00'`", Way: Replicated, SQL: []string{
+		"CREATE TABLE stay (id int PRIMARY KEY, noon timestamp DEFAULT 'today 12:00')", "INSERT INTO stay VALUES (1)", "ALTER TABLE stay ADD during tstzrange DEFAULT '[now,)'",
+	}, Refused: []string{"ALTER TABLE stay ADD past boolean GENERATED ALWAYS AS (noon < 'now') STORED"}},
 	{Name: "Columns of type `oid`, `regclass`", Way: Replicated, SQL: []string{
 		"CREATE TABLE audited (id int PRIMARY KEY, what regclass, code regprocedure, nr oid)", "INSERT INTO audited VALUES (1, 'audited', 'lower(text)', 'audited'::regclass)", "ALTER TABLE audited RENAME TO audits", "UPDATE audits SET id = 2",
 	}},

@@ -178,6 +178,26 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
        AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)
 $$;
 
+-- has_time_word reports whether a constant of a statement may hold a word that is read when the command runs, as 'now', 'today 12:00'
+-- and '[now,)' do. To tell constants from names and comments, it puts a marker between two quotes in place of each such word.
+-- Only within a constant do these quotes uncover the marker.
+CREATE OR REPLACE FUNCTION quorate.has_time_word(statement text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $has_time_word$
+DECLARE
+    word CONSTANT text := '(?<![a-z_])(?:now|today|tomorrow|yesterday)(?![a-z_(])';
+BEGIN
+    IF statement !~* 'now[^(]|today|tomorrow|yesterday' THEN
+        RETURN false;
+    END IF;
+    RETURN statement ~* ('\$\w*\$[^$;]*' || word || '[^$;]*\$')
+        OR quorate.says(regexp_replace(statement, word, $$ ' quorate_time_word ' $$, 'gi'), '\mquorate_time_word\M');
+END $has_time_word$;
+
+-- shows_time reports whether a definition that the server has printed may hold a date or a time of day, in any DateStyle.
+CREATE OR REPLACE FUNCTION quorate.shows_time(definition text) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS
+$$ BEGIN RETURN definition ~ '[0-9][0-9][-./][0-9][0-9][-./][0-9][0-9]|[0-9]:[0-9][0-9]'; END $$;
+
 -- missing_values returns the value that rows from before ALTER TABLE … ADD COLUMN have
 -- in the new column, unless a client has written to it. The leader evaluated the
 -- default once; now(), or a word such as 'today', would give another value in each
@@ -198,7 +218,7 @@ BEGIN
                     JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
                    WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.atthasmissing
                      AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) -- see new_columns
-                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin)) OR pg_get_expr(d.adbin, d.adrelid) ~ '::(?:date|time)')) m;
+                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin)) OR quorate.shows_time(pg_get_expr(d.adbin, d.adrelid)))) m;
     END LOOP;
     IF found IS NOT NULL THEN
         PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'a new column whose default is not a constant');
@@ -246,12 +266,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                     WHERE p.proname = CASE WHEN f[1] LIKE '"%' THEN btrim(f[1], '"') ELSE lower(f[1]) END)
 $$;
 
--- has_time_word reports whether a statement may hold a word such as 'now', which is read
--- when the command runs.
-CREATE OR REPLACE FUNCTION quorate.has_time_word(statement text) RETURNS boolean
-LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS
-$$ BEGIN RETURN statement ~* $re$'\s*(now|today|tomorrow|yesterday)\s*'$re$; END $$;
-
 -- fixed_bounds returns further commands that give partitions the bounds they have here,
 -- if the server computed the bounds when the command ran: FROM (current_date).
 CREATE OR REPLACE FUNCTION quorate.fixed_bounds(tables oid[], statement text) RETURNS text
@@ -297,31 +311,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE c.oid = ANY (refills) AND (all_of_them OR NOT EXISTS (
                SELECT FROM pg_constraint k JOIN pg_attribute a ON a.attrelid = k.confrelid AND a.attnum = ANY (k.confkey)
                 WHERE k.confrelid = c.oid AND k.conrelid <> c.oid AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)))
-$$;
-
--- fixed_defaults returns further commands that set the defaults of tables to their
--- values here, because a word such as 'now' is evaluated when the command runs.
-CREATE OR REPLACE FUNCTION quorate.fixed_defaults(tables oid[]) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(string_agg(format(E'\n; ALTER TABLE ONLY %s ALTER COLUMN %I SET DEFAULT %s', d.adrelid::regclass, a.attname, pg_get_expr(d.adbin, d.adrelid)), ''), '')
-      FROM quorate.family(tables) f JOIN pg_attrdef d ON d.adrelid = f JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-      JOIN pg_type t ON t.oid = a.atttypid
-     WHERE (t.typcategory = 'D' OR pg_get_expr(d.adbin, d.adrelid) ~ '::(?:date|time)') AND a.attgenerated = '' AND NOT quorate.varying(d.adbin)
-$$;
-
--- fixed_checks does the same for the CHECKs of tables and domains that this transaction
--- created, and for the defaults of these domains.
-CREATE OR REPLACE FUNCTION quorate.fixed_checks(tables oid[], domains oid[]) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(string_agg(f.command, ''), '') FROM (
-        SELECT format(E'\n; ALTER %1$s DROP CONSTRAINT %2$I; ALTER %1$s ADD CONSTRAINT %2$I %3$s',
-                      CASE k.contypid WHEN 0 THEN 'TABLE ' || k.conrelid::regclass ELSE 'DOMAIN ' || k.contypid::regtype END, k.conname, d)
-          FROM pg_constraint k, pg_get_constraintdef(k.oid) d
-         WHERE k.contype = 'c' AND (k.contypid = ANY (domains) OR k.conrelid = ANY (tables) AND k.coninhcount = 0)
-           AND CASE WHEN age(k.xmin) <= 0 THEN quorate.is_own(k.xmin) END AND d ~ '::(?:date|time)'
-        UNION ALL
-        SELECT format(E'\n; ALTER DOMAIN %s SET DEFAULT %s', y.oid::regtype, pg_get_expr(y.typdefaultbin, 0))
-          FROM pg_type y WHERE y.oid = ANY (domains) AND y.typcategory = 'D' AND y.typdefaultbin IS NOT NULL AND NOT quorate.varying(y.typdefaultbin)) f (command)
 $$;
 
 -- detached_partition returns the partition of a DETACH PARTITION … CONCURRENTLY or FINALIZE that has

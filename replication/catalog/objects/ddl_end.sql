@@ -277,37 +277,6 @@ BEGIN
     RETURN text_of;
 END $$;
 
--- with_fixed_times returns a command that uses a constant such as 'now' with the values that
--- this server read from it.
-CREATE OR REPLACE FUNCTION quorate.with_fixed_times(tag text, text_of text, tables oid[]) RETURNS text
-LANGUAGE plpgsql AS $$
-BEGIN
-    IF tag IN ('CREATE TABLE', 'ALTER TABLE') THEN
-        text_of := text_of || quorate.fixed_defaults(tables) || quorate.fixed_checks(tables, '{}');
-    ELSIF tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
-        text_of := text_of || quorate.fixed_checks('{}', ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_type'::regclass));
-    ELSIF tag = 'CREATE VIEW' THEN
-        SELECT text_of || format(E'\n; CREATE OR REPLACE VIEW %s%s AS %s', c.objid::regclass, quorate.options(c.objid), pg_get_viewdef(c.objid)) INTO text_of
-          FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'view';
-    ELSIF tag = 'CREATE INDEX' THEN
-        SELECT coalesce(max(pg_get_indexdef(c.objid)), text_of) INTO text_of
-          FROM pg_event_trigger_ddl_commands() c JOIN pg_class i ON i.oid = c.objid AND i.relkind = 'i';
-    ELSIF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE') THEN
-        -- The server reads a body in quotes at each call, but has read the defaults
-        -- of arguments and a parsed body now.
-        SELECT coalesce(max(pg_get_functiondef(p.oid)), text_of) INTO text_of
-          FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND (p.pronargdefaults > 0 OR p.prosqlbody IS NOT NULL);
-    ELSIF tag IN ('CREATE POLICY', 'ALTER POLICY') THEN
-        PERFORM quorate.refuse_old_snapshot('a policy', p.polrelid)
-           FROM pg_event_trigger_ddl_commands() c JOIN pg_policy p ON p.oid = c.objid AND c.classid = 'pg_policy'::regclass WHERE quorate.is_replaced(p.xmax);
-        SELECT text_of || coalesce(max(format(E'\n; ALTER POLICY %I ON %s', p.polname, p.polrelid::regclass)
-                   || coalesce(' USING (' || pg_get_expr(p.polqual, p.polrelid) || ')', '')
-                   || coalesce(' WITH CHECK (' || pg_get_expr(p.polwithcheck, p.polrelid) || ')', '')), '') INTO text_of
-          FROM pg_event_trigger_ddl_commands() c JOIN pg_policy p ON p.oid = c.objid AND c.classid = 'pg_policy'::regclass;
-    END IF;
-    RETURN text_of;
-END $$;
-
 -- refuse_beyond_definition refuses a table that is made LIKE a temporary one, and has something that quorate.definition leaves out.
 CREATE OR REPLACE FUNCTION quorate.refuse_beyond_definition(relation oid) RETURNS void
 LANGUAGE plpgsql AS $$

@@ -18,7 +18,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word, fixed_bounds, fixed_checks, fixed_defaults,
     foreign_options, has_time_word, index_starts, is_replaced, missing_values, named_in, new_columns, next_in_batch, next_in_execute, only_statement, options,
     outer_context, own_log, path_within, reached, refills, refuse_copies, refuse_ddl, refuse_early, refuse_half_detached, refuse_on_temporary, refuse_ours,
-    refuse_reach, refuse_subscription, scripted, send_globals, sent_settings, settings_of_calls, settings_read, source_of, this_statement, type_family,
+    refuse_reach, refuse_subscription, scripted, send_globals, sent_settings, settings_of_calls, settings_read, shows_time, source_of, this_statement, type_family,
     updates_extension, varying, varying_conversions, varying_text, varying_using, with_session_user, with_temporary_functions, without_concurrently
 }'::pg_catalog.name[];
 
