@@ -34,6 +34,12 @@ var timePlaces = []struct {
 	{command: "ALTER TABLE t ALTER note TYPE TYPE_NAME USING VALUE"},
 	{command: "CREATE DOMAIN d AS TYPE_NAME DEFAULT CASE WHEN random() < 2 THEN VALUE END CHECK (value <> VALUE)"},
 	{command: "CREATE FOREIGN TABLE f (c TYPE_NAME DEFAULT VALUE CHECK (c <> VALUE)) SERVER nowhere"},
+	{command: "ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE, ALTER c SET DEFAULT NULL"},
+	{command: "CREATE TABLE k (c TYPE_NAME CONSTRAINT c CHECK (c <> VALUE)); COMMENT ON CONSTRAINT c ON k IS 'kept'; ALTER TABLE k ADD s text DEFAULT 'today'"},
+	{command: "CREATE TEMP TABLE heir () INHERITS (t); ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE; DROP TABLE heir"},
+	{command: "CREATE TABLE k (c TYPE_NAME, f float8 CHECK (f < '0.1234567890123456' OR c <> VALUE))"},
+	{command: "CREATE MATERIALIZED VIEW m AS SELECT VALUE AS c"},
+	{command: "CREATE VIEW v AS SELECT NULL::TYPE_NAME AS c; ALTER VIEW v ALTER c SET DEFAULT VALUE"},
 	{command: "CREATE VIEW v AS SELECT VALUE AS c"},
 	{command: "CREATE INDEX ON t (id) WHERE VALUE IS NOT NULL"},
 	{command: "CREATE POLICY p ON t USING (VALUE IS NOT NULL)"},
@@ -50,10 +56,19 @@ var timePlaces = []struct {
 	{command: "CREATE SCHEMA inside CREATE VIEW v AS SELECT VALUE AS c", refused: true},
 }
 
+// clientSettings change how the server prints a definition. It reads CST as a zone of America, and WIB not at all.
+var clientSettings = []string{
+	"",
+	"SET LOCAL DateStyle = 'SQL'; SET LOCAL TimeZone = 'Asia/Shanghai';",
+	"SET LOCAL DateStyle = 'German'; SET LOCAL TimeZone = 'Asia/Jakarta'; SET LOCAL extra_float_digits = -3;",
+}
+
 // storedExpressions prints what the shape of a database leaves out.
 const storedExpressions = `SELECT coalesce(string_agg(d, E'\n' ORDER BY d), '') FROM (
 	          SELECT typdefault FROM pg_type WHERE oid >= 16384 AND typnamespace = 'public'::regnamespace
 	UNION ALL SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE connamespace = 'public'::regnamespace
+	UNION ALL SELECT description FROM pg_description WHERE classoid = 'pg_constraint'::regclass
+	UNION ALL SELECT definition FROM pg_matviews
 	UNION ALL SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'public'::regnamespace
 	UNION ALL SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE tgname = 'g'
 	UNION ALL SELECT pg_get_partkeydef(partrelid) FROM pg_partitioned_table
@@ -73,7 +88,8 @@ func TestConstantsOfTime(t *testing.T) {
 		t.Helper()
 		p.carried(s, timesSchema)
 		_, err := p.source.Exec(t.Context(), command)
-		if pg, ok := errors.AsType[*pgconn.PgError](err); refused != (ok && pg.Code == "0A000" && strings.Contains(pg.Message, "'now'")) || !refused && err != nil {
+		p.do("RESET standard_conforming_strings")
+		if pg, ok := errors.AsType[*pgconn.PgError](err); refused != (ok && pg.Code == "0A000" && strings.HasPrefix(pg.Message, "cannot replicate this")) || !refused && err != nil {
 			t.Errorf("%s: %v", command, err)
 		}
 		p.carried(s, "SELECT /* "+command+" */")
@@ -81,9 +97,10 @@ func TestConstantsOfTime(t *testing.T) {
 			t.Errorf("after %s:\n%s\nwant\n%s", command, got, want)
 		}
 	}
-	for _, place := range timePlaces {
-		for _, constant := range timeConstants {
-			try(strings.NewReplacer("VALUE", constant.literal+"::"+constant.typeName, "TYPE_NAME", constant.typeName).Replace(place.command), place.refused)
+	for i, place := range timePlaces {
+		for j, constant := range timeConstants {
+			command := strings.NewReplacer("VALUE", constant.literal+"::"+constant.typeName, "TYPE_NAME", constant.typeName).Replace(place.command)
+			try(clientSettings[(i+j)%len(clientSettings)]+command, place.refused)
 		}
 	}
 	// The filter of a publication takes only built-in types.
@@ -92,5 +109,16 @@ func TestConstantsOfTime(t *testing.T) {
 	// A word in a comment or a name, or one that stays text, is no reason to refuse a date.
 	try(`CREATE TABLE k (a text DEFAULT 'a', today date, -- isn't needed now, isn't it
 		"now" timestamptz DEFAULT now(), late boolean GENERATED ALWAYS AS (today > '2020-01-01') STORED)`, false)
-	try("CREATE TABLE k (a text, urgent boolean GENERATED ALWAYS AS (a = 'today') STORED)", false)
+	try("CREATE TABLE k (a text, d date, urgent boolean GENERATED ALWAYS AS (a = 'today' AND d > '2020-01-01') STORED)", false)
+	try("CREATE SCHEMA inside CREATE TABLE k (a text DEFAULT 'Buy now')", false)
+
+	// A definition is printed with standard strings, and the follower reads it with the client's setting.
+	for command, refused := range map[string]bool{
+		`CREATE TABLE k (at timestamptz DEFAULT 'now', a text DEFAULT 'a\\b 12:00')`: false,
+		`CREATE MATERIALIZED VIEW m AS SELECT 'a\\b' AS a`:                           false,
+		`CREATE VIEW v AS SELECT 'now'::timestamptz AS at, 'a\\b' AS a`:              true,
+	} {
+		p.do("SET standard_conforming_strings = off")
+		try(command, refused)
+	}
 }

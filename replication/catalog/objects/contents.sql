@@ -1,6 +1,7 @@
 -- If the text of a command could produce something else in another region, the log
 -- carries its result instead: definitions read from the catalogs, and the rows
--- themselves.
+-- themselves. A definition is printed in the ISO style and with exact floats: the other
+-- styles abbreviate the time zone, which is read back as another zone or not at all.
 
 -- varying reports whether an expression of the catalog can have another value when
 -- another region evaluates it again. A function that an old snapshot does not show as it is now may do anything.
@@ -101,7 +102,7 @@ $$;
 -- without its rows. It is for relations that were just created from something that
 -- other regions lack. All names have their schemas.
 CREATE OR REPLACE FUNCTION quorate.definition(relation oid) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
     SELECT CASE c.relkind
            WHEN 'm' THEN format('CREATE MATERIALIZED VIEW %s (%s)%s AS %s WITH NO DATA', c.oid::regclass,
                (SELECT string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0),
@@ -137,7 +138,8 @@ BEGIN
         IF kind = 'r' THEN
             PERFORM quorate.require_level(/* catalog.LevelGlobals */, tag);
         END IF;
-        PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog"}', quorate.definition(relation), objects, jsonb_build_object('fills', ARRAY[relation::bigint]));
+        PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog", "standard_conforming_strings": "on"}', quorate.definition(relation), objects,
+                                 jsonb_build_object('fills', ARRAY[relation::bigint]));
     END IF;
     IF kind = 'm' AND (tag = 'REFRESH MATERIALIZED VIEW' OR (SELECT c.relispopulated FROM pg_class c WHERE c.oid = relation)) THEN
         PERFORM quorate.send_contents(relation, online);
@@ -178,6 +180,21 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
        AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)
 $$;
 
+-- function_definition returns the command that creates a function with the values that it has here.
+CREATE OR REPLACE FUNCTION quorate.function_definition(routine oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$ SELECT pg_get_functiondef(routine) $$;
+
+-- require_readable refuses a printed definition that other regions would misread. They read it with the settings of the client, but
+-- it was printed with standard_conforming_strings on.
+CREATE OR REPLACE FUNCTION quorate.require_readable(tag text, caller jsonb, printed text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF caller->>'standard_conforming_strings' = 'off' AND strpos(printed, chr(92)) > 0 THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate this %s: its definition has a backslash, and standard_conforming_strings is off', tag),
+            HINT = 'Run the command with standard_conforming_strings on.';
+    END IF;
+END $$;
+
 -- has_time_word reports whether a constant of a statement may hold a word that is read when the command runs, as 'now', 'today 12:00'
 -- and '[now,)' do. To tell constants from names and comments, it puts a marker between two quotes in place of each such word.
 -- Only within a constant do these quotes uncover the marker.
@@ -193,10 +210,14 @@ BEGIN
         OR quorate.says(regexp_replace(statement, word, $$ ' quorate_time_word ' $$, 'gi'), '\mquorate_time_word\M');
 END $has_time_word$;
 
--- shows_time reports whether a definition that the server has printed may hold a date or a time of day, in any DateStyle.
+-- shows_time reports whether a definition, printed in the ISO style, holds a value that such a word may have given: a date near that
+-- of this transaction, or a time with its seconds. Yesterday and tomorrow may each lie a further day away in another time zone.
 CREATE OR REPLACE FUNCTION quorate.shows_time(definition text) RETURNS boolean
-LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS
-$$ BEGIN RETURN definition ~ '[0-9][0-9][-./][0-9][0-9][-./][0-9][0-9]|[0-9]:[0-9][0-9]'; END $$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN strpos(definition, rtrim(rtrim(to_char(now(), ':SS.US'), '0'), '.')) > 0
+        OR EXISTS (SELECT FROM generate_series(-3, 3) days WHERE strpos(definition, to_char(current_date + days, 'YYYY-MM-DD')) > 0);
+END $$;
 
 -- missing_values returns the value that rows from before ALTER TABLE … ADD COLUMN have
 -- in the new column, unless a client has written to it. The leader evaluated the
@@ -218,7 +239,7 @@ BEGIN
                     JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
                    WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.atthasmissing
                      AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) -- see new_columns
-                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin)) OR quorate.shows_time(pg_get_expr(d.adbin, d.adrelid)))) m;
+                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin)) OR quorate.shows_time(a.attmissingval::text))) m;
     END LOOP;
     IF found IS NOT NULL THEN
         PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'a new column whose default is not a constant');
@@ -257,7 +278,7 @@ $$;
 -- the functions in pg_temp that it calls. Nothing in the table depends on a function that
 -- only USING calls.
 CREATE OR REPLACE FUNCTION quorate.with_temporary_functions(statement text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
     SELECT coalesce(string_agg(regexp_replace(pg_get_functiondef(p.oid), '^(CREATE OR REPLACE FUNCTION )\w+', '\1pg_temp') || E';\n', '' ORDER BY p.oid), '') || statement
         || coalesce(string_agg(format(E'\n; DROP FUNCTION pg_temp.%I(%s)', p.proname, pg_get_function_identity_arguments(p.oid)), '' ORDER BY p.oid DESC), '')
       FROM pg_proc p
@@ -269,12 +290,12 @@ $$;
 -- fixed_bounds returns further commands that give partitions the bounds they have here,
 -- if the server computed the bounds when the command ran: FROM (current_date).
 CREATE OR REPLACE FUNCTION quorate.fixed_bounds(tables oid[], statement text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
     SELECT coalesce(string_agg(format(E'\n; ALTER TABLE %1$s DETACH PARTITION %2$s; ALTER TABLE %1$s ATTACH PARTITION %2$s %3$s',
                                       i.inhparent::regclass, c.oid::regclass, pg_get_expr(c.relpartbound, c.oid)), ''), '')
       FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid
      WHERE c.relispartition AND (c.oid = ANY (tables) OR i.inhparent = ANY (tables)) AND CASE WHEN age(c.xmin) <= 0 THEN quorate.is_own(c.xmin) END
-       AND (quorate.has_time_word(statement)
+       AND (quorate.has_time_word(statement) AND quorate.shows_time(pg_get_expr(c.relpartbound, c.oid))
             OR (SELECT bool_or(quorate.varying_text(substring(s.bare FROM '(?i)\mfor\s+values\M(.*)$'))) FROM quorate.split(statement) s))
 $$;
 
@@ -338,7 +359,7 @@ END $$;
 -- each CHECK that the other region lacks.
 DROP FUNCTION IF EXISTS quorate.detached(oid, text, text);
 CREATE OR REPLACE FUNCTION quorate.detached(parent regclass, partition regclass) RETURNS text
-LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
     SELECT format('ALTER TABLE %s DETACH PARTITION %s', parent, partition)
         || coalesce(string_agg(format('; DO %L', format('BEGIN ALTER TABLE %s ADD CONSTRAINT %I %s; EXCEPTION WHEN duplicate_object THEN NULL; END',
                                                         partition, k.conname, pg_get_constraintdef(k.oid))), '' ORDER BY k.oid), '')

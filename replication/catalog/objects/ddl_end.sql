@@ -300,6 +300,8 @@ END $$;
 -- by what it meant here. It returns null if nothing is left to do.
 CREATE OR REPLACE FUNCTION quorate.portable_statement(tag text, caller jsonb, text_of text, tables oid[]) RETURNS text
 LANGUAGE plpgsql AS $$
+DECLARE
+    written CONSTANT text := text_of;
 BEGIN
     IF tag = 'IMPORT FOREIGN SCHEMA' THEN
         SELECT string_agg(quorate.definition(c.objid), E';\n' ORDER BY c.objid) INTO text_of
@@ -323,9 +325,12 @@ BEGIN
     END IF;
     IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mcurrent\M' THEN
         IF quorate.says(text_of, '\mfrom\s+current\M') THEN
-            SELECT coalesce(max(pg_get_functiondef(p.oid)), text_of) INTO text_of
+            SELECT coalesce(max(quorate.function_definition(p.oid)), text_of) INTO text_of
               FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND c.classid = 'pg_proc'::regclass AND p.prokind <> 'a';
         END IF;
+    END IF;
+    IF text_of <> written THEN
+        PERFORM quorate.require_readable(tag, caller, CASE WHEN starts_with(text_of, written) THEN substr(text_of, length(written) + 1) ELSE text_of END);
     END IF;
     RETURN text_of;
 END $$;
@@ -360,6 +365,7 @@ BEGIN
             partition := quorate.detached_partition(text_of, quorate.path_of(caller));
             IF partition IS NOT NULL THEN
                 text_of := quorate.detached(tables[1]::regclass, partition);
+                PERFORM quorate.require_readable(tag, caller, text_of);
                 effects := jsonb_build_object('detached', partition::text);
                 PERFORM quorate.forget_unfinished(ARRAY[partition::oid]);
                 RETURN;

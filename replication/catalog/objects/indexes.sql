@@ -202,7 +202,7 @@ $$ SELECT b.xid FROM quorate.index_build b WHERE b.xid < pg_snapshot_xmin(pg_cur
 -- written since the beginning of a build that did not succeed. Other regions already
 -- have many of them. Indexes of a shard with a log of its own wait until it is folded.
 CREATE OR REPLACE FUNCTION quorate.mended_indexes() RETURNS TABLE (index oid, content jsonb)
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
     SELECT i.indexrelid, jsonb_build_object('schema', n.nspname, 'name', c.relname, 'definition', pg_get_indexdef(i.indexrelid),
                                             'comment', obj_description(c.oid, 'pg_class'))
       FROM quorate.failed_build() b JOIN pg_class c ON c.relkind = 'i' AND age(c.xmin) <= age(b::xid) AND c.relpersistence = 'p'

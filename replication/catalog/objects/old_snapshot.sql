@@ -83,7 +83,7 @@ BEGIN
     members := ARRAY(SELECT f FROM quorate.family(tables) f);
     FOREACH relation IN ARRAY members LOOP
         PERFORM quorate.require_current_name(relation);
-        IF times THEN -- fixed_defaults repeats the defaults of all columns
+        IF times THEN -- fixed_defaults names the columns
             PERFORM quorate.require_current_columns(relation);
         END IF;
         IF (SELECT c.relkind <> 'p' AND c.relhassubclass FROM quorate.newest_class_row(relation) c) THEN -- no function lists its children

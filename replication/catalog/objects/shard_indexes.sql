@@ -201,7 +201,7 @@ $$;
 -- message tells which schema it is about. It names a relation if code of the relation's
 -- owner may run: see quorate.replay_own.
 CREATE OR REPLACE FUNCTION quorate.send_own(tag text, caller jsonb, log text, dropped text, objects text) RETURNS void
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
 DECLARE
     ours  quorate.shard := (SELECT s FROM quorate.shard s WHERE s.name = log);
     path  text := coalesce(quorate.path_within(caller->>'search_path', ours.schemas), (SELECT string_agg(quote_ident(s), ', ') FROM unnest(ours.schemas) s));
@@ -225,6 +225,6 @@ BEGIN
         END IF;
         PERFORM set_config('default_tablespace', coalesce(made.spcname, ''), true);
     END IF;
-    PERFORM quorate.send_ddl(tag, caller || jsonb_build_object('search_path', path), text_of, objects, about),
+    PERFORM quorate.send_ddl(tag, caller || jsonb_build_object('search_path', path, 'standard_conforming_strings', 'on'), text_of, objects, about),
             set_config('default_tablespace', place, true);
 END $$;
