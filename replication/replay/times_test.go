@@ -114,9 +114,10 @@ func TestConstantsOfTime(t *testing.T) {
 
 	// A definition is printed with standard strings, and the follower reads it with the client's setting.
 	for command, refused := range map[string]bool{
-		`CREATE TABLE k (at timestamptz DEFAULT 'now', a text DEFAULT 'a\\b 12:00')`: false,
-		`CREATE MATERIALIZED VIEW m AS SELECT 'a\\b' AS a`:                           false,
-		`CREATE VIEW v AS SELECT 'now'::timestamptz AS at, 'a\\b' AS a`:              true,
+		`CREATE TABLE k (at timestamptz DEFAULT 'now', a text DEFAULT 'a\\b 12:00')`:                    false,
+		`CREATE FUNCTION f() RETURNS text LANGUAGE sql SET work_mem FROM CURRENT AS $$SELECT E'a\\b'$$`: false,
+		`CREATE MATERIALIZED VIEW m AS SELECT 'a\\b' AS a`:                                              false,
+		`CREATE VIEW v AS SELECT 'now'::timestamptz AS at, 'a\\b' AS a`:                                 true,
 	} {
 		p.do("SET standard_conforming_strings = off")
 		try(command, refused)

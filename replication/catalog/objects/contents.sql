@@ -185,11 +185,11 @@ CREATE OR REPLACE FUNCTION quorate.function_definition(routine oid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$ SELECT pg_get_functiondef(routine) $$;
 
 -- require_readable refuses a printed definition that other regions would misread. They read it with the settings of the client, but
--- it was printed with standard_conforming_strings on.
+-- it was printed with standard_conforming_strings on. The body of a routine is in dollar quotes, which the setting does not affect.
 CREATE OR REPLACE FUNCTION quorate.require_readable(tag text, caller jsonb, printed text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF caller->>'standard_conforming_strings' = 'off' AND strpos(printed, chr(92)) > 0 THEN
+    IF caller->>'standard_conforming_strings' = 'off' AND strpos(split_part(split_part(printed, E'\nAS $function', 1), E'\nAS $procedure', 1), chr(92)) > 0 THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate this %s: its definition has a backslash, and standard_conforming_strings is off', tag),
             HINT = 'Run the command with standard_conforming_strings on.';
     END IF;
