@@ -71,6 +71,7 @@ const storedExpressions = `SELECT coalesce(string_agg(d, E'\n' ORDER BY d), '') 
 	UNION ALL SELECT definition FROM pg_matviews
 	UNION ALL SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'public'::regnamespace
 	UNION ALL SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE tgname = 'g'
+	UNION ALL SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE relispartition
 	UNION ALL SELECT pg_get_partkeydef(partrelid) FROM pg_partitioned_table
 	UNION ALL SELECT pg_get_statisticsobjdef(oid) FROM pg_statistic_ext
 	UNION ALL SELECT indexdef FROM pg_indexes WHERE schemaname = 'public'
@@ -103,6 +104,10 @@ func TestConstantsOfTime(t *testing.T) {
 			try(clientSettings[(i+j)%len(clientSettings)]+command, place.refused)
 		}
 	}
+	// What the server computes from such a constant need not show the present time.
+	try("ALTER TABLE t ADD c numeric DEFAULT extract(epoch FROM 'now'::timestamp)", false)
+	try(`CREATE TABLE k (at timestamp) PARTITION BY RANGE (at);
+		CREATE TABLE k1 PARTITION OF k FOR VALUES FROM (('now'::timestamp - interval '30 days 1.5 s')) TO (MAXVALUE)`, false)
 	// The filter of a publication takes only built-in types.
 	try("CREATE PUBLICATION recent FOR TABLE t WHERE ('now'::timestamptz IS NOT NULL)", true)
 	try("CREATE TABLE k (d timestamp, late boolean GENERATED ALWAYS AS (d > 'tomorrow 12:00') STORED)", true)

@@ -239,7 +239,8 @@ BEGIN
                     JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
                    WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.atthasmissing
                      AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) -- see new_columns
-                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin)) OR quorate.shows_time(a.attmissingval::text))) m;
+                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin))
+                          OR quorate.shows_time(concat(pg_get_expr(d.adbin, d.adrelid), a.attmissingval)))) m;
     END LOOP;
     IF found IS NOT NULL THEN
         PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'a new column whose default is not a constant');
@@ -295,7 +296,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' 
                                       i.inhparent::regclass, c.oid::regclass, pg_get_expr(c.relpartbound, c.oid)), ''), '')
       FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid
      WHERE c.relispartition AND (c.oid = ANY (tables) OR i.inhparent = ANY (tables)) AND CASE WHEN age(c.xmin) <= 0 THEN quorate.is_own(c.xmin) END
-       AND (quorate.has_time_word(statement) AND quorate.shows_time(pg_get_expr(c.relpartbound, c.oid))
+       AND (quorate.has_time_word(statement)
             OR (SELECT bool_or(quorate.varying_text(substring(s.bare FROM '(?i)\mfor\s+values\M(.*)$'))) FROM quorate.split(statement) s))
 $$;
 
