@@ -106,7 +106,7 @@ test-long: versions build ## the other tests that need no foreign program, and u
 	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(OTHER_SAMPLED) beyond the tests of make test: make test-long without QUARTER runs it whole')
 
 step-cluster:
-	@$(GO_TEST) -timeout 70m -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
+	@$(GO_TEST) -timeout $(if $(OTHER_CLUSTERS),70m,2h) -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
 step-others:
 	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED) $(AFTER_CLUSTERS),$(LONG))
 step-after-clusters: step-cluster
