@@ -149,7 +149,9 @@ func (b breakage) broken(t *testing.T) probe {
 
 func TestEachScriptProbeCanFail(t *testing.T) {
 	server := shared.Server(t)
-	postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "CREATE DATABASE sabotaged")
+	admin := postgrestest.Connect(t, server, "postgres")
+	postgrestest.Exec(t, admin, "CREATE DATABASE sabotaged")
+	defer postgrestest.Exec(t, admin, "DROP DATABASE sabotaged WITH (FORCE)")
 	var list []probe
 	for i, b := range breakages {
 		list = append(list, b.broken(t))
