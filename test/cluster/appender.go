@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,6 +29,7 @@ type Appender struct {
 	stop    context.CancelFunc
 	wait    sync.WaitGroup
 	quiet   sync.RWMutex // held by each client during a transaction
+	awaited atomic.Int32 // how many calls of AwaitProgress are waiting
 	mu      sync.Mutex
 	acked   map[int][]int // by client: numbers acknowledged, ascending
 	tried   map[int]int   // by client: highest number tried
@@ -43,6 +45,7 @@ type Load struct {
 	Pause   time.Duration // of each client after each commit
 	// Yielding makes each client rest after each attempt for four times as long as the attempt took. A fifth of
 	// the clients are then in a transaction on any machine, and the regions keep processor time for their work.
+	// They do not rest during AwaitProgress, whose limit is meant for the cluster.
 	Yielding bool
 }
 
@@ -143,7 +146,7 @@ func (a *Appender) client(ctx context.Context, id int) {
 
 // rest pauses a client after an attempt that began at the given time.
 func (a *Appender) rest(ctx context.Context, begun time.Time, least time.Duration) {
-	if a.load.Yielding {
+	if a.load.Yielding && a.awaited.Load() == 0 {
 		least = max(least, min(4*time.Since(begun), restMax))
 	}
 	if least > 0 {
@@ -190,6 +193,8 @@ func (a *Appender) Acked() int {
 // AwaitProgress waits until this many more commits have been acknowledged.
 func (a *Appender) AwaitProgress(t testing.TB, more int, within time.Duration) {
 	t.Helper()
+	a.awaited.Add(1)
+	defer a.awaited.Add(-1)
 	before := a.Acked()
 	eventually.NoError(t, within, fmt.Sprintf("%d more commits", more), func(context.Context) error {
 		if n := a.Acked() - before; n < more {
