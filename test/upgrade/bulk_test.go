@@ -2,6 +2,8 @@ package upgrade
 
 import (
 	"context"
+	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,8 +15,8 @@ const bulkRows = 2500
 // bulkLoad writes large transactions while regions are upgraded.
 type bulkLoad struct {
 	cluster      *rolling
-	begun        int
-	acknowledged []int
+	begun        atomic.Int64 // the number of the newest transaction
+	acknowledged []int64
 }
 
 func newBulkLoad(r *rolling) *bulkLoad {
@@ -22,7 +24,8 @@ func newBulkLoad(r *rolling) *bulkLoad {
 	return &bulkLoad{cluster: r}
 }
 
-// beside writes one such transaction after the other while work runs. Each is tried in the regions in turn.
+// beside writes one such transaction after the other while work runs, and until every region has replayed two that
+// began later. A restarted region may find the first in its log, but receives the second while the leader sends it.
 func (b *bulkLoad) beside(ctx context.Context, work func()) {
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -45,6 +48,25 @@ func (b *bulkLoad) beside(ctx context.Context, work func()) {
 		<-stopped
 	}()
 	work()
+	b.awaitNext()
+	b.awaitNext()
+}
+
+// awaitNext waits until every region has a transaction that has not begun yet.
+func (b *bulkLoad) awaitNext() {
+	b.cluster.t.Helper()
+	before := b.begun.Load()
+	for _, region := range b.cluster.Names {
+		conn := b.cluster.Connect(region)
+		b.cluster.Eventually(time.Minute, "a further large transaction in "+region, func(ctx context.Context) error {
+			var newest int64
+			err := conn.QueryRow(ctx, "SELECT coalesce(max(batch), 0) FROM bulk").Scan(&newest)
+			if err == nil && newest <= before {
+				err = fmt.Errorf("its newest is number %d, and %d have begun", newest, b.begun.Load())
+			}
+			return err
+		})
+	}
 }
 
 // write reports whether a region has acknowledged a further transaction. That stays open for a moment.
@@ -54,11 +76,11 @@ func (b *bulkLoad) write(ctx context.Context, region string) bool {
 		return false
 	}
 	defer conn.Close(ctx)
-	b.begun++
+	batch := b.begun.Add(1)
 	_, err = conn.Exec(ctx, `WITH written AS (INSERT INTO bulk SELECT $1, n, repeat(md5(n::text), 32) FROM generate_series(1, $2) n RETURNING 1)
-		SELECT pg_sleep(0.3) FROM (SELECT count(*) FROM written) w`, b.begun, bulkRows)
+		SELECT pg_sleep(0.3) FROM (SELECT count(*) FROM written) w`, batch, bulkRows)
 	if err == nil {
-		b.acknowledged = append(b.acknowledged, b.begun)
+		b.acknowledged = append(b.acknowledged, batch)
 	}
 	return err == nil
 }
