@@ -32,13 +32,9 @@ GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./tes
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
 HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
-# The longest of the other clusters, in two halves of equal length. make test-long runs both, unless HALF names one.
-CLUSTERS_A := ^Test(Restore|Rules|Shards|SeedSeveralDatabases|_existing_database|Operations|EndingsAcrossFailover|StartBesideWaitingCommit|Pieces|RealTimeOrderAcrossShards|Restarts|HoldsYieldBeforeTheDiskIsFull|Guard|SubscriberOfAShard|BusyIsNotDead|Operating|RolesUnderFaults|SessionsFollowTheirShard|ShardCommands|FullDiskAndLostLogOfOneRegion)$$
-CLUSTERS_B := ^Test(DatabasesInBackups|Heal|Rewind|LogIsCut|RulesOfShards|Maintenance|GentleTransfer|ShardIndexes|LostFeatures|ClusterRecord|RolesOfFailedLoad|SubscriberSurvivesLeaders|Recovery|RolesWhereOnlyAShardIsLed|ServersThatDiffer|CommitInDoubt|WhatTheLeaderDoesBesideRows|FullDataDir|PgxOutlastsLeaders|WhatNoEventReports)$$
-OTHER_HALF = $(if $(filter A,$(HALF)),$(CLUSTERS_B))$(if $(filter B,$(HALF)),$(CLUSTERS_A))
-# For a slow machine QUARTER, from 0 to 3, names every fourth of all clusters instead, and one of the two SAMPLED packages.
+# QUARTER, from 0 to 3, limits make test-long to every fourth cluster, and to one of the two SAMPLED packages.
 OTHER_QUARTERS = ^($(shell grep -ho '^func Test[[:alnum:]_]*' test/cluster/*_test.go | cut -c6- | LC_ALL=C sort | awk 'NR % 4 != $(QUARTER)' | paste -sd'|'))$$
-OTHER_CLUSTERS = $(if $(QUARTER),$(OTHER_QUARTERS),$(OTHER_HALF))
+OTHER_CLUSTERS = $(if $(QUARTER),$(OTHER_QUARTERS))
 OTHER_SAMPLED = $(if $(QUARTER),$(word $(if $(filter 0 2,$(QUARTER)),1,2),$(SAMPLED)))
 # A quarter of the clusters ends long before step-others, so that lane then takes these.
 AFTER_CLUSTERS = $(if $(QUARTER),./test/upgrade)
@@ -97,12 +93,13 @@ step-core:
 	@$(GO_TEST) -timeout 10m -parallel 2 $(CORE)
 
 # Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
-# clusters at a time and step-others one; the steps that start none take turns in the third lane.
+# clusters at a time and step-others one; the steps that start none take turns in the third lane. LONG_STEPS chooses some.
+LONG_STEPS = cluster others sampled slow-one-server raft short-tools $(if $(AFTER_CLUSTERS),after-clusters)
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	@deploy/setup.sh plpgsql_check
-	+@$(call steps,-j3 --keep-going step-cluster step-others step-sampled step-slow-one-server step-raft step-short-tools $(if $(AFTER_CLUSTERS),step-after-clusters))
+	+@$(call steps,-j3 --keep-going $(addprefix step-,$(LONG_STEPS)))
 	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
-	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without HALF or QUARTER runs these too')
+	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without QUARTER runs these too')
 	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(OTHER_SAMPLED) beyond the tests of make test: make test-long without QUARTER runs it whole')
 
 step-cluster:
