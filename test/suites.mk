@@ -32,10 +32,11 @@ GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./tes
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
 HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
-# QUARTER, from 0 to 3, limits make test-long to every fourth cluster, and to one of the two SAMPLED packages.
-OTHER_QUARTERS = ^($(shell grep -ho '^func Test[[:alnum:]_]*' test/cluster/*_test.go | cut -c6- | LC_ALL=C sort | awk 'NR % 4 != $(QUARTER)' | paste -sd'|'))$$
-OTHER_CLUSTERS = $(if $(QUARTER),$(OTHER_QUARTERS))
-OTHER_SAMPLED = $(if $(QUARTER),$(word $(if $(filter 0 2,$(QUARTER)),1,2),$(SAMPLED)))
+# QUARTER, from 0 to 3, limits make test-long to every fourth test of test/cluster and of the SAMPLED packages.
+# $(call other_quarters,PACKAGES) is the pattern of the tests that it leaves out.
+other_quarters = ^($(shell grep -ho '^func Test[[:alnum:]_]*' $(addsuffix /*_test.go,$(1)) | cut -c6- | LC_ALL=C sort -u | awk 'NR % 4 != $(QUARTER)' | paste -sd'|'))$$
+OTHER_CLUSTERS = $(if $(QUARTER),$(call other_quarters,./test/cluster))
+OTHER_SAMPLED = $(if $(QUARTER),$(call other_quarters,$(SAMPLED)))
 # A quarter of the clusters ends long before step-others, so that lane then takes these.
 AFTER_CLUSTERS = $(if $(QUARTER),./test/upgrade)
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
@@ -100,7 +101,7 @@ test-long: versions build ## the other tests that need no foreign program, and u
 	+@$(call steps,-j3 --keep-going $(addprefix step-,$(LONG_STEPS)))
 	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
 	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without QUARTER runs these too')
-	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(OTHER_SAMPLED) beyond the tests of make test: make test-long without QUARTER runs it whole')
+	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(SAMPLED) $(OTHER_SAMPLED): make test-long without QUARTER runs these too')
 
 step-cluster:
 	@$(GO_TEST) -timeout $(if $(OTHER_CLUSTERS),70m,2h) -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
@@ -109,7 +110,7 @@ step-others:
 step-after-clusters: step-cluster
 	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(AFTER_CLUSTERS)
 step-sampled:
-	@$(GO_TEST) -timeout 45m -p 1 $(filter-out $(OTHER_SAMPLED),$(SAMPLED))
+	@$(GO_TEST) -timeout 45m -p 1 $(if $(OTHER_SAMPLED),-skip '$(OTHER_SAMPLED)') $(SAMPLED)
 step-slow-one-server:
 	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-raft:
