@@ -19,6 +19,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/replication/catalog"
+	"quorate/sidecar/status/admin"
 	"quorate/test/cluster"
 )
 
@@ -209,9 +210,10 @@ func (r *rolling) upgrade(ctx context.Context, region string) {
 	}
 	r.restart(ctx, region)
 	r.writers.AwaitProgress(r.t, 100, 30*time.Second)
+	r.awaitState(region, admin.StateFollowing, admin.StateLeading)
 }
 
-// goBack restarts a region's sidecar as the old one.
+// goBack restarts a region's sidecar as the old one, which stops if it cannot read what the new one wrote.
 func (r *rolling) goBack(ctx context.Context, region string) {
 	r.t.Helper()
 	if err := os.Remove(r.upgraded(region)); err != nil {
@@ -219,6 +221,18 @@ func (r *rolling) goBack(ctx context.Context, region string) {
 	}
 	r.restart(ctx, region)
 	r.writers.AwaitProgress(r.t, 100, 30*time.Second)
+	r.awaitState(region, admin.StateFollowing, admin.StateLeading, admin.StateStopped)
+}
+
+// awaitState waits as docs/upgrading.md asks of the operator: a region that is still starting cannot take over from the next.
+func (r *rolling) awaitState(region string, states ...string) {
+	r.t.Helper()
+	r.Eventually(time.Minute, "the start of "+region, func(context.Context) error {
+		if s := r.Region(region); !slices.Contains(states, s.State) {
+			return fmt.Errorf("it is %s: %s", s.State, s.Health)
+		}
+		return nil
+	})
 }
 
 // upgraded is the file that has daemonScript start this tree's daemon in a region.
