@@ -29,7 +29,7 @@ type Appender struct {
 	stop    context.CancelFunc
 	wait    sync.WaitGroup
 	quiet   sync.RWMutex // held by each client during a transaction
-	awaited atomic.Int32 // how many calls of AwaitProgress are waiting
+	hurried atomic.Bool  // keeps yielding clients from resting
 	mu      sync.Mutex
 	acked   map[int][]int // by client: numbers acknowledged, ascending
 	tried   map[int]int   // by client: highest number tried
@@ -45,7 +45,6 @@ type Load struct {
 	Pause   time.Duration // of each client after each commit
 	// Yielding makes each client rest after each attempt for four times as long as the attempt took. A fifth of
 	// the clients are then in a transaction on any machine, and the regions keep processor time for their work.
-	// They do not rest during AwaitProgress, whose limit is meant for the cluster.
 	Yielding bool
 }
 
@@ -146,7 +145,7 @@ func (a *Appender) client(ctx context.Context, id int) {
 
 // rest pauses a client after an attempt that began at the given time.
 func (a *Appender) rest(ctx context.Context, begun time.Time, least time.Duration) {
-	if a.load.Yielding && a.awaited.Load() == 0 {
+	if a.load.Yielding && !a.hurried.Load() {
 		least = max(least, min(4*time.Since(begun), restMax))
 	}
 	if least > 0 {
@@ -190,13 +189,14 @@ func (a *Appender) Acked() int {
 	return n
 }
 
-// AwaitProgress waits until this many more commits have been acknowledged.
+// AwaitProgress waits until this many more commits have been acknowledged. The limit is meant for the cluster, so after a
+// quarter of it yielding clients stop resting.
 func (a *Appender) AwaitProgress(t testing.TB, more int, within time.Duration) {
 	t.Helper()
-	a.awaited.Add(1)
-	defer a.awaited.Add(-1)
-	before := a.Acked()
+	begun, before := time.Now(), a.Acked()
+	defer a.hurried.Store(false)
 	eventually.NoError(t, within, fmt.Sprintf("%d more commits", more), func(context.Context) error {
+		a.hurried.Store(time.Since(begun) > within/4)
 		if n := a.Acked() - before; n < more {
 			return fmt.Errorf("%d were acknowledged", n)
 		}
