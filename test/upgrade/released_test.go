@@ -23,13 +23,14 @@ const (
 	releasedWithTags   = "1e8eb32c0c97145da2d3e4eb457ab256a7cd7903" // log level 10
 	releasedWithStalls = "d8c398283adc6fd1ab18a45dd4c7d15eb38aa947" // log level 11; its leader steps down at a stall
 	releasedWithPieces = "80454dea1e05024ab2877f5461a518e650cc9003" // log level 12; it can lose values of a large transaction
-	releasedNewest     = releasedWithPieces
+	releasedComputing  = "d961a1f48864fc5f7d1c59c0995c4585dba7ad69" // log level 13; its followers compute values that may differ from the leader's
+	releasedNewest     = releasedComputing
 )
 
 // The formats of releasedNewest. This tree has the same or newer ones.
 const (
-	newestSchema = 16
-	newestLevel  = 12
+	newestSchema = 17
+	newestLevel  = 13
 )
 
 var allReleases = flag.Bool("upgrade.release", false, "upgrade from all released commits, not only from the first and the newest")
