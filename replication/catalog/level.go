@@ -56,8 +56,12 @@ const LevelDatabaseSlots = 13
 // LevelClosedDatabases is the log level from which on all regions keep a further database closed that has pgsession.ClosedSetting.
 const LevelClosedDatabases = 13
 
+// LevelValues is the log level from which on followers store the leader's values where they used to compute their own:
+// in rewritten tables, in new columns and in stored generated columns.
+const LevelValues = 14
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelDatabaseSlots
+const LevelMax = LevelValues
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.

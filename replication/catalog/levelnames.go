@@ -17,6 +17,7 @@ var levelNames = map[string]int{
 	"LevelUnfinished":    LevelUnfinished,
 	"LevelPieces":        LevelPieces,
 	"LevelDatabaseSlots": LevelDatabaseSlots,
+	"LevelValues":        LevelValues,
 
 	"LevelPrivateTables": LevelPrivateTables,
 }

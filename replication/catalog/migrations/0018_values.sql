@@ -1,0 +1,1 @@
+-- Version 18 stores nothing. It is to log level 14 what version 10 is to level 6.
