@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/pgsession"
+	"quorate/replication/xid"
 )
 
 // Config says where to capture from. Optional settings take their defaults if they are
@@ -24,6 +25,10 @@ type Config struct {
 
 	// SameServer refuses a connection that does not reach the server which the caller knows; nil accepts all.
 	SameServer pgsession.Check
+
+	// Counter returns the last reading of the server's counter of transaction ids, and must not block. Nil: the stream
+	// reads the counter only when it opens, which is enough until the server has used 2^31 ids without a write in this database.
+	Counter func() xid.Reading
 
 	// First is the stream whose confirmations this one repeats, because both go into one Merger. It also says
 	// when this one is relaxed. Nil: this is that stream.

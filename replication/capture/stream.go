@@ -393,6 +393,11 @@ func (s *Stream) write(ctx context.Context) error {
 		case <-timer.C:
 			timer.Reset(tick.Until(s.cfg.StatusInterval))
 			due = true
+			if s.cfg.Counter != nil {
+				if err := s.decoder.xids.follow(s.cfg.Counter(), s.opened, time.Now()); err != nil {
+					return err
+				}
+			}
 			if since := s.reading.Load(); since != 0 {
 				silence := time.Since(s.opened) - time.Duration(since)
 				if silence > s.cfg.ReceiveTimeout && (s.cfg.Working == nil || !s.cfg.Working()) {

@@ -301,6 +301,8 @@ func TestExtendXid(t *testing.T) {
 		{"epoch of the reading", 5<<32 | 800, 790, 5<<32 | 790},
 		{"committed before the epoch turned", 5<<32 | 10, 0xfffffff0, 4<<32 | 0xfffffff0},
 		{"committed after the epoch turned", 4<<32 | 0xfffffff0, 10, 5<<32 | 10},
+		{"no epoch precedes the first", 800, 0xfffffff0, 0xfffffff0},
+		{"no transaction", 4<<32 | 0xfffffff0, 0, 0},
 	} {
 		x := xidExtender{newest: tc.newest}
 		if got := x.extend(tc.xid); got != tc.want {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/wal"
+	"quorate/replication/xid"
 )
 
 // Watcher finds in the WAL the commits that may have changed the State. It errs only to one
@@ -164,7 +165,7 @@ func (w *Watcher) Wants(header wal.Record) uint64 {
 
 // Visit implements wal.Visitor.
 func (w *Watcher) Visit(r wal.Record) error {
-	xid := w.newest + uint64(int64(int32(r.Xid()-uint32(w.newest))))
+	xid := xid.Extend(r.Xid(), w.newest)
 	w.newest = max(w.newest, xid)
 	op := r.Info() & operation
 	if r.Manager() == wal.ManagerXact {

@@ -33,7 +33,7 @@ func (c *connection) runCapture(ctx context.Context) error {
 		streamCtx, stop := context.WithCancel(ctx)
 		streams, err := c.openStreams(streamCtx, capture.Config{
 			Publication: catalog.DefaultPublication, ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
-			Unawaited: c.region.noteUnawaited, AppliedApart: c.remoteApply,
+			Unawaited: c.region.noteUnawaited, AppliedApart: c.remoteApply, Counter: c.shards.Counter,
 			OneLog: c.shards.OneLog, Torn: c.region.torn, TagsAllowed: c.tagsAllowed, HeldUp: c.region.noteHoldup,
 			Working: func() bool { return time.Since(time.Unix(0, c.sending.Load())) < sendingSeen },
 		})

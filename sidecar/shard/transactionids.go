@@ -3,6 +3,8 @@ package shard
 import (
 	"context"
 	"time"
+
+	"quorate/replication/xid"
 )
 
 // TransactionIDs keeps transaction ids from going back when a shard's writes come to this region. See
@@ -10,6 +12,8 @@ import (
 type TransactionIDs interface {
 	// Committed takes the id of a commit in a log. It does not wait.
 	Committed(id uint64)
+	// Counter returns the last reading of the server's counter. It does not wait.
+	Counter() xid.Reading
 	// Look says that this region begins to lead, or is about to stop. It does not wait.
 	Look()
 	// BeforeWrites returns when the server's ids are above those of the previous writer.
@@ -22,6 +26,7 @@ type TransactionIDs interface {
 type anyIDs struct{}
 
 func (anyIDs) Committed(uint64)                           {}
+func (anyIDs) Counter() xid.Reading                       { return xid.Reading{} }
 func (anyIDs) Look()                                      {}
 func (anyIDs) BeforeWrites(context.Context, string) error { return nil }
 func (anyIDs) Unfit() (bool, <-chan struct{})             { return false, nil }
@@ -32,6 +37,9 @@ func (set *Set) transactionIDs() TransactionIDs {
 	}
 	return set.ids
 }
+
+// Counter is a capture.Config's Counter.
+func (set *Set) Counter() xid.Reading { return set.transactionIDs().Counter() }
 
 // previousWriter returns the region that took a shard's writes before this one was elected; empty: it is
 // not known.

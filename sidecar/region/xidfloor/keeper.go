@@ -74,8 +74,9 @@ type Keeper struct {
 // step is the result of one look at the server.
 type step struct {
 	number  uint64
-	next    uint64 // 0: never read
-	left    uint64 // ids to its goal
+	next    uint64    // 0: never read
+	read    time.Time // when the server was asked for next
+	left    uint64    // ids to its goal
 	leading bool
 	fast    bool    // the counter has moved by more than unreportedMax since the step before
 	far     bool    // behind
@@ -125,7 +126,24 @@ func (k *Keeper) Look() {
 func (k *Keeper) Committed(id uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.floor = max(k.floor, id+1)
+	if xid.Possible(id) {
+		k.raise(id + 1)
+	}
+}
+
+// raise lifts the floor, unless no counter can get that far: a region of an earlier version may report such an id. The
+// caller holds mu.
+func (k *Keeper) raise(floor uint64) {
+	if xid.Possible(floor) {
+		k.floor = max(k.floor, floor)
+	}
+}
+
+// Counter returns the last reading of this region's counter. While the server answers, that is a few seconds old at most.
+func (k *Keeper) Counter() xid.Reading {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return xid.Reading{Next: k.last.next, At: k.last.read}
 }
 
 // Floor returns the id that a region's counter must reach.
@@ -232,8 +250,8 @@ func (k *Keeper) step(ctx context.Context, s *server, leading bool) (_ step, mor
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	was := k.last
-	if now.next == 0 {
-		now.next = was.next
+	if now.read = began; now.next == 0 {
+		now.next, now.read = was.next, was.read
 	} else if leading || was.leading { // once more, for a successor that asks too late
 		k.floor = max(k.floor, now.next)
 	}

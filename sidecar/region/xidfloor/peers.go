@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/replication/xid"
 	"quorate/sidecar/region/xidfloor/xidfloorpb"
 	"quorate/sidecar/status/fanout"
 )
@@ -53,7 +54,7 @@ func (k *Keeper) watchOnce(ctx context.Context, region string) error {
 			return err
 		}
 		k.mu.Lock()
-		if k.floor = max(k.floor, m.Floor); m.Leads {
+		if k.raise(m.Floor); m.Leads && xid.Possible(m.Floor) {
 			now := report{at: time.Now(), floor: m.Floor}
 			if was := k.reports[region]; time.Since(was.at) < reportedWithin && m.Floor > was.floor {
 				now.growth = m.Floor - was.floor
@@ -82,12 +83,12 @@ func (k *Keeper) ask(ctx context.Context, region string) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
 	reply, err := xidfloorpb.NewTransactionIDsClient(conn).Read(ctx, &xidfloorpb.ReadRequest{})
-	if err != nil {
+	if err != nil || !xid.Possible(reply.Next) {
 		return false
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.floor = max(k.floor, reply.Next)
+	k.raise(reply.Next)
 	return true
 }
 
