@@ -4,7 +4,7 @@
 
 -- refuse_enum_write fires after the statement, because quorate.renumber must not be interrupted.
 CREATE OR REPLACE FUNCTION quorate.refuse_enum_write() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
 DECLARE
     context text;
 BEGIN

@@ -367,7 +367,7 @@ END $$;
 -- would open the fence again. So a row stays only if one of the functions below has inserted it.
 -- The trigger is marked internal, and so in no dump.
 CREATE OR REPLACE FUNCTION quorate.admit() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
 DECLARE
     context text;
 BEGIN
@@ -430,6 +430,9 @@ BEGIN
         PERFORM quorate.empty_fence(shard);
     END IF;
     INSERT INTO quorate.open VALUES (shard, counter, replica, pg_postmaster_start_time());
+    IF NOT FOUND THEN
+        RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = 'the fence stays closed, because a trigger on quorate.open has dropped its row';
+    END IF;
     RETURN true;
 END $$;
 

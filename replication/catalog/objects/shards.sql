@@ -320,7 +320,10 @@ BEGIN
         EXECUTE format('TRUNCATE %s', gate);
     END IF;
     IF opens THEN
-        EXECUTE format('INSERT INTO %s VALUES ($1, $2, $3, pg_postmaster_start_time())', gate) USING decides, counter, replica;
+        EXECUTE format('INSERT INTO %s VALUES ($1, $2, $3, pg_postmaster_start_time()) RETURNING true', gate) INTO there USING decides, counter, replica;
+        IF there IS NULL THEN
+            RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = format('the gate stays closed, because a trigger on %s has dropped its row', gate);
+        END IF;
     END IF;
     RETURN true;
 END $$;

@@ -1,7 +1,7 @@
 -- A superuser's script that empties all tables of the database finds Quorate's too, and the region would lose its identity.
 -- So each of them has a trigger that refuses TRUNCATE, except from the sidecar and from the functions that move a fence.
 CREATE OR REPLACE FUNCTION quorate.refuse_truncation() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
 DECLARE
     context text;
 BEGIN
