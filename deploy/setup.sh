@@ -5,7 +5,8 @@
 # made on port 5432). Elsewhere it says what is missing. `setup.sh drivers` adds what the
 # tests of PostgreSQL's drivers need, `setup.sh browser` Chromium, for those of the console,
 # `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks, `setup.sh valgrind`
-# the tool with which `make cost` counts instructions, and `setup.sh plpgsql_check` that of test/sqlcheck.
+# the tool with which `make cost` counts instructions, `setup.sh plpgsql_check` that of test/sqlcheck,
+# and `setup.sh locales` the locales of the tests' worn servers.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -170,6 +171,24 @@ install_plpgsql_check() {
 
 if [ "${1:-}" = plpgsql_check ] && ! compgen -G '/usr/lib/postgresql/*/lib/plpgsql_check.so' >/dev/null; then
 	install_plpgsql_check
+fi
+
+# install_locale compiles a locale into a directory of its own, which the system's locale-gen leaves alone.
+install_locale() {
+	become_root "the locale $1.utf8" locales
+	if [ ! -e "/usr/share/i18n/locales/$1" ]; then
+		command -v apt-get >/dev/null || complain "the tests need the locale $1.utf8"
+		"${as_root[@]}" apt-get update -q
+		"${as_root[@]}" apt-get install -y -q --no-install-recommends locales
+	fi
+	echo "setup: installing the locale $1.utf8"
+	"${as_root[@]}" localedef --no-archive -i "$1" -f UTF-8 "$1.utf8"
+}
+
+if [ "${1:-}" = locales ]; then
+	for name in ja_JP tr_TR; do
+		grep -qx "$name.utf8" <<<"$(locale -a)" || install_locale "$name"
+	done
 fi
 
 if [ "${1:-}" = browser ] && ! command -v chromium >/dev/null; then

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"quorate/deploy/sandbox/postgres"
 )
 
 // Options say what Up shall run. What is nil is as it was recorded, or the
@@ -39,6 +41,8 @@ type Options struct {
 	PostgresBin string
 	// PostgresSettings go to every server, on its command line.
 	PostgresSettings map[string]string
+	// Wear, if not nil, makes the servers old ones. Each region adds its name to the seed.
+	Wear *postgres.Wear
 	// Progress, if not nil, is told what is being done, a line at a time.
 	Progress func(line string)
 }

@@ -106,6 +106,11 @@ func New(ctx context.Context, o Options) (_ *Supervisor, err error) {
 		r.command, r.spawner = command, s.spawner
 		r.server.BinDir = s.binDir
 		r.server.Settings = maps.Clone(o.PostgresSettings)
+		if o.Wear != nil {
+			own := *o.Wear
+			own.Seed += r.Name
+			r.server.Wear = &own
+		}
 		r.server.Spawn = func(cmd *exec.Cmd) error { return s.spawner.start(cmd, syscall.SIGQUIT) }
 	}
 	if err := s.clean(ctx); err != nil {

@@ -16,14 +16,18 @@ import (
 	"quorate/replication/catalog/catalogtest"
 )
 
+// withQuorate is the server that installed copies.
+var withQuorate postgrestest.Shared
+
+func TestMain(m *testing.M) { postgrestest.Run(m, &withQuorate) }
+
+// installed returns a server of the test's own with Quorate in its database postgres, and a sidecar's session there.
 func installed(t *testing.T) (*postgres.Server, *pgx.Conn) {
 	t.Helper()
-	s := postgrestest.Start(t, nil)
-	own := sidecar(t, s)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
-		t.Fatal(err)
-	}
-	return s, own
+	s := withQuorate.Copy(t, func(s *postgres.Server) error {
+		return catalog.Install(ctx(t), sidecar(t, s), catalog.Options{ClusterID: "c", Region: "r1"})
+	})
+	return s, sidecar(t, s)
 }
 
 // sidecar connects as a sidecar does.

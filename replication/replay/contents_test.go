@@ -23,12 +23,8 @@ import (
 // a session that replays schema changes as the publisher's event triggers wrote them.
 func installed(t testing.TB) (*pair, *Session) {
 	t.Helper()
-	p := newPair(t)
-	for conn, region := range map[*pgx.Conn]string{p.source: "r1", p.target: "r2"} {
-		if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	p := pairOfTemplates(t, shared.Server(t), installedTemplate(t, "r1"), installedTemplate(t, "r2"))
+	p.createSlot()
 	if err := catalog.OpenFence(t.Context(), p.source, catalog.DefaultShard, 1, 1); err != nil {
 		t.Fatal(err)
 	}

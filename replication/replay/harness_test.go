@@ -14,6 +14,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sqltext"
 )
@@ -49,6 +50,17 @@ func newPair(t testing.TB) *pair {
 
 func newPairIn(t testing.TB, s *postgres.Server) *pair {
 	t.Helper()
+	p := pairOfTemplates(t, s, "template1", "template1")
+	// Makes the oids of types differ between the two.
+	postgrestest.Exec(t, p.target, "CREATE TYPE shift AS ENUM ('a')", "DROP TYPE shift")
+	postgrestest.Exec(t, p.source, "CREATE PUBLICATION quorate FOR ALL TABLES")
+	p.createSlot()
+	return p
+}
+
+// pairOfTemplates creates the two databases, and connects to them.
+func pairOfTemplates(t testing.TB, s *postgres.Server, ofSource, ofTarget string) *pair {
+	t.Helper()
 	databases++
 	p := &pair{t: t, server: s, sourceDB: fmt.Sprintf("source%d", databases), destDB: fmt.Sprintf("dest%d", databases),
 		origin: fmt.Sprintf("origin%d", databases), builder: entry.NewBuilder()}
@@ -56,11 +68,9 @@ func newPairIn(t testing.TB, s *postgres.Server) *pair {
 	if err != nil {
 		t.Fatal(err)
 	}
-	postgrestest.Exec(t, admin, "CREATE DATABASE "+p.sourceDB, "CREATE DATABASE "+p.destDB)
+	postgrestest.Exec(t, admin, "CREATE DATABASE "+p.sourceDB+" TEMPLATE "+ofSource, "CREATE DATABASE "+p.destDB+" TEMPLATE "+ofTarget)
 	admin.Close(context.Background())
 	p.source, p.target = postgrestest.Connect(t, s, p.sourceDB), postgrestest.Connect(t, s, p.destDB)
-	// Makes the oids of types differ between the two.
-	postgrestest.Exec(t, p.target, "CREATE TYPE shift AS ENUM ('a')", "DROP TYPE shift")
 	p.capture = postgrestest.Connect(t, s, p.sourceDB)
 	for name, value := range sqltext.TextFormSettings() {
 		set := fmt.Sprintf("SET %s = '%s'", name, value)
@@ -70,14 +80,38 @@ func newPairIn(t testing.TB, s *postgres.Server) *pair {
 			postgrestest.Exec(t, p.target, set)
 		}
 	}
-	postgrestest.Exec(t, p.source, "CREATE PUBLICATION quorate FOR ALL TABLES")
+	return p
+}
+
+// createSlot gives the publisher a replication slot until the test ends.
+func (p *pair) createSlot() {
+	t := p.t
 	postgrestest.Exec(t, p.source, fmt.Sprintf("SELECT pg_create_logical_replication_slot('%s', 'pgoutput')", p.sourceDB))
 	t.Cleanup(func() {
 		if _, err := p.source.Exec(context.Background(), "SELECT pg_drop_replication_slot($1)", p.sourceDB); err != nil {
 			t.Errorf("drop replication slot: %v", err)
 		}
 	})
-	return p
+}
+
+// installedTemplates has the names of those that installedTemplate has made.
+var installedTemplates = map[string]bool{}
+
+// installedTemplate names a database of the shared server that has Quorate as a region has it.
+func installedTemplate(t testing.TB, region string) string {
+	t.Helper()
+	name, s := "installed_"+region, shared.Server(t)
+	if installedTemplates[name] {
+		return name
+	}
+	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE DATABASE "+name)
+	conn := postgrestest.Connect(t, s, name)
+	defer conn.Close(t.Context())
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region}); err != nil {
+		t.Fatal(err)
+	}
+	installedTemplates[name] = true
+	return name
 }
 
 // both runs statements, schema changes mostly, at both ends.

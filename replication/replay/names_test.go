@@ -1,42 +1,15 @@
 package replay
 
 import (
-	"context"
 	"errors"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 	"quorate/replication/pgversion"
 )
 
-// newInstalledPair returns a pair with Quorate in both databases; the source is open
-// for writes.
-func newInstalledPair(t *testing.T) (*pair, *Session) {
-	t.Helper()
-	p := newPair(t)
-	for conn, region := range map[*pgx.Conn]string{p.source: "r1", p.target: "r2"} {
-		if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := catalog.OpenFence(t.Context(), p.source, catalog.DefaultShard, 1, 1); err != nil {
-		t.Fatal(err)
-	}
-	p.drop()
-	cfg := p.config()
-	cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
-		return catalog.ReplayDDL(ctx, conn, content)
-	}
-	s, err := Connect(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.Close)
-	return p, s
-}
+// newInstalledPair is installed.
+var newInstalledPair = installed
 
 // TestFunctionsFindNames: functions of indexes and generated columns refer to others
 // without a schema, and found them by the search_path of the session that wrote the

@@ -96,6 +96,8 @@ type Server struct {
 	Dir      string // holds data/, log and the socket
 	Port     int    // on 127.0.0.1
 	Settings map[string]string
+	// Wear, if not nil, has Init make an old server instead of a new one.
+	Wear *Wear
 	// Spawn starts the server's process; nil means (*exec.Cmd).Start.
 	Spawn func(*exec.Cmd) error
 	// AnswerWithin bounds how long a started server may be silent; 0 means a minute. One
@@ -170,12 +172,16 @@ func (s *Server) makeDir() error {
 
 // Run runs one of PostgreSQL's programs as the user that the server runs as.
 func (s *Server) Run(ctx context.Context, program string, args ...string) error {
+	return s.run(ctx, "", program, args...)
+}
+
+func (s *Server) run(ctx context.Context, input, program string, args ...string) error {
 	cred, err := credential()
 	if err != nil {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, filepath.Join(s.BinDir, program), args...)
-	cmd.Dir = s.Dir
+	cmd.Dir, cmd.Stdin = s.Dir, strings.NewReader(input)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s for %s: %w\n%s", program, s.Dir, err, out)

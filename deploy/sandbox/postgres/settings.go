@@ -69,6 +69,9 @@ func (s *Server) writeDefaults() error {
 		return err
 	}
 	lasting := maps.Clone(defaults)
+	if s.Wear != nil {
+		lasting["timezone"] = wornTimeZone
+	}
 	origins, err := s.boundsOrigins()
 	if err != nil {
 		return err

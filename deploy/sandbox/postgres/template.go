@@ -17,6 +17,43 @@ import (
 // initdbArgs are what every data directory of a sandbox is made with.
 var initdbArgs = []string{"-U", "postgres", "--auth=trust", "-E", "UTF8", "--locale=C.UTF-8", "--no-instructions", "-N"}
 
+// A recipe says how a template is made: by initdb, and then by steps while no server runs.
+type recipe struct {
+	initdb []string
+	steps  []step
+}
+
+// A step either runs statements, one in each line, or moves the counter of transaction ids.
+type step struct {
+	database, sql string
+	xid           uint64
+}
+
+func (s *Server) recipe() recipe {
+	if s.Wear != nil {
+		return s.Wear.recipe()
+	}
+	return recipe{initdb: initdbArgs}
+}
+
+func (s *Server) follow(ctx context.Context, r recipe) error {
+	if err := s.Run(ctx, "initdb", append([]string{"-D", s.DataDir()}, r.initdb...)...); err != nil {
+		return s.Wear.explain(err)
+	}
+	for _, st := range r.steps {
+		var err error
+		if st.xid != 0 {
+			err = s.setXid(ctx, st.xid)
+		} else {
+			err = s.run(ctx, st.sql+"\n", "postgres", "--single", "-F", "-c", "exit_on_error=on", "-D", s.DataDir(), st.database)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // makeDataDir makes the data directory: by initdb the first time on a machine, and as a
 // copy of that afterwards, which takes a fifth of the time.
 func (s *Server) makeDataDir(ctx context.Context) error {
@@ -29,22 +66,28 @@ func (s *Server) makeDataDir(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.Run(ctx, "initdb", append([]string{"-D", s.DataDir()}, initdbArgs...)...); err != nil {
+	if err := s.follow(ctx, s.recipe()); err != nil {
 		return err
 	}
-	if kept == "" {
+	if kept != "" {
+		s.keep(ctx, kept)
+	}
+	if s.Wear == nil {
 		return nil
 	}
-	// Not to keep a copy costs time only.
+	return s.resetWAL(ctx)
+}
+
+// keep saves the data directory as a template. If that fails, it costs time only.
+func (s *Server) keep(ctx context.Context, kept string) {
 	part, err := os.MkdirTemp(filepath.Dir(kept), filepath.Base(kept)+".*")
 	if err != nil {
-		return nil
+		return
 	}
 	defer os.RemoveAll(part)
 	if copyTree(ctx, s.DataDir(), filepath.Join(part, "data")) == nil {
 		_ = os.Rename(filepath.Join(part, "data"), kept)
 	}
-	return nil
 }
 
 // templates is the directory that holds such copies.
@@ -89,7 +132,7 @@ func (s *Server) template() (string, error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", err
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %q", s.BinDir, version, initdbArgs))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %#v", s.BinDir, version, s.recipe()))
 	return filepath.Join(cache, "initdb-"+hex.EncodeToString(sum[:8])), nil
 }
 
@@ -103,7 +146,28 @@ func (s *Server) fromTemplate(ctx context.Context, kept string) error {
 	if err := renameCluster(filepath.Join(s.DataDir(), "global", "pg_control")); err != nil {
 		return err
 	}
-	return s.Run(ctx, "pg_resetwal", "-D", s.DataDir()) // the WAL bears the identifier too
+	return s.resetWAL(ctx) // the WAL bears the identifier too
+}
+
+// resetWAL begins a new WAL, and sets the counters of a worn server.
+func (s *Server) resetWAL(ctx context.Context) error {
+	args := []string{"-D", s.DataDir()}
+	if s.Wear != nil {
+		args = append(args, s.Wear.counters()...)
+	}
+	return s.Run(ctx, "pg_resetwal", args...)
+}
+
+// InitAs makes the data directory as a copy of that of another server, which was shut down cleanly and has no
+// replication slot. Both have one system identifier.
+func (s *Server) InitAs(ctx context.Context, original *Server) error {
+	if err := s.makeDir(); err != nil {
+		return err
+	}
+	if err := copyTree(ctx, original.DataDir(), s.DataDir()); err != nil || s.Wear == nil {
+		return err
+	}
+	return s.resetWAL(ctx)
 }
 
 func copyTree(ctx context.Context, from, to string) error {

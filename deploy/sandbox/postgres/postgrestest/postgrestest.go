@@ -39,8 +39,12 @@ func Start(t testing.TB, settings map[string]string) *postgres.Server {
 func StartFrom(t testing.TB, bin string, settings map[string]string) *postgres.Server {
 	t.Helper()
 	SkipIfShort(t)
-	s, err := start(bin, settings)
-	if err != nil {
+	return startUntilEnd(t, &postgres.Server{BinDir: bin, Settings: settings, Wear: wear(t.Name(), ofOneTest)}, onDisk, nil)
+}
+
+func startUntilEnd(t testing.TB, s *postgres.Server, root string, original *postgres.Server) *postgres.Server {
+	t.Helper()
+	if err := start(s, root, original); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -52,7 +56,7 @@ func StartFrom(t testing.TB, bin string, settings map[string]string) *postgres.S
 }
 
 // Shared is one server for all tests of a package, which use databases of their
-// own in it. It starts with the first that asks, and ends with Run.
+// own in it. It starts with the first that asks, and ends with Run. Its files are in memory where there is room.
 type Shared struct {
 	Settings map[string]string // extra ones
 
@@ -65,18 +69,38 @@ type Shared struct {
 func (s *Shared) Server(t testing.TB) *postgres.Server {
 	t.Helper()
 	SkipIfShort(t)
-	s.once.Do(func() { s.server, s.err = start("", s.Settings) })
+	s.once.Do(func() {
+		s.server = &postgres.Server{Settings: s.Settings, Wear: wear("", ofManyTests)}
+		s.err = start(s.server, inMemory(), nil)
+	})
 	if s.err != nil {
 		t.Fatal(s.err)
 	}
 	return s.server
 }
 
+// Copy runs a copy of the shared server until the test ends. That is for tests which need a server to themselves, and
+// would all begin with the same work. The first call has prepare do that work, and stops the shared server for good.
+func (s *Shared) Copy(t testing.TB, prepare func(*postgres.Server) error) *postgres.Server {
+	t.Helper()
+	SkipIfShort(t)
+	s.once.Do(func() {
+		s.server = &postgres.Server{Settings: s.Settings, Wear: wear("", postgres.Wear{})}
+		if s.err = start(s.server, inMemory(), nil); s.err == nil {
+			s.err = errors.Join(prepare(s.server), s.server.Stop(context.Background(), syscall.SIGINT))
+		}
+	})
+	if s.err != nil {
+		t.Fatal(s.err)
+	}
+	return startUntilEnd(t, &postgres.Server{BinDir: s.server.BinDir, Settings: s.Settings, Wear: wear(t.Name(), ofOneTest)}, inMemory(), s.server)
+}
+
 // Run is TestMain of a package whose tests share servers. It does not return.
 func Run(m *testing.M, shared ...*Shared) {
 	code := m.Run()
 	for _, s := range shared {
-		if s.server == nil {
+		if s.server == nil || s.server.Dir == "" {
 			continue
 		}
 		if err := stop(s.server); err != nil {
@@ -86,35 +110,34 @@ func Run(m *testing.M, shared ...*Shared) {
 	os.Exit(code)
 }
 
-// start leaves nothing behind if it fails.
-func start(bin string, settings map[string]string) (_ *postgres.Server, err error) {
-	if bin == "" {
-		if bin, err = postgres.BinDir(); err != nil {
-			return nil, err
+// start gives a server its programs, port and directory, and runs it: as a copy of original, unless that is nil. It
+// leaves nothing behind if it fails.
+func start(s *postgres.Server, root string, original *postgres.Server) (err error) {
+	if s.BinDir == "" {
+		if s.BinDir, err = postgres.BinDir(); err != nil {
+			return err
 		}
 	}
-	port, err := ports.Free()
-	if err != nil {
-		return nil, err
+	if s.Port, err = ports.Free(); err != nil {
+		return err
 	}
-	// Not a directory of the test's: its parents may not be enterable by user postgres.
-	dir, err := os.MkdirTemp("/tmp", "quorate-pg-")
-	if err != nil {
-		return nil, err
+	if s.Dir, err = os.MkdirTemp(root, "quorate-pg-"); err != nil {
+		return err
 	}
-	s := &postgres.Server{BinDir: bin, Dir: dir, Port: port, Settings: settings}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	if err = os.Chmod(dir, 0o755); err == nil {
+	if err = os.Chmod(s.Dir, 0o755); err == nil && original != nil {
+		err = s.InitAs(ctx, original)
+	} else if err == nil {
 		err = s.Init(ctx)
 	}
 	if err == nil {
 		_, err = s.Start(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(err, stop(s))
+		return errors.Join(err, stop(s))
 	}
-	return s, nil
+	return nil
 }
 
 func stop(s *postgres.Server) error {

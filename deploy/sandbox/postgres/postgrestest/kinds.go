@@ -1,0 +1,54 @@
+package postgrestest
+
+import (
+	"os"
+	"syscall"
+	"testing"
+
+	"quorate/deploy/sandbox/postgres"
+)
+
+// WornVariable has the tests run on worn servers, see postgres.Wear. Any value but the empty one does that. The value and
+// a test's name choose when the counters wrap, so the same value repeats a run.
+const WornVariable = "QUORATE_WORN"
+
+// These let the counters wrap before most of their users have finished.
+var (
+	ofOneTest   = postgres.Wear{Transactions: 100, OIDs: 100}
+	ofManyTests = postgres.Wear{Transactions: 4000, OIDs: 8000}
+	ofCluster   = postgres.Wear{Transactions: 2000, OIDs: 4000, Latin1: true}
+)
+
+// wear returns nil if servers are to be new.
+func wear(test string, w postgres.Wear) *postgres.Wear {
+	seed := os.Getenv(WornVariable)
+	if seed == "" {
+		return nil
+	}
+	w.Seed = seed + " " + test
+	return &w
+}
+
+// WearOfCluster returns how old the servers of a test's cluster are; nil: they are new.
+func WearOfCluster(t testing.TB) *postgres.Wear { return wear(t.Name(), ofCluster) }
+
+// StartWorn is Start for a test that needs a worn server, whatever WornVariable says.
+func StartWorn(t testing.TB, w postgres.Wear, settings map[string]string) *postgres.Server {
+	t.Helper()
+	SkipIfShort(t)
+	return startUntilEnd(t, &postgres.Server{Settings: settings, Wear: &w}, inMemory(), nil)
+}
+
+// onDisk is no directory of the test's, because user postgres may be unable to enter the parents of those.
+const onDisk = "/tmp"
+
+// inMemory returns the directory for servers whose disks do not matter. They still call fsync, and survive kill -9 as
+// on a disk.
+func inMemory() string {
+	const directory, roomBytes = "/dev/shm", 8 << 30
+	var fs syscall.Statfs_t
+	if syscall.Statfs(directory, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < roomBytes {
+		return onDisk
+	}
+	return directory
+}
