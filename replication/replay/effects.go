@@ -2,10 +2,8 @@ package replay
 
 import (
 	"encoding/json"
-	"fmt"
 
 	"quorate/replication/entry"
-	"quorate/replication/typinput"
 )
 
 // effects are what a schema change includes in addition to its command, so that every
@@ -15,11 +13,7 @@ type effects struct {
 	// Empties are tables whose rows follow in separate messages.
 	Empties []tableName `json:"empties"`
 	// Missing are the values of a new column in rows that existed before it.
-	Missing []struct {
-		tableName
-		Column string `json:"column"`
-		Value  string `json:"value"` // an array of one
-	} `json:"missing"`
+	Missing []missingValue `json:"missing"`
 	// Fills are relations whose rows precede the command, by their oid in the region
 	// that ran it.
 	Fills []uint32 `json:"fills"`
@@ -71,7 +65,7 @@ func (a *applier) ddl(c *entry.Change) error {
 		return err
 	}
 	for _, m := range e.Missing {
-		if err := a.setMissing(m.tableName, m.Column, m.Value); err != nil {
+		if err := a.setMissing(m); err != nil {
 			return err
 		}
 	}
@@ -88,26 +82,4 @@ func (a *applier) empty(schema, table string) error {
 		return err
 	}
 	return b.dress(a, true)
-}
-
-// setMissing sets the value of a column in rows that existed before it. PostgreSQL
-// stores that value once, in the catalog, until a row is updated.
-func (a *applier) setMissing(t tableName, column, value string) error {
-	const sql = `UPDATE pg_attribute a SET attmissingval = array_in(textout($4), a.atttypid, a.atttypmod)
-		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		WHERE n.nspname = $1 AND c.relname = $2 AND a.attrelid = c.oid AND a.attname = $3 AND a.atthasmissing`
-	shown := t.Schema + "." + t.Table
-	if a.s.fallbacks.readsLeniently(shown) {
-		if err := a.enableLenient(nil); err != nil {
-			return err
-		}
-	}
-	_, err := a.s.conn.Exec(a.ctx, sql, t.Schema, t.Table, column, value)
-	if typinput.MayHelp(err) {
-		return &ConflictError{Slot: a.slot, Table: shown, Want: fmt.Sprintf("to accept the default of column %q", column), Err: err}
-	}
-	if err != nil {
-		return fmt.Errorf("set what rows from before it have in column %q of %s.%s: %w", column, t.Schema, t.Table, err)
-	}
-	return nil
 }
