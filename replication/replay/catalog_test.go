@@ -55,3 +55,13 @@ func TestInstalledDatabases(t *testing.T) {
 		t.Errorf("with the replica role: %v", err)
 	}
 }
+
+// TestTruncateOfRelatedTables: the log does not name a partitioned table, whose foreign key must not stop replay.
+func TestTruncateOfRelatedTables(t *testing.T) {
+	p, s := installed(t)
+	p.carried(s, `CREATE TABLE customers (id int PRIMARY KEY); CREATE TABLE bystanders AS SELECT 1 AS id;
+		CREATE TABLE orders (id int, customer int REFERENCES customers) PARTITION BY LIST (id); CREATE TABLE all_orders PARTITION OF orders DEFAULT`)
+	for _, tables := range []string{"orders, customers", "customers, orders", "customers CASCADE"} {
+		p.carried(s, "INSERT INTO customers VALUES (1); INSERT INTO orders VALUES (1, 1)", "TRUNCATE "+tables)
+	}
+}

@@ -368,10 +368,7 @@ func (a *applier) truncate(c *entry.Change) error {
 			a.forgetSerials(t)
 		}
 	}
-	if c.Cascade {
-		// The list has every published table that was emptied. It can lack only tables
-		// that are never published, such as unlogged ones.
-		sql += " CASCADE"
-	}
-	return a.pl.query(sql, nil, expectation{anyRows: true, slot: a.slot, plan: first, want: "to empty"})
+	// The leader has emptied every table that refers to these, but the list has only the published ones. It lacks
+	// unlogged tables, and the partitioned tables that own a foreign key.
+	return a.pl.query(sql+" CASCADE", nil, expectation{anyRows: true, slot: a.slot, plan: first, want: "to empty"})
 }
