@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/gateway"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/cputuning"
+	"quorate/sidecar/host/sparememory"
 	"quorate/sidecar/shard/restore"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/site"
@@ -43,6 +44,7 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == "run" {
 		cputuning.CoarseTimers(true)
 	}
+	sparememory.Bound()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// The first signal asks for an orderly shutdown. After it signals have their usual
 	// effect, so that a second one ends the process at once.

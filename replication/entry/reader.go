@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // Reader decodes the bodies of one transaction at a time: call Reset, then for each
@@ -16,6 +17,7 @@ type Reader struct {
 	last      *Relation            // the last one used, which is nearly always the next one too
 	rest      []byte               // rest of the body being read
 	carry     []byte               // beginning of a message that ends in a later body
+	skip      int                  // bytes of a row that head has yet to pass
 	old, new  []Value
 	truncate  []*Relation
 	prefix    string // prefix of the last message, because prefixes repeat
@@ -29,7 +31,14 @@ func NewReader(relations *RelationCache) *Reader {
 // Reset prepares the reader for the next transaction.
 func (r *Reader) Reset() {
 	clear(r.relations)
-	r.last, r.rest, r.carry = nil, nil, nil
+	r.last, r.rest, r.carry, r.skip = nil, nil, nil, 0
+	r.release()
+}
+
+// release lets go of the last row, which may be large.
+func (r *Reader) release() {
+	clear(r.old[:cap(r.old)])
+	clear(r.new[:cap(r.new)])
 }
 
 // Clone returns a reader at the same place of the transaction as r. Call it between two
@@ -39,7 +48,7 @@ func (r *Reader) Clone() *Reader {
 		panic("entry: Clone within a body")
 	}
 	// What r appends to its carry lies after the part that the clone sees.
-	return &Reader{cache: r.cache, relations: maps.Clone(r.relations), last: r.last, carry: slices.Clip(r.carry)}
+	return &Reader{cache: r.cache, relations: maps.Clone(r.relations), last: r.last, carry: slices.Clip(r.carry), skip: r.skip}
 }
 
 // Feed gives the reader the next body of the transaction. The previous one must have
@@ -53,9 +62,10 @@ func (r *Reader) Feed(body []byte) {
 
 // Finish reports an error if the transaction ends within a message.
 func (r *Reader) Finish() error {
-	if len(r.carry) != 0 || len(r.rest) != 0 {
+	if len(r.carry) != 0 || len(r.rest) != 0 || r.skip != 0 {
 		return corrupt("transaction ends within a message")
 	}
+	r.release()
 	return nil
 }
 
@@ -90,6 +100,8 @@ func (r *Reader) message() ([]byte, bool, error) {
 	if len(r.carry) != 0 {
 		return r.carried()
 	}
+	passed := min(r.skip, len(r.rest))
+	r.skip, r.rest = r.skip-passed, r.rest[passed:]
 	if len(r.rest) == 0 {
 		return nil, false, nil
 	}
@@ -101,11 +113,30 @@ func (r *Reader) message() ([]byte, bool, error) {
 		if size == 0 && len(r.rest) >= binary.MaxVarintLen32 {
 			return nil, false, corrupt("bad message length")
 		}
+		r.release()
 		r.carry, r.rest = append([]byte(nil), r.rest...), nil
 		return nil, false, nil
 	}
 	raw := r.rest[size : size+int(n) : size+int(n)]
 	r.rest = r.rest[size+int(n):]
+	return raw, true, nil
+}
+
+// headBytes is the beginning of a row's message: its kind and its relation.
+const headBytes = 5
+
+// head is message, but returns only the beginning of a row that ends in a later body, and keeps nothing of it.
+func (r *Reader) head() ([]byte, bool, error) {
+	raw, ok, err := r.message()
+	if ok || err != nil {
+		return raw, ok, err
+	}
+	n, size := binary.Uvarint(r.carry)
+	if size <= 0 || len(r.carry) < size+headBytes || !strings.Contains("IUD", string(r.carry[size])) {
+		return nil, false, nil
+	}
+	raw = r.carry[size:]
+	r.carry, r.skip = nil, int(n)-len(raw)
 	return raw, true, nil
 }
 
@@ -131,7 +162,7 @@ func (r *Reader) carried() ([]byte, bool, error) {
 		}
 		take := min(missing, len(r.rest))
 		if with := len(r.carry) + take; size > 0 && with > cap(r.carry) {
-			r.carry = enlarged(r.carry, min(size+int(n), carryGrowth*with))
+			r.carry = enlarged(r.carry, capacityFor(with, size+int(n)))
 		}
 		r.carry = append(r.carry, r.rest[:take]...)
 		r.rest = r.rest[take:]
@@ -144,6 +175,15 @@ const (
 	carryGrowth   = 8
 	copyBytesOnce = 1 << 20
 )
+
+// capacityFor returns the next size of the buffer for a message. The sizes are fractions of its length,
+// so that all earlier buffers together are a seventh of the last.
+func capacityFor(needed, length int) int {
+	for length/carryGrowth >= needed {
+		length /= carryGrowth
+	}
+	return length
+}
 
 // enlarged returns b with another capacity. It copies in parts, because Go's runtime
 // cannot interrupt a copy: when it stops all goroutines, it waits for the one under way.
@@ -320,4 +360,15 @@ func ParseMessage(raw []byte) (LogicalMessage, error) {
 	}
 	m.Content = d.b
 	return m, nil
+}
+
+// Bytes returns the size of the values of a change.
+func (c *Change) Bytes() (n int) {
+	for i := range c.Old {
+		n += len(c.Old[i].Data)
+	}
+	for i := range c.New {
+		n += len(c.New[i].Data)
+	}
+	return n
 }

@@ -224,6 +224,20 @@ func TestRowsAreCountedWithoutReadingThem(t *testing.T) {
 			t.Fatalf("cut at %d: %v, %+v, want %+v", cut, err, got.Tables, want.Tables)
 		}
 	}
+	long := NewBuilder()
+	long.Begin()
+	must(long.Define(wireRelation(7, "public", "t", 'd', Column{Name: "v"})))
+	must(long.Add(wireInsert(7, text(strings.Repeat("x", 1<<20)))))
+	var got Totals
+	r := NewReader(NewRelationCache())
+	for part := range slices.Chunk(long.Body(), 1000) {
+		if must(got.AddRows(r, part)); len(r.carry) > len(part) {
+			t.Fatal("a row is assembled to be counted")
+		}
+	}
+	if err := r.Finish(); err != nil || got.Rows() != 1 {
+		t.Errorf("%d rows in a long message: %v", got.Rows(), err)
+	}
 	for _, bad := range []string{"\x01I", "\x05I\x00\x00\x00\x07"} {
 		if err := new(Totals).AddRows(NewReader(NewRelationCache()), []byte(bad)); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%q: %v", bad, err)

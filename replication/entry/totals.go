@@ -59,15 +59,15 @@ func (t *Totals) table(rel *Relation) *TableTotals {
 }
 
 // AddRows counts only the rows of the next body, by table. It does not read them, nor
-// messages, which makes it several times as fast.
+// messages, which makes it several times as fast. Nor does it assemble a row that spans bodies.
 func (t *Totals) AddRows(r *Reader, body []byte) error {
 	r.Feed(body)
 	for {
-		raw, ok, err := r.message()
+		raw, ok, err := r.head()
 		if err != nil || !ok {
 			return err
 		}
-		if len(raw) < 5 {
+		if len(raw) < headBytes {
 			return corrupt("message of %d bytes", len(raw))
 		}
 		switch raw[0] {

@@ -169,6 +169,10 @@ func (r *renderer) change(c *entry.Change) error {
 	return nil
 }
 
+// hopelessFactor is by how much a row must exceed a message so that it is not rendered whole first, which would
+// copy it. Its values may count twice, and their JSON may be shorter than their text.
+const hopelessFactor = 4
+
 // row renders a change of a row. c is a copy that this function may change.
 func (r *renderer) row(c entry.Change) error {
 	rel := c.Relation
@@ -185,12 +189,14 @@ func (r *renderer) row(c entry.Change) error {
 	case c.OldKind == 0 && rel.Identity != 'f' && hasKey(rel):
 		c.OldKind, c.Old = 'K', c.New
 	}
-	b := appendChange(r.start(), &c)
-	if len(b) > r.bytesMax {
-		var err error
-		if b, err = r.shortened(&c); err != nil {
-			return err
+	if c.Bytes() <= hopelessFactor*r.bytesMax {
+		if b := appendChange(r.start(), &c); len(b) <= r.bytesMax {
+			return r.add(subject, b)
 		}
+	}
+	b, err := r.shortened(&c)
+	if err != nil {
+		return err
 	}
 	return r.add(subject, b)
 }

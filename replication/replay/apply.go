@@ -336,6 +336,7 @@ type applier struct {
 	copied   [2][]byte // rows for COPY: one before last, which can be used again, and last
 	arena    []byte    // values of runs that must outlive their body
 	volatile bool      // bodies are reused
+	large    bool      // the present row is too large for a run
 	set      []int
 	nulls    []int
 	row      []entry.Value
@@ -468,9 +469,9 @@ func (a *applier) body(body []byte) error {
 }
 
 // singly reports whether each row of a table is applied by itself. Without a key that can
-// take long, so only the table at fault is.
+// take long, so only the table at fault is. A large row always is.
 func (a *applier) singly(p *plan) bool {
-	return a.rowByRow && (!p.whole || a.s.fallbacks.suspects[p.target.shown])
+	return a.large || a.rowByRow && (!p.whole || a.s.fallbacks.suspects[p.target.shown])
 }
 
 // run returns the run for op of p's table. It first sends the current run if op does
@@ -504,13 +505,13 @@ func (a *applier) keep(v entry.Value, r *run) entry.Value {
 
 // sendFull sends the run of a table when it has reached its limits.
 func (a *applier) sendFull(t *target) error {
-	if !t.run.full() && len(a.arena) < 4*runBytesMax {
-		return nil
-	}
-	if t.run.full() {
+	switch {
+	case len(a.arena) >= 4*runBytesMax: // only this empties it
+		return a.sendRuns()
+	case t.run.full():
 		return a.sendRun(t)
 	}
-	return a.sendRuns()
+	return nil
 }
 
 // sendRuns sends the runs of all tables.

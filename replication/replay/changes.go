@@ -84,6 +84,9 @@ func (a *applier) change(c *entry.Change) error {
 }
 
 func (a *applier) changeRow(p *plan, c *entry.Change) error {
+	if size := c.Bytes(); size >= runBytesMax && !a.large {
+		return a.changeLargeRow(p, c, size)
+	}
 	switch c.Op {
 	case entry.Insert:
 		return a.insert(p, c)

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -108,7 +109,11 @@ func withNumbers(sql string) string {
 
 // withValues returns a statement that contains the values of its parameters.
 func withValues(sql string, params [][]byte) []byte {
-	var out []byte
+	size := len(sql)
+	for _, p := range params { // so that a large value is copied once
+		size += len(p) + bytes.Count(p, []byte("'")) + bytes.Count(p, []byte(`\`)) + len(" E''")
+	}
+	out := make([]byte, 0, size)
 	for i, part := range strings.Split(sql, parameterMark) {
 		if i%2 == 0 {
 			out = append(out, part...)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -16,13 +17,14 @@ import (
 // from any method the connection cannot be used any more. It is free for other use after
 // drain.
 type pipeline struct {
-	ctx     context.Context
-	conn    *pgconn.PgConn
-	plans   *planCache
-	p       *pgconn.Pipeline // nil when the connection is free for other use
-	pending []expectation    // a ring buffer would save nothing, because it empties at every drain
-	read    int              // number of pending already answered
-	sent    int              // since the last flush
+	ctx      context.Context
+	conn     *pgconn.PgConn
+	plans    *planCache
+	p        *pgconn.Pipeline // nil when the connection is free for other use
+	pending  []expectation    // in the order of sending
+	read     int              // number of pending already answered
+	sent     int              // since the last flush
+	buffered int              // bytes of their parameters
 
 	copying  chan error // the result of a COPY that runs; nil: none does
 	confined bool       // a statement ran with the rights of a table's owner: see putBack
@@ -43,9 +45,10 @@ type expectation struct {
 }
 
 const (
-	flushEvery     = 64  // in statements: the server works while more are prepared
-	flushRows      = 512 // of one statement
-	outstandingMax = 512 // in statements
+	flushEvery     = 64      // in statements: the server works while more are prepared
+	flushBytes     = 1 << 20 // of parameters, which the driver keeps until then
+	flushRows      = 512     // of one statement
+	outstandingMax = 512     // in statements
 )
 
 func (pl *pipeline) start() error {
@@ -92,6 +95,7 @@ func (pl *pipeline) send(st *statement, params [][]byte, want expectation, forma
 		prepare.prepare = true
 		pl.pending = append(pl.pending, prepare)
 	}
+	pl.reserve(params)
 	pl.p.SendQueryPrepared(st.name, params, formats, nil)
 	return pl.sentOne(want)
 }
@@ -101,6 +105,7 @@ func (pl *pipeline) query(sql string, params [][]byte, want expectation, formats
 	if err := pl.start(); err != nil {
 		return err
 	}
+	pl.reserve(params)
 	pl.p.SendQueryParams(sql, params, nil, formats, nil)
 	return pl.sentOne(want)
 }
@@ -117,8 +122,8 @@ func (pl *pipeline) widen() error {
 func (pl *pipeline) sentOne(want expectation) error {
 	pl.pending = append(pl.pending, want)
 	pl.sent++
-	if pl.sent >= flushEvery || want.rows >= flushRows {
-		pl.sent = 0
+	if pl.sent >= flushEvery || pl.buffered >= flushBytes || want.rows >= flushRows {
+		pl.sent, pl.buffered = 0, 0
 		pl.p.SendFlushRequest()
 		if err := pl.p.Flush(); err != nil {
 			return fmt.Errorf("send: %w", err)
@@ -156,9 +161,7 @@ func (pl *pipeline) receive(n int) error {
 				Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows), Found: strconv.FormatInt(tag.RowsAffected(), 10)}
 		}
 	}
-	if pl.read == len(pl.pending) {
-		pl.pending, pl.read = pl.pending[:0], 0
-	}
+	pl.pending, pl.read = slices.Delete(pl.pending, 0, pl.read), 0
 	return nil
 }
 
@@ -214,7 +217,7 @@ func (pl *pipeline) sync() error {
 		return errors.New("the server's answers are out of step")
 	}
 	err = pl.p.Close()
-	pl.p, pl.sent = nil, 0
+	pl.p, pl.sent, pl.buffered = nil, 0, 0
 	return err
 }
 
@@ -224,7 +227,7 @@ func (pl *pipeline) discard() {
 	if pl.p != nil {
 		_ = pl.p.Close() // it returns the refusal again; the next statement finds a broken connection
 	}
-	pl.p, pl.pending, pl.read, pl.sent = nil, pl.pending[:0], 0, 0
+	pl.p, pl.pending, pl.read, pl.sent, pl.buffered = nil, pl.pending[:0], 0, 0, 0
 	pl.unsorted = false // the rollback restores the setting
 }
 

@@ -1,4 +1,4 @@
-// Package sparememory returns memory to the system when a load has ended.
+// Package sparememory bounds the garbage in the heap, and returns memory to the system when a load has ended.
 package sparememory
 
 import (
